@@ -15,15 +15,16 @@ use pop_rpc::{
     AccountNameParams, AccountsChange, AddAccountsParams, AddParams, AddResult, Address, AddressParams, Api,
     BackupContentParams, BackupParams, BackupPhrase, BackupResult, Balance, ChainAdvanceParams, ChainInfo,
     Channel, ChannelParams, ClusterStatus, CommitParams, CommitResult, ContentBackup, Diagnosis,
-    DispatchParams, DispatchResult, Earnings, EffectiveConfig, ExportParams, ExportResult, ExportedKey,
-    FindParams, FindResult, FreedSpace, GcParams, GetParams, GetResult, ImportParams, ImportResult, KeyEntry,
-    KeyParams, LimitParams, LsParams, LsResult, NoParams, OffParams, OffResult, PassphraseChange,
-    PayDepositParams, PaySubmitParams, Payment, PaymentQuote, PaymentRoute, PeerAccount, PeerEntry, PinState,
-    PingParams, Pong, PutParams, PutResult, QuoteParams, ReconcileParams, ReconciledAccount, RefEntry,
-    ReplicasParams, ReplicatedRoot, Reporter, RequestedWithdrawal, Result, RootParams, RouteParams,
-    ShareParams, SharePrivateParams, ShareResult, SignedReceipts, StoreStatistics, Transfer, TransfersParams,
-    TxStatus, WalletCheckParams, WalletImportParams, WalletNewParams, WalletPassphraseParams,
-    WalletPayParams, WalletRmParams, WebhookEntry, WebhookNameParams, WebhookParams,
+    DispatchParams, DispatchResult, Earnings, EffectiveConfig, ExchangeRateEntry, ExchangeRateParams,
+    ExportParams, ExportResult, ExportedKey, FindParams, FindResult, FreedSpace, GcParams, GetParams,
+    GetResult, ImportParams, ImportResult, KeyEntry, KeyParams, LimitParams, LsParams, LsResult, NoParams,
+    OffParams, OffResult, PassphraseChange, PayDepositParams, PaySubmitParams, Payment, PaymentQuote,
+    PaymentRoute, PeerAccount, PeerEntry, PinState, PingParams, Pong, PutParams, PutResult, QuoteParams,
+    ReconcileParams, ReconciledAccount, RefEntry, ReplicasParams, ReplicatedRoot, Reporter,
+    RequestedWithdrawal, Result, RootParams, RouteParams, ShareParams, SharePrivateParams, ShareResult,
+    SignedReceipts, StoreStatistics, Transfer, TransfersParams, TxStatus, WalletCheckParams,
+    WalletImportParams, WalletNewParams, WalletPassphraseParams, WalletPayParams, WalletRmParams,
+    WebhookEntry, WebhookNameParams, WebhookParams,
 };
 
 use pop_store::Store;
@@ -244,6 +245,11 @@ impl Api for Node {
     /// Asks another node to pay its debt to this one.
     async fn accounts_withdraw(&self, params: AccountNameParams) -> Result<RequestedWithdrawal> {
         Ok(interledger::withdraw(interledger::of(self)?, params).await?)
+    }
+
+    /// Sets an exchange rate, and lists all of them.
+    async fn accounts_rate(&self, params: ExchangeRateParams) -> Result<Vec<ExchangeRateEntry>> {
+        Ok(interledger::exchange_rates(interledger::of(self)?, params).await?)
     }
 
     /// Sets the limits of an account with another node.

@@ -12,9 +12,9 @@ use pop_ilp::{IlpAddress, IlpAddressError};
 use pop_keys::ChainId;
 use pop_postgres::{OpenError, PostgresLedger};
 use pop_rpc::{
-    AccountNameParams, AccountsChange, AddAccountsParams, Api, LimitParams, NoParams, OffParams, OffResult,
-    PaymentQuote, PaymentRoute, PeerAccount, QuoteParams, ReconcileParams, ReconciledAccount, Reporter,
-    RequestedWithdrawal, RouteParams,
+    AccountNameParams, AccountsChange, AddAccountsParams, Api, ExchangeRateEntry, ExchangeRateParams,
+    LimitParams, NoParams, OffParams, OffResult, PaymentQuote, PaymentRoute, PeerAccount, QuoteParams,
+    ReconcileParams, ReconciledAccount, Reporter, RequestedWithdrawal, RouteParams,
 };
 use pop_store::KeyValueStore;
 use tokio::sync::{oneshot, watch};
@@ -221,6 +221,11 @@ impl Api for Connector {
     /// Asks another node to pay its debt.
     async fn accounts_withdraw(&self, params: AccountNameParams) -> pop_rpc::Result<RequestedWithdrawal> {
         Ok(api::withdraw(&self.interledger, params).await?)
+    }
+
+    /// Sets an exchange rate, and lists all of them.
+    async fn accounts_rate(&self, params: ExchangeRateParams) -> pop_rpc::Result<Vec<ExchangeRateEntry>> {
+        Ok(api::exchange_rates(&self.interledger, params).await?)
     }
 
     /// Sets how much the other node of an account and this one can owe each other.

@@ -14,10 +14,12 @@ mod links;
 mod named_links;
 mod payments;
 mod processes;
+mod rates;
 mod receivers;
 mod reconciliation;
 mod server;
 mod settlement;
+mod unit;
 mod webhooks;
 
 use std::collections::BTreeSet;
@@ -29,9 +31,9 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use pop_connector::{
     Clock, LeasedBalances, NodeStore, PartsPerMillion, Quote, QuoteError, RenewError, Route, RouteMessage,
-    Routed, Routes, Service, WriteLimits,
+    Routed, Routes, Service,
 };
-use pop_ilp::{Amount, IlpAddress, IlpAddressError, peer_request};
+use pop_ilp::{IlpAddress, IlpAddressError, peer_request};
 use pop_keys::ChainId;
 use pop_ledger::{AccountId, PostError};
 use pop_links::stream::StreamConnections;
@@ -47,19 +49,19 @@ use tokio_util::task::TaskTracker;
 
 pub(crate) use self::account_settings::AccountSettings;
 pub use self::account_settings::{InvalidAccount, check_account};
-pub(crate) use self::accounts::{
-    AccountChange, AccountError, AccountSummary, Unit, to_atto_fil, to_packet_amount,
-};
+pub(crate) use self::accounts::{AccountChange, AccountError, AccountSummary};
 use self::chain::{AccountClient, Client, SharedRoutes};
 pub(crate) use self::identity::Identity;
 pub(crate) use self::ledger::Ledger;
 use self::named_links::NamedLinks;
 pub(crate) use self::payments::{ExpectedPayments, ForwardingPrice, UNIT};
 use self::processes::Processes;
+pub(crate) use self::rates::ValidRate;
 use self::reconciliation::{CLEAN_INTERVAL, Comparisons, ReconciliationSchedule};
 pub(crate) use self::server::LinkServeError;
 use self::settlement::Settlement;
 pub(crate) use self::settlement::SettlementChange;
+pub(crate) use self::unit::{InvalidAmount, Unit, to_atto_fil, to_packet_amount};
 pub(crate) use self::webhooks::WebhookStatus;
 use crate::trade::error_chain;
 
@@ -67,9 +69,6 @@ use crate::trade::error_chain;
 const MAINNET: &str = "fil:mainnet";
 /// The account of this node, from which it pays and to which it is paid.
 pub(crate) const OWN_ACCOUNT: &str = "own";
-/// The part of an account's limits that is leased with one write to disk, 0.01 FIL. It is also the largest amount that the
-/// ledger does not know after a crash, until the other node has reported it.
-const LEASE: Amount = Amount::new(10_000_000);
 /// How often debts are recorded, and routes are sent.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// How often the accounts and their balances are read from the ledger, and connections and routes are exchanged with the
@@ -179,7 +178,7 @@ impl Interledger {
         let (ledger, Identity { address, receiver_seed }) = (Arc::new(ledger), identity);
         let routes = Routes::new(address.clone(), fee, rand::random());
         let routes = Arc::new(SharedRoutes::new(Arc::new(SystemClock), routes));
-        let limits = WriteLimits { lease: LEASE, durable_above: LEASE };
+        let limits = Unit::PEERS.write_limits();
         let balances = Arc::new(LeasedBalances::new(Arc::clone(&ledger), address.clone(), limits));
         let named = Arc::new(NamedLinks::new()?);
         let (net, wallet) = node.unzip();

@@ -7,7 +7,7 @@ use clap::Subcommand;
 use pop_rpc::{
     Error, LimitParams, NoParams, PaymentRoute, PeerAccount, QuoteParams, RouteParams, SettlementParams,
 };
-use pop_units::{AttoFil, HumanDuration};
+use pop_units::{AssetAmount, AttoFil, HumanDuration};
 
 use self::change::ChangeCommand;
 use crate::cli::Context;
@@ -28,10 +28,10 @@ pub(crate) enum AccountsCommand {
         /// Peer ID of the other node, or name of its account
         peer: String,
         /// Largest debt of the other node, like "0.5 FIL"; 0 to close the account
-        amount: AttoFil,
+        amount: AssetAmount,
         /// Largest debt of this node [default: AMOUNT]
         #[arg(long, value_name = "AMOUNT")]
-        own: Option<AttoFil>,
+        own: Option<AssetAmount>,
         #[command(flatten)]
         settlement: SettlementArgs,
     },
@@ -56,10 +56,10 @@ pub(crate) enum AccountsCommand {
 pub(crate) struct SettlementArgs {
     /// Debt of this node at which it pays, with a voucher or through a settlement engine [default: never]
     #[arg(long, value_name = "AMOUNT")]
-    settle_at: Option<AttoFil>,
-    /// Debt that is left after a payment [default: 0 FIL]
+    settle_at: Option<AssetAmount>,
+    /// Debt that is left after a payment [default: 0]
     #[arg(long, value_name = "AMOUNT")]
-    settle_to: Option<AttoFil>,
+    settle_to: Option<AssetAmount>,
     /// Time since the last payment after which smaller debts are paid as well, like 24h [default: never]
     #[arg(long, value_name = "TIME")]
     settle_after: Option<HumanDuration>,
@@ -94,7 +94,8 @@ pub(crate) async fn run(command: AccountsCommand, context: &Context) -> Result<(
         }
         AccountsCommand::Limit { peer, amount, own, settlement } => {
             let settlement = settlement.into_params();
-            let params = LimitParams { peer, receivable: amount, payable: own.unwrap_or(amount), settlement };
+            let payable = own.unwrap_or_else(|| amount.clone());
+            let params = LimitParams { peer, receivable: amount, payable, settlement };
             let account = client.limit(params).await?;
             context.output.show(&account, |account| accounts_table(std::slice::from_ref(account)));
         }
@@ -134,7 +135,7 @@ fn accounts_table(accounts: &[PeerAccount]) -> String {
             (None, Some(true)) => "BTP",
             (None, Some(false)) => "not connected",
         };
-        let amounts = amounts.iter().map(ToString::to_string);
+        let amounts = amounts.map(|amount| amount.of(account.currency.as_ref()).to_string());
         std::iter::once(account.name.clone())
             .chain(amounts)
             .chain([payments(account), link.to_owned()])
@@ -146,17 +147,16 @@ fn accounts_table(accounts: &[PeerAccount]) -> String {
 
 /// Describes at which debt this node pays the other one, and the payment that is under way.
 fn payments(account: &PeerAccount) -> String {
-    let at = account.settle_at_atto.map(|amount| format!("at {amount}"));
+    let currency = account.currency.as_ref();
+    let at = account.settle_at_atto.map(|amount| format!("at {}", amount.of(currency)));
     let after = account.settle_after.map(|time| format!("after {time}"));
     let when = match (at, after) {
         (Some(at), Some(after)) => format!("{at} or {after}"),
         (Some(when), None) | (None, Some(when)) => when,
         (None, None) => "never".to_owned(),
     };
-    match account.unconfirmed_atto {
-        AttoFil::ZERO => when,
-        amount => format!("{when}, now {amount}"),
-    }
+    let unconfirmed = account.unconfirmed_atto;
+    if unconfirmed.is_zero() { when } else { format!("{when}, now {}", unconfirmed.of(currency)) }
 }
 
 /// Formats the routes for payments through other nodes as a table.

@@ -27,7 +27,7 @@ pub(crate) async fn run(account: Option<String>, context: &Context) -> Result<Ex
 fn text(accounts: &[ReconciledAccount]) -> String {
     let row = |account: &ReconciledAccount| {
         let amounts = [account.found_atto, account.disputed_atto, account.refused_atto];
-        let amounts = amounts.map(|amount| amount.to_string());
+        let amounts = amounts.map(|amount| amount.of(account.currency.as_ref()).to_string());
         [vec![account.name.clone(), account.state.clone()], amounts.to_vec()].concat()
     };
     let rows: Vec<Vec<String>> = accounts.iter().map(row).collect();
@@ -49,7 +49,7 @@ fn text(accounts: &[ReconciledAccount]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use pop_units::AttoFil;
+    use pop_units::AttoUnits;
 
     use super::*;
 
@@ -57,10 +57,11 @@ mod tests {
     fn accounts_that_differ_have_a_next_step() {
         let account = |state: &str, error: Option<&str>| ReconciledAccount {
             name: state.to_uppercase(),
+            currency: None,
             state: state.to_owned(),
-            found_atto: AttoFil::from_fil(1),
-            disputed_atto: AttoFil::ZERO,
-            refused_atto: AttoFil::ZERO,
+            found_atto: AttoUnits::new(1),
+            disputed_atto: AttoUnits::ZERO,
+            refused_atto: AttoUnits::ZERO,
             skipped: false,
             error: error.map(str::to_owned),
         };

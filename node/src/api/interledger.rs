@@ -1,23 +1,29 @@
 //! API methods for accounts with other nodes, and for payments through them.
 
-use pop_connector::{Debt, DebtLimits, QuoteError, Reconciled, RenewError};
+use std::time::Duration;
+
+use pop_connector::{DebtLimits, QuoteError, Reconciled, RenewError};
 use pop_ilp::{AddressPrefix, Amount, IlpAddress};
 use pop_ledger::AccountId;
 use pop_net::PeerId;
 use pop_rpc::{
-    AccountNameParams, AccountsChange, AddAccountsParams, ErrorCode, LimitParams, PaymentQuote, PaymentRoute,
-    PeerAccount, QuoteParams, ReconcileParams, ReconciledAccount, RequestedWithdrawal, SettlementParams,
+    AccountNameParams, AccountsChange, AddAccountsParams, ErrorCode, ExchangeRateEntry, ExchangeRateParams,
+    LimitParams, PaymentQuote, PaymentRoute, PeerAccount, QuoteParams, ReconcileParams, ReconciledAccount,
+    RequestedWithdrawal, SettlementParams,
 };
 use pop_settlement::SettlementError;
-use pop_units::AttoFil;
+use pop_units::{AssetAmount, AttoFil, HumanDuration};
 
 use crate::api_error::{ApiError, Result};
 use crate::interledger::{
-    AccountChange, AccountError, AccountSettings, AccountSummary, Interledger, InvalidAccount, OWN_ACCOUNT,
-    SettlementChange, Unit, to_atto_fil, to_packet_amount,
+    AccountChange, AccountError, AccountSettings, AccountSummary, Interledger, InvalidAccount, InvalidAmount,
+    OWN_ACCOUNT, SettlementChange, Unit, ValidRate, to_atto_fil, to_packet_amount,
 };
 use crate::node::Node;
 use crate::trade::error_chain;
+
+/// How long an exchange rate is used, unless the operator says otherwise.
+const RATE_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 /// Returns the part of the node that handles Interledger payments, or an error if it is off.
 pub(crate) fn of(node: &Node) -> Result<&Interledger> {
@@ -66,41 +72,49 @@ pub(crate) async fn remove_account(
 /// Sets how much the other node of an account and this one can owe each other.
 pub(crate) async fn set_limit(interledger: &Interledger, params: LimitParams) -> Result<PeerAccount> {
     let LimitParams { peer: name, receivable, payable, settlement } = params;
+    let change = move |unit: &Unit| {
+        let (receivable, payable) = (unit.to_exact_amount(&receivable)?, unit.to_exact_amount(&payable)?);
+        Ok((DebtLimits { receivable, payable }, settlement_change(settlement.as_ref(), unit)?))
+    };
     let account = match name.parse::<PeerId>() {
         Ok(peer) if interledger.address_of(peer).is_ok_and(|address| address == *interledger.address()) => {
             return Err(ApiError::new(ErrorCode::Usage, "this is the ID of this node"));
         }
         Ok(peer) => {
-            let limits =
-                DebtLimits { receivable: exact_amount(receivable)?, payable: exact_amount(payable)? };
-            let change = settlement_change(settlement.as_ref(), exact_amount)?;
+            let (limits, change) = change(&Unit::PEERS).map_err(AccountError::Amount)?;
             interledger.set_limits(peer, limits, change).await?
         }
-        Err(_) => {
-            let change = move |unit: Unit| {
-                let amount = |amount| unit.to_exact_amount(amount);
-                let limits = DebtLimits { receivable: amount(receivable)?, payable: amount(payable)? };
-                Ok((limits, settlement_change(settlement.as_ref(), amount)?))
-            };
-            interledger.set_named_limits(AccountId::new(name), change).await?
-        }
+        Err(_) => interledger.set_named_limits(AccountId::new(name), change).await?,
     };
     Ok(account_entry(account))
 }
 
-/// Returns the change of when debts are paid. Without parameters, nothing changes. `amount` converts to the unit of the
-/// account.
-fn settlement_change<E>(
+/// Returns the change of when debts are paid. Without parameters, nothing changes.
+fn settlement_change(
     params: Option<&SettlementParams>,
-    amount: impl Fn(AttoFil) -> Result<Amount, E>,
-) -> Result<SettlementChange, E> {
+    unit: &Unit,
+) -> Result<SettlementChange, InvalidAmount> {
+    let amount = |amount: &AssetAmount| unit.to_exact_amount(amount);
     let Some(params) = params else { return Ok(SettlementChange::default()) };
     Ok(SettlementChange {
         is_stopped: params.stopped,
-        threshold: params.threshold.map(&amount).transpose()?,
-        target: params.target.map(&amount).transpose()?,
+        threshold: params.threshold.as_ref().map(amount).transpose()?,
+        target: params.target.as_ref().map(amount).transpose()?,
         interval: params.interval,
     })
+}
+
+/// Sets an exchange rate if there is one, and lists all of them.
+pub(crate) async fn exchange_rates(
+    interledger: &Interledger,
+    params: ExchangeRateParams,
+) -> Result<Vec<ExchangeRateEntry>> {
+    if let Some(rate) = params.rate {
+        let valid_for = params.valid_for.map_or(RATE_LIFETIME, HumanDuration::as_duration);
+        interledger.set_rate(ValidRate { rate, valid_for }).await?;
+    }
+    let entry = |ValidRate { rate, valid_for }| ExchangeRateEntry { rate, valid_for_s: valid_for.as_secs() };
+    Ok(interledger.rates().await?.into_iter().map(entry).collect())
 }
 
 /// Compares the payments between this node and another one, or all others.
@@ -118,12 +132,12 @@ pub(crate) async fn reconcile(
     }
     // All at the same time, because each node can be slow.
     let compare = |account| compare(interledger, account);
-    Ok(futures::future::join_all(accounts.into_iter().map(compare)).await)
+    futures::future::join_all(accounts.into_iter().map(compare)).await.into_iter().collect()
 }
 
 /// Compares the payments in both directions.
-async fn compare(interledger: &Interledger, account: AccountId) -> ReconciledAccount {
-    let unit = interledger.unit(&account);
+async fn compare(interledger: &Interledger, account: AccountId) -> Result<ReconciledAccount> {
+    let unit = interledger.unit(account.clone()).await?;
     let (received, sent) = match interledger.reconcile_now(&account).await {
         Ok(received) => (Ok(received), interledger.request_reconciliation(&account).await),
         Err(error) => (Err(error), Ok(Reconciled::default())),
@@ -139,16 +153,17 @@ async fn compare(interledger: &Interledger, account: AccountId) -> ReconciledAcc
         (_, 1..) => "corrected",
         _ => "equal",
     };
-    let amount = |debt: Debt| unit.to_atto_fil(u64::try_from(debt.max(0)).unwrap_or(u64::MAX).into());
-    ReconciledAccount {
+    let amount = |debt| unit.debt_to_atto(debt);
+    Ok(ReconciledAccount {
         name: account.as_str().to_owned(),
+        currency: unit.currency.clone(),
         state: state.to_owned(),
         found_atto: amount(received.found.saturating_add(sent.found)),
         disputed_atto: amount(received.disputed),
         refused_atto: amount(sent.disputed),
         skipped: received.has_skipped || sent.has_skipped,
         error: error.filter(|_| !is_unsupported),
-    }
+    })
 }
 
 /// Asks another node to pay what it owes to this one.
@@ -165,9 +180,11 @@ pub(crate) async fn withdraw(
             "check that the other node is connected; nodes of other systems do not know such requests",
         )
     })?;
+    let unit = interledger.unit(account).await?;
     Ok(RequestedWithdrawal {
         name: params.name,
-        owed_atto: interledger.unit(&account).to_atto_fil(withdrawal.debt),
+        owed_atto: unit.to_atto(withdrawal.debt),
+        currency: unit.currency,
         paid: withdrawal.is_paid,
     })
 }
@@ -214,11 +231,6 @@ fn invalid_address(error: pop_ilp::IlpAddressError) -> ApiError {
     ApiError::of(ErrorCode::Usage, &error).with_hint("write a peer ID, or an address like test.pop.PEER")
 }
 
-/// Converts a limit of a peer. Fails if it is too large, or would have to be rounded.
-fn exact_amount(amount: AttoFil) -> Result<Amount> {
-    Ok(Unit::default().to_exact_amount(amount).map_err(AccountError::from)?)
-}
-
 /// Converts an amount of FIL to the unit of Interledger packets, rounded up. Fails if it is too large.
 fn packet_amount(amount: AttoFil) -> Result<Amount> {
     to_packet_amount(amount)
@@ -236,7 +248,10 @@ impl From<AccountError> for ApiError {
             AccountError::Unknown(_) => {
                 (ErrorCode::NotFound, "`pop accounts` lists the accounts, and `pop accounts add` opens one")
             }
-            AccountError::Scale(..) => (ErrorCode::Usage, "use another name for the account"),
+            AccountError::Unit(..) => (ErrorCode::Usage, "use another name for the account"),
+            AccountError::TooManyRates => {
+                (ErrorCode::Usage, "remove one with `pop accounts rate RATE --valid-for 0s`")
+            }
             AccountError::Threshold { .. } => (
                 ErrorCode::Usage,
                 "choose another amount with `--settle-at`, or stop payments with `--no-settle`",
@@ -272,20 +287,21 @@ impl From<QuoteError> for ApiError {
 /// Converts an account to its API type.
 fn account_entry(account: AccountSummary) -> PeerAccount {
     let (unit, terms) = (account.unit, account.settlement.terms);
-    let amount = |debt: Debt| unit.to_atto_fil(u64::try_from(debt.max(0)).unwrap_or(u64::MAX).into());
+    let amount = |debt| unit.debt_to_atto(debt);
     PeerAccount {
         peer_id: account.name.parse::<PeerId>().ok().map(|peer| peer.to_string()),
         name: account.name,
+        currency: unit.currency.clone(),
         url: account.url,
         connected: account.is_connected,
         settlement_engine: account.settlement.engine.map(|url| url.to_string()),
         receivable_atto: amount(account.debt),
-        receivable_limit_atto: unit.to_atto_fil(account.limits.receivable),
+        receivable_limit_atto: unit.to_atto(account.limits.receivable),
         payable_atto: amount(account.debt.saturating_neg()),
-        payable_limit_atto: unit.to_atto_fil(account.limits.payable),
+        payable_limit_atto: unit.to_atto(account.limits.payable),
         unconfirmed_atto: account.settlement.unconfirmed,
-        settle_at_atto: (terms.threshold != Amount::MAX).then(|| unit.to_atto_fil(terms.threshold)),
-        settle_to_atto: unit.to_atto_fil(terms.target),
+        settle_at_atto: (terms.threshold != Amount::MAX).then(|| unit.to_atto(terms.threshold)),
+        settle_to_atto: unit.to_atto(terms.target),
         settle_after: terms.interval,
     }
 }

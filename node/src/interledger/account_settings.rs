@@ -8,11 +8,11 @@ use pop_links::{LinkUrl, token_digest};
 use pop_net::PeerId;
 use pop_rpc::{AccountParams, AccountRelation};
 use pop_settlement::{EngineUrl, InvalidEngineUrl};
-use pop_units::AttoFil;
+use pop_units::AssetAmount;
 use serde::{Deserialize, Serialize};
 
 use super::OWN_ACCOUNT;
-use super::accounts::{SCALE, Unit};
+use super::unit::{SCALE, Unit};
 
 /// The longest name of an account. Longer ones could be taken for peer IDs, or for the random part in the addresses of
 /// payments to this node.
@@ -81,23 +81,27 @@ impl AccountSettings {
     /// # Errors
     /// One of them is invalid.
     pub(crate) fn new(params: &AccountParams) -> Result<Self, InvalidAccount> {
-        let unit = Unit::new(params.scale.unwrap_or(SCALE))
+        // The first limit that names another asset than FIL decides. Peers use only FIL.
+        let currency =
+            [&params.receivable, &params.payable].into_iter().find_map(|limit| limit.currency.clone());
+        let currency = currency.filter(|_| params.name.parse::<PeerId>().is_err());
+        let unit = Unit::new(currency, params.scale.unwrap_or(SCALE))
             .ok_or_else(|| invalid("scale", "an amount has at most 18 decimal places"))?;
-        let amount = |field, amount: AttoFil| {
+        let amount = |field, amount: &AssetAmount| {
             unit.to_exact_amount(amount).map_err(|error| invalid(field, &error.to_string()))
         };
         let limits = DebtLimits {
-            receivable: amount("receivable", params.receivable)?,
-            payable: amount("payable", params.payable)?,
+            receivable: amount("receivable", &params.receivable)?,
+            payable: amount("payable", &params.payable)?,
         };
-        let opening = |field, opening: Option<AttoFil>| match opening {
+        let opening = |field, opening: &Option<AssetAmount>| match opening {
             None => Ok(None),
             Some(debt) => i64::try_from(amount(field, debt)?.get())
                 .map(Some)
                 .map_err(|_| invalid(field, &format!("{debt} is more than an account can have"))),
         };
-        let receivable = opening("opening_receivable", params.opening_receivable)?;
-        let payable = opening("opening_payable", params.opening_payable)?;
+        let receivable = opening("opening_receivable", &params.opening_receivable)?;
+        let payable = opening("opening_payable", &params.opening_payable)?;
         if receivable.and(payable).is_some() {
             return Err(invalid("opening_payable", "only one of two nodes can owe money to the other"));
         }
@@ -206,6 +210,8 @@ impl fmt::Debug for LinkSettings {
 
 #[cfg(test)]
 mod tests {
+    use pop_units::AttoFil;
+
     use super::*;
 
     const TOKEN: &str = "0123456789abcdef";
@@ -220,8 +226,8 @@ mod tests {
             relation: None,
             scale: None,
             settlement_engine: None,
-            receivable: AttoFil::from_fil(1),
-            payable: AttoFil::new(1_000_000_000),
+            receivable: AttoFil::from_fil(1).into(),
+            payable: AttoFil::new(1_000_000_000).into(),
             opening_receivable: None,
             opening_payable: None,
         }
@@ -263,18 +269,30 @@ mod tests {
             (AccountParams { incoming_token: text("short"), ..bob() }, "incoming_token"),
             (AccountParams { scale: Some(19), ..bob() }, "scale"),
             (AccountParams { settlement_engine: text("http://10.0.0.7"), ..bob() }, "settlement_engine"),
-            (AccountParams { receivable: AttoFil::new(u128::MAX), ..bob() }, "receivable"),
-            (AccountParams { payable: AttoFil::new(1_500_000_000), ..bob() }, "payable"),
-            (AccountParams { opening_receivable: Some(AttoFil::new(1)), ..bob() }, "opening_receivable"),
+            (AccountParams { receivable: AttoFil::new(u128::MAX).into(), ..bob() }, "receivable"),
+            (AccountParams { payable: AttoFil::new(1_500_000_000).into(), ..bob() }, "payable"),
+            (
+                AccountParams { opening_receivable: Some(AttoFil::new(1).into()), ..bob() },
+                "opening_receivable",
+            ),
             (
                 AccountParams {
-                    opening_payable: Some(AttoFil::from_fil(u32::MAX)),
+                    opening_payable: Some(AttoFil::from_fil(u32::MAX).into()),
                     scale: Some(18),
                     ..bob()
                 },
                 "opening_payable",
             ),
-            (AccountParams { opening_payable: Some(AttoFil::new(u128::MAX)), ..bob() }, "opening_payable"),
+            (
+                AccountParams { opening_payable: Some(AttoFil::new(u128::MAX).into()), ..bob() },
+                "opening_payable",
+            ),
+            (AccountParams { receivable: "1 USD".parse().unwrap(), ..bob() }, "payable"),
+            (AccountParams { opening_payable: "1 USD".parse().ok(), ..bob() }, "opening_payable"),
+            (
+                AccountParams { token: None, receivable: "1 USD".parse().unwrap(), ..params(PEER) },
+                "receivable",
+            ),
             (params(PEER), "token"),
             (AccountParams { token: None, scale: Some(9), ..params(PEER) }, "scale"),
         ];

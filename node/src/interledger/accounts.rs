@@ -5,27 +5,24 @@ use std::num::NonZeroU32;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
-use pop_connector::{AccountTerms, Asset, Debt, DebtLimits, Relation, RenewError, RouteAccount};
+use pop_connector::{AccountTerms, Clock as _, Debt, DebtLimits, Relation, RenewError, RouteAccount};
 use pop_ilp::{Amount, Withdrawal};
 use pop_ledger::{AccountId, LedgerDatabase, PostError, Transaction};
 use pop_links::SystemClock;
 use pop_net::PeerId;
 use pop_rpc::AccountRelation;
 use pop_settlement::{SettlementError, WithdrawalError, request_withdrawal};
-use pop_units::AttoFil;
+use pop_units::AssetAmount;
 
 use super::account_settings::{AccountSettings, LinkSettings, is_peer};
+use super::rates::{MAX_RATES, read_rates};
 use super::settlement::{
     SettlementChange, SettlementStatus, accept_settlements, change_settlement, check_settlement, set_engine,
 };
+use super::unit::{InvalidAmount, Unit};
 use super::{Interledger, OWN_ACCOUNT};
 use crate::trade::error_chain;
 
-/// The number of decimal places of amounts in packets, unless an account has another one. With nine, 64 bits are enough for
-/// more FIL than exist.
-pub(super) const SCALE: u8 = 9;
-/// The number of decimal places of attoFIL.
-const MAX_SCALE: u8 = 18;
 /// The first byte in the row keys of links. The table of all modules is in `pop_ledger`.
 const LINKS: u8 = b'k';
 /// The same for the debts with which accounts were opened.
@@ -60,8 +57,11 @@ pub(crate) enum AccountError {
     #[error("no account {0}")]
     Unknown(AccountId),
     /// The account already has another unit.
-    #[error("the amounts of account {0} have {1} decimal places, which cannot change")]
-    Scale(AccountId, u8),
+    #[error("the unit of account {0} is {1}, which cannot change")]
+    Unit(AccountId, Unit),
+    /// There are too many exchange rates.
+    #[error("there can be at most {MAX_RATES} exchange rates")]
+    TooManyRates,
     /// Two accounts have the same token.
     #[error("accounts {0} and {1} have the same token, but a token must belong to one account")]
     SharedToken(AccountId, AccountId),
@@ -72,17 +72,17 @@ pub(crate) enum AccountError {
     #[error("this node cannot pay at a debt of {threshold}, because it can owe {limit}")]
     Threshold {
         /// The debt at which this node pays.
-        threshold: AttoFil,
+        threshold: AssetAmount,
         /// What it can owe.
-        limit: AttoFil,
+        limit: AssetAmount,
     },
     /// Payments would not reduce the debt.
     #[error("the debt after a payment must be below {highest}, not {target}")]
     Target {
         /// The debt after a payment.
-        target: AttoFil,
+        target: AssetAmount,
         /// The debt at which this node pays, or what it can owe.
-        highest: AttoFil,
+        highest: AssetAmount,
     },
     /// The account cannot have an amount.
     #[error(transparent)]
@@ -131,13 +131,13 @@ impl Interledger {
             match pop_connector::terms(ledger, &own) {
                 Err(RenewError::Unknown(_)) => {
                     let limits = DebtLimits { receivable: Amount::MAX, payable: Amount::MAX };
-                    write_terms(ledger, &own, (limits, Unit::default()))
+                    write_terms(ledger, &own, (limits, &Unit::PEERS))
                 }
                 terms => terms.map(drop),
             }
         };
         self.0.ledger.transact(open_own).await?;
-        self.open_route_account(own, Relation::Own, Unit::default());
+        self.open_route_account(own, Relation::Own, &Unit::PEERS);
         self.update_accounts().await
     }
 
@@ -148,16 +148,20 @@ impl Interledger {
         }
     }
 
-    /// Opens and closes accounts so that they agree with the ledger.
-    async fn update_accounts(&self) -> Result<(), RenewError> {
+    /// Opens and closes accounts so that they agree with the ledger, and uses its exchange rates.
+    pub(super) async fn update_accounts(&self) -> Result<(), RenewError> {
         // A read that begins after a change sees it, so the result of the last one is current.
         let number = self.0.account_reads.fetch_add(1, Ordering::SeqCst);
-        let stored = self.0.ledger.transact(|ledger| stored_accounts(ledger)).await?;
+        let read = |ledger: &mut Transaction<'_>| {
+            Ok::<_, RenewError>((stored_accounts(ledger)?, read_rates(ledger, SystemClock.now())?))
+        };
+        let (stored, rates) = self.0.ledger.transact(read).await?;
         let mut version = self.0.account_version.lock().unwrap_or_else(PoisonError::into_inner);
         if number < *version {
             return Ok(());
         }
         *version = number;
+        self.0.routes.with(|routes| routes.set_asset_rates(rates.iter().map(|valid| &valid.rate)));
         let is_open = |account: &StoredAccount| account.terms.limits != DebtLimits::default();
         let (open, closed): (Vec<_>, Vec<_>) = stored.into_iter().partition(is_open);
         let debtors = closed.into_iter().filter(|account| is_peer(&account.id) && account.debt > 0);
@@ -175,7 +179,7 @@ impl Interledger {
         }
         for (id, account) in open {
             let relation = account.link.map_or(Relation::Peer, |link| relation(link.relation));
-            self.open_route_account(id.clone(), relation, Unit(account.terms.scale));
+            self.open_route_account(id.clone(), relation, &Unit::of(&account.terms));
             self.0.routes.with(|routes| routes.set_balance(&id, account.debt, account.terms.limits));
         }
         self.0.changed.notify_one();
@@ -215,7 +219,7 @@ impl Interledger {
     pub(crate) async fn remove_account(&self, id: AccountId) -> Result<AccountSummary, AccountError> {
         let remove = move |ledger: &mut Transaction<'_>| {
             let account = stored_account(ledger, &id)?;
-            write_terms(ledger, &id, (DebtLimits::default(), Unit(account.terms.scale)))?;
+            write_terms(ledger, &id, (DebtLimits::default(), &Unit::of(&account.terms)))?;
             if !is_peer(&id) {
                 set_engine(ledger, &id, None)?;
             }
@@ -241,7 +245,7 @@ impl Interledger {
             link: None,
             engine: None,
             limits,
-            unit: Unit::default(),
+            unit: Unit::PEERS,
             opening: None,
         };
         let write = move |ledger: &mut Transaction<'_>| {
@@ -262,16 +266,16 @@ impl Interledger {
     pub(crate) async fn set_named_limits(
         &self,
         id: AccountId,
-        change: impl Fn(Unit) -> Result<(DebtLimits, SettlementChange), InvalidAmount> + Send + Sync + 'static,
+        change: impl Fn(&Unit) -> Result<(DebtLimits, SettlementChange), InvalidAmount> + Send + Sync + 'static,
     ) -> Result<AccountSummary, AccountError> {
         let write = move |ledger: &mut Transaction<'_>| {
             let account = stored_account(ledger, &id)?;
-            let unit = Unit(account.terms.scale);
-            let (limits, change) = change(unit)?;
+            let unit = Unit::of(&account.terms);
+            let (limits, change) = change(&unit)?;
             if account.link.is_none() {
                 return Err(AccountError::Unknown(id.clone()));
             }
-            write_terms(ledger, &id, (limits, unit))?;
+            write_terms(ledger, &id, (limits, &unit))?;
             if change != SettlementChange::default() {
                 if account.settlement.engine.is_none() {
                     return Err(AccountError::NoEngine(id.clone()));
@@ -294,19 +298,19 @@ impl Interledger {
         request_withdrawal(&self.0.client, &SystemClock, id).await
     }
 
-    /// Returns the unit of the amounts on an open account.
-    pub(crate) fn unit(&self, id: &AccountId) -> Unit {
-        let scale = self.0.routes.with(|routes| routes.account(id).map(|account| account.asset.scale));
-        scale.map_or_else(Unit::default, Unit)
+    /// Returns the unit of the amounts on an account.
+    pub(crate) async fn unit(&self, id: AccountId) -> Result<Unit, AccountError> {
+        self.0.ledger.transact(move |ledger| Ok(Unit::of(&stored_account(ledger, &id)?.terms))).await
     }
 
     /// Makes an account available for packets and routes, unless it already is.
-    fn open_route_account(&self, id: AccountId, relation: Relation, unit: Unit) {
+    fn open_route_account(&self, id: AccountId, relation: Relation, unit: &Unit) {
+        self.0.balances.write_limits().set(id.clone(), unit.write_limits());
         let peer = is_peer(&id).then(|| id.as_str().parse::<PeerId>().ok()).flatten();
         let account = RouteAccount {
             relation,
             address: peer.and_then(|peer| self.address_of(peer).ok()),
-            asset: Asset { code: "FIL".to_owned(), scale: unit.0 },
+            asset: unit.asset(),
             max_packet: Amount::MAX,
         };
         self.0.routes.with(|routes| {
@@ -327,7 +331,7 @@ impl Interledger {
             is_connected,
             limits: account.terms.limits,
             debt: account.debt,
-            unit: Unit(account.terms.scale),
+            unit: Unit::of(&account.terms),
             settlement: account.settlement,
         }
     }
@@ -357,7 +361,7 @@ fn read_account(
     terms: AccountTerms,
 ) -> Result<StoredAccount, RenewError> {
     let debt = pop_connector::debt(ledger, &id)?.unwrap_or_default();
-    let settlement = SettlementStatus::read(ledger, &id, Unit(terms.scale))?;
+    let settlement = SettlementStatus::read(ledger, &id, &Unit::of(&terms))?;
     Ok(StoredAccount { terms, link: ledger.read(&row_key(LINKS, &id))?, debt, settlement, id })
 }
 
@@ -371,8 +375,8 @@ fn write_account(
         Err(AccountError::Unknown(_)) => None,
         old => Some(old?),
     };
-    if let Some(old) = old.as_ref().filter(|old| old.terms.scale != unit.0) {
-        return Err(AccountError::Scale(id.clone(), old.terms.scale));
+    if let Some(old) = old.as_ref().filter(|old| Unit::of(&old.terms) != *unit) {
+        return Err(AccountError::Unit(id.clone(), Unit::of(&old.terms)));
     }
     let known = ledger.read::<i64>(&row_key(OPENING, id))?.unwrap_or_default();
     let opening = opening.filter(|opening| *opening != known);
@@ -382,7 +386,7 @@ fn write_account(
     if opening.is_none() && old.as_ref().is_some_and(is_same) {
         return Ok(AccountChange::Unchanged);
     }
-    write_terms(ledger, id, (*limits, *unit))?;
+    write_terms(ledger, id, (*limits, unit))?;
     if is_peer(id) {
         accept_settlements(ledger, id)?;
     } else {
@@ -403,7 +407,7 @@ fn write_account(
 /// Checks that the debt on an account can reach the amount at which this node pays it.
 fn check_account_settlement(ledger: &Transaction<'_>, id: &AccountId) -> Result<(), AccountError> {
     let StoredAccount { terms, settlement, .. } = stored_account(ledger, id)?;
-    check_settlement(&settlement.terms, terms.limits.payable, Unit(terms.scale))
+    check_settlement(&settlement.terms, terms.limits.payable, &Unit::of(&terms))
 }
 
 /// Checks that no two accounts have the same secret token.
@@ -422,9 +426,10 @@ fn check_tokens(ledger: &Transaction<'_>) -> Result<(), AccountError> {
 fn write_terms(
     ledger: &mut Transaction<'_>,
     id: &AccountId,
-    (limits, unit): (DebtLimits, Unit),
+    (limits, unit): (DebtLimits, &Unit),
 ) -> Result<(), RenewError> {
-    let terms = AccountTerms { limits, currency: None, scale: unit.0, parallelism: NonZeroU32::MIN };
+    let Unit { currency, scale } = unit.clone();
+    let terms = AccountTerms { limits, currency, scale, parallelism: NonZeroU32::MIN };
     Ok(pop_connector::set_terms(ledger, id, &terms)?)
 }
 
@@ -440,76 +445,4 @@ const fn relation(relation: AccountRelation) -> Relation {
         AccountRelation::Child => Relation::Child,
         AccountRelation::Parent => Relation::Parent,
     }
-}
-
-/// The reason why an amount cannot be a limit or a balance of an account.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum InvalidAmount {
-    /// It does not fit into a packet.
-    #[error("{0} is more than an account can have")]
-    TooLarge(AttoFil),
-    /// It would have to be rounded.
-    #[error("{amount} is not a multiple of {unit}, the unit of the account")]
-    Fraction {
-        /// The amount.
-        amount: AttoFil,
-        /// The unit.
-        unit: AttoFil,
-    },
-}
-
-/// The unit in which the packets of an account state amounts: FIL with this number of decimal places.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Unit(u8);
-
-impl Default for Unit {
-    fn default() -> Self {
-        Self(SCALE)
-    }
-}
-
-impl Unit {
-    /// Creates a unit. Returns `None` if it is smaller than an attoFIL.
-    pub(crate) fn new(scale: u8) -> Option<Self> {
-        (scale <= MAX_SCALE).then_some(Self(scale))
-    }
-
-    /// Returns how many attoFIL one unit is.
-    fn atto(self) -> u128 {
-        10_u128.pow(u32::from(MAX_SCALE.saturating_sub(self.0)))
-    }
-
-    /// Converts a limit or a balance to this unit. It is not rounded, so that no debt is larger than the operator allows.
-    ///
-    /// # Errors
-    /// The amount is not a multiple of the unit, or too large.
-    pub(crate) fn to_exact_amount(self, amount: AttoFil) -> Result<Amount, InvalidAmount> {
-        let unit = self.atto();
-        let exact = u64::try_from(amount.get() / unit).map_err(|_| InvalidAmount::TooLarge(amount))?;
-        if !amount.get().is_multiple_of(unit) {
-            return Err(InvalidAmount::Fraction { amount, unit: AttoFil::new(unit) });
-        }
-        Ok(Amount::new(exact))
-    }
-
-    /// Converts money to this unit, rounded up. Returns `None` if it is more than a packet can carry.
-    pub(crate) fn to_packet_amount(self, amount: AttoFil) -> Option<Amount> {
-        u64::try_from(amount.get().div_ceil(self.atto())).ok().map(Amount::new)
-    }
-
-    /// Converts an amount in this unit to money.
-    pub(crate) fn to_atto_fil(self, amount: Amount) -> AttoFil {
-        AttoFil::new(u128::from(amount.get()) * self.atto())
-    }
-}
-
-/// Converts money to the unit that Interledger packets between peers use, rounded up. Returns `None` if it is more than
-/// a packet can carry.
-pub(crate) fn to_packet_amount(amount: AttoFil) -> Option<Amount> {
-    Unit::default().to_packet_amount(amount)
-}
-
-/// Converts an amount in the unit of Interledger packets between peers to money.
-pub(crate) fn to_atto_fil(amount: Amount) -> AttoFil {
-    Unit::default().to_atto_fil(amount)
 }

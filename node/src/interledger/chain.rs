@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pop_connector::{
-    Admission, Balances, ChildNodes, ConnectionStore, ExchangeRates, Expiry, LeasedBalances, LocalReceiver,
-    PacketClient, PacketRate, Quotes, ReconciliationRequests, ReconciliationServer, RouteUpdates, Routed,
-    Router, Service, StreamReceiver, Timeout,
+    Admission, Balances, ChildNodes, ConnectionStore, Expiry, LeasedBalances, LocalReceiver, PacketClient,
+    PacketRate, Quotes, ReconciliationRequests, ReconciliationServer, RouteUpdates, Routed, Router, Service,
+    StreamReceiver, Timeout,
 };
 use pop_ilp::{Fulfill, Reject};
 use pop_limiter::{KeyedLimiter, RateLimiter};
@@ -16,6 +16,7 @@ use pop_links::{Chain, PacketHandler, PeerClient, SystemClock};
 use pop_net::NetHandle;
 use pop_settlement::{SettlementMessages, WithdrawalRequests};
 
+use super::OWN_ACCOUNT;
 use super::account_settings::is_peer;
 use super::engines::Engines;
 use super::ledger::Ledger;
@@ -25,7 +26,6 @@ use super::processes::{Processes, RouteMessages};
 use super::receivers::ReceiverAccounts;
 use super::reconciliation::Comparisons;
 use super::settlement::Books;
-use super::{LEASE, OWN_ACCOUNT};
 
 /// The number of packets in progress, in total and from one account. Further ones are rejected.
 const PACKETS: (usize, usize) = (4096, 1024);
@@ -100,8 +100,8 @@ pub(super) fn handler(
     let accounting = Balances::new(Arc::clone(balances), receiver);
     let expiry = Expiry::new(Arc::clone(&clock), routes(), accounting);
     let receivers = ReceiverAccounts::new(routes(), Arc::clone(connections), expiry);
-    let chain = Router::new(routes(), ExchangeRates::new(routes(), receivers));
-    let compared = (Arc::clone(ledger), LEASE);
+    let chain = Router::new(routes(), receivers);
+    let compared = (Arc::clone(ledger), balances.write_limits().clone());
     let chain = ReconciliationServer::new(compared, Arc::clone(&clock), routes(), chain);
     let chain = ReconciliationRequests::new(Arc::clone(comparisons), Arc::clone(&clock), routes(), chain);
     let chain = SettlementMessages::new(engines, chain);

@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use pop_connector::{NodeStore, RateStore, Routed, Service};
+use pop_connector::{ExchangeRates, NodeStore, Routed, Routes, Service};
 use pop_ilp::spsp::ReceiverDetails;
 use pop_ilp::{Amount, Fulfill, IlpErrorCode, Reject};
 use pop_ledger::AccountId;
@@ -62,17 +62,25 @@ impl ReceiverStore for Receivers {
     }
 }
 
-/// A service that credits payments to the accounts of their receivers. It forwards all other packets unchanged.
+/// A service that credits payments to the accounts of their receivers. It converts the amounts of all packets.
 pub(super) struct ReceiverAccounts<S> {
     routes: Arc<SharedRoutes>,
     connections: Arc<StreamConnections>,
-    next: S,
+    next: Arc<S>,
+    /// The same service, for all other packets.
+    converted: ExchangeRates<SharedRoutes, Arc<S>>,
 }
 
 impl<S> ReceiverAccounts<S> {
     /// Creates the service in front of `next`, which records the money.
-    pub(super) const fn new(routes: Arc<SharedRoutes>, connections: Arc<StreamConnections>, next: S) -> Self {
-        Self { routes, connections, next }
+    pub(super) fn new(routes: Arc<SharedRoutes>, connections: Arc<StreamConnections>, next: S) -> Self {
+        let next = Arc::new(next);
+        Self {
+            converted: ExchangeRates::new(Arc::clone(&routes), Arc::clone(&next)),
+            routes,
+            connections,
+            next,
+        }
     }
 
     /// Returns the account of the receiver of a packet, if it is not the account of this node.
@@ -89,21 +97,25 @@ impl<S: Service<Routed>> Service<Routed> for ReceiverAccounts<S> {
     }
 
     async fn call(&self, mut request: Routed) -> Result<Fulfill, Reject> {
-        if let Some(account) = self.account(&request) {
-            // The amount has the unit of this node's account until now. There is no amount if the account was closed.
-            let amount = self.routes.convert(&request.to, &account, request.prepare.amount());
-            // Addresses of an older version can name a peer.
-            let Some(amount) = amount.filter(|_| account != request.from && !is_peer(&account)) else {
-                let message = "the receiver has no account, or would pay itself";
-                return Err(self.routes.reject(IlpErrorCode::UNREACHABLE, message));
-            };
-            if amount == Amount::ZERO && request.prepare.amount() != Amount::ZERO {
-                let message = "the amount is smaller than the unit of the receiver's account";
-                return Err(self.routes.reject(IlpErrorCode::INSUFFICIENT_SOURCE_AMOUNT, message));
-            }
-            request.prepare.set_amount(amount);
-            request.to = account;
+        let Some(account) = self.account(&request) else { return self.converted.call(request).await };
+        // Addresses of an older version can name a peer.
+        if account == request.from || is_peer(&account) {
+            let message = "the receiver has no account, or would pay itself";
+            return Err(self.routes.reject(IlpErrorCode::UNREACHABLE, message));
         }
+        let convert = |routes: &mut Routes| {
+            routes.credit_rate(&request.from, &account)?.convert(request.incoming_amount)
+        };
+        let Some(amount) = self.routes.with(convert) else {
+            let message = "the receiver has no account, or its currency has no exchange rate";
+            return Err(self.routes.reject(IlpErrorCode::UNREACHABLE, message));
+        };
+        if amount == Amount::ZERO && request.incoming_amount != Amount::ZERO {
+            let message = "the amount is smaller than the unit of the receiver's account";
+            return Err(self.routes.reject(IlpErrorCode::INSUFFICIENT_SOURCE_AMOUNT, message));
+        }
+        request.prepare.set_amount(amount);
+        request.to = account;
         self.next.call(request).await
     }
 }
@@ -112,7 +124,7 @@ impl<S: Service<Routed>> Service<Routed> for ReceiverAccounts<S> {
 mod tests {
     use std::sync::Mutex;
 
-    use pop_connector::{Asset, PartsPerMillion, Relation, RouteAccount, Routes};
+    use pop_connector::{Asset, PartsPerMillion, Relation, RouteAccount};
     use pop_ilp::{PEER_FULFILLMENT, Prepare, PrepareFields, Timestamp};
     use pop_links::SystemClock;
 
@@ -134,9 +146,12 @@ mod tests {
         let address: pop_ilp::IlpAddress<'static> = "test.pop".parse().unwrap();
         let mut routes = Routes::new(address.clone(), PartsPerMillion::new(0).unwrap(), rand::random());
         let peer = pop_net::Keypair::generate_ed25519().public().to_peer_id().to_string();
-        for (name, relation, scale) in
-            [(OWN_ACCOUNT, Relation::Own, 9), ("bob", Relation::Child, 2), (&*peer, Relation::Peer, 9)]
-        {
+        for (name, relation, scale) in [
+            (OWN_ACCOUNT, Relation::Own, 9),
+            ("alice", Relation::Child, 9),
+            ("bob", Relation::Child, 2),
+            (&*peer, Relation::Peer, 9),
+        ] {
             let asset = Asset { code: "FIL".to_owned(), scale };
             let account = RouteAccount { relation, address: None, asset, max_packet: Amount::MAX };
             routes.open_account(AccountId::new(name), account).unwrap();

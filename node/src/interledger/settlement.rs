@@ -10,16 +10,17 @@ use pop_settlement::{
     PaymentDelivery, PeerMessages, ReceiptDelivery, SettlementError, SettlementTerms, Wake, WebhookDelivery,
     Webhooks, settlement_terms,
 };
-use pop_units::{AttoFil, HumanDuration};
+use pop_units::{AssetAmount, AttoUnits, HumanDuration};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::Interledger;
 use super::account_settings::is_peer;
-use super::accounts::{AccountError, Unit};
+use super::accounts::AccountError;
 use super::chain::AccountClient;
 use super::engines::Engines;
 use super::ledger::Ledger;
+use super::unit::Unit;
 use super::webhooks::PeeringRequests;
 
 /// The accounting system.
@@ -190,18 +191,22 @@ pub(crate) struct SettlementStatus {
     /// When this node pays.
     pub(crate) terms: SettlementTerms,
     /// What this node is paying, until the other one has confirmed it. It is no longer part of the debt.
-    pub(crate) unconfirmed: AttoFil,
+    pub(crate) unconfirmed: AttoUnits,
 }
 
 impl SettlementStatus {
     /// Reads the status of an account whose amounts have this unit.
-    pub(super) fn read(ledger: &Transaction<'_>, account: &AccountId, unit: Unit) -> Result<Self, PostError> {
+    pub(super) fn read(
+        ledger: &Transaction<'_>,
+        account: &AccountId,
+        unit: &Unit,
+    ) -> Result<Self, PostError> {
         let terms = settlement_terms(ledger, account)?.unwrap_or(SettlementTerms::RECEIVE_ONLY);
         let (engine, unconfirmed) = if is_peer(account) {
-            (None, pop_settlement::unconfirmed_payments(ledger, account)?)
+            (None, AssetAmount::from(pop_settlement::unconfirmed_payments(ledger, account)?).atto)
         } else {
             let requested = pop_settlement::requested_payments(ledger, account)?;
-            (pop_settlement::engine_url(ledger, account)?, unit.to_atto_fil(requested))
+            (pop_settlement::engine_url(ledger, account)?, unit.to_atto(requested))
         };
         Ok(Self { engine, terms, unconfirmed })
     }
@@ -245,22 +250,19 @@ pub(super) fn change_settlement(
 pub(super) fn check_settlement(
     terms: &SettlementTerms,
     limit: Amount,
-    unit: Unit,
+    unit: &Unit,
 ) -> Result<(), AccountError> {
-    let to_atto_fil = |amount| unit.to_atto_fil(amount);
+    let with_asset = |amount| unit.to_asset_amount(amount);
     if !terms.is_paying() || limit == Amount::ZERO {
         return Ok(());
     }
     let threshold = terms.threshold;
     if threshold == Amount::ZERO || (threshold > limit && threshold != Amount::MAX) {
-        return Err(AccountError::Threshold { threshold: to_atto_fil(threshold), limit: to_atto_fil(limit) });
+        return Err(AccountError::Threshold { threshold: with_asset(threshold), limit: with_asset(limit) });
     }
     let highest = threshold.min(limit);
     if terms.target >= highest {
-        return Err(AccountError::Target {
-            target: to_atto_fil(terms.target),
-            highest: to_atto_fil(highest),
-        });
+        return Err(AccountError::Target { target: with_asset(terms.target), highest: with_asset(highest) });
     }
     Ok(())
 }

@@ -25,7 +25,7 @@ use tempfile::TempDir;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::{Interledger, LEASE, OWN_ACCOUNT, Parts, SettlementChange};
+use super::{Interledger, OWN_ACCOUNT, Parts, SettlementChange, Unit};
 use crate::trade::tests::within;
 
 const SEED: [u8; 32] = [7; 32];
@@ -198,7 +198,7 @@ async fn large_payments_can_follow_each_other() {
         b.connect(&c).await;
         a.wait_for_route(&c).await;
         for _ in 0..2 {
-            let report = a.pay(&c, 2 * LEASE.get()).await;
+            let report = a.pay(&c, 2 * Unit::PEERS.write_limits().lease.get()).await;
             assert_eq!(report.error, None);
         }
     })

@@ -156,12 +156,12 @@ impl Books {
 
     /// Returns the accounts with debts that are not recorded, and those with larger limits than the packets in
     /// progress and `kept` need.
-    pub(crate) fn open_accounts(&self, kept: Amount) -> Vec<AccountId> {
-        let is_open = |account: &AccountBalance| {
-            let (limits, needed) = (account.limits, account.reserved_with(kept));
+    pub(crate) fn open_accounts(&self, kept: impl Fn(&AccountId) -> Amount) -> Vec<AccountId> {
+        let is_open = |id: &AccountId, account: &AccountBalance| {
+            let (limits, needed) = (account.limits, account.reserved_with(kept(id)));
             account.debt != 0 || limits.receivable > needed.receivable || limits.payable > needed.payable
         };
-        self.accounts.iter().filter(|(_, account)| is_open(account)).map(|(id, _)| id.clone()).collect()
+        self.accounts.iter().filter(|(id, account)| is_open(id, account)).map(|(id, _)| id.clone()).collect()
     }
 
     /// Returns whether money is still reserved under this ID.

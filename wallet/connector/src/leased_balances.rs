@@ -1,6 +1,6 @@
 //! Balances in memory, within the limits that a process has leased from the ledger.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -15,20 +15,10 @@ use crate::leases::{RenewError, Renewal};
 use crate::packet_group::{PacketChange, PacketGroup};
 use crate::packet_log::PacketState;
 use crate::service::NodeStore;
+use crate::write_limits::{AccountWriteLimits, WriteLimits};
 
 /// The number of fulfilled packets in memory above which the next one waits until they are written.
 const MAX_UNWRITTEN: usize = 100_000;
-
-/// The amounts above which a process writes packets to the ledger before it forwards them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WriteLimits {
-    /// The usual size of a lease, which is also the largest amount that the ledger does not know after a
-    /// crash.
-    pub lease: Amount,
-    /// Packets of this amount or more are recorded before they are forwarded, and again before their
-    /// fulfillment is passed on. Other packets are covered by the lease, and written together later.
-    pub durable_above: Amount,
-}
 
 /// The balances of the accounts in one process of a connector. The process leases a part of each account's limit from
 /// the ledger. Small packets within this lease need no write to the ledger.
@@ -40,7 +30,7 @@ pub struct WriteLimits {
 pub struct LeasedBalances<D> {
     ledger: Arc<D>,
     address: IlpAddress<'static>,
-    limits: WriteLimits,
+    limits: AccountWriteLimits,
     memory: Mutex<Unwritten>,
     writes: futures::lock::Mutex<Writes>,
 }
@@ -82,7 +72,13 @@ impl<D: LedgerDatabase> LeasedBalances<D> {
             has_ended: false,
             parallelism: NonZeroU32::MIN,
         };
+        let limits = limits.into();
         Self { ledger, address, limits, memory: Mutex::new(memory), writes: futures::lock::Mutex::default() }
+    }
+
+    /// Returns the write limits, so that accounts in other units can get their own.
+    pub const fn write_limits(&self) -> &AccountWriteLimits {
+        &self.limits
     }
 
     /// Sets the number of processes that use the ledger, for the next leases. An account can have a
@@ -99,7 +95,7 @@ impl<D: LedgerDatabase> LeasedBalances<D> {
     /// The ledger cannot be written. If the error [is final](BalanceStoreError::is_final), no more packets are accepted:
     /// this process has lost its connection to the ledger, and others have ended its leases.
     pub async fn record(&self) -> Result<(), BalanceStoreError> {
-        self.renew_all(self.limits.lease).await
+        self.renew_all(|account| self.limits.of(account).lease).await
     }
 
     /// Writes all packets to the ledger and gives back the leases, except for packets in progress. Call it before the
@@ -108,7 +104,7 @@ impl<D: LedgerDatabase> LeasedBalances<D> {
     /// # Errors
     /// The ledger cannot be written.
     pub async fn close(&self) -> Result<(), BalanceStoreError> {
-        self.renew_all(Amount::ZERO).await
+        self.renew_all(|_| Amount::ZERO).await
     }
 
     /// Returns the state of an account. Its debt and limits are those since the last write to the ledger.
@@ -117,11 +113,12 @@ impl<D: LedgerDatabase> LeasedBalances<D> {
     }
 
     /// Writes all packets to the ledger, and renews the leases of all accounts for `wanted` more.
-    async fn renew_all(&self, wanted: Amount) -> Result<(), BalanceStoreError> {
-        let accounts = self.memory.lock().books.open_accounts(wanted);
+    async fn renew_all(&self, wanted: impl Fn(&AccountId) -> Amount) -> Result<(), BalanceStoreError> {
+        let accounts = self.memory.lock().books.open_accounts(&wanted);
         let mut writes = self.writes.lock().await;
         writes.exhausted.clear();
-        self.write(&mut writes, accounts.into_iter().map(|account| (account, wanted)).collect()).await
+        let wanted = accounts.iter().map(|account| (account.clone(), wanted(account))).collect();
+        self.write(&mut writes, wanted).await
     }
 
     /// Writes the changes up to the group with this number to the ledger, unless another task has done so.
@@ -140,7 +137,7 @@ impl<D: LedgerDatabase> LeasedBalances<D> {
         if let Some(unconfirmed) = writes.unconfirmed.clone() {
             self.apply(writes, unconfirmed).await?;
         }
-        let group = Arc::new(self.memory.lock().take_group(wanted, self.limits.lease));
+        let group = Arc::new(self.memory.lock().take_group(wanted, &self.limits));
         if group.renewals.is_empty() && group.changes.is_empty() {
             writes.last = group.number;
             return Ok(());
@@ -208,7 +205,8 @@ impl<D: LedgerDatabase> LeasedBalances<D> {
             if writes.exhausted.contains(account) {
                 return Err(error);
             }
-            self.write(&mut writes, vec![(account.clone(), amount.max(self.limits.lease))]).await?;
+            let wanted = amount.max(self.limits.of(account).lease);
+            self.write(&mut writes, vec![(account.clone(), wanted)]).await?;
             renewed.push(account.clone());
         }
     }
@@ -216,21 +214,19 @@ impl<D: LedgerDatabase> LeasedBalances<D> {
 
 impl Unwritten {
     /// Takes the changes since the last write to the ledger, with renewals of all leases that they affect.
-    fn take_group(&mut self, wanted: Vec<(AccountId, Amount)>, lease: Amount) -> PacketGroup {
+    fn take_group(&mut self, wanted: Vec<(AccountId, Amount)>, limits: &AccountWriteLimits) -> PacketGroup {
         let next = PacketGroup {
             process: self.group.process,
             number: self.group.number.saturating_add(1),
             ..PacketGroup::default()
         };
         let mut group = std::mem::replace(&mut self.group, next);
-        let mut wanted: HashMap<AccountId, Amount> = wanted.into_iter().collect();
+        // Sorted, so that the order is the same in all processes.
+        let mut wanted: BTreeMap<AccountId, Amount> = wanted.into_iter().collect();
         for series in group.fulfilled.0.keys() {
-            wanted.entry(series.account.clone()).or_insert(lease);
+            wanted.entry(series.account.clone()).or_insert_with(|| limits.of(&series.account).lease);
         }
-        // The order is the same in all processes.
-        let accounts: BTreeSet<AccountId> = wanted.keys().cloned().collect();
-        for account in accounts {
-            let wanted = wanted.get(&account).copied().unwrap_or(lease);
+        for (account, wanted) in wanted {
             let (before, reserved) = self.books.take_debt(&account, wanted);
             group.renewals.push(Renewal {
                 process: group.process,
@@ -313,13 +309,6 @@ impl<D: LedgerDatabase> BalanceStore for LeasedBalances<D> {
             memory.group.changes.push(PacketChange::Cancel(number, packet.condition, reason));
         }
         Ok(())
-    }
-}
-
-impl WriteLimits {
-    /// Returns whether a packet is so large that it is written to the ledger before it is forwarded.
-    fn is_large(&self, packet: &PacketMoney) -> bool {
-        packet.incoming.max(packet.outgoing) >= self.durable_above
     }
 }
 

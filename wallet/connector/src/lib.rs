@@ -72,6 +72,7 @@ mod routes;
 mod service;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod write_limits;
 
 pub use crate::admission::{Admission, PacketRate};
 pub use crate::balances::{
@@ -81,7 +82,7 @@ pub use crate::books::{AccountBalance, Books, Debt, DebtLimits, MemoryBalances};
 pub use crate::child_nodes::{ChildNodes, ChildStore};
 pub use crate::exchange_rates::{ExchangeRates, RateStore};
 pub use crate::expiry::{Expiry, Timeout};
-pub use crate::leased_balances::{LeasedBalances, WriteLimits};
+pub use crate::leased_balances::LeasedBalances;
 pub use crate::leases::{
     AccountTerms, Recovery, RenewError, Renewal, Renewed, accounts, change_debt, debt, disputed_account,
     house_account, ledger_account, recover, renew, set_terms, terms,
@@ -101,6 +102,7 @@ pub use crate::routes::{
     SharedRoutes,
 };
 pub use crate::service::{Clock, Incoming, NodeStore, Routed, Service};
+pub use crate::write_limits::{AccountWriteLimits, WriteLimits};
 
 #[cfg(test)]
 mod tests;

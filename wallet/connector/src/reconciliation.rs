@@ -29,8 +29,7 @@ use pop_ilp::reconciliation::{
     ReconciliationResponse,
 };
 use pop_ilp::{
-    Amount, FieldError, Fulfill, IlpErrorCode, PEER_FULFILLMENT, Reject, Timestamp, peer_request,
-    peer_response,
+    FieldError, Fulfill, IlpErrorCode, PEER_FULFILLMENT, Reject, Timestamp, peer_request, peer_response,
 };
 use pop_ledger::{AccountId, LedgerDatabase, PostError, Transaction};
 use pop_limiter::KeyedLimiter;
@@ -43,6 +42,7 @@ use crate::leases::{
 };
 use crate::peer_requests::check_peer_request;
 use crate::service::{Clock, Incoming, NodeStore, Routed, Service};
+use crate::write_limits::AccountWriteLimits;
 
 use comparison::{Comparison, ComparisonStep};
 pub use on_request::{Reconciler, ReconciliationRequests, request_reconciliation};
@@ -380,18 +380,17 @@ pub struct ReconciliationServer<D, C, N, S> {
     ledger: Arc<D>,
     clock: Arc<C>,
     node: Arc<N>,
-    durable_above: Amount,
+    limits: AccountWriteLimits,
     /// Requests read all packets of an account, so each account can send only one at a time.
     requests: Arc<KeyedLimiter<AccountId>>,
     next: S,
 }
 
 impl<D, C, N, S> ReconciliationServer<D, C, N, S> {
-    /// Creates the service in front of `next`. `durable_above` is that of the
-    /// [`WriteLimits`](crate::WriteLimits).
-    pub fn new((ledger, durable_above): (Arc<D>, Amount), clock: Arc<C>, node: Arc<N>, next: S) -> Self {
+    /// Creates the service in front of `next`. `limits` are those with which packets are written to the ledger.
+    pub fn new((ledger, limits): (Arc<D>, AccountWriteLimits), clock: Arc<C>, node: Arc<N>, next: S) -> Self {
         let requests = KeyedLimiter::new(MAX_ANSWERS, 1);
-        Self { ledger, clock, node, durable_above, requests, next }
+        Self { ledger, clock, node, limits, requests, next }
     }
 }
 
@@ -443,7 +442,7 @@ impl<D: LedgerDatabase, C: Clock, N, S> ReconciliationServer<D, C, N, S> {
         }
         let series = PacketSeries { account: from.clone(), direction: PacketDirection::Outgoing };
         let latest = now.saturating_sub(RECORD_DELAY);
-        let durable_above = self.durable_above;
+        let durable_above = self.limits.of(from).durable_above;
         let answer = move |ledger: &mut Transaction<'_>| {
             payer::answer(ledger, &series, &request, (latest, durable_above))
         };

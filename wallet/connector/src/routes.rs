@@ -177,7 +177,13 @@ impl Routes {
         let value = |rate: &pop_units::ExchangeRate| {
             Some((rate.currency().to_string(), NonZeroU64::new(rate.micros_per_fil())?))
         };
-        self.values = rates.into_iter().filter_map(value).collect();
+        let values = rates.into_iter().filter_map(value).collect();
+        if values != self.values {
+            self.values = values;
+            // The prices of routes depend on the rates.
+            let prefixes: Vec<String> = self.table.iter().map(|(prefix, _)| prefix.to_owned()).collect();
+            prefixes.iter().for_each(|prefix| self.record_change(prefix));
+        }
     }
 
     /// Returns the amount of an asset that is worth one FIL, in millionths.
@@ -190,8 +196,19 @@ impl Routes {
     pub fn rate(&self, from: &AccountId, to: &AccountId) -> Option<ExchangeRate> {
         let (from, to) = (self.account(from)?, self.account(to)?);
         let is_own = from.relation == Relation::Own || to.relation == Relation::Own;
-        let fee = if is_own { PartsPerMillion::default() } else { self.fee };
-        let (from, to) = (&from.asset, &to.asset);
+        self.rate_between(&from.asset, &to.asset, is_own)
+    }
+
+    /// Returns the exchange rate for a payment that is credited to the account `to` instead of being forwarded. This node takes
+    /// its fee only if the assets differ.
+    pub fn credit_rate(&self, from: &AccountId, to: &AccountId) -> Option<ExchangeRate> {
+        let (from, to) = (&self.account(from)?.asset, &self.account(to)?.asset);
+        self.rate_between(from, to, from.code == to.code)
+    }
+
+    /// Returns the exchange rate between two assets, with the fee of this node unless the payment is free.
+    fn rate_between(&self, from: &Asset, to: &Asset, is_free: bool) -> Option<ExchangeRate> {
+        let fee = if is_free { PartsPerMillion::default() } else { self.fee };
         if from.code == to.code {
             return ExchangeRate::between(from, to, fee);
         }

@@ -19,10 +19,11 @@ use pop_units::AttoFil;
 
 use crate::balances::{BalanceStore, PacketMoney, ReserveError};
 use crate::books::{Debt, DebtLimits};
-use crate::leased_balances::{LeasedBalances, WriteLimits};
+use crate::leased_balances::LeasedBalances;
 use crate::leases::{AccountTerms, RenewError, debt, set_terms};
 use crate::packet_log::{PacketState, end_interrupted_packets, packet_state};
 use crate::service::Clock as _;
+use crate::write_limits::WriteLimits;
 
 pub use clock::TestClock;
 pub use node_pair::{KillPlan, NodePair};

@@ -50,9 +50,14 @@ impl Currency {
         &self.0
     }
 
+    /// Returns the code of a currency, or `FIL` for `None`.
+    pub fn code_or_fil(currency: Option<&Self>) -> &str {
+        currency.map_or("FIL", Self::as_str)
+    }
+
     /// Parses a currency code: 3 to 5 letters in upper or lower case that do not end with FIL. Does not check that the
     /// currency exists.
-    fn parse(text: &str) -> Option<Self> {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
         let is_valid = (3..=5).contains(&text.len()) && text.bytes().all(|b| b.is_ascii_alphabetic());
         let code = text.to_ascii_uppercase();
         (is_valid && !code.ends_with("FIL")).then_some(Self(code))

@@ -3,6 +3,7 @@
 //! Each quantity has its own type with checked arithmetic and one text form, so that the compiler catches mistakes
 //! such as passing a price as an amount. This crate performs no I/O and does not read the clock.
 
+mod asset;
 mod bytes;
 mod counter;
 mod currency;
@@ -14,6 +15,7 @@ mod rate;
 #[cfg(test)]
 mod tests;
 
+pub use crate::asset::{AssetAmount, AttoUnits};
 pub use crate::bytes::ByteCount;
 pub use crate::counter::{ChainEpoch, Lane, Nonce, ReplicationFactor};
 pub use crate::currency::{ConfiguredPrice, Currency, CurrencyPrice, ExchangeRate};

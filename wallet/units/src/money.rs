@@ -80,11 +80,16 @@ impl AttoFil {
 
 impl fmt::Display for AttoFil {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (whole, rest) = (self.0 / ATTO_PER_FIL, self.0 % ATTO_PER_FIL);
-        match rest {
-            0 => write!(f, "{whole} FIL"),
-            _ => write!(f, "{whole}.{} FIL", format!("{rest:018}").trim_end_matches('0')),
-        }
+        write_atto(f, self.0, "FIL")
+    }
+}
+
+/// Writes an amount with 18 decimal places, without trailing zeros, and the code of its asset.
+pub(crate) fn write_atto(f: &mut fmt::Formatter<'_>, atto: u128, asset: &str) -> fmt::Result {
+    let (whole, rest) = (atto / ATTO_PER_FIL, atto % ATTO_PER_FIL);
+    match rest {
+        0 => write!(f, "{whole} {asset}"),
+        _ => write!(f, "{whole}.{} {asset}", format!("{rest:018}").trim_end_matches('0')),
     }
 }
 

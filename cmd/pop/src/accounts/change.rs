@@ -1,17 +1,19 @@
-//! `accounts add`, `import`, `remove` and `withdraw`.
+//! `accounts add`, `import`, `rate`, `remove` and `withdraw`.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use pop_rpc::{
     AccountNameParams, AccountParams, AccountRelation, AccountsChange, AddAccountsParams, Client, Error,
-    ErrorCode, RequestedWithdrawal,
+    ErrorCode, ExchangeRateEntry, ExchangeRateParams, RequestedWithdrawal,
 };
-use pop_units::AttoFil;
+use pop_units::{AssetAmount, ExchangeRate, HumanDuration};
 
 use super::accounts_table;
 use super::import::{self, ImportAccountsArgs};
 use crate::cli::Context;
+use crate::output::table;
 use crate::wallet::read_text;
 
 /// Maximum size of a file with a token.
@@ -28,6 +30,14 @@ pub(crate) enum ChangeCommand {
     Remove {
         /// Name of the account
         name: String,
+    },
+    /// Set the exchange rate for accounts in another currency, or list the rates
+    Rate {
+        /// Value of one FIL, like "4.20 USD/FIL"
+        rate: Option<ExchangeRate>,
+        /// Time after which the rate expires; 0s removes it [default: 24h]
+        #[arg(long, value_name = "TIME", requires = "rate")]
+        valid_for: Option<HumanDuration>,
     },
     /// Ask another node to pay what it owes to this one
     Withdraw {
@@ -54,18 +64,18 @@ pub(crate) struct AddArgs {
     /// Relation of the other node to this one [default: peer with --url, otherwise child]
     #[arg(long)]
     relation: Option<RelationArg>,
-    /// Decimal places of amounts in packets, in FIL [default: 9]
+    /// Decimal places of amounts in packets [default: 9]
     #[arg(long, value_name = "NUMBER")]
     scale: Option<u8>,
     /// URL of a settlement engine of another project (IL-RFC-38) that pays the debts [default: they are not paid]
     #[arg(long, value_name = "URL")]
     settlement_engine: Option<String>,
-    /// Largest debt of the other node, like "0.5 FIL"
+    /// Largest debt of the other node, like "0.5 FIL" or "10 USD"; the account is in this currency
     #[arg(long, value_name = "AMOUNT")]
-    limit: AttoFil,
+    limit: AssetAmount,
     /// Largest debt of this node [default: the same as --limit]
     #[arg(long, value_name = "AMOUNT")]
-    own: Option<AttoFil>,
+    own: Option<AssetAmount>,
 }
 
 /// What the node of an account is for this one in Interledger: peer, child or parent.
@@ -102,6 +112,10 @@ pub(super) async fn run(command: ChangeCommand, client: &Client, context: &Conte
             let account = client.accounts_remove(AccountNameParams { name }).await?;
             context.output.show(&account, |account| accounts_table(std::slice::from_ref(account)));
         }
+        ChangeCommand::Rate { rate, valid_for } => {
+            let rates = client.accounts_rate(ExchangeRateParams { rate, valid_for }).await?;
+            context.output.show(&rates, |rates| rates_text(rates));
+        }
         ChangeCommand::Withdraw { name } => {
             let requested = client.accounts_withdraw(AccountNameParams { name }).await?;
             context.output.show(&requested, withdrawal_text);
@@ -110,11 +124,23 @@ pub(super) async fn run(command: ChangeCommand, client: &Client, context: &Conte
     Ok(())
 }
 
+/// Formats the exchange rates as a table.
+fn rates_text(rates: &[ExchangeRateEntry]) -> String {
+    if rates.is_empty() {
+        return "no exchange rates; set one with: pop accounts rate \"4.20 USD/FIL\"".to_owned();
+    }
+    let row = |entry: &ExchangeRateEntry| {
+        let minutes = Duration::from_secs(entry.valid_for_s.div_ceil(60).saturating_mul(60));
+        vec![entry.rate.to_string(), HumanDuration::new(minutes).to_string()]
+    };
+    table(&["rate", "expires in"], &rates.iter().map(row).collect::<Vec<_>>())
+}
+
 /// Describes the response to a request for a withdrawal.
 fn withdrawal_text(requested: &RequestedWithdrawal) -> String {
-    let RequestedWithdrawal { name, owed_atto: owed, paid } = requested;
-    match (owed, paid) {
-        (&AttoFil::ZERO, _) => format!("{name} owes nothing to this node"),
+    let RequestedWithdrawal { name, currency, owed_atto, paid } = requested;
+    match (owed_atto.of(currency.as_ref()), paid) {
+        _ if owed_atto.is_zero() => format!("{name} owes nothing to this node"),
         (owed, true) => format!("{name} pays {owed} now; `pop accounts` shows when it has arrived"),
         (owed, false) => format!("{name} owes {owed}, and its operator has been asked to pay"),
     }
@@ -135,8 +161,8 @@ impl AddArgs {
             relation: self.relation.map(AccountRelation::from),
             scale: self.scale,
             settlement_engine: self.settlement_engine,
+            payable: self.own.unwrap_or_else(|| self.limit.clone()),
             receivable: self.limit,
-            payable: self.own.unwrap_or(self.limit),
             opening_receivable: None,
             opening_payable: None,
         })

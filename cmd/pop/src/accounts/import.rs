@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum as _};
 use pop_node::check_account;
 use pop_rpc::{AccountParams, AccountRelation, AddAccountsParams, Client, Error, ErrorCode};
-use pop_units::AttoFil;
+use pop_units::AssetAmount;
 use serde_json::value::RawValue;
 
 use super::change::{RelationArg, change_text, read_token};
@@ -126,13 +126,13 @@ impl ImportedAccount {
     /// `folder`.
     async fn account(&self, folder: &Path) -> Result<AccountParams, Error> {
         let name = self.get("name").ok_or_else(|| self.error("name", "it is empty"))?;
-        let limit = self.parse::<AttoFil>("limit")?.ok_or_else(|| self.error("limit", "it is empty"))?;
+        let limit = self.parse::<AssetAmount>("limit")?.ok_or_else(|| self.error("limit", "it is empty"))?;
         let relation = self.get("relation").map(|text| RelationArg::from_str(text, true)).transpose();
         let relation = relation.map_err(|_| self.error("relation", "expected peer, child or parent"))?;
         // What the node owes is a balance of the account's owner.
         let balance = self.get("balance").map(|text| text.strip_prefix('-').ok_or(text));
         let amount = |text: &str| {
-            text.trim().parse::<AttoFil>().map_err(|error| self.error("balance", &error.to_string()))
+            text.trim().parse::<AssetAmount>().map_err(|error| self.error("balance", &error.to_string()))
         };
         let (opening_receivable, opening_payable) = match balance {
             None => (None, None),
@@ -147,8 +147,8 @@ impl ImportedAccount {
             relation: relation.map(AccountRelation::from),
             scale: self.parse("scale")?,
             settlement_engine: self.get("settlement_engine").map(str::to_owned),
+            payable: self.parse("own")?.unwrap_or_else(|| limit.clone()),
             receivable: limit,
-            payable: self.parse("own")?.unwrap_or(limit),
             opening_receivable,
             opening_payable,
         };
@@ -305,7 +305,7 @@ mod tests {
             assert_eq!((bob.name.as_str(), bob.token.as_deref()), ("bob", Some(TOKEN)));
             assert_eq!(bob.receivable.to_string(), "0.5 FIL");
             assert_eq!(bob.payable.to_string(), "1 FIL");
-            assert_eq!(bob.opening_receivable.unwrap().to_string(), "0.25 FIL");
+            assert_eq!(bob.opening_receivable.as_ref().unwrap().to_string(), "0.25 FIL");
             assert_eq!(bob.opening_payable, None);
         }
     }

@@ -101,6 +101,35 @@ fn connector_pays_debts_through_a_settlement_engine() {
 }
 
 #[test]
+fn purchase_is_paid_through_connectors_that_owe_each_other_dollars() {
+    let (seller, buyer) = start_pair(&[]);
+    let repos = [Node::new(&[]).unwrap(), Node::new(&[]).unwrap()];
+    let connectors = repos.each_ref().map(|repo| Connector::start(repo, &["--payment-fee", "0%"]));
+    for ((repo, connector), (name, node)) in
+        repos.iter().zip(&connectors).zip([("buyer", &buyer), ("seller", &seller)])
+    {
+        let token = format!("{name}-{TOKEN}");
+        add_account_with_token(repo, name, &token, &["--relation", "peer"]);
+        add_account_with_token(node, "connector", &token, &["--url", &btp_url(connector.address)]);
+    }
+    let add =
+        ["accounts", "add", "other", "--token-file", "token", "--limit", "10 USD", "--relation", "peer"];
+    let url = btp_url(connectors[1].address);
+    for (repo, flags) in [(&repos[1], &[][..]), (&repos[0], &["--url", &url])] {
+        fs::write(repo.file("token"), TOKEN).unwrap();
+        repo.call(&[&add, flags].concat()).unwrap();
+        let rates = repo.call(&["accounts", "rate", "4 USD/FIL", "--valid-for", "1h"]).unwrap();
+        assert_eq!(rates[0]["rate"], "4.00 USD/FIL");
+    }
+    wait_for_route(&buyer, &seller);
+    let spent = atto_field(&buy(&seller, &buyer, 1), "spent_atto").unwrap();
+    wait_for_debt((&buyer, "connector"), (&repos[0], "buyer"), spent, SOON);
+    wait_for_debt((&repos[0], "other"), (&repos[1], "other"), 4 * spent, SOON);
+    wait_for_debt((&repos[1], "seller"), (&seller, "connector"), spent, SOON);
+    assert_eq!(repos[0].call(&["accounts"]).unwrap()[1]["currency"], "USD");
+}
+
+#[test]
 fn purchase_is_paid_through_a_connector_and_all_books_agree() {
     let (seller, buyer) = start_pair(&[]);
     let repo = Node::new(&[]).unwrap();

@@ -1,6 +1,6 @@
 //! The parameters of the methods for accounts with other nodes.
 
-use pop_units::{AttoFil, HumanDuration};
+use pop_units::{AssetAmount, ExchangeRate, HumanDuration};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -14,11 +14,11 @@ params! {
         /// The largest amount that the peer can owe this node, such as `0.5 FIL`.
         #[serde(with = "with_unit")]
         #[schemars(with = "String")]
-        pub receivable: AttoFil,
+        pub receivable: AssetAmount,
         /// The largest amount that this node can owe the peer.
         #[serde(with = "with_unit")]
         #[schemars(with = "String")]
-        pub payable: AttoFil,
+        pub payable: AssetAmount,
         /// When this node pays its debt. By default, this does not change, and new accounts are never paid.
         #[serde(default)]
         pub settlement: Option<SettlementParams>,
@@ -33,11 +33,11 @@ params! {
         /// The debt at which it pays, such as `0.1 FIL`.
         #[serde(default, with = "with_unit_opt")]
         #[schemars(with = "Option<String>")]
-        pub threshold: Option<AttoFil>,
+        pub threshold: Option<AssetAmount>,
         /// The debt that is left then.
         #[serde(default, with = "with_unit_opt")]
         #[schemars(with = "Option<String>")]
-        pub target: Option<AttoFil>,
+        pub target: Option<AssetAmount>,
         /// The time since the last payment after which smaller debts are paid as well, such as `24h`.
         #[serde(default, with = "with_unit_opt")]
         #[schemars(with = "Option<String>")]
@@ -67,30 +67,31 @@ params! {
         /// The relation of the other node to this one; by default `peer` with a URL, and `child` without.
         #[serde(default)]
         pub relation: Option<AccountRelation>,
-        /// The number of decimal places of amounts in packets, in FIL; 9 by default.
+        /// The number of decimal places of amounts in packets; 9 by default.
         #[serde(default)]
         pub scale: Option<u8>,
         /// The URL of the settlement engine that pays the debts on this account, with the HTTP API of IL-RFC-38. Without it, they
         /// are not paid.
         #[serde(default)]
         pub settlement_engine: Option<String>,
-        /// The largest amount that the other node can owe this one, such as `0.5 FIL`.
+        /// The largest amount that the other node can owe this one, such as `0.5 FIL`. With an amount like `10 USD`, the
+        /// account is in that currency.
         #[serde(with = "with_unit")]
         #[schemars(with = "String")]
-        pub receivable: AttoFil,
+        pub receivable: AssetAmount,
         /// The largest amount that this node can owe the other one.
         #[serde(with = "with_unit")]
         #[schemars(with = "String")]
-        pub payable: AttoFil,
+        pub payable: AssetAmount,
         /// What the other node owed before the account was opened here. It is added to the debt once. If a later call has
         /// another amount, the difference is added.
         #[serde(default, with = "with_unit_opt")]
         #[schemars(with = "Option<String>")]
-        pub opening_receivable: Option<AttoFil>,
+        pub opening_receivable: Option<AssetAmount>,
         /// What this node owed the other one, instead of `opening_receivable`.
         #[serde(default, with = "with_unit_opt")]
         #[schemars(with = "Option<String>")]
-        pub opening_payable: Option<AttoFil>,
+        pub opening_payable: Option<AssetAmount>,
     }
 
     /// The relation of another node to this one in Interledger: peer, child or parent.
@@ -103,6 +104,19 @@ params! {
         Child,
         /// This node sends it all payments for which it has no other route.
         Parent,
+    }
+
+    /// An exchange rate to set, if any.
+    #[derive(Default)]
+    pub struct ExchangeRateParams {
+        /// The value of one FIL, such as `4.20 USD/FIL`. Without it, the rates are only listed.
+        #[serde(default, with = "with_unit_opt")]
+        #[schemars(with = "Option<String>")]
+        pub rate: Option<ExchangeRate>,
+        /// How long the rate is used; `24h` by default. `0s` removes the rate of this currency.
+        #[serde(default, with = "with_unit_opt")]
+        #[schemars(with = "Option<String>")]
+        pub valid_for: Option<HumanDuration>,
     }
 
     /// The name of an account.

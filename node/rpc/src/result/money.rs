@@ -1,10 +1,10 @@
 //! The results of the methods for the wallet and payments.
 
-use pop_units::{AttoFil, ByteCount, ChainEpoch, HumanDuration};
+use pop_units::{AttoFil, AttoUnits, ByteCount, ChainEpoch, Currency, ExchangeRate, HumanDuration};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::text::with_unit_opt;
+use crate::text::{with_unit, with_unit_opt};
 
 results! {
     /// An address of the wallet.
@@ -125,6 +125,10 @@ results! {
     pub struct PeerAccount {
         /// The name of the account, or the ID of the peer.
         pub name: String,
+        /// The currency of the account, such as `USD`, or null for FIL. All amounts are in 10^-18 of it.
+        #[serde(default)]
+        #[schemars(with = "Option<String>")]
+        pub currency: Option<Currency>,
         /// The ID of the peer, or null for a node of another system.
         pub peer_id: Option<String>,
         /// The URL of the node's server, if this node connects.
@@ -136,32 +140,42 @@ results! {
         pub settlement_engine: Option<String>,
         /// The amount that the other node owes this one.
         #[schemars(with = "String")]
-        pub receivable_atto: AttoFil,
+        pub receivable_atto: AttoUnits,
         /// The largest amount that it can owe.
         #[schemars(with = "String")]
-        pub receivable_limit_atto: AttoFil,
+        pub receivable_limit_atto: AttoUnits,
         /// The amount that this node owes the other one.
         #[schemars(with = "String")]
-        pub payable_atto: AttoFil,
+        pub payable_atto: AttoUnits,
         /// The largest amount that this node can owe.
         #[schemars(with = "String")]
-        pub payable_limit_atto: AttoFil,
+        pub payable_limit_atto: AttoUnits,
         /// The amount that this node is paying, until the peer has confirmed it. It is no longer part of the debt.
         #[serde(default)]
         #[schemars(with = "String")]
-        pub unconfirmed_atto: AttoFil,
+        pub unconfirmed_atto: AttoUnits,
         /// The debt at which this node pays, or null if it never pays because of the amount.
         #[serde(default)]
         #[schemars(with = "Option<String>")]
-        pub settle_at_atto: Option<AttoFil>,
+        pub settle_at_atto: Option<AttoUnits>,
         /// The debt that is left then.
         #[serde(default)]
         #[schemars(with = "String")]
-        pub settle_to_atto: AttoFil,
+        pub settle_to_atto: AttoUnits,
         /// The time since the last payment after which smaller debts are paid as well, such as `24h`, or null for never.
         #[serde(default, with = "with_unit_opt")]
         #[schemars(with = "Option<String>")]
         pub settle_after: Option<HumanDuration>,
+    }
+
+    /// The rate at which payments are converted between FIL and the currency of other accounts.
+    pub struct ExchangeRateEntry {
+        /// The value of one FIL, such as `4.20 USD/FIL`.
+        #[serde(with = "with_unit")]
+        #[schemars(with = "String")]
+        pub rate: ExchangeRate,
+        /// The number of seconds until the rate expires.
+        pub valid_for_s: u64,
     }
 
     /// The names of the accounts that were opened, changed or removed.
@@ -178,9 +192,13 @@ results! {
     pub struct RequestedWithdrawal {
         /// The name of the account, or the ID of the peer.
         pub name: String,
+        /// The currency of the account, such as `USD`, or null for FIL. All amounts are in 10^-18 of it.
+        #[serde(default)]
+        #[schemars(with = "Option<String>")]
+        pub currency: Option<Currency>,
         /// What the other node owes according to its books.
         #[schemars(with = "String")]
-        pub owed_atto: AttoFil,
+        pub owed_atto: AttoUnits,
         /// Whether it pays now. Otherwise, its operator decides.
         pub paid: bool,
     }
@@ -189,19 +207,23 @@ results! {
     pub struct ReconciledAccount {
         /// The name of the account, or the ID of the peer.
         pub name: String,
+        /// The currency of the account, such as `USD`, or null for FIL. All amounts are in 10^-18 of it.
+        #[serde(default)]
+        #[schemars(with = "Option<String>")]
+        pub currency: Option<Currency>,
         /// `equal`, `corrected` if a payment was missing in the books of one node, `disputed` if one of them does not pay for
         /// something, `pending` if one of them needs more time, `unsupported` if the other node cannot compare payments, or
         /// `failed`.
         pub state: String,
         /// The sum of the payments that were missing in the books of one of the nodes.
         #[schemars(with = "String")]
-        pub found_atto: AttoFil,
+        pub found_atto: AttoUnits,
         /// The sum of the payments that the other node does not acknowledge. It is no longer part of its debt.
         #[schemars(with = "String")]
-        pub disputed_atto: AttoFil,
+        pub disputed_atto: AttoUnits,
         /// The sum of the payments that the other node claims, and that this one does not know.
         #[schemars(with = "String")]
-        pub refused_atto: AttoFil,
+        pub refused_atto: AttoUnits,
         /// Whether old payments were not compared, because one of the nodes has lost its records.
         #[serde(default)]
         pub skipped: bool,

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 
 use super::*;
 use crate::config::Config;
-use crate::interledger::{AccountChange, AccountSettings};
+use crate::interledger::{AccountChange, AccountSettings, ValidRate};
 
 /// Returns the token of an account.
 pub(super) fn token(name: &str) -> String {
@@ -33,8 +33,8 @@ pub(super) fn params(name: &str) -> AccountParams {
         relation: None,
         scale: None,
         settlement_engine: None,
-        receivable: AttoFil::from_fil(1),
-        payable: AttoFil::from_fil(1),
+        receivable: AttoFil::from_fil(1).into(),
+        payable: AttoFil::from_fil(1).into(),
         opening_receivable: None,
         opening_payable: None,
     }
@@ -163,6 +163,43 @@ async fn payment_pointers_credit_the_account_of_their_receiver() {
     .await;
 }
 
+#[tokio::test]
+async fn payments_between_currencies_need_an_exchange_rate() {
+    within(async {
+        let node = TestNode::start().await;
+        let (interledger, stop) = (&node.interledger, CancellationToken::new());
+        let address = listen(interledger, &stop).await;
+        add(interledger, &params("alice")).await;
+        let limit = || "10 USD".parse().unwrap();
+        let bob = AccountParams { scale: Some(2), receivable: limit(), payable: limit(), ..params("bob") };
+        add(interledger, &bob).await;
+        let (alice, client) = (Wallet::connect("alice", address).await, LinkClient::new(b"").unwrap());
+        let pointer: PaymentPointer = format!("http://{address}/bob").parse().unwrap();
+        // The rate and its lifetime in seconds, then the debts of Alice in billionths of a FIL and to Bob in cents. The
+        // node keeps a tenth.
+        let steps = [
+            ("3.90 EUR/FIL", 600, (0, 0)),
+            ("4.20 USD/FIL", 600, (100_000_000, -37)),
+            ("5.00 USD/FIL", 600, (200_000_000, -82)),
+            ("5.00 USD/FIL", 0, (200_000_000, -82)),
+        ];
+        for (rate, seconds, debts) in steps {
+            let valid = ValidRate { rate: rate.parse().unwrap(), valid_for: Duration::from_secs(seconds) };
+            interledger.set_rate(valid).await.unwrap();
+            alice.pay(pointer.resolve(&client).await.unwrap(), 100_000_000).await;
+            assert_eq!((debt(interledger, "alice").await, debt(interledger, "bob").await), debts, "{rate}");
+        }
+        // Within one currency, payments need no rate and have no fee.
+        add(interledger, &AccountParams { name: "carol".to_owned(), token: Some(token("carol")), ..bob })
+            .await;
+        let carol = Wallet::connect("carol", address).await;
+        carol.pay(pointer.resolve(&client).await.unwrap(), 100).await;
+        assert_eq!((debt(interledger, "carol").await, debt(interledger, "bob").await), (100, -182));
+        stop.cancel();
+    })
+    .await;
+}
+
 /// Returns whether the server answers a packet that is sent with a token.
 async fn is_answered(server: SocketAddr, token: &str) -> bool {
     let (links, pop) = (HttpLinks::new(LinkClient::new(b"").unwrap()), AccountId::new("pop"));
@@ -206,8 +243,8 @@ async fn opening_balances_are_counted_once() {
     within(async {
         let node = TestNode::start().await;
         let with = |receivable: u32, payable: u32| AccountParams {
-            opening_receivable: (receivable > 0).then(|| AttoFil::from_fil(receivable)),
-            opening_payable: (payable > 0).then(|| AttoFil::from_fil(payable)),
+            opening_receivable: (receivable > 0).then(|| AttoFil::from_fil(receivable).into()),
+            opening_payable: (payable > 0).then(|| AttoFil::from_fil(payable).into()),
             ..params("bob")
         };
         let steps = [
@@ -244,7 +281,15 @@ async fn changes_are_complete_or_do_not_happen() {
         assert_eq!(node.interledger.accounts().await.unwrap(), []);
         add(&node.interledger, &params("alice")).await;
         let other_scale = AccountParams { scale: Some(6), ..params("alice") };
-        assert!(node.interledger.add_accounts(vec![settings(&other_scale)]).await.is_err());
+        let limit = || "1 USD".parse().unwrap();
+        let other_asset = AccountParams { receivable: limit(), payable: limit(), ..params("alice") };
+        for other in [other_scale, other_asset] {
+            let error = node.interledger.add_accounts(vec![settings(&other)]).await.unwrap_err();
+            assert_eq!(
+                error.to_string(),
+                "the unit of account alice is 0.000000001 FIL, which cannot change"
+            );
+        }
     })
     .await;
 }
@@ -259,13 +304,19 @@ async fn limits_that_an_account_cannot_have_are_refused() {
         for (name, limit, message) in [
             ("bob", "0.5 FIL", None),
             ("bob", "0.001 FIL", Some("0.001 FIL is not a multiple of 0.01 FIL, the unit of the account")),
+            ("bob", "0", None),
+            ("bob", "1 USD", Some("the account is in FIL, but the amount is 1 USD")),
             ("carol", "18 FIL", None),
             ("carol", "20 FIL", Some("20 FIL is more than an account can have")),
             (&peer, "0.5 FIL", Some("this is the ID of this node")),
         ] {
-            let receivable: AttoFil = limit.parse().unwrap();
-            let params =
-                LimitParams { peer: name.to_owned(), receivable, payable: receivable, settlement: None };
+            let receivable: pop_units::AssetAmount = limit.parse().unwrap();
+            let params = LimitParams {
+                peer: name.to_owned(),
+                payable: receivable.clone(),
+                receivable,
+                settlement: None,
+            };
             let error = crate::api::interledger::set_limit(&node.interledger, params).await.err();
             let error = error.map(|error| (error.0.code, error.0.message));
             assert_eq!(

@@ -61,6 +61,7 @@ impl Api for Shared {
         accounts_add: pop_rpc::AddAccountsParams => pop_rpc::AccountsChange,
         accounts_remove: pop_rpc::AccountNameParams => pop_rpc::PeerAccount,
         accounts_withdraw: pop_rpc::AccountNameParams => pop_rpc::RequestedWithdrawal, limit: pop_rpc::LimitParams => pop_rpc::PeerAccount,
+        accounts_rate: pop_rpc::ExchangeRateParams => Vec<pop_rpc::ExchangeRateEntry>,
         quote: pop_rpc::QuoteParams => pop_rpc::PaymentQuote,
         route: pop_rpc::RouteParams => Vec<pop_rpc::PaymentRoute>,
         webhook_add: pop_rpc::WebhookParams => pop_rpc::WebhookEntry, webhook_list: NoParams => Vec<pop_rpc::WebhookEntry>,

@@ -3,6 +3,8 @@ use pop_ledger::MemoryLedger;
 use proptest::prelude::*;
 
 use super::payer::answer;
+use pop_ilp::Amount;
+
 use super::*;
 use crate::leases::{debt, terms};
 use crate::testing::{self, KillPlan, MemoryBackend, NodePair, TestClock, fulfillment};

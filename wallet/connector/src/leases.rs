@@ -111,7 +111,7 @@ struct Lease {
     number: u64,
     #[serde(rename = "l")]
     limits: DebtLimits,
-    /// The sum of all changes that the process has recorded.
+    /// The sum of all changes that the process has recorded. It wraps around, because only differences to it are used.
     #[serde(rename = "r")]
     recorded: i64,
     /// If the process has ended: the time until which its last packets can expire, in milliseconds after the
@@ -251,9 +251,7 @@ fn replace(ledger: &mut Transaction<'_>, renewal: &Renewal) -> Result<Renewed, R
     let payable = divide(|limits| limits.payable, -debt);
     let limits = DebtLimits { receivable: receivable.0, payable: payable.0 };
     let unleased = DebtLimits { receivable: receivable.1, payable: payable.1 };
-    let change = i64::try_from(renewal.change).ok();
-    let recorded = own.map_or(0, |own| own.recorded);
-    let recorded = change.and_then(|change| recorded.checked_add(change)).ok_or_else(too_large)?;
+    let recorded = own.map_or(0, |own| own.recorded).wrapping_add(wrap(renewal.change));
     forget_ended(&mut leases.leases);
     if leases.leases.len() >= MAX_LEASES {
         return Err(RenewError::TooManyLeases(account.clone()));
@@ -287,7 +285,7 @@ pub fn recover(
     let Some(lease) = leases.iter().find(|lease| lease.process == process) else {
         return Ok(Recovery { recorded: 0, disputed: total });
     };
-    let missing = total.saturating_sub(lease.recorded.into());
+    let missing = Debt::from(wrap(total).wrapping_sub(lease.recorded));
     let (lowest, highest) = (-Debt::from(lease.limits.payable.get()), lease.limits.receivable.get().into());
     let change = missing.clamp(lowest, highest);
     use_ended(ledger, account, lease, (change, DebtLimits::default()))?;
@@ -511,6 +509,11 @@ fn read_leases(ledger: &Transaction<'_>, account: &AccountId) -> Result<Leases, 
     Ok(ledger.read(&key(LEASES, account))?.unwrap_or_default())
 }
 
+/// Returns the lowest 64 bits of a debt.
+fn wrap(debt: Debt) -> i64 {
+    i64::from_le_bytes(*debt.to_le_bytes().first_chunk().expect("a debt has 128 bits"))
+}
+
 /// Returns the ledger key of a row that belongs to an account.
 fn key(kind: u8, account: &AccountId) -> Vec<u8> {
     [&[kind], account.as_str().as_bytes()].concat()
@@ -527,6 +530,38 @@ mod tests {
         let lease = Lease { process: u64::MAX, number, limits, recorded: i64::MIN, ended };
         let leases = Leases { last_transfer: u64::MAX, leases: vec![lease; MAX_LEASES] };
         assert!(serde_ipld_dagcbor::to_vec(&leases).unwrap().len() <= 4096);
+    }
+
+    #[test]
+    fn a_process_can_record_more_than_64_bits_can_count() {
+        // Five whole units of an account with 18 decimal places.
+        const CHANGE: Debt = 5_000_000_000_000_000_000;
+        let record = |ledger: &mut Transaction<'_>| {
+            let (account, limits) =
+                (AccountId::new("alice"), DebtLimits { receivable: Amount::MAX, payable: Amount::MAX });
+            let parallelism = NonZeroU32::MIN;
+            set_terms(ledger, &account, &AccountTerms { limits, currency: None, scale: 18, parallelism })?;
+            for number in 1..=5 {
+                let (none, account) = (DebtLimits::default(), account.clone());
+                let (reserved, in_progress, wanted) = (none, none, limits);
+                let renewal = Renewal {
+                    account,
+                    process: 1,
+                    number,
+                    change: CHANGE,
+                    reserved,
+                    wanted,
+                    in_progress,
+                    parallelism,
+                };
+                renew(ledger, &renewal)?;
+                change_debt(ledger, &renewal.account, -CHANGE, house_account())?;
+            }
+            recover(ledger, &account, 1, 5 * CHANGE + 7)
+        };
+        let ledger = pop_ledger::MemoryLedger::new();
+        let recovery = futures::executor::block_on(pop_ledger::LedgerDatabase::transact(&ledger, record));
+        assert_eq!(recovery.unwrap(), Recovery { recorded: 7, disputed: 0 });
     }
 
     #[test]

@@ -50,7 +50,7 @@ impl CleanMarker {
     /// Writes the CLEAN file durably. It tells that the store was closed normally.
     pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
         let mut out = serde_ipld_dagcbor::to_vec(self).map_err(io::Error::other)?;
-        out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
+        out.extend_from_slice(&crc_fast::crc32_iscsi(&out).to_le_bytes());
         replace_file(&dir.join(NAME), &out)
     }
 
@@ -67,7 +67,7 @@ impl CleanMarker {
         let Some((body, crc)) = bytes.len().checked_sub(4).and_then(|at| bytes.split_at_checked(at)) else {
             return Ok(None);
         };
-        if crc32c::crc32c(body) != u32_at(crc, 0) {
+        if crc_fast::crc32_iscsi(body) != u32_at(crc, 0) {
             return Ok(None);
         }
         let clean: Option<Self> = serde_ipld_dagcbor::from_slice(body).ok();

@@ -87,7 +87,7 @@ pub fn mend_segment(bytes: &mut [u8], seed: u32) {
 /// Corrects the checksum at the end of a fuzzed hint.
 pub fn mend_hint(bytes: &mut [u8]) {
     if let Some(end) = bytes.len().checked_sub(4) {
-        let crc = crc32c::crc32c(&bytes[..end]);
+        let crc = crc_fast::crc32_iscsi(&bytes[..end]);
         bytes[end..].copy_from_slice(&crc.to_le_bytes());
     }
 }
@@ -169,7 +169,7 @@ fn checksum(bytes: &[u8], at: usize, (rest, payload, end): (usize, usize, usize)
     covered.extend(&bytes[at..at + CRC.start]);
     covered.extend([0; 4]);
     covered.extend(&bytes[at + CRC.end..at + HEAD]);
-    crc32c::crc32c(covered.make_contiguous())
+    crc_fast::crc32_iscsi(covered.make_contiguous())
 }
 
 /// Returns true if a record can be accepted after a hole, because it is a block that matches its multihash.

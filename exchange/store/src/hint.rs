@@ -36,7 +36,7 @@ pub(crate) fn write_hint(dir: &Path, id: u32, len: u64, records: &[ScannedRecord
         out.extend_from_slice(&entry.seq.to_le_bytes());
         out.extend_from_slice(&entry.multihash);
     }
-    out.extend_from_slice(&crc32c::crc32c(&out).to_le_bytes());
+    out.extend_from_slice(&crc_fast::crc32_iscsi(&out).to_le_bytes());
     replace_file(&hint_path(dir, id), &out)
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn write_hint(dir: &Path, id: u32, len: u64, records: &[ScannedRecord
 pub(crate) fn read_hint(dir: &Path, id: u32, len: u64) -> Option<Vec<ScannedRecord>> {
     let bytes = fs::read(hint_path(dir, id)).ok()?;
     let (body, crc) = bytes.split_at_checked(bytes.len().checked_sub(4)?)?;
-    if crc32c::crc32c(body) != u32_at(crc, 0) || !body.starts_with(&MAGIC) || u64_at(body, 8) != len {
+    if crc_fast::crc32_iscsi(body) != u32_at(crc, 0) || !body.starts_with(&MAGIC) || u64_at(body, 8) != len {
         return None;
     }
     let count = to_usize(u64_at(body, 16));

@@ -22,6 +22,8 @@
 //! number is known only under the lock. A record that is moved to another segment keeps its number, so the numbers in a
 //! segment are not always ascending. Blocks are identified by multihash alone, so that one copy serves all codecs.
 
+use crc_fast::{CrcAlgorithm, Digest};
+
 use crate::bytes_at::{array_at, to_usize, u32_at, u64_at};
 
 /// The length of the fixed header.
@@ -64,12 +66,12 @@ pub(crate) struct NewRecord<'a> {
 impl<'a> NewRecord<'a> {
     /// Creates a record for a block. Computes the checksum of the payload.
     pub(crate) fn new_block(multihash: &'a [u8], payload: &'a [u8]) -> Self {
-        Self { kind: PUT, multihash, payload, payload_crc: crc32c::crc32c(payload) }
+        Self { kind: PUT, multihash, payload, payload_crc: crc_fast::crc32_iscsi(payload) }
     }
 
     /// Creates a record that marks a block as deleted.
     pub(crate) fn new_tombstone(multihash: &'a [u8]) -> Self {
-        Self { kind: TOMBSTONE, multihash, payload: &[], payload_crc: crc32c::crc32c(&[]) }
+        Self { kind: TOMBSTONE, multihash, payload: &[], payload_crc: crc_fast::crc32_iscsi(&[]) }
     }
 
     /// Returns true if the record contains a block.
@@ -105,11 +107,19 @@ impl<'a> NewRecord<'a> {
         head.extend_from_slice(&seq.to_le_bytes());
         head.extend_from_slice(inline);
         head.resize(HEADER_LEN, 0);
-        let crc = crc32c::crc32c_append(crc32c::crc32c_append(self.payload_crc, rest), &head);
+        let crc = record_checksum(self.payload_crc, rest, &head);
         head.splice(12..16, crc.to_le_bytes());
         head.extend_from_slice(rest);
         head
     }
+}
+
+/// Continues the CRC-32C of a record's payload with the rest of its multihash and its header.
+fn record_checksum(payload_crc: u32, rest: &[u8], head: &[u8]) -> u32 {
+    let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!payload_crc));
+    digest.update(rest);
+    digest.update(head);
+    u32::try_from(digest.finalize()).expect("the checksum has 32 bits")
 }
 
 /// The decoded header of a record in a segment.
@@ -170,7 +180,7 @@ impl RecordHeader {
         let (rest, payload) = self.split_body(body)?;
         let mut head = self.raw;
         head.get_mut(12..16)?.fill(0);
-        let crc = crc32c::crc32c_append(crc32c::crc32c_append(crc32c::crc32c(payload), rest), &head);
+        let crc = record_checksum(crc_fast::crc32_iscsi(payload), rest, &head);
         (crc == self.crc).then(|| (self.multihash(rest), payload))
     }
 
@@ -225,7 +235,7 @@ mod tests {
         covered.extend_from_slice(&bytes[..12]);
         covered.extend_from_slice(&[0; 4]);
         covered.extend_from_slice(&bytes[16..64]);
-        assert_eq!(u32_at(&bytes, 12), crc32c::crc32c(&covered));
+        assert_eq!(u32_at(&bytes, 12), crc_fast::crc32_iscsi(&covered));
     }
 
     proptest! {

@@ -188,7 +188,7 @@ impl KeyValueStore {
         self.sync()?;
         let mut marker = MARKER_MAGIC.to_vec();
         marker.extend_from_slice(&generation);
-        marker.extend_from_slice(&crc32c::crc32c(&marker).to_le_bytes());
+        marker.extend_from_slice(&crc_fast::crc32_iscsi(&marker).to_le_bytes());
         let dir = &self.inner.dir;
         let write = || {
             sync_dir(dir)?;
@@ -361,7 +361,7 @@ fn read_marker(dir: &Path) -> Result<Option<u64>, KeyValueError> {
     };
     let is_valid = bytes.len() == 20
         && bytes.starts_with(MARKER_MAGIC)
-        && bytes.get(..16).is_some_and(|body| crc32c::crc32c(body) == u32_at(&bytes, 16));
+        && bytes.get(..16).is_some_and(|body| crc_fast::crc32_iscsi(body) == u32_at(&bytes, 16));
     if is_valid {
         Ok(Some(u64_at(&bytes, 8)))
     } else {

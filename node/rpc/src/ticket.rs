@@ -175,7 +175,7 @@ fn encode(version: char, body: &[u8]) -> Result<String, TicketTooLong> {
     let length = u16::try_from(body.len()).ok().filter(|_| body.len() <= MAX_BODY);
     let length = length.ok_or(TicketTooLong(body.len()))?;
     let mut bytes = [&length.to_be_bytes(), body].concat();
-    bytes.extend(crc32c::crc32c(&bytes).to_be_bytes());
+    bytes.extend(crc_fast::crc32_iscsi(&bytes).to_be_bytes());
     Ok(format!("{PREFIX}{version}{}", BASE32_NOPAD.encode(&bytes)).to_ascii_lowercase())
 }
 
@@ -212,7 +212,7 @@ fn decode(text: &str) -> Result<(char, Vec<u8>), ParseTicketError> {
     // Any further characters are not part of the ticket.
     let bytes = decode(digits.get(..whole).ok_or_else(|| incomplete(whole))?)?;
     let (signed, checksum) = bytes.split_at(bytes.len().saturating_sub(CHECKSUM));
-    match crc32c::crc32c(signed).to_be_bytes() == checksum {
+    match crc_fast::crc32_iscsi(signed).to_be_bytes() == checksum {
         true => Ok((version, signed[LENGTH..].to_vec())),
         false => Err(ParseTicketError::Checksum),
     }

@@ -37,6 +37,12 @@ pub trait BlockSource {
         }))
     }
 
+    /// Returns the same as [`Self::read_range`] if that needs no wait for a disk, and otherwise `None`. Async tasks may call
+    /// it.
+    fn try_read_range(&self, _cid: &Cid, _range: Range<u64>) -> Option<Buf> {
+        None
+    }
+
     /// Returns true if the source has the block. Override this if there is a cheaper way than reading the block.
     ///
     /// # Errors
@@ -93,6 +99,10 @@ impl<S: BlockSource + ?Sized> BlockSource for &S {
         (**self).read_range(cid, range)
     }
 
+    fn try_read_range(&self, cid: &Cid, range: Range<u64>) -> Option<Buf> {
+        (**self).try_read_range(cid, range)
+    }
+
     fn has(&self, cid: &Cid) -> Result<bool, SourceError> {
         (**self).has(cid)
     }
@@ -105,6 +115,10 @@ impl<S: BlockSource + ?Sized> BlockSource for Arc<S> {
 
     fn read_range(&self, cid: &Cid, range: Range<u64>) -> Result<Option<Buf>, SourceError> {
         (**self).read_range(cid, range)
+    }
+
+    fn try_read_range(&self, cid: &Cid, range: Range<u64>) -> Option<Buf> {
+        (**self).try_read_range(cid, range)
     }
 
     fn has(&self, cid: &Cid) -> Result<bool, SourceError> {

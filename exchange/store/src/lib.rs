@@ -38,6 +38,7 @@ mod log;
 mod names;
 mod open;
 mod reachable;
+mod read_part;
 mod recent_records;
 mod record;
 mod refs;

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -185,25 +184,6 @@ impl SegmentLog {
         let start = record::payload_offset(multihash.len());
         let end = start.saturating_add(ByteCount::new(entry.len.into()).as_usize());
         Ok(Some(Buf::from(bytes).slice(start..end)))
-    }
-
-    /// Reads the bytes of a block that are in `range`. Checks the header of the record, but not its checksum.
-    pub(crate) fn read_part(
-        &self,
-        entry: &BlockLocation,
-        multihash: &[u8],
-        range: &Range<u64>,
-    ) -> Result<Option<Buf>, Error> {
-        let Some(segment) = self.table.load().get(&entry.segment).cloned() else { return Ok(None) };
-        let head = u64::try_from(record::payload_offset(multihash.len())).unwrap_or(u64::MAX);
-        let [start, end] = [range.start, range.end].map(|at| head.saturating_add(at.min(entry.len.into())));
-        let record = (entry.offset, record::record_len(multihash.len(), entry.len));
-        let read = segment.read_stable_part(record, head, start..end.max(start));
-        let Some((head, part)) = read.map_err(Error::io_error("reading a block"))? else { return Ok(None) };
-        let rest = head.get(HEADER_LEN..).unwrap_or_default();
-        let header =
-            RecordHeader::parse(&head).filter(|header| header.is_block_record(multihash, entry.len, rest));
-        Ok(header.map(|_| Buf::from(part)))
     }
 
     /// Appends a record. After an error the log is unchanged and can still be used.

@@ -25,6 +25,7 @@ use crate::index::{BlockLocation, Index};
 use crate::log::{SegmentLog, SegmentTable};
 use crate::names;
 use crate::reachable::{BlockKey, BlockLookup, ReachableBlocks};
+use crate::read_part::RecentLocations;
 use crate::record::{self, PUT};
 use crate::refs;
 use crate::reservation::SizeLimits;
@@ -94,6 +95,7 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
         log,
         stagings,
         committing: Mutex::default(),
+        recent_locations: RecentLocations::default(),
         eviction_guards: GuardCounts::default(),
         expected_size: 0.into(),
         cache: Mutex::new(cache),

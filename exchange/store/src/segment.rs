@@ -33,6 +33,14 @@ pub(crate) struct Segment {
     excluded: AtomicBool,
 }
 
+/// Whether a read may wait for the disk.
+#[derive(Clone, Copy)]
+pub(crate) enum ReadMode {
+    Blocking,
+    /// The read fails unless all bytes are in the page cache.
+    CachedOnly,
+}
+
 /// The number of appended bytes after which write-back is started: often enough that little is left for the final sync,
 /// and rarely enough that the cost is negligible.
 const WRITE_BACK: u64 = 8 << 20;
@@ -179,6 +187,21 @@ impl Segment {
         Ok(())
     }
 
+    /// Reads `len` bytes at `offset` from the page cache. Fails if some are not there, or if the system cannot tell.
+    fn read_cached(&self, offset: u64, len: u64) -> io::Result<Vec<u8>> {
+        #[cfg(target_os = "linux")]
+        {
+            let mut bytes = vec![0; to_usize(len)];
+            let slices = &mut [io::IoSliceMut::new(&mut bytes)];
+            if rustix::io::preadv2(&self.file, slices, offset, rustix::io::ReadWriteFlags::NOWAIT)?
+                == bytes.len()
+            {
+                return Ok(bytes);
+            }
+        }
+        Err(io::ErrorKind::WouldBlock.into())
+    }
+
     /// Reads a range of a segment that another thread may truncate at the same time. Returns `None` if the range is not
     /// completely inside the segment, or if the bytes may be from both before and after a truncation.
     pub(crate) fn read_stable(&self, offset: u64, len: u64) -> io::Result<Option<Vec<u8>>> {
@@ -192,11 +215,16 @@ impl Segment {
         (offset, len): (u64, u64),
         head: u64,
         part: Range<u64>,
+        mode: ReadMode,
     ) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
+        let read = |offset, len| match mode {
+            ReadMode::Blocking => self.read(offset, len),
+            ReadMode::CachedOnly => self.read_cached(offset, len),
+        };
         self.read_consistent((offset, len), || {
-            let head = self.read(offset, head.min(len))?;
+            let head = read(offset, head.min(len))?;
             let end = part.end.min(len);
-            let part = self.read(offset.saturating_add(part.start), end.saturating_sub(part.start))?;
+            let part = read(offset.saturating_add(part.start), end.saturating_sub(part.start))?;
             Ok((head, part))
         })
     }

@@ -22,6 +22,7 @@ use crate::log::SegmentLog;
 use crate::names::{self, Names};
 use crate::open::{self, OpenReport};
 use crate::reachable::{self, BlockLookup};
+use crate::read_part::RecentLocations;
 use crate::refs::{self, PreviousRef, Ref, RefMeta};
 use crate::staging::{Staging, StagingState};
 use crate::state::{Batch, KeyValueStore};
@@ -74,6 +75,7 @@ pub(crate) struct StoreInner {
     pub(crate) expected_size: AtomicU64,
     pub(crate) cache: Mutex<CacheState>,
     pub(crate) index: Index,
+    pub(crate) recent_locations: RecentLocations,
     pub(crate) state: KeyValueStore,
     pub(crate) report: OpenReport,
     pub(crate) closed: AtomicBool,
@@ -298,6 +300,11 @@ impl BlockSource for Store {
         self.inner.read_part(cid, &range, |_, entry| entry.refs > 0).map_err(SourceError::new)
     }
 
+    /// Returns a part of a block from the page cache, if a part of the same block was recently read.
+    fn try_read_range(&self, cid: &Cid, range: Range<u64>) -> Option<Buf> {
+        self.inner.try_read_part(cid, &range)
+    }
+
     fn has(&self, cid: &Cid) -> Result<bool, SourceError> {
         Self::has(self, cid).map_err(SourceError::new)
     }
@@ -341,17 +348,6 @@ impl StoreInner {
         self.read_key(&reachable::block_key(cid), verify, admit)
     }
 
-    /// Reads a range of a block if `admit` returns true for its location.
-    pub(crate) fn read_part(
-        &self,
-        cid: &Cid,
-        range: &Range<u64>,
-        admit: impl Fn(&[u8], &BlockLocation) -> bool,
-    ) -> Result<Option<Buf>, Error> {
-        let key = reachable::block_key(cid);
-        self.read_located(&key, admit, |entry| self.log.read_part(entry, &key, range))
-    }
-
     /// Reads a block by its key if `admit` returns true for its location. If `verify` is true, a checksum mismatch is
     /// an error.
     fn read_key(
@@ -365,7 +361,7 @@ impl StoreInner {
 
     /// Looks up the location of a block and calls `read` with it, if `admit` returns true for it. Retries if the block
     /// was moved in the meantime.
-    fn read_located(
+    pub(crate) fn read_located(
         &self,
         key: &[u8],
         admit: impl Fn(&[u8], &BlockLocation) -> bool,

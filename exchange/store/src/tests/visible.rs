@@ -23,6 +23,23 @@ fn committed_blocks_are_readable_and_their_ref_is_listed() {
 }
 
 #[test]
+fn parts_are_read_without_waiting_only_while_their_block_is_visible() {
+    let repo = tempfile::tempdir().unwrap();
+    let store = open(repo.path());
+    let a = leaf(1, 100);
+    commit(&store, &[&a]);
+    assert_eq!(store.try_read_range(a.cid(), 4..20), None, "the location is unknown");
+    assert_eq!(store.read_range(a.cid(), 0..4).unwrap(), Some(a.data().slice(..4)));
+    // Some file systems cannot read without waiting.
+    assert!(store.try_read_range(a.cid(), 4..20).is_none_or(|part| part == a.data().slice(4..20)));
+    // The record stays where it is, because a staging area needs it.
+    let staging = store.stage("other").unwrap();
+    put(&staging, &[&a]);
+    store.remove(a.cid()).unwrap();
+    assert_eq!(store.try_read_range(a.cid(), 4..20), None);
+}
+
+#[test]
 fn blocks_are_found_by_multihash_regardless_of_the_codec() {
     let repo = tempfile::tempdir().unwrap();
     let store = open(repo.path());

@@ -49,8 +49,8 @@ impl<'a> RequestBlocks<'a> {
         Self { reader, source: Some(source), uses_cache: false, is_cancelled: None, quota }
     }
 
-    /// Creates a source that contains only the cached blocks.
-    pub(super) const fn from_cache(reader: &'a ContentReader) -> Self {
+    /// Creates a source that contains only the cached blocks, and the parts of blocks that can be read without waiting.
+    pub(crate) const fn from_cache(reader: &'a ContentReader) -> Self {
         let quota = Cell::new((MAX_BLOCKS, MAX_BYTES));
         Self { reader, source: None, uses_cache: true, is_cancelled: None, quota }
     }
@@ -68,6 +68,11 @@ impl<'a> RequestBlocks<'a> {
     /// Returns the gateway's shared state.
     pub(crate) fn state(&self) -> &'a GatewayState {
         self.reader.state()
+    }
+
+    /// Returns whether the job runs on a thread that may block.
+    pub(crate) const fn may_block(&self) -> bool {
+        self.source.is_some()
     }
 
     /// Protects the content from eviction for as long as the request's [`ContentReader`] lives. Blocks the
@@ -146,8 +151,11 @@ impl BlockSource for RequestBlocks<'_> {
 
     fn read_range(&self, cid: &Cid, range: Range<u64>) -> Result<Option<Buf>, SourceError> {
         self.check_access(cid)?;
-        let Some(source) = self.source else { return Ok(None) };
-        Ok(self.count_read(source.read_range(cid, range)?))
+        let part = match self.source {
+            Some(source) => source.read_range(cid, range)?,
+            None => self.state().content.blocks().try_read_range(cid, range),
+        };
+        Ok(self.count_read(part))
     }
 
     fn has(&self, cid: &Cid) -> Result<bool, SourceError> {

@@ -289,6 +289,15 @@ impl ReadJob {
         reader: ContentReader,
         mut source: Box<dyn BodySource>,
     ) -> Result<ReadResult, HttpError> {
+        // Sending the job of a short response to another thread takes longer than reading it from the page cache.
+        if !self.protects_content {
+            let mut source_slot = Some(source);
+            source = match self.fill(&mut source_slot, &RequestBlocks::from_cache(&reader)) {
+                Ok(result) => return Ok(result),
+                Err(ReadError::Failed(error)) => return Err(error),
+                Err(ReadError::Missing(_)) => source_slot.ok_or_else(repeated_job_error)?,
+            };
+        }
         loop {
             let (job, mut source_slot) = (self.clone(), Some(source));
             let result = reader.read(move |blocks| job.fill(&mut source_slot, blocks)).await?;

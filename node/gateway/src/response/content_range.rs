@@ -10,6 +10,9 @@ use crate::request::conditional;
 use crate::request::content_request::ContentRequest;
 use crate::request::range::{self, RequestedRange};
 
+/// The number of headers that a response with content has in the end. Without space for them, the map would grow twice.
+const HEADERS: usize = 24;
+
 /// The byte range of a representation that is sent in a response.
 pub(super) struct ContentRange {
     pub(super) range: Range<u64>,
@@ -40,6 +43,7 @@ impl ContentRange {
         let mut response = Response::new(content);
         let length = self.range.end.saturating_sub(self.range.start);
         let headers = response.headers_mut();
+        headers.reserve(HEADERS);
         headers.insert(header::CONTENT_LENGTH, HeaderValue::from(length));
         headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
         if self.is_part {

@@ -203,6 +203,9 @@ impl FileCursor<'_> {
         if let Some(data) = identity_data(cid) {
             return Ok(Buf::copy_from_slice(data));
         }
+        if !self.blocks.may_block() {
+            return Err(ReadError::Missing(*cid));
+        }
         if !self.is_reserved && self.unreserved_lock.is_none() {
             self.unreserved_lock = Some(self.blocks.state().cache.lock_unreserved_block(cid));
         }

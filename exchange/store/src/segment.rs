@@ -325,6 +325,8 @@ impl Segment {
 
     /// Makes all data that was appended to the segment so far durable.
     pub(crate) fn sync(&self) -> io::Result<()> {
+        // These pages become clean, so starting their write-back later would drop them from the cache.
+        self.write_back_begun.fetch_max(self.len().next_multiple_of(PAGE), Ordering::Relaxed);
         self.file.sync_data()
     }
 

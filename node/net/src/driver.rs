@@ -222,6 +222,7 @@ impl Driver {
         match command {
             NetCommand::Dial { address, reply } => self.dial(address, reply),
             NetCommand::Connect { peer, addresses, reply } => self.connect(peer, addresses, reply),
+            NetCommand::DialTcp { peer, reply } => self.dial_tcp(peer, reply),
             NetCommand::Disconnect { peer, reply } => {
                 let _ = self.swarm.disconnect_peer_id(peer);
                 let _ = reply.send(());

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use libp2p::{Multiaddr, PeerId, StreamProtocol};
 use pop_limiter::Shaper;
+use pop_units::ByteCount;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::access::{AccessDenied, AccessLists};
@@ -26,6 +27,11 @@ pub(super) const PING_SIZE: usize = 32;
 
 /// Maximum number of providers to which one search connects.
 pub(super) const MAX_FOUND: usize = 16;
+
+/// The size from which a transfer is worth a TCP connection: QUIC needs about a tenth of a second for it on one machine.
+const LARGE_TRANSFER: ByteCount = ByteCount::new(32 << 20);
+/// How long a large transfer waits for a TCP connection. A firewall may drop the packets.
+const TCP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The peer or address to ping.
 #[derive(Debug, Clone)]
@@ -52,6 +58,7 @@ impl From<Multiaddr> for PingTarget {
 pub(super) enum NetCommand {
     Dial { address: Multiaddr, reply: oneshot::Sender<Result<PeerId, DialError>> },
     Connect { peer: PeerId, addresses: Vec<Multiaddr>, reply: oneshot::Sender<Result<PeerId, DialError>> },
+    DialTcp { peer: PeerId, reply: oneshot::Sender<Result<PeerId, DialError>> },
     Disconnect { peer: PeerId, reply: oneshot::Sender<()> },
     Publish { topic: String, data: Vec<u8>, reply: oneshot::Sender<Result<usize, PublishError>> },
     Report { id: MessageId, source: PeerId, acceptance: ValidationResult },
@@ -177,6 +184,22 @@ impl NetHandle {
     /// Fails if the configured timeouts for dialling and opening expire. Dropping the future resets the stream.
     pub async fn open_stream(&self, peer: PeerId, protocol: &str) -> Result<Stream, OpenError> {
         self.send_command(|reply| NetCommand::Open { peer, protocol: protocol.to_owned(), reply }).await?
+    }
+
+    /// Opens a stream like [`Self::open_stream`] for a transfer of `size`. If the transfer is large, and the peer is near and
+    /// connected only over QUIC, first tries to connect over TCP, which is several times as fast.
+    pub async fn open_transfer(
+        &self,
+        peer: PeerId,
+        protocol: &str,
+        size: ByteCount,
+    ) -> Result<Stream, OpenError> {
+        if size >= LARGE_TRANSFER {
+            let dialled = self.send_command(|reply| NetCommand::DialTcp { peer, reply });
+            // After a failure, the existing connection is used.
+            let _ = tokio::time::timeout(TCP_TIMEOUT, dialled).await;
+        }
+        self.open_stream(peer, protocol).await
     }
 
     /// Measures the round-trip time to a peer, dialling it first if necessary. Cancel safe.

@@ -11,7 +11,7 @@ use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId, StreamProtocol, relay};
 
-use super::address::{is_link_local, is_loopback, is_unspecified};
+use super::address::{TransportKind, ip_address, is_link_local, is_loopback, is_unspecified};
 use super::bootstrap::peer_id_of;
 use super::driver::EARLIER_CHECK_TIMEOUT;
 use super::process_start::ProcessStart;
@@ -37,6 +37,10 @@ const SETTLE: Duration = Duration::from_secs(2);
 /// How long a connection is kept even if it is redundant: until it is known whether the earlier ones still work. The peer may
 /// have changed its network.
 const MIN_AGE: Duration = EARLIER_CHECK_TIMEOUT.saturating_add(SETTLE);
+
+/// The round-trip time above which a peer is not dialled over TCP for a large transfer. The handshakes would take long, and the
+/// distance limits the speed more than the processor does.
+const FAR: Duration = Duration::from_millis(80);
 
 /// A connection to a peer, with its address and latency.
 pub(super) struct PeerConnection {
@@ -74,6 +78,8 @@ pub(super) struct ConnectedPeer {
     pub(super) connections: Vec<PeerConnection>,
     /// Whether one of its connections led through a relay, so that hole punching may leave several.
     was_relayed: bool,
+    /// Whether it was dialled over TCP for a large transfer, without a connection so far.
+    has_tried_tcp: bool,
     /// Whether it relays connections.
     pub(super) is_relay: bool,
     /// Its listen addresses.
@@ -92,6 +98,7 @@ impl ConnectedPeer {
         Self {
             connections: Vec::new(),
             was_relayed: false,
+            has_tried_tcp: false,
             is_relay: false,
             listen_addresses: Vec::new(),
             agent: None,
@@ -117,6 +124,7 @@ impl ConnectedPeer {
     /// Adds a new connection to this peer.
     pub(super) fn add_connection(&mut self, connection: PeerConnection) {
         self.was_relayed |= connection.is_relayed;
+        self.has_tried_tcp &= !is_tcp(&connection.remote);
         self.connections.push(connection);
     }
 
@@ -140,6 +148,25 @@ impl ConnectedPeer {
     /// Returns the oldest connection to this peer that does not lead through a relay.
     pub(super) fn direct_connection(&self) -> Option<&PeerConnection> {
         self.connections.iter().find(|connection| !connection.is_relayed)
+    }
+
+    /// Returns the address at which to dial this peer over TCP for a large transfer, and remembers the attempt. Returns `None`
+    /// if it has another direct connection than QUIC, is far away or behind a NAT, or if an earlier attempt has failed.
+    pub(super) fn take_tcp_address(&mut self) -> Option<Multiaddr> {
+        let is_quic =
+            |known: &PeerConnection| TransportKind::of_connection(&[&known.remote]) == TransportKind::Quic;
+        let is_far = self.latency.is_some_and(|latency| latency > FAR);
+        if self.has_tried_tcp || self.was_relayed || is_far || !self.connections.iter().all(is_quic) {
+            return None;
+        }
+        // Only the same host, so that a peer cannot make this node connect to others.
+        let host = ip_address(&self.direct_connection()?.remote)?;
+        let is_wanted = |address: &&Multiaddr| is_tcp(address) && ip_address(address) == Some(host);
+        let listening = self.listen_addresses.iter().find(is_wanted)?;
+        let address =
+            Multiaddr::from(host).with(listening.iter().find(|part| matches!(part, Protocol::Tcp(_)))?);
+        self.has_tried_tcp = true;
+        Some(address)
     }
 
     /// Returns the connections that are no longer needed after hole punching: relayed ones, and all direct ones except
@@ -180,6 +207,11 @@ impl ConnectedPeer {
         }
         addresses
     }
+}
+
+/// Returns whether an address is for a direct TCP connection.
+fn is_tcp(address: &Multiaddr) -> bool {
+    TransportKind::of_connection(&[address]) == TransportKind::Tcp
 }
 
 /// Connected peers by peer ID.

@@ -17,6 +17,7 @@ mod muxers;
 mod relays;
 mod requests;
 mod traffic;
+mod transports;
 mod web_sockets;
 
 const TCP: &str = "/ip4/127.0.0.1/tcp/0";

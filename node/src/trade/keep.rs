@@ -253,7 +253,8 @@ async fn pull_copy(
         .map_err(|e| e.to_string())?
         .map_err(|e| e.to_string())?;
     if missing.walk.want().is_some() {
-        let stream = shared.net.open_stream(peer, TRANSFER).await.map_err(|e| e.to_string())?;
+        let stream =
+            shared.net.open_transfer(peer, TRANSFER, request.size).await.map_err(|e| e.to_string())?;
         let expected = missing.held.runs().next().is_none().then_some(request.size);
         let label = DealLabel::receive(root, peer, &stream, expected);
         let purchase = PurchaseParams {

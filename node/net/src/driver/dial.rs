@@ -10,6 +10,7 @@ use super::Driver;
 use crate::address::needs_listen_port;
 use crate::bootstrap::{Index, peer_id_of};
 use crate::error::DialError;
+use crate::peers::ConnectedPeer;
 
 /// The reason for a connection attempt, and the receiver of its result.
 pub(super) enum DialPurpose {
@@ -81,6 +82,16 @@ impl Driver {
             return;
         }
         self.start_dial(self.peer_dial_options(peer, addresses), DialPurpose::Command(reply));
+    }
+
+    /// Dials a connected peer over TCP as well, if that is faster for a large transfer. The result is sent to `reply`.
+    pub(super) fn dial_tcp(&mut self, peer: PeerId, reply: oneshot::Sender<Result<PeerId, DialError>>) {
+        let Some(address) = self.peers.get_mut(&peer).and_then(ConnectedPeer::take_tcp_address) else {
+            let _ = reply.send(Ok(peer));
+            return;
+        };
+        let options = DialOpts::peer_id(peer).condition(PeerCondition::Always).addresses(vec![address]);
+        self.start_dial(options.allocate_new_port().build(), DialPurpose::Command(reply));
     }
 
     /// Returns the libp2p options for dialling a peer at the given and all other known addresses.

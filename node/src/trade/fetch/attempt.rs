@@ -175,7 +175,7 @@ impl RunningRetrieval<'_> {
         let spending = self.reserve_spending(&plan)?;
         let deal = DealId::new(rand::random());
         // This comes before money is deposited, because a payment channel to an unreachable provider would be useless.
-        let mut stream = open_stream(shared, offer.provider).await?;
+        let mut stream = open_stream(shared, offer.provider, size).await?;
         let _priority = shared.net.prioritize(offer.provider);
         let begun = Instant::now();
         let need = cost.checked_add(self.rounding_reserve(&missing)).unwrap_or(cost);
@@ -189,7 +189,7 @@ impl RunningRetrieval<'_> {
         spending.release_unused_fees();
         self.report_progress(self.stored, None);
         if begun.elapsed() > STREAM_LIFETIME {
-            stream = match open_stream(shared, offer.provider).await {
+            stream = match open_stream(shared, offer.provider, size).await {
                 Ok(stream) => stream,
                 Err(error) => return Ok((DealTotals::from_fees(spending.paid_fees()), Err(error))),
             };
@@ -233,8 +233,8 @@ impl RunningRetrieval<'_> {
     }
 }
 
-/// Opens a substream to a provider for a deal.
-async fn open_stream(shared: &TradeState, provider: PeerId) -> Result<Stream, DealError> {
-    let stream = shared.net.open_stream(provider, TRANSFER).await;
+/// Opens a substream to a provider for a deal of this size.
+async fn open_stream(shared: &TradeState, provider: PeerId, size: ByteCount) -> Result<Stream, DealError> {
+    let stream = shared.net.open_transfer(provider, TRANSFER, size).await;
     stream.map_err(|e| DealError::Unreachable(e.to_string()))
 }

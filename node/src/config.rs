@@ -34,8 +34,8 @@ pub use file::{WriteError, add_in_file, remove_in_file, set_in_file, write_templ
 pub use layer::{ConfigEntry, ConfigError, Origin};
 pub use network::Network;
 pub use setting::{
-    AccessLogFormat, ChainChoice, FetchChoice, LogFormat, LogLevel, Percent, SellChoice, ServeChoice,
-    SwitchChoice,
+    AccessLogFormat, ChainChoice, EncryptionChoice, FetchChoice, LogFormat, LogLevel, Percent, SellChoice,
+    ServeChoice, SwitchChoice,
 };
 
 use layer::Layers;
@@ -125,6 +125,8 @@ settings! {
     upnp: SwitchChoice = "auto";
     /// Whether to find nodes in the local network with mDNS: auto (in private networks, except in Kubernetes), on or off.
     mdns: SwitchChoice = "auto";
+    /// Encryption that this node proposes first on TCP: tls, or noise, which is slower. It accepts both.
+    encryption: EncryptionChoice = "tls";
     /// Regions in which this node answers queries for content.
     regions: Vec<Region> = "Global";
     /// Maximum disk space for blocks.

@@ -78,6 +78,7 @@ fn setting_flag(row: &'static SettingInfo) -> Arg {
         | "gateway_requests"
         | "gateway_requests_per_address"
         | "gateway_rate" => "NUMBER",
+        "encryption" => "tls|noise",
         "eviction" => "POLICY",
         "log_level" => "LEVEL",
         "price_rate" => "RATE",

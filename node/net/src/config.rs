@@ -41,6 +41,8 @@ pub struct NetConfig {
     pub upnp: FeatureMode,
     /// Whether to find other nodes in the local network with mDNS. If automatic, only in private networks.
     pub mdns: FeatureMode,
+    /// The encryption that this node proposes first when it dials. It accepts both.
+    pub encryption: Encryption,
     /// The file in which connected peers are remembered for the next start.
     pub peers_file: Option<PathBuf>,
     /// The agent string.
@@ -69,6 +71,7 @@ impl NetConfig {
             nat: FeatureMode::Auto,
             upnp: FeatureMode::Off,
             mdns: FeatureMode::Off,
+            encryption: Encryption::Tls,
             peers_file: None,
             agent: concat!("pop/", env!("CARGO_PKG_VERSION")).to_owned(),
             limits: Limits::default(),
@@ -76,6 +79,15 @@ impl NetConfig {
             overload: Overload::default(),
         }
     }
+}
+
+/// The encryption of connections other than QUIC, which always uses TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Encryption {
+    /// TLS 1.3. With AES, it is several times as fast as Noise.
+    Tls,
+    /// Noise, which always uses ChaCha20. All implementations of libp2p support it.
+    Noise,
 }
 
 /// Whether a network feature is on, off, or enabled automatically.

@@ -387,7 +387,7 @@ fn build_swarm(
     let streams = streams::StreamsBehaviour::new(protocols.into(), timeouts, counters, shaper);
     let (relayed, relay_client) = relay::client::new(config.keypair.public().to_peer_id());
     let behaviour = Behaviour::new(config, streams, relay_client)?;
-    let transport = transport::build_transport(&config.keypair, dial, relayed, accepted)?;
+    let transport = transport::build_transport(config, relayed, accepted)?;
     let settings = swarm::Config::with_executor(executor)
         .with_idle_connection_timeout(config.limits.idle)
         .with_dial_concurrency_factor(DIAL_CONCURRENCY)

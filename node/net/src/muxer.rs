@@ -1,49 +1,50 @@
-//! Yamux with frames of 256 KiB and a limited receive window.
+//! The stream multiplexer for TCP, WebSocket and relayed connections. Its protocol is
+//! [yamux](https://github.com/libp2p/specs/blob/master/yamux/README.md).
 //!
-//! libp2p's own yamux adapter uses frames of 16 KiB and windows of up to 1 GiB for each connection. This one uses the
-//! same protocol, `/yamux/1.0.0`. When the stream limit is reached, opening another stream waits instead of closing the
-//! connection.
+//! It differs from libp2p's implementation in these ways:
+//!
+//! - While the socket has space, the task of a stream writes to it directly, without a copy and without another task.
+//! - Frames have up to 256 KiB instead of 16 KiB, and large receive buffers are used again.
+//! - It continues to read while it cannot write, so two busy peers cannot block each other (libp2p/rust-libp2p#5410).
+//! - At the limit of streams, opening another one waits, and those of the peer are reset. The connection stays open.
+//!
+//! [`Session`] is the state of the protocol, [`FrameSocket`] reads and writes frames, and [`MuxedStream`] is one stream.
 
-mod abortable_stream;
+mod header;
+mod session;
+mod socket;
+mod stream;
+mod window;
 
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::{Ready, ready};
-use std::iter;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::task::{Context, Poll, Waker, ready as ready_or_return};
+use std::task::{Context, Poll, Wake, Waker, ready as ready_or_return};
 use std::time::Duration;
+use std::{io, iter};
 
 use futures::task::AtomicWaker;
 use futures::{AsyncRead, AsyncWrite};
+use libp2p::core::Endpoint;
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent};
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade, UpgradeInfo};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Sleep, sleep};
-use tokio_util::sync::{CancellationToken, DropGuard};
-use yamux::{Connection, ConnectionError, Mode};
 
-use super::permit_stream::PermitStream;
-use super::read_ahead::ReadAhead;
-
-use self::abortable_stream::AbortableStream;
+use self::session::Session;
+use self::socket::FrameSocket;
+use self::stream::MuxedStream;
 
 /// Maximum payload of a frame in bytes. In benchmarks, a third faster than 16 KiB, and as fast as larger frames.
 pub(super) const FRAME_SIZE: usize = 256 * 1024;
 
-/// Total receive window of a connection in bytes: over twice what 500 MiB/s need with a round-trip time of 100 ms.
-const RECEIVE_WINDOW: usize = 128 * 1024 * 1024;
+/// The number of bytes by which the windows of the busy streams of a direct connection can grow together: what 300 MiB/s need
+/// with a round-trip time of 100 ms.
+const WINDOW_GROWTH: usize = 32 * 1024 * 1024;
 
-/// Maximum number of streams of a connection, as yamux requires a window of 256 KiB for each. If a peer opens more,
-/// yamux closes the connection.
-const MAX_STREAMS: usize = RECEIVE_WINDOW / (256 * 1024);
-
-/// Maximum number of streams that this side opens. If the peer has the same limit, the total is below [`MAX_STREAMS`].
+/// Maximum number of streams that this side opens.
 pub(super) const MAX_OUTBOUND: usize = 192;
-
-/// Maximum number of inbound streams that wait to be accepted. Peers with the same limits cannot exceed it.
-const MAX_PENDING: usize = 256;
 
 /// The time for sending what is left when a connection is closed. Without a limit, a dead connection with unsent data would
 /// count as connected for minutes, and the peer would not be dialled again.
@@ -51,30 +52,56 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The connection upgrade that starts the stream multiplexer on an encrypted socket.
 #[derive(Debug, Clone)]
-pub(super) struct MuxerConfig(yamux::Config);
+pub(super) struct MuxerConfig {
+    /// The number of bytes by which the receive windows of all streams can grow together.
+    window_growth: usize,
+}
 
-impl Default for MuxerConfig {
-    fn default() -> Self {
-        let mut config = yamux::Config::default();
-        // The order matters: yamux checks the window against the number of streams on each call.
-        config.set_max_num_streams(MAX_STREAMS);
-        config.set_max_connection_receive_window(Some(RECEIVE_WINDOW));
-        config.set_split_send_size(FRAME_SIZE);
-        Self(config)
+/// A stream multiplexer: a connection that carries many streams.
+pub(super) struct Muxer {
+    connection: Arc<MuxedConnection>,
+    /// Ends the attempt to close the connection gracefully.
+    close_timeout: Option<Pin<Box<Sleep>>>,
+}
+
+/// The parts of a connection that the muxer and its streams share. A task that needs both locks takes that of the socket
+/// first.
+struct MuxedConnection {
+    /// `None` after the muxer was dropped.
+    socket: Mutex<Option<FrameSocket>>,
+    session: Mutex<Session>,
+    task: Arc<ConnectionWaker>,
+}
+
+/// Wakes the task that polls the muxer. The socket always gets this waker, also from the tasks of streams, because it
+/// remembers only one.
+#[derive(Default)]
+struct ConnectionWaker(AtomicWaker);
+
+impl Wake for ConnectionWaker {
+    fn wake(self: Arc<Self>) {
+        self.0.wake();
     }
 }
 
 impl MuxerConfig {
+    /// Returns the configuration for direct connections, on which the receive windows of busy streams grow.
+    pub(super) const fn direct() -> Self {
+        Self { window_growth: WINDOW_GROWTH }
+    }
+
+    /// Returns the configuration for relayed connections, on which receive windows do not grow. A relay ends a connection after
+    /// a limited amount of data, and all data in flight is then lost.
+    pub(super) const fn relayed() -> Self {
+        Self { window_growth: 0 }
+    }
+
     /// Starts the stream multiplexer on a socket.
-    fn start_muxer<C: AsyncRead + AsyncWrite + Unpin>(self, socket: C, mode: Mode) -> Muxer<C> {
-        Muxer {
-            connection: Connection::new(ReadAhead::new(socket), self.0, mode),
-            waiting: VecDeque::new(),
-            acceptor: None,
-            outbound: Arc::new(OutboundStreamCount::default()),
-            closed: CancellationToken::new().drop_guard(),
-            close_timeout: None,
-        }
+    fn start_muxer(self, socket: impl AsyncRead + AsyncWrite + Send + 'static, side: Endpoint) -> Muxer {
+        let task = Arc::<ConnectionWaker>::default();
+        let socket = Mutex::new(Some(FrameSocket::new(Box::pin(socket), Waker::from(Arc::clone(&task)))));
+        let session = Mutex::new(Session::new(side, self.window_growth));
+        Muxer { connection: Arc::new(MuxedConnection { socket, session, task }), close_timeout: None }
     }
 }
 
@@ -87,115 +114,66 @@ impl UpgradeInfo for MuxerConfig {
     }
 }
 
-impl<C: AsyncRead + AsyncWrite + Unpin> InboundConnectionUpgrade<C> for MuxerConfig {
-    type Output = Muxer<C>;
+impl<C: AsyncRead + AsyncWrite + Send + 'static> InboundConnectionUpgrade<C> for MuxerConfig {
+    type Output = Muxer;
     type Error = Infallible;
     type Future = Ready<Result<Self::Output, Self::Error>>;
 
     fn upgrade_inbound(self, socket: C, _: Self::Info) -> Self::Future {
-        ready(Ok(self.start_muxer(socket, Mode::Server)))
+        ready(Ok(self.start_muxer(socket, Endpoint::Listener)))
     }
 }
 
-impl<C: AsyncRead + AsyncWrite + Unpin> OutboundConnectionUpgrade<C> for MuxerConfig {
-    type Output = Muxer<C>;
+impl<C: AsyncRead + AsyncWrite + Send + 'static> OutboundConnectionUpgrade<C> for MuxerConfig {
+    type Output = Muxer;
     type Error = Infallible;
     type Future = Ready<Result<Self::Output, Self::Error>>;
 
     fn upgrade_outbound(self, socket: C, _: Self::Info) -> Self::Future {
-        ready(Ok(self.start_muxer(socket, Mode::Client)))
+        ready(Ok(self.start_muxer(socket, Endpoint::Dialer)))
     }
 }
 
-/// A stream multiplexer: a connection that carries many streams.
-pub(super) struct Muxer<C> {
-    connection: Connection<ReadAhead<C>>,
-    /// Inbound streams that have not been accepted yet.
-    waiting: VecDeque<MuxedStream>,
-    /// The task that waits for an inbound stream.
-    acceptor: Option<Waker>,
-    outbound: Arc<OutboundStreamCount>,
-    /// Cancelled when the connection is closed or dropped.
-    closed: DropGuard,
-    /// Ends the attempt to close the connection gracefully.
-    close_timeout: Option<Pin<Box<Sleep>>>,
-}
+impl MuxedConnection {
+    /// Calls `work` with the socket. A task that waits for the socket gets it next, so a busy stream cannot keep it.
+    fn with_socket<T>(
+        &self,
+        work: impl FnOnce(&mut FrameSocket) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        let mut socket = self.socket.lock();
+        let result = socket.as_mut().map_or_else(|| Poll::Ready(Err(connection_closed())), work);
+        MutexGuard::unlock_fair(socket);
+        result
+    }
 
-/// The number of open streams that were opened by this side.
-#[derive(Default)]
-struct OutboundStreamCount {
-    count: AtomicUsize,
-    /// The task that waits until it can open another stream.
-    opener: AtomicWaker,
-}
-
-/// A stream of the muxer. Outbound streams hold a permit.
-pub(super) type MuxedStream = PermitStream<AbortableStream, OutboundPermit>;
-
-/// A permit for one outbound stream, released on drop.
-pub(super) struct OutboundPermit(Arc<OutboundStreamCount>);
-
-impl Drop for OutboundPermit {
-    fn drop(&mut self) {
-        self.0.count.fetch_sub(1, Ordering::AcqRel);
-        self.0.opener.wake();
+    /// Wakes the task of the connection, so that it sends the queued frames.
+    fn wake_task(&self) {
+        self.task.0.wake();
     }
 }
 
-impl<C> Muxer<C> {
-    /// Returns the stream in a form that fails when the connection is closed. It holds the permit until it is dropped.
-    fn stream(&self, inner: yamux::Stream, permit: Option<OutboundPermit>) -> MuxedStream {
-        MuxedStream::new(AbortableStream::new(inner, self.closed.token().clone()), permit)
-    }
-}
-
-impl<C: AsyncRead + AsyncWrite + Unpin> Muxer<C> {
-    /// Polls the connection for the next inbound stream.
-    fn poll_next_inbound(&mut self, context: &mut Context<'_>) -> Poll<Result<MuxedStream, ConnectionError>> {
-        let next = ready_or_return!(self.connection.poll_next_inbound(context));
-        let inner = next.ok_or(ConnectionError::Closed)??;
-        Poll::Ready(Ok(self.stream(inner, None)))
-    }
-}
-
-impl<C: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Muxer<C> {
+impl StreamMuxer for Muxer {
     type Substream = MuxedStream;
-    type Error = ConnectionError;
+    type Error = io::Error;
 
-    fn poll_inbound(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Result<Self::Substream, Self::Error>> {
-        if let Some(stream) = self.waiting.pop_front() {
-            return Poll::Ready(Ok(stream));
-        }
-        if let Poll::Ready(outcome) = self.poll_next_inbound(context) {
-            return Poll::Ready(outcome);
-        }
-        self.acceptor = Some(context.waker().clone());
-        Poll::Pending
+    fn poll_inbound(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<MuxedStream>> {
+        let accepted = self.connection.session.lock().poll_accept(context);
+        accepted.map_ok(|id| MuxedStream::new(id, Arc::clone(&self.connection)))
     }
 
-    fn poll_outbound(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Result<Self::Substream, Self::Error>> {
-        if self.outbound.count.load(Ordering::Acquire) >= MAX_OUTBOUND {
-            self.outbound.opener.register(context.waker());
-            // A stream may have been dropped before the registration.
-            if self.outbound.count.load(Ordering::Acquire) >= MAX_OUTBOUND {
-                return Poll::Pending;
-            }
-        }
-        let inner = ready_or_return!(self.connection.poll_new_outbound(context))?;
-        self.outbound.count.fetch_add(1, Ordering::AcqRel);
-        let permit = OutboundPermit(Arc::clone(&self.outbound));
-        Poll::Ready(Ok(self.stream(inner, Some(permit))))
+    fn poll_outbound(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<MuxedStream>> {
+        let opened = self.connection.session.lock().poll_open(context);
+        opened.map_ok(|id| MuxedStream::new(id, Arc::clone(&self.connection)))
     }
 
-    fn poll_close(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        let closing = self.connection.poll_close(context);
-        self.closed.token().cancel();
+    fn poll_close(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let connection = &self.connection;
+        connection.task.0.register(context.waker());
+        connection.session.lock().close();
+        let closing = connection.with_socket(|socket| {
+            ready_or_return!(socket.poll_send_queued(&connection.session))?;
+            socket.poll_close()
+        });
         if closing.is_ready() {
             return closing;
         }
@@ -203,21 +181,38 @@ impl<C: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Muxer<C> {
         timeout.as_mut().poll(context).map(Ok)
     }
 
-    fn poll(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Result<StreamMuxerEvent, Self::Error>> {
-        let stream = ready_or_return!(self.poll_next_inbound(context))?;
-        if self.waiting.len() < MAX_PENDING {
-            self.waiting.push_back(stream);
-            if let Some(acceptor) = self.acceptor.take() {
-                acceptor.wake();
-            }
-        } else {
-            tracing::debug!("reset an inbound stream: too many are waiting");
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<StreamMuxerEvent>> {
+        let connection = &self.connection;
+        connection.task.0.register(context.waker());
+        let ended = connection.with_socket(|socket| {
+            // Pending is no reason to stop: both directions continue independently.
+            let _ = socket.poll_send_queued(&connection.session)?;
+            socket.receive(&connection.session)?;
+            let _ = socket.poll_send_queued(&connection.session)?;
+            Poll::Pending
+        });
+        if ended.is_ready() {
+            connection.session.lock().close();
         }
-        // Only one stream per poll, so that a peer that opens many streams does not block the task.
-        context.waker().wake_by_ref();
-        Poll::Pending
+        ended
     }
+}
+
+impl Drop for Muxer {
+    fn drop(&mut self) {
+        self.connection.session.lock().close();
+        // Streams can live longer, and must not keep the socket open.
+        let socket = self.connection.socket.lock().take();
+        drop(socket);
+    }
+}
+
+/// Returns the error for the use of a connection that is closed.
+fn connection_closed() -> io::Error {
+    io::Error::new(io::ErrorKind::ConnectionAborted, "the connection is closed")
+}
+
+/// Returns the error for a peer that has violated the protocol.
+fn protocol_error(what: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what)
 }

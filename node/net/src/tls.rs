@@ -7,7 +7,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use futures::{AsyncRead, AsyncWrite};
+use futures::{AsyncRead, AsyncWrite, AsyncWriteExt, FutureExt};
 use futures_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use libp2p::PeerId;
 use libp2p::identity::Keypair;
@@ -24,6 +24,13 @@ use rustls::{
 
 /// The name of the protocol in the TLS handshake.
 const ALPN: &[u8] = b"libp2p";
+
+/// The maximum size of a record with its header of five bytes. It is 64 bytes below the limit of TLS, so that the records of a
+/// frame begin at different offsets in their memory pages. rustls copies each to five bytes after the start of a page, which
+/// AMD's processors do twenty times slower if the source is at the start of one (bug 30994 of glibc).
+const MAX_RECORD: usize = 16 * 1024 - 64 + 5;
+/// The number of encrypted bytes that can wait for the socket: one frame of the muxer, which one system call then sends.
+const SEND_BUFFER: usize = super::muxer::FRAME_SIZE + 4096;
 
 /// The ciphers for processors with AES instructions.
 static AES_FIRST: &[SupportedCipherSuite] = &[
@@ -87,6 +94,7 @@ impl TlsHandshake {
         // Clients with libp2p's own TLS list ChaCha20 first on all processors. And if one side has no instructions for AES, the
         // other one needs less time for ChaCha20 than that side for AES.
         server.ignore_client_order = true;
+        server.max_fragment_size = Some(MAX_RECORD);
 
         let mut client = ClientConfig::builder_with_provider(provider(client_suites))
             .with_protocol_versions(versions)?
@@ -94,6 +102,7 @@ impl TlsHandshake {
             .with_custom_certificate_verifier(Arc::new(IdentityVerifier))
             .with_client_cert_resolver(make_client_config(keypair, None)?.client_auth_cert_resolver);
         client.alpn_protocols = vec![ALPN.to_vec()];
+        client.max_fragment_size = Some(MAX_RECORD);
         Ok(Self { server: Arc::new(server), client: Arc::new(client) })
     }
 
@@ -102,7 +111,10 @@ impl TlsHandshake {
     where
         C: AsyncRead + AsyncWrite + Unpin,
     {
-        identify(TlsAcceptor::from(self.server).accept(socket).await?.into())
+        let mut stream =
+            TlsAcceptor::from(self.server).accept(socket).into_fallible().await.map_err(flush_alert)?;
+        stream.get_mut().1.set_buffer_limit(Some(SEND_BUFFER));
+        identify(stream.into())
     }
 
     /// Opens a TLS connection. Returns the peer's identity and the encrypted socket.
@@ -112,8 +124,21 @@ impl TlsHandshake {
     {
         // An IP address disables the server name, as the specification requires.
         let name = ServerName::from(IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-        identify(TlsConnector::from(self.client).connect(name, socket).await?.into())
+        let mut stream = TlsConnector::from(self.client)
+            .connect(name, socket)
+            .into_fallible()
+            .await
+            .map_err(flush_alert)?;
+        stream.get_mut().1.set_buffer_limit(Some(SEND_BUFFER));
+        identify(stream.into())
     }
+}
+
+/// Returns the error of a handshake after an attempt to send the alert for the peer, which rustls has not flushed.
+fn flush_alert((error, mut socket): (io::Error, impl AsyncWrite + Unpin)) -> io::Error {
+    // Without the alert, the peer only sees the end of the connection.
+    let _ = socket.flush().now_or_never();
+    error
 }
 
 /// Returns whether this processor has instructions for AES.

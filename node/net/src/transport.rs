@@ -1,6 +1,5 @@
 //! The TCP, WebSocket, QUIC and relayed transports, and the security handshakes of all but QUIC.
 
-use std::iter;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -13,6 +12,8 @@ use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade,
 use libp2p::identity::Keypair;
 use libp2p::{PeerId, noise, quic, relay, tcp, websocket};
 
+use super::buffered_socket::BufferedSocket;
+use super::config::{Encryption, NetConfig};
 use super::dns::DnsTransport;
 use super::error::StartError;
 use super::muxer;
@@ -23,25 +24,25 @@ use super::web_socket::{AcceptedWebSockets, MAX_MESSAGE};
 type BoxedTransport = Boxed<(PeerId, StreamMuxerBox)>;
 
 /// Builds the libp2p transport, which combines TCP, QUIC and others, with DNS resolution. `relayed` is the transport
-/// for connections through relays, and `accepted` is that for WebSockets that another server has accepted. `timeout`
-/// applies to each connection attempt, including its handshake.
+/// for connections through relays, and `accepted` is that for WebSockets that another server has accepted.
 pub(super) fn build_transport(
-    keypair: &Keypair,
-    timeout: Duration,
+    config: &NetConfig,
     relayed: relay::client::Transport,
     accepted: AcceptedWebSockets,
 ) -> Result<BoxedTransport, StartError> {
+    let (keypair, timeout) = (&config.keypair, config.limits.dial);
+    let security = SecurityUpgrade::new(keypair, config.encryption)?;
     let relayed = relayed
         .upgrade(Version::V1Lazy)
-        .authenticate(SecurityUpgrade::new(keypair)?)
-        .multiplex(muxer::MuxerConfig::default())
+        .authenticate(security.clone())
+        .multiplex(muxer::MuxerConfig::relayed())
         .timeout(timeout)
         .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
     let web_sockets = web_socket_transport(DnsTransport::new(tcp_transport().boxed()))
         .or_transport(accepted)
         .upgrade(Version::V1Lazy)
-        .authenticate(SecurityUpgrade::new(keypair)?)
-        .multiplex(muxer::MuxerConfig::default())
+        .authenticate(security.clone())
+        .multiplex(muxer::MuxerConfig::direct())
         .timeout(timeout)
         .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
     // The relayed transport comes first, because the others would resolve and dial the address of the relay. WebSocket comes
@@ -49,7 +50,7 @@ pub(super) fn build_transport(
     let all = relayed
         .or_transport(web_sockets)
         .map(|either, _| either.into_inner())
-        .or_transport(DnsTransport::new(build_without_dns(keypair, timeout)?));
+        .or_transport(DnsTransport::new(build_without_dns(keypair, &security, timeout)));
     Ok(all.map(|either, _| either.into_inner()).boxed())
 }
 
@@ -84,18 +85,18 @@ where
 }
 
 /// Builds the transports for TCP, QUIC and WebSocket, without DNS resolution.
-fn build_without_dns(keypair: &Keypair, timeout: Duration) -> Result<BoxedTransport, StartError> {
+fn build_without_dns(keypair: &Keypair, security: &SecurityUpgrade, timeout: Duration) -> BoxedTransport {
     // WebSocket comes first, because the TCP transport would also accept `/tcp/../ws`.
     let streams = web_socket_transport(tcp_transport())
         .or_transport(tcp_transport())
         .upgrade(Version::V1Lazy)
-        .authenticate(SecurityUpgrade::new(keypair)?)
-        .multiplex(muxer::MuxerConfig::default())
+        .authenticate(security.clone())
+        .multiplex(muxer::MuxerConfig::direct())
         .timeout(timeout)
         .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
     let datagrams = quic::tokio::Transport::new(quic_config(keypair, timeout))
         .map(|(peer, connection), _| (peer, StreamMuxerBox::new(connection)));
-    Ok(streams.or_transport(datagrams).map(|either, _| either.into_inner()).boxed())
+    streams.or_transport(datagrams).map(|either, _| either.into_inner()).boxed()
 }
 
 /// Returns the configuration of QUIC.
@@ -110,24 +111,24 @@ fn quic_config(keypair: &Keypair, timeout: Duration) -> quic::Config {
     config
 }
 
-/// The connection upgrade for encryption: TLS or Noise. The dialling side proposes them in this order.
-///
-/// TLS comes first, because with AES it is several times as fast as Noise, which always uses ChaCha20.
+/// The connection upgrade for encryption: TLS or Noise. The dialling side proposes the preferred one first.
 #[derive(Clone)]
 struct SecurityUpgrade {
     noise: noise::Config,
     tls: TlsHandshake,
+    preferred: Encryption,
 }
 
 impl SecurityUpgrade {
     const NOISE: &'static str = "/noise";
     const TLS: &'static str = "/tls/1.0.0";
 
-    fn new(keypair: &Keypair) -> Result<Self, StartError> {
+    fn new(keypair: &Keypair, preferred: Encryption) -> Result<Self, StartError> {
         let refused = |handshake, reason| StartError::Identity { handshake, reason };
         Ok(Self {
             noise: noise::Config::new(keypair).map_err(|error| refused("noise", error.to_string()))?,
             tls: TlsHandshake::new(keypair).map_err(|error| refused("tls", error.to_string()))?,
+            preferred,
         })
     }
 }
@@ -142,16 +143,19 @@ enum HandshakeError {
 }
 
 /// A socket secured by Noise or TLS.
-type SecuredSocket<C> = Either<noise::Output<C>, TlsStream<C>>;
+type SecuredSocket<C> = Either<noise::Output<BufferedSocket<C>>, TlsStream<BufferedSocket<C>>>;
 type HandshakeFuture<C> =
     Pin<Box<dyn Future<Output = Result<(PeerId, SecuredSocket<C>), HandshakeError>> + Send>>;
 
 impl UpgradeInfo for SecurityUpgrade {
     type Info = &'static str;
-    type InfoIter = iter::Chain<iter::Once<Self::Info>, iter::Once<Self::Info>>;
+    type InfoIter = [Self::Info; 2];
 
     fn protocol_info(&self) -> Self::InfoIter {
-        iter::once(Self::TLS).chain(iter::once(Self::NOISE))
+        match self.preferred {
+            Encryption::Tls => [Self::TLS, Self::NOISE],
+            Encryption::Noise => [Self::NOISE, Self::TLS],
+        }
     }
 }
 
@@ -161,6 +165,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin + Send + 'static> InboundConnectionUpgrad
     type Future = HandshakeFuture<C>;
 
     fn upgrade_inbound(self, socket: C, agreed: Self::Info) -> Self::Future {
+        let socket = BufferedSocket::new(socket);
         Box::pin(async move {
             if agreed == Self::TLS {
                 let (peer, secured) = self.tls.accept(socket).await?;
@@ -178,6 +183,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin + Send + 'static> OutboundConnectionUpgra
     type Future = HandshakeFuture<C>;
 
     fn upgrade_outbound(self, socket: C, agreed: Self::Info) -> Self::Future {
+        let socket = BufferedSocket::new(socket);
         Box::pin(async move {
             if agreed == Self::TLS {
                 let (peer, secured) = self.tls.connect(socket).await?;

@@ -113,6 +113,7 @@ plain!(
     String
 );
 plain!(ChainChoice, LogLevel, LogFormat, ServeChoice, FetchChoice, SellChoice, AccessLogFormat, SwitchChoice);
+plain!(EncryptionChoice);
 
 impl Setting for Option<ByteCount> {
     fn parse(text: &str) -> Result<Self, String> {
@@ -301,6 +302,16 @@ words! {
         Free = "free",
         /// The same price as for peers.
         Node = "node",
+    }
+}
+
+words! {
+    /// The encryption that a node proposes first when it connects to another one.
+    EncryptionChoice {
+        /// TLS 1.3.
+        Tls = "tls",
+        /// Noise.
+        Noise = "noise",
     }
 }
 

@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::{CHAIN_FOUND, DaemonError, check, listen};
-use crate::config::{Config, SwitchChoice};
+use crate::config::{Config, EncryptionChoice, SwitchChoice};
 use crate::content::unix_seconds;
 use crate::dns_discovery;
 use crate::identity_seed::{DerivedKeys, member_ids};
@@ -263,6 +263,10 @@ pub(super) fn start_net(
         nat: network_mode(config.nat),
         upnp: network_mode(config.upnp),
         mdns: mdns_mode(config.mdns, std::env::var_os("KUBERNETES_SERVICE_HOST").is_some()),
+        encryption: match config.encryption {
+            EncryptionChoice::Tls => pop_net::Encryption::Tls,
+            EncryptionChoice::Noise => pop_net::Encryption::Noise,
+        },
         limits: Limits { established, reserved_outgoing: established / 5, ..Limits::default() },
         shaper: traffic.shaper().clone(),
         overload: traffic.overload().clone(),

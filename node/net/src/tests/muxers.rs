@@ -1,9 +1,10 @@
-//! Tests of the muxer alone: with libp2p's own muxer as the peer, and on a pipe that is always full.
+//! Tests of the muxer alone: with libp2p's own muxer as the peer, on a pipe that is always full, and with hostile peers.
 
 use std::task::Poll;
+use std::time::Duration;
 
 use futures::io::{AsyncRead, AsyncWrite};
-use futures::{AsyncReadExt, AsyncWriteExt};
+use futures::{AsyncReadExt, AsyncWriteExt, FutureExt};
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerExt};
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade};
 use tokio::task::JoinSet;
@@ -21,7 +22,7 @@ fn pipe(size: usize) -> (Pipe, Pipe) {
 
 /// Drives a muxer: opens `count` streams and accepts as many, and sends and receives on each.
 ///
-/// The streams have data to send before the connection is first polled. So the first frame of each side, yamux's ping,
+/// The streams have data to send before the connection is first polled. So the first frame of libp2p's muxer, a ping,
 /// arrives while the other side is writing.
 async fn drive<M>(mut muxer: M, count: usize, length: usize)
 where
@@ -70,11 +71,11 @@ async fn exchange(stream: impl AsyncRead + AsyncWrite, length: usize) {
 }
 
 async fn client(socket: Pipe) -> impl StreamMuxer<Substream: Unpin + Send, Error: Send> + Unpin + Send {
-    muxer::MuxerConfig::default().upgrade_outbound(socket, "/yamux/1.0.0").await.unwrap()
+    muxer::MuxerConfig::direct().upgrade_outbound(socket, "/yamux/1.0.0").await.unwrap()
 }
 
 async fn server(socket: Pipe) -> impl StreamMuxer<Substream: Unpin + Send, Error: Send> + Unpin + Send {
-    muxer::MuxerConfig::default().upgrade_inbound(socket, "/yamux/1.0.0").await.unwrap()
+    muxer::MuxerConfig::direct().upgrade_inbound(socket, "/yamux/1.0.0").await.unwrap()
 }
 
 const MIB: usize = 1024 * 1024;
@@ -100,14 +101,14 @@ async fn two_busy_peers_do_not_deadlock_on_a_full_pipe() {
         .await;
 }
 
-/// Reproduces the deadlock that `ReadAhead` avoids, and so shows that the test above is effective.
+/// Shows that the test above is effective.
 #[tokio::test]
 async fn two_libp2p_muxers_deadlock_on_a_full_pipe() {
     let (left, right) = pipe(1024);
     let left = libp2p::yamux::Config::default().upgrade_outbound(left, "/yamux/1.0.0").await.unwrap();
     let right = libp2p::yamux::Config::default().upgrade_inbound(right, "/yamux/1.0.0").await.unwrap();
     let both = async { tokio::join!(drive(left, 8, MIB), drive(right, 8, MIB)) };
-    assert!(tokio::time::timeout(std::time::Duration::from_secs(2), both).await.is_err());
+    assert!(tokio::time::timeout(Duration::from_secs(2), both).await.is_err());
 }
 
 #[tokio::test]
@@ -147,4 +148,165 @@ async fn closing_a_connection_ends_its_streams_even_if_the_peer_reads_nothing() 
     within(muxer.close()).await.unwrap();
     assert!(within(writing).await.unwrap().is_err());
     assert!(within(reading).await.unwrap().is_err());
+}
+
+/// Returns the bytes of a yamux frame. The types are 0 for data, 1 for a window update, 2 for a ping and 3 for the end of the
+/// connection. The flags are 1 for SYN, 2 for ACK, 4 for FIN and 8 for RST.
+fn frame(kind: u8, flags: u8, stream: u32, length: u32, payload: &[u8]) -> Vec<u8> {
+    [&[0, kind, 0, flags][..], &stream.to_be_bytes(), &length.to_be_bytes(), payload].concat()
+}
+
+/// Polls a muxer until it has nothing to do. Returns false if the connection has ended.
+async fn poll_until_idle(muxer: &mut (impl StreamMuxer + Unpin)) -> bool {
+    // With a paused clock, the timeout ends when no task can make progress.
+    let ended = std::future::poll_fn(|context| muxer.poll_unpin(context).map(drop));
+    tokio::time::timeout(Duration::from_secs(1), ended).await.is_err()
+}
+
+/// Returns the bytes that can be read without waiting.
+fn available(reader: &mut (impl AsyncRead + Unpin)) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let _ = tokio::task::unconstrained(reader.read_to_end(&mut bytes)).now_or_never();
+    bytes
+}
+
+#[tokio::test(start_paused = true)]
+async fn violations_of_the_protocol_end_the_connection() {
+    let open = frame(1, 1, 1, 0, &[]);
+    let table = [
+        ("an unknown stream", frame(0, 0, 7, 2, b"ab"), true),
+        ("an unexpected pong", frame(2, 2, 0, 9, &[]), true),
+        ("a huge window", [open.clone(), frame(1, 0, 1, u32::MAX, &[]).repeat(3)].concat(), true),
+        ("a whole window", frame(0, 1, 1, 256 << 10, &[7; 256 << 10]), true),
+        ("more than the window", [frame(0, 1, 1, 1, &[7]), frame(0, 0, 1, 256 << 10, &[])].concat(), false),
+        ("a huge frame for an unknown stream", frame(0, 0, 7, u32::MAX, &[]), false),
+        ("a stream that is open", open.repeat(2), false),
+        ("an ID of the listener", frame(1, 1, 2, 0, &[]), false),
+        ("the ID zero", frame(1, 1, 0, 0, &[]), false),
+        ("an unknown type", frame(4, 0, 1, 0, &[]), false),
+        ("an unknown version", vec![1; 12], false),
+        ("the end of the connection", frame(3, 0, 0, 0, &[]), false),
+    ];
+    for (name, bytes, stays_open) in table {
+        let (mut peer, socket) = pipe(MIB);
+        peer.write_all(&bytes).await.unwrap();
+        assert_eq!(poll_until_idle(&mut server(socket).await).await, stays_open, "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn streams_above_the_limit_are_reset() {
+    let (mut peer, socket) = pipe(MIB);
+    let opened: Vec<u8> = (0..322).flat_map(|number| frame(1, 1, 2 * number + 1, 0, &[])).collect();
+    peer.write_all(&opened).await.unwrap();
+    let mut muxer = server(socket).await;
+    assert!(poll_until_idle(&mut muxer).await);
+    assert_eq!(available(&mut peer), [frame(0, 8, 641, 0, &[]), frame(0, 8, 643, 0, &[])].concat());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_peer_that_reads_no_pongs_cannot_send_more_pings() {
+    let ((mut reader, mut writer), mut muxer) = {
+        let (peer, socket) = pipe(1024);
+        (peer.split(), server(socket).await)
+    };
+    let sending = tokio::spawn(async move {
+        writer.write_all(&frame(2, 1, 0, 9, &[]).repeat(20_000)).await.unwrap();
+        writer
+    });
+    assert!(poll_until_idle(&mut muxer).await && !sending.is_finished());
+    let mut pongs = vec![0; 12 * 20_000];
+    let (is_open, read) = tokio::join!(poll_until_idle(&mut muxer), within(reader.read_exact(&mut pongs)));
+    assert!(is_open && read.is_ok() && pongs == frame(2, 2, 0, 9, &[]).repeat(20_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn dropped_streams_are_reset_unless_a_half_was_closed() {
+    // The flags of the peer's only frame, whether this side closes the stream, and the flags that it sends.
+    for (received, closes, sent) in
+        [(1, false, Some(2 | 8)), (1, true, Some(2 | 4)), (1 | 4, false, Some(2 | 4)), (1 | 8, false, None)]
+    {
+        let (mut peer, socket) = pipe(MIB);
+        peer.write_all(&[frame(0, 1, 1, 2, b"ab"), frame(0, received & !1, 1, 1, b"c")].concat())
+            .await
+            .unwrap();
+        let mut muxer = server(socket).await;
+        assert!(poll_until_idle(&mut muxer).await);
+        let mut stream =
+            std::future::poll_fn(|context| muxer.poll_inbound_unpin(context)).await.map_err(drop).unwrap();
+        assert_eq!(available(&mut stream), b"abc");
+        if closes {
+            stream.close().await.unwrap();
+        }
+        drop(stream);
+        assert!(poll_until_idle(&mut muxer).await);
+        assert_eq!(
+            available(&mut peer),
+            sent.map(|flags| frame(0, flags, 1, 0, &[])).unwrap_or_default(),
+            "{received}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn streams_take_turns_on_a_slow_socket() {
+    let (mut peer, socket) = pipe(1024);
+    let (mut muxer, mut tasks) = (client(socket).await, JoinSet::new());
+    for id in [1, 3, 5] {
+        let mut stream =
+            std::future::poll_fn(|context| muxer.poll_outbound_unpin(context)).await.map_err(drop).unwrap();
+        peer.write_all(&frame(1, 2, id, u32::MAX, &[])).await.unwrap();
+        tasks.spawn(async move { stream.write_all(&vec![0; 8 * MIB]).await });
+    }
+    let read = async {
+        let (mut bytes, mut streams) = (vec![0; 12 + muxer::FRAME_SIZE], Vec::new());
+        for _ in 0..12 {
+            within(peer.read_exact(&mut bytes)).await.unwrap();
+            streams.push(bytes[7]);
+        }
+        streams
+    };
+    let (_, streams) = tokio::join!(poll_until_idle(&mut muxer), read);
+    assert!(
+        [1, 3, 5].iter().all(|id| streams.iter().filter(|found| *found == id).count() >= 3),
+        "{streams:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_streams_in_both_directions_keep_their_order_on_several_threads() {
+    let (left, right) = pipe(100_000);
+    let left = tokio::spawn(drive(client(left).await, 64, 700_000));
+    let right = tokio::spawn(drive(server(right).await, 64, 700_000));
+    within(async { tokio::try_join!(left, right) }).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_window_of_a_busy_stream_grows_only_on_direct_connections() {
+    for (config, grows) in [(muxer::MuxerConfig::direct(), true), (muxer::MuxerConfig::relayed(), false)] {
+        let (mut peer, socket) = pipe(MIB);
+        let mut muxer = config.upgrade_inbound(socket, "/yamux/1.0.0").await.unwrap();
+        peer.write_all(&frame(1, 1, 1, 0, &[])).await.unwrap();
+        assert!(std::future::poll_fn(|context| muxer.poll_unpin(context)).now_or_never().is_none());
+        let mut stream = std::future::poll_fn(|context| muxer.poll_inbound_unpin(context)).await.unwrap();
+        tokio::spawn(std::future::poll_fn(move |context| muxer.poll_unpin(context).map(drop)));
+        tokio::spawn(async move { futures::io::copy(&mut stream, &mut futures::io::sink()).await });
+        // The peer sends half of the first window again and again, and answers the ping late.
+        let (half, mut header) = (frame(0, 0, 1, 128 << 10, &[7; 128 << 10]), [0; 12]);
+        let mut largest = 0;
+        for _ in 0..20 {
+            peer.write_all(&half).await.unwrap();
+            within(peer.read_exact(&mut header)).await.unwrap();
+            if header[1] == 2 {
+                tokio::time::sleep(Duration::from_millis(200)).await;
+                peer.write_all(&frame(2, 2, 0, 0, &[])).await.unwrap();
+                within(peer.read_exact(&mut header)).await.unwrap();
+            }
+            largest = u32::from_be_bytes(header[8..].try_into().unwrap());
+            if largest > 128 << 10 {
+                break;
+            }
+        }
+        assert_eq!(largest > 128 << 10, grows);
+    }
 }

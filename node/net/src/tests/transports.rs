@@ -32,3 +32,21 @@ async fn large_transfers_use_tcp_if_the_peer_listens_on_it() {
         within(async { while transport(ByteCount::GIB).await != expected {} }).await;
     }
 }
+
+#[tokio::test]
+async fn nodes_that_prefer_different_encryptions_exchange_data() {
+    for (dialler, listener) in [(Encryption::Noise, Encryption::Tls), (Encryption::Tls, Encryption::Noise)] {
+        let client = Node::start(|config| config.encryption = dialler);
+        let mut provider = Node::start(|config| config.encryption = listener);
+        client.dial(&mut provider).await;
+        let mut sending = within(client.net.open_stream(provider.id(), TRANSFER)).await.unwrap();
+        let (sent, mut received) = (pattern(1, 1 << 20), Vec::new());
+        let send = async {
+            sending.write_all(&sent).await.unwrap();
+            sending.close().await.unwrap();
+        };
+        let receive = async { provider.inbound().await.read_to_end(&mut received).await.unwrap() };
+        within(async { tokio::join!(send, receive) }).await;
+        assert!(received == sent);
+    }
+}

@@ -129,3 +129,22 @@ async fn invalid_certificates_are_rejected() {
         assert_eq!(connected.is_ok(), is_valid, "{name}: {:?}", connected.err());
     }
 }
+
+#[tokio::test]
+async fn handshakes_finish_on_buffered_sockets_that_are_often_full() {
+    let (client, server) = tokio::io::duplex(100);
+    let [client, server] =
+        [client, server].map(|socket| crate::buffered_socket::BufferedSocket::new(socket.compat()));
+    let handshake = || TlsHandshake::new(&Keypair::generate_ed25519()).unwrap();
+    // The muxer reads after the handshake, which sends the rest of its last message.
+    let exchange = async |(_, stream): (PeerId, TlsStream<_>)| {
+        let (mut reader, mut writer) = futures::AsyncReadExt::split(stream);
+        let write = async { writer.write_all(b"a").await.and(writer.flush().await) };
+        future::try_join(futures::AsyncReadExt::read_exact(&mut reader, &mut [0]), write).await.unwrap();
+        (reader, writer)
+    };
+    let connect = async { exchange(handshake().connect(client).await.unwrap()).await };
+    let accept = async { exchange(handshake().accept(server).await.unwrap()).await };
+    let both = tokio::time::timeout(std::time::Duration::from_secs(60), future::join(connect, accept));
+    assert!(both.await.is_ok());
+}

@@ -495,7 +495,7 @@ impl Client {
         }
     }
 
-    /// Returns true if `owed` must be paid now: the unpaid bytes have reached the payment interval, or the provider has
+    /// Returns true if `owed` must be paid now: the unpaid bytes are enough for a payment, or the provider has
     /// requested the payment. Clears a request that is already paid.
     fn is_payment_due(&mut self, owed: AttoFil) -> Result<bool, TransferError> {
         if self.schedule.price().cost_of(self.payment_due)? <= self.paid {
@@ -503,7 +503,7 @@ impl Client {
         }
         let is_requested = self.staged >= self.payment_due && !self.payment_due.is_zero();
         let unpaid = self.staged.saturating_sub(self.schedule.bytes_paid_by(self.paid));
-        Ok(!owed.is_zero() && (unpaid >= self.schedule.interval() || is_requested))
+        Ok(!owed.is_zero() && (unpaid >= self.schedule.payment_size() || is_requested))
     }
 
     /// Returns an error if the provider's message `got` is not allowed in the current phase of the deal.

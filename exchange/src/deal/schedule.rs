@@ -29,8 +29,19 @@ impl PaymentSchedule {
     }
 
     /// Returns how many bytes can currently be sent between two payments.
+    #[cfg(test)]
     pub(super) const fn interval(&self) -> ByteCount {
         self.interval
+    }
+
+    /// Returns the number of unpaid bytes at which the client pays. The largest interval cannot grow, so half of it is paid at a
+    /// time. That leaves more time for the voucher to arrive before the provider has to wait.
+    pub(super) fn payment_size(&self) -> ByteCount {
+        if self.interval < limit::INTERVAL_MAX {
+            self.interval
+        } else {
+            ByteCount::new(self.interval.get() / 2)
+        }
     }
 
     /// Returns the maximum number of unpaid bytes: two intervals, so that the provider can send the next interval while

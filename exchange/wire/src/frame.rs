@@ -10,6 +10,7 @@ use pop_units::ByteCount;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::buffer_pool::BufferPool;
 use crate::{WireError, limit};
 
 const CONTROL: u8 = 1;
@@ -141,6 +142,7 @@ pub enum Frame {
 pub struct FrameDecoder {
     limit: ByteCount,
     accepts_blocks: bool,
+    buffers: BufferPool,
     state: DecoderState,
 }
 
@@ -176,8 +178,8 @@ impl Default for FrameDecoder {
 
 impl FrameDecoder {
     /// Returns a decoder that rejects control frames longer than `limit`.
-    pub const fn new(limit: ByteCount) -> Self {
-        Self { limit, accepts_blocks: true, state: DecoderState::START }
+    pub fn new(limit: ByteCount) -> Self {
+        Self { limit, accepts_blocks: true, buffers: BufferPool::default(), state: DecoderState::START }
     }
 
     /// Sets whether the decoder accepts frames with blocks. If it does not, a peer can make it allocate only little
@@ -243,7 +245,7 @@ impl FrameDecoder {
             match (bytes[0], *have) {
                 (BLOCK, BlockHeader::LEN) => {
                     let header = BlockHeader::decode(bytes)?;
-                    let body = vec![0; ByteCount::new(u64::from(header.len)).as_usize()];
+                    let body = self.buffers.take(ByteCount::new(u64::from(header.len)).as_usize());
                     self.state = DecoderState::Block { header, body, have: 0 };
                 }
                 (BLOCK, _) if !self.accepts_blocks => {
@@ -284,7 +286,7 @@ impl FrameDecoder {
         match std::mem::replace(&mut self.state, DecoderState::START) {
             DecoderState::Head { .. } => None,
             DecoderState::Control { body, .. } => Some(Frame::Control(body)),
-            DecoderState::Block { header, body, .. } => Some(Frame::Block(header, Buf::from(body))),
+            DecoderState::Block { header, body, .. } => Some(Frame::Block(header, self.buffers.share(body))),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! `testdata/wire`. This crate does no I/O: callers pass bytes and get frames.
 
 pub mod access;
+mod buffer_pool;
 pub mod cluster;
 pub mod dispatch;
 mod error;

@@ -33,6 +33,10 @@ use super::shared::TradeState;
 use super::spending::SpendingReservation;
 use crate::interledger::UNIT;
 
+/// The credit window of large deals, which is also the most memory that their blocks need: what 300 MiB/s need with a round-trip
+/// time of 100 ms.
+const LARGE_WINDOW: ByteCount = limit::CREDIT_WINDOW.saturating_mul(2);
+
 /// What this node needs for a deal in which it is the client: the offer, the missing blocks and the payment.
 pub(super) struct PurchaseParams {
     pub(super) terms: DealTerms,
@@ -157,9 +161,9 @@ fn credit_window(
     size: ByteCount,
     is_background: bool,
 ) -> (ByteCount, Option<SemaphorePermit<'_>>) {
-    let is_large = !is_background && size > limit::CREDIT_MAX;
+    let is_large = !is_background && size > LARGE_WINDOW;
     let permit = if is_large { shared.large_windows.try_acquire().ok() } else { None };
-    (if permit.is_some() { limit::CREDIT_MAX } else { limit::CREDIT_WINDOW }, permit)
+    (if permit.is_some() { LARGE_WINDOW } else { limit::CREDIT_WINDOW }, permit)
 }
 
 /// The result of starting a payment: a signed voucher, or a payment that other nodes forward.

@@ -135,23 +135,19 @@ impl<W: AsyncWrite + Unpin> FrameWriter<W> {
         write_with_timeout(self.stream.close()).await
     }
 
-    /// Adds bytes to the buffer and sends full chunks, each with a timeout.
-    async fn write(&mut self, mut bytes: &[u8]) -> Result<(), TransferError> {
-        while !bytes.is_empty() {
-            if self.buffer.is_empty() && bytes.len() >= CHUNK {
-                let (chunk, rest) = bytes.split_at(CHUNK);
-                write_with_timeout(self.stream.write_all(chunk)).await?;
-                bytes = rest;
-                continue;
-            }
-            let taken = bytes.len().min(CHUNK.saturating_sub(self.buffer.len()));
-            let (head, rest) = bytes.split_at(taken);
-            self.buffer.extend_from_slice(head);
-            bytes = rest;
-            if self.buffer.len() >= CHUNK {
-                write_with_timeout(self.stream.write_all(&self.buffer)).await?;
-                self.buffer.clear();
-            }
+    /// Adds bytes to the buffer, and sends it when it is full. Large amounts are sent without a copy, each chunk with a timeout.
+    async fn write(&mut self, bytes: &[u8]) -> Result<(), TransferError> {
+        let is_large = bytes.len() >= CHUNK / 2;
+        if is_large || self.buffer.len().saturating_add(bytes.len()) > CHUNK {
+            write_with_timeout(self.stream.write_all(&self.buffer)).await?;
+            self.buffer.clear();
+        }
+        if !is_large {
+            self.buffer.extend_from_slice(bytes);
+            return Ok(());
+        }
+        for chunk in bytes.chunks(CHUNK) {
+            write_with_timeout(self.stream.write_all(chunk)).await?;
         }
         Ok(())
     }

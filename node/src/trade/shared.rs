@@ -62,7 +62,7 @@ pub(super) const PROOFS: usize = 2;
 /// Maximum number of concurrent deals in which this node is the client. Further deals wait. Each may have a credit
 /// window of blocks in memory, 256 MiB in total.
 pub(super) const BUYS: usize = 16;
-/// Maximum number of these deals with a credit window of 64 MiB, which use another 96 MiB in total. So the provider does not
+/// Maximum number of these deals with a credit window of 32 MiB, which use another 32 MiB in total. So the provider does not
 /// have to wait for short delays of the disk, of other work on the processors, or of a long distance.
 const LARGE_WINDOWS: usize = 2;
 /// Maximum number of concurrent copies for peers.

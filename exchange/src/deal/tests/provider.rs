@@ -141,6 +141,7 @@ fn payment_interval_doubles_after_full_payments_up_to_its_limit() {
         let cost = schedule.price().cost_of(schedule.interval()).unwrap();
         schedule.on_payment(cost).unwrap();
         assert_eq!(schedule.interval(), ByteCount::new(expected * MIB));
+        assert_eq!(schedule.payment_size(), ByteCount::new(expected.min(8) * MIB));
     }
 }
 

@@ -216,6 +216,67 @@ async fn a_provider_that_sends_another_part_of_a_file_is_excluded() {
     assert_eq!(buyer.fetch(root, part(both)).await.unwrap().provider, Some(honest.id()));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_endless_stream_of_blocks_ends_the_deal_and_stores_nothing_more() {
+    let mut blocks = MemoryBlocks::new();
+    let mut noise = Noise { left: 3 * MIB, state: 71 };
+    let added = unixfs::add_file(&mut noise, &ChunkingOptions::default(), &mut blocks, &mut |_| ()).unwrap();
+    let (mut frames, mut seq) = (Vec::new(), 0);
+    let mut send = |cid: &Cid, data: &Buf| {
+        frames.push(
+            [&BlockHeader::new(cid, u32::try_from(data.len()).unwrap(), seq).encode()[..], data].concat(),
+        );
+        seq += 1;
+        Ok(())
+    };
+    pop_dag::walk::walk_local(added.cid, &Scope::all(), &blocks, &mut send).unwrap();
+    let (frames, (sender, mut sent)) = (Arc::new(frames), tokio::sync::mpsc::unbounded_channel());
+    let malicious = malicious(move |mut stream| {
+        let (frames, sender) = (Arc::clone(&frames), sender.clone());
+        async move {
+            accept(&mut stream).await;
+            let mut size = ByteCount::ZERO;
+            for frame in frames.iter().cycle() {
+                // A client that has closed its half does not reset the stream. It only grants no more window.
+                if !matches!(
+                    tokio::time::timeout(Duration::from_secs(2), stream.write_all(frame)).await,
+                    Ok(Ok(()))
+                ) {
+                    break;
+                }
+                size = size.saturating_add(ByteCount::of(frame));
+            }
+            sender.send(size).unwrap();
+        }
+    });
+    let (root, size) = malicious.add_file(3 * MIB, 71);
+    let (buyer, address) = (Node::start(Setup::default()), malicious.address().await);
+    let result = buyer.fetch(root, |request| request.peers = vec![address]).await;
+    // The client stops reading, so no more than a receive window follows the content.
+    assert!(within(sent.recv()).await.unwrap() < limit::CREDIT_MAX);
+    assert!(buyer.shared.store.used() < size.saturating_add(ByteCount::MIB));
+    assert!(buyer.trade.score(&malicious.id()).0 < 0.0, "{result:?}");
+    // The blocks before the first one that is too many were valid, so the content is complete.
+    if let Err(error) = result {
+        assert!(error::error_chain(&error).contains("block 0 is outside the scope"), "{error:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_does_not_read_gets_little_and_delays_no_other_one() {
+    let seller = Node::start(Setup::default());
+    let (stalled, buyer) = (Node::start(Setup::default()), Node::start(Setup::default()));
+    let (root, _) = seller.add_file(24 * MIB, 73);
+    let grant = Grant::Offer(offer_of(&seller, &stalled, root).await);
+    let change =
+        |open: &mut DealRequest| (open.root, open.grant, open.credit) = (root, grant, limit::CREDIT_MAX);
+    let (mut reader, _writer) = open_deal(&stalled, &seller, change).await;
+    assert!(matches!(reader.read_message(DEADLINE).await, Ok(ProviderMessage::Accept { .. })));
+    let address = seller.address().await;
+    buyer.fetch(root, |request| request.peers = vec![address]).await.unwrap();
+    assert!(seller.shared.active_deals.sent_to(&stalled.id(), &root) <= ByteCount::MIB);
+}
+
 /// Two providers never send a block. One is silent, and the other one requests payments again and again.
 #[tokio::test(flavor = "multi_thread")]
 async fn providers_without_progress_fail_in_time_and_delay_no_other_retrieval() {

@@ -99,6 +99,11 @@ fn directory_size(store: &Store, dir: &Cid) -> Result<ByteCount> {
     let mut waiting = vec![*dir];
     while let Some(dir) = waiting.pop() {
         for entry in unixfs::list(&dir, store)? {
+            // The size of a file in one block is known without reading it.
+            if let Some(size) = is_leaf(&entry.cid).then(|| store.size(&entry.cid)).transpose()?.flatten() {
+                sum = sum.saturating_add(size);
+                continue;
+            }
             let Resolved { cid, kind, size } = unixfs::resolve(&entry.cid, &[], store)?;
             match kind {
                 EntryKind::Directory => waiting.push(cid),

@@ -10,14 +10,19 @@ mod ilp;
 mod import;
 mod ledger;
 mod money;
+mod network;
 mod routing;
 mod store;
 mod trace;
 mod transfer;
 
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Result, bail};
+use pop_units::ByteCount;
 
 use crate::table::{self, MeasurementRow};
 
@@ -25,8 +30,10 @@ use crate::table::{self, MeasurementRow};
 /// target is not a failed check.
 pub(crate) fn run(args: &[&str]) -> Result<bool> {
     // These benchmarks measure work in this process, so it must be a release build.
-    let needs_release =
-        matches!(args.first(), Some(&("gateway" | "hash" | "ilp" | "import" | "ledger" | "money" | "store")));
+    let needs_release = matches!(
+        args.first(),
+        Some(&("gateway" | "hash" | "ilp" | "import" | "ledger" | "money" | "network" | "store"))
+    );
     if needs_release && cfg!(debug_assertions) {
         let cargo = ["run", "--quiet", "--release", "--package", "pop-drivers", "--", "bench"];
         return Ok(Command::new("cargo").args(cargo).args(args).status()?.success());
@@ -42,14 +49,15 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["import", flags @ ..] => import::run(flags),
         ["ledger", flags @ ..] => ledger::run(flags),
         ["money", flags @ ..] => money::run(flags),
+        ["network", flags @ ..] => network::run(flags),
         ["routing", flags @ ..] => routing::run(flags),
         ["store", flags @ ..] => store::run(flags),
         ["store-process", args @ ..] => store::run_process(args),
         ["transfer", flags @ ..] => transfer::run(flags),
         _ => {
             bail!(
-                "bench needs one of: cache, cluster, evict, gateway, hash, ilp, import, ledger, money, routing, \
-                 store, transfer"
+                "bench needs one of: cache, cluster, evict, gateway, hash, ilp, import, ledger, money, network, \
+                 routing, store, transfer"
             )
         }
     }
@@ -78,4 +86,14 @@ fn run_measurements<B>(
 /// measurement.
 fn flush_disks() {
     rustix::fs::sync();
+}
+
+/// Writes and deletes a file, so that the memory for the page cache of the next measurement has been used before. Virtual
+/// machines return free memory to their host after seconds, and then take ten times as long to write to it.
+fn touch_page_cache(folder: &Path, size: ByteCount) -> Result<()> {
+    flush_disks();
+    let path = folder.join("touched");
+    let mut file = io::BufWriter::with_capacity(ByteCount::MIB.as_usize(), File::create_new(&path)?);
+    io::copy(&mut io::repeat(1).take(size.get()), &mut file)?;
+    Ok(std::fs::remove_file(path)?)
 }

@@ -69,17 +69,20 @@ usage: cargo drivers COMMAND
       [--repeat 5] [--packets 50000] [--window 200] [--modules DIR] [--dir DIR] [--json]
   bench import      compare put and import with SHA-256 and a synced write, and with Kubo
       [--size 1GiB] [--large 8GiB] [--files 100000] [--kubo-files 20000] [--repeat 5]
-      [--only put,large,files,car,kubo] [--kubo PATH] [--pop PATH] [--dir DIR] [--json]
+      [--only put,cores,large,files,car,kubo] [--kubo PATH] [--pop PATH] [--dir DIR] [--json]
   bench money       accept vouchers, and start a wallet with many payment channels
       [--repeat 5] [--vouchers 20000] [--closed 100000] [--open 1000] [--dir DIR] [--json]
+  bench network     compare a stream with plain TCP; measure small blocks, and the memory of idle connections
+      [--size 1GiB] [--repeat 5] [--only stream,block,idle] [--pop PATH] [--dir DIR] [--json]
   bench routing     measure the time from a query to the first offer among 8 and 32 nodes
       [--repeat 5] [--json]
   bench store       compare the block store with plain files on the same disk
       [--repeat 5] [--size 1GiB] [--blocks 100000] [--only put,get,commit,disk,memory,open]
       [--dir DIR] [--json]
-  bench transfer    publish a file on one node and buy it with another one
-      [--size 1GiB] [--price \"0.01 FIL/GiB\"] [--repeat 1] [--kubo PATH] [--pop PATH]
-      [--dir DIR] [--json]
+  bench transfer    buy a file from other nodes, and compare that with nginx, Kubo and sendme; needs
+                    `apt-get install nginx-light curl`
+      [--size 1GiB] [--price \"0.01 FIL/GiB\"] [--repeat 1] [--provider-limit 100Mbit/s] [--kubo PATH] [--sendme PATH]
+      [--only paid,nginx,free,noise,forwarded,tree,providers] [--pop PATH] [--dir DIR] [--json]
   clients           read a site with curl, wget, Chromium, @helia/verified-fetch and ipfs-car;
                     needs `apt-get install curl wget chromium ffmpeg npm`
       [--only curl,wget,chromium,npm] [--out target/clients] [--modules DIR] [--pop PATH] [--dir DIR]

@@ -67,6 +67,12 @@ impl Market {
     pub(crate) fn publish_random(&self, name: &str, size: ByteCount) -> Result<PublishedFile> {
         let file = self.folder.join(name);
         files::write_random(&file, size)?;
+        self.publish(file)
+    }
+
+    /// Publishes a file or a folder on the provider.
+    pub(crate) fn publish(&self, file: PathBuf) -> Result<PublishedFile> {
+        let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let started = Instant::now();
         self.provider.call(&["put", path_to_str(&file)?])?;
         let committed = self.provider.call(&["commit", "--cache-rf", "0"])?;

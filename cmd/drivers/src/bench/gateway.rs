@@ -5,7 +5,7 @@
 mod connection;
 mod download;
 mod latency;
-mod servers;
+pub(super) mod servers;
 mod slow_readers;
 mod wrk;
 

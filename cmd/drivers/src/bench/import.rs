@@ -7,6 +7,7 @@
 use std::fs::File;
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
@@ -14,9 +15,10 @@ use pop_dag::{Block, Buf, Codec};
 use pop_testkit::{Node, path_to_str};
 use pop_units::ByteCount;
 
-use super::{Measurement, flush_disks, run_measurements};
+use super::{Measurement, flush_disks, run_measurements, touch_page_cache};
 use crate::flags::Flags;
 use crate::kubo::Kubo;
+use crate::program::{self, KillOnDrop};
 use crate::table::{self, MeasurementRow, RowLimit, to_f64, to_mib};
 use crate::{binary, files};
 
@@ -38,8 +40,9 @@ struct ImportBench {
 }
 
 /// The measurements, by the names that `--only` accepts.
-const MEASUREMENTS: [Measurement<ImportBench>; 5] = [
+const MEASUREMENTS: [Measurement<ImportBench>; 6] = [
     ("put", measure_put),
+    ("cores", compare_with_hashing_processes),
     ("large", measure_large_put),
     ("files", measure_small_files),
     ("car", measure_car_import),
@@ -79,6 +82,7 @@ impl ImportBench {
     fn measure_command(&self, args: &[&str]) -> Result<CommandUsage> {
         let mut node = self.start_node()?;
         let idle = to_mib(node.resident_memory()?);
+        touch_page_cache(&self.folder, self.size)?;
         let started = Instant::now();
         node.call(args)?;
         let seconds = started.elapsed().as_secs_f64();
@@ -141,7 +145,7 @@ impl ImportBench {
     /// Writes a file of `size` and syncs it. Returns the duration in seconds.
     fn measure_write(&self) -> Result<f64> {
         let path = self.folder.join("plain");
-        flush_disks();
+        touch_page_cache(&self.folder, self.size)?;
         let buffer = vec![0xa5; ByteCount::MIB.as_usize()];
         let started = Instant::now();
         let mut file = File::create(&path)?;
@@ -166,6 +170,27 @@ fn measure_hash(size: ByteCount) -> f64 {
 /// Returns the size in whole MiB.
 fn whole_mib(size: ByteCount) -> u64 {
     size.get() / ByteCount::MIB.get()
+}
+
+/// Compares `put` of one file with as many processes as there are processors, each of which only hashes the file.
+fn compare_with_hashing_processes(bench: &ImportBench) -> Result<Vec<MeasurementRow>> {
+    program::check_installed(&[("openssl", "openssl")])?;
+    let (file, count) = (bench.random_file()?, u64::try_from(std::thread::available_parallelism()?.get())?);
+    let hash = || {
+        let started = Instant::now();
+        let start =
+            |_| Command::new("openssl").args(["dgst", "-sha256"]).arg(&file).stdout(Stdio::null()).spawn();
+        for mut process in
+            (0..count).map(|number| start(number).map(KillOnDrop)).collect::<Result<Vec<_>, _>>()?
+        {
+            ensure!(process.0.wait()?.success(), "openssl has failed");
+        }
+        Ok(to_mib(bench.size.get()) * to_f64(count) / started.elapsed().as_secs_f64())
+    };
+    let put = || Ok(to_mib(bench.size.get()) / bench.measure_command(&["put", path_to_str(&file)?])?.seconds);
+    let pairs = table::measure_pairs(bench.rounds, hash, put)?;
+    let name = format!("`put` of {} ÷ {count} processes of `openssl dgst -sha256`", bench.size);
+    Ok(vec![MeasurementRow::from_ratios(name, RowLimit::AtLeast(0.9), &pairs, "MiB/s")])
 }
 
 /// Measures `put` of one file.

@@ -1,151 +1,160 @@
-//! `cargo drivers bench transfer`: one node publishes a file, and another node buys it.
+//! `cargo drivers bench transfer`: one node publishes a file, and other nodes buy it in different ways.
 //!
-//! The benchmark prints speeds and peak memory. It fails if a byte differs, or if money is lost or created. With
-//! `--kubo`, two Kubo nodes transfer the same file for comparison. Then up to four providers with an upload limit send a
-//! file at the same time. `--only pair` or `--only providers` runs one of these parts.
+//! Each round measures all of them, and the programs that they are compared with. The benchmark fails if a byte differs, or if
+//! money is lost or created.
 
+mod others;
 mod providers;
+mod purchases;
 
-use std::path::Path;
-use std::time::Instant;
+use std::collections::HashMap;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
-use pop_testkit::json::{f64_field, u64_field};
-use pop_testkit::path_to_str;
-use pop_units::{AttoFil, ByteCount};
-use serde_json::{Value, json};
+use pop_units::ByteCount;
 
+use super::gateway::servers::{BenchContent, Nginx};
 use crate::flags::Flags;
-use crate::kubo::Kubo;
-use crate::market::{Market, amount_field, parse_price};
-use crate::table::{self, MeasurementRow, RowLimit, to_mib};
-use crate::{binary, files};
+use crate::market::parse_price;
+use crate::table::RowLimit::{self, AtLeast, AtMost};
+use crate::table::{self, MeasurementRow, to_mib};
+use crate::{binary, program};
 
 /// The largest file that is bought from several providers. With their upload limit, more would take minutes.
-const MAX_LIMITED_SIZE: ByteCount = ByteCount::MIB.saturating_mul(512);
+const MAX_LIMITED_SIZE: ByteCount = ByteCount::MIB.saturating_mul(256);
 
-/// The speeds, times, memory usage and payments that were measured in one round.
-#[derive(Debug)]
-struct TransferRound {
-    /// Speed of `put` and `commit` in MiB/s.
-    put: f64,
-    /// Speed of the whole `get` command in MiB/s, including writing the file.
-    get: f64,
-    /// Speed between the first and the last block in MiB/s.
-    transfer: f64,
-    routing_s: f64,
-    /// Peak memory in MiB.
-    provider_peak: f64,
-    client_peak: f64,
-    spent: AttoFil,
-    kubo: Option<KuboSpeeds>,
+/// A value that is measured in each round: a speed in MiB/s, or a peak memory in MiB.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum TransferValue {
+    Put,
+    /// A paid `get` into the store.
+    Paid,
+    PaidToFile,
+    Free,
+    FreeToFile,
+    Noise,
+    /// A `get` that is paid through a third node.
+    Forwarded,
+    /// A paid `get` of many small files, and of one file of their total size.
+    Tree,
+    FileLikeTree,
+    ProviderMemory,
+    ClientMemory,
+    Nginx,
+    KuboAdd,
+    KuboGet,
+    Sendme,
 }
 
-/// Speeds of two Kubo nodes in MiB/s.
-#[derive(Debug, Clone, Copy)]
-struct KuboSpeeds {
-    add: f64,
-    get: f64,
+/// The values of one round.
+type TransferRound = HashMap<TransferValue, f64>;
+
+/// The rows that compare two speeds: the name, the limit, the measured value and its baseline.
+const RATIOS: [(&str, RowLimit, TransferValue, TransferValue); 8] = {
+    use TransferValue::*;
+    [
+        ("paid `get` into the store ÷ nginx with TLS to curl", AtLeast(0.9), Paid, Nginx),
+        ("the same with Noise ÷ nginx", AtLeast(0.55), Noise, Nginx),
+        ("paid ÷ free", AtLeast(0.95), Paid, Free),
+        ("paid through a third node ÷ paid with vouchers", AtLeast(0.9), Forwarded, Paid),
+        ("10,000 files of 10 KiB ÷ one file of their size", AtLeast(0.3), Tree, FileLikeTree),
+        ("free `get` to a file ÷ `sendme receive`", AtLeast(4.0), FreeToFile, Sendme),
+        ("`put` and `commit` ÷ `ipfs add`", AtLeast(1.0 / 0.35), Put, KuboAdd),
+        ("paid `get` to a file ÷ `ipfs get`", AtLeast(1.0 / 0.35), PaidToFile, KuboGet),
+    ]
+};
+/// The rows with single values: the name, the limit, the value and its unit.
+const VALUES: [(&str, RowLimit, TransferValue, &str); 5] = [
+    ("`put` and `commit`", RowLimit::None, TransferValue::Put, "MiB/s"),
+    ("paid `get` into the store", RowLimit::None, TransferValue::Paid, "MiB/s"),
+    ("paid `get` to a file", RowLimit::None, TransferValue::PaidToFile, "MiB/s"),
+    ("peak memory of the provider", AtMost(96.0), TransferValue::ProviderMemory, "MiB"),
+    ("peak memory of the client", AtMost(96.0), TransferValue::ClientMemory, "MiB"),
+];
+
+/// The program, the content and the price that all measurements use.
+struct TransferBench {
+    binary: PathBuf,
+    content: BenchContent,
+    size: ByteCount,
+    price: String,
 }
 
-/// Runs the benchmark of paid transfers between two nodes. Fails if a check is violated.
+/// A measurement with nodes in a new folder.
+type Purchase = fn(&TransferBench, &Path, &mut TransferRound) -> Result<()>;
+
+/// The measurements with two or three nodes, by the names that `--only` accepts.
+const PURCHASES: [(&str, Purchase); 5] = [
+    ("paid", purchases::measure_paid),
+    ("free", purchases::measure_free),
+    ("noise", purchases::measure_noise),
+    ("forwarded", purchases::measure_forwarded),
+    ("tree", purchases::measure_tree),
+];
+
+/// Runs the benchmark of transfers between nodes. Fails if a check is violated.
 pub(crate) fn run(args: &[&str]) -> Result<bool> {
-    let with_value =
-        ["--size", "--price", "--repeat", "--kubo", "--provider-limit", "--only", "--pop", "--dir"];
+    let with_value = [
+        "--size",
+        "--price",
+        "--repeat",
+        "--kubo",
+        "--sendme",
+        "--provider-limit",
+        "--only",
+        "--pop",
+        "--dir",
+    ];
     let flags = Flags::parse(args, &with_value, &["--json"])?;
-    let parts = flags.selected_names(["pair", "providers"])?;
+    let parts =
+        flags.selected_names(PURCHASES.map(|(name, _)| name).into_iter().chain(["nginx", "providers"]))?;
     let limit = flags.value("--provider-limit").unwrap_or("100Mbit/s");
-    let size: ByteCount = flags.parse_value("--size", "1GiB")?;
-    let price: String = flags.parse_value("--price", "0.01 FIL/GiB")?;
+    let (size, price): (ByteCount, String) =
+        (flags.parse_value("--size", "1GiB")?, flags.parse_value("--price", "0.01 FIL/GiB")?);
     let repeat: u32 = flags.parse_value("--repeat", "1")?;
     ensure!(repeat > 0, "--repeat must be at least 1");
     parse_price(&price)?;
-    let binary = binary::find_or_build(flags.value("--pop"))?;
+    let (binary, folder) = (binary::find_or_build(flags.value("--pop"))?, flags.temporary_folder()?);
+    let bench =
+        TransferBench { binary, content: BenchContent::create(folder.path(), size, 1, true)?, size, price };
+    let nginx = parts.contains(&"nginx").then(|| start_nginx(&bench.content)).transpose()?;
     let (mut rounds, mut speeds) = (Vec::new(), Vec::new());
     for number in 1..=repeat {
         eprintln!("round {number} of {repeat}");
-        if parts.contains(&"pair") {
-            let folder = flags.temporary_folder()?;
-            let kubo = flags.value("--kubo").map(Path::new);
-            rounds.push(run_round(&binary, kubo, folder.path(), size, &price)?);
+        let mut round = TransferRound::new();
+        if let Some(nginx) = &nginx {
+            others::measure_nginx(&bench, nginx, &mut round)?;
+        }
+        for (_, measure) in PURCHASES.into_iter().filter(|(name, _)| parts.contains(name)) {
+            measure(&bench, flags.temporary_folder()?.path(), &mut round)?;
+        }
+        if let Some(kubo) = flags.value("--kubo") {
+            others::measure_kubo(&bench, kubo.as_ref(), flags.temporary_folder()?.path(), &mut round)?;
+        }
+        if let Some(sendme) = flags.value("--sendme") {
+            others::measure_sendme(&bench, sendme.as_ref(), flags.temporary_folder()?.path(), &mut round)?;
         }
         if parts.contains(&"providers") {
-            let folder = flags.temporary_folder()?;
             let limited = (size.min(MAX_LIMITED_SIZE), limit);
-            speeds.push(providers::measure(&binary, folder.path(), limited, &price)?);
+            speeds.push(providers::measure(
+                &bench.binary,
+                flags.temporary_folder()?.path(),
+                limited,
+                &bench.price,
+            )?);
         }
+        rounds.push(round);
     }
-    let rows = providers::rows(&speeds, limit);
-    if rounds.is_empty() {
-        table::print_rows(&rows, flags.has_switch("--json"));
-    } else {
-        print(&rounds, &rows, (size, &price), flags.has_switch("--json"));
-    }
+    table::print_rows(&[rows(&rounds), providers::rows(&speeds, limit)].concat(), flags.has_switch("--json"));
     Ok(true)
 }
 
-/// Publishes a file on one node, buys it with another one, and settles the payments. With `kubo`, also transfers it
-/// between Kubo nodes.
-fn run_round(
-    binary: &Path,
-    kubo: Option<&Path>,
-    folder: &Path,
-    size: ByteCount,
-    price: &str,
-) -> Result<TransferRound> {
-    let market = Market::start(binary, folder, price)?;
-    let total = market.total_balance()?;
-
-    let published = market.publish_random("file.bin", size)?;
-    let copy = published.copy_path();
-    let started = Instant::now();
-    let got = market.client.call(&["get", &published.content_path, "-o", path_to_str(&copy)?])?;
-    let duration = started.elapsed();
-    files::check_equal(&published.file, &copy)?;
-
-    let spent = amount_field(&got, "spent_atto")?;
-    let cost = parse_price(price)?.cost_of(published.size)?;
-    // Each voucher is rounded up to a whole attoFIL.
-    let max_cost = cost.checked_add(AttoFil::new(u64_field(&got, "vouchers")?.into()))?;
-    ensure!((cost..=max_cost).contains(&spent), "spent {spent} instead of {cost} for {}", published.size);
-    let with_deposits = market.total_balance()?.checked_add(market.open_deposits()?)?;
-    ensure!(
-        with_deposits == total,
-        "the sum of balances and deposits changed from {total} to {with_deposits}"
-    );
-    market.settle_channels()?;
-    let settled = market.total_balance()?;
-    ensure!(settled == total, "the sum of all balances changed from {total} to {settled}");
-
-    let mut round = TransferRound {
-        put: speed(size, published.duration.as_secs_f64()),
-        get: speed(size, duration.as_secs_f64()),
-        transfer: speed(size, f64_field(&got, "transfer_s")?),
-        routing_s: f64_field(&got, "routing_s")?,
-        provider_peak: to_mib(market.provider.peak_memory()?),
-        client_peak: to_mib(market.client.peak_memory()?),
-        spent,
-        kubo: None,
-    };
-    market.stop()?;
-    round.kubo = kubo.map(|ipfs| transfer_with_kubo(ipfs, folder, &published.file, size)).transpose()?;
-    Ok(round)
-}
-
-/// Adds a file to a Kubo node and retrieves it with another Kubo node.
-fn transfer_with_kubo(ipfs: &Path, folder: &Path, file: &Path, size: ByteCount) -> Result<KuboSpeeds> {
-    let provider = Kubo::start(ipfs, &folder.join("kubo-provider"))?;
-    let client = Kubo::start(ipfs, &folder.join("kubo-client"))?;
-    client.call(&["swarm", "connect", &provider.address()?])?;
-    let started = Instant::now();
-    let cid = provider.add(file)?;
-    let add = speed(size, started.elapsed().as_secs_f64());
-    let copy = folder.join("kubo-copy");
-    let started = Instant::now();
-    client.call(&["get", "--progress=false", "--output", path_to_str(&copy)?, &cid])?;
-    let get = speed(size, started.elapsed().as_secs_f64());
-    files::check_equal(file, &copy)?;
-    Ok(KuboSpeeds { add, get })
+/// Starts nginx with the large file.
+fn start_nginx(content: &BenchContent) -> Result<Nginx> {
+    program::check_installed(&[("nginx", "nginx-light"), ("curl", "curl")])?;
+    std::os::unix::fs::symlink(content.path("content"), content.path("web"))?;
+    Nginx::start(content, NonZeroUsize::MIN)
 }
 
 /// Returns the speed in MiB/s.
@@ -153,75 +162,17 @@ fn speed(size: ByteCount, seconds: f64) -> f64 {
     to_mib(size.get()) / seconds.max(1e-6)
 }
 
-/// Returns the median of `value` across all rounds.
-fn median(rounds: &[TransferRound], value: impl Fn(&TransferRound) -> f64) -> f64 {
-    table::median(&rounds.iter().map(value).collect::<Vec<_>>())
-}
-
-/// Returns rows that compare the results with those of Kubo. Returns no rows without `--kubo`.
-fn compare_with_kubo(rounds: &[TransferRound]) -> Vec<MeasurementRow> {
-    let pairs = |pick: fn(&TransferRound, KuboSpeeds) -> (f64, f64)| -> Vec<(f64, f64)> {
-        rounds.iter().filter_map(|round| Some(pick(round, round.kubo?))).collect()
-    };
-    let rows = [
-        ("`put` and `commit` ÷ `ipfs add`", pairs(|round, kubo| (kubo.add, round.put))),
-        ("`get` to a file ÷ `ipfs get`", pairs(|round, kubo| (kubo.get, round.get))),
-    ];
-    let measured = rows.into_iter().filter(|(_, pairs)| !pairs.is_empty());
-    measured
-        .map(|(name, pairs)| MeasurementRow::from_ratios(name, RowLimit::AtLeast(1.0), &pairs, "MiB/s"))
-        .collect()
-}
-
-/// Prints the medians of all rounds as text or JSON. `several` has the rows for several providers.
-fn print(
-    rounds: &[TransferRound],
-    several: &[MeasurementRow],
-    (size, price): (ByteCount, &str),
-    as_json: bool,
-) {
-    let kubo = compare_with_kubo(rounds);
-    let spent = rounds.last().map_or(AttoFil::ZERO, |round| round.spent);
-    let rows: [(&str, &str, f64); 6] = [
-        ("put and commit", "put_mib_s", median(rounds, |round| round.put)),
-        ("get, to a file", "get_mib_s", median(rounds, |round| round.get)),
-        ("transfer", "transfer_mib_s", median(rounds, |round| round.transfer)),
-        ("routing", "routing_s", median(rounds, |round| round.routing_s)),
-        ("provider's peak memory", "provider_peak_mib", median(rounds, |round| round.provider_peak)),
-        ("client's peak memory", "client_peak_mib", median(rounds, |round| round.client_peak)),
-    ];
-    if as_json {
-        let mut result = json!({
-            "size": size.get(), "price": price, "rounds": rounds.len(),
-            "spent_atto": spent.to_atto_string(),
-        });
-        if let Some(object) = result.as_object_mut() {
-            for (_, field, value) in rows {
-                object.insert(field.to_owned(), Value::from(value));
-            }
-            if !kubo.is_empty() {
-                object.insert("kubo".to_owned(), table::rows_to_json(&kubo));
-            }
-            object.insert("providers".to_owned(), table::rows_to_json(several));
-        }
-        println!("{result}");
-        return;
-    }
-    println!("{size} at {price}, medians of {} rounds; the files are equal, spent {spent}", rounds.len());
-    for (name, field, value) in rows {
-        let unit = if field.ends_with("_mib_s") {
-            "MiB/s"
-        } else if field.ends_with("_s") {
-            "s"
-        } else {
-            "MiB"
-        };
-        println!("  {name:<24}{value:>10.2} {unit}");
-    }
-    let compared = [&kubo, several].concat();
-    if !compared.is_empty() {
-        table::print_rows(&compared, false);
-    }
+/// Returns the rows whose values were measured.
+fn rows(rounds: &[TransferRound]) -> Vec<MeasurementRow> {
+    let ratios = RATIOS.into_iter().filter_map(|(name, limit, ours, baseline)| {
+        let pairs = rounds.iter().map(|round| Some((*round.get(&baseline)?, *round.get(&ours)?)));
+        Some(MeasurementRow::from_ratios(name, limit, &pairs.collect::<Option<Vec<_>>>()?, "MiB/s"))
+    });
+    let values = VALUES.into_iter().filter_map(|(name, limit, value, unit)| {
+        let values = rounds.iter().map(|round| round.get(&value).copied());
+        Some(MeasurementRow::new(name, limit, unit, values.collect::<Option<_>>()?))
+    });
+    ratios.chain(values).collect()
 }
 
 #[cfg(test)]
@@ -229,22 +180,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn speed_is_mib_per_second() {
-        assert!((speed(ByteCount::new(1 << 30), 2.0) - 512.0).abs() < 1e-9);
-    }
-
-    #[test]
-    fn median_ignores_one_outlier() {
-        let round = |put: f64| TransferRound {
-            put,
-            get: 0.0,
-            transfer: 0.0,
-            routing_s: 0.0,
-            provider_peak: 0.0,
-            client_peak: 0.0,
-            spent: AttoFil::ZERO,
-            kubo: None,
-        };
-        assert!((median(&[round(1.0), round(9.0), round(2.0)], |round| round.put) - 2.0).abs() < 1e-9);
+    fn only_measured_values_have_rows() {
+        let round = |paid| TransferRound::from([(TransferValue::Paid, paid), (TransferValue::Free, 100.0)]);
+        let rows = rows(&[round(10.0), round(96.0), round(99.0)]);
+        assert_eq!(rows.iter().map(MeasurementRow::passes).collect::<Vec<_>>(), [Some(true), None]);
     }
 }

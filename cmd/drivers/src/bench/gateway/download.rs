@@ -30,7 +30,7 @@ pub(super) fn measure_plain(bench: &mut GatewayBench) -> Result<Vec<MeasurementR
     let (nginx, pop) = (&bench.nginx.address, &bench.pop.address);
     let pairs = table::measure_pairs(bench.rounds, || download(nginx), || download(pop))?;
     let name = format!("one file of {}, HTTP, cached ÷ nginx", bench.content.size);
-    Ok(vec![MeasurementRow::from_ratios(name, RowLimit::AtLeast(0.8), &pairs, "MiB/s")])
+    Ok(vec![MeasurementRow::from_ratios(name, RowLimit::AtLeast(1.0), &pairs, "MiB/s")])
 }
 
 /// Measures downloads of the large file with TLS.

@@ -18,7 +18,7 @@ use serde_json::Value;
 use crate::files;
 
 /// The host name in the TLS certificate.
-pub(super) const TLS_NAME: &str = "localhost";
+pub(crate) const TLS_NAME: &str = "localhost";
 /// The `Host` header of all requests. With a host name, the gateway would redirect to a subdomain.
 pub(super) const HOST: &str = "127.0.0.1";
 /// Size of a small file.
@@ -27,7 +27,7 @@ pub(super) const SMALL_SIZE: ByteCount = ByteCount::new(4096);
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The files that pop and nginx both serve, and their URL paths.
-pub(super) struct BenchContent {
+pub(crate) struct BenchContent {
     pub(super) folder: PathBuf,
     /// Size of the large file.
     pub(super) size: ByteCount,
@@ -44,16 +44,16 @@ pub(super) struct BenchContent {
 
 /// The addresses and the TLS client configuration of a server.
 #[derive(Clone)]
-pub(super) struct ServerAddress {
+pub(crate) struct ServerAddress {
     pub(super) plain: SocketAddr,
-    pub(super) tls: SocketAddr,
+    pub(crate) tls: SocketAddr,
     /// Trusts the certificate of both servers.
     pub(super) tls_config: Arc<ClientConfig>,
 }
 
 impl BenchContent {
     /// Creates the files and a certificate. [`PopServer::start`] sets the URL paths.
-    pub(super) fn create(folder: &Path, size: ByteCount, files: u32, uses_tls: bool) -> Result<Self> {
+    pub(crate) fn create(folder: &Path, size: ByteCount, files: u32, uses_tls: bool) -> Result<Self> {
         ensure!((1..=9999).contains(&files), "--files must be from 1 to 9999");
         let content = Self {
             folder: folder.to_owned(),
@@ -62,7 +62,7 @@ impl BenchContent {
             uses_tls,
             large_cid: String::new(),
             large_path: String::new(),
-            small_folder_path: String::new(),
+            small_folder_path: "/small/".to_owned(),
         };
         std::fs::create_dir_all(content.path("content/small"))?;
         files::write_random(&content.large_file(), size)?;
@@ -78,12 +78,12 @@ impl BenchContent {
     }
 
     /// Returns a path in the folder of the benchmark.
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }
 
     /// Returns the path of the large file.
-    pub(super) fn large_file(&self) -> PathBuf {
+    pub(crate) fn large_file(&self) -> PathBuf {
         self.path("content/large.bin")
     }
 
@@ -162,15 +162,15 @@ impl PopServer {
 }
 
 /// A running nginx that serves the files. It is stopped on drop.
-pub(super) struct Nginx {
+pub(crate) struct Nginx {
     process: Child,
-    pub(super) address: ServerAddress,
+    pub(crate) address: ServerAddress,
     pub(super) version: String,
 }
 
 impl Nginx {
     /// Starts nginx and waits until it accepts connections.
-    pub(super) fn start(content: &BenchContent, workers: NonZeroUsize) -> Result<Self> {
+    pub(crate) fn start(content: &BenchContent, workers: NonZeroUsize) -> Result<Self> {
         let address = content.new_server_address()?;
         let (folder, config, log) =
             (content.path("nginx"), content.path("nginx.conf"), content.path("nginx.log"));

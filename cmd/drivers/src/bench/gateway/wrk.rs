@@ -45,7 +45,7 @@ pub(super) fn measure_small_files(bench: &mut GatewayBench) -> Result<Vec<Measur
     std::fs::write(&script, text)?;
     let pairs = measure(bench, &script, SMALL_SIZE.get())?;
     let name = format!("{files} files of 4 KiB, {CONNECTIONS} connections ÷ nginx");
-    Ok(vec![MeasurementRow::from_ratios(name, RowLimit::AtLeast(0.4), &pairs, "requests/s")])
+    Ok(vec![MeasurementRow::from_ratios(name, RowLimit::AtLeast(0.9), &pairs, "requests/s")])
 }
 
 /// Compares the request rate for random ranges of the large file with that of nginx.
@@ -65,7 +65,7 @@ pub(super) fn measure_ranges(bench: &mut GatewayBench) -> Result<Vec<Measurement
     let pairs = measure(bench, &script, RANGE)?;
     let size = bench.content.size;
     let name = format!("random 64 KiB ranges of a file of {size}, {CONNECTIONS} connections ÷ nginx");
-    Ok(vec![MeasurementRow::from_ratios(name, RowLimit::AtLeast(0.5), &pairs, "requests/s")])
+    Ok(vec![MeasurementRow::from_ratios(name, RowLimit::AtLeast(0.8), &pairs, "requests/s")])
 }
 
 /// Returns the requests per second of nginx and of this node, as one pair per round. Each response must have a body of `body_size` bytes.

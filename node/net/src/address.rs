@@ -63,7 +63,14 @@ pub(super) fn is_relayed(address: &Multiaddr) -> bool {
 
 /// Returns true for a direct address that can be dialled from everywhere on the internet.
 pub(super) fn is_public(address: &Multiaddr) -> bool {
-    !is_relayed(address) && ip_address(address).is_some_and(is_public_address)
+    let is_host = |part: Protocol<'_>| {
+        use Protocol::{Dns, Dns4, Dns6, Dnsaddr, Ip4, Ip6};
+        matches!(part, Ip4(_) | Ip6(_) | Dns(_) | Dns4(_) | Dns6(_) | Dnsaddr(_))
+    };
+    // The TCP transport would dial the last one of several hosts.
+    !is_relayed(address)
+        && ip_address(address).is_some_and(is_public_address)
+        && !address.iter().skip(1).any(is_host)
 }
 
 /// Returns whether to dial an address from the listen port, for a node with these listen addresses.
@@ -164,6 +171,8 @@ mod tests {
             ("/ip4/100.63.0.1/udp/1/quic-v1", true),
             ("/ip6/2606:4700::1/tcp/1", true),
             ("/ip6/::ffff:1.1.1.1/tcp/1", true),
+            ("/ip4/1.1.1.1/ip4/10.0.0.1/tcp/1", false),
+            ("/ip4/1.1.1.1/tcp/1/dns4/localhost/tcp/1", false),
             ("/ip4/10.0.0.1/tcp/1", false),
             ("/ip4/100.64.0.1/tcp/1", false),
             ("/ip4/127.0.0.1/tcp/1", false),

@@ -124,7 +124,6 @@ impl Api for Node {
         Ok(crate::doctor::check_running(self).await)
     }
 
-    /// Creates a key.
     /// Returns an encrypted backup of the keys, payments and settings.
     async fn backup(&self, params: BackupParams) -> Result<BackupResult> {
         let repo = self.repo.clone();

@@ -195,7 +195,7 @@ impl Wallet {
                 if records.channels.get(&channel_id).is_some_and(|channel| channel.is_on_chain) {
                     warn!(channel = %address, "channel was replaced by one between other parties");
                 }
-                self.close_missing_channel(&mut records, channel_id, &address)
+                self.handle_missing_channel(&mut records, channel_id, &address)
             }
             (Some(state), _) => self.apply_chain_state(&mut records, channel_id, (&state, confirmed)),
             (None, Some(earlier)) => {
@@ -206,7 +206,7 @@ impl Wallet {
                 }
                 Ok(())
             }
-            (None, None) => self.close_missing_channel(&mut records, channel_id, &address),
+            (None, None) => self.handle_missing_channel(&mut records, channel_id, &address),
         }
     }
 
@@ -236,9 +236,10 @@ impl Wallet {
         Ok(())
     }
 
-    /// Records a payment channel that no longer exists on-chain as collected, if that is possible at the current epoch.
-    /// Otherwise, the node may be out of date, and no vouchers of the channel are accepted until it is found again.
-    fn close_missing_channel(
+    /// Records a payment channel that no longer exists on-chain as collected, if it can have been collected by now.
+    /// Otherwise, the Filecoin node may be out of date, and no vouchers of the channel are accepted until it is found again. An
+    /// outbound channel on an embedded ledger is reverted instead.
+    fn handle_missing_channel(
         &self,
         records: &mut Records,
         channel_id: u64,

@@ -209,7 +209,7 @@ impl LoadTest<'_> {
     }
 }
 
-/// Returns the duration in milliseconds below which `percent` of all values are.
+/// Returns a percentile of the values in milliseconds, or 0 if there are none.
 fn percentile(values: &[Duration], percent: usize) -> f64 {
     let mut values = values.to_vec();
     values.sort_unstable();

@@ -15,7 +15,7 @@ const IDLE_PAUSE: Duration = Duration::from_micros(300);
 /// The time without data after which no further response is expected.
 const QUIET_PERIOD: Duration = Duration::from_millis(700);
 
-/// How a response ended: normally, by a reset, or by a timeout.
+/// How a response ended: complete, closed too early, reset, or timed out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ResponseEnd {
     /// The declared length or the read limit was reached.

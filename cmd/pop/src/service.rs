@@ -136,7 +136,8 @@ async fn remove(folder: &Path, name: &str) -> Result<(), Error> {
     user_systemctl(&["daemon-reload"]).await.map(drop)
 }
 
-/// Returns whether the service is installed and running.
+/// Returns the state of the systemd service: its unit file, whether it is installed and running, and whether updates and
+/// lingering are enabled.
 async fn status(folder: &Path) -> Result<ServiceStatus, Error> {
     let file = folder.join(NODE);
     Ok(ServiceStatus {

@@ -72,7 +72,7 @@ pub struct Funds {
     pub payments: AttoFil,
 }
 
-/// The unpaid content of one client's ended deals, and the limits of its running ones.
+/// What one client owes for ended deals, the exposure of its running ones, and its payments and funds.
 #[derive(Debug, Default)]
 struct Debt {
     /// The unpaid content of ended deals, oldest first, with the start of its [`PERIOD`].

@@ -52,7 +52,7 @@ impl Batch {
         Self::default()
     }
 
-    /// Adds a change to the batch that sets a row. If the row exceeds the limits, [`KeyValueStore::apply`] rejects the whole
+    /// Makes the batch set a row. If the row exceeds the limits, [`KeyValueStore::apply`] rejects the whole
     /// batch.
     #[must_use]
     pub fn put(mut self, table: &str, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
@@ -60,7 +60,7 @@ impl Batch {
         self
     }
 
-    /// Adds a change to the batch that deletes a row, if it exists.
+    /// Makes the batch delete a row, if it exists.
     #[must_use]
     pub fn delete(mut self, table: &str, key: impl AsRef<[u8]>) -> Self {
         self.delete_row(table, key.as_ref());
@@ -80,18 +80,18 @@ impl Batch {
         self.rows.is_empty()
     }
 
-    /// Adds a change to the batch that sets a row.
+    /// Makes the batch set a row.
     pub(crate) fn set_row(&mut self, table: &str, key: &[u8], value: Vec<u8>) {
         self.check_length("value", value.len(), VALUE_LIMIT);
         self.push_change(table, key, Some(value));
     }
 
-    /// Adds a change to the batch that deletes a row.
+    /// Makes the batch delete a row.
     pub(crate) fn delete_row(&mut self, table: &str, key: &[u8]) {
         self.push_change(table, key, None);
     }
 
-    /// Adds a change to the batch that sets a row to `value`, or deletes it if `value` is `None`.
+    /// Makes the batch set a row to `value`, or delete it if `value` is `None`.
     fn push_change(&mut self, table: &str, key: &[u8], value: Option<Vec<u8>>) {
         self.check_length("table name", table.len(), TABLE_LIMIT);
         self.check_length("key", key.len(), KEY_LIMIT);

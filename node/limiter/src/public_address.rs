@@ -21,7 +21,7 @@ fn is_public_ipv4(address: Ipv4Addr) -> bool {
 }
 
 /// Returns whether an IPv6 address is routed on the internet. Global unicast addresses are in `2000::/3`. Those of 6to4
-/// and NAT64 can contain a private IPv4 address.
+/// and NAT64 never count, because they can contain a private IPv4 address.
 fn is_public_ipv6(address: Ipv6Addr) -> bool {
     let [first, second, ..] = address.segments();
     let is_documentation = (first, second) == (0x2001, 0x0db8) || first == 0x3fff;

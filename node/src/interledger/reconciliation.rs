@@ -99,7 +99,7 @@ impl Interledger {
     pub(crate) fn on_connected(&self, peer: PeerId) {
         let account = AccountId::new(peer.to_string());
         if self.0.routes.with(|routes| routes.account(&account).is_some()) {
-            self.lock_schedule().connect(account, Instant::now());
+            self.lock_schedule().on_connected(account, Instant::now());
         }
     }
 
@@ -108,12 +108,12 @@ impl Interledger {
         let (now, accounts) = (Instant::now(), self.accounts_of_others());
         let mut schedule = self.lock_schedule();
         for account in self.0.named.sockets().take_opened() {
-            schedule.connect(account, now);
+            schedule.on_connected(account, now);
         }
         for account in schedule.start(&accounts, now) {
             let interledger = self.clone();
             let compare = async move {
-                let outcome = interledger.reconcile_in_time(&account).await;
+                let outcome = interledger.attempt_reconciliation(&account).await;
                 interledger.lock_schedule().finish(&account, outcome, Instant::now());
             };
             tasks.spawn(compare.boxed());
@@ -124,7 +124,9 @@ impl Interledger {
         self.0.schedule.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn reconcile_in_time(&self, account: &AccountId) -> Outcome {
+    /// Reconciles an account once, with a timeout, and returns whether that must be repeated. Releases its leases if the other
+    /// node does not support reconciliation.
+    async fn attempt_reconciliation(&self, account: &AccountId) -> Outcome {
         if !is_peer(account) && self.0.named.is_connected(account) == Some(false) {
             // A new connection causes another comparison.
             return Outcome::Complete;

@@ -90,8 +90,8 @@ impl Interledger {
         Ok(Some(address))
     }
 
-    /// Starts the server on which settlement engines of other projects report payments, if it is configured, and returns its
-    /// address. It accepts connections until `stop` is cancelled. [`run`](Self::run) waits for its end.
+    /// Starts the server on which third-party settlement engines report payments, if it is configured, and returns its
+    /// address. It accepts connections until `stop` is cancelled. [`run`](Self::run) waits for it to shut down.
     pub(crate) async fn listen_for_engines(
         &self,
         config: &Config,

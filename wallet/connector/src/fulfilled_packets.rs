@@ -68,7 +68,7 @@ impl PacketSeries {
 
     /// Returns the latest expiry of the packets that were compared with the other node, in milliseconds after the Unix
     /// epoch. Some of them can still be disputed.
-    pub(crate) fn compared(&self, ledger: &Transaction<'_>) -> Result<u64, PostError> {
+    pub(crate) fn compared_until(&self, ledger: &Transaction<'_>) -> Result<u64, PostError> {
         let compared: u64 = ledger.read(&self.key(COMPARED))?.unwrap_or_default();
         Ok(compared.max(self.completed(ledger)?.until))
     }

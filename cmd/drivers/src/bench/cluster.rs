@@ -36,20 +36,20 @@ struct SharedCacheHits {
 
 impl SharedCacheHits {
     /// Counts a request of `size`, unless its content came from outside the cluster.
-    fn count(&mut self, answered: Answered, size: ByteCount) {
-        if answered != Answered::Outside {
+    fn count(&mut self, answered: ResponseSource, size: ByteCount) {
+        if answered != ResponseSource::Outside {
             self.objects += 1;
             self.bytes += size.get();
-            self.local += u64::from(answered == Answered::Locally);
+            self.local += u64::from(answered == ResponseSource::Local);
         }
     }
 }
 
-/// Where the content of a response was stored: in the requested node, in another one of the cluster, or outside.
+/// Where the content of a response came from: the node that received the request, another member, or outside of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answered {
-    Locally,
-    InCluster,
+enum ResponseSource {
+    Local,
+    Member,
     Outside,
 }
 
@@ -98,11 +98,11 @@ impl SimulatedCluster {
     }
 
     /// Simulates a request to the node with index `at`.
-    fn request(&mut self, at: usize, root: &Cid, (id, size): (&RefId, ByteCount)) -> Answered {
+    fn request(&mut self, at: usize, root: &Cid, (id, size): (&RefId, ByteCount)) -> ResponseSource {
         self.answer(at, root, (id, size), (Requester::Local, true))
     }
 
-    /// Simulates the answer of the node with index `at`, which may ask other nodes. Returns [`Answered::Outside`]
+    /// Simulates the answer of the node with index `at`, which may ask other nodes. Returns [`ResponseSource::Outside`]
     /// without changes if it may not retrieve what is missing.
     fn answer(
         &mut self,
@@ -110,24 +110,24 @@ impl SimulatedCluster {
         root: &Cid,
         (id, size): (&RefId, ByteCount),
         (requester, may_retrieve): (Requester, bool),
-    ) -> Answered {
-        let (now, Some(node)) = (self.now, self.nodes.get_mut(at)) else { return Answered::Outside };
+    ) -> ResponseSource {
+        let (now, Some(node)) = (self.now, self.nodes.get_mut(at)) else { return ResponseSource::Outside };
         if node.policy.record_hit(id, RevenueWeight::NEUTRAL) {
-            return Answered::Locally;
+            return ResponseSource::Local;
         }
         if !may_retrieve {
-            return Answered::Outside;
+            return ResponseSource::Outside;
         }
         let sources = node.members.sources(root, requester, now);
-        let mut answered = Answered::Outside;
+        let mut answered = ResponseSource::Outside;
         for source in sources {
             let Some(member) = self.nodes.iter().position(|node| node.id == source.peer) else { continue };
             let asked = (Requester::Member, source.may_retrieve);
-            if self.answer(member, root, (id, size), asked) != Answered::Outside {
-                answered = Answered::InCluster;
+            if self.answer(member, root, (id, size), asked) != ResponseSource::Outside {
+                answered = ResponseSource::Member;
             }
             // The owner has retrieved it.
-            if answered == Answered::InCluster || source.may_retrieve {
+            if answered == ResponseSource::Member || source.may_retrieve {
                 break;
             }
         }
@@ -176,7 +176,7 @@ fn measure(
     let mut separate: Vec<Aged> =
         (0..NODES).map(|_| Aged::new(ByteCount::new(capacity.get() / u64::from(NODES)))).collect();
     let [mut of_one, mut of_shared, mut of_separate] = [SharedCacheHits::default(); 3];
-    let answered = |is_hit| if is_hit { Answered::Locally } else { Answered::Outside };
+    let answered = |is_hit| if is_hit { ResponseSource::Local } else { ResponseSource::Outside };
     for (index, (id, size)) in trace.requests().enumerate() {
         let at = random_node(index);
         of_one.count(answered(one.simulate_request(id, size)), size);

@@ -61,7 +61,7 @@ fn format_peers(caches: &[pop_rpc::Replica]) -> String {
 }
 
 /// Returns table rows with a root, its size and its copies on other nodes.
-fn copy_rows(dispatched: &DispatchResult) -> Vec<(&'static str, String)> {
+fn dispatch_rows(dispatched: &DispatchResult) -> Vec<(&'static str, String)> {
     let mut rows = vec![("root", dispatched.root.to_string()), ("size", dispatched.size.to_string())];
     if dispatched.requested > 0 {
         rows.push(("copies", format!("{} of {}", dispatched.caches.len(), dispatched.requested)));
@@ -74,12 +74,12 @@ fn copy_rows(dispatched: &DispatchResult) -> Vec<(&'static str, String)> {
 
 /// Formats the result of `dispatch`.
 pub(super) fn format_dispatched(dispatched: &DispatchResult) -> String {
-    fields(&copy_rows(dispatched))
+    fields(&dispatch_rows(dispatched))
 }
 
 /// Formats the result of `commit`.
 pub(super) fn format_committed(committed: &CommitResult) -> String {
-    let mut rows = copy_rows(&committed.dispatched);
+    let mut rows = dispatch_rows(&committed.dispatched);
     rows.extend(committed.website.iter().map(|url| ("website", url.clone())));
     rows.extend(committed.warnings.iter().map(|warning| ("warning", warning.clone())));
     fields(&rows)

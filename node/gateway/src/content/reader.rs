@@ -156,14 +156,14 @@ impl ContentReader {
     }
 
     /// Returns whether a block was missing and its retrieval has started.
-    pub(crate) fn has_retrieved(&self) -> bool {
+    pub(crate) fn has_started_retrieval(&self) -> bool {
         self.retrieval().is_some()
     }
 
     /// Protects the content from eviction until the last clone is dropped. Blocks the thread.
     pub(super) fn protect(&self) {
         // A retrieval already protects its content.
-        if !self.has_retrieved() {
+        if !self.has_started_retrieval() {
             self.0.guard.get_or_init(|| self.0.gateway.content.protect(&self.0.request.root));
         }
     }

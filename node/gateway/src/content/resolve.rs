@@ -74,7 +74,7 @@ pub(crate) async fn resolve(
     let (root, path) = (target.root, target.segments.clone());
     let found = reader.read_cached(move |blocks| resolve_in(blocks, root, &path)).await?;
     // Blocks of a running retrieval may disappear without a removal from the store.
-    if !reader.has_retrieved() {
+    if !reader.has_started_retrieval() {
         state.cache.insert_path(&target.root, &target.segments, &found, version);
     }
     Ok(found)

@@ -79,7 +79,7 @@ async fn respond_in_format(
     add_content_headers(&mut response, request, &resolved, choice);
     let resolve_time = resolved_at.saturating_duration_since(started).as_secs_f64() * 1e3;
     insert_header(response.headers_mut(), "server-timing", &format!("resolve;dur={resolve_time:.1}"));
-    let is_fetched = is_fetched || reader.has_retrieved();
+    let is_fetched = is_fetched || reader.has_started_retrieval();
     let cache_status = if is_fetched { "pop; fwd=uri-miss; stored" } else { "pop; hit" };
     insert_header(response.headers_mut(), "cache-status", cache_status);
     if let Some(status) = status {
@@ -113,7 +113,7 @@ async fn respond_at_path(
     check_deny_list(state, request, &resolved)?;
     let response = respond_by_kind(request, &resolved, reader.clone()).await?;
     reader.set_head_complete();
-    let is_fetched = reader.has_retrieved();
+    let is_fetched = reader.has_started_retrieval();
     Ok(PathResponse { resolved, resolved_at, response, status: None, is_fetched })
 }
 

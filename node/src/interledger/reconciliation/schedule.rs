@@ -39,8 +39,8 @@ pub(super) enum Outcome {
 }
 
 impl ReconciliationSchedule {
-    /// Plans comparisons with a node that has connected: now, and when the last packets before the connection can be compared.
-    pub(super) fn connect(&mut self, account: AccountId, now: Instant) {
+    /// Schedules two reconciliations with a node that has connected: one now, and one when the last packets before the connection can be compared.
+    pub(super) fn on_connected(&mut self, account: AccountId, now: Instant) {
         let last_packets_at = Some(now + LAST_PACKETS);
         let new = NextComparison { next_at: now, is_running: false, last_packets_at };
         let comparison = self.accounts.entry(account).or_insert(new);
@@ -103,7 +103,7 @@ mod tests {
         for (second, is_connected, outcome) in steps {
             let now = start + Duration::from_secs(second);
             if is_connected {
-                schedule.connect(bob.clone(), now);
+                schedule.on_connected(bob.clone(), now);
             }
             assert_eq!(schedule.start(&open, now).len(), usize::from(outcome.is_some()), "{second}");
             assert!(schedule.start(&open, now).is_empty());
@@ -121,7 +121,7 @@ mod tests {
         let (mut schedule, open) = (ReconciliationSchedule::default(), BTreeSet::from([bob.clone()]));
         let at = |second| start + Duration::from_secs(second);
         assert_eq!(schedule.start(&open, at(0)), std::slice::from_ref(&bob));
-        schedule.connect(bob.clone(), at(1));
+        schedule.on_connected(bob.clone(), at(1));
         schedule.finish(&bob, Outcome::Complete, at(2));
         assert!(schedule.start(&open, at(70)).is_empty());
         assert_eq!(schedule.start(&open, at(71)), [bob]);

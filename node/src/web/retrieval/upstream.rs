@@ -17,7 +17,7 @@ use crate::upstream::{UpstreamFetchError, UpstreamRetriever};
 use crate::web::fetch_policy::FetchPolicy;
 
 impl RetrievalTask {
-    /// Remembers the error of a source, unless the source does not have the content.
+    /// Records that a source has failed, unless it only does not have the content.
     fn record_failure(&self, error: &UpstreamFetchError) {
         if !matches!(retrieval_error(error), RetrievalError::NotFound { .. }) {
             self.has_failed_source.store(true, Ordering::Relaxed);

@@ -11,7 +11,7 @@ const PERIOD_MS: u64 = 60_000;
 /// The maximum number of periods without packets that one transaction skips: those of a day.
 const MAX_SKIPPED: u64 = 24 * 60;
 
-/// The recorded packets whose next check is due in one period.
+/// The recorded packets that are checked in the same period, to see whether they have expired or can be forgotten.
 pub(super) struct DuePackets {
     pub(super) period: u64,
     /// The conditions of the packets, and the processes that have forwarded them.

@@ -93,7 +93,7 @@ fn can_decide(
     let (payable, last_expiry) = ended_leases(ledger, &series.account)?;
     let account = series.account.clone();
     let incoming = PacketSeries { account, direction: PacketDirection::Incoming };
-    Ok(sum(packets) <= payable || incoming.compared(ledger)? >= last_expiry)
+    Ok(sum(packets) <= payable || incoming.compared_until(ledger)? >= last_expiry)
 }
 
 /// Decides for which of the packets that the other node claims this node pays, and records them.

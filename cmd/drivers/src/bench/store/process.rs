@@ -12,7 +12,7 @@ use super::dags::{self, LeafSource};
 /// Number of leaves per DAG. With the root and one node, a DAG has a thousand blocks.
 const LEAVES: u64 = 998;
 
-/// Runs one measurement in this process, which the benchmark has started for it. `args` selects the measurement.
+/// Runs the step of the benchmark that `args` selects, in this child process. Returns true unless it fails with an error.
 pub(crate) fn run(args: &[&str]) -> Result<bool> {
     match *args {
         ["put", repo, size, block_size] => {

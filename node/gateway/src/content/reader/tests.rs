@@ -66,7 +66,7 @@ async fn stored_blocks_are_read_without_a_retrieval() {
     assert_eq!(reader.read_cached(read_text(vec![*a.cid()])).await.unwrap(), "a");
     assert_eq!(cached(&reader, &a), Some(a.data().clone()), "small blocks are cached");
     assert_eq!(cached(&reader, &b), None);
-    assert!(!reader.has_retrieved());
+    assert!(!reader.has_started_retrieval());
     assert_eq!(content.request_count(), 0);
 }
 
@@ -89,7 +89,7 @@ async fn clones_share_one_retrieval_for_missing_blocks() {
         assert_eq!(reader.await.unwrap().unwrap(), "abc");
     }
     assert_eq!(content.request_count(), 1);
-    assert!(reader.has_retrieved());
+    assert!(reader.has_started_retrieval());
     assert_eq!(content.joined(), 1);
     assert_eq!(
         retrieval_metrics(&reader),

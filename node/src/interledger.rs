@@ -33,7 +33,7 @@ use pop_connector::{
     Clock, LeasedBalances, NodeStore, PartsPerMillion, Quote, QuoteError, RenewError, Route, RouteMessage,
     Routed, Routes, Service,
 };
-use pop_ilp::{IlpAddress, IlpAddressError, peer_request};
+use pop_ilp::{AddressPrefix, IlpAddress, IlpAddressError, peer_request};
 use pop_keys::ChainId;
 use pop_ledger::{AccountId, PostError};
 use pop_links::stream::StreamConnections;
@@ -337,6 +337,18 @@ impl Interledger {
     /// There is no route, or its price is unknown.
     pub(crate) fn quote(&self, destination: &IlpAddress<'_>) -> Result<Quote, QuoteError> {
         self.0.routes.with(|routes| routes.quote(&AccountId::new(OWN_ACCOUNT), destination, Instant::now()))
+    }
+
+    /// Returns the account through which an address is reached, if it counts in another unit than peers do.
+    pub(crate) fn next_hop_in_other_unit(&self, destination: &IlpAddress<'_>) -> Option<AccountId> {
+        self.0.routes.with(|routes| {
+            let leads_there =
+                |prefix: &str| AddressPrefix::new(prefix).is_ok_and(|it| it.matches(destination));
+            let matching = routes.list().filter(|(prefix, _)| leads_there(prefix));
+            let (_, route) = matching.max_by_key(|(prefix, _)| prefix.len())?;
+            let account = routes.account(&route.next_hop)?;
+            (account.asset != Unit::PEERS.asset()).then(|| route.next_hop.clone())
+        })
     }
 
     /// Returns all known routes with the address prefixes to which they lead.

@@ -192,6 +192,12 @@ pub(crate) async fn withdraw(
 /// Returns the price of a payment through other nodes.
 pub(crate) fn quote(interledger: &Interledger, params: &QuoteParams) -> Result<PaymentQuote> {
     let destination = parse_destination(interledger, &params.destination)?;
+    if let Some(account) = interledger.next_hop_in_other_unit(&destination) {
+        let message =
+            format!("{destination} is reached through account {account}, which counts in another unit");
+        let hint = "quotes are in FIL with 9 decimal places; `pop accounts rate` lists the exchange rates";
+        return Err(ApiError::new(ErrorCode::Usage, message).with_hint(hint));
+    }
     let quote = interledger.quote(&destination)?;
     let source = quote.source_amount(packet_amount(params.amount)?)?;
     Ok(PaymentQuote {

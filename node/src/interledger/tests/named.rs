@@ -10,7 +10,7 @@ use pop_links::{
     AccessTokens, BtpPeer, BtpSockets, Chain, HttpLinks, LinkClient, LinkListener, LinkServer, PacketHandler,
     PaymentPointer, PeerClient, StaticNode, SystemClock,
 };
-use pop_rpc::{AccountParams, ErrorCode, LimitParams};
+use pop_rpc::{AccountParams, ErrorCode, LimitParams, QuoteParams};
 use pop_units::AttoFil;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -196,6 +196,27 @@ async fn payments_between_currencies_need_an_exchange_rate() {
         carol.pay(pointer.resolve(&client).await.unwrap(), 100).await;
         assert_eq!((debt(interledger, "carol").await, debt(interledger, "bob").await), (100, -182));
         stop.cancel();
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn quotes_are_refused_for_accounts_in_other_units() {
+    within(async {
+        let node = TestNode::start().await;
+        let relation = Some(pop_rpc::AccountRelation::Child);
+        let refused = Some(ErrorCode::Usage);
+        let cases =
+            [("alice", "1 FIL", 9, None), ("bob", "1 FIL", 6, refused), ("carol", "1 USD", 9, refused)];
+        for (name, limit, scale, expected) in cases {
+            let (receivable, payable) = (limit.parse().unwrap(), limit.parse().unwrap());
+            let account = AccountParams { relation, scale: Some(scale), receivable, payable, ..params(name) };
+            add(&node.interledger, &account).await;
+            let destination = format!("{}.{name}", node.interledger.address());
+            let params = QuoteParams { destination, amount: "0.001 FIL".parse().unwrap() };
+            let quote = crate::api::interledger::quote(&node.interledger, &params);
+            assert_eq!(quote.err().map(|error| pop_rpc::Error::from(error).code), expected, "{name}");
+        }
     })
     .await;
 }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use libp2p::core::Endpoint;
 use libp2p::core::transport::PortUse;
 use libp2p::multiaddr::Protocol;
-use libp2p::swarm::dial_opts::DialOpts;
+use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::swarm::{
     ConnectionDenied, ConnectionId, DialError as DialFailure, FromSwarm, NetworkBehaviour, NotifyHandler,
     THandlerInEvent, THandlerOutEvent, ToSwarm,
@@ -241,7 +241,8 @@ impl StreamsBehaviour {
             return;
         }
         // The peer may be dialling this node too: see `needs_listen_port`. Relays are dialled by the network loop.
-        let opts = DialOpts::peer_id(peer).allocate_new_port().build();
+        // Other attempts are not waited for: hole punching continues after its relayed connection has closed, and may fail.
+        let opts = DialOpts::peer_id(peer).condition(PeerCondition::Disconnected).allocate_new_port().build();
         self.dialling.insert(peer, opts.connection_id());
         self.push_action(ToSwarm::Dial { opts });
     }

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use libp2p::multiaddr::Protocol;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use libp2p::{Multiaddr, PeerId, swarm};
 use tokio::sync::{mpsc, oneshot};
@@ -95,7 +96,12 @@ impl Driver {
     }
 
     /// Returns the libp2p options for dialling a peer at the given and all other known addresses.
-    pub(super) fn peer_dial_options(&self, peer: PeerId, addresses: Vec<Multiaddr>) -> DialOpts {
+    pub(super) fn peer_dial_options(&self, peer: PeerId, mut addresses: Vec<Multiaddr>) -> DialOpts {
+        // Two home networks often use the same private addresses. This node would answer first, and so end the whole attempt.
+        addresses.retain(|address| {
+            let direct: Multiaddr = address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
+            !self.listening.borrow().addresses.contains(&direct)
+        });
         let needs_listen_port = self.needs_listen_port(&addresses);
         let options = DialOpts::peer_id(peer)
             .condition(PeerCondition::Always)

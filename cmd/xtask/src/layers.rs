@@ -17,8 +17,9 @@ const CRATES: &[Crate] = &[
     // Only for tests and drivers. It is in the lowest layer, so that the tests of every crate can use it.
     Crate { name: "pop-testkit", layer: 0, may_use: &[] },
     Crate { name: "pop-http-client", layer: 0, may_use: &[] },
+    Crate { name: "pop-text", layer: 0, may_use: &[] },
     Crate { name: "pop-limiter", layer: 1, may_use: &["pop-units"] },
-    Crate { name: "pop-dag", layer: 1, may_use: &["pop-units"] },
+    Crate { name: "pop-dag", layer: 1, may_use: &["pop-text", "pop-units"] },
     Crate { name: "pop-evict", layer: 1, may_use: &["pop-units"] },
     Crate { name: "pop-keys", layer: 1, may_use: &["pop-units"] },
     Crate { name: "pop-rpc", layer: 1, may_use: &["pop-units"] },
@@ -50,7 +51,11 @@ const CRATES: &[Crate] = &[
         layer: 4,
         may_use: &["pop-units", "pop-keys", "pop-ledger", "pop-payments", "pop-chain", "pop-store"],
     },
-    Crate { name: "pop-gateway", layer: 5, may_use: &["pop-units", "pop-limiter", "pop-dag", "pop-store"] },
+    Crate {
+        name: "pop-gateway",
+        layer: 5,
+        may_use: &["pop-text", "pop-units", "pop-limiter", "pop-dag", "pop-store"],
+    },
     Crate { name: "pop-net", layer: 5, may_use: &["pop-units", "pop-limiter"] },
     Crate {
         name: "pop-upstream",
@@ -61,7 +66,7 @@ const CRATES: &[Crate] = &[
     Crate {
         name: "pop-backing-store",
         layer: 5,
-        may_use: &["pop-units", "pop-limiter", "pop-dag", "pop-upstream"],
+        may_use: &["pop-text", "pop-units", "pop-limiter", "pop-dag", "pop-upstream"],
     },
     Crate {
         name: "pop-links",
@@ -92,6 +97,7 @@ const CRATES: &[Crate] = &[
         name: "pop-node",
         layer: 5,
         may_use: &[
+            "pop-text",
             "pop-units",
             "pop-limiter",
             "pop-dag",
@@ -122,6 +128,7 @@ const CRATES: &[Crate] = &[
         name: "pop",
         layer: 6,
         may_use: &[
+            "pop-text",
             "pop-units",
             "pop-rpc",
             "pop-chain",

@@ -73,7 +73,7 @@ const CRATES: &[Crate] = &[
         layer: 5,
         may_use: &["pop-http-client", "pop-units", "pop-limiter", "pop-ilp", "pop-ledger", "pop-connector"],
     },
-    Crate { name: "pop-postgres", layer: 5, may_use: &["pop-ledger"] },
+    Crate { name: "pop-postgres", layer: 5, may_use: &["pop-units", "pop-ledger"] },
     Crate { name: "pop-influx", layer: 5, may_use: &["pop-http-client"] },
     Crate {
         name: "pop-settlement",

@@ -3,6 +3,8 @@
 //! All methods are called through the trait object [`JsonApi`], so that the server library is not compiled for each
 //! method. This module opens no sockets; the daemon passes the [`Methods`] to its server.
 
+mod deprecated;
+
 use std::pin::Pin;
 
 use jsonrpsee::{Methods, PendingSubscriptionSink, RpcModule, SubscriptionSink};
@@ -45,6 +47,17 @@ pub(crate) trait JsonApi: Send + Sync {
     fn call(&self, method: &str, params: Option<&str>, progress: Reporter) -> Result<RunningMethod<'_>>;
 }
 
+/// Calls the method with this name, with its deprecated parameters replaced.
+fn call<'a>(
+    api: &'a dyn JsonApi,
+    method: &str,
+    params: Option<&str>,
+    progress: Reporter,
+) -> Result<RunningMethod<'a>> {
+    let replaced = params.map(|params| deprecated::replace_params(method, params)).transpose()?;
+    api.call(method, replaced.flatten().as_deref().or(params), progress)
+}
+
 /// Parses the parameters and starts a method. The returned future serializes its result.
 pub(crate) fn run_method<'a, P, R, F>(
     params: Option<&str>,
@@ -77,7 +90,7 @@ fn register(
     let mut module = RpcModule::new(api);
     for &name in allowed {
         module.register_async_method(name, move |params, api, _| async move {
-            api.call(name, params.as_str(), Reporter::mute())?.await
+            call(&**api, name, params.as_str(), Reporter::mute())?.await
         })?;
     }
     module.register_method("rpc.discover", |_, _, _| crate::openrpc())?;
@@ -104,7 +117,7 @@ async fn watch(api: &dyn JsonApi, allowed: &[&str], params: Option<&str>, pendin
     let reporter = Reporter::with_queue();
     let is_allowed = |method: &str| WATCHABLE.contains(&method) && allowed.contains(&method);
     let started = parse_params(params).and_then(|WatchParams { method, params }| match is_allowed(&method) {
-        true => api.call(&method, params.as_deref().map(RawValue::get), reporter.clone()),
+        true => call(api, &method, params.as_deref().map(RawValue::get), reporter.clone()),
         false => Err(unwatchable_method_error(&method)),
     });
     let running = match started {

@@ -9,7 +9,7 @@ use crate::checkout::Checkout;
 use crate::finding::Finding;
 use crate::layers::{self, DependencyUse, Package};
 use crate::links::{self, Documents};
-use crate::{manifest, source};
+use crate::{manifest, released, source};
 
 /// The lowest layer that may read clocks and start tasks.
 const TASK_LAYER: u8 = 5;
@@ -51,6 +51,7 @@ pub(crate) fn run() -> Result<bool> {
     findings.extend(check_manifests(&checkout)?);
     findings.extend(check_sources(&checkout, &packages)?);
     findings.extend(check_documents(&checkout)?);
+    findings.extend(released::check(&checkout, &metadata)?);
     Ok(report(&findings, packages.len(), checkout.files().count()))
 }
 

@@ -1,4 +1,4 @@
-//! `cargo xtask check`: checks project rules that the compiler and Clippy do not cover. It changes no files.
+//! `cargo xtask check`: checks project rules that the compiler and Clippy do not cover.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "the findings are printed")]
 
 mod check;
@@ -7,22 +7,28 @@ mod finding;
 mod layers;
 mod links;
 mod manifest;
+mod released;
 mod source;
 
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-usage: cargo xtask check     check dependencies, file sizes, clocks and tasks, names and links
+usage: cargo xtask check           check dependencies, file sizes, clocks and tasks, names, links and released interfaces
+       cargo xtask record RELEASE  record the public Rust interface in testdata/released/RELEASE
 
 Benchmarks, attacks and crash tests are in `cargo drivers`.";
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
-    if words != ["check"] {
-        eprintln!("{USAGE}");
-        return ExitCode::from(2);
-    }
-    match check::run() {
+    let result = match words.as_slice() {
+        [command] if command == "check" => check::run(),
+        [command, release] if command == "record" => released::record(release).map(|()| true),
+        _ => {
+            eprintln!("{USAGE}");
+            return ExitCode::from(2);
+        }
+    };
+    match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {

@@ -14,17 +14,17 @@ mod webhooks;
 use pop_rpc::{
     AccountNameParams, AccountsChange, AddAccountsParams, AddParams, AddResult, Address, AddressParams, Api,
     BackupContentParams, BackupParams, BackupPhrase, BackupResult, Balance, ChainAdvanceParams, ChainInfo,
-    Channel, ChannelParams, ClusterStatus, CommitParams, CommitResult, ContentBackup, Diagnosis,
-    DispatchParams, DispatchResult, Earnings, EffectiveConfig, ExchangeRateEntry, ExchangeRateParams,
-    ExportParams, ExportResult, ExportedKey, FindParams, FindResult, FreedSpace, GcParams, GetParams,
-    GetResult, ImportParams, ImportResult, KeyEntry, KeyParams, LimitParams, LsParams, LsResult, NoParams,
-    OffParams, OffResult, PassphraseChange, PayDepositParams, PaySubmitParams, Payment, PaymentQuote,
-    PaymentRoute, PeerAccount, PeerEntry, PinState, PingParams, Pong, PutParams, PutResult, QuoteParams,
-    ReconcileParams, ReconciledAccount, RefEntry, ReplicasParams, ReplicatedRoot, Reporter,
-    RequestedWithdrawal, Result, RootParams, RouteParams, ShareParams, SharePrivateParams, ShareResult,
-    SignedReceipts, StoreStatistics, Transfer, TransfersParams, TxStatus, WalletCheckParams,
-    WalletImportParams, WalletNewParams, WalletPassphraseParams, WalletPayParams, WalletRmParams,
-    WebhookEntry, WebhookNameParams, WebhookParams,
+    Channel, ChannelParams, ClusterStatus, CommitParams, CommitResult, ConnectParams, ContentBackup,
+    CopyOptions, Diagnosis, DispatchParams, DispatchResult, Earnings, EffectiveConfig, ExchangeRateEntry,
+    ExchangeRateParams, ExportParams, ExportResult, ExportedKey, Extended, FindParams, FindResult,
+    FreedSpace, GcParams, GetParams, GetResult, ImportParams, ImportResult, KeyEntry, KeyParams, LimitParams,
+    LsParams, LsResult, NoParams, OffParams, OffResult, OutputOptions, PassphraseChange, PayDepositParams,
+    PaySubmitParams, Payment, PaymentQuote, PaymentRoute, PeerAccount, PeerEntry, PinState, PingParams, Pong,
+    PutParams, PutResult, QuoteParams, ReconcileParams, ReconciledAccount, RefEntry, ReplicasParams,
+    ReplicatedRoot, Reporter, RequestedWithdrawal, Result, RootParams, RouteParams, ShareParams,
+    SharePrivateParams, ShareResult, SignedReceipts, StoreStatistics, Transfer, TransfersParams, TxStatus,
+    WalletCheckParams, WalletImportParams, WalletNewParams, WalletPassphraseParams, WalletPayParams,
+    WalletRmParams, WebhookEntry, WebhookNameParams, WebhookParams,
 };
 
 use pop_store::Store;
@@ -39,6 +39,11 @@ impl Api for Node {
     /// Returns the IDs and addresses of this node, or pings another node.
     async fn ping(&self, params: PingParams) -> Result<Pong> {
         Ok(peers::ping(self, params).await?)
+    }
+
+    /// Connects to another node, which then counts as named by the operator.
+    async fn connect(&self, params: ConnectParams) -> Result<Pong> {
+        Ok(peers::connect(self, &params.target).await?)
     }
 
     /// Requests a graceful shutdown of the daemon.
@@ -308,17 +313,44 @@ impl Api for Node {
 
     /// Adds files and directories under a new root and replicates it. Does not change the open transaction.
     async fn add(&self, params: AddParams, progress: Reporter) -> Result<AddResult> {
-        Ok(content::add(self, params, progress).await?)
+        self.add_with(params.into(), progress).await
+    }
+
+    /// Like `add`, with the nodes that get copies.
+    async fn add_with(
+        &self,
+        call: Extended<AddParams, CopyOptions>,
+        progress: Reporter,
+    ) -> Result<AddResult> {
+        Ok(content::add(self, call, progress).await?)
     }
 
     /// Commits the open transaction and replicates its root.
     async fn commit(&self, params: CommitParams, progress: Reporter) -> Result<CommitResult> {
-        Ok(content::commit(self, params, progress).await?)
+        self.commit_with(params.into(), progress).await
+    }
+
+    /// Like `commit`, with the nodes that get copies.
+    async fn commit_with(
+        &self,
+        call: Extended<CommitParams, CopyOptions>,
+        progress: Reporter,
+    ) -> Result<CommitResult> {
+        Ok(content::commit(self, call, progress).await?)
     }
 
     /// Asks other nodes to store copies of a root.
     async fn dispatch(&self, params: DispatchParams, progress: Reporter) -> Result<DispatchResult> {
-        Ok(content::dispatch(self, params, progress).await?)
+        self.dispatch_with(params.into(), progress).await
+    }
+
+    /// Like `dispatch`, with the nodes that get copies.
+    async fn dispatch_with(
+        &self,
+        call: Extended<DispatchParams, CopyOptions>,
+        progress: Reporter,
+    ) -> Result<DispatchResult> {
+        Ok(content::dispatch(self, call, progress).await?)
     }
 
     /// Imports a CAR archive.
@@ -328,12 +360,30 @@ impl Api for Node {
 
     /// Exports a CAR archive.
     async fn export(&self, params: ExportParams, progress: Reporter) -> Result<ExportResult> {
-        Ok(content::export(self, params, progress).await?)
+        self.export_with(params.into(), progress).await
+    }
+
+    /// Like `export`, with the umask of the caller.
+    async fn export_with(
+        &self,
+        call: Extended<ExportParams, OutputOptions>,
+        progress: Reporter,
+    ) -> Result<ExportResult> {
+        Ok(content::export(self, call, progress).await?)
     }
 
     /// Retrieves, verifies and stores content, and optionally writes it to a file.
     async fn get(&self, params: GetParams, progress: Reporter) -> Result<GetResult> {
-        Ok(content::get(self, params, progress).await?)
+        self.get_with(params.into(), progress).await
+    }
+
+    /// Like `get`, with the umask of the caller.
+    async fn get_with(
+        &self,
+        call: Extended<GetParams, OutputOptions>,
+        progress: Reporter,
+    ) -> Result<GetResult> {
+        Ok(content::get(self, call, progress).await?)
     }
 
     /// Lists a directory. Retrieves only the blocks that the listing requires.

@@ -118,6 +118,9 @@ async fn connect_all(nodes: &mut ServiceNodes, found: Vec<IpAddr>, net: &NetHand
             has_reached_all = false;
             tracing::debug!(%address, %error, "cannot connect to a node of a service");
         }
+        if let Ok(peer) = result {
+            net.name_peer(peer);
+        }
         nodes.on_dialled(address, result);
     }
     nodes.on_round_finished(has_reached_all);

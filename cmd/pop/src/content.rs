@@ -28,7 +28,7 @@ pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<()
     match command {
         ContentCommand::Put(args) => put::run(args, context).await?,
         ContentCommand::Add { put, replication } => {
-            let added = share::add_content(put, false, replication.params(2), context).await?;
+            let added = share::add_content(put, false, &replication, context).await?;
             output.show(&added, text::format_added);
         }
         ContentCommand::Share { what, access } => share::run_share(&what, access, context).await?,
@@ -42,14 +42,17 @@ pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<()
         }
         ContentCommand::Commit(args) => {
             let client = connect(&context.repo).await?;
-            let committed = finish(client.commit(CommitParams::new(args.params(2))).await?, output).await?;
+            let committed =
+                finish(client.commit_with(CommitParams::new(args.params(2)), args.options()).await?, output)
+                    .await?;
             output.show(&committed, text::format_committed);
         }
         ContentCommand::Dispatch { root, replication } => {
             let client = connect(&context.repo).await?;
             let root = resolve::resolve_root(&client, root).await?;
             let params = DispatchParams::new(root, replication.params(2));
-            let dispatched = finish(client.dispatch(params).await?, output).await?;
+            let dispatched =
+                finish(client.dispatch_with(params, replication.options()).await?, output).await?;
             output.show(&dispatched, text::format_dispatched);
         }
         ContentCommand::Replicas { root } => replicas::show(root, context).await?,

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::Subcommand;
-use pop_rpc::{Error, NoParams, OffParams, PingParams, Pong};
+use pop_rpc::{ConnectParams, Error, NoParams, OffParams, PingParams, Pong};
 use pop_units::HumanDuration;
 
 use crate::cli::Context;
@@ -67,7 +67,9 @@ pub(crate) async fn run(command: PeersCommand, context: &Context) -> Result<(), 
             context.output.show(&pong, pong_text);
         }
         PeersCommand::Connect { target } => {
-            let pong = client.ping(PingParams { target: Some(target.clone()) }).await?;
+            let mut params = ConnectParams::default();
+            params.target.clone_from(&target);
+            let pong = client.connect(params).await?;
             let next = bootstrap_address(&target, &pong).map(|address| {
                 let (command, address) = (command_for(&context.repo), shell_quote(Path::new(&address)));
                 format!("to connect at each start: {command} config add bootstrap {address}")

@@ -19,7 +19,7 @@ use super::public_only::PublicAddressFilter;
 use super::streams;
 
 /// The Kademlia protocol ID. A private one keeps nodes of other networks out of the routing table.
-const KAD: StreamProtocol = StreamProtocol::new("/pop/kad/1.0.0");
+pub(super) const KAD: StreamProtocol = StreamProtocol::new("/pop/kad/1.0.0");
 
 /// Maximum overhead of a signed gossip message in bytes: topic, author, sequence number, signature and key. The size
 /// limit of gossipsub includes it.

@@ -172,6 +172,7 @@ impl Driver {
             access,
             shaper,
             priorities,
+            named: Arc::default(),
         };
         Ok((driver, handle, events))
     }
@@ -239,6 +240,9 @@ impl Driver {
             }
             NetCommand::Peers { reply } => {
                 let _ = reply.send(self.summaries());
+            }
+            NetCommand::Origins { reply } => {
+                let _ = reply.send(self.peer_origins());
             }
             NetCommand::PublishProvider { key, reply } => self.publish_provider(key, reply),
             NetCommand::FindProviders { key, sender } => self.find_providers(key, sender),

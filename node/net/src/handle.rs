@@ -14,6 +14,7 @@ use super::access::{AccessDenied, AccessLists};
 use super::address::is_relayed;
 use super::error::{DialError, NetStopped, OpenError, PingError, PublishError};
 use super::event::{Counters, MessageId, PeerSummary, ValidationResult};
+use super::named_peers::{NamedPeers, PeerOrigins};
 use super::priority::{PeerPriorities, PriorityGuard};
 use super::reachability::Reachability;
 use super::streams::{OpenReply, Stream};
@@ -64,6 +65,7 @@ pub(super) enum NetCommand {
     Report { id: MessageId, source: PeerId, acceptance: ValidationResult },
     Open { peer: PeerId, protocol: String, reply: OpenReply },
     Peers { reply: oneshot::Sender<Vec<PeerSummary>> },
+    Origins { reply: oneshot::Sender<PeerOrigins> },
     PublishProvider { key: Vec<u8>, reply: oneshot::Sender<bool> },
     FindProviders { key: Vec<u8>, sender: mpsc::Sender<PeerId> },
     AwaitReachable { reply: oneshot::Sender<()> },
@@ -96,6 +98,7 @@ pub struct NetHandle {
     pub(super) access: AccessLists,
     pub(super) shaper: Shaper,
     pub(super) priorities: PeerPriorities,
+    pub(super) named: NamedPeers,
 }
 
 impl NetHandle {
@@ -257,7 +260,7 @@ impl NetHandle {
     }
 
     /// Sends a command to the network loop and waits for its reply.
-    async fn send_command<T>(
+    pub(super) async fn send_command<T>(
         &self,
         command: impl FnOnce(oneshot::Sender<T>) -> NetCommand,
     ) -> Result<T, NetStopped> {

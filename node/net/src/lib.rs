@@ -21,6 +21,7 @@ mod event;
 mod event_sender;
 mod handle;
 mod muxer;
+mod named_peers;
 mod peers;
 mod permit_stream;
 mod priority;

@@ -123,7 +123,9 @@ impl StreamsBehaviour {
 
     /// Starts opening a stream to a peer, dialling it first if necessary. The result is sent to `reply`.
     pub(super) fn start_open(&mut self, peer: PeerId, protocol: &str, reply: OpenReply, now: Instant) {
-        let Some(protocol) = self.protocols.iter().find(|known| known.as_ref() == protocol).cloned() else {
+        // Inbound streams of Kademlia belong to its own behaviour.
+        let mut known = self.protocols.iter().cloned().chain([crate::behaviour::KAD]);
+        let Some(protocol) = known.find(|known| known.as_ref() == protocol) else {
             let protocol = protocol.to_owned();
             let _ = reply.send(Err(OpenError::Unsupported { peer, protocol }));
             return;

@@ -1,17 +1,19 @@
 //! The method table, from which the trait, the server, the client and the OpenRPC document are generated.
 //!
 //! Short methods return quickly. Long-running ones report progress and can be cancelled: a plain call only returns the
-//! result, while the subscription `pop_watch {method, params}` also streams progress reports.
+//! result, while the subscription `pop_watch {method, params}` also streams progress reports. Extended
+//! ones are long-running methods that have got further options: see [`Extended`].
 
 use schemars::SchemaGenerator;
 
 use crate::openrpc::{MethodDescription, describe};
-use crate::{Client, Diagnosis, Watch, params::*, result::*};
+use crate::{Client, CopyOptions, Diagnosis, Extended, OutputOptions, Watch, params::*, result::*};
 
 macro_rules! contract {
     (
         short { $( $(#[doc = $doc:literal])+ $name:ident = $wire:literal, $params:ty => $result:ty; )* }
         long { $( $(#[doc = $long_doc:literal])+ $long:ident = $long_wire:literal, $long_params:ty => $long_result:ty; )* }
+        extended { $( $with:ident = $base:ident $base_wire:literal, $base_params:ty, $options:ty => $base_result:ty; )* }
     ) => {
         /// The methods of the control API, which the daemon implements. Methods that an implementation leaves out
         /// return an error.
@@ -30,6 +32,14 @@ macro_rules! contract {
                 _progress: crate::Reporter,
             ) -> impl Future<Output = crate::Result<$long_result>> + Send {
                 std::future::ready(Err(crate::server::missing_method_error($long_wire)))
+            } )*
+            $( #[doc = concat!("Like [`Self::", stringify!($base), "`], with further options. By default, they are ignored.")]
+            fn $with(
+                &self,
+                call: Extended<$base_params, $options>,
+                progress: crate::Reporter,
+            ) -> impl Future<Output = crate::Result<$base_result>> + Send {
+                self.$base(call.params, progress)
             } )*
         }
 
@@ -51,6 +61,9 @@ macro_rules! contract {
                 progress: crate::Reporter,
             ) -> crate::Result<crate::server::RunningMethod<'_>> {
                 use crate::server::{run_method, unknown_method_error};
+                $( if method == $base_wire {
+                    return run_method(params, |call| self.$with(call, progress));
+                } )*
                 match method {
                     $( $wire => run_method(params, |params| self.$name(params)), )*
                     $( $long_wire => run_method(params, |params| self.$long(params, progress)), )*
@@ -76,13 +89,30 @@ macro_rules! contract {
             pub fn $long(&self, params: $long_params) -> crate::Call<'_, Watch<$long_result>> {
                 Box::pin(async move { self.watch($long_wire, &params).await })
             } )*
+            $( #[doc = concat!("Like [`Self::", stringify!($base), "`], with further options.")]
+            ///
+            /// # Errors
+            /// Fails if the daemon rejects the parameters or the connection is closed.
+            pub fn $with(&self, params: $base_params, options: $options) -> crate::Call<'_, Watch<$base_result>> {
+                Box::pin(async move { self.watch($base_wire, &Extended { params, options }).await })
+            } )*
         }
 
         /// Returns the descriptions of all methods for the `OpenRPC` document, in the order of the table.
         pub(crate) fn descriptions(schemas: &mut SchemaGenerator) -> Vec<MethodDescription> {
+            let extended = |schemas: &mut SchemaGenerator, name, summary| {
+                $( if name == $base_wire {
+                    return Some(describe::<Extended<$base_params, $options>, $base_result>(schemas, name, summary, true));
+                } )*
+                None
+            };
             vec![
                 $( describe::<$params, $result>(schemas, $wire, concat!($($doc),+), false), )*
-                $( describe::<$long_params, $long_result>(schemas, $long_wire, concat!($($long_doc),+), true), )*
+                $( {
+                    let summary = concat!($($long_doc),+);
+                    extended(schemas, $long_wire, summary)
+                        .unwrap_or_else(|| describe::<$long_params, $long_result>(schemas, $long_wire, summary, true))
+                }, )*
             ]
         }
     };
@@ -92,6 +122,8 @@ contract! {
     short {
         /// Returns the peer ID and addresses of this node, or pings another node.
         ping = "pop_ping", PingParams => Pong;
+        /// Connects to another node and pings it. Until the daemon stops, that node counts as named by the operator.
+        connect = "pop_connect", ConnectParams => Pong;
         /// Stops the daemon gracefully.
         off = "pop_off", OffParams => OffResult;
         /// Returns the entries of the open transaction.
@@ -222,5 +254,12 @@ contract! {
         reconcile = "pop_reconcile", ReconcileParams => Vec<ReconciledAccount>;
         /// Copies the pinned content to a bucket or folder. Content that is there already is not copied again.
         backup_content = "pop_backupContent", BackupContentParams => ContentBackup;
+    }
+    extended {
+        add_with = add "pop_add", AddParams, CopyOptions => AddResult;
+        commit_with = commit "pop_commit", CommitParams, CopyOptions => CommitResult;
+        dispatch_with = dispatch "pop_dispatch", DispatchParams, CopyOptions => DispatchResult;
+        export_with = export "pop_export", ExportParams, OutputOptions => ExportResult;
+        get_with = get "pop_get", GetParams, OutputOptions => GetResult;
     }
 }

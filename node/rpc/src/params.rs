@@ -170,6 +170,14 @@ params! {
         pub target: Option<String>,
     }
 
+    /// The node to connect to.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct ConnectParams {
+        /// A multiaddr, or the peer ID of a known node.
+        pub target: String,
+    }
+
     /// The options for stopping the daemon.
     #[derive(Default)]
     pub struct OffParams {

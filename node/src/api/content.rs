@@ -2,10 +2,10 @@
 
 use pop_dag::{Cid, DagScope};
 use pop_rpc::{
-    AddParams, AddResult, CommitParams, CommitResult, DispatchParams, DispatchResult, ErrorCode,
-    ExportParams, ExportResult, FindParams, FindResult, FreedSpace, GcParams, GetParams, GetResult,
-    ImportParams, ImportResult, KeyParams, PinState, PutParams, PutResult, RefEntry, Replication, Reporter,
-    RootParams, Scope, StoreStatistics, Ticket, TxStatus,
+    AddParams, AddResult, CommitParams, CommitResult, CopyOptions, DispatchParams, DispatchResult, ErrorCode,
+    ExportParams, ExportResult, Extended, FindParams, FindResult, FreedSpace, GcParams, GetParams, GetResult,
+    ImportParams, ImportResult, KeyParams, OutputOptions, PinState, PutParams, PutResult, RefEntry,
+    Replication, Reporter, RootParams, Scope, StoreStatistics, Ticket, TxStatus,
 };
 use pop_store::Store;
 use pop_units::ByteCount;
@@ -22,7 +22,7 @@ use crate::content::{
 };
 use crate::node::Node;
 use crate::pool::Cancel;
-use crate::trade::DispatchOptions;
+use crate::trade::{DispatchOptions, Recipients};
 
 /// Runs blocking work with the store of public content in the thread pool.
 pub(super) async fn run_on_store<T: Send + 'static>(
@@ -166,11 +166,16 @@ pub(super) async fn unput(node: &Node, params: KeyParams) -> Result<TxStatus> {
 
 /// Adds files and directories under a new root, and asks other nodes to store copies. Does not change the open
 /// transaction.
-pub(super) async fn add(node: &Node, mut params: AddParams, progress: Reporter) -> Result<AddResult> {
+pub(super) async fn add(
+    node: &Node,
+    call: Extended<AddParams, CopyOptions>,
+    progress: Reporter,
+) -> Result<AddResult> {
+    let mut params = call.params;
     resolve_paths(node, &mut params.put)?;
     putting::check_paths(&params.put.paths)?;
-    let dispatch = dispatch_options(&params.replication())?;
-    if params.private && dispatch.factor.get() > 0 {
+    let dispatch = Copies::new(&params.replication(), call.options)?;
+    if params.private && dispatch.options.factor.get() > 0 {
         return Err(private_copies_error());
     }
     let private = node.private.clone();
@@ -207,8 +212,13 @@ pub(super) async fn find(node: &Node, params: FindParams) -> Result<Vec<FindResu
 }
 
 /// Commits the open transaction, and asks other nodes to store copies of its root.
-pub(super) async fn commit(node: &Node, params: CommitParams, progress: Reporter) -> Result<CommitResult> {
-    let options = dispatch_options(&params.replication())?;
+pub(super) async fn commit(
+    node: &Node,
+    call: Extended<CommitParams, CopyOptions>,
+    progress: Reporter,
+) -> Result<CommitResult> {
+    let params = call.params;
+    let options = Copies::new(&params.replication(), call.options)?;
     let lock = node.tx.clone().lock_owned().await;
     let commit = CommitOptions { pin: params.pin, private: Some(node.private.clone()) };
     let root = run_on_store(node, move |store| {
@@ -221,12 +231,7 @@ pub(super) async fn commit(node: &Node, params: CommitParams, progress: Reporter
 
 /// Asks other nodes to store copies of a new root. If it is a website, the result also has its URL and warnings about
 /// it.
-async fn publish(
-    node: &Node,
-    root: Cid,
-    options: DispatchOptions,
-    progress: &Reporter,
-) -> Result<CommitResult> {
+async fn publish(node: &Node, root: Cid, copies: Copies, progress: &Reporter) -> Result<CommitResult> {
     let (size, site, mut warnings) = run_on_store_of(node, &root, move |store| {
         let site = site::find_site(store, &root);
         let warnings = site::redirects_warnings(store, &site.unwrap_or(root));
@@ -238,27 +243,27 @@ async fn publish(
     if site.is_some() && website.is_none() {
         warnings.extend(gateway.and_then(|urls| urls.note.clone()));
     }
-    let dispatched = replicate(node, root, size, options, progress).await?;
+    let dispatched = replicate(node, root, size, copies, progress).await?;
     Ok(CommitResult { dispatched, website, warnings })
 }
 
 /// Asks other nodes to store copies of a root.
 pub(super) async fn dispatch(
     node: &Node,
-    params: DispatchParams,
+    call: Extended<DispatchParams, CopyOptions>,
     progress: Reporter,
 ) -> Result<DispatchResult> {
-    let options = dispatch_options(&params.replication())?;
-    let (root, private) = (params.root.0, node.private.clone());
+    let copies = Copies::new(&call.params.replication(), call.options)?;
+    let (root, private) = (call.params.root.0, node.private.clone());
     let size = run_on_store(node, move |store| match private.contains(&root)? {
         true => Err(private_copies_error()),
         false => committing::ref_size(store, &root),
     })
     .await?;
-    if options.factor.get() == 0 {
+    if copies.options.factor.get() == 0 {
         node.trade.forget_replicas(root).await?;
     }
-    replicate(node, root, size, options, &progress).await
+    replicate(node, root, size, copies, &progress).await
 }
 
 /// Returns the error for a request that other nodes should store copies of private content.
@@ -270,14 +275,24 @@ fn private_copies_error() -> ApiError {
     .with_hint("make it public first with `pop share ROOT --public`")
 }
 
-/// Converts the API's options for copies on other nodes.
-fn dispatch_options(terms: &Replication) -> Result<DispatchOptions> {
-    Ok(DispatchOptions {
-        factor: terms.cache_rf,
-        peers: terms.peers.iter().map(|text| parse_peer(text)).collect::<Result<_>>()?,
-        attempts: terms.attempts,
-        backoff: terms.backoff.as_duration(),
-    })
+/// The copies that a call asks for, and the nodes that may get them.
+#[derive(Clone)]
+struct Copies {
+    options: DispatchOptions,
+    recipients: Recipients,
+}
+
+impl Copies {
+    /// Converts the API's options for copies on other nodes.
+    fn new(terms: &Replication, given: CopyOptions) -> Result<Self> {
+        let options = DispatchOptions {
+            factor: terms.cache_rf,
+            peers: terms.peers.iter().map(|text| parse_peer(text)).collect::<Result<_>>()?,
+            attempts: terms.attempts,
+            backoff: terms.backoff.as_duration(),
+        };
+        Ok(Self { options, recipients: if given.named_only { Recipients::Named } else { Recipients::Any } })
+    }
 }
 
 /// Asks other nodes to store copies of a root. Having fewer copies than requested is not an error; the result lists the
@@ -286,21 +301,26 @@ async fn replicate(
     node: &Node,
     root: Cid,
     size: pop_units::ByteCount,
-    options: DispatchOptions,
+    Copies { options, recipients }: Copies,
     progress: &Reporter,
 ) -> Result<DispatchResult> {
     let requested = options.factor.get();
     let caches = match requested {
         0 => Vec::new(),
-        _ => node.trade.dispatch(root, size, options, progress.clone()).await?,
+        _ => node.trade.dispatch_to(recipients, (root, size), options, progress.clone()).await?,
     };
+    let is_short = recipients == Recipients::Named && caches.len() < usize::from(requested);
+    if is_short && node.net.peers().await?.len() > caches.len() {
+        let note = "copies go only to nodes that you have named, and to those that they know";
+        progress.note("dispatch", format!("{note}; --cache-rf {requested} asks any connected node"));
+    }
     let caches = caches.into_iter().map(Into::into).collect();
     Ok(DispatchResult { root: root.into(), size, requested, caches })
 }
 
 /// Imports a CAR archive.
 pub(super) async fn import(node: &Node, params: ImportParams, progress: Reporter) -> Result<ImportResult> {
-    let options = dispatch_options(&params.replication())?;
+    let copies = Copies::new(&params.replication(), CopyOptions::default())?;
     let cancel = Cancel::default();
     let guard = cancel.cancel_on_drop();
     let ImportParams { path, complete, allow_padding, framed, pin, .. } = params;
@@ -312,10 +332,10 @@ pub(super) async fn import(node: &Node, params: ImportParams, progress: Reporter
     drop(guard);
     let mut caches = Vec::new();
     // An archive can have thousands of roots, so their sizes are read only if they are replicated.
-    let replicated = if options.factor.get() == 0 { &[][..] } else { &imported.roots[..] };
+    let replicated = if copies.options.factor.get() == 0 { &[][..] } else { &imported.roots[..] };
     for root in replicated.iter().copied() {
         let size = run_on_store(node, move |store| committing::ref_size(store, &root)).await?;
-        caches.extend(replicate(node, root, size, options.clone(), &progress).await?.caches);
+        caches.extend(replicate(node, root, size, copies.clone(), &progress).await?.caches);
     }
     Ok(ImportResult {
         missing: imported.missing.count,
@@ -328,7 +348,12 @@ pub(super) async fn import(node: &Node, params: ImportParams, progress: Reporter
 }
 
 /// Exports a CAR archive.
-pub(super) async fn export(node: &Node, params: ExportParams, progress: Reporter) -> Result<ExportResult> {
+pub(super) async fn export(
+    node: &Node,
+    call: Extended<ExportParams, OutputOptions>,
+    progress: Reporter,
+) -> Result<ExportResult> {
+    let params = call.params;
     let output = node.resolve_path(&params.output)?;
     let version = match params.car_version {
         1 => CarVersion::V1,
@@ -361,7 +386,12 @@ fn check_path_unused(path: &std::path::Path) -> Result<()> {
 }
 
 /// Retrieves, verifies and stores content, and optionally writes it to a file.
-pub(super) async fn get(node: &Node, params: GetParams, progress: Reporter) -> Result<GetResult> {
+pub(super) async fn get(
+    node: &Node,
+    call: Extended<GetParams, OutputOptions>,
+    progress: Reporter,
+) -> Result<GetResult> {
+    let params = call.params;
     let wanted = parse_scope(&params)?;
     let output = params.output.as_deref().map(|output| node.resolve_path(output)).transpose()?;
     if let Some(output) = output.as_deref().filter(|_| !params.replace) {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use pop_limiter::RemoteEndpoint;
-use pop_net::{Multiaddr, PeerId, PeerSummary, PingTarget};
+use pop_net::{Multiaddr, PeerId, PeerSummary, PingError, PingTarget};
 use pop_rpc::{ErrorCode, PeerEntry, PingParams, Pong, Reporter, Transfer, TransfersParams};
 
 use crate::api_error::{ApiError, Result};
@@ -19,8 +19,15 @@ const MIN_INTERVAL: Duration = Duration::from_millis(100);
 pub(super) async fn ping(node: &Node, params: PingParams) -> Result<Pong> {
     match params.target {
         None => describe_this_node(node).await,
-        Some(target) => ping_peer(node, &target).await,
+        Some(target) => Ok(ping_peer(node, &target).await?.1),
     }
+}
+
+/// Connects to another node and pings it, and records that the operator has named it.
+pub(super) async fn connect(node: &Node, target: &str) -> Result<Pong> {
+    let (peer, pong) = ping_peer(node, target).await?;
+    node.net.name_peer(peer);
+    Ok(pong)
 }
 
 /// Returns the IDs and addresses of this node.
@@ -45,37 +52,27 @@ async fn describe_this_node(node: &Node) -> Result<Pong> {
     })
 }
 
-/// Pings another node.
-async fn ping_peer(node: &Node, target: &str) -> Result<Pong> {
-    let (ping_target, peer) = parse_target(target)?;
-    let latency = node.net.ping(ping_target, PING_TIMEOUT).await?;
-    let peers = node.net.peers().await?;
-    let found = peers.into_iter().find(|known| match peer {
-        Some(peer) => known.peer == peer,
-        None => known.addresses.iter().any(|address| target.starts_with(&address.to_string())),
-    });
-    let agent = found.as_ref().and_then(|known| known.agent.clone()).unwrap_or_default();
-    Ok(Pong::Peer {
-        peer_id: peer.or(found.map(|known| known.peer)).map(|peer| peer.to_string()).unwrap_or_default(),
-        version: agent.strip_prefix("pop/").unwrap_or(&agent).to_owned(),
-        latency_s: latency.as_secs_f64(),
-    })
+/// Pings another node, and also returns its ID.
+async fn ping_peer(node: &Node, target: &str) -> Result<(PeerId, Pong)> {
+    let peer = match parse_target(target)? {
+        PingTarget::Peer(peer) => peer,
+        PingTarget::Address(address) => node.net.dial(address).await.map_err(PingError::Dial)?,
+    };
+    let latency_s = node.net.ping(peer, PING_TIMEOUT).await?.as_secs_f64();
+    let found = node.net.peers().await?.into_iter().find(|known| known.peer == peer);
+    let agent = found.and_then(|known| known.agent).unwrap_or_default();
+    let version = agent.strip_prefix("pop/").unwrap_or(&agent).to_owned();
+    Ok((peer, Pong::Peer { peer_id: peer.to_string(), version, latency_s }))
 }
 
-/// Parses a peer ID or multiaddr to ping. Also returns the peer ID, unless the multiaddr does not contain one.
-fn parse_target(text: &str) -> Result<(PingTarget, Option<PeerId>)> {
-    if let Ok(peer) = text.parse::<PeerId>() {
-        return Ok((peer.into(), Some(peer)));
-    }
-    let address: Multiaddr = text.parse().map_err(|_| {
+/// Parses a peer ID or multiaddr to ping.
+fn parse_target(text: &str) -> Result<PingTarget> {
+    let target =
+        text.parse::<PeerId>().map(Into::into).or_else(|_| text.parse::<Multiaddr>().map(Into::into));
+    target.map_err(|_| {
         let message = format!("{text:?} is neither a peer ID nor a multiaddr");
         ApiError::new(ErrorCode::Usage, message).with_hint("`pop peers` lists the connected nodes")
-    })?;
-    let peer = address.iter().find_map(|part| match part {
-        multiaddr::Protocol::P2p(peer) => Some(peer),
-        _ => None,
-    });
-    Ok((address.into(), peer))
+    })
 }
 
 /// Lists the connected peers.

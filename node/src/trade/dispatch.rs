@@ -1,5 +1,6 @@
 //! Replication: asks peers to store copies of a root, and verifies their proofs of possession.
 
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,6 +26,7 @@ use tokio::time::{sleep_until, timeout};
 
 use super::error::DispatchError;
 use super::frames::{ANSWER_TIMEOUT, FrameReader, split_stream};
+use super::recipients::allowed_peers;
 use super::replicas::{self, DispatchGuard};
 use super::shared::TradeState;
 use super::summary;
@@ -114,13 +116,15 @@ pub(super) async fn run_dispatch(
     let store = shared.store.clone();
     let guard = shared.pool.run(move || store.protect(&root)).await;
     let _guard = guard.map_err(|_| DispatchError::Stopped)?;
-    let peers: Vec<PeerId> = find_candidates(shared).await?.into_iter().map(|known| known.peer).collect();
+    let mut allowed = allowed_peers(shared, root).await?;
+    let candidates = find_candidates(shared, allowed.as_ref()).await?;
+    let peers: Vec<PeerId> = candidates.into_iter().map(|known| known.peer).collect();
     summary::update_free_space(shared, &peers, size).await;
     let requested = u64::from(rounds.requested_copies().get());
     let mut running = FuturesUnordered::new();
     let mut copies: Vec<RemoteCopy> = Vec::new();
     loop {
-        let known = rank_peers(&find_candidates(shared).await?, &rounds.holders(), size);
+        let known = rank_peers(&find_candidates(shared, allowed.as_ref()).await?, &rounds.holders(), size);
         match rounds.next(&known, Instant::now()) {
             DispatchStep::Done => return Ok(copies),
             DispatchStep::Ask(peers) => {
@@ -130,7 +134,10 @@ pub(super) async fn run_dispatch(
                         .map(|peer| async move { (peer, request_copy(shared, peer, root, size).await) }),
                 );
             }
-            DispatchStep::Wait(until) => sleep_until(until.into()).await,
+            DispatchStep::Wait(until) => {
+                sleep_until(until.into()).await;
+                allowed = allowed_peers(shared, root).await?;
+            }
             DispatchStep::Await => {}
         }
         let Some((peer, result)) = running.next().await else { continue };
@@ -157,9 +164,13 @@ fn to_u64(n: usize) -> u64 {
     u64::try_from(n).unwrap_or(u64::MAX)
 }
 
-/// Returns the connected peers in the regions of this node, which could store a copy.
-async fn find_candidates(shared: &TradeState) -> Result<Vec<PeerCandidate>, DispatchError> {
-    let peers = shared.net.peers().await.map_err(|_| DispatchError::Stopped)?;
+/// Returns the connected peers in the regions of this node, which could store a copy: all, or the `allowed` ones.
+async fn find_candidates(
+    shared: &TradeState,
+    allowed: Option<&HashSet<PeerId>>,
+) -> Result<Vec<PeerCandidate>, DispatchError> {
+    let mut peers = shared.net.peers().await.map_err(|_| DispatchError::Stopped)?;
+    peers.retain(|known| allowed.is_none_or(|allowed| allowed.contains(&known.peer)));
     let tables = shared.tables();
     let candidate = |peer: PeerSummary| {
         let record = tables.peer_record(&peer.peer);

@@ -32,6 +32,7 @@ mod payments;
 mod peer_limits;
 mod providers;
 mod quote;
+mod recipients;
 mod region_peers;
 mod replicas;
 mod scope_lock;
@@ -71,6 +72,7 @@ pub use self::error::{DispatchError, FetchError};
 pub use self::fetch::{DEFAULT_PROVIDERS, FetchObserver, FetchRequest, Fetched, Purchase};
 pub use self::payments::PaymentError;
 pub use self::quote::Quote;
+pub(crate) use self::recipients::Recipients;
 pub use self::replicas::RootReplicas;
 
 use self::answer::GossipMessage;
@@ -153,6 +155,7 @@ impl Trade {
         let spent = wallet.spent_by_hour(Hour::from_unix_seconds(unix_seconds()))?;
         let payments = Arc::new(WalletPayments::new(wallet));
         let offer_clock = OfferClock::starting_at(unix_seconds());
+        members.iter().for_each(|member| net.name_peer(*member));
         let cluster = (!members.is_empty()).then(|| SharedCache::new(net.local_peer_id(), members));
         let handles = Handles {
             net,
@@ -276,7 +279,19 @@ impl Trade {
         options: DispatchOptions,
         progress: Reporter,
     ) -> Result<Vec<RemoteCopy>, DispatchError> {
-        dispatch::dispatch_root(&self.shared, (root, size), options, progress).await
+        self.dispatch_to(Recipients::Any, (root, size), options, progress).await
+    }
+
+    /// Like [`Self::dispatch`], but asks only `recipients`, also when copies are replaced later.
+    pub(crate) async fn dispatch_to(
+        &self,
+        recipients: Recipients,
+        content: (Cid, ByteCount),
+        options: DispatchOptions,
+        progress: Reporter,
+    ) -> Result<Vec<RemoteCopy>, DispatchError> {
+        recipients.store(&self.shared, content.0).await?;
+        dispatch::dispatch_root(&self.shared, content, options, progress).await
     }
 
     /// Returns the recorded copies of one root or of all roots.

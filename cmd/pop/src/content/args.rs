@@ -228,7 +228,7 @@ pub(crate) struct PutArgs {
 /// The options for the number of copies on other nodes.
 #[derive(Debug, Args)]
 pub(crate) struct ReplicationArgs {
-    /// Number of peers that should keep a copy [default: 2; import: 0]
+    /// Number of copies at any connected nodes [default: 2, only at nodes that you have named or that those know; import: 0]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8))]
     cache_rf: Option<u8>,
     /// Peer IDs to ask first, separated by commas
@@ -255,6 +255,19 @@ impl ReplicationArgs {
             backoff: self.backoff,
             pin: !self.no_pin,
         }
+    }
+
+    /// Returns which nodes may get copies: any only if `--cache-rf` is set.
+    pub(super) fn options(&self) -> pop_rpc::CopyOptions {
+        let mut options = pop_rpc::CopyOptions::default();
+        options.named_only = self.cache_rf.is_none();
+        options
+    }
+
+    /// Returns the arguments for a pinned root without copies.
+    pub(super) fn no_copies() -> Self {
+        let backoff = pop_rpc::Replication::default().backoff;
+        Self { cache_rf: Some(0), peers: Vec::new(), attempts: 0, backoff, no_pin: false }
     }
 }
 

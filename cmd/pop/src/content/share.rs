@@ -3,12 +3,10 @@
 use std::path::Path;
 
 use pop_rpc::{
-    AddParams, AddResult, CidPath, Client, Error, ErrorCode, Replication, ShareParams, SharePrivateParams,
-    Target,
+    AddParams, AddResult, CidPath, Client, Error, ErrorCode, ShareParams, SharePrivateParams, Target,
 };
-use pop_units::ReplicationFactor;
 
-use super::args::{PutArgs, ShareAccess};
+use super::args::{PutArgs, ReplicationArgs, ShareAccess};
 use super::put::PutRequest;
 use super::resolve;
 use crate::cli::Context;
@@ -19,12 +17,16 @@ use crate::output;
 pub(super) async fn add_content(
     put: PutArgs,
     is_private: bool,
-    replication: Replication,
+    replication: &ReplicationArgs,
     context: &Context,
 ) -> Result<AddResult, Error> {
     let PutRequest { params, pipes, client, .. } = &PutRequest::new(put, context).await?;
-    let params = AddParams::new(params.clone(), is_private, replication);
-    pipes.send_while(async { finish(client.add(params).await?, context.output).await }).await
+    let params = AddParams::new(params.clone(), is_private, replication.params(2));
+    pipes
+        .send_while(async {
+            finish(client.add_with(params, replication.options()).await?, context.output).await
+        })
+        .await
 }
 
 /// Prints a ticket for `source`: the name or CID of stored content, or the path of a file or directory, which is added
@@ -41,10 +43,10 @@ pub(super) async fn run_share(source: &Path, access: ShareAccess, context: &Cont
         }
         Some(Target::Name(_)) | None => {
             // The receiver of the ticket fetches the content from this node, so no copies are needed.
-            let replication = Replication { cache_rf: ReplicationFactor::new(0), ..Replication::default() };
+            let replication = ReplicationArgs::no_copies();
             let put = PutArgs { paths: vec![source.to_owned()], ..PutArgs::default() };
             // A path of private content becomes public only after it was added as private.
-            let added = add_content(put, is_private || access.public, replication, context).await?;
+            let added = add_content(put, is_private || access.public, &replication, context).await?;
             let keys = added.entries.into_iter().map(|entry| entry.key).collect();
             CidPath { cid: added.committed.dispatched.root.0, path: keys }
         }

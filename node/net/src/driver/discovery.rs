@@ -15,6 +15,7 @@ use libp2p::{Multiaddr, PeerId, mdns};
 use super::Driver;
 use crate::address::{is_loopback, is_public};
 use crate::config::FeatureMode;
+use crate::named_peers::PeerOrigins;
 use crate::remembered;
 
 /// The interval between discovery rounds.
@@ -101,6 +102,23 @@ impl Driver {
         for peer in found {
             self.dial_local(peer);
         }
+    }
+
+    /// Returns the connected peers, by how this node has learned of them.
+    pub(super) fn peer_origins(&self) -> PeerOrigins {
+        let search = self.swarm.behaviour().mdns.as_ref();
+        let local: HashSet<&PeerId> = search.iter().flat_map(|search| search.discovered_nodes()).collect();
+        let mut origins = PeerOrigins::default();
+        for peer in self.peers.keys() {
+            if self.bootstrap.known_peers().any(|named| named == *peer) {
+                origins.bootstrap.push(*peer);
+            } else if local.contains(peer) {
+                origins.local.push(*peer);
+            } else {
+                origins.other.push(*peer);
+            }
+        }
+        origins
     }
 
     /// Adds the peers that were saved by the last run to the routing table, from which the node dials peers.

@@ -162,7 +162,10 @@ impl StreamsHandler {
         let supported = self.supported.get_or_insert_default();
         match change {
             ProtocolsChange::Added(added) => {
-                supported.extend(added.filter(|protocol| self.protocols.contains(protocol)).cloned());
+                let is_used = |protocol: &&StreamProtocol| {
+                    self.protocols.contains(protocol) || **protocol == crate::behaviour::KAD
+                };
+                supported.extend(added.filter(is_used).cloned());
             }
             ProtocolsChange::Removed(removed) => {
                 for protocol in removed {

@@ -1,0 +1,101 @@
+//! Parameters that methods have got after their release.
+//!
+//! Programs build the released parameter structs with literals, which a new field would break. So further parameters are in
+//! a second struct. It is `#[non_exhaustive]`, and can grow. In JSON, both are one object.
+
+use schemars::JsonSchema;
+use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value};
+
+/// The released parameters of a method, with further options.
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
+pub struct Extended<P, O> {
+    /// The released parameters.
+    #[serde(flatten)]
+    pub params: P,
+    /// The further options.
+    #[serde(flatten)]
+    pub options: O,
+}
+
+impl<P, O: Default> From<P> for Extended<P, O> {
+    fn from(params: P) -> Self {
+        Self { params, options: O::default() }
+    }
+}
+
+impl<'de, P: DeserializeOwned, O: DeserializeOwned + Serialize> Deserialize<'de> for Extended<P, O> {
+    /// Reads the options from all members, and the parameters from the others, so that unknown members are still rejected.
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut members = Map::<String, Value>::deserialize(deserializer)?;
+        let options = O::deserialize(&members).map_err(D::Error::custom)?;
+        let own = serde_json::to_value(&options).map_err(D::Error::custom)?;
+        members.retain(|name, _| own.get(name).is_none());
+        Ok(Self { params: P::deserialize(members).map_err(D::Error::custom)?, options })
+    }
+}
+
+/// Options for the files that `get` and `export` write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct OutputOptions {
+    /// The permissions that new files and directories do not get, such as 18 for the octal 022. By default, the umask of the
+    /// daemon applies, except to modes that are stored in the content.
+    #[serde(default)]
+    pub umask: Option<u32>,
+}
+
+/// Options for the nodes that get copies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(from = "GivenCopyOptions")]
+#[non_exhaustive]
+pub struct CopyOptions {
+    /// Whether copies go only to the given peers, to nodes that the operator has named, and to nodes that those know.
+    pub named_only: bool,
+}
+
+/// The members of a call from which its [`CopyOptions`] follow.
+#[derive(Deserialize, JsonSchema)]
+struct GivenCopyOptions {
+    /// Whether copies go only to `peers`, to nodes that the operator has named, and to nodes that those know. By default, they do
+    /// unless `cache_rf` is given.
+    named_only: Option<bool>,
+    #[schemars(skip)]
+    cache_rf: Option<IgnoredAny>,
+}
+
+impl From<GivenCopyOptions> for CopyOptions {
+    fn from(given: GivenCopyOptions) -> Self {
+        Self { named_only: given.named_only.unwrap_or(given.cache_rf.is_none()) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::CommitParams;
+
+    type Commit = Extended<CommitParams, CopyOptions>;
+
+    #[test]
+    fn copies_go_to_any_node_only_if_their_number_is_given() {
+        for (json, copies, named_only) in [
+            ("{}", 2, true),
+            (r#"{"peers": ["a"]}"#, 2, true),
+            (r#"{"cache_rf": 2}"#, 2, false),
+            (r#"{"cache_rf": 3, "named_only": true}"#, 3, true),
+            (r#"{"named_only": false}"#, 2, false),
+        ] {
+            let call: Commit = serde_json::from_str(json).unwrap();
+            assert_eq!((call.params.cache_rf.get(), call.options.named_only), (copies, named_only), "{json}");
+            assert_eq!(serde_json::from_value::<Commit>(serde_json::to_value(&call).unwrap()).unwrap(), call);
+        }
+    }
+
+    #[test]
+    fn unknown_members_are_rejected() {
+        let error = serde_json::from_str::<Commit>(r#"{"named": true}"#).unwrap_err();
+        assert!(error.to_string().starts_with("unknown field `named`"), "{error}");
+    }
+}

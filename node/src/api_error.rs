@@ -310,6 +310,10 @@ impl From<ExportError> for ApiError {
             ExportError::Exists { .. } => {
                 Self::of(ErrorCode::Usage, &error).with_hint("choose another path with -o")
             }
+            ExportError::SameName { .. } => Self::of(ErrorCode::BadInput, &error).with_hint(
+                "the output is incomplete; choose a file system that tells upper from lower case, or get the entries one by \
+                 one with `pop get CID/path -o NAME`",
+            ),
             other => Self::of(ErrorCode::BadInput, &other),
         }
     }

@@ -7,6 +7,7 @@
 mod attributes;
 mod chunker;
 mod chunking;
+mod destination;
 mod directory;
 mod exclude;
 mod export;
@@ -32,6 +33,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::attributes::{Attributes, Mtime, read_attributes};
 pub use self::chunking::{Chunker, ChunkingOptions, Layout, ParseChunkerError};
+pub use self::destination::{Destination, NewFileAccess, is_partial_name, partial_path};
 pub use self::directory::{MAX_NAME, write_directory};
 pub use self::exclude::{ExcludePatterns, PatternError};
 pub use self::export::{OutsideSymlinks, TreeOptions, TreeStats};
@@ -42,7 +44,7 @@ pub use self::node::UnixFsKind;
 pub use self::profile::{MAX_CHUNK, Profile, SizeEstimate};
 pub use self::read::{EntryKind, ResolveError, Resolved, resolve, symlink_target};
 pub use self::reader::{FileReader, MAX_FILE_DEPTH, read_range, write_file};
-pub use self::tree::{AddOptions, SkippedEntries, add_path, add_tree};
+pub use self::tree::{AddOptions, SkippedEntries, SourceTree, add_path, add_tree};
 pub use self::write::write_tree;
 
 use crate::Cid;
@@ -243,6 +245,12 @@ pub enum ExportError {
     #[error("{path:?} already exists")]
     Exists {
         /// The existing file or directory.
+        path: std::path::PathBuf,
+    },
+    /// Another entry has the same name, or one that the file system does not tell apart, such as `README` and `readme`.
+    #[error("{path:?} would replace an entry with the same name, or with another spelling of it")]
+    SameName {
+        /// The entry that was not written.
         path: std::path::PathBuf,
     },
     /// The tree has more entries than the caller allows.

@@ -15,6 +15,7 @@ mod openrpc;
 mod params;
 mod path;
 mod progress;
+mod repo_files;
 mod result;
 #[cfg(feature = "server")]
 mod server;
@@ -33,6 +34,7 @@ pub use extended::{CopyOptions, Extended, OutputOptions};
 pub use openrpc::openrpc;
 pub use params::*;
 pub use progress::{Event, Progress, Reporter};
+pub use repo_files::{belongs_to_repo, is_repo};
 pub use result::*;
 #[cfg(feature = "server")]
 pub use server::{methods, page_methods};

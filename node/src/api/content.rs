@@ -1,5 +1,6 @@
 //! API methods for content.
 
+use pop_dag::unixfs::Destination;
 use pop_dag::{Cid, DagScope};
 use pop_rpc::{
     AddParams, AddResult, CommitParams, CommitResult, CopyOptions, DispatchParams, DispatchResult, ErrorCode,
@@ -16,6 +17,8 @@ use crate::api_error::{ApiError, Result};
 use crate::backing_store::BackedContent;
 use crate::content::archive::CarVersion;
 use crate::content::commit::CommitOptions;
+use crate::content::output::{OutputRecord, check_writable};
+use crate::content::secrets::SecretPaths;
 use crate::content::{
     CancellableStore, add as adding, archive, commit as committing, find as finding, get as getting,
     import as importing, listing, put as putting, remove as removing, site,
@@ -143,7 +146,7 @@ fn resolve_paths(node: &Node, params: &mut PutParams) -> Result<()> {
 pub(super) async fn put(node: &Node, mut params: PutParams, progress: Reporter) -> Result<PutResult> {
     resolve_paths(node, &mut params)?;
     putting::check_paths(&params.paths)?;
-    let job = putting::PutJob::from_params(params)?;
+    let job = putting::PutJob::from_params(params)?.without(SecretPaths::new(&node.repo, &node.config));
     let lock = node.tx.clone().lock_owned().await;
     let cancel = Cancel::default();
     let _guard = cancel.cancel_on_drop();
@@ -180,7 +183,7 @@ pub(super) async fn add(
     }
     let private = node.private.clone();
     let options = CommitOptions { pin: params.pin, private: (!params.private).then(|| private.clone()) };
-    let job = putting::PutJob::from_params(params.put)?;
+    let job = putting::PutJob::from_params(params.put)?.without(SecretPaths::new(&node.repo, &node.config));
     let cancel = Cancel::default();
     let guard = cancel.cancel_on_drop();
     let reporter = progress.clone();
@@ -191,6 +194,7 @@ pub(super) async fn add(
     let (root, read) = run_on_store(node, add).await?;
     drop(guard);
     let mut committed = publish(node, root, dispatch, &progress).await?;
+    committed.warnings.extend(read.warnings.iter().cloned());
     if params.private {
         // The gateway does not serve it.
         committed.website = None;
@@ -370,9 +374,15 @@ pub(super) async fn export(
     };
     let cancel = Cancel::default();
     let _guard = cancel.cancel_on_drop();
-    let order = archive::ExportOptions { target: params.cid, what, output, version, partial: params.partial };
+    let (tmp, umask) = (node.repo.join("tmp"), call.options.umask);
+    let order =
+        archive::ExportOptions { target: params.cid, what, output, umask, version, partial: params.partial };
     let root = order.target.cid;
-    run_on_store_of(node, &root, move |store| archive::export(store, order, &cancel, &progress)).await
+    run_on_store_of(node, &root, move |store| {
+        let _record = OutputRecord::create(&tmp, &order.output);
+        archive::export(store, order, &cancel, &progress)
+    })
+    .await
 }
 
 /// Fails if the path already exists.
@@ -394,8 +404,11 @@ pub(super) async fn get(
     let params = call.params;
     let wanted = parse_scope(&params)?;
     let output = params.output.as_deref().map(|output| node.resolve_path(output)).transpose()?;
-    if let Some(output) = output.as_deref().filter(|_| !params.replace) {
-        check_path_unused(output)?;
+    if let Some(output) = output.clone() {
+        if !params.replace {
+            check_path_unused(&output)?;
+        }
+        node.pool.run(move || check_writable(&output)).await??;
     }
     // Protects the content from eviction until it has been written.
     let root = params.cid.cid;
@@ -411,7 +424,7 @@ pub(super) async fn get(
         false => retrieve(node, &params, wanted.what, &progress).await?,
     };
     got.path.clone_from(&output);
-    let (target, replace) = (params.cid.clone(), params.replace);
+    let (target, replace, tmp) = (params.cid.clone(), params.replace, node.repo.join("tmp"));
     let cancel = Cancel::default();
     let _guard = cancel.cancel_on_drop();
     let (cid, size, left_out) = blocking_for(node, &params, move |store| {
@@ -421,10 +434,11 @@ pub(super) async fn get(
                 if !replace {
                     check_path_unused(output)?;
                 }
+                let _record = OutputRecord::create(&tmp, output);
                 getting::write_to_disk(
                     &CancellableStore { store, cancel: &cancel },
                     (&target, bytes),
-                    output,
+                    Destination::new(output, call.options.umask),
                     &progress,
                 )?
             }

@@ -7,6 +7,7 @@ use pop_store::Store;
 use super::commit::{self, CommitOptions};
 use super::open_tx::OpenTx;
 use super::put::{AddedEntries, PUT, PutJob};
+use super::space::FreeSpace;
 use crate::api_error::{Cancelled, Result};
 use crate::pool::Cancel;
 
@@ -20,14 +21,16 @@ pub(crate) fn add(
     progress: &Reporter,
 ) -> Result<(Cid, AddedEntries)> {
     let staging = store.stage(&format!("{PUT}{}", super::random_name()))?;
-    let added = job.add_to_staging(&staging, cancel, progress).and_then(|read| {
-        // The operation cannot be cancelled after this check.
-        if cancel.is_cancelled() {
-            return Err(SinkError::new(Cancelled).into());
-        }
-        let tx = OpenTx::new(job.codec.unwrap_or_default()).with_entries(&read.added)?;
-        Ok((commit::commit_tx(&tx, staging.clone(), options)?, read))
-    });
+    let added = job
+        .add_to_staging(&staging, FreeSpace { store, transaction: None, cancel }, progress)
+        .and_then(|read| {
+            // The operation cannot be cancelled after this check.
+            if cancel.is_cancelled() {
+                return Err(SinkError::new(Cancelled).into());
+            }
+            let tx = OpenTx::new(job.codec.unwrap_or_default()).with_entries(&read.added)?;
+            Ok((commit::commit_tx(&tx, staging.clone(), options)?, read))
+        });
     if added.is_err() {
         super::discard_staging(staging);
     }

@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 
 use pop_dag::car::{CarExportError, CarWriter, ExportSource, OnMissing};
+use pop_dag::unixfs::{Attributes, Destination};
 use pop_dag::walk::LocalWalkError;
 use pop_dag::{Buf, Cid, DagScope, Scope, SinkError, unixfs};
 use pop_rpc::{CidPath, CidText, ErrorCode, ExportResult, Reporter};
 use pop_store::{NamedEntry, Store};
 use pop_units::ByteCount;
 
-use super::get::PendingFile;
+use super::output::PendingFile;
 use crate::api_error::{ApiError, Cancelled, Result, file_error};
 use crate::pool::Cancel;
 
@@ -78,6 +79,7 @@ pub(crate) struct ExportOptions {
     pub(crate) target: CidPath,
     pub(crate) what: DagScope,
     pub(crate) output: PathBuf,
+    pub(crate) umask: Option<u32>,
     pub(crate) version: CarVersion,
     /// Whether to skip missing blocks instead of failing.
     pub(crate) partial: bool,
@@ -90,10 +92,10 @@ pub(crate) fn export(
     cancel: &Cancel,
     progress: &Reporter,
 ) -> Result<ExportResult> {
-    let ExportOptions { target, what, output, version, partial } = options;
+    let ExportOptions { target, what, output, umask, version, partial } = options;
     let (root, output) = (target.cid, output.as_path());
     let scope = Scope::new(target.path, what);
-    let pending = PendingFile::create(output)?;
+    let pending = PendingFile::create(Destination::new(output, umask), Attributes::NONE)?;
     let unwritten = |io: std::io::Error| file_error(output, "written", &io);
     let mut writer = match version {
         CarVersion::V1 => CarWriter::new(pending.reopen()?, &[root]),

@@ -1,17 +1,19 @@
 //! `get`: resolves local content and writes it to files.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{BufWriter, Write};
 use std::ops::Range;
-use std::path::{Path, PathBuf};
 
-use pop_dag::unixfs::{self, EntryKind, OutsideSymlinks, Resolved, TreeOptions, TreeStats};
+use pop_dag::unixfs::{
+    self, Attributes, Destination, EntryKind, OutsideSymlinks, Resolved, TreeOptions, TreeStats,
+};
 use pop_dag::walk::{ByteRange, Walk};
 use pop_dag::{BlockSource, Cid, DagScope, Scope, is_leaf};
 use pop_rpc::{CidPath, ErrorCode, Reporter};
 use pop_store::Store;
 use pop_units::ByteCount;
 
+use super::output::PendingFile;
 use super::unix_seconds;
 use crate::api_error::{ApiError, Result, file_error};
 
@@ -121,9 +123,10 @@ fn directory_size(store: &Store, dir: &Cid) -> Result<ByteCount> {
 pub(crate) fn write_to_disk(
     store: &dyn BlockSource,
     (target, bytes): (&CidPath, Option<ByteRange>),
-    output: &Path,
+    destination: Destination<'_>,
     progress: &Reporter,
 ) -> Result<u64> {
+    let output = destination.path();
     let resolved = unixfs::resolve(&target.cid, &target.path, store)?;
     let range = absolute_range(&resolved, bytes)?;
     let mut done = ByteCount::ZERO;
@@ -135,8 +138,7 @@ pub(crate) fn write_to_disk(
         EntryKind::Directory | EntryKind::Symlink => {
             let options =
                 TreeOptions { overwrite: true, outside: OutsideSymlinks::LeaveOut, ..TreeOptions::default() };
-            let tree = unixfs::write_tree(&resolved.cid, store, output, &options, &mut on_piece);
-            let tree = tree?;
+            let tree = destination.write_tree(&resolved.cid, store, &options, &mut on_piece)?;
             if resolved.kind == EntryKind::Symlink {
                 let target = fs::read_link(output).unwrap_or_default();
                 progress.note("write", format!("the content is a symlink to {}", target.display()));
@@ -151,19 +153,18 @@ pub(crate) fn write_to_disk(
             return long_name_error(&tree).map_or(Ok(tree.left_out), Err);
         }
         EntryKind::File | EntryKind::Raw => {
-            let pending = PendingFile::create(output)?;
+            let has_attributes = !is_leaf(&resolved.cid) && bytes.is_none();
+            let root = if has_attributes { store.block(&resolved.cid)? } else { None };
+            let stored = root.map_or(Attributes::NONE, |root| unixfs::read_attributes(&resolved.cid, &root));
+            let pending = PendingFile::create(destination, stored)?;
             let mut out = BufWriter::with_capacity(BUFFER, pending.reopen()?);
             unixfs::read_range(&resolved.cid, range, store, &mut out, &mut on_piece)?;
             out.flush().map_err(|io| file_error(output, "written", &io))?;
             drop(out);
-            if !is_leaf(&resolved.cid) && bytes.is_none() {
-                let root = store.block(&resolved.cid)?.unwrap_or_default();
-                unixfs::read_attributes(&resolved.cid, &root).apply_to(pending.reopen()?);
-            }
             pending.persist()?;
         }
         EntryKind::Value => {
-            let pending = PendingFile::create(output)?;
+            let pending = PendingFile::create(destination, Attributes::NONE)?;
             let data = store.block(&resolved.cid)?;
             let written = pending.reopen()?.write_all(&data.unwrap_or_default());
             written.map_err(|io| file_error(output, "written", &io))?;
@@ -189,63 +190,6 @@ fn long_name_error(tree: &TreeStats) -> Option<ApiError> {
     Some(ApiError::new(ErrorCode::BadInput, message).with_hint(hint))
 }
 
-/// A file with a temporary name. [`PendingFile::persist`] renames it to its final name; dropping it deletes the file.
-pub(crate) struct PendingFile {
-    temporary: PathBuf,
-    output: PathBuf,
-    file: File,
-    is_persisted: bool,
-}
-
-impl PendingFile {
-    /// Creates a temporary file next to `output`, its final path.
-    ///
-    /// # Errors
-    /// `output` cannot be written, or it is a directory, device or pipe, which must not be replaced.
-    pub(crate) fn create(output: &Path) -> Result<Self> {
-        // If the output is a symlink, its target is replaced.
-        let followed = fs::canonicalize(output).unwrap_or_else(|_| output.to_owned());
-        let output = followed.as_path();
-        if fs::metadata(output).is_ok_and(|meta| !meta.is_file() && !meta.is_dir()) {
-            let message = format!("{} is not a regular file", output.display());
-            return Err(ApiError::new(ErrorCode::BadInput, message)
-                .with_hint("choose a file, or - for standard output"));
-        }
-        let name = output.file_name().unwrap_or_default().to_string_lossy();
-        let temporary = output.with_file_name(format!(".{name}.{}", super::random_name()));
-        let opened = match output.is_dir() {
-            true => Err(std::io::Error::from(std::io::ErrorKind::IsADirectory)),
-            false => File::create_new(&temporary),
-        };
-        let opened = opened.map_err(|io| file_error(output, "written", &io))?;
-        Ok(Self { temporary, output: output.to_owned(), file: opened, is_persisted: false })
-    }
-
-    /// Returns a new handle to the file for writing.
-    pub(crate) fn reopen(&self) -> Result<File> {
-        self.file.try_clone().map_err(|io| file_error(&self.output, "written", &io))
-    }
-
-    /// Renames the file to its final name and returns its size.
-    pub(crate) fn persist(mut self) -> Result<ByteCount> {
-        let fail = |io: std::io::Error| file_error(&self.output, "written", &io);
-        let size = self.file.metadata().map_err(fail)?.len();
-        fs::rename(&self.temporary, &self.output).map_err(fail)?;
-        self.is_persisted = true;
-        Ok(ByteCount::new(size))
-    }
-}
-
-impl Drop for PendingFile {
-    fn drop(&mut self) {
-        if !self.is_persisted
-            && let Err(error) = fs::remove_file(&self.temporary)
-        {
-            tracing::debug!(path = %self.temporary.display(), %error, "cannot delete a temporary file");
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -262,31 +206,15 @@ mod tests {
         let chunking = unixfs::ChunkingOptions::default();
         let added = unixfs::add_path(&tree, &chunking, &mut blocks, &mut |_| ()).unwrap();
         let progress = Reporter::with_queue();
-        assert_eq!(write_to_disk(&blocks, (&added.cid.into(), None), &copy, &progress).unwrap(), 1);
+        assert_eq!(
+            write_to_disk(&blocks, (&added.cid.into(), None), Destination::new(&copy, None), &progress)
+                .unwrap(),
+            1
+        );
         assert_eq!(fs::read(copy.join("inside")).unwrap(), b"content");
         assert!(fs::symlink_metadata(copy.join("outside")).is_err());
         let notes: String =
             std::iter::from_fn(|| progress.try_next()).filter_map(|report| report.note).collect();
         assert!(notes.contains("outside") && notes.contains("../../etc/passwd"), "{notes}");
-    }
-
-    #[test]
-    fn output_replaces_only_regular_files() {
-        let dir = tempfile::tempdir().unwrap();
-        let (file, link, socket) =
-            (dir.path().join("file"), dir.path().join("link"), dir.path().join("socket"));
-        fs::write(&file, b"old").unwrap();
-        std::os::unix::fs::symlink(&file, &link).unwrap();
-        let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
-        let pending = PendingFile::create(&link).unwrap();
-        pending.reopen().unwrap().write_all(b"new").unwrap();
-        pending.persist().unwrap();
-        assert_eq!(fs::read(&file).unwrap(), b"new");
-        assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
-        for place in [dir.path(), &socket] {
-            assert!(PendingFile::create(place).is_err());
-        }
-        drop(PendingFile::create(&dir.path().join("never")).unwrap());
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 3);
     }
 }

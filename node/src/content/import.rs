@@ -14,6 +14,7 @@ use pop_units::ByteCount;
 
 use super::archive::{MissingBlocks, ref_entries};
 use super::framed::FramedReader;
+use super::space::FreeSpace;
 use super::{staging_writer, unix_seconds};
 use crate::api_error::{ApiError, Cancelled, Result, file_error};
 use crate::pool::Cancel;
@@ -64,7 +65,12 @@ pub(crate) fn import(
                 let message = format!("{} is not a regular file", options.path.display());
                 return Err(ApiError::new(ErrorCode::BadInput, message).with_hint("use - for standard input"));
             }
-            (Box::new(File::open(&options.path).map_err(unreadable)?), Some(meta.len()))
+            let open = || File::open(&options.path).map_err(unreadable);
+            FreeSpace { store, transaction: None, cancel }.check(ByteCount::new(meta.len()), 0, |sink| {
+                let mut on_block = |done| progress.report("check", done, Some(meta.len()));
+                read_archive(open()?, options.allow_padding, sink, &mut on_block).map(drop)
+            })?;
+            (Box::new(open()?), Some(meta.len()))
         }
     };
     let staging = store.stage(&format!("{IMPORT}{}", super::random_name()))?;

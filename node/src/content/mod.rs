@@ -12,10 +12,14 @@ pub(crate) mod import;
 pub(crate) mod listing;
 pub(crate) mod ls;
 pub(crate) mod open_tx;
+pub(crate) mod output;
 pub(crate) mod put;
 pub(crate) mod remove;
+pub(crate) mod secrets;
 pub(crate) mod site;
+mod space;
 pub(crate) mod staging_writer;
+mod survey;
 pub(crate) mod upload;
 
 use pop_dag::{BlockSource, Buf, Cid, SourceError};

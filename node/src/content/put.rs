@@ -1,11 +1,12 @@
 //! `put` and `unput`: add files and directories to the open transaction, or remove them from it.
 
+use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use pop_dag::unixfs::{
     AddOptions, Chunker, ChunkingOptions, ExcludePatterns, FileInput, Layout as DagLayout, NamedRoot,
-    ParseChunkerError, Profile, SkippedEntries, add_content, add_tree,
+    ParseChunkerError, Profile, SkippedEntries, SourceTree, add_content,
 };
 use pop_dag::{BlockSink, SinkError};
 use pop_rpc::{Codec, Entry, ErrorCode, Layout, PipedFile, PutParams, PutResult, Reporter, TxStatus};
@@ -14,7 +15,10 @@ use pop_units::{ByteCount, name};
 
 use super::framed::FramedReader;
 use super::open_tx::{OpenTx, STAGING, check_key};
+use super::secrets::{MAX_KEY, SecretPaths, Secrets};
+use super::space::FreeSpace;
 use super::staging_writer;
+use super::survey::{Survey, secret_error};
 use crate::api_error::{ApiError, Cancelled, Result, file_error};
 use crate::pool::Cancel;
 
@@ -31,6 +35,7 @@ pub(crate) struct PutJob {
     pub(super) codec: Option<Codec>,
     chunking: ChunkingOptions,
     options: AddOptions,
+    secrets: SecretPaths,
 }
 
 impl PutJob {
@@ -73,7 +78,12 @@ impl PutJob {
             .map_err(|error| usage(error.to_string(), "write patterns as in a .gitignore file"))?;
         let options = AddOptions { exclude, preserve: params.preserve };
         let PutParams { paths, name, pipes, codec, .. } = params;
-        Ok(Self { paths, name, pipes, codec, chunking, options })
+        Ok(Self { paths, name, pipes, codec, chunking, options, secrets: SecretPaths::default() })
+    }
+
+    /// Makes the job leave out the secrets of this node. It leaves out repositories in any case.
+    pub(crate) fn without(self, secrets: SecretPaths) -> Self {
+        Self { secrets, ..self }
     }
 
     /// Adds all files to the open transaction; on failure, it does not change. Blocks the thread.
@@ -91,7 +101,9 @@ impl PutJob {
         };
         // A separate staging area, so that the space can be freed after an error.
         let staged = store.stage(&format!("{PUT}{}", super::random_name()))?;
-        let made = self.add_to_staging(&staged, cancel, progress).and_then(|read| {
+        let transaction = (tx.entries().len() > 0).then(|| store.stage(STAGING)).transpose()?;
+        let space = FreeSpace { store, transaction, cancel };
+        let made = self.add_to_staging(&staged, space, progress).and_then(|read| {
             // The operation cannot be cancelled after this check.
             match cancel.is_cancelled() {
                 true => Err(SinkError::new(Cancelled).into()),
@@ -118,6 +130,7 @@ impl PutJob {
         }
         let root = tx.build_root(&mut staging)?;
         let total_size = tx.total_size();
+        read.warnings.iter().for_each(|warning| progress.note("read", format!("warning: {warning}")));
         Ok(PutResult {
             tx: tx.id().to_owned(),
             root: (*root.cid()).into(),
@@ -128,42 +141,78 @@ impl PutJob {
         })
     }
 
-    /// Reads all input files and pipes and writes their blocks to a staging area.
+    /// Reads all input files and pipes and writes their blocks to a staging area, unless the files cannot fit into `space`.
     pub(super) fn add_to_staging(
         &self,
         staging: &Staging,
-        cancel: &Cancel,
+        space: FreeSpace<'_>,
         progress: &Reporter,
     ) -> Result<AddedEntries> {
-        staging_writer::write_with_sink(staging, cancel, |sink| self.add_to_sink(sink, progress))
+        let (secrets, cancel) = (self.secrets.load(), space.cancel);
+        let mut survey = Survey::default();
+        self.paths.iter().try_for_each(|path| survey.add_tree(path, &self.options, &secrets, cancel))?;
+        space.check(survey.size, survey.entries, |sink| {
+            let mut on_chunk = report_chunks(progress, "check", Some(survey.size));
+            self.read_paths(&secrets, sink, &mut on_chunk, &Reporter::mute()).map(drop)
+        })?;
+        let mut on_chunk = report_chunks(progress, "read", self.pipes.is_empty().then_some(survey.size));
+        staging_writer::write_with_sink(staging, cancel, |sink| {
+            let mut read = self.read_paths(&secrets, sink, &mut on_chunk, progress)?;
+            for pipe in &self.pipes {
+                read.check_new(&pipe.name)?;
+                read.added.push(self.read_pipe(pipe, &secrets, sink, &mut on_chunk)?);
+            }
+            Ok(AddedEntries { warnings: survey.into_warnings(), ..read })
+        })
     }
 
-    /// Reads all input files and pipes and sends their blocks to `sink`.
-    fn add_to_sink(&self, sink: &mut dyn BlockSink, progress: &Reporter) -> Result<AddedEntries> {
+    /// Reads all input files and sends their blocks to `sink`.
+    fn read_paths(
+        &self,
+        secrets: &Secrets,
+        sink: &mut dyn BlockSink,
+        on_chunk: &mut dyn FnMut(ByteCount),
+        progress: &Reporter,
+    ) -> Result<AddedEntries> {
         let mut read = AddedEntries::default();
-        let sizes = self.paths.iter().map(|path| file_size(path)).sum::<Option<u64>>();
-        let total = sizes.filter(|_| self.pipes.is_empty());
-        let mut done = ByteCount::ZERO;
-        let mut on_chunk = |size| {
-            done = done.saturating_add(size);
-            progress.report("read", done.get(), total);
-        };
+        let is_secret =
+            |path: &Path| path.symlink_metadata().is_ok_and(|found| secrets.kind_of(path, &found).is_some());
         for path in &self.paths {
             let key = self.name.clone().map_or_else(|| key_from_path(path), Ok)?;
             read.check_new(&key)?;
-            let added = add_tree(path, &self.options, &self.chunking, &mut *sink, &mut on_chunk);
-            let (added, skipped) = added?;
+            let tree = SourceTree::new(path, &self.options).without(&is_secret);
+            let (added, skipped) = tree.import(&self.chunking, sink, on_chunk)?;
             read.added.push(NamedRoot::new(key, added));
             read.add_skipped(skipped, progress);
         }
-        for PipedFile { path, name } in &self.pipes {
-            read.check_new(name)?;
-            let mut reader = FramedReader::open(path).map_err(|io| file_error(path, "read", &io))?;
-            let content = FileInput { reader: &mut reader, name: Some(name), size: None };
-            let added = add_content(content, &self.chunking, &mut *sink, &mut on_chunk)?;
-            read.added.push(NamedRoot::new(name.clone(), added));
-        }
         Ok(read)
+    }
+
+    /// Reads a pipe and sends its blocks to `sink`.
+    fn read_pipe(
+        &self,
+        PipedFile { path, name }: &PipedFile,
+        secrets: &Secrets,
+        sink: &mut dyn BlockSink,
+        on_chunk: &mut dyn FnMut(ByteCount),
+    ) -> Result<NamedRoot> {
+        let unreadable = |io: std::io::Error| file_error(path, "read", &io);
+        let (mut rest, mut start) = (FramedReader::open(path).map_err(unreadable)?, Vec::new());
+        rest.by_ref().take(MAX_KEY + 1).read_to_end(&mut start).map_err(unreadable)?;
+        if secrets.is_key(Path::new(name), &start) {
+            return Err(secret_error(Path::new(name), "a secret of this node"));
+        }
+        let content = FileInput { reader: &mut start.chain(rest), name: Some(name), size: None };
+        Ok(NamedRoot::new(name.clone(), add_content(content, &self.chunking, sink, on_chunk)?))
+    }
+}
+
+/// Returns a function that adds up the sizes of chunks, and reports the sum as the progress of a stage.
+fn report_chunks(progress: &Reporter, stage: &str, total: Option<ByteCount>) -> impl FnMut(ByteCount) {
+    let mut done = ByteCount::ZERO;
+    move |size| {
+        done = done.saturating_add(size);
+        progress.report(stage, done.get(), total.map(ByteCount::get));
     }
 }
 
@@ -175,6 +224,8 @@ pub(crate) struct AddedEntries {
     pub(crate) excluded: u64,
     /// The number of skipped pipes, sockets and devices.
     pub(crate) skipped: u64,
+    /// What the owner should know about the files, such as the secrets that were left out.
+    pub(crate) warnings: Vec<String>,
 }
 
 impl AddedEntries {
@@ -262,11 +313,6 @@ fn key_from_path(path: &Path) -> Result<String> {
         let message = format!("cannot derive a key from the path {}", path.display());
         ApiError::new(ErrorCode::BadInput, message).with_hint("choose a key with --name")
     })
-}
-
-/// Returns the size of a regular input file, or `None` for a directory, whose files would have to be listed first.
-fn file_size(path: &Path) -> Option<u64> {
-    path.metadata().ok().filter(std::fs::Metadata::is_file).map(|meta| meta.len())
 }
 
 /// Checks that every input path exists, before any file is read.

@@ -44,6 +44,7 @@ pub(super) fn open_repo(path: &Path, config: &mut Config) -> Result<(Repo, RepoL
     let lock = repo.lock()?;
     repo.remove_api_files();
     config.listen = listen::usable_addresses(&config.listen, config.is_set("listen"), listen::check_unused)?;
+    crate::content::output::remove_interrupted_outputs(&repo.tmp());
     repo.clear_tmp();
     Ok((repo, lock))
 }

@@ -72,18 +72,83 @@ pub fn add_tree(
     sink: &mut dyn BlockSink,
     progress: &mut dyn FnMut(ByteCount),
 ) -> Result<(ImportedRoot, SkippedEntries), ImportError> {
-    chunking.check()?;
-    let filter = ExcludeFilter::new(path, &options.exclude);
-    let queue = HashQueue::new(&chunking.profile, sink);
-    let mut importer =
-        Importer { options, chunking, filter, skipped: SkippedEntries::default(), queue, progress };
-    let root = importer.import_entry(path, file_type(path)?, 0)?;
-    Ok((importer.queue.finish(&root)?, importer.skipped))
+    SourceTree::new(path, options).import(chunking, sink, progress)
+}
+
+/// A file, a symlink, or a directory and everything below it, as the input of an import.
+#[derive(Clone, Copy)]
+pub struct SourceTree<'a> {
+    path: &'a Path,
+    options: &'a AddOptions,
+    is_left_out: &'a dyn Fn(&Path) -> bool,
+}
+
+impl<'a> SourceTree<'a> {
+    /// Creates the input for the tree at `path`.
+    pub fn new(path: &'a Path, options: &'a AddOptions) -> Self {
+        Self { path, options, is_left_out: &|_| false }
+    }
+
+    /// Makes the import skip the entries of directories for which `is_left_out` returns true. No pattern includes them again.
+    #[must_use]
+    pub fn without(self, is_left_out: &'a dyn Fn(&Path) -> bool) -> Self {
+        Self { is_left_out, ..self }
+    }
+
+    /// Calls `visit` for the root and each entry that no pattern excludes, without reading files. Enters a directory only if
+    /// `visit` returns true for it.
+    ///
+    /// # Errors
+    /// A directory cannot be read or is nested too deeply, or a `.popignore` file is invalid.
+    pub fn visit(self, visit: &mut dyn FnMut(&Path, &Metadata) -> bool) -> Result<(), ImportError> {
+        visit_entry(self.path, 0, &mut ExcludeFilter::new(self.path, &self.options.exclude), visit)
+    }
+
+    /// Imports the tree, like [`add_tree`].
+    ///
+    /// # Errors
+    /// See [`add_path`].
+    pub fn import(
+        self,
+        chunking: &ChunkingOptions,
+        sink: &mut dyn BlockSink,
+        progress: &mut dyn FnMut(ByteCount),
+    ) -> Result<(ImportedRoot, SkippedEntries), ImportError> {
+        chunking.check()?;
+        let filter = ExcludeFilter::new(self.path, &self.options.exclude);
+        let queue = HashQueue::new(&chunking.profile, sink);
+        let mut importer =
+            Importer { tree: self, chunking, filter, skipped: SkippedEntries::default(), queue, progress };
+        let root = importer.import_entry(self.path, file_type(self.path)?, 0)?;
+        Ok((importer.queue.finish(&root)?, importer.skipped))
+    }
+}
+
+/// Calls `visit` for an entry and the entries below it, unless `filter` excludes them.
+fn visit_entry(
+    path: &Path,
+    depth: u32,
+    filter: &mut ExcludeFilter<'_>,
+    visit: &mut dyn FnMut(&Path, &Metadata) -> bool,
+) -> Result<(), ImportError> {
+    // The import reports an entry that has disappeared, unless it is excluded.
+    let Ok(found) = fs::symlink_metadata(path) else { return Ok(()) };
+    if depth > 0 && filter.excludes(path, found.is_dir()) || !visit(path, &found) || !found.is_dir() {
+        return Ok(());
+    }
+    if depth == MAX_TREE_DEPTH {
+        return Err(ImportError::TooDeep { path: path.to_owned() });
+    }
+    let (_, names) = list_directory(path)?;
+    filter.enter_directory(path, names.iter().any(|(name, _)| name == IGNORE_FILE))?;
+    names.iter().try_for_each(|(name, _)| visit_entry(&path.join(name), depth + 1, filter, visit))?;
+    filter.leave_directory();
+    Ok(())
 }
 
 /// The state of an import of a file or a directory tree.
 struct Importer<'a> {
-    options: &'a AddOptions,
+    tree: SourceTree<'a>,
     chunking: &'a ChunkingOptions,
     filter: ExcludeFilter<'a>,
     skipped: SkippedEntries,
@@ -110,7 +175,7 @@ impl Importer<'_> {
             return true;
         }
         if matches!(kind, FileType::RegularFile | FileType::Directory | FileType::Symlink) {
-            return false;
+            return (self.tree.is_left_out)(path);
         }
         self.skipped.special += 1;
         if self.skipped.special_first.len() < MAX_LISTED {
@@ -171,7 +236,7 @@ impl Importer<'_> {
 
     /// Returns the attributes to store: `read` if [`AddOptions::preserve`] is set, otherwise none.
     const fn attributes_to_store(&self, read: Attributes) -> Attributes {
-        if self.options.preserve { read } else { Attributes::NONE }
+        if self.tree.options.preserve { read } else { Attributes::NONE }
     }
 
     /// Imports a symlink without following it.

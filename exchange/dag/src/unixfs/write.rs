@@ -4,12 +4,13 @@
 //! content nor concurrent changes can redirect a write. New entries are created under a temporary name and renamed when
 //! they are complete.
 
+use std::collections::HashSet;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::Write;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use pop_units::{ByteCount, name};
 use rustix::fd::OwnedFd;
@@ -18,6 +19,7 @@ use rustix::io::Errno;
 
 use super::ExportError;
 use super::attributes::Attributes;
+use super::destination::{Destination, partial_path};
 use super::export::{FileBody, TreeExporter, TreeOptions, TreeStats};
 use super::read::load_block;
 use super::reader::FileReader;
@@ -30,7 +32,8 @@ use crate::source::BlockSource;
 /// directory, files and new directories appear one by one as they are completed, and remain if a later entry fails. A
 /// block that is not a UnixFS node is written as a file with its data.
 ///
-/// New entries get the stored mode and modification time; existing directories keep theirs. If `root` is itself a
+/// New entries get the stored mode and modification time, within what [`Destination::file_access`] allows; existing
+/// directories keep theirs. If `root` is itself a
 /// symlink, it may have any valid target, but replaces nothing except another symlink, because later exports to the
 /// same path would follow it.
 ///
@@ -46,12 +49,30 @@ pub fn write_tree(
     options: &TreeOptions,
     progress: &mut dyn FnMut(ByteCount),
 ) -> Result<TreeStats, ExportError> {
-    let mut writer = DiskWriter { source, overwrite: options.overwrite, progress, directories: Vec::new() };
-    TreeExporter::new(dest, source, options).export(root, &mut writer)
+    Destination::new(dest, None).write_tree(root, source, options, progress)
+}
+
+impl Destination<'_> {
+    /// Writes a file or a tree, like [`write_tree`].
+    ///
+    /// # Errors
+    /// See [`write_tree`].
+    pub fn write_tree(
+        self,
+        root: &Cid,
+        source: &dyn BlockSource,
+        options: &TreeOptions,
+        progress: &mut dyn FnMut(ByteCount),
+    ) -> Result<TreeStats, ExportError> {
+        let (overwrite, directories) = (options.overwrite, Vec::new());
+        let mut writer = DiskWriter { destination: self, source, overwrite, progress, directories };
+        TreeExporter::new(self.path, source, options).export(root, &mut writer)
+    }
 }
 
 /// Writes the files, directories and symlinks of an export to disk.
 pub(super) struct DiskWriter<'a> {
+    destination: Destination<'a>,
     source: &'a dyn BlockSource,
     overwrite: bool,
     progress: &'a mut dyn FnMut(ByteCount),
@@ -67,6 +88,8 @@ struct TargetDirectory {
     new: bool,
     /// The temporary name, if this is the topmost new directory.
     temporary: Option<TemporaryEntry>,
+    /// The names of the entries that the directory had, and that the export has not used yet.
+    unused: HashSet<OsString>,
 }
 
 impl DiskWriter<'_> {
@@ -112,13 +135,27 @@ impl DiskWriter<'_> {
     ) -> Result<ByteCount, ExportError> {
         let (parent, new) = self.open_parent(path)?;
         if new {
-            return make(self, &parent, file_name(path));
+            return make(self, &parent, file_name(path)).map_err(same_name_error);
         }
+        self.claim_name(path)?;
         self.check_replaceable(&parent, path, replaces)?;
         let temporary = TemporaryEntry::in_same_directory(path, false);
         let size = make(self, &parent, &temporary.name())?;
         temporary.rename_to(&parent, path, self.overwrite)?;
         Ok(size)
+    }
+
+    /// Fails if `path`, in a directory that already existed, leads to an entry that the export has written, or to one with
+    /// another spelling. Many file systems ignore case, and some the encoding of accents.
+    fn claim_name(&mut self, path: &Path) -> Result<(), ExportError> {
+        let Some(parent) = self.directories.last_mut() else { return Ok(()) };
+        let name = file_name(path);
+        if parent.unused.remove(name)
+            || rustix::fs::statat(&parent.fd, name, AtFlags::SYMLINK_NOFOLLOW).is_err()
+        {
+            return Ok(());
+        }
+        Err(ExportError::SameName { path: path.to_owned() })
     }
 
     /// Returns an error if `path` exists on disk and is not one of the file types in `replaces`.
@@ -169,31 +206,46 @@ impl DiskWriter<'_> {
 impl DiskWriter<'_> {
     /// Opens or creates a directory. All further entries are written to it until [`Self::leave_directory`] is called.
     pub(super) fn enter_directory(&mut self, path: &Path) -> Result<(), ExportError> {
-        if self.directories.last().is_none_or(|parent| !parent.new)
-            && let Some(fd) = self.open_existing(path)?
-        {
-            self.directories.push(TargetDirectory { fd: Rc::new(fd), new: false, temporary: None });
-            return Ok(());
+        if self.directories.last().is_none_or(|parent| !parent.new) {
+            self.claim_name(path)?;
+            if let Some(fd) = self.open_existing(path)? {
+                let unused = list_names(&fd).map_err(|errno| write_error(path, errno.into()))?;
+                self.directories.push(TargetDirectory {
+                    fd: Rc::new(fd),
+                    new: false,
+                    temporary: None,
+                    unused,
+                });
+                return Ok(());
+            }
         }
         let (parent, new) = self.open_parent(path)?;
         let temporary = (!new).then(|| TemporaryEntry::in_same_directory(path, true));
         let temporary_name = temporary.as_ref().map(TemporaryEntry::name);
         let name = temporary_name.as_deref().unwrap_or(file_name(path));
-        let mode = Mode::RWXU | Mode::RWXG | Mode::RWXO;
-        rustix::fs::mkdirat(&parent, name, mode).map_err(|errno| create_error(path, errno))?;
+        // With a umask, the directory gets its mode when it is complete.
+        let others = if self.destination.umask.is_some() { Mode::empty() } else { Mode::RWXG | Mode::RWXO };
+        let created = rustix::fs::mkdirat(&parent, name, Mode::RWXU | others);
+        created.map_err(|errno| same_name_error(create_error(path, errno)))?;
         let fd = rustix::fs::openat(&parent, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty());
         let fd = fd.map_err(|errno| write_error(path, errno.into()))?;
-        self.directories.push(TargetDirectory { fd: Rc::new(fd), new: true, temporary });
+        self.directories.push(TargetDirectory {
+            fd: Rc::new(fd),
+            new: true,
+            temporary,
+            unused: HashSet::new(),
+        });
         Ok(())
     }
 
     /// Completes the current directory, and restores its attributes if it is new.
     pub(super) fn leave_directory(&mut self, path: &Path, attributes: Attributes) -> Result<(), ExportError> {
-        let Some(TargetDirectory { fd, new, temporary }) = self.directories.pop() else { return Ok(()) };
+        let Some(TargetDirectory { fd, new, temporary, .. }) = self.directories.pop() else { return Ok(()) };
         if new {
             // This must come last, because the mode may forbid writes, and each new entry changes the modification
             // time.
-            attributes.apply_to(&fd);
+            let directory = fd.try_clone().map_err(|error| write_error(path, error))?;
+            self.destination.finish_directory(attributes, &directory.into());
         }
         if let Some(temporary) = temporary {
             let (parent, _) = self.open_parent(path)?;
@@ -209,14 +261,17 @@ impl DiskWriter<'_> {
         content: FileBody,
         attributes: Attributes,
     ) -> Result<ByteCount, ExportError> {
+        let may_replace = self.directories.last().is_none_or(|parent| !parent.new);
+        let replaced = may_replace.then(|| fs::symlink_metadata(path).ok()).flatten();
+        let access = self.destination.file_access(attributes, replaced.as_ref());
         self.create_entry(path, REPLACEABLE, &mut |writer, parent, name| {
             let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            let mode = Mode::RUSR | Mode::WUSR | Mode::RGRP | Mode::WGRP | Mode::ROTH | Mode::WOTH;
+            let mode = Mode::from_raw_mode(access.creation_mode());
             let fd =
                 rustix::fs::openat(parent, name, flags, mode).map_err(|errno| create_error(path, errno))?;
             let mut file = File::from(fd);
             let size = writer.write_content(&content, path, &mut file)?;
-            attributes.apply_to(&file);
+            access.apply_to(&file);
             Ok(size)
         })
     }
@@ -264,16 +319,7 @@ struct TemporaryEntry {
 impl TemporaryEntry {
     /// Selects an unused temporary name in the directory of `path`.
     fn in_same_directory(path: &Path, directory: bool) -> Self {
-        static COUNT: AtomicU64 = AtomicU64::new(0);
-        loop {
-            let count = COUNT.fetch_add(1, Ordering::Relaxed);
-            let name = format!(".pop-{}-{count}.partial", std::process::id());
-            let path = path.with_file_name(name);
-            // A killed process with the same ID may have left a file with this name.
-            if fs::symlink_metadata(&path).is_err() {
-                return Self { path, directory, is_renamed: false };
-            }
-        }
+        Self { path: partial_path(path), directory, is_renamed: false }
     }
 
     /// Returns the temporary name that the entry has until it is complete.
@@ -336,6 +382,18 @@ fn make_writable(directory: &OwnedFd) {
             make_writable(&below);
         }
     }
+}
+
+/// Returns the names of the entries of a directory.
+fn list_names(directory: &OwnedFd) -> Result<HashSet<OsString>, Errno> {
+    Dir::read_from(directory)?
+        .map(|entry| Ok(OsStr::from_bytes(entry?.file_name().to_bytes()).to_owned()))
+        .collect()
+}
+
+/// Converts an error from creating an entry in a new directory, where only the export can have used its name.
+fn same_name_error(error: ExportError) -> ExportError {
+    if let ExportError::Exists { path } = error { ExportError::SameName { path } } else { error }
 }
 
 /// Converts an error from creating or renaming an entry.

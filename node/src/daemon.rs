@@ -225,7 +225,6 @@ impl Drop for AbortOnDrop {
 /// The tasks and servers of a running daemon.
 struct Running {
     repo: Repo,
-    _lock: RepoLock,
     node: Node,
     serving: RpcServer,
     gateway: Option<Gateway>,
@@ -237,6 +236,8 @@ struct Running {
     workers: CancellationToken,
     network: CancellationToken,
     ready: Ready,
+    /// The last field, so that it is released after everything else.
+    _lock: RepoLock,
 }
 
 impl Running {

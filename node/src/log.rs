@@ -1,13 +1,18 @@
 //! Logging to stderr, as text or JSON.
 //!
 //! A separate thread writes the lines. If stderr is closed, full or not being read, lines are lost, but logging never
-//! blocks or fails.
+//! blocks or fails. Values can come from peers, so their unprintable characters are escaped.
 
+use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use pop_units::name::{to_printable, to_printable_json};
+use tracing::field::Field;
 use tracing_subscriber::EnvFilter;
+use tracing_subscriber::field::MakeExt;
+use tracing_subscriber::fmt::format::{Writer, debug_fn};
 
 use crate::config::{Config, LogFormat};
 
@@ -37,16 +42,45 @@ pub fn start(config: &Config) {
     let queue = QUEUE.get_or_init(|| LogQueue::start(io::stderr())).clone();
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(move || queue.clone())
         .with_ansi(colour)
         // The subscriber would print internal errors to stderr, and a failed print panics.
         .log_internal_errors(false);
     let started = match config.log_format {
-        LogFormat::Text => lines.with_target(false).try_init(),
-        LogFormat::Json => lines.json().flatten_event(true).try_init(),
+        LogFormat::Text => {
+            let lines = lines.fmt_fields(debug_fn(write_field).delimited(" "));
+            lines.with_writer(move || queue.clone()).with_target(false).try_init()
+        }
+        LogFormat::Json => {
+            lines.json().with_writer(move || JsonLines(queue.clone())).flatten_event(true).try_init()
+        }
     };
     if let Err(error) = started {
         tracing::trace!(%error, "logging was already started");
+    }
+}
+
+/// Writes the message or another field of an event as text.
+fn write_field(to: &mut Writer<'_>, field: &Field, value: &dyn fmt::Debug) -> fmt::Result {
+    let value = to_printable(&format!("{value:?}"));
+    match field.name() {
+        "message" => to.write_str(&value),
+        // The place in the source code of a library that uses the crate `log`.
+        name if name.starts_with("log.") => Ok(()),
+        name => write!(to, "{name}={value}"),
+    }
+}
+
+/// A writer that adds lines of JSON to the queue.
+struct JsonLines(LogQueue);
+
+impl Write for JsonLines {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        self.0.push(to_printable_json(&String::from_utf8_lossy(line)).as_bytes());
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

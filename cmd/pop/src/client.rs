@@ -1,7 +1,7 @@
 //! Connects to the daemon, and waits for its results and its shutdown.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use pop_rpc::socket::is_locked;
 use pop_rpc::{Client, Error, ErrorCode, Watch};
@@ -9,9 +9,12 @@ use serde::de::DeserializeOwned;
 
 use crate::output::Output;
 use crate::progress::ProgressDisplay;
+use crate::restart::has_ended;
 
 /// The interval at which the state of another process is polled.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a process may take to end after its daemon has stopped.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Connects to the daemon of `repo`. If it is not running, the error has a hint on how to start it.
 pub(crate) async fn connect(repo: &Path) -> Result<Client, Error> {
@@ -32,10 +35,17 @@ pub(crate) async fn finish<R: DeserializeOwned>(watch: Watch<R>, output: Output)
     watch.finish(|report| display.update(report)).await
 }
 
-/// Waits up to `limit` for the daemon of `repo` to release its lock.
-pub(crate) async fn wait_until_stopped(repo: &Path, limit: Duration) -> Result<(), Error> {
+/// Waits up to `limit` for the daemon of `repo` to release its lock, and then for the end of its process `pid`.
+pub(crate) async fn wait_until_stopped(repo: &Path, pid: Option<i32>, limit: Duration) -> Result<(), Error> {
+    let runs = || pid.filter(|pid| *pid > 0).and_then(has_ended).map(|has_ended| !has_ended);
     let stopped = async {
-        while is_locked(repo) {
+        // Once the process has ended, the lock belongs to a new daemon.
+        while is_locked(repo) && runs() != Some(false) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        // Until its end, the process may hold ports and the locks of databases. A program that embeds the daemon goes on.
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        while runs() == Some(true) && Instant::now() < deadline {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };

@@ -21,6 +21,7 @@ pub(crate) use text::{format_speed, format_spent};
 
 use crate::cli::Context;
 use crate::client::{connect, finish};
+use crate::paths::command_for;
 
 /// Runs a command that stores, lists, shares or retrieves content.
 pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<(), Error> {
@@ -28,8 +29,10 @@ pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<()
     match command {
         ContentCommand::Put(args) => put::run(args, context).await?,
         ContentCommand::Add { put, replication } => {
-            let added = share::add_content(put, false, &replication, context).await?;
-            output.show(&added, text::format_added);
+            let added =
+                share::add_content(put::PutRequest::new(put, context).await?, false, &replication, context)
+                    .await?;
+            output.show(&added, |added| text::format_added(added, &command_for(&context.repo)));
         }
         ContentCommand::Share { what, access } => share::run_share(&what, access, context).await?,
         ContentCommand::Status => {
@@ -45,7 +48,8 @@ pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<()
             let committed =
                 finish(client.commit_with(CommitParams::new(args.params(2)), args.options()).await?, output)
                     .await?;
-            output.show(&committed, text::format_committed);
+            output
+                .show(&committed, |committed| text::format_committed(committed, &command_for(&context.repo)));
         }
         ContentCommand::Dispatch { root, replication } => {
             let client = connect(&context.repo).await?;

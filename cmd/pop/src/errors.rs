@@ -30,8 +30,12 @@ pub(crate) fn interrupted_error() -> Error {
     Error::new(ErrorCode::Interrupted, "interrupted")
 }
 
-/// Adds `--repo` to the commands in a hint if they need it.
+/// Adds `--repo` to the commands in a hint if they need it. Adds a hint if the daemon does not know a call of this program.
 pub(crate) fn with_repo(mut error: Error, repo: &Path) -> Error {
+    if error.message.starts_with("invalid parameters: unknown field") || error.message == "Method not found" {
+        error = error
+            .with_hint("the daemon is older than this program; `pop restart` starts the installed version");
+    }
     error.hint = error.hint.map(|hint| commands_with_repo(&hint, repo));
     error
 }
@@ -51,9 +55,9 @@ pub(crate) fn report_error(error: &Error, output: Output) -> ExitCode {
     if output.json && output::stdout_error().is_none() {
         output::print_json(&ErrorDocument { error });
     } else {
-        output::print_note(&format!("error: {}", error.message));
+        output::print_note(&output::labelled("error: ", &error.message));
         if let Some(hint) = &error.hint {
-            output::print_note(&format!("hint: {hint}"));
+            output::print_note(&output::labelled("hint: ", hint));
         }
     }
     ExitCode::from(error.code.exit_code())
@@ -68,7 +72,12 @@ pub(crate) fn report_usage_error(mut error: clap::Error, json: bool) -> ExitCode
     }
     if !json {
         // Prints colours on a terminal. If stderr is closed, only the exit code reports the error.
-        let _ = error.print();
+        if std::env::args_os().any(|arg| arg.to_string_lossy().contains(output::is_unprintable)) {
+            // The error may quote the argument.
+            output::print_note(&error.render().to_string());
+        } else {
+            let _ = error.print();
+        }
         return ExitCode::from(ErrorCode::Usage.exit_code());
     }
     let text = error.render().to_string();

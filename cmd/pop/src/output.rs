@@ -1,10 +1,14 @@
 //! Output on stdout and stderr: one JSON document for programs, or aligned text for users.
+//!
+//! Results and errors contain text from peers, servers and file names. So all text is escaped where it is written, and a line
+//! break in a value cannot begin a line that looks like one of the program.
 
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::sync::OnceLock;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use pop_units::name;
+use pop_units::name::to_printable_json;
+pub(crate) use pop_units::name::{is_unprintable, to_printable as printable};
 use serde::Serialize;
 
 /// The first error of a write to stdout.
@@ -33,14 +37,33 @@ impl Output {
 /// Prints one JSON document on stdout.
 pub(crate) fn print_json<T: Serialize>(value: &T) {
     match serde_json::to_string(value) {
-        Ok(line) => print(&line),
+        Ok(line) => record_stdout_error(write_line(io::stdout().lock(), &to_printable_json(&line))),
         Err(error) => print_note(&format!("error: cannot write the result as JSON: {error}")),
+    }
+}
+
+/// Prints one JSON document as a line on stderr. Ignores errors.
+pub(crate) fn print_json_note<T: Serialize>(value: &T) {
+    if let Ok(line) = serde_json::to_string(value) {
+        let _ = write_line(io::stderr().lock(), &to_printable_json(&line));
     }
 }
 
 /// Prints text to stdout, with a trailing newline. [`stdout_error`] returns the first error.
 pub(crate) fn print(text: &str) {
-    if let Err(error) = write_text(io::stdout().lock(), text) {
+    record_stdout_error(write_text(io::stdout().lock(), text));
+}
+
+/// Clears the screen, if stdout is a terminal.
+pub(crate) fn clear_screen() {
+    if io::stdout().is_terminal() {
+        record_stdout_error(io::stdout().write_all(b"\x1b[2J\x1b[H"));
+    }
+}
+
+/// Remembers the first error of a write to stdout.
+fn record_stdout_error(written: io::Result<()>) {
+    if let Err(error) = written {
         // Later errors have the same cause.
         let _ = STDOUT_ERROR.set(error);
     }
@@ -57,8 +80,13 @@ pub(crate) fn print_note(text: &str) {
     let _ = write_text(io::stderr().lock(), text);
 }
 
-/// Writes text, and adds a trailing newline if it is missing.
-fn write_text(mut to: impl Write, text: &str) -> io::Result<()> {
+/// Writes lines of text with their unprintable characters escaped.
+fn write_text(to: impl Write, text: &str) -> io::Result<()> {
+    write_line(to, &text.split('\n').map(printable).collect::<Vec<_>>().join("\n"))
+}
+
+/// Writes text unchanged, and adds a trailing newline if it is missing.
+pub(crate) fn write_line(mut to: impl Write, text: &str) -> io::Result<()> {
     let end = if text.is_empty() || text.ends_with('\n') { "" } else { "\n" };
     write!(to, "{text}{end}")?;
     to.flush()
@@ -69,27 +97,14 @@ pub(crate) fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-/// Returns whether a character controls the terminal or changes the text direction.
-pub(crate) fn is_unprintable(letter: char) -> bool {
-    let changes_order =
-        matches!(letter, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    letter.is_control() || changes_order || letter == '\u{feff}'
-}
-
-/// Escapes the unprintable characters of an untrusted name.
-pub(crate) fn printable(name: &str) -> String {
-    let escape = |letter: char| {
-        if is_unprintable(letter) { letter.escape_default().to_string() } else { letter.to_string() }
-    };
-    name::to_display(name).chars().map(escape).collect()
-}
-
 /// Formats rows as aligned columns. If the terminal is too narrow, each row becomes a block with one line per field, so
 /// that addresses are not wrapped and can be copied.
 pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
+    let rows: Vec<Vec<String>> =
+        rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     let is_terminal = io::stdout().is_terminal();
     let width = is_terminal.then(|| terminal_size::terminal_size_of(io::stdout())).flatten();
-    table_within(width.map(|(terminal_size::Width(columns), _)| usize::from(columns)), head, rows)
+    table_within(width.map(|(terminal_size::Width(columns), _)| usize::from(columns)), head, &rows)
 }
 
 /// Formats rows as columns, or as blocks if the columns are wider than `width` characters.
@@ -123,10 +138,15 @@ fn format_columns(head: &[&str], rows: &[Vec<String>]) -> String {
     text
 }
 
-/// Formats each name and value as one line, with the values aligned.
+/// Formats each name and value as one line, with the values aligned. Further lines of a value are indented too.
 pub(crate) fn fields(rows: &[(&str, String)]) -> String {
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    rows.iter().map(|(name, value)| format!("{name:width$}  {value}\n")).collect()
+    rows.iter().map(|(name, value)| labelled(&format!("{name:width$}  "), value) + "\n").collect()
+}
+
+/// Formats text behind a label, and aligns its further lines with the first.
+pub(crate) fn labelled(label: &str, text: &str) -> String {
+    format!("{label}{}", text.replace('\n', &format!("\n{:1$}", "", label.len())))
 }
 
 #[cfg(test)]
@@ -134,8 +154,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn control_characters_in_names_are_escaped() {
-        assert_eq!(printable("\u{1b}[2Ja\n\u{202e}é日"), "\\u{1b}[2Ja\\n\\u{202e}é日");
+    fn only_line_ends_are_written_unescaped() {
+        let mut written = Vec::new();
+        write_text(&mut written, "\u{1b}]0;a\u{7}\r\nb\u{202e}").unwrap();
+        assert_eq!(String::from_utf8(written).unwrap(), "\\u{1b}]0;a\\u{7}\\r\nb\\u{202e}\n");
+        assert_eq!(table(&["key"], &[vec!["a\nb".to_owned()]]), "key\na\\nb\n");
+        assert_eq!(fields(&[("key", "a\nroot  b".to_owned())]), "key  a\n     root  b\n");
     }
 
     #[test]

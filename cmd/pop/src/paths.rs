@@ -2,7 +2,7 @@
 //!
 //! Relative paths in arguments are relative to the caller's current directory.
 
-use std::fs::{DirBuilder, Permissions};
+use std::fs::{DirBuilder, File, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
@@ -26,31 +26,40 @@ pub(crate) fn repo_dir(chosen: Option<PathBuf>) -> Result<PathBuf, Error> {
     to_absolute(&home.join(".pop"))
 }
 
-/// A path in `<repo>/tmp`, where commands and the daemon exchange files. The file or directory is deleted on drop.
+/// A directory in `<repo>/tmp`, through which a command and the daemon exchange files. It is deleted on drop.
 #[derive(Debug)]
-pub(crate) struct ExchangePath {
+pub(crate) struct ExchangeDir {
     /// The path for this process.
     pub(crate) path: PathBuf,
     /// The path for the daemon, relative to its repo, which may be mounted elsewhere.
     pub(crate) for_daemon: PathBuf,
+    /// Locked to show the daemon that the directory is in use. Once the lock is released, the daemon deletes the files of a
+    /// killed command, and those that it created as another user.
+    _lock: File,
 }
 
-impl ExchangePath {
-    /// Chooses an unused path, and creates its parent directory, which the daemon empties when it starts.
+impl ExchangeDir {
+    /// Creates a directory that only this user and the daemon can enter.
     pub(crate) fn new(repo: &Path) -> Result<Self, Error> {
-        let dir = repo.join("tmp");
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
-        created.map_err(|error| errors::file_error(&dir, &error))?;
         let random = getrandom::u64().map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
-        let name = format!("pipe-{random:016x}");
-        Ok(Self { path: dir.join(&name), for_daemon: Path::new("tmp").join(name) })
+        let for_daemon = Path::new("tmp").join(format!("pipe-{random:016x}"));
+        let path = repo.join(&for_daemon);
+        let create = || {
+            DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
+            let lock = File::open(&path)?;
+            lock.lock_shared()?;
+            grant_daemon_access(repo, &path)?;
+            Ok(lock)
+        };
+        let lock = create().map_err(|error: io::Error| errors::file_error(&path, &error))?;
+        Ok(Self { path, for_daemon, _lock: lock })
     }
 }
 
-impl Drop for ExchangePath {
+impl Drop for ExchangeDir {
     fn drop(&mut self) {
-        // If this fails, the daemon deletes the rest at its next start.
-        let _ = std::fs::remove_file(&self.path).or_else(|_| std::fs::remove_dir_all(&self.path));
+        // If this fails, the daemon deletes the rest.
+        let _ = std::fs::remove_dir_all(&self.path);
     }
 }
 

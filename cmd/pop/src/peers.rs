@@ -57,7 +57,8 @@ pub(crate) async fn run(command: PeersCommand, context: &Context) -> Result<(), 
                 result.stopped = false;
             } else {
                 let drain = result.drain.map_or(Duration::ZERO, HumanDuration::as_duration);
-                client::wait_until_stopped(&context.repo, drain.saturating_add(CLOSE_TIMEOUT)).await?;
+                let pid = client.daemon().and_then(|daemon| daemon.pid());
+                client::wait_until_stopped(&context.repo, pid, drain.saturating_add(CLOSE_TIMEOUT)).await?;
             }
             let text = if no_wait { "stopping" } else { "stopped" };
             context.output.show(&result, |_| text.to_owned());
@@ -149,7 +150,7 @@ fn pong_text(pong: &Pong) -> String {
         } => {
             let mut rows = vec![
                 ("peer id", peer_id.clone()),
-                ("addresses", addresses.join("\n           ")),
+                ("addresses", addresses.join("\n")),
                 ("peers", peers.len().to_string()),
                 ("version", version.clone()),
             ];

@@ -13,11 +13,13 @@ use pop_rpc::Error;
 use pop_units::name;
 use rustix::fs::{CWD, Mode, mkfifoat};
 
-use crate::paths::{self, ExchangePath};
+use crate::paths::{self, ExchangeDir};
 use crate::{blocking, errors};
 
 /// Maximum content bytes per frame: about the capacity of a pipe, which keeps the number of system calls low.
 const FRAME: usize = 64 << 10;
+/// The name of the pipe in its directory.
+const NAME: &str = "input";
 
 /// An input stream that only this process can read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,7 +68,7 @@ impl InputStream {
 
 /// A named pipe to the daemon in `<repo>/tmp`. It is deleted on drop.
 pub(crate) struct DaemonPipe {
-    exchange: ExchangePath,
+    dir: ExchangeDir,
     /// Open for reading and writing, so that `open` does not block, and content that is sent before the daemon opens
     /// the pipe is not lost.
     file: File,
@@ -75,20 +77,21 @@ pub(crate) struct DaemonPipe {
 impl DaemonPipe {
     /// Creates the pipe.
     pub(crate) fn new(repo: &Path) -> Result<Self, Error> {
-        let exchange = ExchangePath::new(repo)?;
+        let dir = ExchangeDir::new(repo)?;
+        let path = dir.path.join(NAME);
         let create = || {
-            mkfifoat(CWD, &exchange.path, Mode::RUSR | Mode::WUSR)?;
-            let file = OpenOptions::new().read(true).write(true).open(&exchange.path)?;
-            paths::grant_daemon_access(repo, &exchange.path)?;
+            mkfifoat(CWD, &path, Mode::RUSR | Mode::WUSR)?;
+            let file = OpenOptions::new().read(true).write(true).open(&path)?;
+            paths::grant_daemon_access(repo, &path)?;
             Ok(file)
         };
-        let file = create().map_err(|error: io::Error| errors::file_error(&exchange.path, &error))?;
-        Ok(Self { exchange, file })
+        let file = create().map_err(|error: io::Error| errors::file_error(&path, &error))?;
+        Ok(Self { dir, file })
     }
 
     /// Returns the path from which the daemon reads the input.
-    pub(crate) fn path_for_daemon(&self) -> &Path {
-        &self.exchange.for_daemon
+    pub(crate) fn path_for_daemon(&self) -> PathBuf {
+        self.dir.for_daemon.join(NAME)
     }
 
     /// Sends a stream to the daemon. The future completes only on failure; otherwise the daemon reports the result.

@@ -60,7 +60,7 @@ impl ProgressDisplay {
             DisplayStyle::Silent => {}
             DisplayStyle::Json => self.print_json(is_new, &report),
             DisplayStyle::Lines => match &report.note {
-                Some(note) => output::print_note(note),
+                Some(note) => output::print_note(&output::printable(note)),
                 None if is_new => output::print_note(stage_label(&report.stage)),
                 None => {}
             },
@@ -77,10 +77,8 @@ impl ProgressDisplay {
     fn print_json(&mut self, is_new_stage: bool, report: &Progress) {
         let is_last = report.total == Some(report.done);
         let is_due = self.last_json.is_none_or(|last| last.elapsed() >= JSON_INTERVAL);
-        if (is_new_stage || is_last || is_due || report.note.is_some())
-            && let Ok(line) = serde_json::to_string(report)
-        {
-            output::print_note(&line);
+        if is_new_stage || is_last || is_due || report.note.is_some() {
+            output::print_json_note(report);
             self.last_json = Some(Instant::now());
         }
     }
@@ -97,6 +95,7 @@ impl Drop for ProgressDisplay {
 /// Returns the label that is displayed for a stage.
 fn stage_label(stage: &str) -> &str {
     match stage {
+        "check" => "checking",
         "connect" => "connecting",
         "copies" => "copying",
         "read" => "reading",
@@ -117,7 +116,7 @@ fn empty_bar() -> ProgressBar {
 /// Updates the progress bar, or prints the note of `report` above it. `reset` starts the bar again, for a new stage.
 fn draw(bar: &ProgressBar, reset: bool, report: &Progress) {
     if let Some(note) = &report.note {
-        bar.println(note);
+        bar.println(output::printable(note));
         return;
     }
     if reset {

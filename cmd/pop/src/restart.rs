@@ -123,7 +123,7 @@ async fn wait_until_ready(repo: &Path, pid: Option<i32>) -> Result<Pong, Error> 
 }
 
 /// Returns whether a process has ended, or `None` if the system does not tell.
-fn has_ended(pid: i32) -> Option<bool> {
+pub(crate) fn has_ended(pid: i32) -> Option<bool> {
     match fs::read_to_string(format!("/proc/{pid}/stat")) {
         // The state comes after the name, which is in parentheses and can contain any character.
         Ok(stat) => Some(stat.rsplit_once(") ")?.1.starts_with(['Z', 'X'])),

@@ -1,6 +1,7 @@
 //! `service`: runs the node as a systemd service of this user, without root.
 
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
@@ -210,9 +211,17 @@ WantedBy=default.target
     )
 }
 
-/// Quotes a path for `ExecStart` in a systemd unit, in which `%` and `$` start replacements.
+/// Quotes a path for `ExecStart` in a systemd unit, in which `%` and `$` start replacements, and a line break
+/// would start another directive.
 fn quoted(path: &Path) -> String {
-    let text = path.to_string_lossy().replace('\\', r"\\").replace('"', "\\\"");
+    let mut text = String::new();
+    for byte in path.as_os_str().as_bytes() {
+        match byte {
+            b'\\' | b'"' => text.extend(['\\', char::from(*byte)]),
+            b' '..=b'~' => text.push(char::from(*byte)),
+            _ => text.push_str(&format!("\\x{byte:02x}")),
+        }
+    }
     format!("\"{}\"", text.replace('%', "%%").replace('$', "$$"))
 }
 
@@ -224,6 +233,7 @@ mod tests {
     fn systemd_reads_quoted_paths_unchanged() {
         for (path, unit) in [
             ("/usr/bin/pop", r#""/usr/bin/pop""#),
+            ("/a\nExecStartPre=/é\r", r#""/a\x0aExecStartPre=/\xc3\xa9\x0d""#),
             ("/my files/100%", r#""/my files/100%%""#),
             (r#"/a"b\c$HOME"#, r#""/a\"b\\c$$HOME""#),
         ] {

@@ -3,42 +3,30 @@
 //! A daemon that runs as another user or in a container shares only the repo with its callers. So input is copied to
 //! `<repo>/tmp` first, and output is copied from there.
 
-use std::fs::{self, File, FileTimes, Metadata, Permissions};
+use std::collections::HashSet;
+use std::fs::{self, DirBuilder, File, FileTimes, Metadata, OpenOptions, Permissions};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use pop_rpc::{Client, Error, ErrorCode};
 
 use crate::client::daemon_sees_files;
-use crate::paths::{self, ExchangePath};
+use crate::paths::{self, ExchangeDir};
 use crate::{blocking, errors, output};
 
 /// A directory in `<repo>/tmp` for the input and output of one command. It is deleted on drop.
 pub(crate) struct SharedDir {
     repo: PathBuf,
-    dir: ExchangePath,
-    /// Locked to show the daemon that the directory is in use. Once the lock is released, the daemon deletes the files
-    /// that it created as another user.
-    _lock: File,
+    dir: ExchangeDir,
 }
 
 impl SharedDir {
     /// Creates the directory, unless the daemon can access the caller's files. Returns `None` in that case.
     pub(crate) fn create_if_needed(client: &Client, repo: &Path) -> Result<Option<Self>, Error> {
-        if daemon_sees_files(client) {
-            return Ok(None);
-        }
-        let dir = ExchangePath::new(repo)?;
-        let create = || {
-            fs::create_dir(&dir.path)?;
-            let lock = File::open(&dir.path)?;
-            lock.lock_shared()?;
-            paths::grant_daemon_access(repo, &dir.path)?;
-            Ok(lock)
-        };
-        let lock = create().map_err(|error: io::Error| errors::file_error(&dir.path, &error))?;
-        Ok(Some(Self { repo: repo.to_owned(), dir, _lock: lock }))
+        let create = || Ok(Self { repo: repo.to_owned(), dir: ExchangeDir::new(repo)? });
+        (!daemon_sees_files(client)).then(create).transpose()
     }
 
     /// Copies files and directories into the shared directory, and returns their paths for the daemon.
@@ -49,6 +37,14 @@ impl SharedDir {
                 let message = format!("{} has no file name", path.display());
                 return Err(Error::new(ErrorCode::BadInput, message).with_hint("name a file or directory"));
             };
+            // The daemon could not tell where a copy comes from.
+            if pop_rpc::belongs_to_repo(&path) {
+                let message = format!(
+                    "{} belongs to the repo of a node, and is never added as content",
+                    path.display()
+                );
+                return Err(Error::new(ErrorCode::Refused, message).with_hint("nothing was added"));
+            }
             // Each path gets its own directory, so that duplicate names do not collide here but are reported by the
             // daemon.
             let index = index.to_string();
@@ -58,16 +54,24 @@ impl SharedDir {
             let copied = blocking::run_blocking(move || {
                 fs::create_dir(&dir)?;
                 paths::grant_daemon_access(&repo, &dir)?;
-                copy_tree(&from, &to, &|created| paths::grant_daemon_access(&repo, created))
+                copy_tree(&from, &to, Direction::In(&repo))
             });
             copied.await.map_err(|error| errors::file_error(&path, &error))?;
         }
         Ok(for_daemon)
     }
 
-    /// Returns the path to which the daemon writes the output for `target`.
-    pub(crate) fn output_path(&self, target: &Path) -> PathBuf {
-        self.dir.for_daemon.join(target.file_name().unwrap_or_default())
+    /// Returns the path to which the daemon writes the output for `target`. Fails if this process cannot write there.
+    pub(crate) fn output_path(&self, target: &Path) -> Result<PathBuf, Error> {
+        let probe = if target.is_dir() {
+            unused_partial_path(&target.join("entry"))
+        } else {
+            unused_partial_path(target)
+        };
+        let probed = File::create_new(&probe).and_then(|_| fs::remove_file(&probe));
+        probed
+            .map_err(|error| errors::file_error(target, &error).with_hint("choose another path with -o"))?;
+        Ok(self.dir.for_daemon.join(target.file_name().unwrap_or_default()))
     }
 
     /// Copies the daemon's output to `target`. A file replaces an existing file; directories are merged.
@@ -80,58 +84,113 @@ impl SharedDir {
     }
 }
 
-/// Copies a file, symlink or directory to an unused path, and calls `created` for each file and directory.
-fn copy_tree(from: &Path, to: &Path, created: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
-    let found = from.symlink_metadata()?;
-    let kind = found.file_type();
-    if kind.is_symlink() {
-        return std::os::unix::fs::symlink(fs::read_link(from)?, to);
-    }
-    if kind.is_dir() {
-        fs::create_dir(to)?;
-        for entry in fs::read_dir(from)? {
-            let name = entry?.file_name();
-            copy_tree(&from.join(&name), &to.join(&name), created)?;
-        }
-        fs::set_permissions(to, Permissions::from_mode(found.mode() & 0o777 | 0o700))?;
-    } else if kind.is_file() {
-        fs::copy(from, to)?;
-    } else {
-        // Opening a pipe could block forever.
-        output::print_note(&format!("skipped {}: not a file, directory or symlink", from.display()));
-        return Ok(());
-    }
-    copy_modification_time(to, &found)?;
-    created(to)
+/// The direction of a copy.
+#[derive(Clone, Copy)]
+enum Direction<'a> {
+    /// To the daemon of this repo. Modes are kept.
+    In(&'a Path),
+    /// From the daemon. The umask of this process applies.
+    Out,
 }
 
-/// Sets the modification time of a copy to that of its original.
-fn copy_modification_time(path: &Path, original: &Metadata) -> io::Result<()> {
-    File::open(path)?.set_times(FileTimes::new().set_modified(original.modified()?))
+/// Copies a file, symlink or directory to an unused path.
+fn copy_tree(from: &Path, to: &Path, direction: Direction<'_>) -> io::Result<()> {
+    let found = from.symlink_metadata()?;
+    let kind = found.file_type();
+    let mode = found.mode() & 0o777 | if kind.is_dir() { 0o700 } else { 0 };
+    let skip =
+        |why: &str| output::print_note(&output::printable(&format!("left out {}, {why}", from.display())));
+    let copy = if kind.is_symlink() {
+        return std::os::unix::fs::symlink(fs::read_link(from)?, to);
+    } else if kind.is_dir() && matches!(direction, Direction::In(_)) && pop_rpc::is_repo(from) {
+        skip("which is the repo of a node");
+        return Ok(());
+    } else if kind.is_dir() {
+        DirBuilder::new().mode(mode).create(to)?;
+        for entry in fs::read_dir(from)? {
+            let name = entry?.file_name();
+            copy_tree(&from.join(&name), &to.join(&name), direction)?;
+        }
+        File::open(to)?
+    } else if kind.is_file() {
+        // Fails for a name that the file system does not tell apart from an earlier one.
+        let mut copy = OpenOptions::new().write(true).create_new(true).mode(mode).open(to)?;
+        io::copy(&mut File::open(from)?, &mut copy)?;
+        copy
+    } else {
+        // Opening a pipe could block forever.
+        skip("which is not a file, directory or symlink");
+        return Ok(());
+    };
+    copy.set_times(FileTimes::new().set_modified(found.modified()?))?;
+    match direction {
+        Direction::In(repo) => {
+            copy.set_permissions(Permissions::from_mode(mode))?;
+            paths::grant_daemon_access(repo, to)
+        }
+        Direction::Out => Ok(()),
+    }
 }
 
 /// Copies to a path that may already exist. New files and directories appear there only when they are complete.
 fn merge_tree(from: &Path, to: &Path) -> io::Result<()> {
-    let is_dir = from.symlink_metadata()?.is_dir();
-    let existing = to.symlink_metadata().map(|found| found.is_dir());
-    match (is_dir, existing) {
-        (true, Ok(true)) => {
-            for entry in fs::read_dir(from)? {
-                let name = entry?.file_name();
-                merge_tree(&from.join(&name), &to.join(&name))?;
-            }
-            Ok(())
-        }
-        (true, Ok(false)) | (false, Ok(true)) => Err(io::ErrorKind::AlreadyExists.into()),
-        (_, Ok(false) | Err(_)) => {
-            let partial = to.with_file_name(format!(".pop-{}.partial", std::process::id()));
-            let copied = copy_tree(from, &partial, &|_| Ok(())).and_then(|()| fs::rename(&partial, to));
-            if copied.is_err() {
-                let _ = if is_dir { fs::remove_dir_all(&partial) } else { fs::remove_file(&partial) };
-            }
-            copied
+    let source = from.symlink_metadata()?;
+    match (source.is_dir(), to.symlink_metadata()) {
+        (true, Ok(existing)) if existing.is_dir() => merge_directory(from, to),
+        (is_dir, Ok(existing)) if is_dir || existing.is_dir() => Err(io::ErrorKind::AlreadyExists.into()),
+        (_, existing) => {
+            let partial = unused_partial_path(to);
+            let copied = match existing {
+                Ok(existing) if existing.is_file() && source.is_file() => {
+                    replace_file(from, &partial, &existing)
+                }
+                Ok(_) | Err(_) => copy_tree(from, &partial, Direction::Out),
+            };
+            copied.and_then(|()| fs::rename(&partial, to)).inspect_err(|_| remove_entry(&partial))
         }
     }
+}
+
+/// Copies the entries of a directory into an existing one. Fails if that has one of them under another spelling.
+fn merge_directory(from: &Path, to: &Path) -> io::Result<()> {
+    let names =
+        |dir| fs::read_dir(dir)?.map(|entry| Ok(entry?.file_name())).collect::<io::Result<HashSet<_>>>();
+    let existing = names(to)?;
+    for name in names(from)? {
+        let target = to.join(&name);
+        if !existing.contains(&name) && target.symlink_metadata().is_ok() {
+            let message = format!("{name:?} would replace an entry with another spelling of its name");
+            return Err(io::Error::new(io::ErrorKind::AlreadyExists, message));
+        }
+        merge_tree(&from.join(&name), &target)?;
+    }
+    Ok(())
+}
+
+/// Copies a file to `partial`, with the group and the mode of the file that it will replace.
+fn replace_file(from: &Path, partial: &Path, replaced: &Metadata) -> io::Result<()> {
+    let mut copy = OpenOptions::new().write(true).create_new(true).mode(0o600).open(partial)?;
+    io::copy(&mut File::open(from)?, &mut copy)?;
+    copy.set_modified(from.metadata()?.modified()?)?;
+    let chown = |user| std::os::unix::fs::fchown(&copy, user, Some(replaced.gid()));
+    let kept = if chown(Some(replaced.uid())).or_else(|_| chown(None)).is_ok() { 0o777 } else { 0o707 };
+    // Not every file system has modes.
+    let _ = copy.set_permissions(Permissions::from_mode(replaced.mode() & kept));
+    Ok(())
+}
+
+/// Returns the temporary name for a copy to `path`. It is always the same, so that this deletes what a killed command has left.
+fn unused_partial_path(path: &Path) -> PathBuf {
+    let mut name = DefaultHasher::new();
+    path.file_name().hash(&mut name);
+    let partial = path.with_file_name(format!(".pop-{:016x}.partial", name.finish()));
+    remove_entry(&partial);
+    partial
+}
+
+/// Deletes a file or directory, if that is possible.
+fn remove_entry(path: &Path) {
+    let _ = fs::remove_file(path).or_else(|_| fs::remove_dir_all(path));
 }
 
 #[cfg(test)]
@@ -148,10 +207,12 @@ mod tests {
         std::os::unix::fs::symlink("a/old", from.join("link")).unwrap();
         fs::create_dir_all(to.join("a")).unwrap();
         fs::write(to.join("a/old"), "old").unwrap();
+        fs::set_permissions(to.join("a/old"), Permissions::from_mode(0o600)).unwrap();
         fs::write(to.join("a/kept"), "kept").unwrap();
         merge_tree(&from, &to).unwrap();
         let read = |name: &str| fs::read_to_string(to.join(name)).unwrap();
         assert_eq!([read("a/b/new"), read("a/old"), read("a/kept")], ["new", "newer", "kept"]);
+        assert_eq!(to.join("a/old").metadata().unwrap().mode() & 0o777, 0o600);
         assert_eq!(fs::read_link(to.join("link")).unwrap(), Path::new("a/old"));
         assert_eq!(fs::read_dir(&to).unwrap().count(), 2, "no partial file is left");
         let refused = merge_tree(&from.join("link"), &to.join("a")).unwrap_err();

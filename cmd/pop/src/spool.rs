@@ -6,42 +6,45 @@
 use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use pop_rpc::{Error, ErrorCode};
 
-use crate::paths::ExchangePath;
+use crate::paths::ExchangeDir;
 use crate::{blocking, errors};
+
+/// The name of the file in its directory.
+const NAME: &str = "output";
 
 /// A temporary file that the daemon writes to. It is deleted on drop.
 pub(crate) struct OutputFile {
-    file: ExchangePath,
+    dir: ExchangeDir,
 }
 
 impl OutputFile {
     /// Chooses an unused path. The file does not exist until the daemon writes it.
     pub(crate) fn new(repo: &Path) -> Result<Self, Error> {
-        Ok(Self { file: ExchangePath::new(repo)? })
+        Ok(Self { dir: ExchangeDir::new(repo)? })
     }
 
     /// Returns the path to which the daemon writes its output.
-    pub(crate) fn path_for_daemon(&self) -> &Path {
-        &self.file.for_daemon
+    pub(crate) fn path_for_daemon(&self) -> PathBuf {
+        self.dir.for_daemon.join(NAME)
     }
 
     /// Copies the file to stdout.
     pub(crate) async fn copy_to_stdout(&self) -> Result<(), Error> {
+        let path = self.dir.path.join(NAME);
         // Following the link would print a local file as if it were the content.
-        if let Ok(target) = std::fs::read_link(&self.file.path) {
+        if let Ok(target) = std::fs::read_link(&path) {
             let message = format!("the content is a symlink to {}", target.display());
             return Err(
                 Error::new(ErrorCode::BadInput, message).with_hint("write it as a symlink with -o PATH")
             );
         }
         // The mode stored with the content may forbid reading.
-        let _ = std::fs::set_permissions(&self.file.path, Permissions::from_mode(0o600));
-        let mut file =
-            File::open(&self.file.path).map_err(|error| errors::file_error(&self.file.path, &error))?;
+        let _ = std::fs::set_permissions(&path, Permissions::from_mode(0o600));
+        let mut file = File::open(&path).map_err(|error| errors::file_error(&path, &error))?;
         let copy = move || {
             let mut out = io::stdout().lock();
             io::copy(&mut file, &mut out)?;

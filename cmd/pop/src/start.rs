@@ -1,7 +1,9 @@
 //! `start`: runs the daemon in the foreground. Each setting of the node is a flag.
 
+mod temp_dir;
+
 use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use pop_node::config::{self, Config, SETTINGS, SettingInfo};
@@ -10,6 +12,7 @@ use pop_rpc::{Error, ErrorCode};
 use pop_update::Installation;
 use tokio::sync::oneshot;
 
+pub(crate) use self::temp_dir::TempDir;
 use crate::cli::Context;
 use crate::config::{config_error, write_error};
 use crate::paths::{command_for, to_absolute};
@@ -225,7 +228,7 @@ fn startup_message(ready: &Ready) -> String {
     let listeners: Vec<_> = ready.listeners.iter().map(ToString::to_string).collect();
     let mut rows = vec![
         ("peer id", ready.peer_id.to_string()),
-        ("listening", listeners.join("\n           ")),
+        ("listening", listeners.join("\n")),
         ("chain", chain_text(&ready.chain_id)),
         ("control", ready.socket.display().to_string()),
     ];
@@ -257,30 +260,4 @@ pub(crate) fn create_repo(repo: &Path, chosen: &[(&str, String)]) -> Result<(), 
         return Ok(());
     }
     config::write_template(&path, chosen).map_err(|error| write_error(&error))
-}
-
-/// A new temporary directory. It is deleted on drop.
-pub(crate) struct TempDir(PathBuf);
-
-impl TempDir {
-    pub(crate) fn new() -> Result<Self, Error> {
-        let random = getrandom::u64().map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
-        let path = std::env::temp_dir().join(format!("pop-{random:016x}"));
-        let created = std::fs::DirBuilder::new().mode(0o700).create(&path);
-        created.map_err(|error| Error::new(ErrorCode::Storage, errors::file_error(&path, &error).message))?;
-        Ok(Self(path))
-    }
-
-    /// Returns the path of the directory.
-    pub(crate) fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        if let Err(error) = std::fs::remove_dir_all(&self.0) {
-            output::print_note(&format!("cannot delete {}: {error}", self.0.display()));
-        }
-    }
 }

@@ -1,6 +1,5 @@
 //! `transfers`: list the running transfers with other nodes.
 
-use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
@@ -13,8 +12,6 @@ use crate::output::{self, table};
 
 /// The interval between two lists with `--watch`.
 const INTERVAL: HumanDuration = HumanDuration::new(Duration::from_secs(1));
-/// The control sequence that clears a terminal and moves the cursor to its first line.
-const CLEAR: &str = "\x1b[2J\x1b[H";
 
 /// The arguments of `pop transfers`.
 #[derive(Debug, Args)]
@@ -28,12 +25,14 @@ pub(crate) struct TransfersArgs {
 pub(crate) async fn run(args: &TransfersArgs, context: &Context) -> Result<(), Error> {
     let client = client::connect(&context.repo).await?;
     let mut lists = client.transfers(TransfersParams { interval: args.watch.then_some(INTERVAL) }).await?;
-    let clear = if args.watch && std::io::stdout().is_terminal() { CLEAR } else { "" };
     loop {
         match lists.next().await? {
             Event::Progress(report) => {
                 let listed = report.transfers.unwrap_or_default();
-                context.output.show(&listed, |listed| format!("{clear}{}", format_transfers(listed)));
+                context.output.show(&listed, |listed| {
+                    output::clear_screen();
+                    format_transfers(listed)
+                });
                 if output::stdout_error().is_some() {
                     return Ok(());
                 }

@@ -53,6 +53,35 @@ pub fn to_display(text: &str) -> Cow<'_, str> {
     display.into()
 }
 
+/// Returns whether a character controls a terminal, ends a line, or changes the direction of text.
+pub fn is_unprintable(char: char) -> bool {
+    let changes_order = matches!(char, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    char.is_control() || changes_order || char == '\u{feff}'
+}
+
+/// Formats a name or other untrusted text like [`to_display`], and escapes its unprintable characters, so that it is one line
+/// of plain text.
+pub fn to_printable(text: &str) -> String {
+    escape_unprintable(&to_display(text), |char| char.escape_default().to_string())
+}
+
+/// Escapes the unprintable characters that JSON allows in strings. The document has the same value afterwards.
+pub fn to_printable_json(json: &str) -> String {
+    escape_unprintable(
+        json,
+        |char| if char < ' ' { char.into() } else { format!("\\u{:04x}", u32::from(char)) },
+    )
+}
+
+/// Replaces each unprintable character by what `escape` returns for it.
+fn escape_unprintable(text: &str, escape: impl Fn(char) -> String) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for char in text.chars() {
+        if is_unprintable(char) { escaped.push_str(&escape(char)) } else { escaped.push(char) }
+    }
+    escaped
+}
+
 /// Returns the byte that a character encodes, or `None` for an ordinary character.
 pub fn decode_char(char: char) -> Option<u8> {
     let byte = u8::try_from(u32::from(char).checked_sub(BASE)?).ok()?;
@@ -94,6 +123,12 @@ mod tests {
             assert_eq!(to_bytes(text), name);
             assert_eq!(to_display(text), read);
         }
+    }
+
+    #[test]
+    fn unprintable_characters_are_escaped() {
+        assert_eq!(to_printable("\u{1b}[2Ja\n\u{202e}é日\u{10ffe9}"), "\\u{1b}[2Ja\\n\\u{202e}é日\\xE9");
+        assert_eq!(to_printable_json("\"\u{9b}2J\u{7f}\u{202e}é\"\n"), "\"\\u009b2J\\u007f\\u202eé\"\n");
     }
 
     proptest! {

@@ -280,6 +280,9 @@ pub(crate) struct ImportArgs {
     /// Reject a CAR with missing blocks instead of storing a partial DAG
     #[arg(long)]
     pub(crate) complete: bool,
+    /// Store a partial DAG, which is the default
+    #[arg(long, hide = true, conflicts_with = "complete")]
+    partial: bool,
     /// Accept zeros after the last block, as in CARs that were padded for Filecoin
     #[arg(long, visible_alias = "zero-length-section-as-eof")]
     pub(crate) allow_padding: bool,

@@ -55,7 +55,8 @@ pub(super) async fn run(args: GetArgs, context: &Context) -> Result<(), Error> {
     if target.as_ref().is_some_and(OutputTarget::is_stdout) {
         ls::check_not_directory(&client, &params, context).await?;
     }
-    let mut got = finish(client.get(params).await?, context.output).await?;
+    let options = target.as_ref().map(OutputTarget::options).unwrap_or_default();
+    let mut got = finish(client.get_with(params, options).await?, context.output).await?;
     got.path = target.as_ref().map(|target| target.path().to_owned());
     let is_on_stdout = match target {
         Some(target) => target.copy_output().await?,

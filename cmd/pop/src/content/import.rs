@@ -27,7 +27,7 @@ pub(super) async fn run(args: ImportArgs, context: &Context) -> Result<(), Error
 async fn import_from_stdin(args: &ImportArgs, context: &Context) -> Result<ImportResult, Error> {
     let client = connect(&context.repo).await?;
     let pipe = DaemonPipe::new(&context.repo)?;
-    let watch = client.import(import_params(args, pipe.path_for_daemon(), true)).await?;
+    let watch = client.import(import_params(args, &pipe.path_for_daemon(), true)).await?;
     tokio::select! {
         imported = finish(watch, context.output) => imported,
         error = pipe.send(InputStream::Stdin) => Err(error),

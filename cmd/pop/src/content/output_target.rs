@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use pop_rpc::{Client, Error, ErrorCode};
+use pop_rpc::{Client, Error, ErrorCode, OutputOptions};
+use rustix::fs::Mode;
+use rustix::process::umask;
 
 use crate::cli::Context;
 use crate::paths::{self, to_absolute};
@@ -33,7 +35,7 @@ impl OutputTarget {
             return Err(Error::new(ErrorCode::Usage, message).with_hint(hint));
         }
         let spool = OutputFile::new(&context.repo)?;
-        Ok(Self { path: spool.path_for_daemon().to_owned(), spool: Some(spool), shared_dir: None })
+        Ok(Self { path: spool.path_for_daemon(), spool: Some(spool), shared_dir: None })
     }
 
     /// Creates the target for a path, which is relative to the current directory.
@@ -67,7 +69,19 @@ impl OutputTarget {
         if self.spool.is_none() {
             self.shared_dir = SharedDir::create_if_needed(client, &context.repo)?;
         }
-        Ok(self.shared_dir.as_ref().map_or(self.path.clone(), |dir| dir.output_path(&self.path)))
+        self.shared_dir.as_ref().map_or(Ok(self.path.clone()), |dir| dir.output_path(&self.path))
+    }
+
+    /// Returns the options with which the daemon writes to [`Self::path_for_daemon`].
+    pub(super) fn options(&self) -> OutputOptions {
+        // The umask can only be read by changing it.
+        let own = umask(Mode::RWXG | Mode::RWXO);
+        umask(own);
+        // This process must be able to read what it copies. Other users cannot enter that directory.
+        let is_copied = self.spool.is_some() || self.shared_dir.is_some();
+        let mut options = OutputOptions::default();
+        options.umask = Some(if is_copied { 0 } else { own.as_raw_mode() });
+        options
     }
 
     /// Copies the daemon's output to the target, if the daemon could not write it there. Returns true if the target is

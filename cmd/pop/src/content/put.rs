@@ -21,7 +21,7 @@ impl InputPipes {
     fn new(streams: Vec<(InputStream, String)>, repo: &Path, params: &mut PutParams) -> Result<Self, Error> {
         let pipe = |(input, name)| {
             let pipe = DaemonPipe::new(repo)?;
-            params.pipes.push(PipedFile { path: pipe.path_for_daemon().to_owned(), name });
+            params.pipes.push(PipedFile { path: pipe.path_for_daemon(), name });
             Ok((input, pipe))
         };
         streams.into_iter().map(pipe).collect::<Result<_, _>>().map(Self)

@@ -13,6 +13,8 @@ use pop_units::ByteCount;
 use crate::output::{fields, printable, table, unix_seconds};
 use crate::paths;
 
+/// Who can read public content. A node announces its roots to other nodes, so the CID is no secret.
+pub(super) const PUBLIC: &str = "public: anyone who can reach this node can find and read it";
 /// Maximum number of roots that `import` shows.
 const MAX_ROOTS: usize = 16;
 /// Maximum number of names that `list` shows for a root.
@@ -33,9 +35,9 @@ pub(super) fn format_put(put: &PutResult) -> String {
 }
 
 /// Formats the result of `add`.
-pub(super) fn format_added(added: &AddResult) -> String {
+pub(super) fn format_added(added: &AddResult, command: &str) -> String {
     let rows: Vec<_> = skipped_rows(added.excluded, added.skipped).collect();
-    format_entries(&added.entries) + &format_committed(&added.committed) + &fields(&rows)
+    format_entries(&added.entries) + &format_committed(&added.committed, command) + &fields(&rows)
 }
 
 /// Returns rows with the numbers of excluded and skipped files, unless they are zero.
@@ -57,7 +59,7 @@ pub(super) fn format_status(status: &TxStatus) -> String {
 
 /// Formats the peers that store a copy, one per line.
 fn format_peers(caches: &[pop_rpc::Replica]) -> String {
-    caches.iter().map(|cache| cache.peer.as_str()).collect::<Vec<_>>().join("\n        ")
+    caches.iter().map(|cache| cache.peer.as_str()).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns table rows with a root, its size and its copies on other nodes.
@@ -77,11 +79,13 @@ pub(super) fn format_dispatched(dispatched: &DispatchResult) -> String {
     fields(&dispatch_rows(dispatched))
 }
 
-/// Formats the result of `commit`.
-pub(super) fn format_committed(committed: &CommitResult) -> String {
+/// Formats the result of `commit`. `command` is the prefix of commands for the repo.
+pub(super) fn format_committed(committed: &CommitResult, command: &str) -> String {
     let mut rows = dispatch_rows(&committed.dispatched);
     rows.extend(committed.website.iter().map(|url| ("website", url.clone())));
-    rows.extend(committed.warnings.iter().map(|warning| ("warning", warning.clone())));
+    let root = committed.dispatched.root;
+    rows.push(("access", format!("{PUBLIC}; to restrict that: {command} share {root} --private")));
+    rows.extend(committed.warnings.iter().map(|warning| ("warning", printable(warning))));
     fields(&rows)
 }
 
@@ -91,7 +95,7 @@ pub(super) fn format_imported(imported: &ImportResult) -> String {
     let more = imported.roots.len().saturating_sub(MAX_ROOTS);
     roots.extend((more > 0).then(|| format!("and {more} more")));
     let mut rows = vec![
-        ("roots", roots.join("\n        ")),
+        ("roots", roots.join("\n")),
         ("blocks", imported.blocks.to_string()),
         ("size", imported.size.to_string()),
     ];
@@ -114,7 +118,7 @@ pub(super) fn format_exported(exported: &ExportResult, file: &Path) -> String {
 
 /// Returns a row with the number of missing blocks and their first CIDs, if there are any.
 fn missing_row(missing: u64, first: &[CidText]) -> Option<(&'static str, String)> {
-    let first = first.iter().map(|cid| format!("\n         {cid}")).collect::<String>();
+    let first = first.iter().map(|cid| format!("\n{cid}")).collect::<String>();
     (missing > 0).then(|| ("missing", format!("{missing}{first}")))
 }
 
@@ -164,7 +168,7 @@ fn format_providers(got: &GetResult) -> String {
         return got.provider.clone().unwrap_or_default();
     }
     let line = |share: &ProviderShare| format!("{} ({}, {})", share.peer, share.size, share.spent_atto);
-    got.providers.iter().map(line).collect::<Vec<_>>().join("\n          ")
+    got.providers.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
 /// Formats the amount paid, how it was paid, and the fees in the amount.

@@ -20,8 +20,11 @@ use crate::resources;
 
 /// The interval at which the hours and the month are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
-/// The number of checks after which the traffic of the month is stored. A crash loses at most this much.
+/// The number of checks after which the traffic of the month is stored, if there is no cap.
 const CHECKS_PER_WRITE: u32 = 6;
+/// With a cap, the traffic is stored at each check, and after each of this many parts of the cap. So a crash loses about one
+/// part, and a month of full speed costs few writes.
+const CAP_PARTS: u64 = 1000;
 /// The table and the key of the traffic of the month.
 const TABLE: &str = "traffic";
 const KEY: &[u8] = b"month";
@@ -116,9 +119,11 @@ impl Traffic {
         let checks = async {
             let mut stored = self.monthly_usage();
             for check in 1u32.. {
-                tokio::time::sleep(CHECK_INTERVAL).await;
+                let _ = tokio::time::timeout(CHECK_INTERVAL, self.wait_for_part_of_cap()).await;
                 self.update(self.0.local_time(unix_seconds()));
-                if check.is_multiple_of(CHECKS_PER_WRITE) && stored != self.monthly_usage() {
+                if (self.0.cap.is_some() || check.is_multiple_of(CHECKS_PER_WRITE))
+                    && stored != self.monthly_usage()
+                {
                     stored = self.monthly_usage();
                     self.store_usage(&state, &pool).await;
                 }
@@ -128,6 +133,16 @@ impl Traffic {
         let _ = stop.run_until_cancelled(futures::future::join3(shaping, checks, watch)).await;
         self.update(self.0.local_time(unix_seconds()));
         self.store_usage(&state, &pool).await;
+    }
+
+    /// Waits until a part of the cap has been used since the last update; forever without a cap.
+    async fn wait_for_part_of_cap(&self) {
+        let Some(cap) = self.0.cap else { return std::future::pending().await };
+        let counted = self.0.usage.lock().unwrap_or_else(PoisonError::into_inner).counted;
+        self.0
+            .shaper
+            .wait_for_traffic(counted.saturating_add(ByteCount::new(cap.get() / CAP_PARTS + 1)))
+            .await;
     }
 
     /// Adds the recent traffic to that of the month, and applies the limits for the time `now`.

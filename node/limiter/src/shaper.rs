@@ -88,6 +88,9 @@ struct ShaperState {
     /// Wakes [`Shaper::run`] after `has_changed` is set.
     runner: AtomicWaker,
     has_changed: AtomicBool,
+    /// The number of bytes in both directions together at which `watcher` is woken.
+    mark: AtomicU64,
+    watcher: AtomicWaker,
 }
 
 /// The rate limit and the traffic of one direction.
@@ -132,6 +135,8 @@ impl Default for ShaperState {
             remotes: Mutex::default(),
             runner: AtomicWaker::new(),
             has_changed: AtomicBool::new(false),
+            mark: AtomicU64::new(u64::MAX),
+            watcher: AtomicWaker::new(),
         }
     }
 }
@@ -160,6 +165,17 @@ impl Shaper {
     /// Returns the traffic since this shaper was created.
     pub fn traffic(&self) -> TrafficCounts {
         TrafficCounts { sent: self.0.upload.total(), received: self.0.download.total() }
+    }
+
+    /// Waits until the traffic since this shaper was created has reached `total`. Only one task can wait. Cancel safe.
+    pub async fn wait_for_traffic(&self, total: ByteCount) {
+        self.0.mark.store(total.get(), Ordering::SeqCst);
+        poll_fn(|context| {
+            self.0.watcher.register(context.waker());
+            if self.0.total() >= total { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        self.0.mark.store(u64::MAX, Ordering::SeqCst);
     }
 
     /// Returns a meter for a remote endpoint.
@@ -361,7 +377,11 @@ impl Meter {
             TransferDirection::Download => &self.remote.received,
         };
         counter.fetch_add(size.get(), Ordering::Relaxed);
-        self.shaper.0.direction(direction).total.fetch_add(size.get(), Ordering::Relaxed);
+        let shaper = &self.shaper.0;
+        shaper.direction(direction).total.fetch_add(size.get(), Ordering::Relaxed);
+        if shaper.total().get() >= shaper.mark.load(Ordering::Relaxed) {
+            shaper.watcher.wake();
+        }
     }
 }
 

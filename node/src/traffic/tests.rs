@@ -71,3 +71,20 @@ async fn the_monthly_cap_survives_a_restart_and_ends_with_the_month() {
     send(&traffic, 1).await.unwrap();
     assert_eq!(traffic.used_this_month(), ByteCount::new(1));
 }
+
+#[tokio::test]
+async fn traffic_is_stored_after_a_thousandth_of_the_cap() {
+    let (_dir, state) = state();
+    let traffic = open(&state, &[("monthly_cap", "1GB")]);
+    let run = tokio::spawn(traffic.clone().run(state.clone(), Pool::new(), CancellationToken::new()));
+    send(&traffic, 1_000_001).await.unwrap();
+    let stored = async {
+        while state.get(TABLE, KEY).unwrap().is_none() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(CHECK_INTERVAL / 2, stored).await.unwrap();
+    run.abort();
+    let month: MonthlyUsage = serde_json::from_slice(&state.get(TABLE, KEY).unwrap().unwrap()).unwrap();
+    assert_eq!(month.used().get(), 1_000_001);
+}

@@ -44,9 +44,18 @@ pub(super) fn may_depend_on_size(error: &RetrievalError) -> bool {
     }
 }
 
+/// Replaces each URL in a message for a client. Those of upstream gateways, buckets and chains can contain keys.
+fn without_urls(message: &str) -> String {
+    message
+        .split(' ')
+        .map(|word| if word.contains("://") { "(URL)" } else { word })
+        .collect::<Vec<_>>()
+        .join(" ")
+}
+
 impl From<RetrievalError> for HttpError {
     fn from(error: RetrievalError) -> Self {
-        let message = error.to_string();
+        let message = without_urls(&error.to_string());
         match error {
             RetrievalError::NotAllowed | RetrievalError::NotFound { .. } => {
                 Self::new(StatusCode::NOT_FOUND, message)

@@ -126,7 +126,11 @@ async fn wait_until_ready(repo: &Path, pid: Option<i32>) -> Result<Pong, Error> 
 pub(crate) fn has_ended(pid: i32) -> Option<bool> {
     match fs::read_to_string(format!("/proc/{pid}/stat")) {
         // The state comes after the name, which is in parentheses and can contain any character.
-        Ok(stat) => Some(stat.rsplit_once(") ")?.1.starts_with(['Z', 'X'])),
+        // The last of its threads, whose number is the 18th value, closes its files.
+        Ok(stat) => {
+            let values = stat.rsplit_once(") ")?.1;
+            Some(values.starts_with(['Z', 'X']) && matches!(values.split(' ').nth(17), Some("0" | "1")))
+        }
         Err(_) => Path::new("/proc/self/stat").exists().then_some(true),
     }
 }

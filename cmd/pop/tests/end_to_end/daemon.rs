@@ -200,3 +200,16 @@ fn demo_verifies_the_content_and_accounts_for_all_money() {
     assert_eq!(result["cached_by"].as_array().unwrap().len(), 1);
     assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the demo did not delete all files");
 }
+
+#[test]
+fn off_returns_when_the_process_has_closed_all_files() {
+    let mut node = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    for _ in 0..5 {
+        let threads = format!("/proc/{}/task", node.pid().unwrap());
+        node.call(&["off"]).unwrap();
+        let open = |thread: fs::DirEntry| fs::read_dir(thread.path().join("fd")).map_or(0, Iterator::count);
+        assert_eq!(fs::read_dir(threads).unwrap().flatten().map(open).sum::<usize>(), 0);
+        assert!(node.wait().unwrap().success());
+        node.start_daemon().unwrap();
+    }
+}

@@ -135,6 +135,14 @@ fn root_can_use_a_daemon_that_cannot_read_its_files() {
     assert_eq!(fs::read(private.join("copy/deep/data")).unwrap(), b"content");
     node.call(&["export", root, "-o", "private/a.car"]).unwrap();
     assert_eq!(node.call(&["import", "private/a.car"]).unwrap()["roots"], json!([root]));
+    let shared = node.call(&["share", "private/copy/deep/data"]).unwrap();
+    assert_eq!(
+        node.command(&["cat", shared["ticket"].as_str().unwrap()]).output().unwrap().stdout,
+        b"content"
+    );
+    node.call(&["add", "repo/state/db"]).unwrap_err().assert_code(6);
+    fs::copy(node.repo().join("identity.key"), private.join("tree/key")).unwrap();
+    assert_eq!(node.call(&["add", "private/tree"]).unwrap()["entries"][0]["size"], 7);
     assert_eq!(fs::read_dir(node.repo().join("tmp")).unwrap().count(), 0, "a temporary file is left");
 }
 

@@ -150,6 +150,14 @@ fn nodes_in_one_home_network_find_each_other_without_configuration() {
     let [provider, client] = [&one, &two].map(|host| host.start(&flags).unwrap());
     let found = wait_for("peer in the home network", LIMIT, || Ok(peer(&client, &provider)));
     found.unwrap_or_else(|error| panic!("{error}\n{}\n{}", client.log(), provider.log()));
+
+    // The neighbour gets no copy, even if a node that the operator has named knows it.
+    let (_relay, relay) = start_relay(&lab.host(Nat::None, Duration::ZERO).unwrap(), TCP);
+    [&provider, &client].iter().for_each(|node| drop(node.call(&["connect", &relay]).unwrap()));
+    provider.wait_for_peer(&client).unwrap();
+    fs::write(provider.file("tax"), "private").unwrap();
+    assert_eq!(provider.call(&["add", "tax"]).unwrap()["caches"].as_array().unwrap().len(), 1);
+    assert_eq!(client.call(&["list"]).unwrap().as_array().unwrap().len(), 0);
 }
 
 #[test]

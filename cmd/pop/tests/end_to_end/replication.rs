@@ -41,3 +41,52 @@ fn copies_are_listed_and_a_node_stores_what_is_popular() {
     publisher.call(&["dispatch", root, "--cache-rf", "0"]).unwrap();
     assert_eq!(publisher.call(&["replicas"]).unwrap().as_array().unwrap().len(), 0);
 }
+
+/// Adds new content with these options, and returns the sorted IDs of the nodes that got a copy.
+fn holders(node: &Node, content: &str, options: &[&str]) -> Vec<String> {
+    fs::write(node.file("file"), content).unwrap();
+    let added = node.call(&[&["add", "file"], options].concat()).unwrap();
+    let caches = added["caches"].as_array().unwrap().iter();
+    let mut peers: Vec<_> = caches.map(|copy| copy["peer"].as_str().unwrap().to_owned()).collect();
+    peers.sort();
+    peers
+}
+
+/// Returns the sorted IDs of nodes.
+fn ids(nodes: &[&Node]) -> Vec<String> {
+    let id = |node: &&Node| node.call(&["id"]).unwrap()["peer_id"].as_str().unwrap().to_owned();
+    let mut ids: Vec<_> = nodes.iter().map(id).collect();
+    ids.sort();
+    ids
+}
+
+#[test]
+fn a_node_that_was_not_named_gets_copies_only_on_request() {
+    let owner = Node::start(&[]).unwrap();
+    let stranger = Node::start(&["--bootstrap", &owner.address().unwrap()]).unwrap();
+    owner.wait_for_peer(&stranger).unwrap();
+    let id = ids(&[&stranger]);
+    owner.call(&["ping", &id[0]]).unwrap();
+    assert_eq!(holders(&owner, "tax", &[]), [""; 0]);
+    assert_eq!(stranger.call(&["list"]).unwrap().as_array().unwrap().len(), 0);
+    assert_eq!(holders(&owner, "number", &["--cache-rf", "2"]), id);
+    assert_eq!(holders(&owner, "listed", &["--peers", &id[0]]), id);
+    owner.call(&["connect", &id[0]]).unwrap();
+    assert_eq!(holders(&owner, "connected", &[]), id);
+}
+
+#[test]
+fn copies_go_to_named_nodes_and_to_those_that_they_know() {
+    let stranger = Node::start(&[]).unwrap();
+    let named = Node::start(&["--block-peer", &ids(&[&stranger])[0]]).unwrap();
+    let flags = ["--bootstrap", &named.address().unwrap()];
+    let (owner, known) = (Node::start(&flags).unwrap(), Node::start(&flags).unwrap());
+    named.wait_for_peer(&known).unwrap();
+    for node in [&known, &stranger] {
+        node.call(&["connect", &owner.address().unwrap()]).unwrap();
+    }
+    [&named, &known, &stranger].iter().for_each(|other| owner.wait_for_peer(other).unwrap());
+    assert_eq!(holders(&owner, "first", &[]), ids(&[&named, &known]));
+    drop(known);
+    assert_eq!(holders(&owner, "second", &[]), ids(&[&named]));
+}

@@ -111,3 +111,61 @@ pub fn is_partial_name(name: &OsStr, process: u32) -> bool {
     let count = || name.to_str()?.strip_prefix(&format!(".pop-{process}-"))?.strip_suffix(".partial");
     count().is_some_and(|count| count.parse::<u64>().is_ok())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::codec::pb;
+    use crate::unixfs::node::{FsNode, UnixFsKind};
+    use crate::unixfs::{ExportError, TreeOptions};
+    use crate::{Block, Codec, MemoryBlocks};
+
+    #[test]
+    fn no_file_becomes_accessible_to_more_users() {
+        let file = tempfile::tempfile().unwrap();
+        // The umask, the stored mode, the mode of the replaced file, and the result.
+        for (umask, stored, replaced, expected) in [
+            (None, None, None, None),
+            (None, Some(0o4777), None, Some(0o777)),
+            (Some(0o022), None, None, Some(0o644)),
+            (Some(0o077), None, None, Some(0o600)),
+            (Some(0o027), Some(0o777), None, Some(0o750)),
+            (Some(0o022), Some(0o600), None, Some(0o600)),
+            (None, None, Some(0o600), Some(0o600)),
+            (Some(0o022), None, Some(0o660), Some(0o660)),
+            (Some(0o022), Some(0o644), Some(0o600), Some(0o600)),
+            (Some(0o022), Some(0o600), Some(0o644), Some(0o600)),
+            (Some(0o022), Some(0o755), Some(0o644), Some(0o755)),
+        ] {
+            let old = replaced.map(|mode| {
+                file.set_permissions(Permissions::from_mode(mode)).unwrap();
+                file.metadata().unwrap()
+            });
+            let stored = Attributes { mode: stored, mtime: None };
+            let access = Destination::new(Path::new("a"), umask).file_access(stored, old.as_ref());
+            assert_eq!(access.attributes.mode, expected, "{umask:?} {stored:?} {replaced:?}");
+        }
+    }
+
+    /// To the export, a repeated name looks like `README` and `readme` in a directory that ignores case.
+    #[test]
+    fn an_entry_never_replaces_another_one_of_the_same_export() {
+        let mut blocks = MemoryBlocks::new();
+        let files = [b"one", b"two"].map(|content| Block::of(Codec::Raw, content.to_vec().into()));
+        let link = |file: &Block| pb::Link { cid: *file.cid(), name: Some("readme".into()), tsize: Some(3) };
+        let data = FsNode::new(UnixFsKind::Directory).encode();
+        let node = pb::Node { links: files.iter().map(link).collect(), data: Some(&data) };
+        let directory = Block::of(Codec::DagPb, node.encode().into());
+        let root = *directory.cid();
+        files.into_iter().chain([directory]).for_each(|block| blocks.insert(block));
+        let dir = tempfile::tempdir().unwrap();
+        let options = TreeOptions { overwrite: true, ..TreeOptions::default() };
+        // A new directory, an existing one, and one that has the name already.
+        for path in [&dir.path().join("new"), dir.path(), dir.path()] {
+            let error =
+                Destination::new(path, None).write_tree(&root, &blocks, &options, &mut |_| ()).unwrap_err();
+            assert!(matches!(error, ExportError::SameName { .. }), "{error}");
+        }
+        assert_eq!(fs::read(dir.path().join("readme")).unwrap(), b"one");
+    }
+}

@@ -52,7 +52,7 @@ impl FreeSpace<'_> {
             return counted;
         }
         let message = format!(
-            "the content has {size}, but the store has space for {free} of its capacity of {capacity}"
+            "the store would be full: the content has {size}, and there is space for {free} of its capacity of {capacity}"
         );
         Err(ApiError::new(ErrorCode::Storage, message)
             .with_hint("nothing was added or evicted; raise --capacity, or unpin or remove roots"))

@@ -115,10 +115,8 @@ pub fn is_partial_name(name: &OsStr, process: u32) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::codec::pb;
-    use crate::unixfs::node::{FsNode, UnixFsKind};
-    use crate::unixfs::{ExportError, TreeOptions};
-    use crate::{Block, Codec, MemoryBlocks};
+    use crate::MemoryBlocks;
+    use crate::unixfs::{ChunkingOptions, ExportError, TreeOptions, add_path};
 
     #[test]
     fn no_file_becomes_accessible_to_more_users() {
@@ -147,25 +145,22 @@ mod tests {
         }
     }
 
-    /// To the export, a repeated name looks like `README` and `readme` in a directory that ignores case.
     #[test]
     fn an_entry_never_replaces_another_one_of_the_same_export() {
+        let (tree, out) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        ["README", "readme"].iter().for_each(|name| fs::write(tree.path().join(name), name).unwrap());
         let mut blocks = MemoryBlocks::new();
-        let files = [b"one", b"two"].map(|content| Block::of(Codec::Raw, content.to_vec().into()));
-        let link = |file: &Block| pb::Link { cid: *file.cid(), name: Some("readme".into()), tsize: Some(3) };
-        let data = FsNode::new(UnixFsKind::Directory).encode();
-        let node = pb::Node { links: files.iter().map(link).collect(), data: Some(&data) };
-        let directory = Block::of(Codec::DagPb, node.encode().into());
-        let root = *directory.cid();
-        files.into_iter().chain([directory]).for_each(|block| blocks.insert(block));
-        let dir = tempfile::tempdir().unwrap();
+        let root = add_path(tree.path(), &ChunkingOptions::default(), &mut blocks, &mut |_| ()).unwrap().cid;
         let options = TreeOptions { overwrite: true, ..TreeOptions::default() };
-        // A new directory, an existing one, and one that has the name already.
-        for path in [&dir.path().join("new"), dir.path(), dir.path()] {
-            let error =
-                Destination::new(path, None).write_tree(&root, &blocks, &options, &mut |_| ()).unwrap_err();
-            assert!(matches!(error, ExportError::SameName { .. }), "{error}");
+        for path in [&out.path().join("new"), out.path()] {
+            // In a directory that ignores case, `readme` exists once `README` is written.
+            let mut ignore_case = |_| {
+                let partial = fs::read_dir(out.path()).unwrap().next().unwrap().unwrap().path();
+                fs::write(if partial.is_dir() { &partial } else { path }.join("readme"), "README").unwrap();
+            };
+            let written = Destination::new(path, None).write_tree(&root, &blocks, &options, &mut ignore_case);
+            assert!(matches!(written, Err(ExportError::SameName { .. })), "{written:?}");
         }
-        assert_eq!(fs::read(dir.path().join("readme")).unwrap(), b"one");
+        assert_eq!(fs::read(out.path().join("readme")).unwrap(), b"README");
     }
 }

@@ -1,0 +1,114 @@
+//! Files with one secret: a token or a passphrase.
+
+use std::io::{self, Read};
+
+use zeroize::Zeroizing;
+
+use crate::{Limited, decode, invalid_line, is_blank, lines, read_text, trim};
+
+/// The size limit of a file with a token or a wallet key, with its comments.
+pub const MAX_SECRET_FILE: u64 = 64 << 10;
+
+/// The sizes after which version 0.1.0 has stopped reading a new passphrase: `backup`, and `wallet passphrase`.
+const RELEASED_CUTS: [usize; 2] = [64 << 10, 4 << 10];
+
+/// The passphrase in a file. It is all the text except the line ends at its end: it has no comments, and keeps its spaces.
+#[derive(Clone)]
+pub struct Passphrase {
+    text: Zeroizing<String>,
+    /// The other passphrases that version 0.1.0 has read in this file.
+    released: Vec<Zeroizing<String>>,
+}
+
+impl Passphrase {
+    /// The size limit of a file with a passphrase that decrypts keys or a backup.
+    pub const MAX_FILE: u64 = 16 << 20;
+    /// The size limit of a file with a new passphrase, which has to fit into a request to the node.
+    pub const MAX_NEW_FILE: u64 = 64 << 10;
+
+    /// Reads the passphrase in a file, or returns `None` if it is empty.
+    ///
+    /// # Errors
+    /// The input cannot be read, is too large, or is not text.
+    pub fn read<R: Read>(input: Limited<R>) -> io::Result<Option<Self>> {
+        let bytes = Zeroizing::new(input.into_bytes()?);
+        let text = match (decode(&bytes), str::from_utf8(&bytes)) {
+            (Ok(text), _) => Zeroizing::new(text),
+            // A generated passphrase can have NUL characters.
+            (Err(_), Ok(text)) => Zeroizing::new(text.to_owned()),
+            (Err(error), Err(_)) => return Err(error),
+        };
+        let starts = RELEASED_CUTS.iter().filter_map(|size| bytes.get(..*size));
+        let released = [&bytes[..]].into_iter().chain(starts).filter_map(|start| str::from_utf8(start).ok());
+        Ok(Self::from_readings(&text, released))
+    }
+
+    /// Returns the passphrase in the value of an environment variable, or `None` if it is empty. Programs that set
+    /// variables from files keep their byte order marks and line ends.
+    pub fn from_variable(value: &str) -> Option<Self> {
+        Self::from_readings(value.trim_start_matches('\u{feff}'), [value].into_iter())
+    }
+
+    /// Returns the passphrase with which new keys and backups are encrypted.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Calls `decrypt` with the passphrase. While `is_wrong` is true for its error, calls it with the other passphrases
+    /// that version 0.1.0 has read in the same file, such as the one with the byte order mark.
+    ///
+    /// # Errors
+    /// The error of the last call.
+    pub fn unlock<T, E>(
+        &self,
+        mut decrypt: impl FnMut(&str) -> Result<T, E>,
+        is_wrong: impl Fn(&E) -> bool,
+    ) -> Result<T, E> {
+        let mut result = decrypt(&self.text);
+        for passphrase in &self.released {
+            if result.as_ref().is_err_and(&is_wrong) {
+                result = decrypt(passphrase);
+            }
+        }
+        result
+    }
+
+    /// Creates a passphrase from the decoded text of a file and its released readings, or returns `None` if it is empty.
+    fn from_readings<'a>(text: &'a str, released: impl Iterator<Item = &'a str>) -> Option<Self> {
+        let mut readings: Vec<Zeroizing<String>> = Vec::new();
+        for reading in [text].into_iter().chain(released).map(|text| text.trim_end_matches(['\r', '\n'])) {
+            if readings.iter().all(|known| known.as_str() != reading) {
+                readings.push(Zeroizing::new(reading.to_owned()));
+            }
+        }
+        let text = readings.remove(0);
+        (!text.is_empty()).then_some(Self { text, released: readings })
+    }
+}
+
+/// Reads a file with one token, which may also have comments and empty lines. Returns `None` if it has no token.
+///
+/// # Errors
+/// The input cannot be read, is too large or is not text, or it has something else than one token.
+pub fn read_token<R: Read>(input: Limited<R>) -> io::Result<Option<Zeroizing<String>>> {
+    let text = Zeroizing::new(read_text(input)?);
+    let is_token = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
+    // The only word of a file is the token, even if it begins with `#`.
+    if is_token(trim(&text)) {
+        return Ok(Some(Zeroizing::new(trim(&text).to_owned())));
+    }
+    let mut found = lines(&text).filter(|line| !line.content().is_empty());
+    let Some(first) = found.next() else { return Ok(None) };
+    if let Some(second) = found.next() {
+        let cause = "a second token; keep one, and begin comments with #";
+        return Err(invalid_line(second.number(), cause));
+    }
+    let cause = match first.content() {
+        token if is_token(token) => return Ok(Some(Zeroizing::new(token.to_owned()))),
+        token if token.contains(is_blank) => {
+            "the token has a space or an invisible character; begin comments with #"
+        }
+        _ => "the token has a character that is not printable ASCII",
+    };
+    Err(invalid_line(first.number(), cause))
+}

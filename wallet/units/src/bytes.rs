@@ -5,7 +5,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Decimal, Overflow, ParseQuantityError, QuantityKind, split_unit};
+use crate::{
+    Decimal, Overflow, ParseQuantityError, QuantityKind, is_written_as_bits, split_number, split_unit,
+};
 
 /// A number of bytes. Serialized as an integer; parsed from text like `10GiB`, `500MB` or `42B`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -69,6 +71,13 @@ impl ByteCount {
     /// Returns whether the size is zero.
     pub const fn is_zero(self) -> bool {
         self.0 == 0
+    }
+
+    /// Returns a warning if `text` is a size whose unit is written like one of bits. Sizes are always bytes.
+    pub fn unit_warning(text: &str) -> Option<String> {
+        let (size, (number, unit)) = (text.parse::<Self>().ok()?, split_number(text));
+        let prefix = unit.strip_suffix('b').filter(|_| is_written_as_bits(unit))?;
+        Some(format!("{:?} is read as bytes ({size}), not as bits; write {number}{prefix}B", text.trim()))
     }
 }
 

@@ -55,6 +55,21 @@ impl Currency {
         currency.map_or("FIL", Self::as_str)
     }
 
+    /// Returns what the code probably means if it is a misspelt FIL or EUR, or a unit that is not a currency. Such codes
+    /// are valid, because accounts may exist in them.
+    pub fn likely_meaning(&self) -> Option<&'static str> {
+        let mut letters = self.0.chars();
+        let has_letters_in_order = "FIL".chars().all(|wanted| letters.any(|letter| letter == wanted));
+        let has_swapped_letters = self.0.len() == 3 && "FIL".chars().all(|wanted| self.0.contains(wanted));
+        match self.0.as_str() {
+            "EURO" | "EUROS" => Some("EUR"),
+            "ATTO" => Some("attoFIL"),
+            "PICO" => Some("picoFIL"),
+            "KIB" | "MIB" | "GIB" | "TIB" | "BYTE" | "BYTES" => Some("FIL"),
+            _ => (has_letters_in_order || has_swapped_letters).then_some("FIL"),
+        }
+    }
+
     /// Parses a currency code: 3 to 5 letters in upper or lower case that do not end with FIL. Does not check that the
     /// currency exists.
     pub(crate) fn parse(text: &str) -> Option<Self> {
@@ -227,6 +242,18 @@ mod tests {
         }
         let message = "5 USD".parse::<ConfiguredPrice>().unwrap_err().to_string();
         assert_eq!(message, r#"price "5 USD" has no unit: did you mean 5 USD/TiB?"#);
+    }
+
+    #[test]
+    fn misspelt_currencies_have_a_likely_meaning() {
+        let meaning = |code: &str| Currency::parse(code).unwrap().likely_meaning();
+        for code in ["FILS", "fill", "FILE", "FLI", "FIIL", "GiB"] {
+            assert_eq!(meaning(code), Some("FIL"), "{code}");
+        }
+        assert_eq!(meaning("Euro"), Some("EUR"));
+        for code in ["USD", "ILS", "FJD", "XRP", "USDC", "FLOW", "FLOKI"] {
+            assert_eq!(meaning(code), None, "{code}");
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod counter;
 mod currency;
 mod duration;
 mod format;
+mod missing_unit;
 mod money;
 pub mod name;
 mod price;
@@ -22,6 +23,7 @@ pub use crate::counter::{ChainEpoch, Lane, Nonce, ReplicationFactor};
 pub use crate::currency::{ConfiguredPrice, Currency, CurrencyPrice, ExchangeRate};
 pub use crate::duration::HumanDuration;
 pub use crate::format::{FormatVersion, NewerFormat};
+pub use crate::missing_unit::{AssumedUnit, DefaultUnit};
 pub use crate::money::AttoFil;
 pub use crate::price::PricePerByte;
 pub use crate::rate::ByteRate;
@@ -59,6 +61,16 @@ pub enum ParseQuantityError {
         /// The input with the most likely unit.
         suggestion: String,
     },
+    /// The number has a comma, which separates decimal places in some countries and thousands in others.
+    #[error(
+        "{kind} {text:?} has a comma: write decimal places after a point, like 1.5, and thousands without a separator"
+    )]
+    Comma {
+        /// The kind of quantity.
+        kind: &'static str,
+        /// The input.
+        text: String,
+    },
 }
 
 /// The name of a quantity and examples of its text form, for error messages.
@@ -70,7 +82,12 @@ struct QuantityKind {
 impl QuantityKind {
     /// Returns the error for a string that cannot be parsed.
     fn invalid(&self, text: &str) -> ParseQuantityError {
+        let has_comma =
+            split_number(text).1.strip_prefix(',').is_some_and(|rest| rest.starts_with(char::is_numeric));
         let text = text.chars().take(MAX_QUOTED).collect();
+        if has_comma {
+            return ParseQuantityError::Comma { kind: self.name, text };
+        }
         ParseQuantityError::Invalid { kind: self.name, text, examples: self.examples }
     }
 
@@ -126,8 +143,19 @@ fn gcd(mut a: u128, mut b: u128) -> u128 {
 
 /// Splits a string such as `"10 GiB"` into the number and the unit, which is converted to lower case.
 fn split_unit(text: &str) -> (&str, String) {
+    let (number, unit) = split_number(text);
+    (number, unit.to_ascii_lowercase())
+}
+
+/// Splits a string into the number at its start and the rest, without the white space around both.
+fn split_number(text: &str) -> (&str, &str) {
     let text = text.trim();
     let end = text.find(|c: char| !(c.is_ascii_digit() || c == '.')).unwrap_or(text.len());
-    let (number, unit) = text.split_at(end);
-    (number, unit.trim().to_ascii_lowercase())
+    let (number, rest) = text.split_at(end);
+    (number, rest.trim())
+}
+
+/// Returns whether a unit is written like one of bits: a prefix in upper case and a `b` in lower case, as in `Mb`.
+fn is_written_as_bits(unit: &str) -> bool {
+    unit.starts_with(|first: char| first.is_ascii_uppercase()) && unit.ends_with('b')
 }

@@ -5,9 +5,11 @@ use std::num::NonZeroU64;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::{ByteCount, Decimal, ParseQuantityError, QuantityKind, split_unit};
+use crate::{ByteCount, Decimal, ParseQuantityError, QuantityKind, is_written_as_bits, split_number};
 
 /// A data rate in bytes per second, above zero. Parsed from text like `10MiB/s` or `50Mbit/s`.
+///
+/// `Mb/s` and `Mbps` are megabits. `mb/s`, whose letters are all in lower case, is megabytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ByteRate(NonZeroU64);
 
@@ -32,6 +34,19 @@ impl ByteRate {
     pub fn bytes_in(self, period: Duration) -> ByteCount {
         let bytes = u128::from(self.0.get()).saturating_mul(period.as_nanos()) / 1_000_000_000;
         ByteCount::new(u64::try_from(bytes).unwrap_or(u64::MAX))
+    }
+
+    /// Returns a warning if `text` is a rate whose unit ends with `b`, which people use for both bits and bytes.
+    pub fn unit_warning(text: &str) -> Option<String> {
+        let (rate, (number, unit)) = (text.parse::<Self>().ok()?, split_number(text));
+        let unit = strip_per_second(unit);
+        let prefix = unit.strip_suffix('b')?;
+        Some(format!(
+            "{:?} is read as {} per second ({}/s); write {number}{prefix}bit/s or {number}{prefix}B/s",
+            text.trim(),
+            if is_written_as_bits(unit) { "bits" } else { "bytes" },
+            rate.bytes_per_second(),
+        ))
     }
 }
 
@@ -62,20 +77,37 @@ impl FromStr for ByteRate {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let fail = || RATE.invalid(text);
-        let (number, unit) = split_unit(text);
+        let (number, unit) = split_number(text);
         if unit.is_empty() && Decimal::parse(number).is_some_and(|number| !number.is_zero()) {
             return Err(RATE.missing_unit(text.trim(), format!("{}MiB/s", text.trim())));
         }
-        let unit = unit.strip_suffix("/s").unwrap_or(&unit);
-        let bytes = match unit {
-            "kbit" => Decimal::parse(number).and_then(|number| number.checked_mul(125)),
-            "mbit" => Decimal::parse(number).and_then(|number| number.checked_mul(125_000)),
-            "gbit" => Decimal::parse(number).and_then(|number| number.checked_mul(125_000_000)),
-            _ => format!("{number}{unit}").parse().ok().map(|size: ByteCount| u128::from(size.get())),
-        };
-        let bytes = bytes.and_then(|bytes| u64::try_from(bytes).ok()).and_then(NonZeroU64::new);
-        bytes.map(Self).ok_or_else(fail)
+        let bits = bits_per_unit(unit).and_then(|bits| Decimal::parse(number)?.checked_mul(bits));
+        let bytes = bits.filter(|bits| bits.is_multiple_of(8)).and_then(|bits| u64::try_from(bits / 8).ok());
+        bytes.and_then(NonZeroU64::new).map(Self).ok_or_else(fail)
     }
+}
+
+/// Returns the bits per second that a unit stands for, or `None` if it is not a unit of rates.
+fn bits_per_unit(unit: &str) -> Option<u128> {
+    let bytes = |unit: &str| format!("1{unit}").parse::<ByteCount>().ok().map(|size| u128::from(size.get()));
+    let unit = unit.strip_suffix("Bps").map_or(strip_per_second(unit), |_| unit.trim_end_matches("ps"));
+    let lower_case = unit.to_ascii_lowercase();
+    let prefix_of_bits = (unit.strip_suffix("bps"))
+        .or_else(|| lower_case.strip_suffix("bit"))
+        .or_else(|| lower_case.strip_suffix("bits"))
+        .or_else(|| unit.strip_suffix('b').filter(|_| is_written_as_bits(unit)));
+    if !unit.starts_with(|first: char| first.is_ascii_alphabetic()) {
+        return None;
+    }
+    match prefix_of_bits {
+        Some(prefix) => bytes(&format!("{prefix}B")),
+        None => bytes(unit).map(|bytes| bytes * 8),
+    }
+}
+
+/// Returns a unit without its `/s`.
+fn strip_per_second(unit: &str) -> &str {
+    unit.strip_suffix(['s', 'S']).and_then(|rest| rest.strip_suffix('/')).map_or(unit, str::trim_end)
 }
 
 #[cfg(test)]
@@ -105,8 +137,34 @@ mod tests {
     }
 
     #[test]
+    fn the_case_of_the_unit_tells_bits_from_bytes() {
+        let table = [
+            ("20Mb/s", 2_500_000, true),
+            ("20 Mb", 2_500_000, true),
+            ("8Kb/s", 1000, true),
+            ("8Mib/s", 1 << 20, true),
+            ("20mb/s", 20_000_000, true),
+            ("8kb/s", 8000, true),
+            ("20Mbps", 2_500_000, false),
+            ("1 gbps", 125_000_000, false),
+            ("800bps", 100, false),
+            ("20 MBit/S", 2_500_000, false),
+            ("8Mibit/s", 1 << 20, false),
+            ("20MB/s", 20_000_000, false),
+            ("20MBps", 20_000_000, false),
+            ("20M/s", 20_000_000, false),
+        ];
+        for (text, bytes, is_warned) in table {
+            let rate = text.parse::<ByteRate>().unwrap().bytes_per_second();
+            assert_eq!((rate.get(), ByteRate::unit_warning(text).is_some()), (bytes, is_warned), "{text}");
+        }
+        let warning = r#""20Mb/s" is read as bits per second (2.38 MiB/s); write 20Mbit/s or 20MB/s"#;
+        assert_eq!(ByteRate::unit_warning("20Mb/s").unwrap(), warning);
+    }
+
+    #[test]
     fn invalid_rates_are_rejected() {
-        for text in ["", "0", "0MiB/s", "fast", "10MiB/h", "-1MiB/s"] {
+        for text in ["", "0", "0MiB/s", "fast", "10MiB/h", "-1MiB/s", "20MBPS", "20/s", "1 0MB/s"] {
             assert!(text.parse::<ByteRate>().is_err(), "{text}");
         }
         let error = "20".parse::<ByteRate>().unwrap_err().to_string();

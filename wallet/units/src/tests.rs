@@ -1,9 +1,12 @@
-//! Tests that all quantities require a unit.
+//! Tests of what all quantities share: missing units, commas, and error messages.
 
 use std::fmt::Display;
 use std::str::FromStr;
 
-use crate::{AttoFil, ByteCount, HumanDuration, ParseQuantityError, PricePerByte};
+use crate::{
+    AssetAmount, AssumedUnit, AttoFil, ByteCount, ByteRate, ConfiguredPrice, DefaultUnit, ExchangeRate,
+    HumanDuration, ParseQuantityError, PricePerByte,
+};
 
 fn suggestion<T: FromStr<Err = ParseQuantityError> + Display>(text: &str) -> String {
     match text.parse::<T>() {
@@ -41,4 +44,46 @@ fn zero_needs_no_unit() {
 fn long_input_is_truncated_in_error_messages() {
     let message = "x".repeat(10_000).parse::<ByteCount>().unwrap_err().to_string();
     assert!(message.len() < 200, "{message}");
+}
+
+#[test]
+fn numbers_are_read_in_their_default_unit_on_request() {
+    fn read<T: DefaultUnit>(text: &str) -> Option<String> {
+        AssumedUnit::<T>::parse(text).map(|assumed| assumed.text)
+    }
+    assert_eq!(read::<ByteCount>("1000000000").unwrap(), "1000000000B");
+    assert_eq!(read::<HumanDuration>(" 1.5 ").unwrap(), "1.5s");
+    assert_eq!(read::<AttoFil>("0.5").unwrap(), "0.5 FIL");
+    assert_eq!(read::<ByteRate>("1000/s").unwrap(), "1000B/s");
+    assert_eq!(read::<PricePerByte>("0.01/GiB").unwrap(), "0.01 FIL/GiB");
+    assert_eq!(read::<PricePerByte>("0.01"), None);
+    for text in ["", "0", "1GiB", "1.5", "1,5", "-1", "x"] {
+        assert_eq!(read::<ByteCount>(text), None, "{text}");
+    }
+    let warning = AssumedUnit::<HumanDuration>::parse("120").unwrap().warning;
+    assert_eq!(warning, r#""120" has no unit and is read as seconds (2m); write 120s"#);
+}
+
+#[test]
+fn a_comma_is_named_in_the_error() {
+    let messages = [
+        suggestion::<ByteCount>("1,5GiB"),
+        suggestion::<ByteRate>("1,000 KiB/s"),
+        suggestion::<HumanDuration>("0,5h"),
+        suggestion::<AssetAmount>("1,5 FIL"),
+        suggestion::<AssetAmount>("1.000,50 EUR"),
+        suggestion::<ConfiguredPrice>("0,50 USD/TiB"),
+        suggestion::<ExchangeRate>("4,20 USD/FIL"),
+    ];
+    for message in messages {
+        assert!(message.contains("has a comma"), "{message}");
+    }
+}
+
+#[test]
+fn a_size_that_is_written_like_bits_is_bytes_with_a_warning() {
+    assert_eq!("10Gb".parse(), Ok(ByteCount::new(10_000_000_000)));
+    let warning = r#""10Gb" is read as bytes (9.31 GiB), not as bits; write 10GB"#;
+    assert_eq!(ByteCount::unit_warning("10Gb").unwrap(), warning);
+    assert_eq!(["10GB", "10gb", "10GiB"].map(ByteCount::unit_warning), [None, None, None]);
 }

@@ -1,11 +1,11 @@
 //! Excludes files from an import, with gitignore-style patterns from the caller and from `.popignore` files.
 
 use std::fmt;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use ignore::Match;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use pop_text::{Limited, Line};
 
 use super::ImportError;
 use super::tree::{open_regular, read_error};
@@ -40,7 +40,7 @@ impl ExcludePatterns {
     pub fn new<'a>(patterns: impl IntoIterator<Item = &'a str>) -> Result<Self, PatternError> {
         let mut builder = GitignoreBuilder::new("");
         for pattern in patterns {
-            builder.add_line(None, pattern).map_err(|error| convert_pattern_error(pattern, error))?;
+            add_pattern(&mut builder, pattern, pop_text::trim(pattern))?;
         }
         builder.build().map(Self).map_err(|error| convert_pattern_error("", error))
     }
@@ -102,19 +102,63 @@ impl<'a> ExcludeFilter<'a> {
 fn read_ignore_file(directory: &Path) -> Result<Gitignore, ImportError> {
     let path = directory.join(IGNORE_FILE);
     let Some(file) = open_regular(&path)? else { return Ok(Gitignore::empty()) };
-    let mut text = String::new();
-    file.take(MAX_FILE + 1).read_to_string(&mut text).map_err(|error| read_error(&path, error))?;
-    if u64::try_from(text.len()).is_ok_and(|length| length > MAX_FILE) {
-        return Err(read_error(&path, std::io::ErrorKind::FileTooLarge.into()));
-    }
+    let text = pop_text::read_text(Limited::new(file, MAX_FILE)).map_err(|error| read_error(&path, error))?;
     let mut builder = GitignoreBuilder::new(directory);
-    for (at, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+    for line in pop_text::lines(&text) {
         // Skipping an invalid pattern could publish files that it was meant to exclude.
-        builder
-            .add_line(None, line)
-            .map_err(|error| invalid_line_error(&path, at + 1, convert_pattern_error(line, error)))?;
+        add_line(&mut builder, line).map_err(|error| invalid_line_error(&path, line.number(), error))?;
     }
     builder.build().map_err(|error| invalid_line_error(&path, 0, convert_pattern_error("", error)))
+}
+
+/// Adds the pattern in a line of an ignore file, which may end with a comment.
+fn add_line(builder: &mut GitignoreBuilder, line: Line<'_>) -> Result<(), PatternError> {
+    if line.has_ambiguous_comment() {
+        let reason = r"the # can begin a comment or be part of a name; write a space after it for a comment, or \# for a name";
+        return Err(PatternError { pattern: line.text().to_owned(), reason: reason.to_owned() });
+    }
+    add_pattern(builder, line.text(), line.content())
+}
+
+/// Adds a pattern as git reads it (`literal`), and as its author has meant it. In git, a pattern matches nothing if it has
+/// a comment, stray spaces or quotes, begins with `./`, or separates names with backslashes. `content` is the pattern
+/// without the comment and the spaces.
+fn add_pattern(builder: &mut GitignoreBuilder, literal: &str, content: &str) -> Result<(), PatternError> {
+    let (sign, path) = content.strip_prefix('!').map_or(("", content), |path| ("!", path));
+    let unquoted = ['"', '\''].into_iter().find_map(|quote| path.strip_prefix(quote)?.strip_suffix(quote));
+    let path = with_slashes(unquoted.unwrap_or(path));
+    let path = path.strip_prefix('.').filter(|rest| rest.starts_with('/')).unwrap_or(&path);
+    let mut before_stars = path.match_indices(r"\*").map(|(at, _)| &path[..at]);
+    let reason = if content.is_empty() || content.starts_with('#') {
+        None
+    } else if path.split('/').any(|name| name == "..") {
+        Some("a pattern applies only below its directory, so .. matches nothing")
+    } else if before_stars.any(|before| before.ends_with(char::is_alphanumeric)) {
+        Some(r"\* can be a star or all files of a directory; write [*] for a star, or /* for the files")
+    } else {
+        None
+    };
+    if let Some(reason) = reason {
+        return Err(PatternError { pattern: literal.to_owned(), reason: reason.to_owned() });
+    }
+    let meant = format!("{sign}{path}");
+    // A backslash at the end escapes a space that belongs to the pattern.
+    let is_different = meant != literal && !meant.ends_with('\\');
+    let is_literal_valid = builder.add_line(None, literal).map(drop);
+    let result = if is_different { builder.add_line(None, &meant).map(drop) } else { is_literal_valid };
+    result.map_err(|error| convert_pattern_error(literal, error))
+}
+
+/// Replaces the backslashes that separate names by slashes. They precede a character that needs no escape.
+fn with_slashes(pattern: &str) -> String {
+    let mut pieces = pattern.split('\\');
+    let mut path = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let is_name = piece.starts_with(|first: char| first.is_alphanumeric() || "._".contains(first));
+        let is_separator = is_name && !path.ends_with(['*', '\\']) && !path.is_empty();
+        path.extend([if is_separator { "/" } else { "\\" }, piece]);
+    }
+    path
 }
 
 /// Returns the error for an invalid line of an ignore file.

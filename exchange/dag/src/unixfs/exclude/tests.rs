@@ -127,6 +127,44 @@ fn caller_patterns_take_precedence_over_ignore_files() {
 }
 
 #[test]
+fn ignore_files_are_read_as_people_save_and_type_them() {
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    let typed = [
+        "*.log\r.env\r",
+        "  .env\u{200b}\n",
+        "\u{a0}.env\t# secrets [z-a]\n",
+        "./site/.env",
+        r".\site\.env",
+        "\".env\"",
+    ];
+    let files = typed.map(|text| text.as_bytes().to_vec());
+    for file in files.into_iter().chain([utf16(".env\r\n"), utf16("\u{feff}.env\r\n")]) {
+        let dir = tree(&[("site/.env", ""), ("site/a", "")]);
+        fs::write(dir.path().join(IGNORE_FILE), &file).unwrap();
+        assert_eq!(added(dir.path(), &[]).unwrap().0, [".popignore", "site/", "site/a"], "{file:?}");
+    }
+    let dir = tree(&[("site/.env", ""), ("site/a", "")]);
+    assert_eq!(added(dir.path(), &["./site/.env"]).unwrap().0, ["site/", "site/a"]);
+}
+
+#[test]
+fn names_with_spaces_and_signs_are_excluded_as_in_git() {
+    let patterns = " a\nb\\ \nc # d\ntrack \\#1\n\\#e\n\\*\n.popignore";
+    let names = [" a", "b ", "c # d", "track #1", "#e", "*", "track", "b"];
+    let dir = tree(&names.map(|name| (name, "")));
+    fs::write(dir.path().join(IGNORE_FILE), patterns).unwrap();
+    assert_eq!(added(dir.path(), &[]).unwrap().0, ["b", "track"]);
+}
+
+#[test]
+fn ambiguous_patterns_and_those_without_effect_are_refused() {
+    for pattern in [".env #secrets", "../.env", r"logs\*"] {
+        let dir = tree(&[(IGNORE_FILE, &format!("# mine\r{pattern}\r"))]);
+        assert!(matches!(added(dir.path(), &[]), Err(ImportError::Pattern { line: 2, .. })), "{pattern}");
+    }
+}
+
+#[test]
 fn excluded_entries_do_not_affect_the_cid() {
     let (whole, rest) = (tree(&[("a", "1"), ("b", "2")]), tree(&[("a", "1")]));
     let cid = |dir: &Path, exclude: &[&str]| {

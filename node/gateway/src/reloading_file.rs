@@ -1,10 +1,11 @@
 //! Files that are reloaded when they change: certificates, deny lists and upload tokens.
 
-use std::fs::{File, Metadata};
-use std::io::{self, ErrorKind, Read};
+use std::fs::Metadata;
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use pop_text::Limited;
 use pop_units::ByteCount;
 
 /// An error from reading a file.
@@ -45,7 +46,6 @@ pub(crate) enum ReloadResult<T, E> {
 #[derive(Debug)]
 pub(crate) struct ReloadingFile<const N: usize = 1> {
     paths: [PathBuf; N],
-    max_size: ByteCount,
     policy: ReloadPolicy,
     /// The file versions of the last loaded value.
     loaded: Option<FileVersions<N>>,
@@ -79,9 +79,9 @@ impl From<&Metadata> for FileVersion {
 }
 
 impl<const N: usize> ReloadingFile<N> {
-    /// Creates a reloading file without loading it. Each file may have a size of up to `max_size`.
-    pub(crate) fn new(paths: [PathBuf; N], max_size: ByteCount, policy: ReloadPolicy) -> Self {
-        Self { paths, max_size, policy, loaded: None, failed: None, last_seen: None }
+    /// Creates a reloading file without loading it.
+    pub(crate) fn new(paths: [PathBuf; N], policy: ReloadPolicy) -> Self {
+        Self { paths, policy, loaded: None, failed: None, last_seen: None }
     }
 
     /// Returns the path of the first of the files, which names them in error messages.
@@ -89,22 +89,16 @@ impl<const N: usize> ReloadingFile<N> {
         self.paths.first().map_or(Path::new(""), PathBuf::as_path)
     }
 
-    /// Returns the paths of all files.
-    pub(crate) fn paths(&self) -> &[PathBuf; N] {
-        &self.paths
-    }
-
-    /// Reads the files and returns the value that `parse` makes of them, regardless of whether the files have changed.
-    /// Blocks the thread.
+    /// Returns the value that `read` makes of the files, regardless of whether they have changed. Blocks the thread.
     ///
     /// # Errors
-    /// A file cannot be read, or `parse` fails.
+    /// `read` fails.
     pub(crate) fn load<T, E: From<FileError>>(
         &mut self,
-        parse: impl FnOnce([Vec<u8>; N]) -> Result<T, E>,
+        read: impl FnOnce(&[PathBuf; N]) -> Result<T, E>,
     ) -> Result<T, E> {
         let versions = self.current_versions();
-        let value = parse(self.read_files()?)?;
+        let value = read(&self.paths)?;
         if self.policy == ReloadPolicy::WhenStable && self.current_versions() != versions {
             let source = io::Error::other("the file was changed while it was read");
             return Err(FileError { path: self.path().to_owned(), source }.into());
@@ -113,10 +107,10 @@ impl<const N: usize> ReloadingFile<N> {
         Ok(value)
     }
 
-    /// Checks the files, and reads and parses them if they have changed. Blocks the thread.
-    pub(crate) fn check<T, E: From<FileError>>(
+    /// Checks the files, and calls `read` if they have changed. Blocks the thread.
+    pub(crate) fn check<T, E>(
         &mut self,
-        parse: impl FnOnce([Vec<u8>; N]) -> Result<T, E>,
+        read: impl FnOnce(&[PathBuf; N]) -> Result<T, E>,
     ) -> ReloadResult<T, E> {
         let versions = self.current_versions();
         let is_stable = self.last_seen.replace(versions) == Some(versions);
@@ -130,7 +124,7 @@ impl<const N: usize> ReloadingFile<N> {
         if self.policy == ReloadPolicy::WhenStable && !is_stable {
             return ReloadResult::Pending;
         }
-        match self.read_files().map_err(E::from).and_then(parse) {
+        match read(&self.paths) {
             Ok(_) if self.policy != ReloadPolicy::Immediately && self.current_versions() != versions => {
                 ReloadResult::Pending
             }
@@ -150,47 +144,15 @@ impl<const N: usize> ReloadingFile<N> {
     fn current_versions(&self) -> FileVersions<N> {
         self.paths.each_ref().map(|path| std::fs::metadata(path).ok().map(|file| FileVersion::from(&file)))
     }
-
-    /// Reads all files.
-    fn read_files(&self) -> Result<[Vec<u8>; N], FileError> {
-        let mut contents = [const { Vec::new() }; N];
-        for (path, content) in self.paths.iter().zip(&mut contents) {
-            *content = read_file(path, self.max_size)?;
-        }
-        Ok(contents)
-    }
 }
 
-/// Reads a whole file of at most `max_size`.
+/// Reads a whole file of at most `max_size`, without changing its bytes.
 ///
 /// # Errors
 /// The file cannot be read or is larger.
 pub(crate) fn read_file(path: &Path, max_size: ByteCount) -> Result<Vec<u8>, FileError> {
-    let read = || {
-        let too_large = || {
-            io::Error::new(ErrorKind::FileTooLarge, format!("the file is too large: the limit is {max_size}"))
-        };
-        let file = File::open(path)?;
-        if file.metadata()?.len() > max_size.get() {
-            return Err(too_large());
-        }
-        // The size of a device is unknown, and a file may grow in the meantime.
-        let mut content = Vec::new();
-        file.take(max_size.get().saturating_add(1)).read_to_end(&mut content)?;
-        if ByteCount::of(&content) > max_size { Err(too_large()) } else { Ok(content) }
-    };
-    read().map_err(|source| FileError { path: path.to_owned(), source })
-}
-
-/// Converts the content of a file to a string.
-///
-/// # Errors
-/// The content is not UTF-8.
-pub(crate) fn into_text(path: &Path, content: Vec<u8>) -> Result<String, FileError> {
-    String::from_utf8(content).map_err(|error| {
-        let source = io::Error::new(ErrorKind::InvalidData, error);
-        FileError { path: path.to_owned(), source }
-    })
+    let content = pop_text::open(path, max_size.get()).and_then(Limited::into_bytes);
+    content.map_err(|source| FileError { path: path.to_owned(), source })
 }
 
 /// Returns whether a file's mode grants any permissions to users other than the owner and the group.
@@ -200,6 +162,8 @@ pub(crate) fn is_world_accessible(path: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
+
     use super::*;
 
     /// Returns a reloading file in a new directory, and a function that writes it.
@@ -210,13 +174,13 @@ mod tests {
             let path = path.clone();
             move |text: &str| std::fs::write(&path, text).unwrap()
         };
-        (ReloadingFile::new([path], ByteCount::new(10), policy), write, dir)
+        (ReloadingFile::new([path], policy), write, dir)
     }
 
     /// Checks a file that contains a number, and returns a short description of the result.
     fn check(file: &mut ReloadingFile) -> String {
-        let parse = |[content]: [Vec<u8>; 1]| {
-            let text = into_text(Path::new("file"), content)?;
+        let parse = |[path]: &[PathBuf; 1]| {
+            let text = String::from_utf8(read_file(path, ByteCount::new(10))?).unwrap();
             let source = || io::Error::other("no number");
             text.parse::<u32>().map_err(|_| FileError { path: PathBuf::new(), source: source() })
         };

@@ -22,7 +22,7 @@ mod timeouts;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use axum::body::Body;
 use futures::FutureExt;
@@ -38,7 +38,7 @@ use crate::content::{Content, UpgradedStream};
 use crate::error::HttpError;
 use crate::handler;
 use crate::metrics::GatewayMetrics;
-use crate::request::content_lists::{ContentLists, ListError};
+use crate::request::content_lists::{self, ContentLists, ListError};
 use crate::request::{self, headers, host};
 use crate::server::access_log::AccessLogger;
 use crate::server::client_limits::ClientLimits;
@@ -47,6 +47,7 @@ use crate::server::request_record::RequestLog;
 use crate::settings::{GatewaySettings, Limits};
 use crate::state::GatewayState;
 use crate::tls::{self, Acceptor, CertificateRenewal, TlsError};
+use crate::upload::UploadTokens;
 
 pub(crate) use crate::server::accept::listen;
 
@@ -114,11 +115,15 @@ struct TlsListener {
 }
 
 /// Checks the files specified in the settings, like [`GatewayServer::bind`], but without opening a listener.
+/// Logs the lines of lists and token files that have no effect or are ambiguous.
 ///
 /// # Errors
 /// A list or certificate cannot be read or is invalid.
 pub fn check(settings: &GatewaySettings) -> Result<(), ServeError> {
-    ContentLists::new(&settings.lists).load(Instant::now())?;
+    ContentLists::new(&settings.lists).load()?;
+    if let Some(path) = settings.uploads.as_ref().and_then(|uploads| uploads.token_file.as_deref()) {
+        UploadTokens::new(path).load_uploaders();
+    }
     if let Some(tls) = &settings.tls {
         tls::check(&tls.source)?;
     }
@@ -132,7 +137,7 @@ impl GatewayServer {
     /// An address cannot be bound, or a file specified in the settings cannot be opened or is invalid.
     pub async fn bind(settings: GatewaySettings, content: Arc<dyn Content>) -> Result<Self, ServeError> {
         let mut gateway = GatewayState::new(settings, content);
-        gateway.lists.load(Instant::now())?;
+        gateway.lists.load()?;
         let http = accept::listen(gateway.settings.listen)?;
         let https = match &gateway.settings.tls {
             Some(tls) => {
@@ -205,6 +210,7 @@ impl GatewayServer {
             on_served: Box::new(move |root, size, to| content.record_sent(root, size, to)),
         };
         let limits = self.gateway.settings.limits.clone();
+        let lists = stop.run_until_cancelled(reload_lists(Arc::clone(&self.gateway)));
         let state = ServerState::new(self.gateway, limits, reporter);
         let http = accept::serve(Arc::clone(&state), self.http, None);
         let https = async {
@@ -214,13 +220,23 @@ impl GatewayServer {
                 renewal.run(stop.clone())
             );
         };
-        let mut accepting = futures::future::join(http, https).boxed();
+        let mut accepting = futures::future::join3(http, https, lists).boxed();
         let _ = stop.run_until_cancelled(&mut accepting).await;
         state.stop(accepting, drain).await;
         drop(state);
         if let Some(log_writer) = log_writer {
             let _ = tokio::time::timeout(ABORT_TIMEOUT, log_writer).await;
         }
+    }
+}
+
+/// Loads the deny and allow lists again whenever their files change. No request waits for this.
+async fn reload_lists(gateway: Arc<GatewayState>) {
+    while !gateway.lists.is_empty() {
+        tokio::time::sleep(content_lists::CHECK_INTERVAL).await;
+        let gateway = Arc::clone(&gateway);
+        // If this fails, the loaded lists still apply.
+        let _ = tokio::task::spawn_blocking(move || gateway.lists.reload_changed()).await;
     }
 }
 

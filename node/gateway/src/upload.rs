@@ -26,6 +26,7 @@ use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use pop_units::ByteCount;
 
 pub(crate) use self::admission::UploadLimiter;
+pub(crate) use self::tokens::UploadTokens;
 
 use self::admission::UploadPermit;
 use self::body::{BodyLimits, UploadBody};

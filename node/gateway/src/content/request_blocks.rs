@@ -198,7 +198,7 @@ mod tests {
         let settings =
             GatewaySettings { lists: ListSettings { deny: Some(deny), allow: None }, ..settings() };
         let state = testing::gateway_with(settings, MemoryBlocks::new());
-        state.lists.load(std::time::Instant::now()).unwrap();
+        state.lists.load().unwrap();
         let reader = testing::reader(&state, *free.cid());
         for block in [free, denied.clone()] {
             let (cid, source) = (*block.cid(), PartsOnly(block));

@@ -59,7 +59,6 @@ async fn respond_in_format(
     reader: &ContentReader,
 ) -> Result<Response<Body>, HttpError> {
     let started = Instant::now();
-    refresh_lists(state, started).await;
     state.lists.check(&request.target.root, &request.target.segments)?;
     if is_whole_dag(request)? {
         state.lists.check_below(&request.target.root, &request.target.segments)?;
@@ -138,16 +137,6 @@ async fn apply_redirects(
         Err(missing) if redirects::is_path_not_found(&missing) => Err(error),
         Err(error) => Err(error),
     }
-}
-
-/// Loads the deny and allow lists again if a check is due and they have changed.
-async fn refresh_lists(state: &Arc<GatewayState>, now: Instant) {
-    if !state.lists.is_check_due(now) {
-        return;
-    }
-    let state = Arc::clone(state);
-    // If this fails, the loaded lists still apply.
-    let _ = tokio::task::spawn_blocking(move || state.lists.reload_changed(now)).await;
 }
 
 /// Creates the reader for the content of a request. If `only_cached` is true, it reads only stored blocks.

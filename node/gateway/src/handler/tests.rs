@@ -9,7 +9,6 @@ mod retrieval;
 mod routing;
 
 use std::net::Ipv4Addr;
-use std::time::Instant;
 
 use http::HeaderMap;
 use pop_dag::{Block, Cid, Codec, MemoryBlocks};

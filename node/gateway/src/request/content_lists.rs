@@ -1,31 +1,39 @@
 //! The deny list and the allow list.
 //!
-//! Each line contains a CID or a path `/ipfs/CID/…`, optionally followed by the status `410` or `451` and the URL of
-//! the party that demands the block (RFC 7725); `#` starts a comment. A CID matches its content in any version, base
-//! and codec, and a path matches everything below it.
+//! Each line contains a CID, a path `/ipfs/CID/…` or the URL of such a path, optionally followed by the status `410` or
+//! `451` and the URL of the party that demands the block (RFC 7725); `#` starts a comment. A CID matches its content in
+//! any version, base and codec, and a path matches everything below it.
 
-use std::collections::HashMap;
+mod line;
+mod rules;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use http::{HeaderValue, StatusCode, header};
 use pop_dag::Cid;
+use pop_text::LineReader;
 use pop_units::ByteCount;
 
-use crate::error::HttpError;
-use crate::reloading_file::{self, FileError, ReloadPolicy, ReloadResult, ReloadingFile};
-use crate::request::{cid, target};
+use self::line::ListLine;
+use self::rules::{Denial, ListRules};
+use crate::error::{HttpError, error_chain};
+use crate::reloading_file::{FileError, ReloadPolicy, ReloadResult, ReloadingFile};
 use crate::settings;
 
 /// The interval between checks for changed files. A new version takes effect after two checks.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The maximum size of a list: about ten million lines.
 const MAX_SIZE: ByteCount = ByteCount::GIB;
+/// The maximum length of a line in bytes, far more than that of a request's URL.
+const MAX_LINE: usize = 64 << 10;
+/// The number of doubtful lines of a list that are logged one by one.
+const MAX_WARNINGS: usize = 20;
 
 /// An error from loading a deny list or an allow list.
 #[derive(Debug, thiserror::Error)]
@@ -71,31 +79,22 @@ struct ContentList {
     /// `None` before the first load.
     rules: ArcSwapOption<ListRules>,
     file: Mutex<ReloadingFile>,
-    /// The time of the last check. Not part of `file`, which is locked while a large list is loaded.
-    checked: Mutex<Option<Instant>>,
+    kind: ListKind,
     /// The number of versions that have been loaded.
     version: AtomicU64,
 }
 
-/// The rules of a deny or allow list, keyed by the multihash of their CID.
-#[derive(Debug, Default)]
-struct ListRules(HashMap<Vec<u8>, Vec<ListRule>>);
-
-/// What a line of a deny or allow list says about its CID: the path below it, and the response to a denied request.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct ListRule {
-    /// The path below the CID.
-    path: Vec<String>,
-    /// Whether the status is 451 rather than 410.
-    is_legal_demand: bool,
-    /// The `Link` header that identifies the party that demands the block.
-    blocked_by: Option<HeaderValue>,
+/// Whether a list names the content that is not served, or the only content that is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum ListKind {
+    Deny,
+    Allow,
 }
 
 impl ContentLists {
     pub(crate) fn new(files: &settings::ListSettings) -> Self {
-        let list = |path: &Option<PathBuf>| path.clone().map(ContentList::new);
-        Self { deny: list(&files.deny), allow: list(&files.allow) }
+        let list = |path: &Option<PathBuf>, kind| path.clone().map(|path| ContentList::new(path, kind));
+        Self { deny: list(&files.deny, ListKind::Deny), allow: list(&files.allow, ListKind::Allow) }
     }
 
     /// Returns whether neither a deny list nor an allow list is configured.
@@ -107,21 +106,14 @@ impl ContentLists {
     ///
     /// # Errors
     /// A list cannot be loaded. The gateway must not start in this case.
-    pub(crate) fn load(&self, now: Instant) -> Result<(), ListError> {
-        self.configured_lists().try_for_each(|list| list.load(now))
-    }
-
-    /// Returns whether it is time to check whether the files of the lists have changed.
-    pub(crate) fn is_check_due(&self, now: Instant) -> bool {
-        self.configured_lists().any(|list| list.is_check_due(now))
+    pub(crate) fn load(&self) -> Result<(), ListError> {
+        self.configured_lists().try_for_each(ContentList::load)
     }
 
     /// Reloads the deny and allow lists whose files have changed. If one cannot be loaded, its previous version still applies.
     /// Blocks the thread.
-    pub(crate) fn reload_changed(&self, now: Instant) {
-        for list in self.configured_lists() {
-            list.reload_if_changed(now);
-        }
+    pub(crate) fn reload_changed(&self) {
+        self.configured_lists().for_each(ContentList::reload_if_changed);
     }
 
     /// Checks a requested path against both lists.
@@ -148,7 +140,7 @@ impl ContentLists {
         let Some(rules) = rules.as_ref() else {
             return Err(gone_error("the deny list of this node is not loaded yet"));
         };
-        rules.find(block, segments).map_or(Ok(()), |rule| Err(rule.to_error()))
+        rules.find(block, segments).map_or(Ok(()), |denial| Err(denial_error(denial)))
     }
 
     /// Checks a path and everything below it against the deny list, as needed for an archive.
@@ -159,8 +151,10 @@ impl ContentLists {
         self.check_block(block, segments)?;
         let Some(deny) = &self.deny else { return Ok(()) };
         let rules = deny.rules.load();
-        let rule = rules.as_ref().and_then(|rules| rules.find_below(block, segments));
-        rule.map_or(Ok(()), |rule| Err(rule.to_error().with_hint("The rest is available by its own paths.")))
+        let denial = rules.as_ref().and_then(|rules| rules.find_below(block, segments));
+        denial.map_or(Ok(()), |denial| {
+            Err(denial_error(denial).with_hint("The rest is available by its own paths."))
+        })
     }
 
     /// Returns a number that increases whenever a new version of a list is loaded.
@@ -175,54 +169,30 @@ impl ContentLists {
 }
 
 impl ContentList {
-    fn new(path: PathBuf) -> Self {
-        Self {
-            rules: ArcSwapOption::empty(),
-            file: Mutex::new(ReloadingFile::new([path], MAX_SIZE, ReloadPolicy::WhenStable)),
-            checked: Mutex::default(),
-            version: AtomicU64::new(0),
-        }
-    }
-
-    /// Returns whether it is time to check whether the file of the list has changed.
-    fn is_check_due(&self, now: Instant) -> bool {
-        let checked = *self.checked.lock().unwrap_or_else(PoisonError::into_inner);
-        checked.is_none_or(|checked| now.saturating_duration_since(checked) >= CHECK_INTERVAL)
-    }
-
-    /// Records the time at which the file was last checked for changes.
-    fn set_checked(&self, now: Instant) {
-        *self.checked.lock().unwrap_or_else(PoisonError::into_inner) = Some(now);
+    fn new(path: PathBuf, kind: ListKind) -> Self {
+        let file = Mutex::new(ReloadingFile::new([path], ReloadPolicy::WhenStable));
+        Self { rules: ArcSwapOption::empty(), file, kind, version: AtomicU64::new(0) }
     }
 
     /// Loads the list from its file, regardless of whether the file has changed.
-    fn load(&self, now: Instant) -> Result<(), ListError> {
-        self.set_checked(now);
+    fn load(&self) -> Result<(), ListError> {
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
-        let path = file.path().to_owned();
-        let rules = file.load(|[content]| ListRules::parse_list(&path, content))?;
-        self.replace_rules(rules);
+        self.replace_rules(file.load(|[path]| read_rules(path, self.kind))?);
         Ok(())
     }
 
-    /// Loads the list again if a check is due and its file has changed.
-    fn reload_if_changed(&self, now: Instant) {
-        if !self.is_check_due(now) {
-            return;
-        }
-        self.set_checked(now);
-        // The lock is held while another thread loads the list.
-        let Ok(mut file) = self.file.try_lock() else { return };
-        let path = file.path().to_owned();
-        match file.check(|[content]| ListRules::parse_list(&path, content)) {
+    /// Loads the list again if its file has changed.
+    fn reload_if_changed(&self) {
+        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        match file.check(|[path]| read_rules(path, self.kind)) {
             ReloadResult::Unchanged | ReloadResult::Pending => {}
             ReloadResult::Loaded(rules) => {
                 self.replace_rules(rules);
-                tracing::info!(list = %path.display(), "content list reloaded");
+                tracing::info!(list = %file.path().display(), "content list reloaded");
             }
             ReloadResult::Failed(error) => {
-                let source = std::error::Error::source(&error).map(ToString::to_string);
-                tracing::warn!(%error, source, "cannot reload a content list; the previous version still applies");
+                let error = error_chain(&error);
+                tracing::warn!(error, "cannot reload a content list; the previous version still applies");
             }
         }
     }
@@ -234,81 +204,47 @@ impl ContentList {
     }
 }
 
-impl ListRules {
-    /// Parses the content of a list file.
-    fn parse_list(path: &Path, content: Vec<u8>) -> Result<Self, ListError> {
-        let text = reloading_file::into_text(path, content)?;
-        let mut rules = Self::default();
-        for (number, line) in (1..).zip(text.lines()) {
-            // A `#` without a space before it can be part of a path.
-            let line = line.trim();
-            let line = line.split_once(" #").map_or(line, |(line, _)| line);
-            if line.is_empty() || line.starts_with('#') {
-                continue;
+/// Reads a list line by line, and logs the lines that may not do what their author expects.
+fn read_rules(path: &Path, kind: ListKind) -> Result<ListRules, ListError> {
+    let unreadable = |source| ListError::Read { path: path.to_owned(), source };
+    let file = pop_text::open(path, MAX_SIZE.get()).map_err(unreadable)?;
+    let mut lines = LineReader::new(file).with_max_line(MAX_LINE);
+    let (mut rules, mut doubts) = (ListRules::default(), 0);
+    while let Some(line) = lines.next_line().map_err(unreadable)? {
+        if line.content().is_empty() {
+            continue;
+        }
+        let invalid = |reason| ListError::Line { path: path.to_owned(), line: line.number(), reason };
+        let ListLine { rule, alternative, doubt } = ListLine::parse(line).map_err(invalid)?;
+        let has_idle_status = kind == ListKind::Allow && rule.denial != Denial::Gone;
+        if let Some(doubt) = doubt.or(has_idle_status.then_some("a status has no effect in an allow list")) {
+            doubts += 1;
+            if doubts <= MAX_WARNINGS {
+                tracing::warn!(list = %path.display(), line = line.number(), "{doubt}");
             }
-            let rule = ListRule::parse_line(line);
-            let (root, rule) =
-                rule.map_err(|reason| ListError::Line { path: path.to_owned(), line: number, reason })?;
-            rules.0.entry(root.hash().to_bytes()).or_default().push(rule);
         }
-        Ok(rules)
+        for rule in alternative.filter(|_| kind == ListKind::Deny).into_iter().chain([rule]) {
+            rules.insert(&rule.root, &rule.names, rule.denial);
+        }
     }
-
-    /// Finds a rule for a path or for one of its parents.
-    fn find(&self, root: &Cid, segments: &[String]) -> Option<&ListRule> {
-        self.0.get(&root.hash().to_bytes())?.iter().find(|rule| segments.starts_with(&rule.path))
+    if doubts > MAX_WARNINGS {
+        tracing::warn!(list = %path.display(), lines = doubts - MAX_WARNINGS, "more lines are doubtful");
     }
-
-    /// Finds a rule for a path or for anything below it.
-    fn find_below(&self, root: &Cid, segments: &[String]) -> Option<&ListRule> {
-        self.0.get(&root.hash().to_bytes())?.iter().find(|rule| rule.path.starts_with(segments))
-    }
+    rules.sort();
+    Ok(rules)
 }
 
-impl ListRule {
-    /// Parses one line of a list. Returns the CID and the rule for it.
-    fn parse_line(line: &str) -> Result<(Cid, Self), String> {
-        let mut words = line.split_whitespace();
-        let path = words.next().unwrap_or_default();
-        let segments = target::decode_path(path).map_err(|error| error.message.clone())?.segments;
-        let segments = match segments.split_first() {
-            Some((first, rest)) if first == "ipfs" => rest,
-            _ => &segments,
-        };
-        let Some((root, path)) = segments.split_first() else { return Err("missing CID".into()) };
-        let root = cid::parse_any_base(root).map_err(|why| format!("invalid CID {root:?}: {why}"))?;
-        let is_legal_demand = match words.next() {
-            None | Some("410") => false,
-            Some("451") => true,
-            Some(other) => return Err(format!("invalid status {other:?}: use 410 or 451")),
-        };
-        let blocked_by = words.next().map(blocked_by_link).transpose()?;
-        match words.next() {
-            Some(other) => Err(format!("unexpected text {other:?}")),
-            None => Ok((root, Self { path: path.to_vec(), is_legal_demand, blocked_by })),
-        }
+/// Returns the error response for denied content.
+fn denial_error(denial: Denial<'_>) -> HttpError {
+    let Denial::LegalDemand(url) = denial else {
+        return gone_error("this content is on the deny list of this node");
+    };
+    let message = "this content is on the deny list of this node because of a legal demand";
+    let error = HttpError::new(StatusCode::UNAVAILABLE_FOR_LEGAL_REASONS, message);
+    match HeaderValue::from_str(&format!("<{url}>; rel=\"blocked-by\"")) {
+        Ok(link) if !url.is_empty() => error.with_header(header::LINK, link),
+        Ok(_) | Err(_) => error,
     }
-
-    /// Returns the error response for content that this rule denies.
-    fn to_error(&self) -> HttpError {
-        if !self.is_legal_demand {
-            return gone_error("this content is on the deny list of this node");
-        }
-        let message = "this content is on the deny list of this node because of a legal demand";
-        let error = HttpError::new(StatusCode::UNAVAILABLE_FOR_LEGAL_REASONS, message);
-        match &self.blocked_by {
-            Some(blocked_by) => error.with_header(header::LINK, blocked_by.clone()),
-            None => error,
-        }
-    }
-}
-
-/// Returns the `Link` header with the URL of the party that has demanded to block the content.
-fn blocked_by_link(url: &str) -> Result<HeaderValue, String> {
-    let is_url = url.starts_with("https://") || url.starts_with("http://");
-    let is_safe = url.bytes().all(|byte| byte.is_ascii_graphic() && !b"<>\"".contains(&byte));
-    let value = HeaderValue::from_str(&format!("<{url}>; rel=\"blocked-by\""));
-    value.ok().filter(|_| is_url && is_safe).ok_or_else(|| format!("invalid URL {url:?}"))
 }
 
 /// Returns the error for content that may not be served (410).

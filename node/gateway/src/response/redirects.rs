@@ -26,9 +26,6 @@ const NAME: &str = "_redirects";
 /// The maximum size of a `_redirects` file according to the specification.
 const MAX_SIZE: ByteCount = ByteCount::new(64 << 10);
 
-/// The error for a file that is not UTF-8.
-const NOT_UTF8: &str = "it is not UTF-8";
-
 /// Request headers that do not apply to an error page.
 const PRECONDITION_HEADERS: [header::HeaderName; 6] = [
     header::RANGE,
@@ -58,9 +55,9 @@ pub(crate) fn is_path_not_found(error: &HttpError) -> bool {
     error.status == StatusCode::NOT_FOUND && error.caching == ErrorCaching::PathNotFound
 }
 
-/// Validates a `_redirects` file for its author. Returns a message for each rule that this gateway does not support, or
-/// a single message if the file is invalid. Of a file larger than 64 KiB, the caller needs to pass only the first 64
-/// KiB and one more byte.
+/// Validates a `_redirects` file for its author. Returns a message for each rule that this gateway does not support or
+/// that never applies, or a single message if the file is invalid. Of a file larger than 64 KiB, the caller needs to pass
+/// only the first 64 KiB and one more byte.
 pub fn check_redirects_file(file: &[u8]) -> Vec<String> {
     let invalid = |why: &str| {
         vec![format!("requests for missing paths will get status 500: could not parse {NAME}: {why}")]
@@ -68,11 +65,16 @@ pub fn check_redirects_file(file: &[u8]) -> Vec<String> {
     if ByteCount::of(file) > MAX_SIZE {
         return invalid(&too_large_message());
     }
-    let Ok(text) = std::str::from_utf8(file) else { return invalid(NOT_UTF8) };
-    match RedirectRule::parse_all(text) {
+    match RedirectRule::parse_all(file) {
         Ok(rules) => {
-            let lines = rules.iter().filter_map(RedirectRule::unsupported_reason);
-            lines.map(|(line, why)| format!("line {line} of {NAME} is not supported: {why}")).collect()
+            let fault = |(at, rule): (usize, &RedirectRule)| match rule.unsupported_reason() {
+                Some((line, why)) => Some(format!("line {line} of {NAME} is not supported: {why}")),
+                None => {
+                    let (line, why) = rule.unreachable_reason(rules.get(..at)?)?;
+                    Some(format!("line {line} of {NAME} has no effect: {why}"))
+                }
+            };
+            rules.iter().enumerate().filter_map(fault).collect()
         }
         Err(why) => invalid(&why),
     }
@@ -86,8 +88,8 @@ pub(crate) async fn find_action(
     request: &ContentRequest,
     reader: &ContentReader,
 ) -> Result<Option<RedirectAction>, HttpError> {
-    let Some(text) = read_file(request, reader).await? else { return Ok(None) };
-    let rules = RedirectRule::parse_all(&text).map_err(|why| invalid_file_error(&why))?;
+    let Some(file) = read_file(request, reader).await? else { return Ok(None) };
+    let rules = RedirectRule::parse_all(&file).map_err(|why| invalid_file_error(&why))?;
     let RequestTarget { segments, has_trailing_slash, .. } = &request.target;
     let found = rules.iter().find_map(|rule| Some((rule, rule.match_path(segments, *has_trailing_slash)?)));
     let Some((rule, placeholders)) = found else { return Ok(None) };
@@ -100,7 +102,7 @@ pub(crate) async fn find_action(
 }
 
 /// Reads the `_redirects` file of the content; `None` if it does not exist.
-async fn read_file(request: &ContentRequest, reader: &ContentReader) -> Result<Option<String>, HttpError> {
+async fn read_file(request: &ContentRequest, reader: &ContentReader) -> Result<Option<Vec<u8>>, HttpError> {
     let target = RequestTarget { segments: vec![NAME.into()], ..request.target.clone() };
     // The retrieval for the path does not fetch this file.
     let reader = &reader.for_path(target.segments.clone(), DagScope::Entity);
@@ -122,7 +124,7 @@ async fn read_file(request: &ContentRequest, reader: &ContentReader) -> Result<O
         Err(error) => return Err(error),
     };
     let (bytes, _) = reader.read_cached(move |blocks| body::read_head(blocks, &cid, MAX_SIZE)).await?;
-    String::from_utf8(bytes).map(Some).map_err(|_| invalid_file_error(NOT_UTF8))
+    Ok(Some(bytes))
 }
 
 /// Returns what to do for a request that matches a rule with the target `to`.

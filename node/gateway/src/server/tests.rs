@@ -8,6 +8,7 @@ mod limits;
 mod load;
 
 use std::sync::Mutex;
+use std::time::Instant;
 
 use http::{HeaderValue, StatusCode, header};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -32,6 +32,26 @@ pub(super) struct PemFile<'a> {
     pub(super) content: &'a [u8],
 }
 
+impl PemFile<'_> {
+    /// Returns the sections of one type, such as the certificates.
+    ///
+    /// # Errors
+    /// A section is damaged. The error does not quote it, because it may be a key.
+    pub(super) fn sections<T: PemObject>(self) -> Result<Vec<T>, TlsError> {
+        // The text around the sections can have any encoding.
+        let text =
+            pop_text::decode(self.content).unwrap_or_else(|_| String::from_utf8_lossy(self.content).into());
+        let text: String = text.lines().flat_map(|line| [pop_text::trim(line), "\n"]).collect();
+        T::pem_slice_iter(text.as_bytes()).collect::<Result<_, _>>().map_err(|error| {
+            let cause = match error {
+                pem::Error::Base64Decode(_) => "a section is not base64",
+                _ => "each section needs lines of its own with -----BEGIN …----- and -----END …-----",
+            };
+            invalid_content(self.path, format!("invalid PEM: {cause}"))
+        })
+    }
+}
+
 impl Certificate {
     /// Parses a certificate chain and a key in PEM. Both may be in the same file.
     ///
@@ -42,20 +62,17 @@ impl Certificate {
         key: PemFile<'_>,
         provider: &CryptoProvider,
     ) -> Result<Self, TlsError> {
-        let certificates = CertificateDer::pem_slice_iter(chain.content).collect::<Result<Vec<_>, _>>();
-        let certificates =
-            certificates.map_err(|error| invalid_content(chain.path, format!("invalid PEM: {error}")))?;
+        let certificates: Vec<CertificateDer<'static>> = chain.sections()?;
         let Some(first) = certificates.first() else {
             return Err(invalid_content(chain.path, "the file has no certificate"));
         };
         let (valid_from, valid_until, names) =
             parse_validity_and_names(first).map_err(|what| invalid_content(chain.path, what))?;
-        let private_key = PrivateKeyDer::from_pem_slice(key.content).map_err(|error| match error {
-            pem::Error::NoItemsFound => invalid_content(
+        let private_key = key.sections::<PrivateKeyDer<'static>>()?.into_iter().next().ok_or_else(|| {
+            invalid_content(
                 key.path,
                 "the file has no private key, or an encrypted one that needs a password",
-            ),
-            error => invalid_content(key.path, format!("invalid PEM: {error}")),
+            )
         })?;
         let certified =
             CertifiedKey::from_der(certificates, private_key, provider).map_err(|error| match error {

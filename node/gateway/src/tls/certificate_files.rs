@@ -3,7 +3,7 @@
 //! Tools write the certificate and the key one after the other, so errors are reported only if they persist. The loaded
 //! certificate stays in use until there is a valid new pair.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -15,7 +15,7 @@ use super::certificate::{Certificate, PemFile};
 use super::certificate_store::CertificateStore;
 use super::{MAX_FILE, TlsError};
 use crate::error::error_chain;
-use crate::reloading_file::{ReloadPolicy, ReloadResult, ReloadingFile, is_world_accessible};
+use crate::reloading_file::{ReloadPolicy, ReloadResult, ReloadingFile, is_world_accessible, read_file};
 
 /// The interval between checks for changed files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -44,8 +44,8 @@ impl CertificateFiles {
         store: Arc<CertificateStore>,
     ) -> Result<Self, TlsError> {
         let paths = [chain.to_owned(), key.to_owned()];
-        let mut files = ReloadingFile::new(paths, MAX_FILE, ReloadPolicy::RetryErrors);
-        let certificate = files.load(|contents| parse_certificate([chain, key], &contents, &provider))?;
+        let mut files = ReloadingFile::new(paths, ReloadPolicy::RetryErrors);
+        let certificate = files.load(|paths| read_certificate(paths, &provider))?;
         if is_world_accessible(key) {
             warn!(file = %key.display(), "every user of this machine can open the certificate's key");
         }
@@ -102,11 +102,7 @@ impl CertificateFiles {
 
     /// Checks the certificate files once. If they have changed, loads the certificate and uses it for new handshakes.
     pub(super) fn reload_if_changed(&mut self) -> ReloadResult<(), TlsError> {
-        let [chain, key] = self.files.paths().clone();
-        match self
-            .files
-            .check(|contents| parse_certificate([chain.as_path(), key.as_path()], &contents, &self.provider))
-        {
+        match self.files.check(|paths| read_certificate(paths, &self.provider)) {
             ReloadResult::Unchanged => ReloadResult::Unchanged,
             ReloadResult::Pending => ReloadResult::Pending,
             ReloadResult::Failed(error) => ReloadResult::Failed(error),
@@ -119,12 +115,9 @@ impl CertificateFiles {
     }
 }
 
-/// Parses the content of the certificate file and the key file.
-fn parse_certificate(
-    [chain, key]: [&Path; 2],
-    [chain_pem, key_pem]: &[Vec<u8>; 2],
-    provider: &CryptoProvider,
-) -> Result<Certificate, TlsError> {
-    let chain = PemFile { path: chain, content: chain_pem };
-    Certificate::parse(chain, PemFile { path: key, content: key_pem }, provider)
+/// Reads the certificate file and the key file.
+fn read_certificate([chain, key]: &[PathBuf; 2], provider: &CryptoProvider) -> Result<Certificate, TlsError> {
+    let (chain_pem, key_pem) = (read_file(chain, MAX_FILE)?, read_file(key, MAX_FILE)?);
+    let chain = PemFile { path: chain, content: &chain_pem };
+    Certificate::parse(chain, PemFile { path: key, content: &key_pem }, provider)
 }

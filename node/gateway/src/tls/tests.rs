@@ -320,3 +320,28 @@ async fn other_protocols_are_rejected() {
     let (accepted, _) = listener.accept().await.unwrap();
     assert!(acceptor.accept(accepted).await.is_err());
 }
+
+#[test]
+fn pem_files_are_read_as_editors_save_them() {
+    let one = test_certificate(|_| ());
+    let forms: [fn(&str) -> Vec<u8>; 4] = [
+        |pem| format!("\u{feff}{}", pem.replace('\n', "\r\n")).into_bytes(),
+        |pem| format!("\u{feff}{pem}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |pem| format!("  {}", pem.replace('\n', "\u{a0}\n  ")).into_bytes(),
+        |pem| [b"friendlyName: M\xfcller\n", pem.as_bytes()].concat(),
+    ];
+    for (number, save) in forms.into_iter().enumerate() {
+        let files = Files::of(&one);
+        std::fs::write(files.chain(), save(&one.chain)).unwrap();
+        std::fs::write(files.key(), save(&one.key)).unwrap();
+        assert!(files.acceptor().is_ok(), "form {number}");
+    }
+}
+
+#[test]
+fn a_key_in_one_line_is_not_quoted_in_the_error() {
+    let one = test_certificate(|_| ());
+    let files = Files::of(&TestCertificate { key: one.key.replace('\n', "\\n"), ..one });
+    let message = error_chain(&files.acceptor().err().unwrap());
+    assert!(message.ends_with("lines of its own with -----BEGIN …----- and -----END …-----"), "{message}");
+}

@@ -1,12 +1,15 @@
 //! Upload tokens, and the uploaders that they identify.
 
+use std::collections::HashMap;
+use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use pop_text::Line;
 use pop_units::ByteCount;
 use subtle::ConstantTimeEq;
 
-use crate::reloading_file::{self, FileError, ReloadPolicy, ReloadResult, ReloadingFile};
+use crate::reloading_file::{self, ReloadPolicy, ReloadResult, ReloadingFile};
 
 /// The maximum size of the token file, more than enough for a thousand tokens.
 const MAX_SIZE: ByteCount = ByteCount::MIB;
@@ -57,7 +60,7 @@ struct LoadedTokens {
 
 impl UploadTokens {
     pub(crate) fn new(path: &Path) -> Self {
-        let file = ReloadingFile::new([path.to_owned()], MAX_SIZE, ReloadPolicy::Immediately);
+        let file = ReloadingFile::new([path.to_owned()], ReloadPolicy::Immediately);
         Self(Mutex::new(LoadedTokens { file, uploaders: Arc::default() }))
     }
 
@@ -76,9 +79,7 @@ impl UploadTokens {
     pub(crate) fn load_uploaders(&self) -> Arc<[Uploader]> {
         let mut loaded = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let path = loaded.file.path().to_owned();
-        let parse =
-            |[content]: [Vec<u8>; 1]| reloading_file::into_text(&path, content).map(|text| parse(&text));
-        match loaded.file.check::<_, FileError>(parse) {
+        match loaded.file.check(|[path]| read_uploaders(path)) {
             ReloadResult::Unchanged | ReloadResult::Pending => {}
             ReloadResult::Loaded(uploaders) => {
                 if reloading_file::is_world_accessible(&path) {
@@ -87,7 +88,7 @@ impl UploadTokens {
                 loaded.uploaders = uploaders.into();
             }
             ReloadResult::Failed(error) => {
-                tracing::error!(%error, source = %error.source, "no uploads are accepted without the token file");
+                tracing::error!(path = %path.display(), %error, "no uploads are accepted without the token file");
                 loaded.uploaders = Arc::default();
             }
         }
@@ -95,34 +96,69 @@ impl UploadTokens {
     }
 }
 
-/// Parses the file with upload tokens, whose lines have the form `TOKEN` or `NAME:TOKEN`. Empty lines and comments with
-/// `#` are ignored.
-fn parse(text: &str) -> Vec<Uploader> {
-    let mut uploaders = Vec::new();
-    for (index, line) in text.lines().enumerate() {
-        let (line, number) = (line.trim(), index + 1);
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        let (name, token) = match line.split_once(':') {
-            Some((name, token)) => (name.trim().to_owned(), token.trim()),
-            None => (format!("token {number}"), line),
+/// Reads the file with upload tokens, and logs its faults without any text from the file.
+fn read_uploaders(path: &Path) -> io::Result<Vec<Uploader>> {
+    let text = pop_text::read_text(pop_text::open(path, MAX_SIZE.get())?)?;
+    Ok(parse(&text, |line, cause| tracing::warn!(path = %path.display(), line, "{cause}")))
+}
+
+/// Parses lines of the form `TOKEN` or `NAME:TOKEN`, and skips comments. Calls `warn` with the number and the fault of
+/// each line that is ignored or doubtful.
+fn parse(text: &str, mut warn: impl FnMut(usize, &str)) -> Vec<Uploader> {
+    let (mut uploaders, mut lines) = (Vec::new(), HashMap::new());
+    for line in pop_text::lines(text).filter(|line| !line.content().is_empty()) {
+        let number = line.number();
+        let (name, token) = match parse_line(line) {
+            Ok(parsed) => parsed,
+            Err(cause) => {
+                warn(number, &format!("upload token ignored: {cause}"));
+                continue;
+            }
         };
-        // Such a token cannot be sent in a header, or is empty and would match a request without a token.
-        if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
-            tracing::warn!(line = number, "upload token ignored: it is empty, has a space or is not ASCII");
-            continue;
+        if let Some(earlier) = lines.insert(token, number) {
+            warn(earlier, &format!("upload token ignored: line {number} has the same token"));
         }
         if token.len() < MIN_LENGTH {
-            tracing::warn!(
-                line = number,
-                name,
-                "upload token is shorter than 16 characters and can be guessed"
+            warn(number, "upload token is shorter than 16 characters and can be guessed");
+        }
+        if token.starts_with(['"', '\'']) || token.ends_with([',', ';']) {
+            warn(
+                number,
+                "quotes, commas and semicolons are part of the upload token, and clients must send them",
             );
         }
+        let name = name.map_or_else(|| format!("token {number}"), str::to_owned);
         uploaders.push(Uploader::new(&name, token.as_bytes()));
     }
     uploaders
+}
+
+/// Returns the name and the token in a line, or the reason why it grants no access. A name is no secret and is logged, so
+/// a line is refused if its name may be the token.
+fn parse_line(line: Line<'_>) -> Result<(Option<&str>, &str), &'static str> {
+    let (name, token) = match line.content().split_once(':') {
+        Some((name, token)) => (Some(pop_text::trim(name)), pop_text::trim(token)),
+        None => (None, line.content()),
+    };
+    // Such a token cannot be sent in a header, or is empty and would match a request without a token.
+    if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err("it is empty, has a space or is not ASCII");
+    }
+    let is_like_name = token.len() < MIN_LENGTH || token.contains('@');
+    let Some(name) = name else {
+        let is_before_token = is_like_name && line.comment().contains(':');
+        return if is_before_token { Err("a name cannot contain a space and #") } else { Ok((None, token)) };
+    };
+    if ["//", ";", "--"].iter().any(|mark| name.starts_with(mark)) {
+        return Err("comments begin with #");
+    }
+    let is_like_token = |word: &str| word.len() >= MIN_LENGTH && word.contains(|c: char| c.is_ascii_digit());
+    let first_word = name.split(|c| pop_text::is_blank(c) || c == '#').next().unwrap_or(name);
+    let has_remark = first_word != name && first_word.len() >= MIN_LENGTH;
+    if has_remark || (is_like_name && is_like_token(first_word)) {
+        return Err("the name looks like a token; write NAME:TOKEN, and begin a comment with a space and #");
+    }
+    Ok((Some(name), token))
 }
 
 #[cfg(test)]
@@ -133,6 +169,7 @@ mod tests {
     fn lines_are_tokens_with_or_without_a_name() {
         let uploaders = parse(
             "# mine\n\n  alice : 0123456789abcdef0 \nfedcba9876543210fedc\nbob:\n:nameless-but-long\nx:two words\n",
+            |_, _| (),
         );
         let shown: Vec<_> =
             uploaders.iter().map(|o| (o.name(), std::str::from_utf8(&o.token).unwrap())).collect();
@@ -141,6 +178,55 @@ mod tests {
             [("alice", "0123456789abcdef0"), ("token 4", "fedcba9876543210fedc"), ("", "nameless-but-long")]
         );
         assert_eq!(format!("{:?}", uploaders[0]), "Uploader(\"alice\")");
+    }
+
+    /// Returns the tokens of a file as `NAME:TOKEN`, and the warnings, which never quote the file.
+    fn read(text: &str) -> (Vec<String>, Vec<usize>) {
+        let mut warned = Vec::new();
+        let uploaders = parse(&text.replace("TOKEN", "0123456789abcdef0"), |line, cause| {
+            assert!(!cause.contains("0123"), "{cause}");
+            warned.push(line);
+        });
+        let show = |uploader: &Uploader| {
+            let token = String::from_utf8_lossy(&uploader.token).replace("0123456789abcdef0", "TOKEN");
+            format!("{}:{token}", uploader.name)
+        };
+        (uploaders.iter().map(show).collect(), warned)
+    }
+
+    #[test]
+    fn comments_are_neither_names_nor_tokens() {
+        for (text, expected) in [
+            ("TOKEN # owner: alice", "token 1:TOKEN"),
+            ("\u{a0}TOKEN\u{200b}\t#owner:alice", "token 1:TOKEN"),
+            ("Alice Liddell: TOKEN # until 12:00", "Alice Liddell:TOKEN"),
+            ("build-server-frankfurt-1:TOKEN#2", "build-server-frankfurt-1:TOKEN#2"),
+        ] {
+            assert_eq!(read(text), (vec![expected.to_owned()], vec![]), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_ambiguous_line_grants_nothing_and_is_reported() {
+        for text in [
+            "TOKEN: alice",
+            "TOKEN:alice.liddell@example.org",
+            "TOKEN#owner: alice",
+            "TOKEN // owner: alice",
+            "TOKEN (owner: the-department-of-sales)",
+            "TOKEN alice",
+            "// alice: TOKEN",
+            "; alice: TOKEN",
+            "alice #1: TOKEN",
+            "alice: #TOKEN",
+        ] {
+            assert_eq!(read(&format!("\n{text}")), (vec![], vec![2]), "{text}");
+        }
+    }
+
+    #[test]
+    fn repeated_and_quoted_tokens_are_reported() {
+        assert_eq!(read("a:TOKEN\nb:TOKEN\nc:\"TOKEN\"").1, [1, 3]);
     }
 
     #[test]

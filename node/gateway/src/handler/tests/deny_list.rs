@@ -11,14 +11,14 @@ fn state_with_deny_list(blocks: MemoryBlocks) -> (tempfile::TempDir, Arc<Gateway
         GatewaySettings { lists: ListSettings { deny: Some(deny), allow: None }, ..settings() },
         blocks,
     );
-    state.lists.load(Instant::now()).unwrap();
+    state.lists.load().unwrap();
     (dir, state)
 }
 
 /// Replaces the deny list with one line.
 fn deny(dir: &tempfile::TempDir, state: &GatewayState, line: &str) {
     std::fs::write(dir.path().join("deny"), line).unwrap();
-    state.lists.load(Instant::now()).unwrap();
+    state.lists.load().unwrap();
 }
 
 #[tokio::test]
@@ -32,7 +32,7 @@ async fn denied_content_is_not_served_by_any_path() {
     );
     let deny = |line: String| {
         std::fs::write(&list, line).unwrap();
-        state.lists.load(Instant::now()).unwrap();
+        state.lists.load().unwrap();
     };
     let status = async |path: &str| get(&state, "GET", &format!("/ipfs/{root}{path}"), &[]).await.0.as_u16();
     deny(String::new());

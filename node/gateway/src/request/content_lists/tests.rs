@@ -1,4 +1,5 @@
 use super::*;
+use crate::request::cid;
 
 const V0: &str = "QmbWqxBEKC3P8tqsKc98xmWNzrzDtRLMiMPL8wBuTGsMnR";
 const V1: &str = "bafybeigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi";
@@ -37,7 +38,7 @@ fn content_is_denied_by_root_and_by_path() {
          /ipfs/{OTHER}/d 451\n  /{OTHER}/e 410\n"
     );
     let (_dir, lists) = lists(Some(&text), None);
-    lists.load(Instant::now()).unwrap();
+    lists.load().unwrap();
     for text in [V0, V1, &root(V1).to_string_of_base(pop_dag::Base::Base36Lower).unwrap()] {
         assert_eq!(status(&lists, &root(text), ""), Some(410), "{text}");
         assert_eq!(status(&lists, &root(text), "a/b"), Some(410), "{text}");
@@ -64,7 +65,7 @@ fn content_is_denied_by_root_and_by_path() {
 #[test]
 fn the_deny_list_applies_to_allowed_content() {
     let (_dir, lists) = lists(Some(&format!("/ipfs/{V1}/secret")), Some(&format!("{V0}\n/ipfs/{OTHER}/pub")));
-    lists.load(Instant::now()).unwrap();
+    lists.load().unwrap();
     assert_eq!(status(&lists, &root(V1), "x"), None);
     assert_eq!(status(&lists, &root(V1), "secret/x"), Some(410));
     assert_eq!(status(&lists, &root(OTHER), "pub/x"), None);
@@ -90,7 +91,7 @@ fn an_invalid_line_is_reported_at_the_start() {
     ];
     for (text, number) in cases {
         let (dir, lists) = lists(Some(text), None);
-        match lists.load(Instant::now()) {
+        match lists.load() {
             Err(ListError::Line { path, line, .. }) => {
                 assert_eq!((path, line), (dir.path().join("deny"), number), "{text}");
             }
@@ -104,81 +105,73 @@ fn an_invalid_line_is_reported_at_the_start() {
 #[test]
 fn a_missing_file_is_reported_at_the_start() {
     let files = settings::ListSettings { deny: None, allow: Some("no such list".into()) };
-    let error = ContentLists::new(&files).load(Instant::now()).unwrap_err();
+    let error = ContentLists::new(&files).load().unwrap_err();
     assert_eq!(error.to_string(), "cannot read the list no such list");
 }
 
 #[test]
 fn a_changed_list_is_reloaded_and_an_invalid_one_is_ignored() {
     let (dir, lists) = lists(Some(""), None);
-    let start = Instant::now();
-    let at = |tenths: u32| start + Duration::from_millis(100) * tenths;
     let write = |text: &str| std::fs::write(dir.path().join("deny"), text).unwrap();
-    lists.load(start).unwrap();
+    lists.load().unwrap();
     assert_eq!(status(&lists, &root(V1), ""), None);
 
     write(V0);
-    assert!(!lists.is_check_due(at(9)));
-    lists.reload_changed(at(9));
+    lists.reload_changed();
     assert_eq!(status(&lists, &root(V1), ""), None);
-    assert!(lists.is_check_due(at(10)));
-    lists.reload_changed(at(10));
-    assert_eq!(status(&lists, &root(V1), ""), None);
-    assert!(!lists.is_check_due(at(10)));
     let before = lists.version();
-    lists.reload_changed(at(20));
+    lists.reload_changed();
     assert_eq!(status(&lists, &root(V1), ""), Some(410));
     assert!(lists.version() > before);
 
     write(&format!("{OTHER}\nbroken line"));
-    lists.reload_changed(at(30));
-    lists.reload_changed(at(40));
+    lists.reload_changed();
+    lists.reload_changed();
     assert_eq!((status(&lists, &root(V1), ""), status(&lists, &root(OTHER), "")), (Some(410), None));
     std::fs::remove_file(dir.path().join("deny")).unwrap();
-    lists.reload_changed(at(50));
+    lists.reload_changed();
     assert_eq!(status(&lists, &root(V1), ""), Some(410));
     write(&format!("{OTHER}\n"));
-    lists.reload_changed(at(60));
-    lists.reload_changed(at(70));
+    lists.reload_changed();
+    lists.reload_changed();
     assert_eq!((status(&lists, &root(V1), ""), status(&lists, &root(OTHER), "")), (None, Some(410)));
 }
 
 #[test]
 fn without_lists_everything_is_allowed() {
     let (_dir, lists) = lists(None, None);
-    assert!(lists.is_empty() && !lists.is_check_due(Instant::now()));
+    assert!(lists.is_empty());
     assert_eq!(status(&lists, &root(V1), "a"), None);
 }
 
 #[test]
 fn a_half_written_list_is_not_loaded() {
     let (dir, lists) = lists(Some(V0), None);
-    let start = Instant::now();
     let write = |text: &str| std::fs::write(dir.path().join("deny"), text).unwrap();
-    lists.load(start).unwrap();
+    lists.load().unwrap();
     // The file is truncated and then written, so each check sees another version.
-    for (second, text) in (1..).zip(["", "#\n", "# what we do not serve\n"]) {
+    for text in ["", "#\n", "# what we do not serve\n"] {
         write(text);
-        lists.reload_changed(start + Duration::from_secs(second));
+        lists.reload_changed();
         assert_eq!(status(&lists, &root(V1), ""), Some(410), "{text:?}");
     }
-    lists.reload_changed(start + Duration::from_secs(9));
+    lists.reload_changed();
     assert_eq!(status(&lists, &root(V1), ""), None);
 }
 
 #[test]
 fn a_replaced_file_of_the_same_size_and_time_is_loaded() {
     let (dir, lists) = lists(Some(OTHER), None);
-    let (path, start) = (dir.path().join("deny"), Instant::now());
-    lists.load(start).unwrap();
+    let path = dir.path().join("deny");
+    lists.load().unwrap();
     let time = std::fs::metadata(&path).unwrap().modified().unwrap();
     let beside = dir.path().join("beside");
     std::fs::write(&beside, V1).unwrap();
     std::fs::File::options().write(true).open(&beside).unwrap().set_modified(time).unwrap();
     assert_eq!(V1.len(), OTHER.len());
     std::fs::rename(&beside, &path).unwrap();
-    for second in 1..=2 {
-        lists.reload_changed(start + Duration::from_secs(second));
+    for _ in 1..=2 {
+        lists.reload_changed();
     }
     assert_eq!((status(&lists, &root(V1), ""), status(&lists, &root(OTHER), "")), (Some(410), None));
 }
@@ -186,7 +179,7 @@ fn a_replaced_file_of_the_same_size_and_time_is_loaded() {
 #[test]
 fn archives_are_rejected_for_denied_paths_below_them() {
     let (_dir, lists) = lists(Some(&format!("/ipfs/{V1}/a/b 451")), None);
-    lists.load(Instant::now()).unwrap();
+    lists.load().unwrap();
     let below =
         |path: &str| lists.check_below(&root(V1), &names(path)).err().map(|found| found.status.as_u16());
     for (path, expected) in [
@@ -200,4 +193,79 @@ fn archives_are_rejected_for_denied_paths_below_them() {
         assert_eq!(below(path), expected, "{path}");
     }
     assert!(lists.check_below(&root(OTHER), &[]).is_ok());
+}
+
+/// Returns the warning for a line.
+fn doubt(text: &str) -> Option<&'static str> {
+    ListLine::parse(pop_text::lines(text).next().unwrap()).unwrap().doubt
+}
+
+#[test]
+fn addresses_from_browsers_and_stray_characters_name_the_same_path() {
+    for line in [
+        "https://gateway.example/ipfs/CID/site/a?filename=a#top",
+        "http://CID.ipfs.localhost:8080/site/a",
+        "CID.ipfs.localhost/site/a?download",
+        "gateway.ipfs.example/ipfs/CID/site/a/",
+        "ipfs://CID/site/a",
+        "/ipfs/CID/site/a/*",
+        "CID/site/a/**",
+        "\u{feff}\u{a0}/ipfs/CID/site/a\u{200b}\t# order 1",
+    ] {
+        let line = line.replace("CID", V1);
+        assert_eq!(doubt(&line), None, "{line}");
+        for (deny, allow, expected) in
+            [(Some(&*line), None, [Some(410), None]), (None, Some(&*line), [None, Some(410)])]
+        {
+            let (_dir, lists) = lists(deny, allow);
+            lists.load().unwrap();
+            assert_eq!(
+                ["site/a/x", "site/b"].map(|path| status(&lists, &root(V1), path)),
+                expected,
+                "{line}"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_ambiguous_line_denies_both_readings_and_allows_only_the_first() {
+    for (path, first, second) in [
+        ("a?filename=a", "a?filename=a", "a"),
+        ("docs/#drafts", "docs/#drafts", "docs/public"),
+        ("a;;", "a;;", "a"),
+        ("track #1.mp3", "track", "track #1.mp3"),
+        ("track #1 live.mp3 410 # order 1", "track", "track #1 live.mp3"),
+    ] {
+        let line = format!("/ipfs/{V1}/{path}");
+        assert!(doubt(&line).is_some(), "{line}");
+        for (deny, allow, expected) in
+            [(Some(&*line), None, [Some(410), Some(410)]), (None, Some(&*line), [None, Some(410)])]
+        {
+            let (_dir, lists) = lists(deny, allow);
+            lists.load().unwrap();
+            assert_eq!([first, second].map(|path| status(&lists, &root(V1), path)), expected, "{line}");
+        }
+    }
+}
+
+#[test]
+fn parts_of_a_line_without_effect_cause_a_warning() {
+    for path in ["*.mp3", "a*/b", r"site\a", "a 410 https://court.example"] {
+        assert!(doubt(&format!("/ipfs/{V1}/{path}")).is_some(), "{path}");
+    }
+    for rest in ["/%2A.mp3", "/a%3F", " #old", "/a 451 #old", "?filename=a", ","] {
+        assert_eq!(doubt(&format!("{V1}{rest}")), None, "{rest}");
+    }
+}
+
+#[test]
+fn each_legal_demand_keeps_its_url_and_takes_precedence() {
+    let text = format!("{V1}\n{V1}/a 451 https://a.example\n{V1}/b 451\n{V1}/c 451 https://c.example\n");
+    let (_dir, lists) = lists(Some(&text), None);
+    lists.load().unwrap();
+    let link = |path| lists.check(&root(V1), &names(path)).unwrap_err().headers.get("link").cloned();
+    assert_eq!(link("a").unwrap(), "<https://a.example>; rel=\"blocked-by\"");
+    assert_eq!(link("c/d").unwrap(), "<https://c.example>; rel=\"blocked-by\"");
+    assert_eq!((link("b"), status(&lists, &root(V1), "b")), (None, Some(451)));
 }

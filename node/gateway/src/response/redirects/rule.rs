@@ -26,6 +26,8 @@ pub(super) struct RedirectRule {
     status: StatusCode,
     /// The reason this gateway does not support the rule, if any.
     unsupported: Option<&'static str>,
+    /// Whether the pattern is written with a query or a fragment, which are not part of a path.
+    has_query: bool,
 }
 
 /// A segment of the path pattern in a `_redirects` rule.
@@ -51,21 +53,16 @@ impl RedirectRule {
     ///
     /// # Errors
     /// A line is invalid. The error contains the line number and the reason.
-    pub(super) fn parse_all(text: &str) -> Result<Vec<Self>, String> {
-        let mut rules = Vec::new();
-        for (number, line) in (1..).zip(text.lines()) {
-            let line = line.trim();
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
-            rules.push(Self::parse(number, line).map_err(|why| format!("line {number}: {why}"))?);
-        }
-        Ok(rules)
+    pub(super) fn parse_all(file: &[u8]) -> Result<Vec<Self>, String> {
+        let text = pop_text::decode(file).map_err(|error| error.to_string())?;
+        let lines = pop_text::lines(&text).map(|line| (line.number(), line.content()));
+        let parse = |(number, line)| Self::parse(number, line).map_err(|why| format!("line {number}: {why}"));
+        lines.filter(|(_, line)| !line.is_empty()).map(parse).collect()
     }
 
-    /// Parses the `_redirects` rule in line `number`.
+    /// Parses the `_redirects` rule in line `number`, which has no comment.
     fn parse(number: usize, line: &str) -> Result<Self, String> {
-        let words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
+        let words = pop_text::words(line);
         let (conditions, words): (Vec<&str>, Vec<&str>) = words.partition(|word| is_condition(word));
         let (from, to, status) = match words.as_slice() {
             [from, to] => (*from, *to, StatusCode::MOVED_PERMANENTLY),
@@ -76,6 +73,7 @@ impl RedirectRule {
         if !to.starts_with('/') && !is_url {
             return Err(format!("invalid target {to:?}: neither a path nor a URL"));
         }
+        let has_query = from.contains(['?', '#']);
         let from = parse_from(from)?;
         let unsupported = if !conditions.is_empty() {
             Some("conditions on a request are not supported")
@@ -86,12 +84,39 @@ impl RedirectRule {
         } else {
             None
         };
-        Ok(Self { line: number, from, to: to.to_owned(), status, unsupported })
+        Ok(Self { line: number, from, to: to.to_owned(), status, unsupported, has_query })
     }
 
     /// Returns the line number and the reason if the rule is not supported.
     pub(super) fn unsupported_reason(&self) -> Option<(usize, &'static str)> {
         self.unsupported.map(|why| (self.line, why))
+    }
+
+    /// Returns the line number and the reason if no request reaches the rule, which follows the `earlier` ones.
+    pub(super) fn unreachable_reason(&self, earlier: &[Self]) -> Option<(usize, String)> {
+        let why = match earlier.iter().find(|rule| rule.covers(self)) {
+            Some(rule) => format!("line {} matches all its paths first", rule.line),
+            None if self.has_query => {
+                "only paths are matched; write %3F and %23 for ? and # in a name".to_owned()
+            }
+            None => return None,
+        };
+        Some((self.line, why))
+    }
+
+    /// Returns whether the rule matches all paths that `other` matches.
+    fn covers(&self, other: &Self) -> bool {
+        use SegmentPattern::{Any, Name, Rest};
+        let mut others = other.from.iter();
+        for own in &self.from {
+            match (own, others.next()) {
+                (Rest, Some(_)) => return true,
+                (Any(_), Some(Any(_) | Name(_))) => {}
+                (Name(own), Some(Name(name))) if own == name => {}
+                _ => return false,
+            }
+        }
+        others.next().is_none()
     }
 
     /// Returns the HTTP status of responses to requests that match the rule.

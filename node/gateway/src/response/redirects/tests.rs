@@ -138,6 +138,26 @@ async fn an_unsupported_rule_fails_only_for_paths_that_it_matches() {
     }
 }
 
+#[tokio::test]
+async fn rules_are_read_as_editors_save_them() {
+    let rules = "\u{feff}# moved\r/old\u{a0}/new\u{200b} 302\t# for now\r";
+    let (status, headers, _) = request(rules, "GET", "/old").await;
+    assert_eq!((status, &headers["location"]), (302, &HeaderValue::from_static("/new")));
+    let utf16: Vec<u8> = rules.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(RedirectRule::parse_all(&utf16), RedirectRule::parse_all(rules.as_bytes()));
+}
+
+#[test]
+fn check_reports_rules_without_effect() {
+    let rules = "/a/:b /x\n/a/c /x\n/a/c/d /x\n/e?f /x\n/g/* /x\n/g /x\n/g/h/* /x\n";
+    let expected = [
+        "line 2 of _redirects has no effect: line 1 matches all its paths first",
+        "line 4 of _redirects has no effect: only paths are matched; write %3F and %23 for ? and # in a name",
+        "line 7 of _redirects has no effect: line 5 matches all its paths first",
+    ];
+    assert_eq!(check_redirects_file(rules.as_bytes()), expected);
+}
+
 #[test]
 fn check_reports_invalid_files() {
     assert_eq!(check_redirects_file(RULES.as_bytes()), Vec::<String>::new());
@@ -189,7 +209,7 @@ proptest! {
     #[test]
     fn parsing_and_matching_never_panic(text in "(\\PC{0,20}|[/:*a-c ]{0,20}|\n){0,8}", path in "[a-c/]{0,12}") {
         let segments = target::decode_path(&path).unwrap().segments;
-        for rule in RedirectRule::parse_all(&text).unwrap_or_default() {
+        for rule in RedirectRule::parse_all(text.as_bytes()).unwrap_or_default() {
             if let Some(taken) = rule.match_path(&segments, false) {
                 let _ = rule.expand_target(&taken);
             }

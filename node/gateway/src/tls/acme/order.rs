@@ -18,12 +18,12 @@ use instant_acme::{
 };
 use rcgen::{CertificateParams, CustomExtension, DistinguishedName, KeyPair};
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore};
 use tracing::warn;
 
+use super::super::certificate::PemFile;
 use super::super::certificate_store::CertificateStore;
 use super::super::{MAX_FILE, TlsError, invalid_content};
 use super::AcmeConfig;
@@ -82,8 +82,7 @@ impl AcmeConfig {
         };
         let pem = read_file(path, MAX_FILE)?;
         let mut roots = RootCertStore::empty();
-        for root in CertificateDer::pem_slice_iter(&pem) {
-            let root = root.map_err(|error| invalid_content(path, format!("invalid PEM: {error}")))?;
+        for root in (PemFile { path, content: &pem }).sections::<CertificateDer<'static>>()? {
             let added = roots.add(root);
             added.map_err(|error| {
                 invalid_content(path, format!("a root certificate cannot be used: {error}"))

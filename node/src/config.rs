@@ -6,13 +6,15 @@
 //! become the default.
 //!
 //! `POP_*` variables that match no setting are ignored, because some have other uses (`POP_REPO`,
-//! `POP_WALLET_PASSPHRASE`).
+//! `POP_WALLET_PASSPHRASE`). One that differs from a setting in a single letter causes a warning.
 
 mod check;
+mod document;
 mod file;
 mod layer;
 mod network;
 mod setting;
+mod units;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -49,6 +51,8 @@ macro_rules! settings {
         pub struct Config {
             $( $(#[doc = $doc])+ pub $name: $type, )*
             origins: BTreeMap<&'static str, Origin>,
+            /// The warnings about values that may be read differently than they were meant.
+            warnings: Vec<String>,
         }
 
         /// The description of a setting: its key, default, and parser.
@@ -62,6 +66,7 @@ macro_rules! settings {
             /// The default value as a string.
             pub default: &'static str,
             check: fn(&str) -> Result<(), String>,
+            unit_warning: fn(&str) -> Option<String>,
             is_list: bool,
         }
 
@@ -71,6 +76,7 @@ macro_rules! settings {
             doc: concat!($($doc, "\n"),+),
             default: $default,
             check: |text| <$type as Setting>::parse(text).map(drop),
+            unit_warning: <$type as Setting>::unit_warning,
             is_list: <$type as Setting>::IS_LIST,
         }, )*];
 
@@ -80,6 +86,7 @@ macro_rules! settings {
                 Ok(Self {
                     $( $name: layers.parse(stringify!($name))?, )*
                     origins: layers.origins(),
+                    warnings: layers.warnings(),
                 })
             }
 
@@ -284,7 +291,13 @@ impl SettingInfo {
     /// # Errors
     /// The parser's error message.
     pub fn check(&self, text: &str) -> Result<(), String> {
-        (self.check)(text)
+        (self.check)(&units::add_missing_unit(self.key, text).0)
+    }
+
+    /// Returns a warning that says how `text` is read, if its unit is missing or ambiguous.
+    pub fn warning(&self, text: &str) -> Option<String> {
+        let (text, warning) = units::add_missing_unit(self.key, text);
+        warning.or_else(|| (self.unit_warning)(&text))
     }
 
     /// Returns whether the setting is a list of values.
@@ -309,14 +322,9 @@ impl Config {
     /// # Errors
     /// The file cannot be read, or a source has an unknown key or an invalid value.
     pub fn load(repo: &Path, flags: &[(&str, String)]) -> Result<Self, ConfigError> {
-        let path = repo.join("config.toml");
-        let text = match std::fs::read_to_string(&path) {
-            Ok(text) => Some(text),
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => None,
-            Err(source) => return Err(ConfigError::Unreadable { path, source }),
-        };
+        let text = document::read(&repo.join("config.toml"))?;
         let environment: Vec<_> = std::env::vars_os()
-            .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+            .map(|(name, value)| (name.to_string_lossy().into(), value.to_string_lossy().into()))
             .collect();
         let layers = Layers::new(text.as_deref(), &environment, flags)?;
         let mut config = Self::from_layers(&layers)?;

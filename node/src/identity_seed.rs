@@ -3,10 +3,12 @@
 //! Each node derives its keys from the seed and its ordinal with HKDF-SHA256 (RFC 5869) without a salt. So one secret is
 //! enough for all nodes, a node keeps its keys if its disk is lost, and no two nodes sign with the same key.
 
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use pop_keys::{SecretKey, Zeroizing};
 use pop_net::{Keypair, PeerId};
+use pop_text::Limited;
 
 use crate::config::Config;
 
@@ -102,10 +104,14 @@ fn derive_secret(seed: &Keypair, usage: &str, ordinal: u32) -> Option<Zeroizing<
     seed.derive_secret(format!("pop/{usage}/{ordinal}").as_bytes()).map(Zeroizing::new)
 }
 
-/// Reads a seed from a file.
+/// Reads a seed from a file. It is not text, so its bytes are used as they are.
 fn read_seed(path: &Path) -> Result<Zeroizing<[u8; SEED_SIZE]>, IdentitySeedError> {
-    let bytes = std::fs::read(path).map(Zeroizing::new);
-    let bytes = bytes.map_err(|source| IdentitySeedError::Unreadable { path: path.to_owned(), source })?;
+    let limit = u64::try_from(SEED_SIZE).unwrap_or(u64::MAX);
+    let bytes = pop_text::open(path, limit).and_then(Limited::into_bytes).map(Zeroizing::new);
+    let bytes = bytes.map_err(|source| match source.kind() {
+        ErrorKind::FileTooLarge => IdentitySeedError::Invalid(path.to_owned()),
+        _ => IdentitySeedError::Unreadable { path: path.to_owned(), source },
+    })?;
     let seed = <[u8; SEED_SIZE]>::try_from(bytes.as_slice());
     seed.map(Zeroizing::new).map_err(|_| IdentitySeedError::Invalid(path.to_owned()))
 }
@@ -174,8 +180,15 @@ mod tests {
             std::fs::write(&path, vec![7; size]).unwrap();
             assert!(matches!(read_seed(&path), Err(IdentitySeedError::Invalid(_))), "{size} bytes");
         }
-        std::fs::write(&path, [7; SEED_SIZE]).unwrap();
-        assert_eq!(*read_seed(&path).unwrap(), [7; SEED_SIZE]);
+        assert!(matches!(read_seed(Path::new("/dev/urandom")), Err(IdentitySeedError::Invalid(_))));
+    }
+
+    #[test]
+    fn a_seed_that_looks_like_text_is_read_unchanged() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, seed) = (dir.path().join("seed"), *b"\xef\xbb\xbf # 0123456789abcdef01234567\r\n");
+        std::fs::write(&path, seed).unwrap();
+        assert_eq!(*read_seed(&path).unwrap(), seed);
     }
 
     #[test]

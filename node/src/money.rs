@@ -17,6 +17,7 @@ use pop_chain::{
 use pop_keys::{ChainId, KeyProtection, Keystore, KeystoreError, SecretKey, Zeroizing};
 use pop_payments::{Chain, ChainError};
 use pop_store::{Batch, KeyValueStore};
+use pop_text::Passphrase;
 use pop_units::ChainEpoch;
 use pop_wallet::{Wallet, WalletError, WalletPolicy};
 use tokio::net::TcpListener;
@@ -269,14 +270,22 @@ impl Money {
 /// Opens the keystore of a chain. Fails if the default key cannot be decrypted, because the node could not collect its
 /// money.
 fn open_keys(repo: &Repo, chain: ChainId) -> Result<Keystore, PaymentSetupError> {
-    let protection = read_passphrase()?;
-    let is_plain = matches!(protection, KeyProtection::Plain);
-    let keys = Keystore::open(&repo.keystore(), chain, protection)?;
-    // This comes before the encryption of plain keys, so that they are not encrypted with a mistyped passphrase.
-    if let Some(default) = keys.default_address()? {
-        keys.secret_key(&default)?;
-    }
-    if is_plain {
+    let open = |passphrase: Option<&str>| {
+        let keys = Keystore::open(&repo.keystore(), chain.clone(), protection(passphrase))?;
+        // This comes before the encryption of plain keys, so that they are not encrypted with a mistyped passphrase.
+        if let Some(default) = keys.default_address()? {
+            keys.secret_key(&default)?;
+        }
+        Ok::<_, KeystoreError>(keys)
+    };
+    let passphrase = read_passphrase()?;
+    let keys = match &passphrase {
+        None => open(None)?,
+        Some(passphrase) => {
+            passphrase.unlock(|text| open(Some(text)), |error| matches!(error, KeystoreError::Locked(_)))?
+        }
+    };
+    if passphrase.is_none() {
         tracing::info!("wallet keys are kept in plain files that only their owner can read");
     }
     let encrypted = keys.encrypt_plain_keys()?;
@@ -295,39 +304,39 @@ fn create_genesis(repo: &Repo, new_key: Option<SecretKey>) -> Result<(Genesis, K
     let key = new_key.map_or_else(SecretKey::generate, Ok).map_err(KeystoreError::from)?;
     let genesis = Genesis::new(key.address()).map_err(KeystoreError::from)?;
     let id = ChainId::local(&genesis.hash());
-    let keys = Keystore::open(&repo.keystore(), id, read_passphrase()?)?;
+    let protection = protection(read_passphrase()?.as_ref().map(Passphrase::text));
+    let keys = Keystore::open(&repo.keystore(), id, protection)?;
     let address = keys.insert(key)?;
     keys.set_default(&address)?;
     Ok((genesis, keys))
 }
 
 /// Reads the passphrase from the environment. Without a passphrase, keys are stored unencrypted.
-fn read_passphrase() -> Result<KeyProtection, PaymentSetupError> {
+fn read_passphrase() -> Result<Option<Passphrase>, PaymentSetupError> {
     const PASSPHRASE: &str = "POP_WALLET_PASSPHRASE";
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     if let Some(text) = variable(PASSPHRASE) {
-        let given = text.to_str().and_then(parse_passphrase);
-        return given.ok_or_else(|| PaymentSetupError::NoPassphrase(PASSPHRASE.to_owned()));
+        let given = text.to_str().and_then(Passphrase::from_variable);
+        return given.map(Some).ok_or_else(|| PaymentSetupError::NoPassphrase(PASSPHRASE.to_owned()));
     }
-    let Some(path) = variable("POP_WALLET_PASSPHRASE_FILE") else { return Ok(KeyProtection::Plain) };
+    let Some(path) = variable("POP_WALLET_PASSPHRASE_FILE") else { return Ok(None) };
     let shown = path.to_string_lossy().into_owned();
-    let text = std::fs::read_to_string(&path).map(Zeroizing::new);
-    let text = text.map_err(|source| PaymentSetupError::Passphrase { path: shown.clone(), source })?;
-    parse_passphrase(&text).ok_or(PaymentSetupError::NoPassphrase(shown))
+    let read = pop_text::open(Path::new(&path), Passphrase::MAX_FILE).and_then(Passphrase::read);
+    let given = read.map_err(|source| PaymentSetupError::Passphrase { path: shown.clone(), source })?;
+    given.map(Some).ok_or(PaymentSetupError::NoPassphrase(shown))
 }
 
-/// Returns the passphrase without trailing line breaks, which editors and secret stores add.
-fn parse_passphrase(text: &str) -> Option<KeyProtection> {
-    let passphrase = text.trim_end_matches(['\r', '\n']);
-    (!passphrase.is_empty()).then(|| KeyProtection::Passphrase(Zeroizing::new(passphrase.to_owned())))
+/// Returns how keys are stored with a passphrase, or without one.
+fn protection(passphrase: Option<&str>) -> KeyProtection {
+    passphrase.map_or(KeyProtection::Plain, |text| KeyProtection::Passphrase(Zeroizing::new(text.to_owned())))
 }
 
 /// Reads the access token for the API of a remote chain.
 fn read_chain_token(path: &Path) -> Result<Token, PaymentSetupError> {
     let shown = path.display().to_string();
-    let text = std::fs::read_to_string(path);
-    let text = text.map_err(|source| PaymentSetupError::Secret { path: shown.clone(), source })?;
-    Token::new(&text).ok_or(PaymentSetupError::NoToken(shown))
+    let token = pop_text::open(path, pop_text::MAX_SECRET_FILE).and_then(pop_text::read_token);
+    let token = token.map_err(|source| PaymentSetupError::Secret { path: shown.clone(), source })?;
+    token.and_then(|token| Token::new(&token)).ok_or(PaymentSetupError::NoToken(shown))
 }
 
 /// Adds the path of the JSON-RPC API to a URL without a path.
@@ -375,16 +384,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn line_breaks_after_a_passphrase_are_ignored() {
-        let table =
-            [("secret\n", Some("secret")), ("a b \r\n\n", Some("a b ")), ("x", Some("x")), ("\n", None)];
-        for (text, expected) in table {
-            let found = parse_passphrase(text).map(|protection| match protection {
-                KeyProtection::Passphrase(passphrase) => passphrase.to_string(),
-                KeyProtection::Plain => panic!("{text:?} is plain"),
-            });
-            assert_eq!(found.as_deref(), expected, "{text:?}");
-        }
+    fn the_chain_token_is_read_as_editors_save_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("token");
+        std::fs::write(&path, "\u{feff}# of the bank\r\ns3cret # until May\r\n").unwrap();
+        assert!(read_chain_token(&path).unwrap().matches("s3cret"));
     }
 
     #[test]

@@ -265,8 +265,14 @@ impl Repo {
     /// The file cannot be read or written.
     pub fn read_or_create_token(&self, name: &str) -> Result<String, RepoError> {
         let path = self.path.join(name);
-        match fs::read_to_string(&path) {
-            Ok(text) if !text.trim().is_empty() => Ok(text.trim().to_owned()),
+        let text = pop_text::open(&path, pop_text::MAX_SECRET_FILE).and_then(pop_text::read_text);
+        let token = text.and_then(|text| match pop_text::trim(&text) {
+            // The token of the control API can have spaces.
+            line if !line.is_empty() && !line.contains(['\n', '#']) => Ok(Some(line.to_owned().into())),
+            _ => pop_text::read_token(pop_text::Limited::new(text.as_bytes(), u64::MAX)),
+        });
+        match token {
+            Ok(Some(token)) => Ok(token.to_string()),
             Err(source) if source.kind() != io::ErrorKind::NotFound => Err(RepoError::Io { path, source }),
             _ => {
                 let token: String = rand::random::<[u8; 32]>().iter().map(|b| format!("{b:02x}")).collect();

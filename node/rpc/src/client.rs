@@ -15,6 +15,7 @@ use jsonrpsee::client_transport::ws::{
 };
 use jsonrpsee::core::client::{ClientT, Error as CallError, Subscription, SubscriptionClientT};
 use jsonrpsee::core::traits::ToRpcParams;
+use pop_units::ByteCount;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
@@ -32,6 +33,9 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_QUEUED_EVENTS: usize = 16 * 1024;
 /// Maximum response size in bytes: enough for a `list` of half a million refs.
 const MAX_RESPONSE: u32 = 128 << 20;
+/// The maximum size of the parameters of a call: that of a request, less room for its other members. The daemon's error
+/// for a larger request has no ID, so the client could not match it with the call.
+const MAX_PARAMS: ByteCount = ByteCount::new(1023 << 10);
 
 /// A connection to the control API of a daemon. Any number of calls can run concurrently.
 #[derive(Debug)]
@@ -270,7 +274,16 @@ struct JsonParams(Box<RawValue>);
 impl JsonParams {
     /// Serializes the parameters of an API method.
     fn serialize(params: &impl Serialize) -> Result<Self, Error> {
-        serde_json::value::to_raw_value(params).map(Self).map_err(|error| Error::of(ErrorCode::Usage, &error))
+        let json =
+            serde_json::value::to_raw_value(params).map_err(|error| Error::of(ErrorCode::Usage, &error))?;
+        let size = ByteCount::of(json.get().as_bytes());
+        if size > MAX_PARAMS {
+            let message = format!("the request has {size}, but the node accepts at most {MAX_PARAMS}");
+            return Err(
+                Error::new(ErrorCode::Usage, message).with_hint("divide the input into several commands")
+            );
+        }
+        Ok(Self(json))
     }
 }
 

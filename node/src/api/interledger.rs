@@ -255,6 +255,9 @@ impl From<AccountError> for ApiError {
                 (ErrorCode::NotFound, "`pop accounts` lists the accounts, and `pop accounts add` opens one")
             }
             AccountError::Unit(..) => (ErrorCode::Usage, "use another name for the account"),
+            AccountError::Currency(..) => {
+                (ErrorCode::Usage, "the currency of an account cannot be changed later")
+            }
             AccountError::TooManyRates => {
                 (ErrorCode::Usage, "remove one with `pop accounts rate RATE --valid-for 0s`")
             }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use pop_units::ConfiguredPrice;
 
-use super::{ChainChoice, Config, FetchChoice, SwitchChoice};
+use super::{ChainChoice, Config, ConfigEntry, FetchChoice, SwitchChoice};
 use crate::repo::SystemGroup;
 
 /// An error for invalid or conflicting settings, or for a configured file that cannot be read.
@@ -60,17 +60,46 @@ pub enum ConfigCheckError {
 }
 
 impl Config {
-    /// Checks that the settings are consistent and that the configured files can be read.
+    /// Checks that the settings are consistent and that the configured files can be read. Logs a warning for each
+    /// setting that has no effect or may be read differently than it was meant.
     ///
     /// # Errors
     /// The first problem found.
     pub fn check_consistency(&self) -> Result<(), ConfigCheckError> {
+        for warning in self.warnings.iter().cloned().chain(self.idle_settings()) {
+            tracing::warn!("{warning}");
+        }
         self.check_requirements()?;
         self.check_conflicts()?;
         self.check_price()?;
         self.check_names()?;
         self.check_local_apis()?;
         self.check_files()
+    }
+
+    /// Returns a warning for each setting that differs from its default, but belongs to a feature that is off.
+    pub(super) fn idle_settings(&self) -> Vec<String> {
+        let has_rate = self.up_limit.is_some() || self.down_limit.is_some();
+        let features: [(&[&str], bool, &str); 6] = [
+            (&["gateway_", "upload_"], self.gateway_listen.is_some(), "gateway_listen"),
+            (&["access_log_format"], self.access_log.is_some(), "access_log"),
+            (&["acme_directory"], !self.domains.is_empty(), "domains"),
+            (
+                &["chain_token_file", "chain_confirmations"],
+                self.chain != ChainChoice::Local,
+                "a URL in chain",
+            ),
+            (&["limit_hours", "peer_share"], has_rate, "up_limit or down_limit"),
+            (&["price_rate_path", "price_rate_max_age"], self.price_rate_url.is_some(), "price_rate_url"),
+        ];
+        let entries = self.entries().into_iter().zip(Self::default().entries());
+        let changed = entries.filter(|(entry, default)| entry.value != default.value);
+        let warning = |ConfigEntry { key, origin, .. }| {
+            let is_part = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
+            let (.., needs) = features.iter().find(|(prefixes, is_on, _)| !is_on && is_part(prefixes))?;
+            Some(format!("{key} ({origin}) has no effect without {needs}"))
+        };
+        changed.map(|(entry, _)| entry).filter_map(warning).collect()
     }
 
     /// Checks that all settings are set on which others depend.
@@ -153,10 +182,18 @@ impl Config {
                 wrong("price_rate_url", "the price is in FIL and needs no exchange rate")
             }
             ConfiguredPrice::Fil(_) => Ok(()),
-            ConfiguredPrice::Currency(_) if !has_rate && !has_url => Err(ConfigCheckError::Needs {
-                key: "a price in another currency",
-                needs: "price_rate or price_rate_url",
-            }),
+            ConfiguredPrice::Currency(price) if !has_rate && !has_url => {
+                match price.currency().likely_meaning() {
+                    Some(meant) => wrong(
+                        "price",
+                        &format!("unknown currency {}: did you mean {meant}?", price.currency()),
+                    ),
+                    None => Err(ConfigCheckError::Needs {
+                        key: "a price in another currency",
+                        needs: "price_rate or price_rate_url",
+                    }),
+                }
+            }
             ConfiguredPrice::Currency(price) => {
                 let rate = self.price_rate.as_ref();
                 if rate.is_some_and(|rate| rate.currency() != price.currency()) {

@@ -2,10 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
-use toml_edit::{Array, DocumentMut, Item, value};
+use pop_text::Limited;
+use toml_edit::{Array, Item, value};
 
 use super::layer::{ConfigError, find_setting};
-use super::{SETTINGS, SettingInfo};
+use super::units::add_missing_unit;
+use super::{SETTINGS, SettingInfo, document};
 use crate::repo::write_private_file;
 
 /// An error from changing the configuration file.
@@ -105,13 +107,7 @@ fn edit_value(
     new: impl FnOnce(&str) -> Result<String, ConfigError>,
 ) -> Result<String, WriteError> {
     let io = |source| WriteError::Io { path: path.to_owned(), source };
-    let old = match std::fs::read_to_string(path) {
-        Ok(old) => old,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
-        Err(error) => return Err(io(error)),
-    };
-    let mut document: DocumentMut =
-        old.parse().map_err(|error: toml_edit::TomlError| ConfigError::Syntax(error.to_string()))?;
+    let mut document = document::parse(&document::read(path)?.unwrap_or_default())?.into_mut();
     let old_text = document.get(row.key).and_then(Item::as_value).map_or(row.default.to_owned(), value_text);
     let chosen = parse_value(row, &new(&old_text)?)?;
     let text = value_text(&chosen);
@@ -124,7 +120,10 @@ fn edit_value(
         }
         None => document[row.key] = value(chosen),
     }
-    write_private_file(path, document.to_string().as_bytes()).map_err(io)?;
+    let content = document.to_string();
+    // The node could not read a larger file.
+    let content = Limited::new(content.as_bytes(), document::MAX_FILE).into_bytes().map_err(io)?;
+    write_private_file(path, &content).map_err(io)?;
     Ok(text)
 }
 
@@ -143,12 +142,12 @@ fn parse_value(row: &SettingInfo, text: &str) -> Result<toml_edit::Value, Config
         origin: super::Origin::File,
         why,
     })?;
-    Ok(to_toml(row, text))
+    Ok(to_toml(row, &add_missing_unit(row.key, text).0))
 }
 
 /// Returns the elements of a list setting, which are separated by commas, spaces or line breaks.
 fn split_elements(text: &str) -> impl Iterator<Item = &str> {
-    text.split(|c: char| c == ',' || c.is_whitespace()).filter(|part| !part.is_empty())
+    text.split(|c: char| c == ',' || pop_text::is_blank(c)).filter(|part| !part.is_empty())
 }
 
 /// Converts the value of a setting to TOML: a string, or an array of strings for a list.

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use toml_edit::{DocumentMut, TomlError, Value};
+use toml_edit::Value;
 
 use super::setting::Setting;
-use super::{SETTINGS, SettingInfo};
+use super::units::add_missing_unit;
+use super::{SETTINGS, SettingInfo, document};
 
 /// The source of a setting's value: the default, the file, the environment or a flag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,13 +135,19 @@ pub(super) fn find_setting(key: &str, origin: &'static str) -> Result<&'static S
 }
 
 /// The value of every setting as a string, with its source. Later sources override earlier ones.
-pub(super) struct Layers(BTreeMap<&'static str, LayeredValue>);
+pub(super) struct Layers {
+    values: BTreeMap<&'static str, LayeredValue>,
+    /// The warnings about environment variables that look like misspelt settings.
+    misspelt: Vec<String>,
+}
 
 /// The value of a setting, and its source.
 struct LayeredValue {
     /// `None` if the TOML value is neither a string, a number nor a list of them.
     text: Option<String>,
     origin: Origin,
+    /// The line in the file, if that is the source.
+    line: Option<usize>,
 }
 
 impl Layers {
@@ -149,19 +156,17 @@ impl Layers {
         environment: &[(String, String)],
         flags: &[(&str, String)],
     ) -> Result<Self, ConfigError> {
-        let mut layers = Self(BTreeMap::new());
+        let mut layers = Self { values: BTreeMap::new(), misspelt: misspelt_variables(environment) };
         for row in SETTINGS {
             layers.set(row, Origin::Default, Some(row.default.to_owned()));
         }
         if let Some(text) = file {
-            let document: DocumentMut =
-                text.parse().map_err(|error: TomlError| ConfigError::Syntax(error.to_string()))?;
+            let document = document::parse(text)?;
             for (key, item) in document.iter() {
-                layers.set(
-                    find_setting(key, "config.toml")?,
-                    Origin::File,
-                    item.as_value().and_then(value_text),
-                );
+                let row = find_setting(key, "config.toml")?;
+                let line = item.span().map(|span| document::line_at(document.raw(), span.start));
+                let text = item.as_value().and_then(value_text);
+                layers.values.insert(row.key, LayeredValue { text, origin: Origin::File, line });
             }
         }
         for row in SETTINGS {
@@ -179,30 +184,63 @@ impl Layers {
 
     /// Sets the value of a setting, replacing that of an earlier source.
     fn set(&mut self, row: &SettingInfo, origin: Origin, text: Option<String>) {
-        self.0.insert(row.key, LayeredValue { text, origin });
+        self.values.insert(row.key, LayeredValue { text, origin, line: None });
     }
 
     /// Parses the value of a setting.
     pub(super) fn parse<T: Setting>(&self, key: &'static str) -> Result<T, ConfigError> {
-        T::parse(self.text(key)?).map_err(|why| self.bad_value(key, why))
+        T::parse(&add_missing_unit(key, self.text(key)?).0).map_err(|why| self.bad_value(key, why))
+    }
+
+    /// Returns the warnings about values and variables that may be read differently than they were meant.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let warning = |row: &SettingInfo| {
+            let layered = self.values.get(row.key)?;
+            let warning = row.warning(layered.text.as_deref()?)?;
+            Some(format!("{} ({}): {warning}{}", row.key, layered.origin, layered.place()))
+        };
+        SETTINGS.iter().filter_map(warning).chain(self.misspelt.iter().cloned()).collect()
     }
 
     /// Returns the source of each value.
     pub(super) fn origins(&self) -> BTreeMap<&'static str, Origin> {
-        self.0.iter().map(|(key, layered)| (*key, layered.origin)).collect()
+        self.values.iter().map(|(key, layered)| (*key, layered.origin)).collect()
     }
 
     /// Returns the value of a setting as a string.
     fn text(&self, key: &'static str) -> Result<&str, ConfigError> {
-        let text = self.0.get(key).and_then(|layered| layered.text.as_deref());
+        let text = self.values.get(key).and_then(|layered| layered.text.as_deref());
         text.ok_or_else(|| self.bad_value(key, "expected text, a number or a list of texts".to_owned()))
     }
 
     /// Returns the error for a setting with an invalid value.
     fn bad_value(&self, key: &'static str, why: String) -> ConfigError {
-        let origin = self.0.get(key).map_or(Origin::Default, |layered| layered.origin);
-        ConfigError::BadValue { key, origin, why }
+        let layered = self.values.get(key);
+        let origin = layered.map_or(Origin::Default, |layered| layered.origin);
+        ConfigError::BadValue {
+            key,
+            origin,
+            why: why + &layered.map(LayeredValue::place).unwrap_or_default(),
+        }
     }
+}
+
+impl LayeredValue {
+    /// Returns the end of a message that names the line of the value, or an empty string if it is not in the file.
+    fn place(&self) -> String {
+        self.line.map(|line| format!(" (config.toml, line {line})")).unwrap_or_default()
+    }
+}
+
+/// Returns a warning for each `POP_*` variable that differs from a setting in one letter or in its case.
+fn misspelt_variables(environment: &[(String, String)]) -> Vec<String> {
+    let warning = |(name, _): &(String, String)| {
+        let key = name.to_lowercase().strip_prefix("pop_")?.to_owned();
+        let nearest = nearest(&key).filter(|nearest| strsim::osa_distance(nearest, &key) <= 1)?;
+        let meant = format!("POP_{}", nearest.to_uppercase());
+        (*name != meant).then(|| format!("the variable {name:?} has no effect; did you mean {meant}?"))
+    };
+    environment.iter().filter_map(warning).collect()
 }
 
 /// Converts a TOML value to a string: numbers in decimal, lists separated by spaces. Returns `None` for other types.

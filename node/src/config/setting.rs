@@ -24,16 +24,29 @@ pub(super) trait Setting: Sized {
     fn parse(text: &str) -> Result<Self, String>;
     /// Formats the value of the setting as a string that [`Setting::parse`] accepts.
     fn to_text(&self) -> String;
+    /// Returns a warning if the unit of a valid value is ambiguous.
+    fn unit_warning(_text: &str) -> Option<String> {
+        None
+    }
 }
 
 /// A trait for types that can be an element of a list setting or an optional setting.
-pub(super) trait Element: FromStr<Err: fmt::Display> + fmt::Display + PartialEq {}
+pub(super) trait Element: FromStr<Err: fmt::Display> + fmt::Display + PartialEq {
+    /// Returns a warning if the unit of a valid value is ambiguous.
+    fn unit_warning(_text: &str) -> Option<String> {
+        None
+    }
+}
 impl Element for Multiaddr {}
 impl Element for String {}
 impl Element for AttoFil {}
 impl Element for SocketAddr {}
 impl Element for NonZeroU16 {}
-impl Element for ByteRate {}
+impl Element for ByteRate {
+    fn unit_warning(text: &str) -> Option<String> {
+        Self::unit_warning(text)
+    }
+}
 impl Element for HourRange {}
 impl Element for u32 {}
 impl Element for Region {}
@@ -48,7 +61,7 @@ impl<T: Element> Setting for Vec<T> {
     /// Parses a list separated by commas, spaces or line breaks. Duplicates are dropped.
     fn parse(text: &str) -> Result<Self, String> {
         let mut list = Self::new();
-        for part in text.split(|c: char| c == ',' || c.is_whitespace()).filter(|part| !part.is_empty()) {
+        for part in text.split(|c: char| c == ',' || pop_text::is_blank(c)).filter(|part| !part.is_empty()) {
             let part = part.parse().map_err(|error| format!("{part:?}: {error}"))?;
             if !list.contains(&part) {
                 list.push(part);
@@ -63,8 +76,12 @@ impl<T: Element> Setting for Vec<T> {
 }
 
 impl<T: Element> Setting for Option<T> {
+    fn unit_warning(text: &str) -> Option<String> {
+        T::unit_warning(text)
+    }
+
     fn parse(text: &str) -> Result<Self, String> {
-        match text.trim() {
+        match pop_text::trim(text) {
             "" => Ok(None),
             text => text.parse().map(Some).map_err(|error: T::Err| error.to_string()),
         }
@@ -89,7 +106,7 @@ macro_rules! plain {
     ($($type:ty),*) => { $(
         impl Setting for $type {
             fn parse(text: &str) -> Result<Self, String> {
-                text.trim().parse().map_err(|error: <$type as FromStr>::Err| error.to_string())
+                pop_text::trim(text).parse().map_err(|error: <$type as FromStr>::Err| error.to_string())
             }
 
             fn to_text(&self) -> String {
@@ -116,8 +133,12 @@ plain!(ChainChoice, LogLevel, LogFormat, ServeChoice, FetchChoice, SellChoice, A
 plain!(EncryptionChoice);
 
 impl Setting for Option<ByteCount> {
+    fn unit_warning(text: &str) -> Option<String> {
+        ByteCount::unit_warning(text)
+    }
+
     fn parse(text: &str) -> Result<Self, String> {
-        if text.trim().is_empty() { Ok(None) } else { <ByteCount as Setting>::parse(text).map(Some) }
+        if pop_text::trim(text).is_empty() { Ok(None) } else { <ByteCount as Setting>::parse(text).map(Some) }
     }
 
     fn to_text(&self) -> String {
@@ -126,8 +147,12 @@ impl Setting for Option<ByteCount> {
 }
 
 impl Setting for ByteCount {
+    fn unit_warning(text: &str) -> Option<String> {
+        Self::unit_warning(text)
+    }
+
     fn parse(text: &str) -> Result<Self, String> {
-        text.trim().parse().map_err(|error: pop_units::ParseQuantityError| error.to_string())
+        pop_text::trim(text).parse().map_err(|error: pop_units::ParseQuantityError| error.to_string())
     }
 
     /// Returns the exact size, whereas `Display` may round it.

@@ -74,7 +74,7 @@ fn errors_for_invalid_values_name_the_key_and_layer() {
     let error = read("capacity = \"much\"", &[], &[]).unwrap_err().to_string();
     assert!(error.starts_with("capacity (file): invalid size \"much\""), "{error}");
     let error = read("capacity = 20", &[], &[]).unwrap_err().to_string();
-    assert_eq!(error, "capacity (file): size \"20\" has no unit: did you mean 20GiB?");
+    assert_eq!(error, "capacity (file): size \"20\" has no unit: did you mean 20GiB? (config.toml, line 1)");
     let error = read("", &[("POP_LOG_LEVEL", "loud")], &[]).unwrap_err().to_string();
     assert_eq!(
         error,
@@ -297,6 +297,7 @@ fn a_price_in_another_currency_needs_one_exchange_rate() {
         (price.to_owned(), "price_rate or price_rate_url"),
         (format!("{price}{fixed}{url}"), "price_rate_url"),
         (format!("{price}price_rate = \"4 EUR/FIL\""), "the price has another currency"),
+        ("price = \"0.5 FILS/GiB\"".to_owned(), "unknown currency FILS: did you mean FIL?"),
         (url.to_owned(), "needs no exchange rate"),
         (format!("{price}price_rate_url = \"rates.example\""), "https://"),
     ] {
@@ -306,4 +307,87 @@ fn a_price_in_another_currency_needs_one_exchange_rate() {
     for text in [format!("{price}{fixed}"), format!("{price}{url}"), fixed.to_owned()] {
         read(&text, &[], &[]).unwrap().check_consistency().unwrap();
     }
+}
+
+#[test]
+fn numbers_without_a_unit_are_read_in_the_default_unit_with_a_warning() {
+    for (key, number, with_unit) in [
+        ("capacity", "1048576", "1MiB"),
+        ("upload_limit", "5000", "5kB"),
+        ("upload_quota", "5000", "5kB"),
+        ("up_limit", "1000", "1kB/s"),
+        ("down_limit", "1000/s", "1kB/s"),
+        ("replicate_interval", "120", "2m"),
+        ("gateway_timeout", "1.5", "1500ms"),
+        ("max_spend_per_day", "2", "2 FIL"),
+        ("gateway_fetch_spend", "0.5", "0.5 FIL"),
+        ("price", "0.01/GiB", "0.01 FIL/GiB"),
+        ("max_price", "0.02/GiB", "0.02 FIL/GiB"),
+    ] {
+        let value =
+            |config: &Config| config.entries().into_iter().find(|entry| entry.key == key).unwrap().value;
+        let expected = read("", &[], &[(key, with_unit)]).unwrap();
+        assert_eq!(expected.warnings, [""; 0]);
+        let quote = if number.contains('/') { "\"" } else { "" };
+        for config in [
+            read(&format!("{key} = {quote}{number}{quote}"), &[], &[]).unwrap(),
+            read("", &[(&format!("POP_{}", key.to_uppercase()), number)], &[]).unwrap(),
+            read("", &[], &[(key, number)]).unwrap(),
+        ] {
+            assert_eq!(value(&config), value(&expected));
+            assert!(
+                matches!(&config.warnings[..], [one] if one.contains("has no unit and is read as")),
+                "{key}"
+            );
+        }
+    }
+    for (key, number) in
+        [("capacity", "1048575"), ("monthly_cap", "500"), ("max_memory", "512"), ("price", "1")]
+    {
+        let error = read("", &[], &[(key, number)]).unwrap_err().to_string();
+        assert!(error.contains("has no unit: did you mean"), "{error}");
+    }
+}
+
+#[test]
+fn a_number_is_written_with_its_unit_into_a_file_in_any_encoding() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("config.toml");
+    let old =
+        "\u{feff}# für mich\r\u{a0}capacity\u{a0}= \"1GiB\"\r".encode_utf16().flat_map(u16::to_le_bytes);
+    std::fs::write(&path, old.collect::<Vec<_>>()).unwrap();
+    assert_eq!(Config::load(dir.path(), &[]).unwrap().capacity, ByteCount::GIB);
+    set_in_file(&path, "capacity", "1000000000").unwrap();
+    assert_eq!(std::fs::read_to_string(&path).unwrap(), "# für mich\n capacity = \"1000000000B\"\n");
+}
+
+#[test]
+fn syntax_errors_name_the_line_without_quoting_it() {
+    for (line, advice) in [
+        ("chain = https://node.example/s3cret", "key = \"value\""),
+        ("chain: s3cret", "key = \"value\""),
+        ("chain = “https://node.example/s3cret”", "typographic quotes"),
+        ("relay = \"s3cret\"", "duplicate"),
+    ] {
+        let error = read(&format!("relay = \"on\"\n\n{line}\n"), &[], &[]).unwrap_err().to_string();
+        assert!(error.contains("config.toml: line 3: ") && error.contains(advice), "{error}");
+        assert!(!error.contains("s3cret"), "{error}");
+    }
+}
+
+#[test]
+fn settings_and_variables_without_effect_cause_a_warning() {
+    let file = "upload_quota = \"1GiB\"\ngateway_rate = 0\nlimit_hours = \"8-18\"";
+    let environment = [("POP_CAPASITY", "1GiB"), ("pop_price", "0"), ("POP_REPO", "a"), ("POP_PORT", "1")];
+    let config = read(file, &environment, &[]).unwrap();
+    let idle = [
+        "limit_hours (file) has no effect without up_limit or down_limit",
+        "upload_quota (file) has no effect without gateway_listen",
+    ];
+    assert_eq!(config.idle_settings(), idle);
+    let misspelt = [
+        "the variable \"POP_CAPASITY\" has no effect; did you mean POP_CAPACITY?",
+        "the variable \"pop_price\" has no effect; did you mean POP_PRICE?",
+    ];
+    assert_eq!(config.warnings, misspelt);
 }

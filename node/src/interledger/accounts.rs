@@ -12,7 +12,7 @@ use pop_links::SystemClock;
 use pop_net::PeerId;
 use pop_rpc::AccountRelation;
 use pop_settlement::{SettlementError, WithdrawalError, request_withdrawal};
-use pop_units::AssetAmount;
+use pop_units::{AssetAmount, Currency};
 
 use super::account_settings::{AccountSettings, LinkSettings, is_peer};
 use super::rates::{MAX_RATES, read_rates};
@@ -59,6 +59,9 @@ pub(crate) enum AccountError {
     /// The account already has another unit.
     #[error("the unit of account {0} is {1}, which cannot change")]
     Unit(AccountId, Unit),
+    /// The currency of a new account looks like a typing mistake.
+    #[error("unknown currency {0}: did you mean {1}?")]
+    Currency(Currency, &'static str),
     /// There are too many exchange rates.
     #[error("there can be at most {MAX_RATES} exchange rates")]
     TooManyRates,
@@ -377,6 +380,11 @@ fn write_account(
     };
     if let Some(old) = old.as_ref().filter(|old| Unit::of(&old.terms) != *unit) {
         return Err(AccountError::Unit(id.clone(), Unit::of(&old.terms)));
+    }
+    if let (None, Some(currency)) = (&old, &unit.currency)
+        && let Some(meant) = currency.likely_meaning()
+    {
+        return Err(AccountError::Currency(currency.clone(), meant));
     }
     let known = ledger.read::<i64>(&row_key(OPENING, id))?.unwrap_or_default();
     let opening = opening.filter(|opening| *opening != known);

@@ -6,18 +6,19 @@ use clap::Args;
 use pop_node::backup::{RestoreError, RestoredRepo, restore_repo};
 use pop_node::config::{self, Config, SETTINGS};
 use pop_rpc::{BackupContentParams, BackupParams, ContentBackup, Error, ErrorCode};
+use pop_text::Passphrase;
 use serde::Serialize;
 
 use crate::cli::Context;
 use crate::client::{connect, finish};
 use crate::config::write_error;
+use crate::input::{read_passphrase, read_text};
 use crate::output::fields;
 use crate::paths::command_for;
-use crate::wallet::{read_text, write_private_file};
+use crate::wallet::write_private_file;
 
 /// Maximum size of a backup. The node never creates a larger one.
 const MAX_BACKUP: u64 = 128 << 20;
-const MAX_PASSPHRASE: u64 = 64 << 10;
 /// Maximum number of roots that are listed as text. `--json` lists all.
 const MAX_LISTED: usize = 20;
 
@@ -36,17 +37,6 @@ pub(crate) struct BackupArgs {
 }
 
 impl BackupArgs {
-    /// Reads the passphrase from its file. Fails if the file contains none.
-    async fn read_passphrase(&self) -> Result<String, Error> {
-        let text = read_text(&self.passphrase_file, MAX_PASSPHRASE).await?;
-        let passphrase = text.trim_end_matches(['\r', '\n']);
-        if passphrase.is_empty() {
-            let message = format!("{} contains no passphrase", self.passphrase_file.display());
-            return Err(Error::new(ErrorCode::Usage, message).with_hint("write one into the file"));
-        }
-        Ok(passphrase.to_owned())
-    }
-
     /// Returns the URL to which content is backed up. A path becomes absolute, because the node has a different working
     /// directory.
     fn content_url(&self) -> Result<Option<String>, Error> {
@@ -70,7 +60,8 @@ pub(crate) async fn run_backup(args: BackupArgs, context: &Context) -> Result<()
         #[serde(skip_serializing_if = "Option::is_none")]
         content: Option<ContentBackup>,
     }
-    let passphrase = args.read_passphrase().await?;
+    let passphrase =
+        read_passphrase(&args.passphrase_file, Passphrase::MAX_NEW_FILE).await?.text().to_owned();
     let client = connect(&context.repo).await?;
     let content = match args.content_url()? {
         Some(url) => {
@@ -107,14 +98,16 @@ pub(crate) async fn run_backup(args: BackupArgs, context: &Context) -> Result<()
 
 /// Runs `pop restore`.
 pub(crate) async fn run_restore(args: BackupArgs, context: &Context) -> Result<(), Error> {
-    let passphrase = args.read_passphrase().await?;
+    let passphrase = read_passphrase(&args.passphrase_file, Passphrase::MAX_FILE).await?;
     let backup = read_text(&args.file, MAX_BACKUP).await?;
     let content = args.content_url()?;
     if let Some(url) = &content {
         check_url(url)?;
     }
     let repo = context.repo.clone();
-    let restored = tokio::task::spawn_blocking(move || restore_repo(&repo, &backup, &passphrase)).await;
+    let is_wrong = |error: &RestoreError| matches!(error, RestoreError::Encryption(_));
+    let restore = move || passphrase.unlock(|passphrase| restore_repo(&repo, &backup, passphrase), is_wrong);
+    let restored = tokio::task::spawn_blocking(restore).await;
     let restored = restored
         .map_err(|error| Error::of(ErrorCode::Internal, &error))?
         .map_err(|error| restore_error(&error, &args.file))?;

@@ -11,7 +11,7 @@ use pop_rpc::{Error, ErrorCode};
 use crate::output::Output;
 use crate::{
     accounts, backup, chain, cluster, config, connector, content, demo, doctor, errors, init, output, paths,
-    pay, peers, reconcile, restart, service, sim, start, transfers, update, wallet, webhook,
+    pay, peers, reconcile, restart, service, sim, start, transfers, unit_flags, update, wallet, webhook,
 };
 
 /// The help heading of the global options.
@@ -122,11 +122,11 @@ pub(crate) struct Context {
 
 /// Parses the arguments, runs the command, prints its error and returns the exit code.
 pub(crate) fn run() -> ExitCode {
-    let parsed = Cli::command().try_get_matches().and_then(|matches| {
+    let parsed = unit_flags::allow_missing_units(Cli::command()).try_get_matches().and_then(|matches| {
         let has_repo_flag = matches.value_source("repo") == Some(ValueSource::CommandLine);
-        Ok((Cli::from_arg_matches(&matches)?, has_repo_flag))
+        Ok((Cli::from_arg_matches(&matches)?, has_repo_flag, unit_flags::warnings(&matches)))
     });
-    let (cli, has_repo_flag) = match parsed {
+    let (cli, has_repo_flag, warnings) = match parsed {
         Ok(parsed) => parsed,
         // Parsing has failed, so look for the flag in the raw arguments.
         Err(error) => {
@@ -134,6 +134,7 @@ pub(crate) fn run() -> ExitCode {
         }
     };
     let output = Output { json: cli.json, quiet: cli.quiet };
+    warnings.iter().for_each(|warning| config::print_warning(warning, output));
     let result = match &cli.command {
         Command::Start(args) | Command::Relay(args) if has_repo_flag && args.is_temporary() => {
             Err(Error::new(ErrorCode::Usage, "--temp-repo and --repo cannot be used together")

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use pop_node::config::{self, Config, ConfigError, WriteError};
+use pop_node::config::{self, Config, ConfigError, LogLevel, SETTINGS, WriteError};
 use pop_rpc::{EffectiveConfig, Error, ErrorCode};
 use serde_json::{Value, json};
 
 use crate::cli::Context;
-use crate::output::table;
+use crate::output::{self, Output, table};
 use crate::start;
 
 /// The subcommands of `pop config`.
@@ -66,7 +66,13 @@ pub(crate) fn run(command: ConfigCommand, context: &Context) -> Result<(), Error
             }
         }
         ConfigCommand::Check => {
-            let config = load(context)?;
+            let mut config = load(context)?;
+            // The checks log the lines that have no effect or are ambiguous.
+            config.log_level = if context.output.quiet { LogLevel::Error } else { LogLevel::Warn };
+            if context.output.json {
+                config.log_format = config::LogFormat::Json;
+            }
+            pop_node::log::start(&config);
             pop_node::daemon::check(&context.repo, &config).map_err(|error| start::daemon_error(&error))?;
             let path = context.repo.join("config.toml");
             context.output.show(&json!({ "ok": true, "file": path.to_string_lossy() }), |_| {
@@ -75,6 +81,10 @@ pub(crate) fn run(command: ConfigCommand, context: &Context) -> Result<(), Error
         }
         ConfigCommand::Set { key, value } => {
             config::set_in_file(&config_path(context)?, &key, &value).map_err(|error| write_error(&error))?;
+            let setting = SETTINGS.iter().find(|setting| setting.key == key.replace('-', "_"));
+            if let Some(warning) = setting.and_then(|setting| setting.warning(&value)) {
+                print_warning(&warning, context.output);
+            }
             show_value(&key, &value, context);
         }
         ConfigCommand::Add { key, value } => {
@@ -89,6 +99,13 @@ pub(crate) fn run(command: ConfigCommand, context: &Context) -> Result<(), Error
         }
     }
     Ok(())
+}
+
+/// Prints on stderr how a doubtful input was read. With `--json`, it is a JSON line, like the progress.
+pub(crate) fn print_warning(warning: &str, output: Output) {
+    let line =
+        if output.json { json!({ "warning": warning }).to_string() } else { format!("warning: {warning}") };
+    output::print_note(&line);
 }
 
 /// Removes all settings except `key`, in which dashes count as underscores.

@@ -17,7 +17,7 @@ use crate::cli::Context;
 use crate::config::config_error;
 use crate::output::fields;
 use crate::paths::command_for;
-use crate::{blocking, start, wallet};
+use crate::{blocking, input, start};
 
 /// A question that `pop init` asks about a setting.
 struct SettingQuestion {
@@ -190,7 +190,7 @@ async fn ask_settings() -> Result<(Vec<(&'static str, String)>, Option<String>),
         Ok((settings, file))
     });
     let (settings, file) = answers.await.map_err(|error| Error::of(ErrorCode::Internal, &error))?;
-    let key = if file.is_empty() { None } else { Some(wallet::read_key(Path::new(&file)).await?) };
+    let key = if file.is_empty() { None } else { Some(input::read_key(Path::new(&file)).await?) };
     Ok((settings, key))
 }
 

@@ -11,18 +11,17 @@ use pop_rpc::{
     AddressParams, Client, Error, ErrorCode, NoParams, Payment, WalletCheckParams, WalletImportParams,
     WalletNewParams, WalletPassphraseParams, WalletPayParams, WalletRmParams,
 };
+use pop_text::Passphrase;
 use pop_units::AttoFil;
 use serde::Serialize;
 
 use crate::cli::Context;
 use crate::currency::{exchange_rate, format_amount};
+use crate::input::{read_key, read_passphrase};
 use crate::output::{Output, table};
 use crate::paths::to_absolute;
 use crate::play_money::print_play_money_note;
-use crate::{blocking, client, errors};
-
-/// More than the longest text of a key, in bytes.
-const MAX_TEXT: u64 = 4096;
+use crate::{client, errors};
 
 /// The subcommands of `pop wallet`.
 #[derive(Debug, Subcommand)]
@@ -165,7 +164,7 @@ fn paid_text(paid: &Payment) -> String {
 
 /// Changes the passphrase of all keys to the one in `file`.
 async fn change_passphrase(client: &Client, file: &Path, output: Output) -> Result<(), Error> {
-    let passphrase = read_text(file, MAX_TEXT).await?.trim_end_matches(['\r', '\n']).to_owned();
+    let passphrase = read_passphrase(file, Passphrase::MAX_NEW_FILE).await?.text().to_owned();
     let change = client.wallet_passphrase(WalletPassphraseParams { passphrase }).await?;
     output.show(&change, |change| {
         let skipped = change.skipped.iter().map(|address| format!("{address} keeps another passphrase\n"));
@@ -177,27 +176,6 @@ async fn change_passphrase(client: &Client, file: &Path, output: Output) -> Resu
         )
     });
     Ok(())
-}
-
-/// Reads a key from a file, or from stdin for `-`.
-pub(crate) async fn read_key(file: &Path) -> Result<String, Error> {
-    Ok(read_text(file, MAX_TEXT).await?.trim().to_owned())
-}
-
-/// Reads at most `max` bytes of text from a file, or from stdin for `-`.
-pub(crate) async fn read_text(file: &Path, max: u64) -> Result<String, Error> {
-    let from = file.to_owned();
-    let read = move || {
-        use std::io::Read;
-        let mut text = String::new();
-        if from == Path::new("-") {
-            std::io::stdin().lock().take(max).read_to_string(&mut text)?;
-        } else {
-            std::fs::File::open(&from)?.take(max).read_to_string(&mut text)?;
-        }
-        Ok(text)
-    };
-    blocking::run_blocking(read).await.map_err(|error| errors::file_error(file, &error))
 }
 
 /// Prints a secret key, or writes it to a new file.

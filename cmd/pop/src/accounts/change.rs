@@ -1,23 +1,21 @@
 //! `accounts add`, `import`, `rate`, `remove` and `withdraw`.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use pop_rpc::{
     AccountNameParams, AccountParams, AccountRelation, AccountsChange, AddAccountsParams, Client, Error,
-    ErrorCode, ExchangeRateEntry, ExchangeRateParams, RequestedWithdrawal,
+    ExchangeRateEntry, ExchangeRateParams, RequestedWithdrawal,
 };
-use pop_units::{AssetAmount, ExchangeRate, HumanDuration};
+use pop_units::{AssetAmount, Currency, ExchangeRate, HumanDuration};
 
 use super::accounts_table;
 use super::import::{self, ImportAccountsArgs};
 use crate::cli::Context;
-use crate::output::table;
-use crate::wallet::read_text;
-
-/// Maximum size of a file with a token.
-const MAX_TOKEN: u64 = 4 << 10;
+use crate::input::read_token;
+use crate::output::{print_note, table};
 
 /// The subcommands of `pop accounts`, which change the accounts.
 #[derive(Debug, Subcommand)]
@@ -102,11 +100,7 @@ impl From<RelationArg> for AccountRelation {
 /// Runs a subcommand of `pop accounts`.
 pub(super) async fn run(command: ChangeCommand, client: &Client, context: &Context) -> Result<(), Error> {
     match command {
-        ChangeCommand::Add(args) => {
-            let accounts = vec![args.into_params().await?];
-            let change = client.accounts_add(AddAccountsParams { accounts }).await?;
-            context.output.show(&change, change_text);
-        }
+        ChangeCommand::Add(args) => add_accounts(vec![args.into_params().await?], client, context).await?,
         ChangeCommand::Import(args) => import::run(args, client, context).await?,
         ChangeCommand::Remove { name } => {
             let account = client.accounts_remove(AccountNameParams { name }).await?;
@@ -169,20 +163,32 @@ impl AddArgs {
     }
 }
 
-/// Reads a secret token from a file, without the line break at its end.
-pub(super) async fn read_token(file: &Path) -> Result<String, Error> {
-    let text = read_text(file, MAX_TOKEN).await?;
-    let token = text.trim();
-    if token.is_empty() {
-        let message = format!("{} contains no token", file.display());
-        return Err(Error::new(ErrorCode::Usage, message)
-            .with_hint("write one into the file, for example with `openssl rand -hex 32`"));
+/// Opens or changes accounts, and prints the result. Names the currency of new accounts that are not in FIL.
+pub(super) async fn add_accounts(
+    accounts: Vec<AccountParams>,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Error> {
+    let change = client.accounts_add(AddAccountsParams { accounts: accounts.clone() }).await?;
+    context.output.show(&change, change_text);
+    let opened = accounts.iter().filter(|account| change.opened.contains(&account.name));
+    let currencies: BTreeSet<&str> = opened.filter_map(currency_of).map(Currency::as_str).collect();
+    if !currencies.is_empty() && !context.output.json && !context.output.quiet {
+        let currencies = currencies.into_iter().collect::<Vec<_>>().join(", ");
+        print_note(&format!(
+            "accounts in {currencies} keep their currency, and need an exchange rate from `accounts rate`"
+        ));
     }
-    Ok(token.to_owned())
+    Ok(())
+}
+
+/// Returns the currency of an account, or `None` for FIL.
+pub(super) fn currency_of(account: &AccountParams) -> Option<&Currency> {
+    account.receivable.currency.as_ref().or(account.payable.currency.as_ref())
 }
 
 /// Describes which accounts were added, changed or removed.
-pub(super) fn change_text(change: &AccountsChange) -> String {
+fn change_text(change: &AccountsChange) -> String {
     let lines = [("opened", &change.opened), ("changed", &change.changed), ("unchanged", &change.unchanged)];
     let lines = lines.iter().filter(|(_, names)| !names.is_empty());
     lines.map(|(what, names)| format!("{what}: {}", names.join(", "))).collect::<Vec<_>>().join("\n")

@@ -8,9 +8,10 @@ use pop_units::ExchangeRate;
 use serde::Serialize;
 
 use crate::currency::{exchange_rate, format_amount};
+use crate::input::read_text;
 use crate::output::{Output, fields, table};
 use crate::play_money::print_play_money_note;
-use crate::wallet::{read_text, write_private_file};
+use crate::wallet::write_private_file;
 
 /// Maximum size of a file with receipts. The node never creates a larger one.
 const MAX_RECEIPTS: u64 = 128 << 20;

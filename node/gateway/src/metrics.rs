@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode, header};
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
+use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -43,6 +45,29 @@ struct Metrics {
 
 /// The label values of status classes. `other` stands for any status outside the classes that HTTP defines.
 const STATUS_CLASSES: [&str; 6] = ["other", "1xx", "2xx", "3xx", "4xx", "5xx"];
+
+/// Label values of the first release, each with its present name. Alerts and dashboards of users still read them.
+type Aliases = &'static [(&'static str, &'static str)];
+
+const REFUSED: Aliases = &[
+    ("connections", "connections"),
+    ("address_connections", "address_connections"),
+    ("requests", "requests"),
+    ("address_requests", "address_requests"),
+    ("rate", "rate"),
+    ("head", "head"),
+];
+const CUT: Aliases = &[
+    ("idle", "idle"),
+    ("head", "head"),
+    ("stalled", "stalled"),
+    ("whole", "timeout"),
+    ("body", "content"),
+    ("gone", "disconnected"),
+    ("stopped", "shutdown"),
+];
+const FETCHES: Aliases = &[("priced", "too_expensive"), ("refused", "rejected")];
+const UPLOADS: Aliases = &[("kept", "stored"), ("refused", "failed")];
 
 /// Defines an enum whose variants are the values of a label.
 macro_rules! labels {
@@ -166,27 +191,24 @@ impl GatewayMetrics {
             STATUS_CLASSES
                 .map(|class| requests.get_or_create(&[("format", kind.label()), ("status", class)]).clone())
         });
-        let rejected = register(
-            to,
-            ("rejected", "Connections and requests that were rejected"),
-            "reason",
-            RejectReason::ALL.map(RejectReason::label),
+        let rejected = LabelledCounters::new("reason", RejectReason::ALL.map(RejectReason::label));
+        let aborted = LabelledCounters::new("reason", AbortReason::ALL.map(AbortReason::label));
+        let caches = LabelledCounters::new("result", ["hit", "miss"]);
+        let fetches = LabelledCounters::new("result", FetchOutcome::ALL.map(FetchOutcome::label));
+        let uploads = LabelledCounters::new("result", ["stored", "failed"]);
+        to.register(
+            "refused",
+            "Deprecated: use pop_gateway_rejected_total",
+            rejected.renamed("cause", REFUSED),
         );
-        let aborted = register(
-            to,
-            ("aborted", "Connections and responses that were aborted"),
-            "reason",
-            AbortReason::ALL.map(AbortReason::label),
-        );
-        let caches =
-            register(to, ("cache", "Responses by whether the content was local"), "result", ["hit", "miss"]);
-        let fetches = register(
-            to,
-            ("fetches", "Retrievals from other nodes"),
-            "result",
-            FetchOutcome::ALL.map(FetchOutcome::label),
-        );
-        let uploads = register(to, ("uploads", "Uploads that ended"), "result", ["stored", "failed"]);
+        to.register("cut", "Deprecated: use pop_gateway_aborted_total", aborted.renamed("why", CUT));
+        let rejected = rejected.register(to, "rejected", "Connections and requests that were rejected");
+        let aborted = aborted.register(to, "aborted", "Connections and responses that were aborted");
+        let caches = caches.register(to, "cache", "Responses by whether the content was local");
+        let help = "Retrievals from other nodes; priced and refused are deprecated copies of too_expensive and rejected";
+        let fetches = fetches.with_aliases(FETCHES).register(to, "fetches", help);
+        let help = "Uploads that ended; kept and refused are deprecated copies of stored and failed";
+        let uploads = uploads.with_aliases(UPLOADS).register(to, "uploads", help);
         let metrics = Metrics {
             requests,
             rejected,
@@ -312,21 +334,90 @@ impl GatewayMetrics {
     }
 }
 
-/// Registers a metric with one counter for each value of a label.
-fn register<const N: usize>(
-    registry: &mut Registry,
-    (name, help): (&str, &str),
+/// A metric with a counter for each value of a label. Several values can share a counter.
+#[derive(Debug)]
+struct LabelledCounters {
     label: &'static str,
-    values: [&'static str; N],
-) -> [Counter; N] {
-    let members = Family::<[(&str, &str); 1], Counter>::default();
-    registry.register(name, help, members.clone());
-    values.map(|value| members.get_or_create(&[(label, value)]).clone())
+    counters: Vec<(&'static str, Counter)>,
+}
+
+impl LabelledCounters {
+    fn new<const N: usize>(label: &'static str, values: [&'static str; N]) -> Self {
+        Self { label, counters: values.map(|value| (value, Counter::default())).into() }
+    }
+
+    /// Returns a metric that shows the same counters under their deprecated label and values.
+    fn renamed(&self, label: &'static str, aliases: Aliases) -> Self {
+        let counter = |value| self.counters.iter().find(|(own, _)| *own == value).map(|(_, it)| it.clone());
+        let counters = aliases.iter().filter_map(|(alias, value)| Some((*alias, counter(*value)?)));
+        Self { label, counters: counters.collect() }
+    }
+
+    /// Also shows counters under their deprecated values.
+    fn with_aliases(mut self, aliases: Aliases) -> Self {
+        self.counters.extend(self.renamed(self.label, aliases).counters);
+        self
+    }
+
+    /// Adds the metric to a registry, and returns its first `N` counters.
+    fn register<const N: usize>(self, registry: &mut Registry, name: &str, help: &str) -> [Counter; N] {
+        let counters = std::array::from_fn(|at| self.counters[at].1.clone());
+        registry.register(name, help, self);
+        counters
+    }
+}
+
+impl EncodeMetric for LabelledCounters {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> std::fmt::Result {
+        let mut counters = self.counters.iter();
+        counters
+            .try_for_each(|(value, counter)| counter.encode(encoder.encode_family(&[(self.label, *value)])?))
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Counter
+    }
 }
 
 /// Increments the counter at an index.
 fn increment(counters: &[Counter], at: usize) {
     if let Some(counter) = counters.get(at) {
         counter.inc();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deprecated_series_have_the_values_of_their_replacements() {
+        let metrics = GatewayMetrics::new();
+        // Each counter gets a value of its own.
+        for (times, reason) in (1..).zip(RejectReason::ALL) {
+            (0..times).for_each(|_| metrics.count_rejected(reason));
+        }
+        for (times, reason) in (1..).zip(AbortReason::ALL) {
+            (0..times).for_each(|_| metrics.count_aborted(reason));
+        }
+        for (times, outcome) in (1..).zip(FetchOutcome::ALL) {
+            (0..times).for_each(|_| metrics.count_fetch(outcome));
+        }
+        [Some(1), None, None].into_iter().for_each(|stored| metrics.count_upload(stored));
+        let mut text = String::new();
+        metrics.write_metrics(&mut text).unwrap();
+        for (name, first, values) in [
+            ("refused_total{cause", 1, "connections address_connections requests address_requests rate head"),
+            ("cut_total{why", 1, "idle head stalled whole body gone stopped"),
+            ("fetches_total{result", 4, "priced refused"),
+            ("fetches_total{result", 4, "too_expensive rejected"),
+            ("uploads_total{result", 1, "kept refused"),
+            ("uploads_total{result", 1, "stored failed"),
+        ] {
+            for (count, value) in (first..).zip(values.split(' ')) {
+                let line = format!("pop_gateway_{name}=\"{value}\"}} {count}\n");
+                assert!(text.contains(&line), "{line} in {text}");
+            }
+        }
     }
 }

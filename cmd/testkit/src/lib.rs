@@ -1,9 +1,10 @@
 //! Code shared by tests and drivers: `pop` daemons on loopback, an HTTP client and server, a PostgreSQL server, signed
-//! releases, and reproducible random bytes.
+//! releases, fixtures, and reproducible random bytes.
 //!
 //! It depends on no other crate of the workspace, so tests of every layer can use it.
 
 mod command;
+pub mod fixtures;
 pub mod http;
 mod http_server;
 pub mod json;
@@ -12,6 +13,7 @@ mod netlab;
 mod node;
 mod postgres;
 pub mod release;
+pub mod vectors;
 
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -98,6 +98,7 @@ fn check_sources(checkout: &Checkout, packages: &[Package]) -> Result<Vec<Findin
     let mut findings = Vec::new();
     for (path, text) in &sources {
         findings.extend(source::check_names(path, text));
+        findings.extend(source::check_vector_tests(path, text));
         if source::is_test_file(path) || is_below(path, &tests) {
             continue;
         }

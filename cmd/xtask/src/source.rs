@@ -68,6 +68,19 @@ pub(crate) fn test_modules(path: &str, text: &str) -> Vec<String> {
         .collect()
 }
 
+/// Checks that each test that needs `POP_VECTORS` has a name by which `.ci/run` finds it.
+pub(crate) fn check_vector_tests(path: &str, text: &str) -> Vec<Finding> {
+    let lines: Vec<&str> = text.lines().map(str::trim).collect();
+    let is_unnamed = |pair: &[&str]| {
+        pair[0].starts_with("#[ignore") && pair[0].contains("POP_VECTORS") && !pair[1].contains("fn vectors_")
+    };
+    let finding = |(number, _)| {
+        let fix = "begin its name with `vectors_`";
+        Finding::error(format!("{path}:{number}"), "vectors", "the checks never run this test", fix)
+    };
+    (2..).zip(lines.windows(2)).filter(|(_, pair)| is_unnamed(pair)).map(finding).collect()
+}
+
 /// Returns whether a line is neither empty nor a comment.
 fn is_code(line: &str) -> bool {
     let line = line.trim();
@@ -208,6 +221,14 @@ mod tests {
 
     fn code(lines: usize) -> String {
         "let x = 1;\n".repeat(lines)
+    }
+
+    #[test]
+    fn tests_that_need_vectors_have_their_prefix() {
+        let findings = |name| {
+            check_vector_tests("a.rs", &format!("#[ignore = \"needs POP_VECTORS\"]\nfn {name}() {{}}"))
+        };
+        assert_eq!((findings("vectors_pass").len(), findings("fixtures_pass").len()), (0, 1));
     }
 
     #[test]

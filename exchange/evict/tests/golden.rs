@@ -1,4 +1,4 @@
-//! Replays recorded requests and checks the exact hit counts.
+//! Replays generated and recorded requests and checks the exact hit counts.
 
 use std::io::Read;
 
@@ -6,8 +6,9 @@ use pop_evict::{Aged, Policy, RefId};
 use pop_units::ByteCount;
 
 fn unpack(name: &str) -> Vec<u8> {
-    let path = format!("{}/../../testdata/eviction/{name}.trace.xz", env!("CARGO_MANIFEST_DIR"));
-    let file = std::fs::File::open(path).expect("the trace is in testdata");
+    let path =
+        pop_testkit::vectors::path(&format!("eviction-traces/{name}.trace.xz")).expect("the trace exists");
+    let file = std::fs::File::open(path).expect("the trace can be read");
     let mut bytes = Vec::new();
     lzma_rust2::XzReader::new(std::io::BufReader::new(file), false)
         .read_to_end(&mut bytes)
@@ -40,7 +41,19 @@ fn replay(trace: &[(RefId, u64)], capacity: u64) -> (u64, u64) {
 }
 
 #[test]
-fn hit_count_for_requests_of_unit_size_is_unchanged() {
+fn generated_requests_have_the_same_hit_count_and_hit_bytes() {
+    // Few keys are requested often, and many once.
+    let request = |random: &[u8]| {
+        let key = u16::from_be_bytes([random[0], random[1]]) >> (random[2] % 12);
+        (RefId::new(&key.to_be_bytes()), 1 + u64::from(key % 97) * 100)
+    };
+    let trace: Vec<_> = pop_testkit::random_bytes(3 * 50_000, 1).chunks(3).map(request).collect();
+    assert_eq!([replay(&trace, 500_000), replay(&trace, 5_000_000)], [(0, 0), (0, 0)]);
+}
+
+#[test]
+#[ignore = "needs POP_VECTORS"]
+fn vectors_of_requests_of_unit_size_have_the_same_hit_count() {
     let trace = web07();
     assert_eq!(trace.len(), 76_118);
     assert_eq!(replay(&trace, 204).0, 34_153);
@@ -48,7 +61,8 @@ fn hit_count_for_requests_of_unit_size_is_unchanged() {
 }
 
 #[test]
-fn hit_count_and_hit_bytes_for_sized_requests_are_unchanged() {
+#[ignore = "needs POP_VECTORS"]
+fn vectors_of_sized_requests_have_the_same_hit_count_and_hit_bytes() {
     let trace = adapt();
     assert_eq!(trace.iter().map(|(_, size)| size).sum::<u64>(), 485_457_552);
     assert_eq!(replay(&trace, 3_042_135), (17_434, 131_583_169));

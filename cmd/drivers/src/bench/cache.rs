@@ -51,7 +51,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--dir", "--part", "--only"], &["--json"])?;
     let part: u64 = flags.parse_value("--part", "20")?;
     let dir: PathBuf = flags.parse_value("--dir", "/dev/shm")?;
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testdata/eviction");
+    let folder = pop_testkit::vectors::path("eviction-traces")?;
     let traces = [
         (RequestTrace::load_cdn_trace(&folder)?, 1),
         (RequestTrace::load_web_trace(&folder, &SizeModel::Lognormal { salt: 0 })?, 64),

@@ -1,4 +1,4 @@
-//! Recorded requests from `testdata/eviction`, with generated sizes if the recording has none.
+//! Recorded requests from `POP_VECTORS`, with generated sizes if the recording has none.
 //!
 //! A generated size depends only on the key, and is computed with integers, so results are the same on all machines.
 
@@ -38,7 +38,7 @@ impl RequestTrace {
     /// Loads all recorded traces: one from a CDN, and one of web requests, with generated sizes and with equal sizes.
     /// `salt` selects the generated sizes.
     pub(super) fn load_all(salt: u64) -> Result<[Self; 3]> {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testdata/eviction");
+        let folder = pop_testkit::vectors::path("eviction-traces")?;
         Ok([
             Self::load_cdn_trace(&folder)?,
             Self::load_web_trace(&folder, &SizeModel::Lognormal { salt })?,

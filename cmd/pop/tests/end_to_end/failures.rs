@@ -103,7 +103,7 @@ fn error_for_a_used_port_names_the_address() {
 #[test]
 fn damaged_cars_are_refused_and_leave_no_content() {
     let pop = Node::start(&[]).unwrap();
-    let whole = testdata("car/simple-unixfs.car");
+    let whole = testdata("cars/mixed-files.car");
     let bytes = fs::read(&whole).unwrap();
     let broken = pop.file("broken.car");
     let mut flipped = bytes.clone();
@@ -116,8 +116,9 @@ fn damaged_cars_are_refused_and_leave_no_content() {
         assert!(message.contains(words), "{message}");
         assert_eq!(pop.call(&["list"]).unwrap().as_array().unwrap().len(), 0);
     }
-    let too_large = testdata("car/badsectionlength.car");
-    assert!(pop.call(&["import", &too_large]).unwrap_err().assert_code(7).contains("section at byte 18"));
+    // The header has 59 bytes. The length of the first section follows.
+    fs::write(&broken, [&bytes[..59], &[0xff, 0xff, 0xff, 0x7f], &bytes[60..]].concat()).unwrap();
+    assert!(pop.call(&["import", "broken.car"]).unwrap_err().assert_code(7).contains("section at byte 59"));
 
     let imported = pop.call(&["import", &whole]).unwrap();
     let root = imported["roots"][0].as_str().unwrap();

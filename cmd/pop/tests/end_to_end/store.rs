@@ -15,7 +15,7 @@ fn list(pop: &Node) -> Vec<Value> {
 #[test]
 fn partial_cars_are_reported_on_import_and_exported_only_with_a_flag() {
     let pop = Node::start(&[]).unwrap();
-    let archive = testdata("car/simple-unixfs-missing-blocks.car");
+    let archive = testdata("cars/mixed-files-partial.car");
     let refused = pop.call(&["import", &archive, "--complete"]).unwrap_err();
     let (message, hint) = (refused.assert_code(7), refused.json["error"]["hint"].to_string());
     assert!(message.contains("contains only a part of") && message.contains("the first is"), "{message}");
@@ -38,7 +38,7 @@ fn partial_cars_are_reported_on_import_and_exported_only_with_a_flag() {
     assert_eq!(exported["missing_first"], imported["missing_first"]);
 
     // Importing the complete CAR adds the missing blocks.
-    let whole = pop.call(&["import", &testdata("car/simple-unixfs.car")]).unwrap();
+    let whole = pop.call(&["import", &testdata("cars/mixed-files.car")]).unwrap();
     assert_eq!((&whole["roots"][0], &whole["missing"]), (&imported["roots"][0], &Value::from(0)));
     assert_eq!(list(&pop)[0]["complete"], true);
     pop.call(&["import", out]).unwrap();

@@ -1,11 +1,15 @@
 use std::fs::{self, File};
 
+use pop_testkit::vectors;
 use proptest::prelude::*;
 
 use super::header::CarHeader;
 use super::*;
 use crate::unixfs::tests::testdata;
 use crate::{Buf, Codec};
+
+/// The length of the data in [`version_2`].
+const DATA_LEN: u64 = 309;
 
 /// Reads an archive up to the end or the first error. Returns the number of roots and blocks, and the error.
 fn read(input: impl Read) -> (usize, usize, Option<CarError>) {
@@ -24,7 +28,19 @@ fn read(input: impl Read) -> (usize, usize, Option<CarError>) {
 }
 
 fn fixture(name: &str) -> Vec<u8> {
-    fs::read(testdata("car").join(name)).unwrap()
+    fs::read(testdata("cars").join(name)).unwrap()
+}
+
+/// Returns an archive of version 2 with three blocks, whose data is [`DATA_LEN`] bytes long and begins at byte 51.
+fn version_2() -> Vec<u8> {
+    let bytes = fixture("one-file.car");
+    assert_eq!(ByteCount::of(&bytes).get(), DATA_LEN);
+    let mut car = CarReader::new(&bytes[..]).unwrap();
+    let mut writer = CarWriter::with_index(std::io::Cursor::new(Vec::new()), car.roots()).unwrap();
+    while let Some(block) = car.next_block().unwrap() {
+        writer.write(&block).unwrap();
+    }
+    writer.finish().unwrap().into_inner()
 }
 
 fn header(roots: Option<Vec<Cid>>, version: u64) -> Vec<u8> {
@@ -42,7 +58,8 @@ fn archive(sections: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn fixtures_have_the_expected_blocks_or_errors() {
+#[ignore = "needs POP_VECTORS"]
+fn vectors_archives_of_go_car_have_the_expected_blocks_or_errors() {
     let table = [
         ("badheaderlength.car", 0, 0, "invalid archive header at byte 0: impossible length"),
         (
@@ -61,12 +78,16 @@ fn fixtures_have_the_expected_blocks_or_errors() {
         ("simple-unixfs.car", 1, 22, ""),
         ("wikipedia-cryptographic-hash-function.car", 1, 5, ""),
     ];
+    let folder = vectors::path("car").unwrap();
     for (name, roots, blocks, message) in table {
-        let (found_roots, found_blocks, error) = read(File::open(testdata("car").join(name)).unwrap());
+        let (found_roots, found_blocks, error) = read(File::open(folder.join(name)).unwrap());
         assert_eq!((found_roots, found_blocks), (roots, blocks), "{name}");
         assert_eq!(error.map(|error| error.to_string()).unwrap_or_default(), message, "{name}");
     }
-    let cars = fs::read_dir(testdata("car")).unwrap().map(|entry| entry.unwrap().path());
+    let padded = File::open(folder.join("sample-v1-with-zero-len-section.car")).unwrap();
+    let mut padded = CarReader::new(padded).unwrap().allow_null_padding();
+    assert_eq!(std::iter::from_fn(|| padded.next_block().unwrap()).count(), 1049);
+    let cars = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     assert_eq!(cars.filter(|path| path.extension().is_some_and(|e| e == "car")).count(), table.len());
 }
 
@@ -132,7 +153,7 @@ fn read_batches(bytes: &[u8]) -> (Vec<Block>, Option<String>) {
 
 #[test]
 fn batch_reads_return_the_same_blocks_and_errors_as_single_reads() {
-    let whole = fixture("simple-unixfs.car");
+    let whole = fixture("mixed-files.car");
     let mut car = CarReader::new(&whole[..]).unwrap();
     let blocks: Vec<_> = std::iter::from_fn(|| car.next_block().unwrap()).collect();
     assert_eq!(read_batches(&whole), (blocks, None));
@@ -149,7 +170,7 @@ fn batch_reads_return_the_same_blocks_and_errors_as_single_reads() {
 
 #[test]
 fn archive_truncated_inside_a_section_is_rejected() {
-    let whole = fixture("simple-unixfs.car");
+    let whole = fixture("mixed-files.car");
     let mut car = CarReader::new(&whole[..]).unwrap();
     let mut boundaries = vec![car.offset()];
     while car.next_block().unwrap().is_some() {
@@ -163,7 +184,7 @@ fn archive_truncated_inside_a_section_is_rejected() {
 
 #[test]
 fn truncated_version_2_data_is_rejected() {
-    let whole = fixture("sample-unixfs-v2.car");
+    let whole = version_2();
     let end = usize::try_from(number(&whole, 27) + number(&whole, 35)).unwrap();
     assert!(read(&whole[..end]).2.is_none());
     for len in 0..end {
@@ -183,7 +204,7 @@ fn with_number(archive: &[u8], at: usize, number: u64) -> Vec<u8> {
 
 #[test]
 fn invalid_offsets_in_the_version_2_header_are_rejected() {
-    let whole = fixture("sample-unixfs-v2.car");
+    let whole = version_2();
     let size = number(&whole, 35);
     let table = [
         (27, 50, "states 50 at byte 27: the data would start inside the header"),
@@ -192,8 +213,8 @@ fn invalid_offsets_in_the_version_2_header_are_rejected() {
         (35, 0, "states 0 at byte 35: the data must contain a header"),
         (35, u64::MAX, "at byte 35: the data would end beyond 64 bits"),
         (35, 20, "invalid archive header at byte 51: longer than the data"),
-        (35, size - 1, "exceeds the data, which ends at byte 334"),
-        (35, size + 1, "states 335 at byte 43: the index would start inside the data"),
+        (35, size - 1, "exceeds the data, which ends at byte 359"),
+        (35, size + 1, "states 360 at byte 43: the index would start inside the data"),
         (43, 60, "states 60 at byte 43: the index would start inside the data"),
     ];
     for (at, value, message) in table {
@@ -207,19 +228,19 @@ fn invalid_offsets_in_the_version_2_header_are_rejected() {
     // If the stated size ends between two sections, the remaining ones are ignored as padding.
     assert_eq!(read(&with_number(&no_index, 35, 59)[..]).1, 0);
     let twice = [&whole[..51], &whole[..]].concat();
-    let twice = with_number(&with_number(&twice, 43, 0), 35, 485);
+    let twice = with_number(&with_number(&twice, 43, 0), 35, ByteCount::of(&whole).get());
     assert!(read(&twice[..]).2.unwrap().to_string().contains("inside version 2 is not version 1"));
 }
 
 #[test]
 fn characteristics_padding_and_damaged_index_are_ignored() {
-    let whole = fixture("sample-unixfs-v2.car");
-    let (data, index) = whole[51..].split_at(284);
+    let whole = version_2();
+    let (data, index) = whole[51..].split_at(ByteCount::new(DATA_LEN).as_usize());
     for (before, after) in [(0, 0), (1, 0), (13, 1500), (70_000, 3)] {
         let mut header = whole[..51].to_vec();
         header[11] = 0x80;
         header = with_number(&header, 27, 51 + before);
-        header = with_number(&header, 43, 51 + before + 284 + after);
+        header = with_number(&header, 43, 51 + before + DATA_LEN + after);
         let padding = |len: u64| vec![0xaa; usize::try_from(len).unwrap()];
         let archive = [&header[..], &padding(before), data, &padding(after), &index[..20]].concat();
         let mut car = CarReader::new(&archive[..]).unwrap();
@@ -242,8 +263,8 @@ fn null_padding_is_accepted_only_on_request_and_only_if_all_zeros() {
         assert!(car.next_block().unwrap().is_none());
         Ok::<_, CarError>(blocks)
     };
-    assert_eq!(padded(&fixture("sample-v1-with-zero-len-section.car")).unwrap(), 1049);
-    assert_eq!(padded(&fixture("sample-v1.car")).unwrap(), 1049);
+    assert_eq!(padded(&[fixture("mixed-files.car"), vec![0; 99]].concat()).unwrap(), 10);
+    assert_eq!(padded(&fixture("mixed-files.car")).unwrap(), 10);
     assert_eq!(padded(&archive(&[0])).unwrap(), 0);
     assert_eq!(padded(&archive(&vec![0; 200_000])).unwrap(), 0);
     let mut hidden = vec![0; 200_000];
@@ -341,7 +362,8 @@ proptest! {
 
     #[test]
     fn damaged_archives_never_return_different_blocks(at in any::<prop::sample::Index>(), flip in 1u8..) {
-        let mut bytes = fixture("simple-unixfs.car");
+        // Its CIDs have version 0. In others, the hash does not cover the codec.
+        let mut bytes = fixture("missing-leaf.car");
         let at = at.index(bytes.len());
         bytes[at] ^= flip;
         // The damage is detected unless it is in the roots of the header.
@@ -355,7 +377,7 @@ proptest! {
         bytes in prop::collection::vec(any::<u8>(), 1..20),
         padded in any::<bool>(),
     ) {
-        let mut archive = fixture("sample-unixfs-v2.car");
+        let mut archive = version_2();
         let end = (at + bytes.len()).min(archive.len());
         archive[at..end].copy_from_slice(&bytes[..end - at]);
         if let Ok(car) = CarReader::new(&archive[..]) {

@@ -1,6 +1,7 @@
 use std::fs;
 use std::sync::LazyLock;
 
+use pop_testkit::vectors;
 use proptest::prelude::*;
 
 use super::pb::{Link, Node, PbError};
@@ -8,28 +9,17 @@ use super::*;
 use crate::unixfs::tests::testdata;
 use crate::{Block, Buf};
 
-/// Returns all fixtures of a codec, each with the CID from its file name.
-fn fixtures(extension: &str) -> Vec<(Cid, Vec<u8>)> {
-    let mut found = Vec::new();
-    for folder in fs::read_dir(testdata("codec-fixtures")).unwrap() {
-        let folder = folder.unwrap().path();
-        if !folder.is_dir() {
-            continue;
-        }
-        for file in fs::read_dir(folder).unwrap() {
-            let file = file.unwrap().path();
-            if file.extension().is_some_and(|found| found == extension) {
-                let cid = Cid::try_from(file.file_stem().unwrap().to_str().unwrap()).unwrap();
-                found.push((cid, fs::read(&file).unwrap()));
-            }
-        }
-    }
+/// Returns the encodings of all values in a codec.
+fn fixtures(codec: Codec) -> Vec<(Cid, Vec<u8>)> {
+    let found: Vec<_> =
+        VALUES.iter().flatten().filter(|(cid, _)| cid.codec() == codec.code()).cloned().collect();
+    assert!(!found.is_empty());
     found
 }
 
 fn negative(name: &str) -> Vec<(String, Vec<u8>)> {
-    let text = fs::read_to_string(testdata("codec-fixtures/negative").join(name)).unwrap();
-    let cases: Vec<serde_json::Value> = serde_json::from_str(&text).unwrap();
+    let text = vectors::read(&format!("codec-fixtures/negative-fixtures/{name}")).unwrap();
+    let cases: Vec<serde_json::Value> = serde_json::from_slice(&text).unwrap();
     let case = |case: &serde_json::Value| {
         (case["name"].to_string(), hex::decode(case["hex"].as_str().unwrap()).unwrap())
     };
@@ -38,9 +28,7 @@ fn negative(name: &str) -> Vec<(String, Vec<u8>)> {
 
 #[test]
 fn dag_pb_fixtures_round_trip() {
-    let fixtures = fixtures("dag-pb");
-    assert_eq!(fixtures.len(), 13);
-    for (cid, bytes) in fixtures {
+    for (cid, bytes) in fixtures(Codec::DagPb) {
         assert!(Block::verify(cid, Buf::from(bytes.clone())).is_ok());
         let node = Node::decode(&bytes).unwrap();
         assert_eq!(node.encode(), bytes, "{cid}");
@@ -51,9 +39,7 @@ fn dag_pb_fixtures_round_trip() {
 #[test]
 fn dag_cbor_links_equal_those_of_serde_ipld_dagcbor() {
     use serde_ipld_dagcbor::codec::DagCborCodec;
-    let fixtures = fixtures("dag-cbor");
-    assert!(fixtures.len() > 80, "{}", fixtures.len());
-    for (cid, bytes) in fixtures {
+    for (cid, bytes) in fixtures(Codec::DagCbor) {
         assert!(Block::verify(cid, Buf::from(bytes.clone())).is_ok());
         let expected = <DagCborCodec as ipld_core::codec::Links>::links(&bytes).unwrap();
         let expected: Vec<Cid> = expected.map(|cid| Cid::try_from(cid.to_bytes()).unwrap()).collect();
@@ -73,35 +59,43 @@ fn dag_json_and_dag_cbor_fixtures_have_the_same_links() {
         assert_eq!(found[0], found[1], "{}", by_json.0);
         some += found[0].len();
     }
-    assert!(some > 100, "{some}");
+    assert!(some > 10, "{some}");
 }
 
-/// Folders with one value each. Their files are the encodings of the value, each with the CID from its file name.
-type Folders = Vec<Vec<(Cid, Vec<u8>)>>;
+/// For each value, its encodings in all codecs that can represent it, with their CIDs.
+type Encodings = Vec<Vec<(Cid, Vec<u8>)>>;
 
-static VALUES: LazyLock<Folders> = LazyLock::new(values);
+static VALUES: LazyLock<Encodings> =
+    LazyLock::new(|| if vectors::is_repeated() { published_values() } else { own_values() });
 
-/// Returns all folders. Each has one value in all codecs that can represent it.
-fn values() -> Folders {
-    let mut folders = Vec::new();
-    for folder in fs::read_dir(testdata("codec-fixtures")).unwrap() {
-        let folder = folder.unwrap().path();
-        if !folder.is_dir() || folder.ends_with("negative") {
-            continue;
-        }
-        let files = fs::read_dir(folder).unwrap().map(|file| {
-            let file = file.unwrap().path();
-            let cid = Cid::try_from(file.file_stem().unwrap().to_str().unwrap()).unwrap();
-            (cid, fs::read(&file).unwrap())
-        });
-        folders.push(files.collect());
-    }
-    folders
+fn own_values() -> Encodings {
+    let table = fs::read_to_string(testdata("codecs/values.tsv")).unwrap();
+    let encoding = |(codec, cell): (Codec, &str)| {
+        let bytes = if codec == Codec::DagJson { cell.into() } else { hex::decode(cell).unwrap() };
+        (*Block::of(codec, Buf::from(bytes.clone())).cid(), bytes)
+    };
+    let codecs = [Codec::DagJson, Codec::DagCbor, Codec::DagPb];
+    table.lines().map(|line| codecs.into_iter().zip(line.split('\t')).map(encoding).collect()).collect()
+}
+
+/// Returns the values of `ipld/codec-fixtures`: a folder for each, with files that are named by their CIDs.
+fn published_values() -> Encodings {
+    let list = |folder| fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let encoding = |file: std::path::PathBuf| {
+        (Cid::try_from(file.file_stem().unwrap().to_str().unwrap()).unwrap(), fs::read(&file).unwrap())
+    };
+    let folders = list(vectors::path("codec-fixtures/fixtures").unwrap());
+    folders.filter(|folder| folder.is_dir()).map(|folder| list(folder).map(encoding).collect()).collect()
+}
+
+#[test]
+#[ignore = "needs POP_VECTORS"]
+fn vectors_of_codec_fixtures_pass_the_same_tests() {
+    vectors::repeat_tests("codec::tests::").unwrap();
 }
 
 #[test]
 fn fixtures_convert_between_all_codecs() {
-    assert_eq!(VALUES.len(), 94);
     let mut conversions = 0;
     for folder in VALUES.iter() {
         for (from, bytes) in folder {
@@ -115,7 +109,7 @@ fn fixtures_convert_between_all_codecs() {
             }
         }
     }
-    assert_eq!(conversions, 81 * 4 + 13 * 9);
+    assert_eq!(conversions, if vectors::is_repeated() { 81 * 4 + 13 * 9 } else { 25 * 4 + 6 * 9 });
 }
 
 #[test]
@@ -137,31 +131,46 @@ fn dag_cbor_values_equal_those_of_serde_ipld_dagcbor() {
             _ => false,
         }
     }
-    for (cid, bytes) in fixtures("dag-cbor") {
+    for (cid, bytes) in fixtures(Codec::DagCbor) {
         let other: Ipld = serde_ipld_dagcbor::from_slice(&bytes).unwrap();
         assert!(same(&cbor::decode(&bytes).unwrap(), &other), "{cid}");
     }
 }
 
 #[test]
-fn negative_fixtures_are_rejected() {
-    for (name, bytes) in negative("dag-pb.json") {
+#[ignore = "needs POP_VECTORS"]
+fn vectors_of_invalid_blocks_are_rejected() {
+    for (name, bytes) in negative("dag-pb/decode/edges.json") {
         assert!(Node::decode(&bytes).is_err(), "{name}");
         assert!(decode(Codec::DagPb, &bytes).is_err(), "{name}");
     }
-    for (name, bytes) in negative("dag-cbor.json") {
+    for (name, bytes) in negative("dag-cbor/decode/duplicate-keys.json") {
         assert!(cbor::decode(&bytes).is_err(), "{name}");
     }
-    for (name, bytes) in negative("dag-json.json") {
+    for (name, bytes) in negative("dag-json/decode/duplicate-keys.json") {
         assert_eq!(json::decode_lenient(&bytes), Err(json::JsonError::Repeated(0)), "{name}");
         assert_eq!(json::links(&bytes), Err(json::JsonError::Repeated(0)), "{name}");
     }
-    let text = fs::read(testdata("codec-fixtures/negative/dag-pb-encode.json")).unwrap();
+    let text =
+        vectors::read("codec-fixtures/negative-fixtures/dag-pb/encode/basic-datamodel-kinds.json").unwrap();
     let Value::List(cases) = json::decode_lenient(&text).unwrap() else { panic!("no list") };
     assert_eq!(cases.len(), 11);
     for case in cases {
         let Value::Map(case) = case else { panic!("no map") };
         assert!(pb::encode(case.get("dag-json").unwrap()).is_err(), "{case:?}");
+    }
+}
+
+#[test]
+fn fuzz_cases_that_must_be_refused_are_refused() {
+    for (folder, codec) in [("pb", Codec::DagPb), ("cbor", Codec::DagCbor), ("json", Codec::DagJson)] {
+        let files = fs::read_dir(testdata("fuzz").join(folder)).unwrap().map(|entry| entry.unwrap());
+        let refused: Vec<_> =
+            files.filter(|file| file.file_name().to_string_lossy().starts_with("refused-")).collect();
+        assert!(refused.len() >= 3, "{folder}");
+        for file in refused {
+            assert!(decode(codec, &fs::read(file.path()).unwrap()).is_err(), "{file:?}");
+        }
     }
 }
 
@@ -425,7 +434,7 @@ proptest! {
 
     #[test]
     fn damaged_fixtures_never_panic(at in any::<prop::sample::Index>(), byte in any::<u8>(), pick in any::<prop::sample::Index>()) {
-        let fixtures = fixtures("dag-pb");
+        let fixtures = fixtures(Codec::DagPb);
         let (_, mut bytes) = pick.get(&fixtures).clone();
         if !bytes.is_empty() {
             let at = at.index(bytes.len());

@@ -1,10 +1,12 @@
 use std::io::Read;
-use std::path::PathBuf;
+use std::path::Path;
 
 use bytes::Bytes as Buf;
 use chacha20::ChaCha20;
 use chacha20::cipher::{KeyIvInit, StreamCipher};
 use multihash_codetable::{Code, MultihashDigest};
+pub(crate) use pop_testkit::fixtures::path as testdata;
+use pop_testkit::vectors;
 use proptest::prelude::*;
 
 use super::node::FsNode;
@@ -13,12 +15,13 @@ use crate::car::CarReader;
 use crate::codec::pb;
 use crate::{Block, BlockSink, BlockSource, Codec, MemoryBlocks};
 
-pub(crate) fn testdata(name: &str) -> PathBuf {
-    PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../testdata")).join(name)
+/// Reads a CAR in `testdata/cars`.
+pub(crate) fn read_car(name: &str) -> (Cid, MemoryBlocks) {
+    read_car_at(&testdata("cars").join(name))
 }
 
-pub(crate) fn read_car(name: &str) -> (Cid, MemoryBlocks) {
-    let mut car = CarReader::new(std::fs::File::open(testdata(name)).unwrap()).unwrap();
+pub(crate) fn read_car_at(path: &Path) -> (Cid, MemoryBlocks) {
+    let mut car = CarReader::new(std::fs::File::open(path).unwrap()).unwrap();
     let root = car.roots()[0];
     let mut memory = MemoryBlocks::new();
     while let Some(block) = car.next_block().unwrap() {
@@ -145,8 +148,10 @@ fn files_of_many_sizes_round_trip() {
 }
 
 #[test]
-fn sharded_directory_of_boxo_is_rebuilt_to_the_same_cid() {
-    let (root, mut memory) = read_car("unixfs/single-layer-hamt-with-multi-block-files.car");
+#[ignore = "needs POP_VECTORS"]
+fn vectors_sharded_directory_of_boxo_is_rebuilt_to_the_same_cid() {
+    let (root, mut memory) =
+        read_car_at(&vectors::path("unixfs/single-layer-hamt-with-multi-block-files.car").unwrap());
     let entries = list(&root, &memory).unwrap();
     assert!(entries.len() > 100, "{}", entries.len());
     for entry in entries.iter().step_by(37) {
@@ -217,7 +222,7 @@ fn transaction_root_is_a_directory_in_dag_cbor() {
 
 #[test]
 fn paths_resolve_through_directories_into_dag_cbor() {
-    let (root, memory) = read_car("unixfs/dir-with-dag-cbor-with-links.car");
+    let (root, memory) = read_car("document.car");
     let entries = list(&root, &memory).unwrap();
     let cbor = entries.iter().find(|entry| entry.cid.codec() == Codec::DagCbor.code()).unwrap();
     let resolved = resolve(&root, std::slice::from_ref(&cbor.name), &memory).unwrap();
@@ -228,7 +233,7 @@ fn paths_resolve_through_directories_into_dag_cbor() {
 
 #[test]
 fn error_for_an_unresolvable_path_names_the_segment_or_block() {
-    let (root, memory) = read_car("unixfs/subdir-with-mixed-block-files.car");
+    let (root, memory) = read_car("mixed-files.car");
     let top = list(&root, &memory).unwrap();
     let dir = &top[0];
     let inner = list(&dir.cid, &memory).unwrap();
@@ -270,6 +275,7 @@ mod auto;
 mod changing;
 mod disk;
 mod exact;
+mod fixtures;
 
 proptest! {
     #[test]

@@ -81,7 +81,7 @@ fn identity_links_are_resolved_without_a_source() {
 
 #[test]
 fn each_scope_selects_the_expected_blocks() {
-    let (root, memory) = read_car("unixfs/subdir-with-mixed-block-files.car");
+    let (root, memory) = read_car("mixed-files.car");
     let dir = list(&root, &memory).unwrap().remove(0);
     let files = list(&dir.cid, &memory).unwrap();
     let large = files.iter().max_by_key(|entry| entry.tsize).unwrap();
@@ -359,7 +359,19 @@ fn memory_size_grows_with_the_visited_blocks() {
 
 #[test]
 fn links_to_filecoin_sectors_are_not_followed() {
-    let (root, memory) = read_car("car/filecoin-genesis.car");
+    // The codec `fil-commitment-sealed`, with its hash function.
+    let sector = Cid::new_v1(0xf102, crate::Multihash::wrap(0xb401, &[7; 32]).unwrap());
+    let block = Block::of(Codec::DagJson, Buf::from(format!(r#"[{{"/":"{sector}"}}]"#)));
+    let (root, mut memory) = (*block.cid(), MemoryBlocks::new());
+    memory.insert(block);
+    assert_eq!(order(root, &Scope::all(), &memory).unwrap(), [root]);
+}
+
+#[test]
+#[ignore = "needs POP_VECTORS"]
+fn vectors_of_the_filecoin_genesis_are_walked_without_their_sectors() {
+    let path = pop_testkit::vectors::path("car/filecoin-genesis.car").unwrap();
+    let (root, memory) = crate::unixfs::tests::read_car_at(&path);
     let (mut links, mut absent) = (0, Vec::new());
     let mut count = |cid: &Cid, data: &Buf| {
         links += crate::links(cid, data).unwrap().len();

@@ -133,8 +133,8 @@ async fn a_byte_range_of_a_directory_is_the_entity() {
 #[tokio::test]
 async fn a_byte_range_is_served_if_other_blocks_are_missing() {
     let fixture = Fixture::open(HOLE);
-    let first = cid("QmPKt7ptM2ZYSGPUc8PmPT2VBkLDK3iqpG9TBJY7PCE9rF");
-    let last = cid("QmWXY482zQdwecnfBsj78poUUuPXvyw2JAFAEMw4tzTavV");
+    let leaves = fixture.links(&fixture.root);
+    let (first, last) = (leaves[0].1, leaves[2].1);
     check_car(&fixture, "/ipfs/{}?dag-scope=entity&entity-bytes=0:1000", &[fixture.root, first]).await;
     check_car(&fixture, "/ipfs/{}?dag-scope=entity&entity-bytes=2200:*", &[fixture.root, last]).await;
     check_car(&fixture, "/ipfs/{}?dag-scope=block", &[fixture.root]).await;
@@ -391,8 +391,7 @@ async fn paths_with_symlinks_and_unusual_names_are_resolved() {
         .await;
 
     let fixture = Fixture::open(PERCENT);
-    let name = "Portugal%2C+España=Peninsula Ibérica.txt";
-    let path = "/ipfs/{}/Portugal%252C+Espa%C3%B1a=Peninsula%20Ib%C3%A9rica.txt";
+    let (name, path) = percent_name();
     check_car(&fixture, path, &[fixture.root, fixture.at(name)]).await;
 }
 

@@ -117,7 +117,7 @@ async fn blocks_of_every_codec_are_served() {
 #[tokio::test]
 async fn missing_blocks_are_404() {
     let fixture = Fixture::open(HOLE);
-    let missing = "QmSNLTo6Wv9dfroVaw7MFYjLqf9ho7PKrgsjdzYDtv8h1W";
+    let missing = &*fixture.links(&fixture.root)[1].1.to_string();
     for absent in [missing, ABSENT] {
         for method in ["GET", "HEAD"] {
             fixture.send(method, &format!("/ipfs/{absent}?format=raw"), &[]).await.is(404);

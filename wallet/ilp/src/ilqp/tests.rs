@@ -4,8 +4,6 @@ use serde_json::{Value, json};
 use super::*;
 use crate::LiquidityCurve;
 
-const VECTORS: &str = include_str!("../../../../testdata/interledger/packets.json");
-
 /// Returns the fields in the form of the test vectors.
 fn to_json(packet: &IlqpPacket<'_>) -> Value {
     match packet {
@@ -49,8 +47,10 @@ fn to_json(packet: &IlqpPacket<'_>) -> Value {
 }
 
 #[test]
-fn published_packets_are_decoded_and_encoded() {
-    let vectors: Value = serde_json::from_str(VECTORS).unwrap();
+#[ignore = "needs POP_VECTORS"]
+fn vectors_are_decoded_and_encoded() {
+    let vectors: Value =
+        serde_json::from_slice(&pop_testkit::vectors::read("interledger/packets.json").unwrap()).unwrap();
     let vectors = vectors.as_object().unwrap().iter().filter(|(name, _)| !is_ilp_v4(name));
     let mut count = 0;
     for (name, vector) in vectors {
@@ -69,11 +69,11 @@ fn is_ilp_v4(name: &str) -> bool {
 
 #[test]
 fn curves_of_responses_are_checked_by_the_reader() {
-    // The points of the published packet are equal, which the specification does not allow.
-    let vectors: Value = serde_json::from_str(VECTORS).unwrap();
-    let bytes = hex::decode(vectors["ilqp_liquidity_response"]["binary"].as_str().unwrap()).unwrap();
+    // The second point is not to the right of the first, which the specification does not allow.
+    let mut bytes = std::fs::read(pop_testkit::fixtures::path("fuzz/ilp/quote_curve")).unwrap().split_off(1);
+    bytes[20..36].fill(0);
     let IlqpPacket::LiquidityResponse { points, .. } = IlqpPacket::decode(&bytes).unwrap() else { panic!() };
-    assert_eq!(points.len(), 4);
+    assert_eq!(points.len(), 2);
     assert!(LiquidityCurve::decode(points).is_err());
 }
 

@@ -5,11 +5,10 @@ use serde_json::Value;
 use super::*;
 use crate::{Amount, Condition, Prepare, PrepareFields, Timestamp};
 
-const VECTORS: &str = include_str!("../../../../testdata/interledger/packets.json");
-
 /// Returns the encoded packet of a test vector, and its fields.
 fn vector(name: &str) -> (Bytes, Value) {
-    let vectors: Value = serde_json::from_str(VECTORS).unwrap();
+    let vectors: Value =
+        serde_json::from_slice(&pop_testkit::vectors::read("interledger/packets.json").unwrap()).unwrap();
     let vector = &vectors[name];
     (hex::decode(vector["binary"].as_str().unwrap()).unwrap().into(), vector["json"].clone())
 }
@@ -26,7 +25,8 @@ fn sample_prepare(data: &[u8]) -> Prepare {
 }
 
 #[test]
-fn published_prepare_packet_is_decoded() {
+#[ignore = "needs POP_VECTORS"]
+fn vectors_of_prepare_packets_are_decoded() {
     let (packet, fields) = vector("ilp_prepare");
     let prepare = Prepare::decode(packet.clone()).unwrap();
     assert_eq!(prepare.amount().to_string(), fields["amount"].as_str().unwrap());
@@ -44,7 +44,8 @@ fn published_prepare_packet_is_decoded() {
 }
 
 #[test]
-fn published_replies_are_decoded() {
+#[ignore = "needs POP_VECTORS"]
+fn vectors_of_replies_are_decoded() {
     let (packet, _) = vector("ilp_fulfill");
     let fulfill = decode_reply(packet.clone()).unwrap().unwrap();
     assert_eq!(Fulfill::new(fulfill.fulfillment(), fulfill.data()).unwrap().into_bytes(), packet);
@@ -134,10 +135,12 @@ fn invalid_fields_are_named() {
 
 fn packet_bytes() -> impl Strategy<Value = Vec<u8>> {
     let arbitrary = proptest::collection::vec(any::<u8>(), 0..200);
-    let names = prop_oneof![Just("ilp_prepare"), Just("ilp_fulfill"), Just("ilp_reject")];
+    let names = prop_oneof![Just("prepare"), Just("fulfill"), Just("reject")];
     // One changed byte in a valid packet reaches more code than random bytes.
     let damaged = (names, any::<prop::sample::Index>(), any::<u8>()).prop_map(|(name, index, byte)| {
-        let mut packet = vector(name).0.to_vec();
+        // The first byte of a fuzz case selects the decoder.
+        let mut packet =
+            std::fs::read(pop_testkit::fixtures::path("fuzz/ilp").join(name)).unwrap().split_off(1);
         let position = index.index(packet.len());
         packet[position] = byte;
         packet

@@ -4,8 +4,6 @@ use serde_json::Value;
 use super::*;
 use crate::IlpAddress;
 
-const VECTORS: &str = include_str!("../../../../testdata/interledger/stream.json");
-
 /// A packet that the npm package `ilp-protocol-stream` 2.7.1 encrypted with a secret of 32 bytes with the value 7, and
 /// its fulfillment.
 const ENCRYPTED: &str =
@@ -62,8 +60,10 @@ fn to_json(frame: &StreamFrame<'_>) -> Value {
 }
 
 #[test]
-fn published_vectors_are_decoded_and_encoded() {
-    let vectors: Vec<Value> = serde_json::from_str(VECTORS).unwrap();
+#[ignore = "needs POP_VECTORS"]
+fn vectors_are_decoded_and_encoded() {
+    let vectors: Vec<Value> =
+        serde_json::from_slice(&pop_testkit::vectors::read("interledger/stream.json").unwrap()).unwrap();
     assert_eq!(vectors.len(), 53);
     for vector in vectors {
         let (name, fields) = (&vector["name"], &vector["packet"]);

@@ -1,17 +1,12 @@
-//! Replays the corpus of the fuzz target `ilp` through the properties that the target checks.
+//! Checks the properties of the fuzz target `ilp` with its committed cases, and with damaged copies of them.
 
 mod ilp;
 
-use std::fs;
-use std::path::Path;
+use pop_testkit::fixtures;
 
 #[test]
 fn corpus_packets_have_one_meaning() {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testdata/fuzz/ilp");
-    let mut files = 0;
-    for file in fs::read_dir(corpus).expect("the corpus is committed") {
-        ilp::check(&fs::read(file.expect("a folder is listed").path()).expect("a case is read"));
-        files += 1;
-    }
-    assert!(files > 0, "no corpus");
+    let cases = fixtures::read_all(&fixtures::path("fuzz/ilp"), "").unwrap();
+    assert!(!cases.is_empty(), "no corpus");
+    cases.iter().flat_map(|case| fixtures::with_mutations(case, 200)).for_each(|case| ilp::check(&case));
 }

@@ -11,7 +11,7 @@ use crate::walk::{DagScope, LocalWalkError, Scope, walk_local};
 use crate::{Buf, Codec, MemoryBlocks};
 
 fn fixture(name: &str) -> Vec<u8> {
-    fs::read(testdata("car").join(name)).unwrap()
+    fs::read(testdata("cars").join(name)).unwrap()
 }
 
 fn copy<W: Write>(bytes: &[u8], writer: impl FnOnce(&[Cid]) -> io::Result<CarWriter<W>>) -> W {
@@ -60,7 +60,7 @@ fn entries(mut index: &[u8]) -> Vec<(u64, Vec<u8>, u64)> {
 
 #[test]
 fn version_1_archives_round_trip_byte_for_byte() {
-    for name in ["sample-v1.car", "simple-unixfs.car", "simple-unixfs-missing-blocks.car"] {
+    for name in ["sharded.car", "symlink.car", "mixed-files-partial.car"] {
         let bytes = fixture(name);
         assert!(to_v1(&bytes) == bytes, "{name}");
         assert!(to_v1(&to_v2(&bytes)) == bytes, "{name}");
@@ -70,7 +70,12 @@ fn version_1_archives_round_trip_byte_for_byte() {
 }
 
 #[test]
-fn version_2_archives_equal_those_of_go_car() {
+#[ignore = "needs POP_VECTORS"]
+fn vectors_written_archives_equal_those_of_go_car() {
+    let fixture = |name| pop_testkit::vectors::read(&format!("car/{name}")).unwrap();
+    for name in ["sample-v1.car", "simple-unixfs.car", "simple-unixfs-missing-blocks.car"] {
+        assert!(to_v1(&fixture(name)) == fixture(name), "{name}");
+    }
     for name in ["sample-wrapped-v2.car", "sample-unixfs-v2.car"] {
         let bytes = fixture(name);
         assert!(to_v2(&bytes) == bytes, "{name}");
@@ -119,7 +124,7 @@ fn index_offsets_point_to_their_blocks() {
 fn archive_is_written_at_the_current_position_of_the_output() {
     let mut output = Cursor::new(b"before".to_vec());
     output.set_position(6);
-    let bytes = fixture("sample-unixfs-v2.car");
+    let bytes = to_v2(&fixture("one-file.car"));
     let output = copy(&bytes, |roots| CarWriter::with_index(output, roots));
     assert_eq!(output.position(), ByteCount::of(output.get_ref()).get());
     assert!(output.into_inner() == [b"before", &bytes[..]].concat());
@@ -128,7 +133,7 @@ fn archive_is_written_at_the_current_position_of_the_output() {
 #[test]
 fn version_2_requires_a_seekable_output() {
     let (_reader, pipe) = io::pipe().unwrap();
-    let root = read_car("car/simple-unixfs.car").0;
+    let root = read_car("mixed-files.car").0;
     let refused = CarWriter::with_index(File::from(std::os::fd::OwnedFd::from(pipe)), &[root]).unwrap_err();
     assert_eq!(refused.kind(), io::ErrorKind::NotSeekable);
     assert!(refused.to_string().contains("use version 1 for pipes"));
@@ -136,7 +141,7 @@ fn version_2_requires_a_seekable_output() {
 
 #[test]
 fn an_unfinished_version_2_archive_is_invalid() {
-    let root = read_car("car/simple-unixfs.car").0;
+    let root = read_car("mixed-files.car").0;
     let mut output = Cursor::new(Vec::new());
     let mut writer = CarWriter::with_index(&mut output, &[root]).unwrap();
     writer.write(&Block::of(Codec::Raw, Buf::from(vec![1; 100_000]))).unwrap();
@@ -146,7 +151,7 @@ fn an_unfinished_version_2_archive_is_invalid() {
 
 #[test]
 fn exported_blocks_are_in_walk_order() {
-    let (root, memory) = read_car("unixfs/subdir-with-mixed-block-files.car");
+    let (root, memory) = read_car("mixed-files.car");
     let mut bytes = Vec::new();
     let totals = export(root, &Scope::all(), &memory, &mut bytes).unwrap();
     let mut car = CarReader::new(&bytes[..]).unwrap();
@@ -193,7 +198,7 @@ fn part(
 
 #[test]
 fn scope_and_path_select_the_exported_blocks() {
-    let (root, memory) = read_car("unixfs/subdir-with-mixed-block-files.car");
+    let (root, memory) = read_car("mixed-files.car");
     let below = |path: &[&str], what| {
         let path = path.iter().map(|part| (*part).to_owned()).collect();
         part(root, &Scope::new(path, what), &memory, OnMissing::Fail).unwrap()
@@ -212,7 +217,7 @@ fn scope_and_path_select_the_exported_blocks() {
 
 #[test]
 fn missing_blocks_are_an_error_or_skipped() {
-    let (root, mut memory) = read_car("unixfs/subdir-with-mixed-block-files.car");
+    let (root, mut memory) = read_car("mixed-files.car");
     let all = part(root, &Scope::all(), &memory, OnMissing::Fail).unwrap();
     let lost = [all[all.len() - 1], all[all.len() - 2]];
     for cid in &lost {
@@ -233,7 +238,7 @@ fn missing_blocks_are_an_error_or_skipped() {
 
 #[test]
 fn write_and_progress_errors_stop_the_export() {
-    let (root, memory) = read_car("unixfs/subdir-with-mixed-block-files.car");
+    let (root, memory) = read_car("mixed-files.car");
     let scope = &Scope::all();
     let mut space = [0; 600];
     let full = export(root, scope, &memory, &mut &mut space[..]);

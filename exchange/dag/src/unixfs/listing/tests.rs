@@ -331,7 +331,7 @@ fn other_blocks_than_directories_are_rejected() {
 
 #[test]
 fn a_listing_ends_at_a_missing_shard() {
-    let (root, mut memory) = read_car("unixfs/single-layer-hamt-with-multi-block-files.car");
+    let (root, mut memory) = read_car("sharded.car");
     let whole = all(&root, &memory).unwrap();
     let (big, _) = write_directory(
         entries(3000),

@@ -280,8 +280,9 @@ fn directories_over_the_depth_limit_are_rejected() {
 }
 
 #[test]
-fn symlink_of_another_implementation_is_readable() {
-    let (root, memory) = read_car("unixfs/symlink.car");
+#[ignore = "needs POP_VECTORS"]
+fn vectors_symlink_of_another_implementation_is_readable() {
+    let (root, memory) = read_car_at(&vectors::path("unixfs/symlink.car").unwrap());
     let entries = list(&root, &memory).unwrap();
     let kinds: Vec<_> = entries.iter().map(|entry| resolve(&entry.cid, &[], &memory).unwrap().kind).collect();
     let at = kinds.iter().position(|kind| *kind == EntryKind::Symlink).unwrap();

@@ -101,10 +101,11 @@ fn directories_have_the_same_cids_as_with_boxo() {
 }
 
 #[test]
-fn directories_in_fixtures_are_rebuilt_to_the_same_cid() {
+#[ignore = "needs POP_VECTORS"]
+fn vectors_directories_of_other_writers_are_rebuilt_to_the_same_cid() {
     let mut built = Vec::new();
     for folder in ["unixfs", "car"] {
-        for file in std::fs::read_dir(testdata(folder)).unwrap() {
+        for file in std::fs::read_dir(vectors::path(folder).unwrap()).unwrap() {
             let path = file.unwrap().path();
             // Some archives are damaged on purpose. Their readable blocks are still tested.
             if path.extension().is_some_and(|extension| extension == "car") {

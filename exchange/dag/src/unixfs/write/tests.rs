@@ -252,7 +252,7 @@ fn transactions_and_dag_cbor_values_are_exported() {
     assert_eq!((tree.files, tree.directories), (2, 2));
     assert_eq!(fs::read(dir.path().join("tx/tx/a")).unwrap(), b"content");
 
-    let (root, memory) = read_car("unixfs/dir-with-dag-cbor-with-links.car");
+    let (root, memory) = read_car("document.car");
     let tree = export(&root, &memory, &dir.path().join("mixed"), &NEW).unwrap();
     assert!(tree.files > 0);
     for entry in crate::unixfs::list(&root, &memory).unwrap() {

@@ -128,7 +128,7 @@ fn byte_ranges_resolve_as_specified() {
 
 #[test]
 fn a_byte_range_is_ignored_for_non_files() {
-    let (root, memory) = read_car("unixfs/subdir-with-mixed-block-files.car");
+    let (root, memory) = read_car("mixed-files.car");
     let whole = order(root, &WalkSelection::new(Scope::of_root(DagScope::Entity)), &memory).unwrap();
     assert_eq!(order(root, &bytes("0:0"), &memory).unwrap(), whole);
     let raw = Block::of(Codec::Raw, Buf::from_static(b"bytes"));
@@ -240,7 +240,7 @@ fn budget_limits_a_walk_over_repeated_blocks() {
 
 #[test]
 fn walk_returns_the_roots_of_its_path() {
-    let (root, memory) = read_car("unixfs/subdir-with-mixed-block-files.car");
+    let (root, memory) = read_car("mixed-files.car");
     let dir = list(&root, &memory).unwrap().remove(0);
     let file = list(&dir.cid, &memory).unwrap().remove(0);
     let at_end = |root: Cid, path: &[&str], source: &MemoryBlocks| {
@@ -391,7 +391,7 @@ proptest! {
 
 #[test]
 fn selection_of_a_scope_visits_the_blocks_of_the_scope() {
-    let (root, memory) = read_car("unixfs/subdir-with-mixed-block-files.car");
+    let (root, memory) = read_car("mixed-files.car");
     for what in [DagScope::Block, DagScope::Entity, DagScope::All] {
         let mut plain = Vec::new();
         walk_local(root, &Scope::of_root(what), &memory, &mut |cid: &Cid, _: &Buf| {

@@ -132,7 +132,7 @@ async fn ranges_preconditions_and_names_work_as_for_files() {
 
 #[tokio::test]
 async fn a_path_that_ends_inside_a_block_is_not_implemented() {
-    let (root, memory) = read("trustless_gateway_car/dir-with-dag-cbor-with-links.car");
+    let (root, memory) = read("document.car");
     let document =
         pop_dag::unixfs::list(&root, &memory).unwrap().into_iter().find(|entry| entry.name == "document");
     let value = memory.block(&document.as_ref().unwrap().cid).unwrap().unwrap();

@@ -31,9 +31,9 @@ pub(crate) fn compare(name: &str, text: &str) {
     assert!(text == golden, "{name} changed; look at it, then bless it with POP_BLESS=1\n{text}");
 }
 
-/// Reads a CAR in `testdata/gateway`.
+/// Reads a CAR in `testdata/cars`.
 pub(crate) fn read(name: &str) -> (Cid, MemoryBlocks) {
-    let path = format!("{}/../../testdata/gateway/{name}", env!("CARGO_MANIFEST_DIR"));
+    let path = pop_testkit::fixtures::path("cars").join(name);
     let mut car = CarReader::new(std::fs::File::open(path).unwrap()).unwrap();
     let (root, mut memory) = (car.roots()[0], MemoryBlocks::new());
     while let Some(block) = car.next_block().unwrap() {
@@ -97,7 +97,7 @@ fn keys(json: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn a_directory_is_redirected_to_a_trailing_slash() {
-    let (root, memory) = read("dir_listing/fixtures.car");
+    let (root, memory) = read("listing.car");
     let gateway = gateway(memory);
     let rows = [
         ("/ipfs/{}", "/ipfs/{}/"),
@@ -128,7 +128,7 @@ async fn a_directory_is_redirected_to_a_trailing_slash() {
 /// The expectations of ipfs/gateway-conformance 0.13.
 #[tokio::test]
 async fn a_listing_has_the_structure_that_the_conformance_suite_expects() {
-    let (root, memory) = read("dir_listing/fixtures.car");
+    let (root, memory) = read("listing.car");
     let file = unixfs::resolve(&root, &["ą", "ę", "file-źł.txt"].map(str::to_owned), &memory).unwrap().cid;
     let gateway = gateway(memory);
     let (_, _, page) = text(&gateway, &format!("/ipfs/{root}/"), &[]).await;
@@ -173,7 +173,7 @@ async fn a_listing_has_the_structure_that_the_conformance_suite_expects() {
 
 #[tokio::test]
 async fn all_links_of_a_listing_work() {
-    for car in ["dir_listing/fixtures.car", "path_gateway_unixfs/dir-with-percent-encoded-filename.car"] {
+    for car in ["listing.car", "percent.car"] {
         let (root, memory) = read(car);
         let gateway = gateway(memory);
         let mut pages = vec![format!("/ipfs/{root}/")];
@@ -202,7 +202,7 @@ async fn all_links_of_a_listing_work() {
 
 #[tokio::test]
 async fn a_file_that_is_linked_by_cid_keeps_its_name() {
-    let (root, memory) = read("dir_listing/fixtures.car");
+    let (root, memory) = read("listing.car");
     let gateway = gateway(memory);
     let (_, _, page) = text(&gateway, &format!("/ipfs/{root}/%C4%85/%C4%99/"), &[]).await;
     let href = page.split("translate=\"no\" href=\"").nth(1).unwrap().split('"').next().unwrap();
@@ -213,17 +213,17 @@ async fn a_file_that_is_linked_by_cid_keeps_its_name() {
 
 #[tokio::test]
 async fn pages_match_the_golden_files() {
-    let (root, memory) = read("dir_listing/fixtures.car");
+    let (root, memory) = read("listing.car");
     let listing = gateway(memory);
     compare("directory.html", &text(&listing, &format!("/ipfs/{root}/%C4%85/"), &[]).await.2);
     let root = root.into_v1().unwrap();
     let host = [("host", &*format!("{root}.ipfs.localhost:8080"))];
     compare("subdomain.html", &text(&listing, "/%C4%85/%C4%99/", &host).await.2);
-    let (root, memory) = read("path_gateway_unixfs/dir-with-percent-encoded-filename.car");
+    let (root, memory) = read("percent.car");
     compare("percent.html", &text(&gateway(memory), &format!("/ipfs/{root}/"), &[]).await.2);
-    let (root, memory) = read("path_gateway_unixfs/symlink.car");
+    let (root, memory) = read("symlink.car");
     compare("symlink.html", &text(&gateway(memory), &format!("/ipfs/{root}/"), &[]).await.2);
-    let (root, memory) = read("trustless_gateway_car/single-layer-hamt-with-multi-block-files.car");
+    let (root, memory) = read("sharded.car");
     let gateway = gateway(memory);
     compare("sharded.html", &text(&gateway, &format!("/ipfs/{root}/"), &[]).await.2);
     let json = [("accept", "application/json")];
@@ -392,7 +392,7 @@ async fn a_missing_shard_aborts_the_listing() {
 
 #[tokio::test]
 async fn a_cached_listing_gets_a_304() {
-    let (root, memory) = read("dir_listing/fixtures.car");
+    let (root, memory) = read("listing.car");
     let gateway = gateway(memory);
     let week = "public, max-age=604800, stale-while-revalidate=2678400";
     for (path, tag) in [

@@ -48,7 +48,10 @@ fn generated_requests_have_the_same_hit_count_and_hit_bytes() {
         (RefId::new(&key.to_be_bytes()), 1 + u64::from(key % 97) * 100)
     };
     let trace: Vec<_> = pop_testkit::random_bytes(3 * 50_000, 1).chunks(3).map(request).collect();
-    assert_eq!([replay(&trace, 500_000), replay(&trace, 5_000_000)], [(0, 0), (0, 0)]);
+    assert_eq!(
+        [replay(&trace, 500_000), replay(&trace, 5_000_000)],
+        [(15_036, 43_781_336), (26_082, 97_967_382)]
+    );
 }
 
 #[test]

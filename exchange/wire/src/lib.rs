@@ -2,6 +2,8 @@
 //!
 //! The whole wire format is defined in this crate, so every change is visible here and in the golden files in
 //! `testdata/wire`. This crate does no I/O: callers pass bytes and get frames.
+//!
+//! The bytes of a released protocol ID are frozen. A change gets a new ID, and nodes serve both.
 
 pub mod access;
 mod buffer_pool;
@@ -11,6 +13,7 @@ mod error;
 mod frame;
 mod held;
 mod id;
+pub mod legacy;
 pub mod limit;
 pub mod offer;
 pub mod query;

@@ -244,6 +244,9 @@ impl Driver {
             NetCommand::Origins { reply } => {
                 let _ = reply.send(self.peer_origins());
             }
+            NetCommand::Identity { peer, reply } => {
+                let _ = reply.send(self.peers.get(&peer).map(|peer| peer.identity.subscribe()));
+            }
             NetCommand::PublishProvider { key, reply } => self.publish_provider(key, reply),
             NetCommand::FindProviders { key, sender } => self.find_providers(key, sender),
             NetCommand::AwaitReachable { reply } => self.add_reachability_waiter(reply, Instant::now()),
@@ -337,7 +340,7 @@ impl Driver {
         let summary = |(id, peer): (&PeerId, &ConnectedPeer)| PeerSummary {
             peer: *id,
             addresses: peer.addresses(),
-            agent: peer.agent.clone(),
+            agent: peer.identity.borrow().as_ref().map(|identity| identity.agent.clone()),
             latency: peer.latency,
             is_relayed: peer.direct_connection().is_none(),
             topics: topics.get(id).cloned().unwrap_or_default(),

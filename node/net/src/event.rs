@@ -1,6 +1,7 @@
 //! Events that the network layer sends to the rest of the node.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
@@ -105,6 +106,25 @@ pub struct PeerSummary {
     pub topics: Vec<String>,
     /// When its first connection was established.
     pub since: SystemTime,
+}
+
+/// What a peer has reported about itself.
+#[derive(Debug, Clone)]
+pub struct PeerIdentity {
+    pub(super) agent: String,
+    pub(super) protocols: Arc<[String]>,
+}
+
+impl PeerIdentity {
+    /// Returns the peer's agent string.
+    pub fn agent(&self) -> &str {
+        &self.agent
+    }
+
+    /// Returns whether the peer accepts streams of a protocol.
+    pub fn supports(&self, protocol: &str) -> bool {
+        self.protocols.iter().any(|own| own == protocol)
+    }
 }
 
 /// Counters of messages, streams and events that were dropped since startup, and of disconnected foreign peers.

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::access::{AccessDenied, AccessLists};
 use super::address::is_relayed;
 use super::error::{DialError, NetStopped, OpenError, PingError, PublishError};
-use super::event::{Counters, MessageId, PeerSummary, ValidationResult};
+use super::event::{Counters, MessageId, PeerIdentity, PeerSummary, ValidationResult};
 use super::named_peers::{NamedPeers, PeerOrigins};
 use super::priority::{PeerPriorities, PriorityGuard};
 use super::reachability::Reachability;
@@ -66,6 +66,7 @@ pub(super) enum NetCommand {
     Open { peer: PeerId, protocol: String, reply: OpenReply },
     Peers { reply: oneshot::Sender<Vec<PeerSummary>> },
     Origins { reply: oneshot::Sender<PeerOrigins> },
+    Identity { peer: PeerId, reply: oneshot::Sender<Option<watch::Receiver<Option<PeerIdentity>>>> },
     PublishProvider { key: Vec<u8>, reply: oneshot::Sender<bool> },
     FindProviders { key: Vec<u8>, sender: mpsc::Sender<PeerId> },
     AwaitReachable { reply: oneshot::Sender<()> },
@@ -218,6 +219,13 @@ impl NetHandle {
     /// Returns the connected peers. Cancel safe.
     pub async fn peers(&self) -> Result<Vec<PeerSummary>, NetStopped> {
         self.send_command(|reply| NetCommand::Peers { reply }).await
+    }
+
+    /// Waits until a peer has identified itself. Returns `None` if it is not connected, or is disconnected before that.
+    /// Cancel safe.
+    pub async fn identity(&self, peer: PeerId) -> Option<PeerIdentity> {
+        let mut identity = self.send_command(|reply| NetCommand::Identity { peer, reply }).await.ok()??;
+        identity.wait_for(Option::is_some).await.ok()?.clone()
     }
 
     /// Returns the connected peers that subscribe to a topic. Cancel safe.

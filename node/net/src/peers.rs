@@ -10,10 +10,12 @@ use libp2p::core::transport::PortUse;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId, StreamProtocol, relay};
+use tokio::sync::watch;
 
 use super::address::{TransportKind, ip_address, is_link_local, is_loopback, is_unspecified};
 use super::bootstrap::peer_id_of;
 use super::driver::EARLIER_CHECK_TIMEOUT;
+use super::event::PeerIdentity;
 use super::process_start::ProcessStart;
 
 /// Maximum number of stored addresses of a peer: several interfaces with two transports each.
@@ -84,7 +86,8 @@ pub(super) struct ConnectedPeer {
     pub(super) is_relay: bool,
     /// Its listen addresses.
     pub(super) listen_addresses: Vec<Multiaddr>,
-    pub(super) agent: Option<String>,
+    /// Its agent string and protocols; `None` until it is identified.
+    pub(super) identity: watch::Sender<Option<PeerIdentity>>,
     pub(super) latency: Option<Duration>,
     pub(super) since: SystemTime,
     /// The number of consecutive unanswered pings of each connection.
@@ -101,7 +104,7 @@ impl ConnectedPeer {
             has_tried_tcp: false,
             is_relay: false,
             listen_addresses: Vec::new(),
-            agent: None,
+            identity: watch::Sender::new(None),
             latency: None,
             since: SystemTime::now(),
             unanswered: HashMap::new(),

@@ -152,7 +152,13 @@ async fn from_outside(
 /// Returns whether retrieving the content from other sources could succeed after this error, because the peers do not
 /// have the content or cannot be reached.
 const fn may_others_help(error: &FetchError) -> bool {
-    matches!(error, FetchError::NotFound { .. } | FetchError::Isolated(_) | FetchError::Unreachable { .. })
+    matches!(
+        error,
+        FetchError::NotFound { .. }
+            | FetchError::Isolated(_)
+            | FetchError::Unreachable { .. }
+            | FetchError::TooOld { .. }
+    )
 }
 
 /// Retrieves content from the providers that the configured indexes name.

@@ -4,12 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pop_dag::{Cid, Scope, Walk, is_leaf};
+use pop_exchange::deal::TransferError;
 use pop_exchange::offer::OfferRejection;
 use pop_exchange::route::{QueryAction, QuerySource};
 use pop_net::{MessageId, PeerId, ValidationResult};
 use pop_store::Store;
 use pop_units::ByteCount;
 use pop_wire::access::AccessRequest;
+use pop_wire::legacy::LegacyOffer;
 use pop_wire::offer::{Offer, OfferMessage, SignedOffer};
 use pop_wire::query::Query;
 use pop_wire::{AccessKey, AccessProof, OFFER, WireError, limit};
@@ -18,11 +20,12 @@ use tokio::time::timeout;
 use super::access::{direct_query_message, readable_store};
 use super::deliver::{ClientRoute, deliver_offer, handle_forwarded_offer};
 use super::frames::{ANSWER_TIMEOUT, FrameReader, FrameWriter, PeerStream, split_stream};
+use super::legacy::{Received, is_legacy, read_either};
 use super::peer_limits::GossipSource;
 use super::shared::{OfferReply, TradeState};
 
 /// How long an offer is valid, in seconds. The client may first have to open a payment channel on a slow chain.
-const OFFER_LIFE: u32 = 600;
+pub(super) const OFFER_LIFE: u32 = 600;
 /// The initial payment interval for clients that have paid before. Each payment takes several disk syncs on both sides.
 const PAYER_INTERVAL: ByteCount = limit::INTERVAL_MIN.saturating_mul(4);
 /// Maximum number of blocks to visit for one query, which is enough for a file of 2 TiB. Each takes an index lookup,
@@ -31,6 +34,17 @@ const PAYER_INTERVAL: ByteCount = limit::INTERVAL_MIN.saturating_mul(4);
 const MAX_MEASURED_BLOCKS: u64 = 1 << 21;
 /// How long a query may wait for other queries. The client waits for the reply to a direct one for [`ANSWER_TIMEOUT`].
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The reason why a direct query has no usable reply.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum QueryError {
+    #[error("the peer has sent an offer in the form of the first release")]
+    TooOld,
+    #[error(transparent)]
+    Open(#[from] pop_net::OpenError),
+    #[error(transparent)]
+    Reply(#[from] TransferError),
+}
 
 /// A gossip message from another node, with its author and the neighbour that has forwarded it.
 pub(super) struct GossipMessage {
@@ -93,14 +107,22 @@ pub(super) async fn answer_gossip_query(shared: Arc<TradeState>, gossip: GossipM
 pub(super) async fn on_stream<S: PeerStream>(shared: Arc<TradeState>, peer: PeerId, stream: S) {
     let (mut reader, mut writer) = split_stream(stream);
     let mut forwarded = None;
-    match reader.read_message::<OfferMessage>(ANSWER_TIMEOUT).await {
-        Ok(OfferMessage::Ask(query)) => answer_direct_query(&shared, peer, (&query, None), &mut writer).await,
-        Ok(OfferMessage::AskPrivate { query, proof }) => {
+    match read_either::<_, LegacyOffer>(&mut reader).await {
+        Ok(Received::Current(OfferMessage::Ask(query))) => {
+            answer_direct_query(&shared, peer, (&query, None), &mut writer).await
+        }
+        Ok(Received::Current(OfferMessage::AskPrivate { query, proof })) => {
             answer_direct_query(&shared, peer, (&query, Some(proof)), &mut writer).await;
         }
-        Ok(OfferMessage::Offer(signed)) => handle_offer(&shared, peer, *signed),
-        Ok(OfferMessage::Forward(message)) => forwarded = Some(message),
-        Ok(OfferMessage::NotHere { .. }) => {}
+        Ok(Received::Current(OfferMessage::Offer(signed))) => handle_offer(&shared, peer, *signed),
+        Ok(Received::Current(OfferMessage::Forward(message))) => forwarded = Some(message),
+        Ok(Received::Current(OfferMessage::NotHere { .. })) => {}
+        Ok(Received::Legacy(offer)) => {
+            if let Some(sender) = shared.tables().reply_senders.get(&offer.query()) {
+                // A full queue already contains more offers than will be tried.
+                let _ = sender.try_send(OfferReply::TooOld(peer));
+            }
+        }
         Err(fault) => tracing::debug!(%peer, %fault, "invalid message on an offer stream"),
     }
     let closed = async {
@@ -137,12 +159,17 @@ async fn answer_direct_query<W: futures::AsyncWrite + Unpin>(
         let Ok(_permit) = timeout(QUEUE_TIMEOUT, shared.answers.acquire(peer)).await else { return };
         make_background_offer(shared, &store, query).await
     };
-    let reply = match found {
-        Some(signed) => OfferMessage::Offer(Box::new(signed)),
-        None => OfferMessage::NotHere { req_id: query.req_id },
-    };
+    // The first release knows no proofs, so those clients need not be identified first.
+    let is_legacy = found.is_some() && proof.is_none() && is_legacy(shared, peer).await;
     // The client may have disconnected.
-    let _ = writer.send(&reply).await;
+    let _ = match found {
+        Some(signed) if is_legacy => {
+            let Ok(offer) = LegacyOffer::sign_without_price(signed.offer, &shared.key) else { return };
+            writer.send(&offer).await
+        }
+        Some(signed) => writer.send(&OfferMessage::Offer(Box::new(signed))).await,
+        None => writer.send(&OfferMessage::NotHere { req_id: query.req_id }).await,
+    };
 }
 
 /// Passes a received offer to the search of this node that published the query.
@@ -171,12 +198,11 @@ pub(super) async fn query_peer(
     peer: PeerId,
     query: &Query,
     key: Option<&AccessKey>,
-) -> Result<Option<SignedOffer>, String> {
-    let stream = shared.net.open_stream(peer, OFFER).await.map_err(|e| e.to_string())?;
+) -> Result<Option<SignedOffer>, QueryError> {
+    let stream = shared.net.open_stream(peer, OFFER).await?;
     let (mut reader, mut writer) = split_stream(stream);
-    let sent = writer.send(&direct_query_message(shared, peer, query, key)).await;
-    sent.map_err(|e| e.to_string())?;
-    let reply = read_reply(&mut reader, query).await.map_err(|e| e.to_string());
+    writer.send(&direct_query_message(shared, peer, query, key)).await?;
+    let reply = read_reply(&mut reader, query).await;
     let _ = writer.close().await;
     reply
 }
@@ -185,14 +211,19 @@ pub(super) async fn query_peer(
 async fn read_reply<R: futures::AsyncRead + Unpin>(
     reader: &mut FrameReader<R>,
     query: &Query,
-) -> Result<Option<SignedOffer>, pop_exchange::deal::TransferError> {
-    match reader.read_message::<OfferMessage>(ANSWER_TIMEOUT).await? {
+) -> Result<Option<SignedOffer>, QueryError> {
+    let Received::Current(message) = read_either::<_, LegacyOffer>(reader).await? else {
+        return Err(QueryError::TooOld);
+    };
+    match message {
         OfferMessage::Offer(signed) => Ok(Some(*signed)),
         OfferMessage::NotHere { req_id } if req_id == query.req_id => Ok(None),
         OfferMessage::NotHere { .. }
         | OfferMessage::Ask(_)
         | OfferMessage::AskPrivate { .. }
-        | OfferMessage::Forward(_) => Err(WireError::Invalid("a reply to another query").into()),
+        | OfferMessage::Forward(_) => {
+            Err(TransferError::from(WireError::Invalid("a reply to another query")).into())
+        }
     }
 }
 

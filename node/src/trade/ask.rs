@@ -18,7 +18,7 @@ use pop_wire::{AccessKey, RequestId, limit, query_topic, region_of};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep_until;
 
-use super::answer::query_peer;
+use super::answer::{QueryError, query_peer};
 use super::error::{FetchError, IsolationReason, error_chain};
 use super::providers;
 use super::quote::Quote;
@@ -78,6 +78,8 @@ pub(super) struct OfferSearch {
     dht_search_at: Option<Instant>,
     /// The last provider that has made an acceptable offer but cannot be reached, and the reason.
     unreachable: Option<(PeerId, String)>,
+    /// The last provider whose offer cannot be used, because it runs the first release.
+    too_old: Option<PeerId>,
     /// The cheapest of the offers that exceed the maximum price.
     cheapest_rejected: Option<Box<Offer>>,
 }
@@ -114,6 +116,7 @@ impl OfferSearch {
             pending: 0,
             dht_search_at: None,
             unreachable: None,
+            too_old: None,
             cheapest_rejected: None,
         }
     }
@@ -142,6 +145,11 @@ impl OfferSearch {
     /// reason.
     pub(super) fn take_unreachable(&mut self) -> Option<(PeerId, String)> {
         self.unreachable.take()
+    }
+
+    /// Returns the last provider that has the content, but runs the first release.
+    pub(super) const fn too_old(&self) -> Option<PeerId> {
+        self.too_old
     }
 
     /// Removes and returns the cheapest offer that was rejected because of its price.
@@ -263,6 +271,7 @@ impl OfferSearch {
                     .note("route", format!("{provider} has the content, but cannot be reached: {why}"));
                 self.unreachable = Some((provider, why));
             }
+            OfferReply::TooOld(provider) => self.too_old = Some(provider),
             OfferReply::Rejected(peer, rejection, too_expensive) => {
                 tracing::debug!(%peer, reason = %rejection, "offer rejected");
                 if let Some(too_expensive) = too_expensive {
@@ -419,6 +428,7 @@ pub(super) async fn query_provider(
             Err(rejection) => Some(OfferReply::rejected(peer, rejection, signed)),
         },
         Ok(None) => None,
+        Err(QueryError::TooOld) => Some(OfferReply::TooOld(peer)),
         Err(error) => {
             tracing::debug!(%peer, %error, "peer did not answer a query");
             None

@@ -114,6 +114,11 @@ impl BlockReader {
         Self { blocks, walk, seq: 0, arriving }
     }
 
+    /// Sets the sequence number of the next block.
+    pub(super) fn starting_at(self, seq: u64) -> Self {
+        Self { seq, ..self }
+    }
+
     /// Returns whether all blocks were read.
     pub(super) fn is_at_end(&self) -> bool {
         self.walk.want().is_none()

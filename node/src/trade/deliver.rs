@@ -7,11 +7,14 @@ use std::time::{Duration, Instant};
 use pop_exchange::offer::OfferRejection;
 use pop_exchange::route::PATH_DELAY;
 use pop_net::{Multiaddr, PeerId};
+use pop_wire::legacy::LegacyOffer;
 use pop_wire::offer::{ForwardedOffer, OfferMessage, SignedOffer};
 use pop_wire::{OFFER, limit};
+use serde::Serialize;
 use tokio::time::timeout;
 
 use super::frames::{ANSWER_TIMEOUT, split_stream};
+use super::legacy::is_legacy;
 use super::shared::{OfferReply, TradeState};
 
 /// The timeout for connecting to a client and sending it an offer. Clients search for little longer than this.
@@ -57,7 +60,17 @@ async fn deliver_directly(shared: &Arc<TradeState>, route: &ClientRoute, signed:
         // forwarded its query.
         let _permit = if client == source { None } else { Some(shared.deliveries.acquire(*source).await) };
         let is_connected = client == source || shared.net.connect(*client, addresses.clone()).await.is_ok();
-        is_connected && send_message(shared, *client, OfferMessage::Offer(Box::new(signed))).await
+        if !is_connected {
+            return false;
+        }
+        // The present form is sent first, so that it does not wait until a new peer has identified itself.
+        let offer = signed.offer.clone();
+        let is_sent = send_message(shared, *client, &OfferMessage::Offer(Box::new(signed))).await;
+        if !is_legacy(shared, *client).await {
+            return is_sent;
+        }
+        let Ok(offer) = LegacyOffer::sign_without_price(offer, &shared.key) else { return false };
+        send_message(shared, *client, &offer).await
     };
     timeout(DELIVERY_TIMEOUT, delivery).await.unwrap_or(false)
 }
@@ -73,15 +86,15 @@ async fn send_to_neighbour(shared: &TradeState, route: &ClientRoute, signed: Sig
 /// Sends an offer of another provider to a neighbour that is closer to the client. Returns whether the neighbour has
 /// received it.
 async fn forward_offer(shared: &TradeState, neighbour: PeerId, forwarded: ForwardedOffer) -> bool {
-    let sent = send_message(shared, neighbour, OfferMessage::Forward(Box::new(forwarded)));
-    timeout(FORWARD_TIMEOUT, sent).await.unwrap_or(false)
+    let message = OfferMessage::Forward(Box::new(forwarded));
+    timeout(FORWARD_TIMEOUT, send_message(shared, neighbour, &message)).await.unwrap_or(false)
 }
 
 /// Sends an offer or query on a new substream, and waits until the peer has read it.
-async fn send_message(shared: &TradeState, peer: PeerId, message: OfferMessage) -> bool {
+async fn send_message(shared: &TradeState, peer: PeerId, message: &(impl Serialize + Sync)) -> bool {
     let Ok(stream) = shared.net.open_stream(peer, OFFER).await else { return false };
     let (mut reader, mut writer) = split_stream(stream);
-    let is_sent = writer.send(&message).await.is_ok() && writer.close().await.is_ok();
+    let is_sent = writer.send(message).await.is_ok() && writer.close().await.is_ok();
     reader.wait_until_closed(ANSWER_TIMEOUT).await;
     is_sent
 }

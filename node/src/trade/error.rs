@@ -46,6 +46,12 @@ pub enum FetchError {
         /// The reason the connection failed.
         why: String,
     },
+    /// The only provider runs the first release, from which this node cannot fetch.
+    #[error("{peer} has the content, but that node is too old to send it to this one")]
+    TooOld {
+        /// The provider.
+        peer: PeerId,
+    },
     /// The last provider sent invalid data.
     #[error("{peer} sent bad data")]
     BadData {
@@ -224,6 +230,9 @@ impl From<FetchError> for ApiError {
             ),
             FetchError::Refused { .. } => Self::of(ErrorCode::Refused, &error)
                 .with_hint("check --max-price and --max-spend, and that both nodes use the same chain"),
+            FetchError::TooOld { .. } => Self::of(ErrorCode::Refused, &error).with_hint(
+                "ask its operator to install a newer pop, or to send you the file that `pop export` writes",
+            ),
             FetchError::Forwarding { .. } => Self::of(ErrorCode::Refused, &error)
                 .with_hint("received blocks are kept; `pop accounts` shows whether a limit is reached"),
             FetchError::Payments(PaymentError::CannotPay { .. }) => {

@@ -66,11 +66,13 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         &mut self,
         limit: Duration,
     ) -> Result<T, TransferError> {
+        Ok(decode_message(&self.read_frame_within(limit).await?)?)
+    }
+
+    /// Reads the next frame, which must exist, with a timeout of `limit`.
+    pub(super) async fn read_frame_within(&mut self, limit: Duration) -> Result<Frame, TransferError> {
         let frame = timeout(limit, self.read_frame()).await;
-        match frame.map_err(|_| TransferError::Silence { seconds: limit.as_secs() })?? {
-            None => Err(TransferError::Closed),
-            Some(frame) => Ok(decode_message(&frame)?),
-        }
+        frame.map_err(|_| TransferError::Silence { seconds: limit.as_secs() })??.ok_or(TransferError::Closed)
     }
 
     /// Waits for at most `limit` until the peer has closed its half, which means that it has read everything.

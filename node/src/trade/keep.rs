@@ -24,6 +24,7 @@ use super::buy::{PurchaseParams, run_client};
 use super::dispatch::{compute_proof, copy_timeout};
 use super::error::{FetchError, error_chain};
 use super::frames::{ANSWER_TIMEOUT, FrameReader, FrameWriter, PeerStream, split_stream};
+use super::legacy::is_legacy;
 use super::shared::{TradeState, TradeTables};
 use super::staged::{scan_local_blocks, stage};
 use super::summary::COPY_ANNOTATION;
@@ -77,6 +78,9 @@ async fn handle_request<S: PeerStream>(
         let made = make_proof(shared, peer, request, reader).await;
         return made.map(|made| DispatchMessage::Have { proof: proof(made) });
     };
+    if is_legacy(shared, peer).await {
+        return Err("your node is too old to send a copy to this one: install a newer pop".into());
+    }
     // The reserved space protects the copy from eviction until the proof is made.
     let _space = store_copy(&quota, request, writer).await?;
     drop(quota);

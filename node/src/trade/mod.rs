@@ -28,6 +28,7 @@ mod holder_addresses;
 mod interest;
 mod keep;
 mod lane;
+mod legacy;
 mod payments;
 mod peer_limits;
 mod providers;

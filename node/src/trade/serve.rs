@@ -16,6 +16,7 @@ use pop_keys::Address;
 use pop_net::PeerId;
 use pop_store::{CompletedTransfer, Store};
 use pop_units::ByteCount;
+use pop_wire::legacy::{LegacyAccept, LegacyOpen};
 use pop_wire::transfer::{ClientMessage, DealRequest, Grant, ProviderMessage, RefusalCode, Wanted};
 use pop_wire::{BlockHeader, Reason, limit};
 use tokio::sync::Notify;
@@ -30,6 +31,7 @@ use super::debts::DebtGuard;
 use super::earlier_payments::wait_for_debt_payment;
 use super::error::error_chain;
 use super::frames::{ANSWER_TIMEOUT, FrameReader, FrameWriter, PeerStream, split_stream};
+use super::legacy::{Received, read_either, translate_open};
 use super::peer_limits::RemotePeer;
 use super::shared::TradeState;
 use crate::content::unix_seconds;
@@ -67,11 +69,7 @@ async fn run_deal<S: PeerStream>(
     reader: &mut FrameReader<ReadHalf<S>>,
     writer: &mut FrameWriter<WriteHalf<S>>,
 ) -> Result<(), DealAborted> {
-    let first: ClientMessage = reader.read_message(ANSWER_TIMEOUT).await?;
-    first.check().map_err(TransferError::from)?;
-    let ClientMessage::Open(open) = first else {
-        return Err(DealAborted::new(RefusalCode::Protocol, "the first message must open a deal"));
-    };
+    let (open, legacy_start) = read_request(shared, reader).await?;
     if shared.draining.is_cancelled() {
         return Err(DealAborted::new(RefusalCode::Busy, "the node is stopping"));
     }
@@ -90,7 +88,10 @@ async fn run_deal<S: PeerStream>(
     let exposure = (schedule.max_unpaid().min(MIN_EXPOSURE).min(size), schedule.price());
     let debt = DebtGuard::reserve_exposure(shared, channel, exposure);
     let vouchers = accepted_vouchers(shared, channel).await?.into_iter().map(Into::into).collect();
-    writer.send(&ProviderMessage::Accept { deal: open.deal, vouchers }).await?;
+    match legacy_start {
+        Some(_) => writer.send(&LegacyAccept::new(open.deal)).await?,
+        None => writer.send(&ProviderMessage::Accept { deal: open.deal, vouchers }).await?,
+    }
     if let Some((_, terms)) = &advance {
         writer.send(terms).await?;
     }
@@ -110,7 +111,8 @@ async fn run_deal<S: PeerStream>(
     let label = DealLabel::send(open.root, peer, expected_size(&open, size));
     let active = shared.active_deals.begin(label, Instant::now());
     let served = ServedDeal::new(shared, (&debt, channel), (permit, active), provider);
-    let sending = served.run(reader, served.send(writer, BlockReader::new(blocks, walk, None)));
+    let blocks = BlockReader::new(blocks, walk, None).starting_at(legacy_start.unwrap_or_default());
+    let sending = served.run(reader, served.send(writer, blocks));
     let result = served.run_with_payments(sending, advance.map(|(payments, _)| payments)).await;
     let provider = served.into_provider();
     if !provider.paid().is_zero() {
@@ -124,6 +126,23 @@ async fn run_deal<S: PeerStream>(
     );
     result?;
     record_delivery(shared, store, (peer.id, open.root), &provider).await
+}
+
+/// Reads and checks the first message of a deal. For a client of the first release, also returns the sequence number that it
+/// expects for the first block.
+async fn read_request<R: futures::AsyncRead + Unpin>(
+    shared: &TradeState,
+    reader: &mut FrameReader<R>,
+) -> Result<(Box<DealRequest>, Option<u64>), DealAborted> {
+    let (legacy_start, first) = match read_either::<_, LegacyOpen>(reader).await? {
+        Received::Current(first) => (None, first),
+        Received::Legacy(open) => (Some(open.skipped()), translate_open(shared, open)?),
+    };
+    first.check().map_err(TransferError::from)?;
+    let ClientMessage::Open(open) = first else {
+        return Err(DealAborted::new(RefusalCode::Protocol, "the first message must open a deal"));
+    };
+    Ok((open, legacy_start))
 }
 
 /// Records what the client of an ended deal has left unpaid, and how many bytes it was sent.

@@ -99,6 +99,8 @@ pub(super) enum OfferReply {
     Done,
     /// A provider whose acceptable offer arrived through other nodes, and the reason this node cannot connect to it.
     Unreachable(PeerId, String),
+    /// A provider that has the content, but runs the first release.
+    TooOld(PeerId),
     /// A rejected offer: its provider, the reason, and the offer itself if only its price was too high.
     Rejected(PeerId, OfferRejection, Option<Box<Offer>>),
     /// All of the specified peers have replied.

@@ -86,6 +86,7 @@ pub(super) fn retrieval_error(error: FetchError, timeout: Duration) -> Retrieval
         | FetchError::BadData { .. }
         | FetchError::Broken { .. }
         | FetchError::Unreachable { .. }
+        | FetchError::TooOld { .. }
         | FetchError::Forwarding { .. }
         | FetchError::Payments(_) => RetrievalError::Rejected { why },
         FetchError::Store(_) => RetrievalError::StoreFull { why },

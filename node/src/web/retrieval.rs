@@ -362,7 +362,10 @@ impl RetrievalManager {
             Err(error) => {
                 let is_missing = matches!(
                     error,
-                    FetchError::NotFound { .. } | FetchError::Isolated(_) | FetchError::Unreachable { .. }
+                    FetchError::NotFound { .. }
+                        | FetchError::Isolated(_)
+                        | FetchError::Unreachable { .. }
+                        | FetchError::TooOld { .. }
                 );
                 let paid = match is_missing {
                     true => self.fetch_from_indexed_providers(task, request, observer).await,

@@ -12,7 +12,7 @@ use super::{DialPurpose, Driver};
 use crate::address::{is_loopback, is_of_network, is_relayed};
 use crate::behaviour::BehaviourEvent;
 use crate::config::MAX_GOSSIP;
-use crate::event::{NetEvent, ValidationResult};
+use crate::event::{NetEvent, PeerIdentity, ValidationResult};
 use crate::peers::{ConnectedPeer, PeerConnection, PeerRole, dialable_addresses, sanitize_agent};
 use crate::process_start::ProcessStart;
 
@@ -261,7 +261,9 @@ impl Driver {
         peer.identify_by = None;
         peer.is_relay = info.protocols.contains(&relay::HOP_PROTOCOL_NAME);
         let agent = sanitize_agent(&info.agent_version);
-        peer.agent = Some(agent.clone());
+        let protocols: Vec<_> = info.protocols.iter().map(ToString::to_string).collect();
+        peer.identity
+            .send_replace(Some(PeerIdentity { agent: agent.clone(), protocols: protocols[..].into() }));
         peer.listen_addresses.clone_from(&addresses);
         self.bootstrap.on_identified(id);
         if let Some(kad) = self.swarm.behaviour_mut().kad.as_mut()
@@ -271,7 +273,6 @@ impl Driver {
                 kad.add_address(&id, address.clone());
             }
         }
-        let protocols = info.protocols.iter().map(ToString::to_string).collect();
         self.events.send_optional(NetEvent::Identified { peer: id, agent, addresses, protocols });
         self.request_reservation(Instant::now());
     }

@@ -27,6 +27,7 @@ impl RunningRetrieval<'_> {
                     why: rejection.to_string(),
                     quote: Quote::from_offer(self.shared, cheapest, age).await,
                 },
+                None if let Some(peer) = search.too_old() => FetchError::TooOld { peer },
                 None if search.queried_peers() == 0 => match search.isolation_reason().await {
                     Ok(isolation) => FetchError::Isolated(isolation),
                     Err(stopped) => stopped,

@@ -230,9 +230,8 @@ impl From<FetchError> for ApiError {
             ),
             FetchError::Refused { .. } => Self::of(ErrorCode::Refused, &error)
                 .with_hint("check --max-price and --max-spend, and that both nodes use the same chain"),
-            FetchError::TooOld { .. } => Self::of(ErrorCode::Refused, &error).with_hint(
-                "ask its operator to install a newer pop, or to send you the file that `pop export` writes",
-            ),
+            FetchError::TooOld { .. } => Self::of(ErrorCode::Refused, &error)
+                .with_hint("ask its operator to install a newer pop, or name another node with --peer"),
             FetchError::Forwarding { .. } => Self::of(ErrorCode::Refused, &error)
                 .with_hint("received blocks are kept; `pop accounts` shows whether a limit is reached"),
             FetchError::Payments(PaymentError::CannotPay { .. }) => {

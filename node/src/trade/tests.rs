@@ -47,6 +47,7 @@ mod deals;
 mod depths;
 mod forwarding;
 mod hostile;
+mod legacy;
 mod limits;
 mod money;
 mod overlap;

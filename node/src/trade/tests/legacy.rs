@@ -114,10 +114,7 @@ async fn an_old_client_fetches_and_resumes_free_content() {
         decode_message::<LegacyAccept>(&others[0]).unwrap();
         let rest: Vec<ProviderMessage> =
             others[1..].iter().map(|frame| decode_message(frame).unwrap()).collect();
-        assert!(
-            matches!(rest[..], [ProviderMessage::End { .. }, ProviderMessage::Receipt { .. }]),
-            "{rest:?}"
-        );
+        assert!(matches!(rest[..], [ProviderMessage::End { .. }]), "{rest:?}");
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each gateway is asked until it fails. Then the next one continues. A gateway is asked again if blocks have arrived
 //! since, so that several incomplete gateways can deliver the content together. A busy gateway is asked again after the
-//! time that it states.
+//! time that it states, but with growing pauses, and only until the timeout.
 
 use std::time::Duration;
 
@@ -12,6 +12,9 @@ use crate::{BaseUrl, GatewayError};
 
 /// How long to wait for a busy gateway that does not state a time.
 const DEFAULT_WAIT: Duration = Duration::from_secs(5);
+/// The shortest pause before a busy gateway is asked again, whatever it states. It doubles up to [`DEFAULT_WAIT`] while no
+/// blocks arrive.
+const MIN_WAIT: Duration = Duration::from_millis(250);
 
 /// What a fetch must do next: ask a gateway, wait, or give up.
 #[derive(Debug, PartialEq, Eq)]
@@ -43,6 +46,8 @@ struct GatewayCandidate {
     gateway: BaseUrl,
     state: CandidateState,
     error: Option<GatewayError>,
+    /// The shortest pause after its next busy answer.
+    backoff: Duration,
 }
 
 /// The gateways from which a fetch can request blocks.
@@ -52,19 +57,21 @@ pub(crate) struct GatewayCandidates {
     /// The index of the gateway that is preferred next.
     next: usize,
     /// The maximum time to wait for busy gateways without receiving blocks.
-    patience: Duration,
-    waited: Duration,
+    timeout: Duration,
+    /// The time of the first error, or of the last one before which blocks had arrived.
+    stalled_since: Option<Instant>,
 }
 
 impl GatewayCandidates {
     /// Creates the list in order of preference.
-    pub(crate) fn new(gateways: &[BaseUrl], patience: Duration) -> Self {
+    pub(crate) fn new(gateways: &[BaseUrl], timeout: Duration) -> Self {
         let candidate = |gateway: &BaseUrl| GatewayCandidate {
             gateway: gateway.clone(),
             state: CandidateState::Ready,
             error: None,
+            backoff: MIN_WAIT,
         };
-        Self { list: gateways.iter().map(candidate).collect(), next: 0, patience, waited: Duration::ZERO }
+        Self { list: gateways.iter().map(candidate).collect(), next: 0, timeout, stalled_since: None }
     }
 
     /// Returns the gateway with this index.
@@ -74,9 +81,11 @@ impl GatewayCandidates {
 
     /// Returns what the fetch must do next: ask a gateway, wait, or give up.
     pub(crate) fn next_step(&mut self, now: Instant) -> NextStep {
+        let stalled_since = self.stalled_since.unwrap_or(now);
+        let is_in_time = |until: Instant| until.saturating_duration_since(stalled_since) <= self.timeout;
         let is_ready = |candidate: &GatewayCandidate| match candidate.state {
             CandidateState::Ready => true,
-            CandidateState::Busy { until } => until <= now,
+            CandidateState::Busy { until } => until <= now && is_in_time(until),
             CandidateState::Failed | CandidateState::Excluded => false,
         };
         let count = self.list.len();
@@ -85,16 +94,10 @@ impl GatewayCandidates {
             return NextStep::Ask(index);
         }
         let busy = self.list.iter().filter_map(|candidate| match candidate.state {
-            CandidateState::Busy { until } => Some(until.saturating_duration_since(now)),
+            CandidateState::Busy { until } => is_in_time(until).then(|| until.saturating_duration_since(now)),
             CandidateState::Ready | CandidateState::Failed | CandidateState::Excluded => None,
         });
-        match busy.min() {
-            Some(wait) if self.waited.saturating_add(wait) <= self.patience => {
-                self.waited = self.waited.saturating_add(wait);
-                NextStep::Wait(wait)
-            }
-            Some(_) | None => NextStep::GiveUp,
-        }
+        busy.min().map_or(NextStep::GiveUp, NextStep::Wait)
     }
 
     /// Records that the gateway with this index has failed. `has_delivered` is true if it has sent needed blocks
@@ -106,9 +109,10 @@ impl GatewayCandidates {
         has_delivered: bool,
         now: Instant,
     ) {
+        self.stalled_since = self.stalled_since.filter(|_| !has_delivered).or(Some(now));
         if has_delivered {
-            self.waited = Duration::ZERO;
             for candidate in &mut self.list {
+                candidate.backoff = MIN_WAIT;
                 if matches!(candidate.state, CandidateState::Failed) {
                     candidate.state = CandidateState::Ready;
                 }
@@ -117,7 +121,8 @@ impl GatewayCandidates {
         if let Some(candidate) = self.list.get_mut(index) {
             candidate.state = match &error {
                 GatewayError::Busy { retry_after, .. } => {
-                    let wait = retry_after.unwrap_or(DEFAULT_WAIT);
+                    let wait = retry_after.unwrap_or(DEFAULT_WAIT).max(candidate.backoff);
+                    candidate.backoff = candidate.backoff.saturating_mul(2).min(DEFAULT_WAIT);
                     // A date in the far future would overflow.
                     now.checked_add(wait)
                         .map_or(CandidateState::Excluded, |until| CandidateState::Busy { until })
@@ -185,6 +190,25 @@ mod tests {
         let (mut candidates, now) = (candidates(1), Instant::now());
         candidates.record_error(0, GatewayError::WrongBlock { cid: pop_dag::Cid::default() }, true, now);
         assert_eq!(candidates.next_step(now), NextStep::GiveUp);
+    }
+
+    #[test]
+    fn gateways_that_ask_for_no_pause_are_asked_a_few_times_until_the_timeout() {
+        // The number of gateways, the time that an answer takes, and the expected number of requests.
+        for (count, latency, expected) in [(1, 0, 16), (2, 0, 32), (2, 10, 8)] {
+            let (mut candidates, mut now, mut requests) = (candidates(count), Instant::now(), 0);
+            loop {
+                match candidates.next_step(now) {
+                    NextStep::Ask(index) => {
+                        (now, requests) = (now + Duration::from_secs(latency), requests + 1);
+                        candidates.record_error(index, busy(0), false, now);
+                    }
+                    NextStep::Wait(wait) => now += wait,
+                    NextStep::GiveUp => break,
+                }
+            }
+            assert_eq!(requests, expected, "{count} gateways, {latency} s");
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub mod config;
 pub mod connector;
 mod content;
 pub mod daemon;
+mod daily_usage;
 mod dns_discovery;
 pub mod doctor;
 mod hash;

@@ -78,6 +78,22 @@ pub trait Content: Send + Sync + 'static {
     /// Records how many bytes of the content below `root` were sent to a client.
     fn record_sent(&self, _root: &Cid, _size: ByteCount, _client: IpAddr) {}
 
+    /// Checks the declared size of an upload, before anything is evicted for it. Must not block.
+    ///
+    /// # Errors
+    /// The upload cannot fit into the store.
+    fn check_upload_size(&self, _size: ByteCount) -> Result<(), UploadError> {
+        Ok(())
+    }
+
+    /// Durably records an upload for the quota of an uploader.
+    async fn record_upload(&self, _uploader: [u8; 32], _size: ByteCount) {}
+
+    /// Returns the ages and sizes of what was recorded for an uploader in the last 24 hours, the oldest first.
+    async fn recorded_uploads(&self, _uploader: [u8; 32]) -> Vec<(std::time::Duration, ByteCount)> {
+        Vec::new()
+    }
+
     /// Starts an upload.
     ///
     /// # Errors

@@ -85,6 +85,11 @@ async fn receive_upload(
     if size > admission.max_size {
         return Err(body::body_too_large_error(admission.max_size));
     }
+    state.content.check_upload_size(size)?;
+    let id = admission.has_quotas().then(|| uploader.id());
+    if let Some(id) = id {
+        admission.restore_quota(&uploader, state.content.recorded_uploads(id).await, Instant::now());
+    }
     let mut permit = admission.acquire(uploader, size, Instant::now())?;
     let mut upload = state.content.start_upload(options).await?;
     match format {
@@ -96,6 +101,9 @@ async fn receive_upload(
     let committed = upload.commit().await;
     permit.set_stored(committed.is_ok());
     let upload = committed?;
+    if let Some(id) = id {
+        state.content.record_upload(id, permit.size()).await;
+    }
     tracing::info!(uploader = permit.uploader(), root = %upload.root, size = %upload.size, "upload stored");
     Ok((upload, options.directory.is_some()))
 }

@@ -20,6 +20,8 @@ use super::error::{FetchError, error_chain};
 use super::fetch::{FetchRequest, fetch};
 use super::shared::TradeState;
 use super::summary;
+use crate::content::unix_seconds;
+use crate::daily_usage::DailyUsage;
 
 /// The maximum number of peers whose summaries are compared. Each has up to 64 KiB.
 const MAX_REPORTS: usize = 64;
@@ -41,7 +43,12 @@ pub(super) struct InterestSettings {
 
 /// Fetches popular content at regular intervals, until the node stops.
 pub(super) async fn run_popular_fetches(shared: Arc<TradeState>, settings: InterestSettings) {
-    let mut budget = CopyQuotas::new(settings.budget, 1);
+    let (state, mut budget) = (shared.store.state(), CopyQuotas::new(settings.budget, 1));
+    let restore = move || {
+        DailyUsage::POPULAR.restore(&state, &mut budget, unix_seconds());
+        budget
+    };
+    let Ok(mut budget) = shared.pool.run(restore).await else { return };
     loop {
         // With jitter, so that nodes that were started together do not ask each other at the same time.
         sleep(settings.interval.mul_f64(rand::random_range(0.75..1.25))).await;
@@ -73,6 +80,12 @@ pub(super) async fn fetch_popular(
         let result = fetch_root(shared, &found, settings.max_price, peers).await;
         let used = result.as_ref().copied().unwrap_or_default();
         budget.release_copy(&own, reserved, used);
+        let state = shared.store.state();
+        // Fails only if the node is stopping.
+        let _ = shared
+            .pool
+            .run(move || DailyUsage::POPULAR.record(&state, &own.to_bytes(), used, unix_seconds()))
+            .await;
         match result {
             Ok(size) => {
                 fetched += 1;

@@ -30,6 +30,7 @@ use super::staged::{scan_local_blocks, stage};
 use super::summary::COPY_ANNOTATION;
 use crate::content::archive::ref_entries;
 use crate::content::unix_seconds;
+use crate::daily_usage::DailyUsage;
 
 /// How long a request waits while other copies are being made. This is half the time that the requesting node allows
 /// in addition to the transfer.
@@ -82,7 +83,11 @@ async fn handle_request<S: PeerStream>(
         return Err("your node is too old to send a copy to this one: install a newer pop".into());
     }
     // The reserved space protects the copy from eviction until the proof is made.
-    let _space = store_copy(&quota, request, writer).await?;
+    let stored = store_copy(&quota, request, writer).await;
+    let (state, used) = (shared.store.state(), ByteCount::new(quota.used.load(Ordering::Relaxed)));
+    let record = move || DailyUsage::COPIES.record(&state, &peer.to_bytes(), used, unix_seconds());
+    shared.background.pool.run(record).await.map_err(|e| e.to_string())?;
+    let _space = stored?;
     drop(quota);
     let made = make_proof(shared, peer, request, reader).await;
     made.map(|made| DispatchMessage::Done { proof: proof(made) })

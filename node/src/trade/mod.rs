@@ -84,6 +84,7 @@ use self::settlement_budget::SettlementBudget;
 use self::shared::{Handles, OfferClock, TradePolicy, TradeState};
 use crate::config::Config;
 use crate::content::unix_seconds;
+use crate::daily_usage::DailyUsage;
 use crate::interledger::Interledger;
 use crate::pool::Pool;
 use crate::price::CurrentPrice;
@@ -171,6 +172,7 @@ impl Trade {
             interledger,
         };
         let shared = TradeState::new(handles, policy, stop);
+        DailyUsage::COPIES.restore(&shared.store.state(), &mut shared.tables().quota, unix_seconds());
         let trade = Self { shared: Arc::clone(&shared) };
         let settings = InterestSettings {
             interval: config.replicate_interval.as_duration(),

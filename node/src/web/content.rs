@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use pop_dag::Cid;
@@ -19,6 +19,8 @@ use super::retrieval::RetrievalManager;
 use super::uploads::UploadService;
 use super::usage::UsageCounter;
 use crate::config::SellChoice;
+use crate::content::unix_seconds;
+use crate::daily_usage::DailyUsage;
 use crate::node::Node;
 
 /// The content that the node serves through its gateway: stored blocks, retrievals, prices and uploads.
@@ -120,6 +122,36 @@ impl Content for NodeContent {
     /// Adds sent bytes to the usage statistics.
     fn record_sent(&self, root: &Cid, size: ByteCount, to: IpAddr) {
         self.usage.record(root, size, to);
+    }
+
+    /// Refuses an upload that is larger than the whole store. A smaller one may consist of blocks that are stored already.
+    fn check_upload_size(&self, size: ByteCount) -> Result<(), UploadError> {
+        let capacity = self.node.store.capacity();
+        if size <= capacity {
+            return Ok(());
+        }
+        Err(UploadError::StoreFull { why: format!("the upload has {size}, and the capacity is {capacity}") })
+    }
+
+    /// Records an upload for the quota of an uploader.
+    async fn record_upload(&self, uploader: [u8; 32], size: ByteCount) {
+        let state = self.node.store.state();
+        // Fails only if the node is stopping.
+        let _ = self
+            .node
+            .pool
+            .run(move || DailyUsage::UPLOADS.record(&state, &uploader, size, unix_seconds()))
+            .await;
+    }
+
+    /// Returns the recorded uploads of an uploader.
+    async fn recorded_uploads(&self, uploader: [u8; 32]) -> Vec<(Duration, ByteCount)> {
+        let state = self.node.store.state();
+        self.node
+            .pool
+            .run(move || DailyUsage::UPLOADS.load(&state, &uploader, unix_seconds()))
+            .await
+            .unwrap_or_default()
     }
 
     /// Starts an upload.

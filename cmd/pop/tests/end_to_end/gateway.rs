@@ -3,6 +3,7 @@
 mod fetch;
 mod import;
 mod local;
+mod quotas;
 mod ranges;
 mod web_socket;
 

@@ -69,6 +69,27 @@ impl UploadLimiter {
         }
     }
 
+    /// Returns whether uploaders have quotas.
+    pub(crate) const fn has_quotas(&self) -> bool {
+        self.daily_limit.is_some()
+    }
+
+    /// Begins the quota of an uploader with the ages and sizes of its earlier uploads, unless it is in use already.
+    pub(crate) fn restore_quota(
+        &self,
+        uploader: &Uploader,
+        earlier: Vec<(Duration, ByteCount)>,
+        now: Instant,
+    ) {
+        self.lock_quotas().entry(uploader.clone()).or_insert_with(|| {
+            let mut quota = UploadQuota::default();
+            for (age, size) in earlier {
+                quota.end_upload(size, true, now.checked_sub(age).unwrap_or(now));
+            }
+            quota
+        });
+    }
+
     /// Acquires a permit for an upload with a declared size, which is zero if it is unknown.
     ///
     /// # Errors
@@ -129,6 +150,11 @@ impl UploadPermit {
     /// Records whether the upload was stored, so that its quota remains used after the permit is dropped.
     pub(crate) fn set_stored(&mut self, is_stored: bool) {
         self.is_stored = is_stored;
+    }
+
+    /// Returns the number of bytes that count for the quota.
+    pub(crate) const fn size(&self) -> ByteCount {
+        self.reserved
     }
 
     /// Returns the name of the uploader, for the log.

@@ -33,6 +33,11 @@ impl Uploader {
         Self::new("local", &[])
     }
 
+    /// Returns the ID under which the uploads are recorded. It does not reveal the token.
+    pub(crate) fn id(&self) -> [u8; 32] {
+        pop_dag::hash::sha256(&self.token)
+    }
+
     /// Returns the name of the uploader for the log.
     pub(crate) fn name(&self) -> &str {
         &self.name

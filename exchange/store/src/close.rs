@@ -28,6 +28,7 @@ impl StoreInner {
             let _rows = self.rows.lock();
             self.apply_with_cache(Batch::new(), &[])?;
         }
+        self.save_withheld()?;
         self.state.sync()?;
         let stamp = random_generation_id();
         self.index.close(stamp)?;

@@ -47,6 +47,11 @@ impl StoreInner {
         let _ops = self.ops.lock();
         self.check_open()?;
         staged.check_open()?;
+        let is_retrieval = staged.last_used().is_some();
+        if let Some(refused) = refs.iter().find(|found| is_retrieval && self.is_refused(&found.root)) {
+            self.end_staging(staged)?;
+            return Err(Error::Withheld { root: refused.root });
+        }
         let mut united: BTreeMap<Vec<u8>, (RefMeta, BTreeMap<String, NamedEntry>)> = BTreeMap::new();
         for (meta, names) in refs.into_iter().map(Ref::into_parts) {
             match united.get_mut(&refs::ref_id(&meta.root)) {
@@ -67,6 +72,13 @@ impl StoreInner {
             recorded.and_then(|()| pending.iter().try_for_each(|found| self.increment_counts(found)));
         self.committing.lock().clear();
         outcome?;
+        for found in &pending {
+            if found.meta.complete && (!is_retrieval || self.is_permitted(&found.meta.root)) {
+                self.forget_withheld(found.reached.keys());
+            }
+        }
+        // The commit is final, and the next one tries again.
+        let _ = self.save_withheld();
         self.stagings.lock().remove(&staged.name);
         self.drop_unused(staged.close().into_keys()).map(drop)
     }
@@ -220,6 +232,11 @@ impl StoreInner {
         let _ops = self.ops.lock();
         self.check_open()?;
         staged.check_open()?;
+        self.end_staging(staged)
+    }
+
+    /// Like [`Self::discard_staging`], for a caller that holds the lock `ops`.
+    fn end_staging(&self, staged: &StagingState) -> Result<(), Error> {
         let mut batch = Batch::new();
         staging::delete_rows(&self.state, &mut batch, &staged.name)?;
         self.state.apply(batch)?;

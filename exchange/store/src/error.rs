@@ -44,6 +44,16 @@ pub enum OpenError {
         /// A description of the damage, and how to recover from it.
         what: String,
     },
+    /// A newer program has written a segment. Nothing was changed.
+    #[error(
+        "{path:?} has records of version {version}, which is newer than this program; install the pop that wrote them"
+    )]
+    NewerRecord {
+        /// The segment file.
+        path: PathBuf,
+        /// The version byte of the record.
+        version: u8,
+    },
     /// An I/O error.
     #[error("opening {path:?}")]
     Io {
@@ -133,6 +143,12 @@ pub enum Error {
     #[error("the root {root} is not stored here")]
     NoRef {
         /// The requested root.
+        root: Cid,
+    },
+    /// A retrieval cannot commit content that the owner has removed. Its staging area was discarded.
+    #[error("{root} was removed from this node")]
+    Withheld {
+        /// The root.
         root: Cid,
     },
     /// The name of a staging area is too long.

@@ -8,7 +8,7 @@
 //! At the end: a CRC-32C of all preceding bytes, u32.
 
 use std::fs;
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use crate::bytes_at::{array_at, replace_file, to_usize, u32_at, u64_at};
@@ -38,6 +38,13 @@ pub(crate) fn write_hint(dir: &Path, id: u32, len: u64, records: &[ScannedRecord
     }
     out.extend_from_slice(&crc_fast::crc32_iscsi(&out).to_le_bytes());
     replace_file(&hint_path(dir, id), &out)
+}
+
+/// Returns whether a segment with a length of `len` bytes has a hint file of this version. Reads only its start.
+pub(crate) fn has_hint(dir: &Path, id: u32, len: u64) -> bool {
+    let mut head = [0; HEAD];
+    let read = fs::File::open(hint_path(dir, id)).and_then(|mut file| file.read_exact(&mut head));
+    read.is_ok() && head.starts_with(&MAGIC) && u64_at(&head, 8) == len
 }
 
 /// Reads the hint file of a segment with a length of `len` bytes. Returns `None` if there is no valid one.

@@ -27,6 +27,7 @@ mod completeness;
 mod error;
 mod evict;
 mod eviction_guard;
+mod format;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -53,6 +54,7 @@ mod stats;
 mod store;
 mod usage;
 mod verify;
+mod withheld;
 
 #[cfg(test)]
 mod tests;
@@ -70,4 +72,5 @@ pub use crate::stats::{ShadowStats, StoreStats};
 pub use crate::store::{Options, Store};
 pub use crate::usage::CompletedTransfer;
 pub use crate::verify::{DamagedBlock, VerifyReport};
+pub use crate::withheld::RetrievalPermit;
 pub use pop_evict::{CacheUsage, HitStats, PolicyKind};

@@ -33,7 +33,8 @@ use crate::scan::{self, ScannedRecord};
 use crate::segment::Segment;
 use crate::staging::{self, StagingState};
 use crate::state::{Batch, KeyValueStore};
-use crate::store::{Options, StoreInner};
+use crate::store::{Options, Store, StoreInner};
+use crate::withheld::WithheldBlocks;
 
 /// The repairs and deletions that were made while a store was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,6 +66,7 @@ struct StoreOpener<'a> {
 
 /// Opens the store of a repository.
 pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenError> {
+    Store::check_format(repo)?;
     let blocks = repo.join("blocks");
     let segs = blocks.join("segs");
     let io = |source| OpenError::Io { path: blocks.clone(), source };
@@ -99,6 +101,7 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
         eviction_guards: GuardCounts::default(),
         expected_size: 0.into(),
         cache: Mutex::new(cache),
+        withheld: Mutex::new(WithheldBlocks::load(&opener.state)?),
         index,
         state: opener.state,
         report: opener.report,
@@ -127,7 +130,7 @@ fn lock_store(blocks: &Path) -> Result<File, OpenError> {
 }
 
 /// Returns the IDs of all segment files in ascending order.
-fn list_segment_ids(segs: &Path) -> io::Result<Vec<u32>> {
+pub(crate) fn list_segment_ids(segs: &Path) -> io::Result<Vec<u32>> {
     let mut ids = Vec::new();
     for entry in fs::read_dir(segs)? {
         ids.extend(entry?.file_name().to_str().and_then(Segment::parse_file_name));
@@ -272,6 +275,10 @@ impl RecordCatalog {
             return Ok((0, false));
         }
         let scan = scan::scan_segment(segment)?;
+        if let Some(version) = scan::newer_record_at(segment, scan.valid_len)? {
+            let path = Segment::segment_path(segs, segment.id);
+            return Err(io::Error::other(OpenError::NewerRecord { path, version }));
+        }
         let cut = segment.len().saturating_sub(scan.valid_len);
         if cut > 0 {
             segment.truncate_synced(scan.valid_len)?;

@@ -55,6 +55,12 @@ pub(crate) fn payload_offset(multihash_len: usize) -> usize {
     HEADER_LEN + multihash_len.saturating_sub(INLINE)
 }
 
+/// Returns the version of a record that starts with these bytes, if it is newer than this program. Every version
+/// starts with the magic and the version byte.
+pub(crate) fn newer_version(bytes: &[u8]) -> Option<u8> {
+    bytes.strip_prefix(&MAGIC)?.first().copied().filter(|version| *version > VERSION)
+}
+
 /// A record to be appended to a segment.
 pub(crate) struct NewRecord<'a> {
     kind: u8,

@@ -140,6 +140,23 @@ pub(crate) fn read_headers(segment: &Segment) -> io::Result<Option<Vec<ScannedRe
     Ok(Some(found))
 }
 
+/// Follows the record headers that start before the offset `end`. If they lead to a record that is newer than this
+/// program, returns its version.
+pub(crate) fn find_newer_record(segment: &Segment, end: u64) -> io::Result<Option<u8>> {
+    let (mut at, mut window) = (0, ReadWindow::new(segment, HEADER_READ));
+    while at < end {
+        let Some((header, _)) = window.read_header(at)? else { return newer_record_at(segment, at) };
+        at += header.record_len();
+    }
+    Ok(None)
+}
+
+/// Returns the version of the record at the offset `at`, if it is newer than this program.
+pub(crate) fn newer_record_at(segment: &Segment, at: u64) -> io::Result<Option<u8>> {
+    let len = HEADER.min(segment.len().saturating_sub(at));
+    Ok(if len == 0 { None } else { crate::record::newer_version(&segment.read(at, len)?) })
+}
+
 /// Returns the records of a segment, from their headers if these are consistent, and otherwise from a full scan.
 pub(crate) fn list_records(segment: &Segment) -> io::Result<Vec<ScannedRecord>> {
     match read_headers(segment)? {

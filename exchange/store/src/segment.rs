@@ -72,6 +72,13 @@ impl Segment {
         Ok(Self::new(id, file, len, 0))
     }
 
+    /// Opens an existing segment only for reading.
+    pub(crate) fn open_to_read(dir: &Path, id: u32) -> io::Result<Self> {
+        let file = File::open(Self::segment_path(dir, id))?;
+        let len = file.metadata()?.len();
+        Ok(Self::new(id, file, len, 0))
+    }
+
     /// Returns the segment for an open file.
     fn new(id: u32, file: File, len: u64, oldest: u64) -> Self {
         Self {

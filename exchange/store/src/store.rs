@@ -26,6 +26,7 @@ use crate::read_part::RecentLocations;
 use crate::refs::{self, PreviousRef, Ref, RefMeta};
 use crate::staging::{Staging, StagingState};
 use crate::state::{Batch, KeyValueStore};
+use crate::withheld::WithheldBlocks;
 
 /// The options of a store.
 #[derive(Clone, Debug)]
@@ -74,6 +75,8 @@ pub(crate) struct StoreInner {
     /// The total expected size of content whose space is reserved in steps.
     pub(crate) expected_size: AtomicU64,
     pub(crate) cache: Mutex<CacheState>,
+    /// Changed only while `ops` is held, except for its permits.
+    pub(crate) withheld: Mutex<WithheldBlocks>,
     pub(crate) index: Index,
     pub(crate) recent_locations: RecentLocations,
     pub(crate) state: KeyValueStore,
@@ -94,7 +97,8 @@ impl Store {
     /// Opens the store of a repository, creating it if there is none and repairing it after a crash.
     ///
     /// # Errors
-    /// Another process has the store open, the durable state is damaged, or an I/O error occurs.
+    /// Another process has the store open, a newer program has written it, the durable state is damaged, or an I/O
+    /// error occurs.
     pub fn open(repo: &Path, options: Options) -> Result<Self, OpenError> {
         open::open(repo, &options).map(|inner| Self { inner: Arc::new(inner) })
     }

@@ -4,12 +4,14 @@ mod compact;
 mod crash;
 mod durable;
 mod evict;
+mod format;
 mod idle;
 mod model;
 mod refs;
 mod tail;
 mod verify;
 mod visible;
+mod withheld;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -2,8 +2,10 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use object_store::path::Path;
+use parking_lot::Mutex;
 use pop_dag::{BlockSource, Cid, SourceError};
 use pop_limiter::Shaper;
 use pop_units::ByteCount;
@@ -15,6 +17,7 @@ use crate::car_planner::CarLimits;
 use crate::index::RootIndex;
 use crate::index_cache::IndexCache;
 use crate::listing::index_path;
+use crate::verification::IntactRoots;
 use crate::{BackingStoreUrl, Error, RequestCounts, UploadError};
 
 /// The maximum number of concurrent fetches. Each has up to 12 MiB in memory.
@@ -40,6 +43,9 @@ pub struct BackingStore(Arc<StoreState>);
 struct StoreState {
     bucket: Bucket,
     indexes: IndexCache,
+    intact_roots: Mutex<IntactRoots>,
+    /// Whether the backing store stated a format of this program when it was last asked.
+    has_known_format: AtomicBool,
     car_limits: CarLimits,
     fetch_permits: Arc<Semaphore>,
     /// The threads that read and write the local store.
@@ -64,6 +70,8 @@ impl BackingStore {
         Ok(Self(Arc::new(StoreState {
             bucket: Bucket::new(url, shaper)?,
             indexes: IndexCache::default(),
+            intact_roots: Mutex::default(),
+            has_known_format: AtomicBool::new(false),
             car_limits,
             fetch_permits: Arc::new(Semaphore::new(MAX_FETCHES)),
             threads: TaskTracker::new(),
@@ -97,6 +105,16 @@ impl BackingStore {
     /// Returns the client for the bucket or folder.
     pub(crate) fn bucket(&self) -> &Bucket {
         &self.0.bucket
+    }
+
+    /// Returns the roots that the last search for damage has found intact.
+    pub(crate) fn intact_roots(&self) -> &Mutex<IntactRoots> {
+        &self.0.intact_roots
+    }
+
+    /// Returns whether the backing store stated a format of this program when it was last asked.
+    pub(crate) fn has_known_format(&self) -> &AtomicBool {
+        &self.0.has_known_format
     }
 
     /// Returns the limits on the size of uploaded CARs.

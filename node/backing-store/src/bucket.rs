@@ -14,6 +14,7 @@ use pop_dag::Buf;
 use pop_limiter::{Meter, RemoteEndpoint, Shaper};
 use pop_units::ByteCount;
 
+use crate::folder::MountedFolder;
 use crate::url::StoragePlace;
 use crate::{BackingStoreUrl, Error, connect};
 
@@ -42,6 +43,8 @@ struct BucketState {
     store: Box<dyn ObjectStore>,
     /// Limits and counts the traffic. `None` for a folder.
     meter: Option<Meter>,
+    /// `None` for a bucket.
+    folder: Option<MountedFolder>,
     counters: Counters,
 }
 
@@ -88,7 +91,25 @@ impl Bucket {
             }
         };
         let meter = name.map(|name| shaper.meter(RemoteEndpoint::Server(name.clone())));
-        Ok(Self(Arc::new(BucketState { url: url.clone(), store, meter, counters: Counters::default() })))
+        let (folder, counters) = (url.folder().map(MountedFolder::new), Counters::default());
+        Ok(Self(Arc::new(BucketState { url: url.clone(), store, meter, folder, counters })))
+    }
+
+    /// Returns the folder, or `None` for a bucket.
+    pub(crate) fn folder(&self) -> Option<&MountedFolder> {
+        self.0.folder.as_ref()
+    }
+
+    /// Checks that the folder is mounted. Otherwise, a write would create it again on the disk below, and a read would
+    /// take its objects for lost.
+    pub(crate) async fn check_folder(&self) -> Result<(), Error> {
+        if self.folder().is_none() {
+            return Ok(());
+        }
+        let bucket = self.clone();
+        let check = move || bucket.folder().map_or(Ok(()), |folder| folder.check(bucket.url()));
+        let checked = self.with_timeout(READ_LIMIT, tokio::task::spawn_blocking(check)).await?;
+        checked.map_err(|error| Error::Failed { url: self.0.url.clone(), reason: error.to_string() })?
     }
 
     /// Returns the URL of the bucket or folder.
@@ -130,8 +151,8 @@ impl Bucket {
             Ok(Err(size)) => {
                 return Err(self.damaged(path, format!("it has {size} bytes, more than {limit}")));
             }
-            Err(object_store::Error::NotFound { .. }) => return Ok(None),
-            Err(error) => return Err(self.failed(&error)),
+            Err(object_store::Error::NotFound { .. }) => return self.check_folder().await.map(|()| None),
+            Err(error) => return self.check_folder().await.and(Err(self.failed(&error))),
         };
         add(&self.0.counters.received, ByteCount::of(&data).get());
         if let Some(meter) = &self.0.meter {
@@ -142,6 +163,7 @@ impl Bucket {
 
     /// Writes an object. It is visible only as a whole.
     pub(crate) async fn write(&self, path: &Path, data: Vec<Buf>) -> Result<(), Error> {
+        self.check_folder().await?;
         let data = PutPayload::from_iter(data);
         self.send(data.content_length()).await?;
         add(&self.0.counters.writes, 1);
@@ -151,6 +173,7 @@ impl Bucket {
 
     /// Begins to write a large object in parts.
     pub(crate) async fn write_parts(&self, path: &Path) -> Result<PartWriter, Error> {
+        self.check_folder().await?;
         add(&self.0.counters.writes, 1);
         let begun = self.with_timeout(WRITE_LIMIT, self.0.store.put_multipart(path)).await?;
         let upload = begun.map_err(|error| self.failed(&error))?;
@@ -164,6 +187,7 @@ impl Bucket {
             self.with_timeout(LIST_LIMIT, self.0.store.list(Some(path)).try_collect::<Vec<_>>()).await?;
         let requests = found.as_ref().map_or(1, |objects| 1 + objects.len() / PER_LIST);
         add(&self.0.counters.lists, u64::try_from(requests).unwrap_or(u64::MAX));
+        self.check_folder().await?;
         match found {
             Ok(objects) => Ok(objects),
             Err(object_store::Error::NotFound { .. }) => Ok(Vec::new()),
@@ -173,6 +197,7 @@ impl Bucket {
 
     /// Deletes an object. Succeeds if the object does not exist.
     pub(crate) async fn delete(&self, path: &Path) -> Result<(), Error> {
+        self.check_folder().await?;
         add(&self.0.counters.deletions, 1);
         match self.with_timeout(LIST_LIMIT, self.0.store.delete(path)).await? {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),

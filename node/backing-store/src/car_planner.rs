@@ -114,6 +114,17 @@ impl CarPlanner {
 }
 
 impl PlannedCar {
+    /// Returns all bytes of the CAR. Blocks the thread.
+    pub(crate) fn read_all(mut self) -> Result<Vec<Buf>, UploadError> {
+        let mut all = Vec::new();
+        loop {
+            match self.read(ByteCount::MIB)? {
+                data if data.is_empty() => return Ok(all),
+                data => all.extend(data),
+            }
+        }
+    }
+
     /// Returns the next bytes of the CAR, about `size`; none at the end. Blocks the thread.
     pub(crate) fn read(&mut self, size: ByteCount) -> Result<Vec<Buf>, UploadError> {
         match self.position {

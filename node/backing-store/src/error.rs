@@ -2,10 +2,11 @@
 
 use std::error::Error as StdError;
 use std::io;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use pop_dag::{Cid, SourceError, WalkError};
-use pop_units::HumanDuration;
+use pop_units::{HumanDuration, NewerFormat};
 use pop_upstream::UpstreamError;
 
 use crate::BackingStoreUrl;
@@ -39,6 +40,24 @@ pub enum Error {
     MissingFolder {
         /// The backing store.
         url: BackingStoreUrl,
+    },
+    /// Another folder, which has no backing store, is in the place of the one that was used before.
+    #[error(
+        "the backing store {url} is not mounted: an empty folder is in its place; mount it, or create the empty file {marker:?} to fill this folder"
+    )]
+    Unmounted {
+        /// The backing store.
+        url: BackingStoreUrl,
+        /// The file that marks a folder as a backing store.
+        marker: PathBuf,
+    },
+    /// A newer program has written the backing store. Nothing was changed.
+    #[error("the backing store {url} cannot be used: {newer}")]
+    NewerFormat {
+        /// The backing store.
+        url: BackingStoreUrl,
+        /// Its format, and the version to install.
+        newer: NewerFormat,
     },
     /// The bucket or folder is read-only, or the credentials do not allow the request.
     #[error("the backing store {url} denies access: {reason}")]
@@ -162,6 +181,8 @@ impl Error {
             self,
             Self::Setup { .. }
                 | Self::MissingFolder { .. }
+                | Self::Unmounted { .. }
+                | Self::NewerFormat { .. }
                 | Self::Denied { .. }
                 | Self::Full { .. }
                 | Self::Damaged { .. }

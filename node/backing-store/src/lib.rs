@@ -10,10 +10,12 @@
 //!
 //! | object | content |
 //! |---|---|
+//! | `pop-format` | the version of the format, in JSON; a newer one is refused |
 //! | `roots/ROOT/index` | the position of each block (format: module `index`) |
 //! | `roots/ROOT/pinned-by/NODE` | empty; exists while the node has pinned the root |
 //! | `roots/ROOT/released` | empty; written when the last node has unpinned the root |
 //! | `cars/ROOT/NUMBER-HASH.car` | blocks in depth-first order, and the index of CAR version 2 |
+//! | `private/NAME/NUMBER` | an encrypted CAR of a private root in a backup (format: module `private`) |
 //!
 //! Blocks are read by range requests with read-ahead in the same order, and verified against their CIDs.
 
@@ -26,18 +28,23 @@ mod car_planner;
 mod connect;
 mod error;
 mod fetch;
+mod folder;
+mod format;
 mod index;
 mod index_cache;
 mod listing;
+mod private;
 mod removal;
 mod upload;
 mod url;
+mod verification;
 
 pub use self::backing_store::{BackingStore, SizedBlocks};
 pub use self::bucket::RequestCounts;
 pub use self::error::{Error, FetchError, UploadError};
 pub use self::fetch::{FetchedPart, StoredPart};
 pub use self::listing::{ListedRoot, Listing};
+pub use self::private::PrivateCopy;
 pub use self::url::{BackingStoreUrl, ParseUrlError};
 
 #[cfg(test)]

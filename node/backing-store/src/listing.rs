@@ -8,8 +8,8 @@ use pop_dag::Cid;
 
 use crate::{BackingStore, Error};
 
-const ROOTS: &str = "roots";
-const CARS: &str = "cars";
+pub(crate) const ROOTS: &str = "roots";
+pub(crate) const CARS: &str = "cars";
 const INDEX: &str = "index";
 const PINNED_BY: &str = "pinned-by";
 const RELEASED: &str = "released";
@@ -34,8 +34,9 @@ impl BackingStore {
     /// or more.
     ///
     /// # Errors
-    /// The backing store fails.
+    /// The backing store fails, or has a newer format.
     pub async fn list(&self) -> Result<Listing, Error> {
+        self.check_format().await?;
         Ok(Listing::new(self.bucket().list(&Path::from(ROOTS)).await?))
     }
 

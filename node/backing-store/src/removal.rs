@@ -21,11 +21,22 @@ impl BackingStore {
     /// # Errors
     /// The backing store fails.
     pub async fn release(&self, root: Cid, node: &str) -> Result<(), Error> {
+        self.prepare_change().await?;
         self.bucket().delete(&pin_path(&root, node)).await?;
         if self.list_root(&root).await?.pinned_by.is_empty() {
             self.bucket().write(&released_path(&root), Vec::new()).await?;
         }
         Ok(())
+    }
+
+    /// Like [`Self::release`], but without a grace period: removes the root at once, unless another node has pinned it.
+    /// Returns whether it was removed. If the future is dropped or fails, the next call continues.
+    ///
+    /// # Errors
+    /// The backing store fails.
+    pub async fn withdraw(&self, root: Cid, node: &str) -> Result<bool, Error> {
+        self.release(root, node).await?;
+        self.remove(&root).await
     }
 
     /// Removes the unpinned roots from the backing store whose grace period has ended by `now`, in seconds since 1970.

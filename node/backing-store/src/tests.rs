@@ -1,6 +1,6 @@
 //! Tests with a folder as the backing store.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,9 @@ use pop_units::ByteCount;
 use tempfile::TempDir;
 
 use crate::car_planner::CarLimits;
-use crate::{BackingStore, Error, FetchError, FetchedPart, SizedBlocks, StoredPart, UploadError};
+use crate::{
+    BackingStore, Error, FetchError, FetchedPart, PrivateCopy, SizedBlocks, StoredPart, UploadError,
+};
 
 /// A store in memory. Clones share their blocks.
 #[derive(Clone, Default)]
@@ -275,7 +277,7 @@ async fn a_root_is_removed_after_the_last_node_has_released_it_and_the_grace_per
     store.release(fixture.root, "three").await.unwrap();
 
     assert_eq!(store.remove_released(&listing, grace, released + 3600).await.0, [fixture.root]);
-    assert_eq!(fixture.files(""), Vec::<PathBuf>::new());
+    assert_eq!(fixture.files(""), [fixture.folder.path().join("pop-format")]);
 }
 
 #[tokio::test]
@@ -339,4 +341,82 @@ async fn a_folder_that_does_not_exist_is_an_error() {
     let url = "/does/not/exist".parse().unwrap();
     let error = BackingStore::new(&url, &Shaper::default()).unwrap_err();
     assert!(error.needs_operator() && error.to_string().contains("create or mount it"), "{error}");
+}
+
+#[tokio::test]
+async fn lost_and_truncated_objects_are_found_and_repaired() {
+    let fixture = Fixture::new();
+    let roots = BTreeSet::from([fixture.root]);
+    fixture.upload("node", usize::MAX).await.unwrap();
+    let [car, index] = [fixture.files("cars").remove(3), fixture.files("roots").remove(0)];
+    for (file, keep) in
+        [(&car, None), (&car, Some(100)), (&index, None), (&index, Some(100)), (&index, Some(0))]
+    {
+        assert_eq!(fixture.store.damaged_roots(&roots).await.unwrap(), BTreeSet::new());
+        match keep {
+            None => fs::remove_file(file).unwrap(),
+            Some(keep) => fs::write(file, &fs::read(file).unwrap()[..keep]).unwrap(),
+        }
+        assert_eq!(fixture.store.damaged_roots(&roots).await.unwrap(), roots, "{file:?} {keep:?}");
+        fixture.upload("node", usize::MAX).await.unwrap();
+    }
+    fixture.store.damaged_roots(&roots).await.unwrap();
+    let reads = fixture.store.counts().reads;
+    assert_eq!(fixture.store.damaged_roots(&roots).await.unwrap(), BTreeSet::new());
+    assert_eq!(fixture.store.counts().reads, reads, "the index of an unchanged root is read again");
+}
+
+#[tokio::test]
+async fn a_newer_format_is_refused_untouched() {
+    let fixture = Fixture::new();
+    fs::write(fixture.folder.path().join("pop-format"), r#"{"format":2,"version":"7.1.0"}"#).unwrap();
+    let error = fixture.store.list().await.unwrap_err();
+    assert!(error.to_string().ends_with("install pop 7.1.0 or newer"), "{error}");
+    assert!(fixture.upload("node", usize::MAX).await.is_err());
+    assert!(fixture.store.withdraw(fixture.root, "node").await.is_err());
+    assert_eq!(fixture.files(""), [fixture.folder.path().join("pop-format")]);
+}
+
+#[tokio::test]
+async fn nothing_is_written_in_the_place_of_an_unmounted_folder() {
+    let fixture = Fixture::new();
+    let [folder, away] = ["mount", "away"].map(|name| fixture.folder.path().join(name));
+    fs::create_dir(&folder).unwrap();
+    let store = open(&folder);
+    store.pin(fixture.root, "node").await.unwrap();
+    fs::rename(&folder, &away).unwrap();
+    assert!(matches!(store.pin(fixture.root, "node").await, Err(Error::MissingFolder { .. })));
+    fs::create_dir(&folder).unwrap();
+    let restarted = open(&folder);
+    restarted.expect_folder(store.folder_id().unwrap());
+    for store in [&store, &restarted] {
+        assert!(matches!(store.pin(fixture.root, "node").await, Err(Error::Unmounted { .. })));
+        assert!(matches!(store.list().await, Err(Error::Unmounted { .. })));
+    }
+    assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
+    // The operator marks the folder as a new disk.
+    fs::write(folder.join("pop-format"), "").unwrap();
+    store.pin(fixture.root, "node").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_private_copy_can_be_read_only_with_its_secret() {
+    let fixture = Fixture::new();
+    let (store, copy) = (&fixture.store, PrivateCopy::new(fixture.root, &[1; 32]));
+    let source =
+        PinnedBlocks { blocks: fixture.blocks.clone(), remaining_reads: AtomicUsize::new(usize::MAX) };
+    let source = Arc::new(source);
+    assert_eq!(store.upload_private(&copy, source.clone()).await.unwrap(), 1);
+    assert_eq!(store.upload_private(&copy, source.clone()).await.unwrap(), 0, "nothing is new");
+    assert_eq!(store.read_private(&copy, 0).await.unwrap().unwrap().len(), fixture.blocks.len());
+    assert!(store.read_private(&copy, 1).await.unwrap().is_none());
+    assert!(store.read_private(&PrivateCopy::new(fixture.root, &[2; 32]), 0).await.unwrap().is_none());
+    assert!(store.list().await.unwrap().0.is_empty() && !store.has(&fixture.root).await.unwrap());
+
+    let file = fixture.files("private").remove(0);
+    let object = fs::read(&file).unwrap();
+    assert!(!object.windows(16).any(|part| part == [0; 16]), "the leaves are readable");
+    fs::write(&file, &object[..object.len() - 1]).unwrap();
+    assert!(matches!(store.read_private(&copy, 0).await, Err(Error::Damaged { .. })));
+    assert_eq!(store.upload_private(&copy, source).await.unwrap(), 1);
 }

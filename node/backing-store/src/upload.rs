@@ -35,14 +35,9 @@ impl BackingStore {
         let mut planner = self.blocking(move || CarPlanner::new(root, source, limits)).await??;
         let mut complete = None;
         loop {
-            let (back, car) = self
-                .blocking(move || {
-                    let car = planner.next_car();
-                    (planner, car)
-                })
-                .await?;
-            planner = back;
-            let Some(car) = car? else { break };
+            let car;
+            (planner, car) = self.plan_car(planner).await?;
+            let Some(car) = car else { break };
             if !self.is_complete(root, &car, &mut complete).await? {
                 self.upload_car(root, car).await?;
             }
@@ -59,7 +54,16 @@ impl BackingStore {
     /// # Errors
     /// The backing store fails.
     pub async fn pin(&self, root: Cid, node: &str) -> Result<(), Error> {
+        self.prepare_change().await?;
         self.bucket().write(&pin_path(&root, node), Vec::new()).await
+    }
+
+    /// Plans the next CAR of an upload on a thread that may block; `None` at the end.
+    pub(crate) async fn plan_car(
+        &self,
+        mut planner: CarPlanner,
+    ) -> Result<(CarPlanner, Option<PlannedCar>), UploadError> {
+        self.blocking(move || planner.next_car().map(|car| (planner, car))).await?
     }
 
     /// Returns whether an earlier upload has completed a CAR. Lists the complete CARs at the first call, unless the CAR
@@ -87,7 +91,7 @@ impl BackingStore {
     }
 
     /// Uploads a CAR: in one request if it is small, otherwise in several parts.
-    async fn upload_car(&self, root: Cid, mut car: PlannedCar) -> Result<(), UploadError> {
+    async fn upload_car(&self, root: Cid, car: PlannedCar) -> Result<(), UploadError> {
         let path = car_path(&root, &car.stored.name);
         if car.stored.size > PART.get() {
             let mut writer = self.bucket().write_parts(&path).await?;
@@ -99,16 +103,7 @@ impl BackingStore {
                 }
             };
         }
-        let read = move || {
-            let mut all = Vec::new();
-            loop {
-                match car.read(PART)? {
-                    data if data.is_empty() => return Ok::<_, UploadError>(all),
-                    data => all.extend(data),
-                }
-            }
-        };
-        let data = self.blocking(read).await??;
+        let data = self.blocking(move || car.read_all()).await??;
         Ok(self.bucket().write(&path, data).await?)
     }
 

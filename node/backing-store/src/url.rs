@@ -40,6 +40,16 @@ pub enum ParseUrlError {
     Credentials,
 }
 
+impl BackingStoreUrl {
+    /// Returns the path of the folder, or `None` for a bucket.
+    pub fn folder(&self) -> Option<&std::path::Path> {
+        match &self.place {
+            StoragePlace::Folder(path) => Some(path),
+            StoragePlace::S3(_) | StoragePlace::GoogleCloud(_) | StoragePlace::Azure(_) => None,
+        }
+    }
+}
+
 impl FromStr for BackingStoreUrl {
     type Err = ParseUrlError;
 

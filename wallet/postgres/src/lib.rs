@@ -1,7 +1,7 @@
 //! A ledger in PostgreSQL, which several processes on several machines can share.
 //!
-//! The table `pop_ledger` contains the rows. One transaction at a time changes it, so a process should write
-//! many packets together, as `pop-connector` does.
+//! The table `pop_ledger` contains the rows, and `pop_format` the version of their format. One transaction at a time
+//! changes the rows, so a process should write many packets together, as `pop-connector` does.
 //!
 //! [`ProcessRequests`] carries requests between the processes, without a connection between their machines.
 
@@ -47,6 +47,9 @@ pub enum OpenError {
     /// The server cannot be reached, or rejected a statement.
     #[error("cannot open the ledger in PostgreSQL")]
     Database(#[from] PostError),
+    /// A newer program has written the ledger. Nothing was changed.
+    #[error("cannot open the ledger in PostgreSQL")]
+    NewerFormat(#[from] pop_units::NewerFormat),
 }
 
 impl PostgresLedger {
@@ -56,7 +59,7 @@ impl PostgresLedger {
     /// Connections are not encrypted: use a Unix socket, or a private network.
     ///
     /// # Errors
-    /// The string is invalid, or the server cannot be used.
+    /// The string is invalid, the server cannot be used, or the ledger has a newer format.
     pub async fn open(connection: &str) -> Result<Self, OpenError> {
         let config: Config = connection.parse().map_err(OpenError::Config)?;
         let mut session = Session::connect(&config).await?;
@@ -80,7 +83,10 @@ impl PostgresLedger {
         if let Some(session) = current.take().filter(Session::is_open) {
             return Ok(session);
         }
-        let session = Session::connect(&self.config).await?;
+        let session = Session::connect(&self.config).await.map_err(|error| match error {
+            OpenError::Database(error) => error,
+            OpenError::Config(_) | OpenError::NewerFormat(_) => storage(error),
+        })?;
         session.mark_alive(self.process).await?;
         Ok(session)
     }

@@ -4,20 +4,29 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use pop_ledger::{PostError, Row, RowChanges, Transaction};
+use pop_units::FormatVersion;
 use tokio::task::JoinHandle;
 use tokio_postgres::{Client, Config, NoTls, Statement};
 
 use crate::read_rows::{MissingRows, ReadRows};
-use crate::{Attempt, attempt, storage};
+use crate::{Attempt, OpenError, attempt, storage};
 
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest number of rows that are loaded because the previous transaction has read them.
 const MAX_EXPECTED: usize = 256;
 
-/// Creates the table. The lock makes processes that start at the same time wait for each other.
-const CREATE_TABLE: &str = "
+/// The format of the tables that this program reads and writes.
+const FORMAT: u32 = 1;
+
+/// Begins to open the tables. The lock makes processes that start at the same time, or that migrate the tables, wait for
+/// each other. `pop_format` has one row, and the same columns in every format.
+const BEGIN_OPEN: &str = "
     BEGIN;
     SELECT pg_advisory_xact_lock(hashtext('pop_ledger'));
+    CREATE TABLE IF NOT EXISTS pop_format (format integer NOT NULL, version text NOT NULL);";
+const READ_FORMAT: &str = "SELECT format, version FROM pop_format ORDER BY format DESC LIMIT 1";
+const WRITE_FORMAT: &str = "INSERT INTO pop_format VALUES ($1, $2)";
+const END_OPEN: &str = "
     CREATE TABLE IF NOT EXISTS pop_ledger (key bytea PRIMARY KEY, value bytea NOT NULL);
     COMMIT;";
 /// No statement may wait forever, and a process that hangs must not block the others. A machine that is lost
@@ -60,14 +69,14 @@ struct Statements {
 
 impl Session {
     /// Connects to the PostgreSQL server and prepares the statements.
-    pub(crate) async fn connect(config: &Config) -> Result<Self, PostError> {
+    pub(crate) async fn connect(config: &Config) -> Result<Self, OpenError> {
         let mut config = config.clone();
         config.connect_timeout(CONNECT_TIMEOUT);
         let (client, connection) = config.connect(NoTls).await.map_err(storage)?;
         // The error also ends the requests of the client.
         let connection = tokio::spawn(async move { drop(connection.await) });
         client.batch_execute(SETTINGS).await.map_err(storage)?;
-        client.batch_execute(CREATE_TABLE).await.map_err(storage)?;
+        open_tables(&client).await?;
         let statements = Statements {
             load: client.prepare(LOAD).await.map_err(storage)?,
             load_prefix: client.prepare(LOAD_PREFIX).await.map_err(storage)?,
@@ -139,6 +148,23 @@ impl Drop for Session {
     fn drop(&mut self) {
         self.connection.abort();
     }
+}
+
+/// Checks the format of the tables, and creates them if they do not exist. After an error, nothing is committed.
+async fn open_tables(client: &Client) -> Result<(), OpenError> {
+    client.batch_execute(BEGIN_OPEN).await.map_err(storage)?;
+    match client.query_opt(READ_FORMAT, &[]).await.map_err(storage)? {
+        Some(row) => {
+            let format: i32 = row.try_get(0).map_err(storage)?;
+            FormatVersion::written_by(format.unsigned_abs(), row.try_get(1).map_err(storage)?)
+                .check(FORMAT)?;
+        }
+        None => {
+            let (format, own) = (FORMAT.cast_signed(), FormatVersion::new(FORMAT));
+            client.execute(WRITE_FORMAT, &[&format, &own.version()]).await.map_err(storage)?;
+        }
+    }
+    Ok(client.batch_execute(END_OPEN).await.map_err(storage)?)
 }
 
 /// Converts the number of a process to the key of a PostgreSQL advisory lock.

@@ -97,3 +97,29 @@ async fn process_that_others_consider_ended_must_start_again() {
     next.close().await.unwrap();
     check_totals(&*ledger).await;
 }
+
+#[tokio::test]
+async fn a_newer_format_is_refused_untouched() {
+    let Some(server) = PostgresServer::start().unwrap() else {
+        return println!("{}", PostgresServer::SKIPPED);
+    };
+    let connection = server.connection("postgres");
+    let running = PostgresLedger::open(&connection).await.unwrap();
+    let (client, driver) = tokio_postgres::connect(&connection, tokio_postgres::NoTls).await.unwrap();
+    tokio::spawn(driver);
+    // The layout of a later format, as docs/store-format.md requires it.
+    let migration = "
+        UPDATE pop_format SET format = 2, version = '7.1.0';
+        ALTER TABLE pop_ledger RENAME TO pop_ledger_2;
+        CREATE TABLE pop_ledger ();";
+    client.batch_execute(migration).await.unwrap();
+    let rows = async || -> String {
+        client.query_one("SELECT array_agg(t)::text FROM pop_ledger_2 t", &[]).await.unwrap().get(0)
+    };
+    let before = rows().await;
+    let error = PostgresLedger::open(&connection).await.unwrap_err();
+    let cause = std::error::Error::source(&error).unwrap().to_string();
+    assert!(cause.ends_with("install pop 7.1.0 or newer"), "{cause}");
+    assert!(running.transact(|ledger| ledger.write(b"o", &7_u64)).await.is_err());
+    assert_eq!(rows().await, before);
+}

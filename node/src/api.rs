@@ -131,8 +131,8 @@ impl Api for Node {
 
     /// Returns an encrypted backup of the keys, payments and settings.
     async fn backup(&self, params: BackupParams) -> Result<BackupResult> {
-        let repo = self.repo.clone();
-        let create = move |store: &Store| crate::backup::create_backup(&repo, store, &params.passphrase);
+        let node = self.clone();
+        let create = move |_: &Store| crate::backup::create_backup(&node, &params.passphrase);
         Ok(content::run_on_store(self, create).await?)
     }
 

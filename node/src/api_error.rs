@@ -68,6 +68,7 @@ impl From<pop_store::Error> for ApiError {
         let full = error.is_full();
         let (code, hint) = match &error {
             E::NoRef { .. } => (ErrorCode::NotFound, "`pop list` shows the stored roots"),
+            E::Withheld { .. } => (ErrorCode::NotFound, "`pop get CID` fetches it again"),
             E::Incomplete { .. } => {
                 (ErrorCode::BadInput, "blocks are missing; `pop get CID` fetches them from another node")
             }

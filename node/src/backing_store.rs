@@ -1,18 +1,22 @@
 //! The backing store of this node: keeps the pinned roots outside of it, and provides content that is missing here.
 //!
-//! Private content is not uploaded. Neither are pinned roots of which blocks are missing.
+//! Private content is not uploaded, and a root that becomes private is removed. Pinned roots of which blocks are missing
+//! are not uploaded either.
 
 pub(crate) mod content_backup;
 mod records;
 mod sync;
 mod sync_plan;
 
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use pop_backing_store::{
-    BackingStore, BackingStoreUrl, Error, FetchError, FetchedPart, Listing, RequestCounts, StoredPart,
+    BackingStore, BackingStoreUrl, Error, FetchError, FetchedPart, ListedRoot, Listing, RequestCounts,
+    StoredPart,
 };
 use pop_dag::{Cid, DagScope};
 use pop_limiter::Shaper;
@@ -33,6 +37,8 @@ const SUFFIX: &str = "@backing-store";
 
 /// How long to wait for the answer whether the backing store has a root. Then others are asked.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a command waits for a check of the backing store. Then it shows what the last comparison has found.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The part of the node that uploads pinned roots to the backing store, and retrieves content from it. Clones share its
 /// state.
@@ -50,6 +56,8 @@ struct BackedState {
     max_size: ByteCount,
     /// The roots in the backing store, as far as this node knows.
     listing: Mutex<Listing>,
+    /// Whether the next comparison must list the roots, because a check has found a problem.
+    is_listing_stale: AtomicBool,
     status: Mutex<BackingStoreStatus>,
 }
 
@@ -60,6 +68,11 @@ pub(crate) struct FetchedFromBackingStore {
     pub(crate) size: ByteCount,
     pub(crate) duration: Duration,
 }
+
+/// The error for a backing store that has lost objects of this number of roots.
+#[derive(Debug, thiserror::Error)]
+#[error("the backing store {0} has lost data of {1} roots; the node uploads what it has again")]
+struct LostObjects(BackingStoreUrl, usize);
 
 /// Checks the settings for the backing store, without sending requests.
 ///
@@ -83,25 +96,71 @@ impl BackedContent {
     ) -> Result<Option<Self>, Error> {
         let Some(url) = &config.backing_store else { return Ok(None) };
         Ok(Some(Self(Arc::new(BackedState {
-            backing_store: BackingStore::new(url, shaper)?,
+            backing_store: records::connect(url, shaper, &store.state())?,
             node: peer_id.to_string(),
             store: store.clone(),
             pool: pool.clone(),
             staged: StagedFetcher::new(store, pool),
             max_size: config.capacity,
             listing: Mutex::default(),
+            is_listing_stale: AtomicBool::new(false),
             status: Mutex::new(empty_status(url)),
         }))))
     }
 
-    /// Returns whether the backing store had this root when its content was last listed.
+    /// Returns whether the backing store had this root when its content was last listed, unless the root is withheld.
     pub(crate) fn has(&self, root: &Cid) -> bool {
-        self.listing().0.get(root).is_some_and(|listed| listed.is_complete)
+        !self.0.store.is_withheld(root) && self.listing().0.get(root).is_some_and(|listed| listed.is_complete)
     }
 
     /// Returns which pinned roots are in the backing store, and the last error.
     pub(crate) fn status(&self) -> BackingStoreStatus {
         self.status_mut().clone()
+    }
+
+    /// Like [`Self::status`], but checks first that a folder is mounted. Cancel safe.
+    pub(crate) async fn current_status(&self) -> BackingStoreStatus {
+        let checked = tokio::time::timeout(CHECK_TIMEOUT, self.0.backing_store.check_folder()).await;
+        let limit = CHECK_TIMEOUT;
+        match checked
+            .unwrap_or_else(|_| Err(Error::TimedOut { url: self.0.backing_store.url().clone(), limit }))
+        {
+            Ok(()) => self.status(),
+            Err(error) => {
+                let (store, status) = (self.0.store.clone(), self.status());
+                let pinned =
+                    self.0.pool.run(move || store.stats().pinned_refs).await.unwrap_or(status.pinned);
+                BackingStoreStatus { pinned, uploaded: 0, error: Some(error.to_string()), ..status }
+            }
+        }
+    }
+
+    /// Like [`Self::current_status`], but also looks for lost objects of this node's roots, and has them uploaded again.
+    /// Cancel safe.
+    pub(crate) async fn verified_status(&self) -> BackingStoreStatus {
+        let mut status = self.current_status().await;
+        if status.error.is_some() {
+            return status;
+        }
+        let is_mine =
+            |(_, listed): &(_, &ListedRoot)| listed.is_complete && listed.pinned_by.contains(&self.0.node);
+        let roots: BTreeSet<Cid> = self.listing().0.iter().filter(is_mine).map(|(root, _)| *root).collect();
+        let backing_store = &self.0.backing_store;
+        let verify = async {
+            backing_store.check_format().await?;
+            backing_store.damaged_roots(&roots).await
+        };
+        match tokio::time::timeout(CHECK_TIMEOUT, verify).await {
+            Ok(Ok(damaged)) if !damaged.is_empty() => {
+                let lost = u64::try_from(damaged.len()).unwrap_or(u64::MAX);
+                status.uploaded = status.uploaded.saturating_sub(lost);
+                status.error = Some(LostObjects(backing_store.url().clone(), damaged.len()).to_string());
+            }
+            Ok(Err(error)) => status.error = Some(error.to_string()),
+            Ok(Ok(_)) | Err(_) => return status,
+        }
+        self.0.is_listing_stale.store(true, Ordering::Relaxed);
+        status
     }
 
     /// Returns the numbers of requests to the backing store and of transferred bytes since the start.

@@ -13,12 +13,12 @@ use pop_net::{Multiaddr, Reachability};
 use pop_rpc::{BackingStoreStatus, Diagnosis, Error, ErrorCode};
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 
-use crate::backing_store::BackedContent;
 use crate::config::{ChainChoice, Config};
 use crate::content::unix_seconds;
 use crate::daemon;
 use crate::node::Node;
 use crate::price::CurrentPrice;
+use crate::repo::{RepoError, check_format};
 use crate::resources;
 
 pub use self::rules::diagnose;
@@ -124,6 +124,11 @@ impl Facts {
 
 /// Checks a repo without a running node.
 pub fn check_stopped(repo: &Path) -> Diagnosis {
+    if let Err(error) = check_format(repo)
+        && !matches!(error, RepoError::Io { .. })
+    {
+        return rules::diagnose_format(Error::of(ErrorCode::Storage, &error).message);
+    }
     let loaded = Config::load(repo, &[]);
     let error = match &loaded {
         Ok(config) => daemon::check(repo, config).err().map(|error| Error::of(error.code(), &error)),
@@ -162,12 +167,16 @@ pub(crate) async fn check_running(node: &Node) -> Diagnosis {
             is_backed_up: known.is_none_or(|key| key.backed_up),
         }
     });
+    let backing_store = match &node.backed {
+        Some(backed) => Some(backed.verified_status().await),
+        None => None,
+    };
     facts.node = Some(NodeFacts {
         reach: Reach::from_addresses(node.net.reachability(), &addresses),
         port: addresses.iter().find_map(direct_tcp_port),
         peers: peers.len(),
         is_cap_reached: node.traffic.shaper().is_cap_reached(),
-        backing_store: node.backed.as_ref().map(BackedContent::status),
+        backing_store,
         chain: ChainFacts { url, error },
         key,
     });

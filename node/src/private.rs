@@ -2,7 +2,8 @@
 //!
 //! It has a store of its own in `<repo>/private`. Everything that serves other nodes and HTTP clients uses the public store,
 //! so it cannot reach private blocks, even if a public root links to them. The only exception is
-//! [`PrivateContent::store_for_peer`].
+//! [`PrivateContent::store_for_peer`]. Other sources may still have a root that was public, so everything that fetches content
+//! without a request of the owner asks [`PrivateContent::is_withheld`] first.
 
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
@@ -22,6 +23,8 @@ use crate::content::{self, remove as removing};
 
 /// The table with the [`RootAccess`] of each root.
 const TABLE: &str = "private";
+/// The table and the key of the secret from which the keys of the encrypted copies in backups are derived.
+const BACKUP_SECRET: (&str, &[u8]) = ("backup", b"secret");
 /// Maximum number of peers that can be named for one root. A row of the table has at most 4 KiB.
 const MAX_PEERS: usize = 50;
 
@@ -86,6 +89,34 @@ impl PrivateContent {
     /// Returns whether a root is private. Blocks the thread.
     pub(crate) fn contains(&self, root: &Cid) -> Result<bool, pop_store::Error> {
         self.store().map_or(Ok(false), |store| Ok(store.ref_meta(root)?.is_some()))
+    }
+
+    /// Returns whether the node must not fetch a root or block into the `public` store by itself, because it is private
+    /// or the owner has removed it. After an error, that is assumed. Blocks the thread.
+    pub(crate) fn is_withheld(&self, cid: &Cid, public: &Store) -> bool {
+        let is_private =
+            |store: &Store| store.has(cid).unwrap_or(true) && pop_dag::identity_data(cid).is_none();
+        public.is_withheld(cid) || self.store().is_some_and(is_private)
+    }
+
+    /// Returns the private store and the secret for encrypted copies of its roots, or `None` if there is no such store.
+    /// Creates the secret on first use. Blocks the thread.
+    ///
+    /// # Errors
+    /// The secret cannot be read or written.
+    pub(crate) fn backup_secret(&self) -> Result<Option<(Store, [u8; 32])>> {
+        let (Some(store), (table, key)) = (self.store(), BACKUP_SECRET) else { return Ok(None) };
+        let _changes = self.lock_changes();
+        let secret = match store.state().get(table, key)?.and_then(|row| row.try_into().ok()) {
+            Some(secret) => secret,
+            None => {
+                let secret: [u8; 32] = rand::random();
+                // A backup matters most when the disk is nearly full.
+                store.state().apply(Batch::new().put(table, key, secret).use_reserve())?;
+                secret
+            }
+        };
+        Ok(Some((store.clone(), secret)))
     }
 
     /// Returns the private store if a peer may fetch a root: because the root is shared with the peer, or because the
@@ -163,7 +194,8 @@ impl PrivateContent {
         if !is_complete && (public.ref_meta(root)?.is_some() || !self.contains(root)?) {
             copy_root(root, public, &private)?;
         }
-        public.remove(root)?;
+        public.withhold(root, &private)?;
+        removing::delete_root(public, root)?;
         Ok(private)
     }
 
@@ -188,7 +220,8 @@ impl PrivateContent {
             // First, so that the root cannot be fetched any more, even if it comes back later.
             store.state().apply(Batch::new().delete(TABLE, row_key(root)))?;
         }
-        removing::remove_root(store, root)
+        removing::check_known(store, root)?;
+        removing::delete_root(store, root)
     }
 
     /// Changes who may fetch a private root, and returns the new state.

@@ -84,8 +84,9 @@ async fn publish_due(
         }
         let Ok(listening) = node.net.listeners().await else { return };
         let addresses = dialable_addresses(&node.config.announce, &listening);
-        let records: Vec<_> =
-            due.iter().filter_map(|root| sign_announcement(*root, key, &addresses)).collect();
+        // The owner may have removed a root since the list was read.
+        let public = due.iter().filter(|root| !node.store.is_withheld(root));
+        let records: Vec<_> = public.filter_map(|root| sign_announcement(*root, key, &addresses)).collect();
         match node.upstream.publish(index, &records, TIMEOUT).await {
             Ok(ttl) => {
                 tracing::debug!(%index, roots = due.len(), "roots published");

@@ -5,12 +5,14 @@
 //! <repo>/keystore/     wallet keys         <repo>/blocks/       segments and their index
 //! <repo>/state/        durable state       <repo>/tmp/          spooled input, emptied at start
 //! <repo>/private/      the same two folders for private content, if there is any
+//! <repo>/format        the version of the format
 //! <repo>/api           address of the control socket, exists while the node is ready
 //! <repo>/api.sock      the control socket, or <repo>/run/api.sock if a group can write to the repo
 //! <repo>/lock          locked by the running daemon; contains its process id
 //! ```
 //! Other modules read the blocks, wallet keys and settings; this module only provides their paths.
 
+mod format;
 mod group;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
@@ -23,6 +25,8 @@ use pop_net::Keypair;
 use pop_rpc::socket::{api_file_content, external_socket_path, socket_paths};
 use rustix::fs::{FlockOperation, flock};
 
+pub(crate) use format::FORMAT_FILE;
+pub use format::{FORMAT, check_format, read_format};
 pub use group::SystemGroup;
 
 /// Maximum number of attempts to lock the repository. Commands lock it briefly to detect a running daemon.
@@ -60,6 +64,24 @@ pub enum RepoError {
         /// The key file.
         path: PathBuf,
     },
+    /// A newer program has written the repository. Nothing was changed.
+    #[error("the repo {} cannot be opened", path.display())]
+    NewerFormat {
+        /// The repository.
+        path: PathBuf,
+        /// Its format, and the version to install.
+        #[source]
+        source: pop_units::NewerFormat,
+    },
+    /// A newer program has written to a store of the repository. Nothing was changed.
+    #[error(transparent)]
+    NewerStore(Box<pop_store::OpenError>),
+    /// The file with the version of the format is invalid. Nothing was changed.
+    #[error("{} does not state the format of a repo; install the pop that wrote the repo", path.display())]
+    UnknownFormat {
+        /// The file.
+        path: PathBuf,
+    },
 }
 
 /// A handle to an existing repository directory.
@@ -78,8 +100,9 @@ impl Repo {
     /// Opens the repository at `path`, and creates missing directories.
     ///
     /// # Errors
-    /// A directory cannot be created.
+    /// A newer program has written the repository, or a directory cannot be created.
     pub fn open(path: &Path) -> Result<Self, RepoError> {
+        check_format(path)?;
         let repo = Self { path: path.to_owned() };
         for dir in [repo.path.clone(), repo.keystore(), repo.tmp()] {
             let made = DirBuilder::new().recursive(true).mode(0o700).create(&dir);
@@ -144,10 +167,10 @@ impl Repo {
         restrict_to_owner(&self.state());
     }
 
-    /// Locks the repository for this process.
+    /// Locks the repository for this process, and brings it to the current format.
     ///
     /// # Errors
-    /// Another daemon has locked the repository, or the lock file cannot be written.
+    /// Another daemon has locked the repository, a newer program has written it, or the lock file cannot be written.
     pub fn lock(&self) -> Result<RepoLock, RepoError> {
         let path = self.path.join("lock");
         let fail = |source| RepoError::Io { path: path.clone(), source };
@@ -171,6 +194,7 @@ impl Repo {
             let pid = pid.lines().next().unwrap_or("unknown").to_owned();
             return Err(RepoError::InUse { path: self.path.clone(), pid });
         }
+        format::migrate(&self.path)?;
         file.set_len(0).map_err(fail)?;
         file.rewind().map_err(fail)?;
         writeln!(file, "{}", std::process::id()).map_err(fail)?;

@@ -3,17 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use pop_node::backup::{RestoreError, RestoredRepo, restore_repo};
-use pop_node::config::{self, Config, SETTINGS};
+use pop_node::backup::{Backup, Restoration, RestoreError};
+use pop_node::config::{Config, SETTINGS};
 use pop_rpc::{BackupContentParams, BackupParams, ContentBackup, Error, ErrorCode};
 use pop_text::Passphrase;
 use serde::Serialize;
 
 use crate::cli::Context;
 use crate::client::{connect, finish};
-use crate::config::write_error;
 use crate::input::{read_passphrase, read_text};
-use crate::output::fields;
+use crate::output::{fields, print_note};
 use crate::paths::command_for;
 use crate::wallet::write_private_file;
 
@@ -21,6 +20,9 @@ use crate::wallet::write_private_file;
 const MAX_BACKUP: u64 = 128 << 20;
 /// Maximum number of roots that are listed as text. `--json` lists all.
 const MAX_LISTED: usize = 20;
+/// The next step for private roots whose content was not restored.
+const SHARE_AGAIN: &str =
+    "share their files again with `pop share PATH --private`; the old tickets then work";
 
 /// The arguments of `pop backup` and `pop restore`.
 #[derive(Debug, Args)]
@@ -31,7 +33,7 @@ pub(crate) struct BackupArgs {
     /// File with the passphrase that encrypts the backup, or - for standard input
     #[arg(long, value_name = "FILE")]
     passphrase_file: PathBuf,
-    /// Bucket or folder for the pinned content, like s3://BUCKET/PREFIX
+    /// Bucket or folder for the pinned and the private content, like s3://BUCKET/PREFIX
     #[arg(long, value_name = "URL")]
     content: Option<String>,
 }
@@ -49,17 +51,22 @@ impl BackupArgs {
     }
 }
 
+/// The result of `pop backup`.
+#[derive(Serialize)]
+struct WrittenBackup {
+    file: String,
+    keys: u64,
+    pinned: u64,
+    /// The number of private roots.
+    private: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content: Option<ContentBackup>,
+    /// What the node has, but the backup lacks.
+    left_out: Vec<String>,
+}
+
 /// Runs `pop backup`.
 pub(crate) async fn run_backup(args: BackupArgs, context: &Context) -> Result<(), Error> {
-    /// The result of `pop backup`.
-    #[derive(Serialize)]
-    struct WrittenBackup {
-        file: String,
-        keys: u64,
-        pinned: u64,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        content: Option<ContentBackup>,
-    }
     let passphrase =
         read_passphrase(&args.passphrase_file, Passphrase::MAX_NEW_FILE).await?.text().to_owned();
     let client = connect(&context.repo).await?;
@@ -70,30 +77,42 @@ pub(crate) async fn run_backup(args: BackupArgs, context: &Context) -> Result<()
         }
         None => None,
     };
-    let backup = client.backup(BackupParams { passphrase }).await?;
+    let backup = client.backup(BackupParams { passphrase: passphrase.clone() }).await?;
+    let (private, left_out) = match Backup::decrypt(&backup.backup, &passphrase) {
+        Ok(read) => (read.private_roots(), read.left_out().to_vec()),
+        // The daemon is newer than this program.
+        Err(RestoreError::NewerFormat(_)) => (0, Vec::new()),
+        Err(error) => return Err(Error::of(ErrorCode::Internal, &error)),
+    };
     let file = write_private_file(&args.file, &backup.backup)?.to_string_lossy().into_owned();
-    let written = WrittenBackup { file, keys: backup.keys, pinned: backup.pinned, content };
-    context.output.show(&written, |written| {
-        let WrittenBackup { file, keys, pinned, content } = written;
-        let (pinned, note) = match content {
-            None => (format!("{pinned}, only their CIDs"), "content is not included; "),
-            Some(ContentBackup { url, roots, incomplete: 0 }) => {
-                (format!("{roots}, with content in {url}"), "")
-            }
-            Some(ContentBackup { url, roots, incomplete }) => {
-                (format!("{roots}, with content in {url}; {incomplete} others lack blocks"), "")
-            }
-        };
-        format!(
-            "wrote {file}\n{}\n{note}keep the passphrase separate from the file",
-            fields(&[
-                ("wallet keys", keys.to_string()),
-                ("pinned roots", pinned),
-                ("also", "all payments, the identity of the node, and its settings".to_owned()),
-            ])
-        )
-    });
+    let written =
+        WrittenBackup { file, keys: backup.keys, pinned: backup.pinned, private, content, left_out };
+    context.output.show(&written, written_text);
     Ok(())
+}
+
+/// Formats the result of `backup`.
+fn written_text(written: &WrittenBackup) -> String {
+    let WrittenBackup { file, keys, pinned, private, content, left_out } = written;
+    let (pinned, note) = match content {
+        None => (format!("{pinned}, only their CIDs"), "content is not included; "),
+        Some(ContentBackup { url, roots, incomplete: 0 }) => (format!("{roots}, with content in {url}"), ""),
+        Some(ContentBackup { url, roots, incomplete }) => {
+            (format!("{roots}, with content in {url}; {incomplete} others lack blocks"), "")
+        }
+    };
+    let mut rows = vec![("wallet keys", keys.to_string()), ("pinned roots", pinned)];
+    if *private > 0 {
+        let how = if content.is_some() {
+            "with encrypted content"
+        } else {
+            "only their CIDs and who may fetch them"
+        };
+        rows.push(("private roots", format!("{private}, {how}")));
+    }
+    rows.push(("also", "all payments, the identity of the node, and its settings".to_owned()));
+    rows.extend(left_out.iter().map(|what| ("left out", what.clone())));
+    format!("wrote {file}\n{}\n{note}keep the passphrase separate from the file", fields(&rows))
 }
 
 /// Runs `pop restore`.
@@ -104,16 +123,17 @@ pub(crate) async fn run_restore(args: BackupArgs, context: &Context) -> Result<(
     if let Some(url) = &content {
         check_url(url)?;
     }
-    let repo = context.repo.clone();
+    let failed = |error| restore_error(error, &args.file);
     let is_wrong = |error: &RestoreError| matches!(error, RestoreError::Encryption(_));
-    let restore = move || passphrase.unlock(|passphrase| restore_repo(&repo, &backup, passphrase), is_wrong);
-    let restored = tokio::task::spawn_blocking(restore).await;
-    let restored = restored
-        .map_err(|error| Error::of(ErrorCode::Internal, &error))?
-        .map_err(|error| restore_error(&error, &args.file))?;
-    let settings = context.repo.join("config.toml");
-    if let Some(url) = &content {
-        config::set_in_file(&settings, "backing_store", url).map_err(|error| write_error(&error))?;
+    let backup =
+        passphrase.unlock(|passphrase| Backup::decrypt(&backup, passphrase), is_wrong).map_err(failed)?;
+    let restored = backup.restore(&context.repo, content.as_deref()).await.map_err(failed)?;
+    if let Some(url) = content.filter(|_| !restored.private_missing.is_empty()) {
+        restored.notes.iter().for_each(|note| print_note(note));
+        let roots = restored.private_missing.join(", ");
+        let message =
+            format!("restored the node, but these private roots are missing or damaged in {url}: {roots}");
+        return Err(Error::new(ErrorCode::Storage, message).with_hint(SHARE_AGAIN));
     }
     context.output.show(&restored, |restored| restored_text(restored, &context.repo));
     Ok(())
@@ -126,25 +146,43 @@ fn check_url(url: &str) -> Result<(), Error> {
 }
 
 /// Converts an error from restoring a backup.
-fn restore_error(error: &RestoreError, file: &Path) -> Error {
+fn restore_error(error: RestoreError, file: &Path) -> Error {
     let (code, hint) = match error {
         RestoreError::Exists(_) => (ErrorCode::Refused, "choose another directory with --repo"),
         RestoreError::Encryption(_) | RestoreError::Format => {
             return Error::new(ErrorCode::BadInput, format!("{}: {error}", file.display()))
                 .with_hint("use an unchanged file from `pop backup`, and its passphrase");
         }
+        RestoreError::NewerFormat(_) => {
+            return Error::new(ErrorCode::Refused, format!("{}: {error}", file.display()))
+                .with_hint("nothing was changed");
+        }
+        RestoreError::Content(error) => return error,
         _ => (ErrorCode::Storage, "check the disk, and run the command again"),
     };
-    Error::of(code, error).with_hint(hint)
+    Error::of(code, &error).with_hint(hint)
 }
 
 /// Formats the result of `restore`.
-fn restored_text(restored: &RestoredRepo, repo: &Path) -> String {
-    let mut text = fields(&[
+fn restored_text(restoration: &Restoration, repo: &Path) -> String {
+    let Restoration { repo: restored, private, private_missing, notes, .. } = restoration;
+    let mut rows = vec![
         ("repo", restored.repo.display().to_string()),
         ("keys", restored.keys.to_string()),
         ("pinned", format!("{} roots", restored.pinned.len())),
-    ]);
+    ];
+    if !private.is_empty() {
+        rows.push(("private", format!("{} roots, with their content and tickets", private.len())));
+    }
+    if !private_missing.is_empty() {
+        let count = private_missing.len();
+        rows.push(("private", format!("{count} roots without content; {SHARE_AGAIN}")));
+    }
+    rows.extend(notes.iter().take(MAX_LISTED).map(|note| ("note", note.clone())));
+    if notes.len() > MAX_LISTED {
+        rows.push(("note", "… (--json lists all)".to_owned()));
+    }
+    let mut text = fields(&rows);
     text.push_str(
         "\nstop the old node for ever before you start this one: both have the same identity and keys",
     );

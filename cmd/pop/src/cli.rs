@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::parser::ValueSource;
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
+use pop_node::repo::{self, RepoError};
 use pop_node::signals::Signals;
 use pop_rpc::{Error, ErrorCode};
 
@@ -159,6 +160,7 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, Error> {
         .build()
         .map_err(|error| Error::of(ErrorCode::Internal, &error))?;
     let context = Context { repo: paths::repo_dir(cli.repo)?, output, verbose: cli.verbose };
+    check_format(&cli.command, &context)?;
     let result = match cli.command {
         // These handle signals themselves.
         Command::Start(args) => runtime.block_on(start::run(*args, &context)).map(|()| ExitCode::SUCCESS),
@@ -181,6 +183,24 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, Error> {
     runtime.shutdown_background();
     pop_node::log::flush_log();
     result.map_err(|error| errors::with_repo(error, &context.repo))
+}
+
+/// Refuses a repo that a newer program has written, before a command reads its settings or writes to it. The other
+/// commands only call the daemon, which may be newer.
+fn check_format(command: &Command, context: &Context) -> Result<(), Error> {
+    let opens_repo = match command {
+        Command::Start(args) | Command::Relay(args) => !args.is_temporary(),
+        Command::Service(command) => matches!(command, service::ServiceCommand::Install { .. }),
+        command => matches!(
+            command,
+            Command::Init(_) | Command::Connector(_) | Command::Config(_) | Command::Restore(_)
+        ),
+    };
+    match opens_repo.then(|| repo::check_format(&context.repo)) {
+        // The command reports a repo that it cannot read.
+        None | Some(Ok(()) | Err(RepoError::Io { .. })) => Ok(()),
+        Some(Err(error)) => Err(Error::of(ErrorCode::Storage, &error).with_hint("nothing was changed")),
+    }
 }
 
 /// Runs a command until it completes or a signal arrives. Dropping its future cancels its request and deletes its
@@ -220,7 +240,7 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         Command::Completions { shell } => print_completions(shell, context.output),
         Command::Version => {
             let version = env!("CARGO_PKG_VERSION");
-            let version = serde_json::json!({ "version": version, "target": pop_update::target() });
+            let version = serde_json::json!({ "version": version, "target": pop_update::target(), "repo_format": repo::FORMAT });
             context.output.show(&version, |_| format!("pop {}", env!("CARGO_PKG_VERSION")));
         }
     }

@@ -170,7 +170,9 @@ pub(crate) async fn run(args: StartArgs, context: &Context) -> Result<(), Error>
     let flags = args.settings.into_flags(context)?;
     // After an update, the path of the running program is only known now.
     let installation = Installation::of_this_process().ok();
-    if let Some(installation) = installation.as_ref().filter(|found| roll_back_if_failing(found)) {
+    if let Some(installation) = &installation
+        && roll_back_if_failing(installation, &repo).await
+    {
         return Err(replace_process(installation.program()));
     }
     let config = Config::load(&repo, &flags).map_err(|error| config_error(&error))?;

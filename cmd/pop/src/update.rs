@@ -5,10 +5,12 @@ mod watch;
 use std::error::Error as _;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::path::Path;
 use std::time::SystemTime;
 
 use clap::Args;
 use pop_node::config::Config;
+use pop_node::repo::{RepoError, read_format};
 use pop_rpc::{Error, ErrorCode};
 use pop_units::HumanDuration;
 use pop_update::{
@@ -21,6 +23,9 @@ use crate::cli::Context;
 use crate::config::config_error;
 use crate::output::print_note;
 use crate::restart::RunningDaemon;
+
+/// The newest format of repos that the programs open which do not print it.
+const UNSTATED_FORMAT: u32 = 2;
 
 /// The arguments of `pop update`.
 #[derive(Debug, Args)]
@@ -88,7 +93,7 @@ fn text(result: &UpdateResult) -> String {
 /// Restores the program version before the last update, and restarts a running node.
 async fn roll_back(installation: &Installation, context: &Context) -> Result<(), Error> {
     let _lock = installation.lock().map_err(|error| install_error(&error))?;
-    installation.roll_back().map_err(|error| install_error(&error))?;
+    restore_previous(installation, &context.repo).await?;
     let restarted = match RunningDaemon::find(&context.repo).await {
         Ok(daemon) => daemon.restart(&context.repo).await.map(|_| true)?,
         Err(error) if error.code == ErrorCode::NoDaemon => false,
@@ -105,6 +110,29 @@ async fn roll_back(installation: &Installation, context: &Context) -> Result<(),
         format!("restored the previous version{end}")
     });
     Ok(())
+}
+
+/// Restores the program before the last update, unless the repo has been migrated to a format that it cannot open.
+async fn restore_previous(installation: &Installation, repo: &Path) -> Result<(), Error> {
+    let found = match read_format(repo) {
+        Ok(found) => found.filter(|found| found.format() > UNSTATED_FORMAT),
+        // The owner of the program need not be able to read the repo. The previous program checks it too.
+        Err(RepoError::Io { .. }) => None,
+        Err(error) => return Err(Error::of(ErrorCode::Refused, &error)),
+    };
+    if let Some(found) = found {
+        let known = installation.previous_repo_format().await.map_err(|error| install_error(&error))?;
+        let known = known.unwrap_or(UNSTATED_FORMAT);
+        if found.format() > known {
+            let (repo, format) = (repo.display(), found.format());
+            let message = format!(
+                "the previous version was not restored: it opens repos up to format {known}, but {repo} has format {format}"
+            );
+            return Err(Error::new(ErrorCode::Refused, message)
+                .with_hint("keep this version, or restore a backup from before the update into a new repo"));
+        }
+    }
+    installation.roll_back().map_err(|error| install_error(&error))
 }
 
 /// Installs releases from the configured server.
@@ -198,7 +226,10 @@ impl<'a> Updater<'a> {
             self.installation.confirm().map_err(|error| install_error(&error))?;
             return Ok(true);
         };
-        self.installation.roll_back().map_err(|error| install_error(&error))?;
+        restore_previous(&self.installation, repo).await.map_err(|mut error| {
+            error.message = format!("version {version} does not start ({failure}); {}", error.message);
+            error
+        })?;
         let message =
             format!("version {version} does not start, so the previous one was restored: {failure}");
         let started = daemon.start_again(repo, self.installation.program()).await;
@@ -217,15 +248,17 @@ fn select<'m>(manifest: &'m Manifest, installed: &Version) -> Result<Option<&'m 
 
 /// Restores the previous version of the program if an updated one has been started several times, but never became
 /// ready. Otherwise counts this start. Returns whether the previous version was restored.
-pub(crate) fn roll_back_if_failing(installation: &Installation) -> bool {
+pub(crate) async fn roll_back_if_failing(installation: &Installation, repo: &Path) -> bool {
     let Ok(installed) = env!("CARGO_PKG_VERSION").parse() else { return false };
     match installation.count_start(&installed) {
         Ok(true) => {}
         // Without permission to write next to the program, only `pop update` can roll back.
         Ok(false) | Err(_) => return false,
     }
-    print_note(&format!("version {installed} never became ready; starting the previous version"));
-    installation.roll_back().is_ok()
+    let restored = restore_previous(installation, repo).await;
+    let next = restored.as_ref().err().map_or("starting the previous version", |error| &error.message);
+    print_note(&format!("version {installed} never became ready; {next}"));
+    restored.is_ok()
 }
 
 /// Converts an error from verifying the manifest of a release.

@@ -188,12 +188,14 @@ impl Installation {
     /// # Errors
     /// There is none, or the program cannot be replaced.
     pub fn roll_back(&self) -> Result<(), InstallError> {
-        let previous = self.beside("previous");
-        if !previous.exists() {
-            return Err(InstallError::NoPrevious(self.folder().to_owned()));
-        }
-        self.rename(&previous)?;
+        self.rename(&self.previous()?)?;
         self.confirm()
+    }
+
+    /// Returns the path of the program before the last update.
+    pub(crate) fn previous(&self) -> Result<PathBuf, InstallError> {
+        let previous = Some(self.beside("previous")).filter(|previous| previous.exists());
+        previous.ok_or_else(|| InstallError::NoPrevious(self.folder().to_owned()))
     }
 
     /// Returns the update to the `running` version, if no node has become ready with it yet.

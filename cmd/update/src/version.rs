@@ -33,6 +33,23 @@ impl Installation {
         };
         printed.map_err(|source| InstallError::UnknownVersion { program: self.program().to_owned(), source })
     }
+
+    /// Runs the program before the last update to read the newest format of repos that it opens. Returns `None` if it
+    /// does not tell. Dropping the future ends the program.
+    ///
+    /// # Errors
+    /// There is no previous version.
+    pub async fn previous_repo_format(&self) -> Result<Option<u32>, InstallError> {
+        /// The output of the program's command `version`.
+        #[derive(Deserialize)]
+        struct FormatOutput {
+            repo_format: u32,
+        }
+        let Ok(Ok(output)) = timeout(VERSION_TIMEOUT, run_version(&self.previous()?)).await else {
+            return Ok(None);
+        };
+        Ok(serde_json::from_slice(&output.stdout).ok().map(|found: FormatOutput| found.repo_format))
+    }
 }
 
 /// Runs a program with the command `version`. Returns the version, or the start of the output if that contains none.

@@ -14,7 +14,6 @@ use pop_units::ByteCount;
 use super::peers::parse_peer;
 use super::retrieve::{parse_scope, result_from_store, retrieve};
 use crate::api_error::{ApiError, Result};
-use crate::backing_store::BackedContent;
 use crate::content::archive::CarVersion;
 use crate::content::commit::CommitOptions;
 use crate::content::output::{OutputRecord, check_writable};
@@ -86,7 +85,10 @@ pub(super) async fn list(node: &Node) -> Result<Vec<RefEntry>> {
 /// Returns the store's disk usage and the hit statistics of its eviction policies.
 pub(super) async fn store(node: &Node) -> Result<StoreStatistics> {
     let private = node.private.clone();
-    let backing_store = node.backed.as_ref().map(BackedContent::status);
+    let backing_store = match &node.backed {
+        Some(backed) => Some(backed.current_status().await),
+        None => None,
+    };
     let statistics = move |store: &Store| {
         let used = private.store().map_or(ByteCount::ZERO, Store::used);
         Ok(StoreStatistics { private: used, backing_store, ..listing::store_statistics(store.stats()) })
@@ -419,6 +421,8 @@ pub(super) async fn get(
     if let Some(cluster) = node.trade.cluster() {
         cluster.counters.on_request(is_local);
     }
+    // The owner asks for it, so it may be content that was removed.
+    let _permit = node.store.permit_retrieval(&root);
     let mut got = match is_local {
         true => get_local(node, &params).await?,
         false => retrieve(node, &params, wanted.what, &progress).await?,

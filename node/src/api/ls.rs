@@ -13,6 +13,8 @@ use crate::node::Node;
 pub(super) async fn ls(node: &Node, params: LsParams, progress: Reporter) -> Result<LsResult> {
     let LsParams { cid, ticket, peer, providers, timeout } = params;
     let wanted = GetParams { ticket, peer, providers, timeout, ..GetParams::new(cid) };
+    // The owner asks for it, so it may be content that was removed.
+    let _permit = node.store.permit_retrieval(&wanted.cid.cid);
     // One block is enough to list any directory that is not sharded. Very large directories are, and need more blocks.
     for what in [DagScope::Block, DagScope::Entity] {
         if let Some(listed) = list_local(node, &wanted).await? {

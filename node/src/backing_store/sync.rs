@@ -2,20 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt, StreamExt, stream};
-use pop_backing_store::{Error, SizedBlocks, UploadError};
+use pop_backing_store::{Error, Listing, SizedBlocks, UploadError};
 use pop_dag::{BlockSource, Buf, Cid, SourceError};
 use pop_rpc::Reporter;
 use pop_store::Store;
 use pop_units::ByteCount;
 use tokio_util::sync::CancellationToken;
 
-use super::sync_plan::{PinnedRoot, SyncInput, SyncStep, plan};
-use super::{BackedContent, records, whole_root};
+use super::sync_plan::{PinnedRoot, SyncInput, SyncStep, plan, to_v1};
+use super::{BackedContent, LostObjects, records, whole_root};
 use crate::content::unix_seconds;
 use crate::pool::PoolClosed;
+use crate::private::PrivateContent;
 use crate::staged_fetch::Watchers;
 use crate::trade::error_chain;
 use crate::upstream::UpstreamFetchError;
@@ -54,6 +56,8 @@ enum SyncError {
     State(#[from] pop_store::KeyValueError),
     #[error(transparent)]
     Stopped(#[from] PoolClosed),
+    #[error(transparent)]
+    Lost(LostObjects),
 }
 
 impl From<UploadError> for SyncError {
@@ -72,27 +76,39 @@ struct SyncState {
     list_at: Option<Instant>,
     /// The first error when roots were last removed. It does not prevent other steps.
     removal_error: Option<Error>,
-    /// The roots whose steps have failed, and when to try again.
-    postponed: BTreeMap<Cid, Instant>,
+    /// The steps that have failed, and when to try again.
+    postponed: BTreeMap<(Cid, SyncStep), Instant>,
 }
 
-/// The pinned roots of this node, and those that it has recorded as uploaded.
+/// The pinned and the private roots of this node, and those that it has recorded as uploaded.
 struct LocalRoots {
     pinned: BTreeMap<Cid, PinnedRoot>,
     recorded: BTreeSet<Cid>,
+    /// CIDs of version 1.
+    private: BTreeSet<Cid>,
 }
 
 impl BackedContent {
-    /// Uploads pinned roots to the backing store, restores lost ones and removes released ones until `stop` is
-    /// cancelled.
-    pub(crate) async fn run(self, stop: CancellationToken) -> &'static str {
+    /// Uploads pinned roots to the backing store, restores lost ones and removes released and private ones until
+    /// `stop` is cancelled.
+    pub(crate) async fn run(self, private: PrivateContent, stop: CancellationToken) -> &'static str {
         let sync = async {
             let (mut state, mut failures) = (SyncState::default(), 0_u32);
             loop {
-                let pause = match self.sync(&mut state).await {
+                let pause = match self.sync(&private, &mut state).await {
                     Ok(search) => {
                         failures = 0;
                         CHECK_INTERVAL.max(search * PAUSE_FACTOR)
+                    }
+                    // Looking for the folder costs nothing.
+                    Err(
+                        error
+                        @ SyncError::BackingStore(Error::MissingFolder { .. } | Error::Unmounted { .. }),
+                    ) => {
+                        (*self.listing(), state.list_at) = (Listing::default(), None);
+                        self.status_mut().uploaded = 0;
+                        self.report(&error);
+                        CHECK_INTERVAL
                     }
                     Err(error) => {
                         failures = failures.saturating_add(1);
@@ -110,22 +126,31 @@ impl BackedContent {
 
     /// Compares this node with the backing store once, and takes the necessary steps. Returns how long the search for changes
     /// took. Fails if the backing store does not work.
-    async fn sync(&self, state: &mut SyncState) -> Result<Duration, SyncError> {
+    async fn sync(&self, private: &PrivateContent, state: &mut SyncState) -> Result<Duration, SyncError> {
         let begun = Instant::now();
-        let local = self.local_roots().await?;
+        let local = self.local_roots(private.clone()).await?;
         let search = begun.elapsed();
         // Also before the list, so that the numbers are right while the backing store does not work.
         self.count(&local, &self.plan(&local));
+        self.0.backing_store.check_folder().await?;
+        if self.0.is_listing_stale.swap(false, Ordering::Relaxed) {
+            state.list_at = None;
+        }
         if state.list_at.is_none_or(|at| at <= Instant::now()) {
             let roots;
             (roots, state.removal_error) = self.list().await?;
+            self.find_damage(&local).await?;
             let intervals = u32::try_from(1 + roots / ROOTS_PER_INTERVAL).unwrap_or(u32::MAX);
             state.list_at = Some(Instant::now() + LIST_INTERVAL.saturating_mul(intervals));
         }
         let mut steps = self.plan(&local);
         self.count(&local, &steps);
-        state.postponed.retain(|_, until| *until > begun);
-        steps.retain(|(root, _)| !state.postponed.contains_key(root));
+        let planned: BTreeSet<_> = steps.iter().collect();
+        state.postponed.retain(|step, until| *until > begun && planned.contains(step));
+        steps.retain(|step| !state.postponed.contains_key(step));
+        if !steps.is_empty() {
+            self.0.backing_store.check_format().await?;
+        }
         let is_small = |root: &Cid| local.pinned.get(root).is_some_and(|local| local.size <= SMALL);
         let (small, large): (Vec<_>, Vec<_>) = steps.into_iter().partition(|(root, _)| is_small(root));
         for (steps, concurrent) in [small, large].into_iter().zip(CONCURRENT) {
@@ -140,10 +165,14 @@ impl BackedContent {
                     Err(error @ (SyncError::BackingStore(_) | SyncError::Stopped(_))) => return Err(error),
                     Err(error) => {
                         self.report(&error);
-                        state.postponed.insert(root, Instant::now() + POSTPONED);
+                        state.postponed.insert((root, step), Instant::now() + POSTPONED);
                     }
                 }
             }
+        }
+        if !self.listing().0.is_empty() {
+            let (state, backing_store) = (self.0.store.state(), self.0.backing_store.clone());
+            self.0.pool.run(move || records::add_folder(&state, &backing_store)).await??;
         }
         match &state.removal_error {
             Some(error) => self.report(&error.clone().into()),
@@ -156,10 +185,17 @@ impl BackedContent {
     /// Returns the steps that bring the backing store up to date: for each root, whether to upload, restore or release
     /// it.
     fn plan(&self, local: &LocalRoots) -> Vec<(Cid, SyncStep)> {
+        let listing = self.listing();
+        let is_lost = |root: &&Cid| {
+            !local.pinned.contains_key(root) && listing.0[root].pinned_by.contains(&self.0.node)
+        };
+        let withheld = listing.0.keys().filter(is_lost).filter(|root| self.0.store.is_withheld(root));
         plan(&SyncInput {
             pinned: &local.pinned,
             recorded: &local.recorded,
-            listing: &self.listing(),
+            private: &local.private,
+            withheld: &withheld.copied().collect(),
+            listing: &listing,
             node: &self.0.node,
             removable_before: unix_seconds().saturating_sub(GRACE.as_secs()),
         })
@@ -180,8 +216,22 @@ impl BackedContent {
         Ok((roots, error))
     }
 
-    /// Returns the pinned roots, and those that are recorded as uploaded.
-    async fn local_roots(&self) -> Result<LocalRoots, SyncError> {
+    /// Marks the roots as incomplete of which the backing store has lost objects that this node can upload again.
+    async fn find_damage(&self, local: &LocalRoots) -> Result<(), SyncError> {
+        let complete = local.pinned.iter().filter(|(root, local)| local.is_complete && self.has(root));
+        let roots = complete.map(|(root, _)| *root).collect();
+        let damaged = self.0.backing_store.damaged_roots(&roots).await?;
+        for root in &damaged {
+            self.listing().0.entry(*root).or_default().is_complete = false;
+        }
+        if !damaged.is_empty() {
+            self.report(&SyncError::Lost(LostObjects(self.0.backing_store.url().clone(), damaged.len())));
+        }
+        Ok(())
+    }
+
+    /// Returns the pinned and the private roots, and those that are recorded as uploaded.
+    async fn local_roots(&self, private: PrivateContent) -> Result<LocalRoots, SyncError> {
         let store = self.0.store.clone();
         let read = move || {
             let pinned = store
@@ -189,7 +239,9 @@ impl BackedContent {
                 .into_iter()
                 .filter(|found| found.pinned)
                 .map(|found| (found.root, PinnedRoot { size: found.size, is_complete: found.complete }));
+            let private = private.store().map(Store::ref_metas).transpose()?.unwrap_or_default();
             Ok::<_, SyncError>(LocalRoots {
+                private: private.iter().map(|found| to_v1(&found.root)).collect(),
                 pinned: pinned.collect(),
                 recorded: records::load(&store.state())?,
             })
@@ -215,7 +267,21 @@ impl BackedContent {
                 backing_store.release(root, node).await?;
                 self.record(root, false).await?;
             }
+            SyncStep::Withdraw => {
+                if backing_store.withdraw(root, node).await? {
+                    tracing::info!(%root, "removed a private root from the backing store");
+                }
+                self.record(root, false).await?;
+            }
             SyncStep::Restore => {
+                // The owner has fetched a part of a withheld root again, and pinned it.
+                let store = self.0.store.clone();
+                let permit = move || {
+                    let is_wanted =
+                        store.is_withheld(&root) && store.ref_meta(&root)?.is_some_and(|found| found.pinned);
+                    Ok::<_, SyncError>(is_wanted.then(|| store.permit_retrieval(&root)))
+                };
+                let _permit = self.0.pool.run(permit).await??;
                 let watchers = Watchers { progress: &Reporter::mute(), observer: None };
                 let fetched = self.fetch(&whole_root(root), watchers).await?;
                 let store = self.0.store.clone();
@@ -241,6 +307,7 @@ impl BackedContent {
         let listed = listing.0.entry(*root).or_default();
         match step {
             SyncStep::Release => _ = listed.pinned_by.remove(&self.0.node),
+            SyncStep::Withdraw => _ = listing.0.remove(root),
             SyncStep::Upload | SyncStep::Pin | SyncStep::Restore => {
                 listed.is_complete |= step == SyncStep::Upload;
                 listed.pinned_by.insert(self.0.node.clone());
@@ -251,7 +318,7 @@ impl BackedContent {
         match step {
             SyncStep::Upload | SyncStep::Pin => status.uploaded = status.uploaded.saturating_add(1),
             SyncStep::Restore => status.restoring = status.restoring.saturating_sub(1),
-            SyncStep::Release => {}
+            SyncStep::Release | SyncStep::Withdraw => {}
         }
     }
 

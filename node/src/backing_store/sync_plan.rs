@@ -7,7 +7,7 @@ use pop_dag::Cid;
 use pop_units::ByteCount;
 
 /// What to do with a root to bring the backing store up to date.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum SyncStep {
     /// Upload it.
     Upload,
@@ -15,6 +15,8 @@ pub(super) enum SyncStep {
     Pin,
     /// Record in the backing store that this node has unpinned it.
     Release,
+    /// Release it, and remove it at once unless another node has pinned it, because it is private now.
+    Withdraw,
     /// Retrieve and pin it, because this node has lost it.
     Restore,
 }
@@ -33,6 +35,10 @@ pub(super) struct SyncInput<'a> {
     pub(super) pinned: &'a BTreeMap<Cid, PinnedRoot>,
     /// The roots that this node has uploaded, or is uploading.
     pub(super) recorded: &'a BTreeSet<Cid>,
+    /// The private roots, as CIDs of version 1.
+    pub(super) private: &'a BTreeSet<Cid>,
+    /// The listed roots that the owner has removed.
+    pub(super) withheld: &'a BTreeSet<Cid>,
     pub(super) listing: &'a Listing,
     /// The name of this node in the backing store.
     pub(super) node: &'a str,
@@ -42,7 +48,7 @@ pub(super) struct SyncInput<'a> {
 
 /// Returns the steps that bring the backing store up to date, so that it has all pinned roots.
 pub(super) fn plan(input: &SyncInput<'_>) -> Vec<(Cid, SyncStep)> {
-    let SyncInput { pinned, recorded, listing, node, removable_before } = *input;
+    let SyncInput { pinned, recorded, private, withheld, listing, node, removable_before } = *input;
     let none = ListedRoot::default();
     let mut steps = Vec::new();
     for (root, local) in pinned {
@@ -60,16 +66,26 @@ pub(super) fn plan(input: &SyncInput<'_>) -> Vec<(Cid, SyncStep)> {
         };
         steps.extend(step.map(|step| (*root, step)));
     }
-    let unpinned = recorded.iter().filter(|root| !pinned.contains_key(root));
-    steps.extend(unpinned.map(|root| (*root, SyncStep::Release)));
-    let lost = listing.0.iter().filter(|(root, listed)| {
-        listed.pinned_by.contains(node) && !recorded.contains(root) && !pinned.contains_key(root)
-    });
-    // If the upload of a lost root had not finished, nobody can restore it.
-    steps.extend(lost.map(|(root, listed)| {
-        (*root, if listed.is_complete { SyncStep::Restore } else { SyncStep::Release })
-    }));
+    let unlisted = recorded.iter().filter(|root| !listing.0.contains_key(root)).map(|root| (root, &none));
+    for (root, listed) in listing.0.iter().chain(unlisted).filter(|(root, _)| !pinned.contains_key(root)) {
+        let (is_recorded, is_mine) = (recorded.contains(root), listed.pinned_by.contains(node));
+        let step = if private.contains(&to_v1(root)) {
+            (is_recorded || is_mine || listed.pinned_by.is_empty()).then_some(SyncStep::Withdraw)
+        } else if is_recorded || (is_mine && !listed.is_complete) {
+            // If the upload of a lost root had not finished, nobody can restore it.
+            Some(SyncStep::Release)
+        } else {
+            // The pin of a withheld root stays: it may have been added again after the backup that says it was removed.
+            (is_mine && !withheld.contains(root)).then_some(SyncStep::Restore)
+        };
+        steps.extend(step.map(|step| (*root, step)));
+    }
     steps
+}
+
+/// Returns the CID of version 1 for a root.
+pub(super) fn to_v1(root: &Cid) -> Cid {
+    Cid::new_v1(root.codec(), *root.hash())
 }
 
 #[cfg(test)]
@@ -122,12 +138,40 @@ mod tests {
             let input = SyncInput {
                 pinned: &local.into_iter().collect(),
                 recorded: &is_recorded.then_some(root).into_iter().collect(),
+                private: &BTreeSet::new(),
+                withheld: &BTreeSet::new(),
                 listing: &Listing([(root, listed.clone())].into()),
                 node: "me",
                 removable_before: 100,
             };
             let steps: Vec<_> = plan(&input).into_iter().map(|(_, step)| step).collect();
             assert_eq!(steps, Vec::from_iter(expected), "{local:?}, recorded: {is_recorded}, {listed:?}");
+        }
+    }
+
+    #[test]
+    fn private_roots_are_withdrawn_and_removed_ones_are_not_restored() {
+        use SyncStep::{Release, Withdraw};
+        let root = *Block::of(Codec::Raw, vec![1].into()).cid();
+        let set = |is_in: bool| is_in.then_some(root).into_iter().collect::<BTreeSet<_>>();
+        for (is_private, is_recorded, listed, expected) in [
+            (true, true, listed(true, &["me"], None), Some(Withdraw)),
+            (true, false, listed(true, &["me", "other"], None), Some(Withdraw)),
+            (true, false, listed(true, &[], Some(150)), Some(Withdraw)),
+            (true, false, listed(true, &["other"], None), None),
+            (false, true, listed(true, &["me"], None), Some(Release)),
+            (false, false, listed(true, &["me"], None), None),
+        ] {
+            let input = SyncInput {
+                pinned: &BTreeMap::new(),
+                recorded: &set(is_recorded),
+                private: &set(is_private),
+                withheld: &set(true),
+                listing: &Listing([(root, listed.clone())].into()),
+                node: "me",
+                removable_before: 100,
+            };
+            assert_eq!(plan(&input), Vec::from_iter(expected.map(|step| (root, step))), "{listed:?}");
         }
     }
 }

@@ -15,22 +15,30 @@ const FETCH: &str = "fetch:";
 /// Maximum number of damaged roots that an error lists.
 const MAX_LISTED: usize = 20;
 
-/// Removes a root and the staged blocks of its interrupted retrievals. Returns the number of freed bytes. Blocks the
-/// thread.
+/// Removes a root and the staged blocks of its interrupted retrievals, and withholds it, so that the node does not fetch
+/// it again by itself. Returns the number of freed bytes. Blocks the thread.
 ///
 /// # Errors
 /// The store has neither the root nor an interrupted retrieval of it.
 pub(crate) fn remove_root(store: &Store, root: &Cid) -> Result<ByteCount> {
-    let unfinished = unfinished_retrievals(store, &format!("{FETCH}{root}"));
-    let is_known = store.ref_meta(root)?.is_some();
-    if !is_known && unfinished.is_empty() {
+    check_known(store, root)?;
+    store.withhold(root, store)?;
+    delete_root(store, root)
+}
+
+/// Fails if a store has neither a root nor an interrupted retrieval of it. Blocks the thread.
+pub(crate) fn check_known(store: &Store, root: &Cid) -> Result<()> {
+    if store.ref_meta(root)?.is_none() && unfinished_retrievals(store, &format!("{FETCH}{root}")).is_empty() {
         return Err(pop_store::Error::NoRef { root: *root }.into());
     }
-    let mut freed = discard_all(store, &unfinished)?;
-    if is_known {
-        freed = freed.saturating_add(store.remove(root)?);
-    }
-    Ok(freed)
+    Ok(())
+}
+
+/// Deletes what a store has of a root, including interrupted retrievals. Returns the number of freed bytes. Blocks the
+/// thread.
+pub(crate) fn delete_root(store: &Store, root: &Cid) -> Result<ByteCount> {
+    let freed = discard_all(store, &unfinished_retrievals(store, &format!("{FETCH}{root}")))?;
+    Ok(freed.saturating_add(store.remove(root)?))
 }
 
 /// Discards interrupted retrievals and frees the disk space of unused blocks. Returns the number of freed bytes. With

@@ -135,6 +135,13 @@ impl DaemonError {
             Self::Repo(RepoError::InUse { .. }) => {
                 "use the running daemon, stop it with `pop off`, or choose another --repo"
             }
+            Self::Repo(
+                RepoError::NewerFormat { .. } | RepoError::NewerStore(_) | RepoError::UnknownFormat { .. },
+            )
+            | Self::Store(OpenError::NewerRecord { .. })
+            | Self::Connector(ConnectorError::Postgres(PostgresError::NewerFormat(_))) => {
+                "nothing was changed"
+            }
             Self::Repo(_) => "check the directory and its permissions",
             Self::Store(OpenError::InUse { .. }) => "stop the other process that uses the store",
             Self::Store(_) | Self::Close(_) | Self::Traffic(_) | Self::Interledger(_) | Self::Tx(_) => {

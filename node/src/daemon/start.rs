@@ -131,7 +131,8 @@ pub(super) fn start_publishers(
         tasks.spawn(publisher.instrument(tracing::info_span!("publisher")).boxed());
     }
     if let Some(backed) = node.backed.clone() {
-        tasks.spawn(backed.run(stop.clone()).instrument(tracing::info_span!("backing store")).boxed());
+        let sync = backed.run(node.private.clone(), stop.clone());
+        tasks.spawn(sync.instrument(tracing::info_span!("backing store")).boxed());
     }
 }
 

@@ -14,6 +14,9 @@ const MIN_FREE_DISK: ByteCount = ByteCount::MIB.saturating_mul(256);
 /// The highest price that nodes pay by default, per GiB: 0.01 FIL.
 const USUAL_MAX_PRICE: PricePerByte = PricePerByte::per_gib(AttoFil::new(10_000_000_000_000_000));
 
+/// The sentence on how other nodes can reach a node that is stopped.
+const NO_NODE: &str = "No node runs, so others cannot reach it.";
+
 /// Checks the facts about a node, and returns the result of each check.
 pub fn diagnose(facts: &Facts) -> Diagnosis {
     let mut findings = vec![check_settings(facts), check_running(facts)];
@@ -26,11 +29,14 @@ pub fn diagnose(facts: &Facts) -> Diagnosis {
         findings.extend([check_chain(node), check_wallet(node)]);
     }
     findings.push(check_price(facts));
-    let reach = facts
-        .node
-        .as_ref()
-        .map_or("No node runs, so others cannot reach it.", |node| node.reach.description());
+    let reach = facts.node.as_ref().map_or(NO_NODE, |node| node.reach.description());
     Diagnosis { reach: reach.to_owned(), findings }
+}
+
+/// Returns the result for a repo whose format this program does not know, so that nothing else can be checked.
+pub(super) fn diagnose_format(error: String) -> Diagnosis {
+    let finding = error_finding("format", error, "install that version, or choose another repo with --repo");
+    Diagnosis { reach: NO_NODE.to_owned(), findings: vec![finding] }
 }
 
 /// Creates the result of a check, with an optional next step for the user.

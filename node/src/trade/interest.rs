@@ -131,12 +131,15 @@ async fn incomplete_root_uses(shared: &TradeState) -> HashMap<Cid, u64> {
     partial.map(|found| (found.root, found.frequency.saturating_add(1))).collect()
 }
 
-/// Returns whether a popular root is missing, and the eviction policy would keep it.
+/// Returns whether a popular root is missing and not withheld, and the eviction policy would keep it.
 async fn is_wanted(shared: &TradeState, found: &PopularRoot) -> bool {
     let (store, PopularRoot { root, size, .. }) = (shared.store.clone(), *found);
+    let private = shared.private.clone();
     let is_wanted = move || {
         let is_here = store.ref_meta(&root)?.is_some_and(|known| known.complete);
-        Ok::<_, pop_store::Error>(!is_here && store.should_store(&root, size))
+        Ok::<_, pop_store::Error>(
+            !is_here && !private.is_withheld(&root, &store) && store.should_store(&root, size),
+        )
     };
     matches!(shared.pool.run(is_wanted).await, Ok(Ok(true)))
 }

@@ -58,7 +58,9 @@ pub(super) async fn publish_due(shared: &TradeState, schedule: &mut PublicationS
             return;
         }
         for root in &due {
-            if !shared.net.publish_provider(dht_key(root)).await.unwrap_or(false) {
+            // The owner may have removed the root since the list was read.
+            let is_withheld = shared.store.is_withheld(root);
+            if !is_withheld && !shared.net.publish_provider(dht_key(root)).await.unwrap_or(false) {
                 return;
             }
             schedule.schedule(slice::from_ref(root), Instant::now() + REPEAT_INTERVAL);

@@ -97,6 +97,12 @@ pub(super) fn load_monitor(store: &Store) -> Result<ReplicaMonitor, pop_store::E
     Ok(monitor)
 }
 
+/// Returns whether the record of a root is stored. It is deleted with its root, but a node that is restored from a backup
+/// has it before the root. Blocks the thread.
+fn has_record(store: &Store, root: &Cid) -> bool {
+    store.get_annotation(root, ANNOTATION).is_ok_and(|row| row.is_some())
+}
+
 /// Returns the number of copies in a stored record of a root.
 pub(super) fn count_recorded_copies(row: &[u8]) -> u64 {
     let stored = serde_json::from_slice::<StoredRootRecord>(row);
@@ -108,7 +114,8 @@ pub(super) async fn list_replicas(shared: &TradeState, root: Option<Cid>) -> Vec
     let (store, recorded) = (shared.store.clone(), recorded_replicas(shared, root));
     let read_sizes = move || {
         let size = |found: &RootReplicas| match store.ref_meta(&found.root) {
-            Ok(meta) => meta.map(|meta| meta.size),
+            Ok(Some(meta)) => Some(meta.size),
+            Ok(None) => has_record(&store, &found.root).then_some(ByteCount::ZERO),
             Err(_) => Some(ByteCount::ZERO),
         };
         recorded.into_iter().map(|found| (size(&found), found)).collect::<Vec<_>>()
@@ -177,7 +184,7 @@ pub(super) async fn store_changes(shared: &TradeState) {
         let is_deleted = |(root, record): &(Cid, StoredRootRecord)| {
             let row = serde_json::to_vec(record).unwrap_or_default();
             match store.set_annotation(root, ANNOTATION, Some(&row)) {
-                Ok(exists) => !exists,
+                Ok(exists) => !exists && !has_record(&store, root),
                 Err(error) => {
                     tracing::warn!(%root, error = %error_chain(&error), "cannot store the record of copies");
                     false
@@ -266,8 +273,10 @@ pub(super) async fn execute_step(shared: &Arc<TradeState>, step: MonitorStep) {
 /// Returns the metadata of a root. If it has been deleted, its copies are no longer maintained.
 async fn ref_meta(shared: &TradeState, root: Cid) -> Option<RefMeta> {
     let store = shared.store.clone();
-    let found = shared.pool.run(move || store.ref_meta(&root)).await.ok()?.ok()?;
-    if found.is_none() {
+    let (found, has_record) =
+        shared.pool.run(move || (store.ref_meta(&root), has_record(&store, &root))).await.ok()?;
+    let found = found.ok()?;
+    if found.is_none() && !has_record {
         shared.tables().replicas.remove_root(&root);
     }
     found

@@ -133,7 +133,10 @@ pub(super) async fn on_stream<S: PeerStream>(shared: Arc<TradeState>, peer: Peer
 async fn own_summary(shared: &Arc<TradeState>, with_roots: bool) -> Option<SignedSummary> {
     // Only one task creates it; the others wait and reuse it.
     let _lock = shared.names.lock("summary").await;
-    let known = shared.tables().own_summary.clone().filter(|(made, _)| made.elapsed() < LIFETIME);
+    let known = shared.tables().own_summary.clone().filter(|(made, signed)| {
+        made.elapsed() < LIFETIME
+            && !signed.summary.roots.iter().any(|found| shared.store.is_withheld(&found.root))
+    });
     if let Some((_, signed)) = known.filter(|_| with_roots) {
         return Some(signed);
     }

@@ -87,10 +87,15 @@ impl Content for NodeContent {
         self.node.backed.as_ref().is_some_and(|backed| backed.has(root))
     }
 
-    /// Starts a retrieval of missing content, or joins a running one.
+    /// Starts a retrieval of missing content, or joins a running one, unless the content is private or was removed.
     async fn retrieve(&self, wanted: RetrievalRequest) -> Result<Retrieval, RetrievalError> {
         if self.node.upstream.is_loop(&wanted.cdn_loop) {
             return Err(RetrievalError::Loop);
+        }
+        let (store, private, root) = (self.node.store.clone(), self.node.private.clone(), wanted.root);
+        let is_withheld = self.node.pool.run(move || private.is_withheld(&root, &store)).await;
+        if is_withheld.map_err(|_| RetrievalError::Stopped)? {
+            return Err(RetrievalError::NotAllowed);
         }
         self.retrievals.start_or_join(wanted)
     }

@@ -256,6 +256,7 @@ pub(super) fn store(stats: &StoreStatistics) -> String {
         let BackingStoreStatus { url, pinned, uploaded, .. } = status;
         ("backing store", format!("{uploaded} of {pinned} pinned refs, {url}"))
     }));
+    rows.extend(stats.backing_store.as_ref().and_then(|status| Some(("problem", status.error.clone()?))));
     let text = fields(&rows);
     if stats.sampled.requests == 0 {
         return text;

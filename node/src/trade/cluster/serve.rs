@@ -38,10 +38,13 @@ pub(in crate::trade) async fn serve_member<S: PeerStream>(
     let mut priority = shared.net.prioritize(peer.id);
     priority.keep();
     let (store, root, scope) = (shared.store.clone(), open.root, open.scope.clone());
-    let found = shared.pool.run(move || (store.protect(&root), complete_size(&store, &root, &scope)));
-    let (_guard, size) = found.await?;
+    let private = shared.private.clone();
+    let found = shared.pool.run(move || {
+        (store.protect(&root), complete_size(&store, &root, &scope), private.is_withheld(&root, &store))
+    });
+    let (_guard, size, is_withheld) = found.await?;
     // A retrieval would fetch all levels, although the client needs only some of them.
-    let terms = terms.filter(|_| open.scope.depth.is_none());
+    let terms = terms.filter(|_| open.scope.depth.is_none() && !is_withheld);
     let (blocks, mut arriving): (SharedBlocks, _) = match (size, terms) {
         (Some(_), _) => (Arc::new(shared.store.clone()), None),
         (None, None) => return Err(DealAborted::new(RefusalCode::NotHere, "not stored here")),

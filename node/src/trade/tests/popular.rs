@@ -9,7 +9,7 @@ use pop_wire::SUMMARY;
 use pop_wire::summary::{SignedSummary, Summary, SummaryMessage, SummaryRoot};
 
 /// Adds a file that the node stores for others and has sent to a peer.
-fn add_popular(node: &Node, len: u64, seed: u64) -> Cid {
+pub(super) fn add_popular(node: &Node, len: u64, seed: u64) -> Cid {
     let (root, size) = node.add_file(len, seed);
     let store = &node.shared.store;
     store.set_annotation(&root, COPY_ANNOTATION, Some(b"")).unwrap();

@@ -93,3 +93,61 @@ async fn without_the_key_private_content_does_not_exist() {
         assert_eq!(code(&open(client, &provider, change).await), expected);
     }
 }
+
+/// The other ways are in `cmd/pop/tests/end_to_end/ways_out.rs`.
+#[tokio::test(flavor = "multi_thread")]
+async fn no_protocol_reveals_private_or_removed_content() {
+    let start = || Node::start(Setup { network: routing::use_dht, ..Setup::default() });
+    let (owner, client) = (start(), start());
+    client.join(&owner).await;
+    // Public, private and removed. The client has offers and a summary from the time when all were public.
+    let roots = [71, 73, 75].map(|seed| popular::add_popular(&owner, 1000, seed));
+    let mut offers = Vec::new();
+    for root in roots {
+        offers.push(hostile::offer_of(&owner, &client, root).await);
+    }
+    let summary =
+        async || within(summary::request_summary(&client.shared, owner.id(), true)).await.unwrap().roots;
+    assert_eq!(summary().await.len(), 3);
+    owner.shared.private.make_private(&roots[1], &owner.shared.store).unwrap();
+    crate::content::remove::remove_root(&owner.shared.store, &roots[2]).unwrap();
+    within(providers::publish_due(&owner.shared, &mut crate::publish::PublicationSchedule::default())).await;
+
+    for ((root, offer), is_public) in roots.into_iter().zip(offers).zip([true, false, false]) {
+        let asked = within(answer::query_peer(&client.shared, owner.id(), &query(root), None)).await.unwrap();
+        let gossip =
+            answer::make_offer(&owner.shared, &owner.shared.store, &query(root), limit::INTERVAL_MIN).await;
+        let deal = open(&client, &owner, |open| (open.root, open.grant) = (root, Grant::Offer(offer))).await;
+        let mut providers = client.shared.net.find_providers(root.hash().to_bytes()).await.unwrap();
+        for (way, is_open) in [
+            ("offer", asked.is_some()),
+            ("offer for gossip", gossip.is_some()),
+            ("deal", code(&deal).is_none()),
+            ("summary", summary().await.iter().any(|listed| listed.root == root)),
+            ("provider record", within(providers.recv()).await.is_some()),
+        ] {
+            assert_eq!(is_open, is_public, "{way} of {root}");
+        }
+    }
+
+    // The roots are popular at another node, too.
+    let other = start();
+    owner.join(&other).await;
+    let unknown = [73, 75, 77].map(|seed| popular::add_popular(&other, 1000, seed))[2];
+    let second = Node::start(Setup {
+        network: |config| config.listen = vec!["/ip4/127.0.0.2/tcp/0".parse().unwrap()],
+        ..Setup::default()
+    });
+    owner.join(&second).await;
+    for seed in [73, 75, 77] {
+        popular::add_popular(&second, 1000, seed);
+    }
+    let settings = interest::InterestSettings {
+        interval: DEADLINE,
+        budget: ByteCount::MIB,
+        max_price: PricePerByte::FREE,
+    };
+    let mut budget = pop_exchange::replicate::CopyQuotas::new(settings.budget, 1);
+    assert_eq!(within(interest::fetch_popular(&owner.shared, &settings, &mut budget)).await, 1);
+    assert!(owner.has_all(&unknown));
+}

@@ -27,7 +27,7 @@ fn relay(config: &mut NetConfig) {
     use_dht(config);
 }
 
-fn use_dht(config: &mut NetConfig) {
+pub(super) fn use_dht(config: &mut NetConfig) {
     config.limits.target_peers = 12;
 }
 

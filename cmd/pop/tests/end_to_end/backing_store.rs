@@ -44,7 +44,7 @@ impl Cluster {
 }
 
 /// Waits until `pop store` reports this number of uploaded roots, and that no others are pinned.
-fn wait_for_uploads(node: &Node, uploaded: u64) {
+pub(crate) fn wait_for_uploads(node: &Node, uploaded: u64) {
     wait_for("uploads", TIMEOUT, || {
         let status = &node.call(&["store"])?["backing_store"];
         Ok((status["uploaded"] == uploaded && status["pinned"] == uploaded).then_some(()))
@@ -210,4 +210,49 @@ fn a_broken_backing_store_is_reported_and_loses_no_pin() {
     let missing = Node::new(&[]).unwrap();
     let error = missing.call(&["start", "--backing-store", "/does/not/exist"]).unwrap_err().assert_code(8);
     assert!(error.contains("create or mount it"), "{error}");
+}
+
+#[test]
+fn an_unmounted_folder_is_reported_and_not_filled() {
+    let cluster = Cluster::new();
+    let mut node = cluster.start("0");
+    let [store, away] = ["store", "away"].map(|name| cluster.folder.path().join(name));
+    node.publish_bytes("film.bin", &random_bytes(MIB, 9)).unwrap();
+    wait_for_uploads(&node, 1);
+    let assert_reported = |node: &Node, text: &str| {
+        assert!(finding(node)["message"].as_str().unwrap().contains(text), "{}", finding(node));
+        let printed = String::from_utf8(node.command(&["store"]).output().unwrap().stdout).unwrap();
+        assert!(printed.contains(text), "{printed}");
+        // The task for uploads has noticed it too.
+        wait_for("warning", TIMEOUT, || Ok(node.log().contains(text).then_some(()))).unwrap();
+    };
+    fs::rename(&store, &away).unwrap();
+    node.publish_bytes("film.bin", &random_bytes(MIB, 10)).unwrap();
+    assert_reported(&node, "the folder does not exist");
+    assert!(!store.exists());
+    fs::create_dir(&store).unwrap();
+    assert_reported(&node, "is not mounted");
+    node.stop().unwrap();
+    fs::write(node.file("log"), "").unwrap();
+    node.start_daemon().unwrap();
+    assert_reported(&node, "is not mounted");
+    // Fails unless the folder is empty.
+    fs::remove_dir(&store).unwrap();
+    fs::rename(&away, &store).unwrap();
+    wait_for_uploads(&node, 2);
+}
+
+#[test]
+fn doctor_reports_a_lost_car_and_the_node_uploads_it_again() {
+    let cluster = Cluster::new();
+    let node = cluster.start("0");
+    let root = node.publish_bytes("film.bin", &random_bytes(MIB, 11)).unwrap();
+    wait_for_uploads(&node, 1);
+    let cars = fs::read_dir(cluster.folder.path().join("store/cars").join(root));
+    let car = cars.unwrap().next().unwrap().unwrap().path();
+    let whole = fs::read(&car).unwrap();
+    fs::write(&car, &whole[..100]).unwrap();
+    assert!(finding(&node)["message"].as_str().unwrap().contains("has lost data"), "{}", finding(&node));
+    wait_for("repair", TIMEOUT, || Ok((finding(&node)["status"] == "ok").then_some(()))).unwrap();
+    assert!(fs::read(&car).unwrap() == whole);
 }

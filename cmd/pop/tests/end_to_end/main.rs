@@ -6,6 +6,7 @@
 )]
 
 mod backing_store;
+mod backups;
 mod cluster;
 mod connector;
 mod daemon;
@@ -14,11 +15,13 @@ mod environment;
 mod failures;
 mod filecoin;
 mod files;
+mod formats;
 mod gateway;
 mod interledger;
 mod market;
 mod netlab;
 mod output;
+mod released_repos;
 mod replication;
 mod secrets;
 mod several_providers;
@@ -28,6 +31,7 @@ mod transfers;
 mod updates;
 mod upstream;
 mod wallet;
+mod ways_out;
 mod webhooks;
 
 /// The CID of content that no node has.

@@ -157,6 +157,28 @@ fn an_interrupted_update_is_rolled_back_at_its_fourth_start() {
 }
 
 #[test]
+fn a_version_that_cannot_open_the_migrated_repo_is_not_restored() {
+    let installation = Installation::new();
+    let migrate = r#"echo '{"format":3,"version":"9.0.0"}' >"$POP_REPO/format"; exit 1"#;
+    let server = installation.serve(&installation.other_version(migrate));
+    let folder = installation.folder.path();
+    let node = Node::start_in(&installation.program(), &folder.join("node"), &[]).unwrap();
+    configure(&server, KEY, |args| drop(node.call(args).unwrap()));
+    let refusal = "it opens repos up to format 2";
+    assert!(node.call(&["update"]).unwrap_err().assert_code(6).contains(refusal));
+    assert_eq!(node.call(&["version"]).unwrap()["version"], "9.0.0");
+
+    fs::remove_file(installation.program()).unwrap();
+    fs::hard_link(folder.join("real"), installation.program()).unwrap();
+    assert!(node.call(&["update", "--rollback"]).unwrap_err().assert_code(6).contains(refusal));
+    let previous = folder.join("pop.previous");
+    fs::remove_file(&previous).unwrap();
+    fs::write(&previous, "#!/bin/sh\necho '{\"repo_format\": 3}'\n").unwrap();
+    fs::set_permissions(&previous, fs::Permissions::from_mode(0o755)).unwrap();
+    assert_eq!(node.call(&["update", "--rollback"]).unwrap()["restored"], true);
+}
+
+#[test]
 fn refused_updates_change_nothing() {
     let release = |version: &str| Release::new(version, &"x".repeat(100));
     let noise: String = random_bytes(200_000, 3).iter().map(|byte| char::from(byte % 64 + 32)).collect();

@@ -1,0 +1,160 @@
+//! What a backup contains, and what a restored node has.
+
+use std::fs;
+
+use pop_testkit::json::string_field;
+use pop_testkit::{Node, http, random_bytes};
+use serde_json::{Value, json};
+
+use crate::MIB;
+use crate::backing_store::wait_for_uploads;
+use crate::formats::files_below;
+
+const WITH_CONTENT: [&str; 5] = ["backup", "--passphrase-file", "passphrase", "--content", "content"];
+
+fn back_up(node: &Node) -> Result<Value, pop_testkit::CommandError> {
+    fs::write(node.file("passphrase"), "secret").unwrap();
+    fs::create_dir_all(node.file("content")).unwrap();
+    let _ = fs::remove_file(node.file("backup"));
+    node.call(&[&["backup"], &WITH_CONTENT[..]].concat())
+}
+
+fn lose_and_restore(node: &mut Node) -> Result<Value, pop_testkit::CommandError> {
+    node.kill();
+    fs::remove_dir_all(node.repo()).unwrap();
+    node.call(&[&["restore"], &WITH_CONTENT[..]].concat())
+}
+
+/// Returns the paths of the files below a folder of a node.
+fn files(node: &Node, folder: &str) -> Vec<std::path::PathBuf> {
+    let files = files_below(&node.file(folder)).into_iter().filter(|(_, content)| content.is_some());
+    files.map(|(name, _)| node.file(folder).join(name)).collect()
+}
+
+#[test]
+fn private_roots_come_back_private_with_their_tickets() {
+    let mut owner = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    let friend = Node::start(&[]).unwrap();
+    let peer = string_field(&friend.call(&["ping"]).unwrap(), "peer_id").unwrap();
+    // The film needs two encrypted CARs.
+    let (film, letter) = (random_bytes(18 * MIB, 1), b"for you only".to_vec());
+    let shares = [("film", &film, &["--private"][..]), ("letter", &letter, &["--to", &peer])];
+    let shared = shares.map(|(name, content, flags)| {
+        fs::write(owner.file(name), content).unwrap();
+        owner.call(&[&["share", name], flags].concat()).unwrap()
+    });
+    let entries = |node: &Node| {
+        let list = node.call(&["list"]).unwrap();
+        let entry = |found: &Value| {
+            json!([found["root"], found["keys"], found["private"], found["pinned"]]).to_string()
+        };
+        list.as_array().unwrap().iter().map(entry).collect::<std::collections::BTreeSet<_>>()
+    };
+    let before = entries(&owner);
+    assert_eq!(back_up(&owner).unwrap()["private"], 2);
+    let encrypted = files(&owner, "content/private");
+    assert_eq!(encrypted.len(), 3);
+    assert!(
+        encrypted
+            .iter()
+            .all(|file| !fs::read(file).unwrap().windows(letter.len()).any(|part| part == letter))
+    );
+    fs::remove_file(&encrypted[0]).unwrap();
+    fs::write(&encrypted[2], "cut").unwrap();
+    back_up(&owner).unwrap();
+
+    assert_eq!(lose_and_restore(&mut owner).unwrap()["private_missing"], json!([]));
+    owner.start_daemon().unwrap();
+    assert_eq!(entries(&owner), before);
+    for ((name, content, _), shared) in shares.into_iter().zip(&shared) {
+        let target = format!("/ipfs/{}/{name}", shared["root"].as_str().unwrap());
+        assert_eq!(http::get(owner.gateway().unwrap(), &target).unwrap().head.status, 404);
+        friend.call(&["get", shared["ticket"].as_str().unwrap()]).unwrap();
+        assert!(fs::read(friend.file(name)).unwrap() == *content);
+    }
+}
+
+#[test]
+fn a_restore_names_the_private_root_that_is_damaged_and_keeps_its_ticket() {
+    let mut owner = Node::start(&[]).unwrap();
+    fs::write(owner.file("letter"), "for you only").unwrap();
+    let shared = owner.call(&["share", "letter", "--private"]).unwrap();
+    back_up(&owner).unwrap();
+    fs::write(&files(&owner, "content/private")[0], "cut").unwrap();
+    let message = lose_and_restore(&mut owner).unwrap_err().assert_code(8);
+    assert!(message.contains(shared["root"].as_str().unwrap()), "{message}");
+    owner.start_daemon().unwrap();
+    assert_eq!(owner.call(&["share", "letter", "--private"]).unwrap()["ticket"], shared["ticket"]);
+}
+
+#[test]
+fn the_next_backup_repairs_lost_cars_but_does_not_fill_an_empty_mount_point() {
+    let node = Node::start(&[]).unwrap();
+    for seed in [1, 2] {
+        node.publish_bytes("film", &random_bytes(MIB, seed)).unwrap();
+    }
+    back_up(&node).unwrap();
+    let (whole, cars) = (files_below(&node.file("content")), files(&node, "content/cars"));
+    fs::remove_file(&cars[0]).unwrap();
+    fs::write(&cars[1], "cut").unwrap();
+    back_up(&node).unwrap();
+    assert!(files_below(&node.file("content")) == whole);
+
+    fs::rename(node.file("content"), node.file("away")).unwrap();
+    assert!(back_up(&node).unwrap_err().assert_code(8).contains("is not mounted"));
+    assert_eq!(files_below(&node.file("content")).len(), 0);
+}
+
+#[test]
+fn a_restored_node_has_its_tokens_named_files_and_records_of_copies() {
+    let keeper = Node::start(&[]).unwrap();
+    let flags = [
+        "--chain-listen",
+        "127.0.0.1:0",
+        "--rpc-listen",
+        "127.0.0.1:0",
+        "--bootstrap",
+        &keeper.address().unwrap(),
+    ];
+    let mut node = Node::new(&[&flags[..], &["--gateway-listen", "127.0.0.1:0"]].concat()).unwrap();
+    let seed = node.file("seed");
+    fs::write(&seed, random_bytes(32, 1)).unwrap();
+    fs::create_dir_all(node.repo().join("acme/authority")).unwrap();
+    fs::write(node.repo().join("acme/authority/account"), "account").unwrap();
+    fs::write(node.repo().join("tokens"), format!("{}\n", "t".repeat(32))).unwrap();
+    fs::write(node.repo().join("notes.txt"), "unknown").unwrap();
+    for setting in [
+        ["identity_seed_file", seed.to_str().unwrap()],
+        ["identity_ordinal", "3"],
+        ["upload_token_file", "tokens"],
+    ] {
+        node.call(&[&["config", "set"], &setting[..]].concat()).unwrap();
+    }
+    node.start_daemon().unwrap();
+    node.call(&["connect", &keeper.address().unwrap()]).unwrap();
+    node.wait_for_peer(&keeper).unwrap();
+    fs::write(node.file("film"), "film").unwrap();
+    node.call(&["add", "film", "--cache-rf", "1"]).unwrap();
+    node.stop().unwrap();
+    node.start_daemon().unwrap();
+    let state = |node: &Node| {
+        let read = |name| fs::read(node.repo().join(name)).unwrap();
+        let files = ["chain.token", "rpc.token", "tokens", "acme/authority/account"].map(read);
+        let replicas = node.call(&["replicas"]).unwrap();
+        (files, node.address().unwrap(), replicas[0]["copies"][0]["peer_id"].as_str().unwrap().to_owned())
+    };
+    let before = state(&node);
+    // A file that pop itself creates in the repo must not be in this list.
+    assert_eq!(back_up(&node).unwrap()["left_out"], json!([r#""notes.txt" in the repo"#]));
+
+    fs::remove_file(&seed).unwrap();
+    let notes = lose_and_restore(&mut node).unwrap()["notes"].to_string();
+    assert!(
+        ["notes.txt", "identity_seed_file is now", "--chain-listen"].iter().all(|text| notes.contains(text)),
+        "{notes}"
+    );
+    node.start_daemon().unwrap();
+    assert_eq!(state(&node), before, "before the content is back");
+    wait_for_uploads(&node, 1);
+    assert_eq!(state(&node), before);
+}

@@ -109,9 +109,12 @@ async fn reserve_quota(
     let (store, root, size) = (shared.store.clone(), request.root, request.size);
     // `admits` changes the state of the eviction policy, so it is not called if the request exceeds the quota anyway.
     let is_over = size > shared.policy.quota;
+    let private = shared.private.clone();
     let checked = shared.background.pool.run(move || {
         let is_here = store.ref_meta(&root)?.is_some_and(|known| known.complete);
-        Ok::<_, pop_store::Error>((is_here, is_here || is_over || store.should_store(&root, size)))
+        // Withheld content gets the usual refusal, which does not tell why.
+        let is_wanted = || !private.is_withheld(&root, &store) && store.should_store(&root, size);
+        Ok::<_, pop_store::Error>((is_here, is_here || is_over || is_wanted()))
     });
     let checked = checked.await.map_err(|e| e.to_string())?;
     match checked.map_err(|_| "the store failed".to_owned())? {

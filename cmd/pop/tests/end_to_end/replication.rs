@@ -1,6 +1,7 @@
 //! Copies at other nodes, and popular content.
 
 use std::fs;
+use std::process::Stdio;
 use std::time::Duration;
 
 use pop_testkit::{Node, random_bytes, wait_for};
@@ -29,9 +30,16 @@ fn copies_are_listed_and_a_node_stores_what_is_popular() {
     publisher.call(&["replicas", UNKNOWN]).unwrap_err().assert_code(4);
 
     // A user of this node fetches one file. The node then fetches the rest, because others use the content too.
-    let collector = Node::start(&["--bootstrap", &bootstrap, "--replicate-interval", "1s"]).unwrap();
+    let mut collector = Node::start(&["--bootstrap", &bootstrap]).unwrap();
     collector.wait_for_peer(&publisher).unwrap();
     collector.call(&["get", &format!("{root}/tree/one")]).unwrap();
+    // Nodes reuse a summary for minutes, so the first one is requested after the transfer.
+    collector.stop().unwrap();
+    collector
+        .start_daemon_with(|command| {
+            Ok(command.args(["--replicate-interval", "1s"]).stderr(Stdio::null()).spawn()?)
+        })
+        .unwrap();
     wait_for("popular content", Duration::from_secs(60), || {
         let refs = collector.call(&["list"])?;
         Ok((refs[0]["complete"] == true).then_some(()))

@@ -6,7 +6,7 @@ use pop_units::{AttoFil, HumanDuration, PricePerByte, ReplicationFactor};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::text::{with_unit, with_unit_opt};
+use crate::text::{default_unit, default_unit_opt, with_unit, with_unit_opt};
 use crate::{CidPath, CidText, Ticket};
 
 /// Declares parameter objects. Unknown members are rejected, so that typos are not ignored.
@@ -59,7 +59,7 @@ macro_rules! replicated {
                 #[serde(default)]
                 pub attempts: u32,
                 /// The delay before the second round. It doubles after each round.
-                #[serde(default = "default_backoff", with = "with_unit")]
+                #[serde(default = "default_backoff", with = "default_unit")]
                 #[schemars(with = "String")]
                 pub backoff: HumanDuration,
                 /// Whether to pin the content on this node, so that it is never evicted.
@@ -182,7 +182,7 @@ params! {
     #[derive(Default)]
     pub struct OffParams {
         /// The time that running paid deals have to finish, such as `30s`.
-        #[serde(default, with = "with_unit_opt")]
+        #[serde(default, with = "default_unit_opt")]
         #[schemars(with = "Option<String>")]
         pub drain: Option<HumanDuration>,
         /// Whether to start the daemon again with the same arguments, but the program and the settings that are then
@@ -286,11 +286,11 @@ params! {
         #[serde(default)]
         pub strategy: Option<Strategy>,
         /// The maximum price, such as `0.01 FIL/GiB`. By default, the configured one.
-        #[serde(default, with = "with_unit_opt")]
+        #[serde(default, with = "default_unit_opt")]
         #[schemars(with = "Option<String>")]
         pub max_price: Option<PricePerByte>,
         /// The maximum total cost of this retrieval, such as `0.5 FIL`.
-        #[serde(default, with = "with_unit_opt")]
+        #[serde(default, with = "default_unit_opt")]
         #[schemars(with = "Option<String>")]
         pub max_spend: Option<AttoFil>,
         /// The maximum number of providers that send large content at the same time. By default 4.
@@ -303,7 +303,7 @@ params! {
         #[serde(default)]
         pub providers: Vec<String>,
         /// The time without progress after which the call fails, such as `60s`.
-        #[serde(default = "default_timeout", with = "with_unit")]
+        #[serde(default = "default_timeout", with = "default_unit")]
         #[schemars(with = "String")]
         pub timeout: HumanDuration,
     }
@@ -338,7 +338,7 @@ params! {
         #[serde(default)]
         pub providers: Vec<String>,
         /// The time without progress after which the call fails, such as `60s`.
-        #[serde(default = "default_timeout", with = "with_unit")]
+        #[serde(default = "default_timeout", with = "default_unit")]
         #[schemars(with = "String")]
         pub timeout: HumanDuration,
     }

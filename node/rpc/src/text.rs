@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use pop_units::{AssumedUnit, DefaultUnit};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -50,6 +51,40 @@ pub(crate) mod with_unit_opt {
     {
         let text = Option::<String>::deserialize(from)?;
         text.map(|text| text.parse().map_err(serde::de::Error::custom)).transpose()
+    }
+}
+
+/// Serde functions for a quantity whose unit may be missing. It is then read in its default unit, with a warning in the log.
+pub(crate) mod default_unit {
+    pub(crate) use super::with_unit::serialize;
+    use super::*;
+
+    pub(crate) fn deserialize<'de, T, D>(from: D) -> Result<T, D::Error>
+    where
+        T: DefaultUnit<Err: fmt::Display>,
+        D: Deserializer<'de>,
+    {
+        parse(&String::deserialize(from)?)
+    }
+
+    pub(super) fn parse<T: DefaultUnit<Err: fmt::Display>, E: serde::de::Error>(text: &str) -> Result<T, E> {
+        let Some(assumed) = AssumedUnit::<T>::parse(text) else { return text.parse().map_err(E::custom) };
+        tracing::warn!("parameter of a call: {}", assumed.warning);
+        Ok(assumed.value)
+    }
+}
+
+/// The same as [`default_unit`], for an optional quantity.
+pub(crate) mod default_unit_opt {
+    pub(crate) use super::with_unit_opt::serialize;
+    use super::*;
+
+    pub(crate) fn deserialize<'de, T, D>(from: D) -> Result<Option<T>, D::Error>
+    where
+        T: DefaultUnit<Err: fmt::Display>,
+        D: Deserializer<'de>,
+    {
+        Option::<String>::deserialize(from)?.as_deref().map(default_unit::parse).transpose()
     }
 }
 
@@ -216,6 +251,20 @@ mod tests {
     use super::*;
 
     const ROOT: &str = "bafybeigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi";
+
+    #[test]
+    fn numbers_without_a_unit_are_read_in_the_default_unit() {
+        fn is_same<T: serde::de::DeserializeOwned + PartialEq>(without: &str, with: &str) -> bool {
+            let parse = |json: &str| serde_json::from_str::<T>(json).unwrap();
+            parse(without) == parse(with)
+        }
+        assert!(is_same::<crate::OffParams>(r#"{"drain": "10"}"#, r#"{"drain": "10s"}"#));
+        assert!(is_same::<crate::CommitParams>(r#"{"backoff": "5"}"#, r#"{"backoff": "5s"}"#));
+        assert!(is_same::<crate::WalletPayParams>(
+            r#"{"from": "a", "to": "b", "amount": "0.5"}"#,
+            r#"{"from": "a", "to": "b", "amount": "0.5 FIL"}"#,
+        ));
+    }
 
     #[test]
     fn paths_parse_in_every_common_form() {

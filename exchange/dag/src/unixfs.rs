@@ -51,7 +51,8 @@ use crate::Cid;
 use crate::codec::CodecError;
 use crate::source::{SinkError, SourceError};
 
-/// The maximum depth of a directory tree that is imported or exported. The import is recursive.
+/// The maximum depth of a directory tree that is imported, which is recursive. An export may be one level deeper, for
+/// the root that contains the tree.
 pub const MAX_TREE_DEPTH: u32 = 128;
 
 /// The root of imported content: its CID and its sizes.

@@ -22,6 +22,7 @@ use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
 pub use self::error::WalkError;
+pub(crate) use self::run::walk_for_export;
 pub use self::run::{LocalWalkError, WalkStats, walk_local, walk_partial, walk_selection};
 pub use self::selection::{ByteRange, ParseByteRangeError, WalkBudget, WalkSelection};
 
@@ -33,7 +34,7 @@ use crate::codec::{CodecError, links, pb};
 use crate::unixfs::node::{FsNode, UnixFsKind};
 use crate::unixfs::shard::ShardLayout;
 
-/// The maximum number of links between the root and a block. A file of 1 TiB has at most four levels, and a sharded
+/// The usual limit on the links between the root and a block. A file of 1 TiB has at most four levels, and a sharded
 /// directory eight.
 pub const MAX_DEPTH: u32 = 1024;
 /// The maximum number of pending links, which take 48 MiB. A balanced file needs at most 1,024 for each level, and an
@@ -544,7 +545,7 @@ impl Walk {
 
     /// Returns the depth in the DAG of the blocks to which `block` links. Fails if it exceeds the limit.
     fn child_depth(&self, block: &PendingLink) -> Result<u32, WalkError> {
-        let limit = self.budget.depth.min(MAX_DEPTH);
+        let limit = self.budget.depth;
         if block.depth < limit {
             Ok(block.depth + 1)
         } else {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use pop_dag::car::{CarExportError, CarWriter, ExportSource, OnMissing};
 use pop_dag::unixfs::{Attributes, Destination};
 use pop_dag::walk::LocalWalkError;
-use pop_dag::{Buf, Cid, DagScope, Scope, SinkError, unixfs};
+use pop_dag::{Buf, Cid, DagScope, Scope, SinkError, WalkError, unixfs};
 use pop_rpc::{CidPath, CidText, ErrorCode, ExportResult, Reporter};
 use pop_store::{NamedEntry, Store};
 use pop_units::ByteCount;
@@ -136,6 +136,8 @@ fn export_error(error: LocalWalkError) -> ApiError {
     match error {
         LocalWalkError::Missing { .. } => ApiError::of(ErrorCode::NotFound, &error)
             .with_hint("fetch the missing blocks with `pop get CID`, or skip them with --partial"),
+        LocalWalkError::Walk(ref walk) if matches!(**walk, WalkError::Codec { .. }) => ApiError::from(error)
+            .with_hint("with --partial, such a block is exported without what it links to"),
         other => other.into(),
     }
 }

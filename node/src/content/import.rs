@@ -7,7 +7,8 @@ use std::io::Read;
 use std::path::PathBuf;
 
 use pop_dag::car::{CarReader, TooManyLinks, UnlinkedBlocks};
-use pop_dag::{BlockSink, Cid, SinkError, Walk, WalkSelection, identity_data, is_leaf};
+use pop_dag::walk::WalkBudget;
+use pop_dag::{BlockSink, Cid, SinkError, Walk, WalkError, WalkSelection, identity_data, is_leaf};
 use pop_rpc::{ErrorCode, Reporter};
 use pop_store::{Ref, Staging, Store};
 use pop_units::ByteCount;
@@ -149,9 +150,16 @@ fn commit_archive(
     let mut outcome = ImportOutcome { blocks, size, ..ImportOutcome::default() };
     outcome.roots = select_roots(&roots, unlinked.into_cids(), staging, &mut outcome.missing)?;
     check_complete(&outcome.missing, options, "names roots that it has no block for")?;
-    let (mut refs, mut partial) = (Vec::with_capacity(outcome.roots.len()), 0);
+    let (mut refs, mut partial, mut hindered) = (Vec::with_capacity(outcome.roots.len()), 0, 0);
     for root in &outcome.roots {
-        let missing = find_missing(root, staging)?;
+        let (missing, obstacle) = check_dag(root, staging)?;
+        if let Some(obstacle) = obstacle.filter(|_| hindered < MAX_REPORTED) {
+            hindered += 1;
+            progress.note(
+                "read",
+                format!("{root} is stored, but `get` and other nodes cannot read all of it: {obstacle}"),
+            );
+        }
         if missing.count > 0 {
             check_complete(&missing, options, &format!("contains only a part of {root}"))?;
             partial += 1;
@@ -234,12 +242,31 @@ fn to_cid_v1(cid: &Cid) -> Cid {
     Cid::new_v1(cid.codec(), *cid.hash())
 }
 
-/// Returns the blocks below a root that an imported CAR does not contain. Does not read leaves, and ignores the links
-/// of blocks that cannot be decoded.
-fn find_missing(root: &Cid, staging: &Staging) -> Result<MissingBlocks> {
-    let mut missing = MissingBlocks::default();
-    let selection = WalkSelection { unknown_codecs_are_leaves: true, ..WalkSelection::default() };
-    let Ok(mut walk) = Walk::select(*root, &selection) else { return Ok(missing) };
+/// Returns the blocks below a root that an imported CAR does not contain, and the first reason why the DAG cannot be
+/// transferred: it is too deep, or the links of a block cannot be read.
+fn check_dag(root: &Cid, staging: &Staging) -> Result<(MissingBlocks, Option<WalkError>)> {
+    match find_missing(root, staging, WalkBudget::MAX)? {
+        (_, Some(too_deep @ WalkError::TooDeep { .. })) => {
+            let (missing, _) =
+                find_missing(root, staging, WalkBudget { depth: u32::MAX, ..WalkBudget::MAX })?;
+            Ok((missing, Some(too_deep)))
+        }
+        checked => Ok(checked),
+    }
+}
+
+/// Like [`check_dag`], but ends at the depth of `budget`. Does not read leaves. Fails for a DAG that is too wide to be
+/// exported.
+fn find_missing(
+    root: &Cid,
+    staging: &Staging,
+    budget: WalkBudget,
+) -> Result<(MissingBlocks, Option<WalkError>)> {
+    let (mut missing, mut obstacle) = (MissingBlocks::default(), None);
+    let mut walk = match Walk::select(*root, &WalkSelection { budget, ..WalkSelection::default() }) {
+        Ok(walk) => walk,
+        Err(error) => return Ok((missing, Some(error))),
+    };
     while let Some(cid) = walk.want().copied() {
         let passed = if is_leaf(&cid) {
             if !staging.has(&cid)? {
@@ -247,15 +274,29 @@ fn find_missing(root: &Cid, staging: &Staging) -> Result<MissingBlocks> {
             }
             walk.on_leaf_skipped()
         } else if let Some(data) = staging.get(&cid)? {
-            walk.on_block(&data).or_else(|_| walk.skip_missing())
+            walk.on_block(&data)
         } else {
             missing.add_missing(cid);
             walk.skip_missing()
         };
-        // This fails only for the root itself, which cannot be skipped.
-        if passed.is_err() {
-            break;
+        match passed {
+            Ok(()) => {}
+            Err(error @ WalkError::TooDeep { .. }) => return Ok((missing, Some(error))),
+            Err(error @ WalkError::TooWide { .. }) => {
+                let message =
+                    format!("{error}: at most {} links of a DAG can wait to be followed", budget.waiting);
+                return Err(
+                    ApiError::new(ErrorCode::BadInput, message).with_hint("nothing of this CAR was stored")
+                );
+            }
+            Err(error) => {
+                obstacle.get_or_insert(error);
+                // This fails only for the root itself, which cannot be skipped.
+                if walk.skip_missing().is_err() {
+                    break;
+                }
+            }
         }
     }
-    Ok(missing)
+    Ok((missing, obstacle))
 }

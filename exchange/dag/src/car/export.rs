@@ -91,11 +91,11 @@ impl<W: Write> CarWriter<W> {
             self.write_parts(cid, data).map_err(SinkError::new)?;
             progress(cid, data)
         };
-        let totals = match on_missing {
-            OnMissing::Fail => walk::walk_local(root, scope, source, &mut visit),
-            OnMissing::Skip(on_skip) => walk::walk_partial(root, scope, source, &mut visit, on_skip),
+        let on_missing = match on_missing {
+            OnMissing::Fail => None,
+            OnMissing::Skip(on_skip) => Some(on_skip),
         };
-        Ok(totals?)
+        Ok(walk::walk_for_export(root, scope, source, &mut visit, on_missing)?)
     }
 }
 

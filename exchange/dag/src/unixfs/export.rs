@@ -201,7 +201,7 @@ impl<'a> TreeExporter<'a> {
         writer: &mut DiskWriter<'_>,
     ) -> Result<(), ExportError> {
         let too_deep = ExportError::TooDeep { cid: *cid };
-        if u32::try_from(self.open.len()).is_ok_and(|depth| depth >= MAX_TREE_DEPTH) {
+        if u32::try_from(self.open.len()).is_ok_and(|depth| depth > MAX_TREE_DEPTH) {
             return Err(too_deep);
         }
         self.open.push(OpenDirectory {

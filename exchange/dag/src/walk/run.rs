@@ -3,7 +3,7 @@
 use bytes::Bytes as Buf;
 use pop_units::ByteCount;
 
-use super::{Scope, Walk, WalkError, WalkSelection};
+use super::{Scope, Walk, WalkBudget, WalkError, WalkSelection};
 use crate::Cid;
 use crate::source::{BlockSource, SinkError, SourceError};
 
@@ -56,7 +56,7 @@ pub fn walk_local(
     visit: &mut dyn FnMut(&Cid, &Buf) -> Result<(), SinkError>,
 ) -> Result<WalkStats, LocalWalkError> {
     let mut missing = |cid: &Cid| Err(LocalWalkError::Missing { cid: *cid });
-    run_to_end(Walk::new(root, scope)?, source, visit, &mut missing)
+    run_to_end(Walk::new(root, scope)?, source, visit, &mut missing, false)
 }
 
 /// Like [`walk_local`], with the options of a [`WalkSelection`].
@@ -70,7 +70,7 @@ pub fn walk_selection(
     visit: &mut dyn FnMut(&Cid, &Buf) -> Result<(), SinkError>,
 ) -> Result<WalkStats, LocalWalkError> {
     let mut missing = |cid: &Cid| Err(LocalWalkError::Missing { cid: *cid });
-    run_to_end(Walk::select(root, selection)?, source, visit, &mut missing)
+    run_to_end(Walk::select(root, selection)?, source, visit, &mut missing, false)
 }
 
 /// Like [`walk_local`], but for incomplete DAGs: calls `on_missing` for each missing block and skips everything below it.
@@ -89,15 +89,39 @@ pub fn walk_partial(
         on_missing(cid);
         Ok(())
     };
-    run_to_end(Walk::new(root, scope)?, source, visit, &mut skip)
+    run_to_end(Walk::new(root, scope)?, source, visit, &mut skip, false)
 }
 
-/// Runs a walk to its end. Missing blocks are skipped unless `on_missing` returns an error.
+/// Like [`walk_local`] without a limit on depth, so that an imported chain of any length can be exported. With
+/// `on_missing`, it is like [`walk_partial`], and also visits the blocks whose links cannot be read.
+pub(crate) fn walk_for_export(
+    root: Cid,
+    scope: &Scope,
+    source: &dyn BlockSource,
+    visit: &mut dyn FnMut(&Cid, &Buf) -> Result<(), SinkError>,
+    mut on_missing: Option<&mut dyn FnMut(&Cid)>,
+) -> Result<WalkStats, LocalWalkError> {
+    let budget = WalkBudget { depth: u32::MAX, ..WalkBudget::MAX };
+    let walk = Walk::select(root, &WalkSelection { budget, ..WalkSelection::new(scope.clone()) })?;
+    let is_partial = on_missing.is_some();
+    let mut missing = |cid: &Cid| match &mut on_missing {
+        Some(on_missing) => {
+            on_missing(cid);
+            Ok(())
+        }
+        None => Err(LocalWalkError::Missing { cid: *cid }),
+    };
+    run_to_end(walk, source, visit, &mut missing, is_partial && scope.path.is_empty())
+}
+
+/// Runs a walk to its end. Missing blocks are skipped unless `on_missing` returns an error. With `keeps_unreadable`, a
+/// block whose links cannot be read is visited like a leaf.
 fn run_to_end(
     mut walk: Walk,
     source: &dyn BlockSource,
     visit: &mut dyn FnMut(&Cid, &Buf) -> Result<(), SinkError>,
     on_missing: &mut dyn FnMut(&Cid) -> Result<(), LocalWalkError>,
+    keeps_unreadable: bool,
 ) -> Result<WalkStats, LocalWalkError> {
     let mut stats = WalkStats::default();
     while let Some(cid) = walk.want().copied() {
@@ -107,13 +131,19 @@ fn run_to_end(
             continue;
         };
         let repeat = walk.is_revisit();
-        walk.on_block(&data)?;
-        if repeat {
-            continue;
+        let is_last = match walk.on_block(&data) {
+            // Only the root cannot be skipped.
+            Err(WalkError::Codec { .. }) if keeps_unreadable => walk.skip_missing().is_err(),
+            passed => passed.map(|()| false)?,
+        };
+        if !repeat {
+            visit(&cid, &data)?;
+            stats.blocks += 1;
+            stats.bytes = stats.bytes.saturating_add(ByteCount::of(&data));
         }
-        visit(&cid, &data)?;
-        stats.blocks += 1;
-        stats.bytes = stats.bytes.saturating_add(ByteCount::of(&data));
+        if is_last {
+            break;
+        }
     }
     stats.target = walk.target().copied();
     Ok(stats)

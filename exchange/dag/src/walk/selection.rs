@@ -38,7 +38,7 @@ pub struct WalkBudget {
     pub blocks: u64,
     /// The maximum total size of the visited blocks.
     pub bytes: ByteCount,
-    /// The maximum number of links from the root to a block. Limited to [`MAX_DEPTH`].
+    /// The maximum number of links from the root to a block; [`MAX_DEPTH`] by default. Depth takes no memory.
     pub depth: u32,
     /// The maximum number of pending links. Limited to [`MAX_WAITING`]. Each takes 192 bytes.
     pub waiting: usize,
@@ -47,7 +47,7 @@ pub struct WalkBudget {
 }
 
 impl WalkBudget {
-    /// No limits other than those of all walks.
+    /// No limits other than those of transfers between nodes.
     pub const MAX: Self = Self {
         blocks: u64::MAX,
         bytes: ByteCount::new(u64::MAX),

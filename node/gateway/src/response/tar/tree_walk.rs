@@ -188,7 +188,7 @@ impl TreeWalk {
 
     /// Opens a directory, so that its entries are visited next.
     fn open_directory(&mut self, cid: &Cid, path: &str, blocks: &dyn BlockSource) -> Result<(), ReadError> {
-        if u32::try_from(self.open.len()).is_ok_and(|depth| depth >= MAX_TREE_DEPTH) {
+        if u32::try_from(self.open.len()).is_ok_and(|depth| depth > MAX_TREE_DEPTH) {
             return Err(
                 too_large_error(&format!("its directories are nested deeper than {MAX_TREE_DEPTH}")).into()
             );

@@ -113,7 +113,8 @@ impl ImportedAccount {
 
     /// Parses the value of a column. Returns `None` if it is empty.
     fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(&self, column: &str) -> Result<Option<T>, Error> {
-        let value = self.get(column).map(str::parse).transpose();
+        // Data frames write the whole numbers of a column with gaps like `9.0`.
+        let value = self.get(column).map(|text| text.strip_suffix(".0").unwrap_or(text).parse()).transpose();
         value.map_err(|error: T::Err| self.error(column, &error.to_string()))
     }
 

@@ -98,3 +98,9 @@ async fn a_misspelt_currency_is_refused_unless_an_account_has_it() {
     let existing = "1 FILS".parse::<AssetAmount>().unwrap().currency.unwrap();
     assert_eq!(parse_accounts(&file, Path::new("."), &[existing]).await.unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn a_whole_number_can_have_a_decimal_point() {
+    let found = accounts(&format!("name,token,limit,scale\nbob,{TOKEN},1 USD,2.0\n")).await.unwrap();
+    assert_eq!(found[0].scale, Some(2));
+}

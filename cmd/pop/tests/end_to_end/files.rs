@@ -1,5 +1,8 @@
 //! `put` with pipes, patterns, unusual names, symlinks, modes and times; `unput`.
 
+mod limits;
+mod typed;
+
 use std::ffi::OsStr;
 use std::fs::{self, File, FileTimes, Permissions};
 use std::os::unix::ffi::OsStrExt;

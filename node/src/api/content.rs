@@ -330,8 +330,9 @@ pub(super) async fn import(node: &Node, params: ImportParams, progress: Reporter
     let cancel = Cancel::default();
     let guard = cancel.cancel_on_drop();
     let ImportParams { path, complete, allow_padding, framed, pin, .. } = params;
+    let commit = CommitOptions { pin, private: Some(node.private.clone()) };
     let order =
-        importing::ImportOptions { path: node.resolve_path(&path)?, framed, pin, complete, allow_padding };
+        importing::ImportOptions { path: node.resolve_path(&path)?, framed, commit, complete, allow_padding };
     let reporter = progress.clone();
     let imported =
         run_on_store(node, move |store| importing::import(store, &order, &cancel, &reporter)).await?;

@@ -21,7 +21,7 @@ pub(crate) struct CommitOptions {
 
 impl CommitOptions {
     /// Fails if the commit would make a private root public.
-    fn check_not_private(&self, root: &Cid) -> Result<()> {
+    pub(super) fn check_not_private(&self, root: &Cid) -> Result<()> {
         match &self.private {
             Some(private) if private.contains(root)? => Err(private_error(root)),
             Some(_) | None => Ok(()),

@@ -14,6 +14,7 @@ use pop_store::{Ref, Staging, Store};
 use pop_units::ByteCount;
 
 use super::archive::{MissingBlocks, ref_entries};
+use super::commit::CommitOptions;
 use super::framed::FramedReader;
 use super::space::FreeSpace;
 use super::{staging_writer, unix_seconds};
@@ -28,12 +29,11 @@ const MAX_ROOTS: usize = 100_000;
 const MAX_REPORTED: u64 = 16;
 
 /// Options for importing a CAR.
-#[derive(Debug)]
 pub(crate) struct ImportOptions {
     pub(crate) path: PathBuf,
     /// Whether the path is a named pipe with framed content.
     pub(crate) framed: bool,
-    pub(crate) pin: bool,
+    pub(crate) commit: CommitOptions,
     /// Whether missing blocks are an error.
     pub(crate) complete: bool,
     /// Whether zero bytes may follow the last block.
@@ -152,6 +152,7 @@ fn commit_archive(
     check_complete(&outcome.missing, options, "names roots that it has no block for")?;
     let (mut refs, mut partial, mut hindered) = (Vec::with_capacity(outcome.roots.len()), 0, 0);
     for root in &outcome.roots {
+        options.commit.check_not_private(root)?;
         let (missing, obstacle) = check_dag(root, staging)?;
         if let Some(obstacle) = obstacle.filter(|_| hindered < MAX_REPORTED) {
             hindered += 1;
@@ -171,7 +172,7 @@ fn commit_archive(
         // The commit sets `complete`.
         refs.push(Ref {
             keys: ref_entries(root, staging),
-            pinned: options.pin,
+            pinned: options.commit.pin,
             last_used: unix_seconds(),
             ..Ref::new(*root)
         });

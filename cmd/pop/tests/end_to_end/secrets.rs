@@ -155,3 +155,14 @@ fn content_that_cannot_fit_is_refused_before_anything_is_evicted() {
     fs::write(node.file("site/new"), "new").unwrap();
     node.call(&["add", "site"]).unwrap();
 }
+
+#[test]
+fn a_private_root_does_not_become_public_through_its_car() {
+    let node = Node::start(&[]).unwrap();
+    fs::write(node.file("letter"), "private").unwrap();
+    let shared = node.call(&["share", "letter", "--private"]).unwrap();
+    node.call(&["export", shared["root"].as_str().unwrap(), "-o", "letter.car"]).unwrap();
+    let before = node.call(&["list"]).unwrap();
+    assert!(node.call(&["import", "letter.car"]).unwrap_err().assert_code(6).contains("private"));
+    assert_eq!(node.call(&["list"]).unwrap(), before);
+}

@@ -38,7 +38,11 @@ impl PostgresServer {
         }
     }
 
-    fn start_installed() -> Result<Self> {
+    /// Starts a server, whatever the environment says.
+    ///
+    /// # Errors
+    /// See [`Self::start`].
+    pub fn start_installed() -> Result<Self> {
         let versions = fs::read_dir(PACKAGES).context("Debian's package `postgresql` is not installed")?;
         let versions: Vec<_> = versions.collect::<Result<_, _>>()?;
         let programs = versions.iter().map(|version| version.path().join("bin")).max();

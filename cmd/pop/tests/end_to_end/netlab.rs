@@ -76,8 +76,9 @@ fn punch_time(nodes: [&Node; 2]) -> Option<f64> {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn nodes_behind_cone_nats_connect_directly_after_hole_punching() {
-    let Some(mut lab) = NetLab::new().unwrap() else { return };
+    let mut lab = NetLab::new().unwrap().expect("root, iproute2 and nftables");
     let public = lab.host(Nat::None, Duration::from_millis(5)).unwrap();
     let homes = [0, 1].map(|_| lab.host(Nat::Cone, Duration::from_millis(45)).unwrap());
     for listen in [QUIC, TCP] {
@@ -103,8 +104,9 @@ fn nodes_behind_cone_nats_connect_directly_after_hole_punching() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn nodes_behind_symmetric_nats_exchange_content_through_the_relay() {
-    let Some(mut lab) = NetLab::new().unwrap() else { return };
+    let mut lab = NetLab::new().unwrap().expect("root, iproute2 and nftables");
     let public = lab.host(Nat::None, Duration::from_millis(5)).unwrap();
     let homes = [0, 1].map(|_| lab.host(Nat::Symmetric, Duration::from_millis(20)).unwrap());
     let (_relay, address) = start_relay(&public, QUIC);
@@ -115,9 +117,9 @@ fn nodes_behind_symmetric_nats_exchange_content_through_the_relay() {
 }
 
 #[test]
-#[ignore = "takes 40 s"]
+#[ignore = "needs network namespaces; takes 40 s"]
 fn public_nodes_relay_automatically_for_nodes_behind_symmetric_nats() {
-    let Some(mut lab) = NetLab::new().unwrap() else { return };
+    let mut lab = NetLab::new().unwrap().expect("root, iproute2 and nftables");
     let publics = [0, 1].map(|_| lab.host(Nat::None, Duration::from_millis(2)).unwrap());
     let homes = [0, 1].map(|_| lab.host(Nat::Symmetric, Duration::from_millis(2)).unwrap());
     let tester = publics[0].start(&["--listen", TCP, "--relay", "off"]).unwrap();
@@ -142,8 +144,9 @@ fn public_nodes_relay_automatically_for_nodes_behind_symmetric_nats() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn nodes_in_one_home_network_find_each_other_without_configuration() {
-    let Some(mut lab) = NetLab::new().unwrap() else { return };
+    let mut lab = NetLab::new().unwrap().expect("root, iproute2 and nftables");
     let one = lab.host(Nat::Cone, Duration::ZERO).unwrap();
     let two = lab.neighbour(&one).unwrap();
     let flags = ["--listen", TCP, "--log-level", "debug"];
@@ -161,8 +164,9 @@ fn nodes_in_one_home_network_find_each_other_without_configuration() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn a_domain_names_the_nodes_to_start_with() {
-    let Some(mut lab) = NetLab::new().unwrap() else { return };
+    let mut lab = NetLab::new().unwrap().expect("root, iproute2 and nftables");
     let [one, two] = [0, 1].map(|_| lab.host(Nat::None, Duration::from_millis(5)).unwrap());
     let node = one.start(&["--listen", TCP]).unwrap();
     let record = format!("dnsaddr={}", public_address(&one, &node, TCP));
@@ -172,13 +176,12 @@ fn a_domain_names_the_nodes_to_start_with() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn a_router_with_upnp_makes_a_node_public() {
-    let Some(mut lab) = NetLab::new().unwrap() else { return };
+    let mut lab = NetLab::new().unwrap().expect("root, iproute2 and nftables");
     let public = lab.host(Nat::None, Duration::ZERO).unwrap();
     let home = lab.host(Nat::Cone, Duration::ZERO).unwrap();
-    if !lab.enable_upnp(&home).unwrap() {
-        return;
-    }
+    assert!(lab.enable_upnp(&home).unwrap(), "miniupnpd is missing");
     let node = home.start(&["--listen", TCP, "--log-level", "debug"]).unwrap();
     wait_for_reachability(&node, "public");
     let other = public.start(&["--listen", TCP]).unwrap();
@@ -189,8 +192,9 @@ fn a_router_with_upnp_makes_a_node_public() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn a_node_reconnects_after_a_change_of_the_network() {
-    let Some(mut lab) = NetLab::new().unwrap() else { return };
+    let mut lab = NetLab::new().unwrap().expect("root, iproute2 and nftables");
     let public = lab.host(Nat::None, Duration::from_millis(5)).unwrap();
     let home = lab.host(Nat::Cone, Duration::from_millis(20)).unwrap();
     for (listen, last) in [(QUIC, 200), (TCP, 201)] {
@@ -217,9 +221,9 @@ fn a_node_reconnects_after_a_change_of_the_network() {
 }
 
 #[test]
-#[ignore = "takes 20 s"]
+#[ignore = "needs network namespaces; takes 20 s"]
 fn a_node_that_wakes_from_sleep_in_another_network_reconnects() {
-    let Some(mut lab) = NetLab::new().unwrap() else { return };
+    let mut lab = NetLab::new().unwrap().expect("root, iproute2 and nftables");
     let public = lab.host(Nat::None, Duration::from_millis(5)).unwrap();
     let home = lab.host(Nat::Cone, Duration::from_millis(20)).unwrap();
     let (relay, address) = start_relay(&public, TCP);
@@ -237,8 +241,9 @@ fn a_node_that_wakes_from_sleep_in_another_network_reconnects() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn transfers_begin_and_continue_when_a_partition_heals() {
-    let Some(mut lab) = NetLab::new().unwrap() else { return };
+    let mut lab = NetLab::new().unwrap().expect("root, iproute2 and nftables");
     let [left, right] = [0, 1].map(|_| lab.host(Nat::None, Duration::from_millis(5)).unwrap());
     lab.isolate(&[&left]);
     let provider = right.start(&["--listen", TCP]).unwrap();
@@ -258,8 +263,9 @@ fn transfers_begin_and_continue_when_a_partition_heals() {
 }
 
 #[test]
+#[ignore = "needs network namespaces"]
 fn time_to_the_first_offer_is_as_simulated() {
-    let Some(mut lab) = NetLab::new().unwrap() else { return };
+    let mut lab = NetLab::new().unwrap().expect("root, iproute2 and nftables");
     let [one, two] = [0, 1].map(|_| lab.host(Nat::None, Duration::from_millis(50)).unwrap());
     let provider = one.start(&["--listen", TCP]).unwrap();
     let address = public_address(&one, &provider, TCP);

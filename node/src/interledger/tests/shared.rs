@@ -67,10 +67,9 @@ async fn connect_receiver(name: &str, pop: &Connector) -> (Arc<StreamConnections
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn fulfillment_at_another_process_ends_the_packet_at_its_owner() {
-    let Some(server) = PostgresServer::start().unwrap() else {
-        return println!("{}", PostgresServer::SKIPPED);
-    };
+    let server = PostgresServer::start_installed().unwrap();
     let database = server.connection("postgres");
     let test = async {
         let [a, b] = [Connector::start(&database).await, Connector::start(&database).await];
@@ -100,10 +99,9 @@ async fn fulfillment_at_another_process_ends_the_packet_at_its_owner() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn processes_share_routes_and_the_next_one_continues_their_exchange() {
-    let Some(server) = PostgresServer::start().unwrap() else {
-        return println!("{}", PostgresServer::SKIPPED);
-    };
+    let server = PostgresServer::start_installed().unwrap();
     let database = server.connection("postgres");
     server.create_database("carol").unwrap();
     let test = async {

@@ -1,5 +1,4 @@
-//! The ledger in a temporary PostgreSQL server. The tests run only with `POP_TEST_POSTGRES=1`, and then need
-//! Debian's package `postgresql`.
+//! The ledger in a temporary PostgreSQL server. The tests need Debian's package `postgresql`, so they are ignored by default.
 
 #![expect(clippy::unwrap_used, reason = "a test states what must hold; its helpers do too")]
 
@@ -36,10 +35,9 @@ impl TestBackend for Database<'_> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn ledger_in_postgres_passes_all_checks() {
-    let Some(server) = PostgresServer::start().unwrap() else {
-        return println!("{}", PostgresServer::SKIPPED);
-    };
+    let server = PostgresServer::start_installed().unwrap();
     let number = AtomicU32::new(0);
     let create = || {
         let name = format!("check{}", number.fetch_add(1, Ordering::Relaxed));
@@ -50,10 +48,9 @@ async fn ledger_in_postgres_passes_all_checks() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn ledger_connects_again_after_the_server_has_restarted() {
-    let Some(mut server) = PostgresServer::start().unwrap() else {
-        return println!("{}", PostgresServer::SKIPPED);
-    };
+    let mut server = PostgresServer::start_installed().unwrap();
     let ledger = PostgresLedger::open(&server.connection("postgres")).await.unwrap();
     ledger.transact(|ledger| ledger.write(b"o", &7_u64)).await.unwrap();
     server.restart().unwrap();
@@ -66,10 +63,9 @@ async fn ledger_connects_again_after_the_server_has_restarted() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn process_that_others_consider_ended_must_start_again() {
-    let Some(mut server) = PostgresServer::start().unwrap() else {
-        return println!("{}", PostgresServer::SKIPPED);
-    };
+    let mut server = PostgresServer::start_installed().unwrap();
     let ledger = Arc::new(PostgresLedger::open(&server.connection("postgres")).await.unwrap());
     open_accounts(&*ledger, &["a", "b"]).await;
     let pay = async |balances: &LeasedBalances<PostgresLedger>, number| {
@@ -99,10 +95,9 @@ async fn process_that_others_consider_ended_must_start_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_newer_format_is_refused_untouched() {
-    let Some(server) = PostgresServer::start().unwrap() else {
-        return println!("{}", PostgresServer::SKIPPED);
-    };
+    let server = PostgresServer::start_installed().unwrap();
     let connection = server.connection("postgres");
     let running = PostgresLedger::open(&connection).await.unwrap();
     let (client, driver) = tokio_postgres::connect(&connection, tokio_postgres::NoTls).await.unwrap();

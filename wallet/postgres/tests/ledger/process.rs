@@ -174,10 +174,9 @@ async fn neighbour_ledger(index: usize, events: &[(String, u64)]) -> (Arc<Memory
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn killed_process_loses_and_duplicates_no_packet() {
-    let Some(server) = PostgresServer::start().unwrap() else {
-        return println!("{}", PostgresServer::SKIPPED);
-    };
+    let server = PostgresServer::start_installed().unwrap();
     let database = server.connection("postgres");
     let ledger = Arc::new(PostgresLedger::open(&database).await.unwrap());
     for name in NEIGHBOURS {

@@ -41,10 +41,9 @@ async fn request(from: &ProcessRequests, to: u64, request: &Bytes) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs PostgreSQL"]
 async fn processes_answer_each_other_also_after_a_restart_of_the_server() {
-    let Some(mut server) = PostgresServer::start().unwrap() else {
-        return println!("{}", PostgresServer::SKIPPED);
-    };
+    let mut server = PostgresServer::start_installed().unwrap();
     let mut tasks = JoinSet::new();
     let mut processes = Vec::new();
     for number in 1..=2 {

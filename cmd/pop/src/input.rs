@@ -10,7 +10,7 @@ use crate::{blocking, errors};
 
 /// Reads a text of at most `limit` bytes.
 pub(crate) async fn read_text(file: &Path, limit: u64) -> Result<String, Error> {
-    read_input(file, limit, |input| pop_text::read_text(input)).await
+    read_input(file, limit, pop_text::read_text).await
 }
 
 /// Reads a wallet key without its comments. The words of a backup phrase can be on several lines.
@@ -35,7 +35,7 @@ pub(crate) async fn read_token(file: &Path) -> Result<String, Error> {
 
 /// Reads a passphrase from a file of at most `limit` bytes. Fails if the file contains none.
 pub(crate) async fn read_passphrase(file: &Path, limit: u64) -> Result<Passphrase, Error> {
-    read_input(file, limit, |input| Passphrase::read(input)).await?.ok_or_else(|| {
+    read_input(file, limit, Passphrase::read).await?.ok_or_else(|| {
         let message = format!("{} contains no passphrase", file.display());
         Error::new(ErrorCode::Usage, message).with_hint("write one into the file")
     })
@@ -45,16 +45,16 @@ pub(crate) async fn read_passphrase(file: &Path, limit: u64) -> Result<Passphras
 async fn read_input<T: Send + 'static>(
     file: &Path,
     limit: u64,
-    read: fn(Limited<&mut dyn Read>) -> io::Result<T>,
+    read: fn(Limited<Box<dyn Read>>) -> io::Result<T>,
 ) -> Result<T, Error> {
     let path = file.to_owned();
     let work = move || {
-        let mut input: Box<dyn Read> = if path == Path::new("-") {
+        let input: Box<dyn Read> = if path == Path::new("-") {
             Box::new(io::stdin())
         } else {
             Box::new(pop_text::open(&path, limit)?)
         };
-        read(Limited::new(&mut *input, limit))
+        read(Limited::new(input, limit))
     };
     blocking::run_blocking(work).await.map_err(|error| errors::file_error(file, &error))
 }

@@ -121,7 +121,7 @@ const ALLOWED_CALLS: [(&str, &str); 2] = [
     // Opening a database must wait until sled has released the lock of the previous instance.
     ("exchange/store/src/state.rs", "thread::sleep"),
     // A clock for tests, in a module that only tests of other crates enable.
-    ("wallet/connector/src/testing/clock.rs", "Instant::now"),
+    ("wallet/interledger/connector/src/testing/clock.rs", "Instant::now"),
 ];
 
 /// Checks that a file below the task layer reads no clocks and starts no tasks.

@@ -4,7 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 
-#[path = "../../../wallet/ilp/tests/fuzz/ilp.rs"]
+#[path = "../../../wallet/interledger/ilp/tests/fuzz/ilp.rs"]
 mod ilp;
 
 fuzz_target!(|bytes: &[u8]| ilp::check(bytes));

@@ -14,7 +14,7 @@ use crate::testing::{check_totals, fulfillment, leased, open_accounts, recorded_
 ///
 /// Never change this file. If the test fails, users cannot open their ledgers anymore. `POP_BLESS=1` writes it only if it
 /// does not exist.
-const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testdata/interledger/ledger.txt");
+const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../testdata/interledger/ledger.txt");
 
 /// The number of the process that is killed in [`write_ledger`].
 const KILLED: u64 = 3;

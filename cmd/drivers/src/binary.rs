@@ -13,7 +13,7 @@ pub(crate) fn find_or_build(path: Option<&str>) -> Result<PathBuf> {
         ensure!(path.is_file(), "{} is not a file", path.display());
         return Ok(path);
     }
-    let status = Command::new("cargo").args(["build", "--release", "--bin", "pop"]).status()?;
+    let status = Command::new("cargo").args(["build", "--release", "--package", "pop"]).status()?;
     ensure!(status.success(), "cargo build: {status}");
     let metadata = MetadataCommand::new().no_deps().exec().context("cargo metadata")?;
     Ok(metadata.target_directory.join("release/pop").into())

@@ -1,6 +1,7 @@
 //! HTTP requests to gateways and indexes: redirects, timeouts, limits, and the checks of response headers.
 
 use std::error::Error;
+use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -26,15 +27,17 @@ const MAX_REDIRECTS: usize = 5;
 /// The timeout for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Maximum size of a JSON response in bytes. Indexes return at most 100 records.
+/// Maximum size of a JSON response in bytes. Indexes return at most 100 records, unless they stream them.
 const MAX_JSON: usize = 1 << 20;
 
 /// The content type of indexes.
 const JSON: &str = "application/json";
 /// The content type of blocks.
 const RAW: &str = "application/vnd.ipld.raw";
-/// The content type of CARs.
-const CAR: &str = "application/vnd.ipld.car";
+/// The content type of indexes that send one record in each line, as soon as they have found it.
+const NDJSON: &str = "application/x-ndjson";
+/// The value of the `Accept` header for the records of indexes.
+const ACCEPT_RECORDS: &str = "application/x-ndjson, application/json";
 /// The value of the `Accept` header for CARs.
 const ACCEPT_CAR: &str = "application/vnd.ipld.car; version=1; order=dfs; dups=n";
 
@@ -59,6 +62,17 @@ pub(crate) struct HttpClient {
     shaper: Shaper,
     /// The header `CDN-Loop` of the requests.
     cdn_loop: Option<HeaderValue>,
+    on_data: Option<OnData>,
+}
+
+/// A function that is called when bytes of blocks arrive.
+#[derive(Clone)]
+struct OnData(Arc<dyn Fn() + Send + Sync>);
+
+impl fmt::Debug for OnData {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("OnData")
+    }
 }
 
 /// A response of a gateway or index with status 200 and the requested content type.
@@ -69,6 +83,8 @@ pub(crate) struct GatewayResponse {
     limit: Duration,
     /// `None` for gateways on this machine.
     meter: Option<Meter>,
+    /// `None` for indexes.
+    on_data: Option<OnData>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -104,6 +120,7 @@ impl HttpClient {
             permits: Arc::new(Semaphore::new(MAX_REQUESTS)),
             shaper,
             cdn_loop: None,
+            on_data: None,
         })
     }
 
@@ -113,14 +130,20 @@ impl HttpClient {
         Self { cdn_loop: HeaderValue::from_str(servers).ok(), ..self.clone() }
     }
 
+    /// Returns a client that calls `on_data` when a part of a CAR or of a block arrives.
+    pub(crate) fn with_activity(&self, on_data: Arc<dyn Fn() + Send + Sync>) -> Self {
+        Self { on_data: Some(OnData(on_data)), ..self.clone() }
+    }
+
     /// Requests a CAR with the blocks of `scope`.
     pub(crate) async fn request_car(
         &self,
         gateway: &BaseUrl,
-        (cid, scope): (&Cid, &Scope),
+        cid: &Cid,
+        scope: &Scope,
         timeouts: RequestTimeouts,
     ) -> Result<GatewayResponse, GatewayError> {
-        self.send(self.get(gateway.car_url(cid, scope)), (CAR, ACCEPT_CAR), timeouts).await
+        self.send(self.get(gateway.car_url(cid, scope)), ACCEPT_CAR, timeouts).await
     }
 
     /// Requests a block and returns its data, which is not verified, with its compression.
@@ -130,15 +153,34 @@ impl HttpClient {
         cid: Cid,
         timeouts: RequestTimeouts,
     ) -> Result<(Buf, Encoding), GatewayError> {
-        let answer = self.send(self.get(gateway.block_url(&cid)), (RAW, RAW), timeouts).await?;
+        let answer = self.send(self.get(gateway.block_url(&cid)), RAW, timeouts).await?;
         let encoding = answer.encoding;
         let data = answer.read_body(MAX_BLOCK.as_usize()).await?.ok_or(GatewayError::WrongBlock { cid })?;
         Ok((data, encoding))
     }
 
-    /// Sends a GET request, and returns the JSON response.
-    pub(crate) async fn get_json(&self, url: Url, timeout: Duration) -> Result<Buf, GatewayError> {
-        self.request_json(self.get(url), timeout).await
+    /// Sends a GET request to an index. If the response is NDJSON, passes its lines to `on_lines` as they arrive, and
+    /// returns `None`. Otherwise returns the JSON document.
+    pub(crate) async fn get_records(
+        &self,
+        url: Url,
+        timeout: Duration,
+        mut on_lines: impl FnMut(&[u8]),
+    ) -> Result<Option<Buf>, GatewayError> {
+        let mut answer = self.request_json(self.get(url), ACCEPT_RECORDS, timeout).await?;
+        if !content_type(answer.response.headers()).eq_ignore_ascii_case(NDJSON) {
+            return answer.read_body(MAX_JSON).await?.ok_or_else(too_long).map(Some);
+        }
+        let (mut line, mut allowed) = (Vec::new(), MAX_JSON);
+        while let Some(piece) = answer.next_chunk().await? {
+            allowed = allowed.checked_sub(piece.len()).ok_or_else(too_long)?;
+            line.extend_from_slice(&piece);
+            if let Some(rest) = piece.iter().rev().position(|byte| *byte == b'\n') {
+                on_lines(line.drain(..line.len() - rest).as_slice());
+            }
+        }
+        on_lines(&line);
+        Ok(None)
     }
 
     /// Sends a POST request with a JSON body, and returns the JSON response.
@@ -148,18 +190,22 @@ impl HttpClient {
         body: &serde_json::Value,
         timeout: Duration,
     ) -> Result<Buf, GatewayError> {
-        self.request_json(self.client_for(&url).post(url).json(body), timeout).await
+        let answer = self.request_json(self.client_for(&url).post(url).json(body), JSON, timeout).await?;
+        answer.read_body(MAX_JSON).await?.ok_or_else(too_long)
     }
 
-    /// Sends a request and returns the body of the response, which must be uncompressed JSON.
-    async fn request_json(&self, request: RequestBuilder, timeout: Duration) -> Result<Buf, GatewayError> {
-        let timeouts = RequestTimeouts { answer: timeout, stall: timeout };
-        let answer = self.send(request, (JSON, JSON), timeouts).await?;
+    /// Sends a request to an index, whose response must be uncompressed.
+    async fn request_json(
+        &self,
+        request: RequestBuilder,
+        accept: &'static str,
+        timeout: Duration,
+    ) -> Result<GatewayResponse, GatewayError> {
+        let answer = self.send(request, accept, RequestTimeouts { answer: timeout, stall: timeout }).await?;
         if answer.encoding != Encoding::Identity {
             return Err(GatewayError::Encoding("gzip".to_owned()));
         }
-        let too_long = || GatewayError::Rejected(format!("the response is longer than {MAX_JSON} bytes"));
-        answer.read_body(MAX_JSON).await?.ok_or_else(too_long)
+        Ok(GatewayResponse { on_data: None, ..answer })
     }
 
     /// Returns the HTTP client to use for a URL.
@@ -172,12 +218,12 @@ impl HttpClient {
         self.client_for(&url).get(url)
     }
 
-    /// Sends a request to a gateway or index and checks the response headers. `expected` is the content type that the
-    /// response must have, and `accept` the value of the `Accept` header.
+    /// Sends a request to a gateway or index and checks the response headers. The response must have one of the
+    /// content types in `accept`.
     async fn send(
         &self,
         request: RequestBuilder,
-        (expected, accept): (&'static str, &'static str),
+        accept: &'static str,
         timeouts: RequestTimeouts,
     ) -> Result<GatewayResponse, GatewayError> {
         let permit = Arc::clone(&self.permits).acquire_owned().await.expect("the semaphore is never closed");
@@ -192,12 +238,21 @@ impl HttpClient {
             Ok(Ok(response)) => response,
         };
         let status = response.status().as_u16();
-        let encoding = check_headers(status, response.headers(), expected, SystemTime::now())?;
+        let encoding = check_headers(status, response.headers(), accept, SystemTime::now())?;
         let stall = StallTimeout::new(timeouts.stall);
         let is_remote = !is_loopback(response.url());
         let host = response.url().host_str().unwrap_or_default().to_owned();
         let meter = is_remote.then(|| self.shaper.meter(RemoteEndpoint::Server(host)));
-        Ok(GatewayResponse { response, encoding, stall, limit: timeouts.stall, meter, _permit: permit })
+        let on_data = self.on_data.clone();
+        Ok(GatewayResponse {
+            response,
+            encoding,
+            stall,
+            limit: timeouts.stall,
+            meter,
+            on_data,
+            _permit: permit,
+        })
     }
 }
 
@@ -216,6 +271,9 @@ impl GatewayResponse {
             Ok(Ok(None)) => Ok(None),
             Ok(Ok(Some(piece))) => {
                 self.stall.record_data(piece.len(), begun.elapsed());
+                if let Some(OnData(on_data)) = &self.on_data {
+                    on_data();
+                }
                 if let Some(meter) = &self.meter {
                     let received = meter.receive(piece.len()).await;
                     received.map_err(|error| GatewayError::Interrupted(error.into()))?;
@@ -254,6 +312,11 @@ impl GatewayResponse {
             }
         }
     }
+}
+
+/// Returns the error for a response of an index that exceeds [`MAX_JSON`].
+fn too_long() -> GatewayError {
+    GatewayError::Rejected(format!("the response is longer than {MAX_JSON} bytes"))
 }
 
 /// Converts an error that occurred before the response headers arrived.
@@ -305,7 +368,7 @@ fn check_redirect(previous: &[Url], next: &Url) -> Result<(), RedirectError> {
 fn check_headers(
     status: u16,
     headers: &HeaderMap,
-    expected: &'static str,
+    accept: &'static str,
     now: SystemTime,
 ) -> Result<Encoding, GatewayError> {
     let text = |name: HeaderName| headers.get(name).and_then(|value| value.to_str().ok()).map(str::trim);
@@ -321,9 +384,9 @@ fn check_headers(
         _ => return Err(GatewayError::Status { status }),
     }
     // Servers that do not know the type send the generic one or none. Blocks are verified in any case.
-    let found = text(CONTENT_TYPE).and_then(|value| value.split(';').next()).unwrap_or_default().trim();
-    let is_accepted = [expected, "application/octet-stream", ""];
-    if !is_accepted.iter().any(|accepted| found.eq_ignore_ascii_case(accepted)) {
+    let (found, mut requested) = (content_type(headers), accept.split(',').map(media_type));
+    if !requested.clone().chain(["application/octet-stream", ""]).any(|it| found.eq_ignore_ascii_case(it)) {
+        let expected = requested.next_back().unwrap_or_default();
         return Err(GatewayError::ContentType { found: found.chars().take(80).collect(), expected });
     }
     match text(CONTENT_ENCODING) {
@@ -331,6 +394,16 @@ fn check_headers(
         Some(name) if name.eq_ignore_ascii_case("gzip") => Ok(Encoding::Gzip),
         Some(name) => Err(GatewayError::Encoding(name.chars().take(80).collect())),
     }
+}
+
+/// Returns the content type of a response without its parameters.
+fn content_type(headers: &HeaderMap) -> &str {
+    headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).map_or("", media_type)
+}
+
+/// Returns a content type without its parameters.
+fn media_type(text: &str) -> &str {
+    text.split(';').next().unwrap_or_default().trim()
 }
 
 /// Parses a `Retry-After` header: a number of seconds or a date.

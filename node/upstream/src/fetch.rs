@@ -73,6 +73,13 @@ impl Upstreams {
         Ok(Self { client, threads: TaskTracker::new() })
     }
 
+    /// Returns a clone whose fetches call `on_data` whenever bytes of a CAR or of a block arrive, before they are
+    /// verified. Headers, error pages and the answers of indexes do not count. `on_data` must not block.
+    #[must_use]
+    pub fn with_activity(&self, on_data: Arc<dyn Fn() + Send + Sync>) -> Self {
+        Self { client: self.client.with_activity(on_data), threads: self.threads.clone() }
+    }
+
     /// Fetches the missing blocks of a DAG from gateways and writes them to `store`. `on_progress` is called with the
     /// total size of the received blocks, and must not block.
     ///
@@ -125,14 +132,40 @@ impl Upstreams {
     /// Queries an HTTP index for the providers of `root`.
     ///
     /// # Errors
-    /// The index does not answer, or its response is malformed.
+    /// The index does not answer, or its response is malformed, and it has named no provider before.
     pub async fn find_providers(
         &self,
         index: &BaseUrl,
         root: &Cid,
         timeout: Duration,
     ) -> Result<Providers, GatewayError> {
-        routing::find_providers(&self.client, index, root, timeout).await
+        let mut all = Providers::default();
+        let mut collect = |found: Providers| {
+            all.peers.extend(found.peers);
+            all.gateways.extend(found.gateways);
+        };
+        match self.stream_providers(index, root, timeout, &mut collect).await {
+            Err(error) if all == Providers::default() => Err(error),
+            Ok(()) | Err(_) => Ok(all),
+        }
+    }
+
+    /// Queries an HTTP index for the providers of `root`, and calls `on_found` with the new ones as they arrive: at most
+    /// 16 gateways and 16 addresses of peers, each once. Invalid records are skipped. `timeout` limits the whole answer.
+    ///
+    /// Dropping the future ends the request.
+    ///
+    /// # Errors
+    /// The request fails, the response is malformed or too long, or `timeout` passes before the first provider. The
+    /// providers that have been reported stay valid.
+    pub async fn stream_providers(
+        &self,
+        index: &BaseUrl,
+        root: &Cid,
+        timeout: Duration,
+        on_found: &mut (dyn FnMut(Providers) + Send),
+    ) -> Result<(), GatewayError> {
+        routing::stream_providers(&self.client, index, root, timeout, on_found).await
     }
 
     /// Publishes to an HTTP index which roots a node provides. Returns how long the index keeps them, if its response
@@ -219,7 +252,7 @@ impl RunningFetch {
 
     /// Requests a CAR from a gateway and stores its blocks. The CAR may be incomplete.
     async fn request_car(&mut self, gateway: &BaseUrl, root: Cid, scope: &Scope) -> Result<(), ReceiveError> {
-        let answer = self.upstreams.client.request_car(gateway, (&root, scope), self.timeouts).await?;
+        let answer = self.upstreams.client.request_car(gateway, &root, scope, self.timeouts).await?;
         let (sender, reader) = body::channel();
         let encoding = answer.encoding();
         let receive = self.run_blocking(move |traversal| receive_car(decode(reader, encoding), traversal));
@@ -232,7 +265,7 @@ impl RunningFetch {
     async fn request_blocks(&mut self, gateway: &BaseUrl, missing: Vec<Cid>) -> Result<(), ReceiveError> {
         let (sender, receiver) = mpsc::channel(1);
         let send =
-            send_blocks(self.upstreams.client.clone(), (gateway.clone(), missing), self.timeouts, sender);
+            send_blocks(self.upstreams.client.clone(), gateway.clone(), missing, self.timeouts, sender);
         let receive = self.run_blocking(move |traversal| receive_blocks(receiver, traversal));
         let (sent, received) = tokio::join!(send, receive);
         received??;
@@ -244,7 +277,8 @@ impl RunningFetch {
 /// of them.
 async fn send_blocks(
     client: HttpClient,
-    (gateway, missing): (BaseUrl, Vec<Cid>),
+    gateway: BaseUrl,
+    missing: Vec<Cid>,
     timeouts: RequestTimeouts,
     blocks: mpsc::Sender<GatewayBlock>,
 ) -> Result<(), GatewayError> {

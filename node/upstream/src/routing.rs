@@ -72,19 +72,42 @@ struct PublishResult {
     ttl: Option<u64>,
 }
 
-/// Queries an HTTP index for the providers of `root`.
-pub(crate) async fn find_providers(
+/// The providers of a root that an HTTP index has named so far.
+struct ProviderQuery<'a> {
+    index: &'a BaseUrl,
+    root: &'a Cid,
+    found: Providers,
+    /// The highest sequence number in the announcements of each peer. The size of the response limits it.
+    sequences: HashMap<PeerId, u64>,
+    on_found: &'a mut (dyn FnMut(Providers) + Send),
+}
+
+/// Queries an HTTP index for the providers of `root`, and reports them as they arrive.
+pub(crate) async fn stream_providers(
     client: &HttpClient,
     index: &BaseUrl,
     root: &Cid,
     timeout: Duration,
-) -> Result<Providers, GatewayError> {
-    let query = [("filter-protocols", format!("{HTTP_GATEWAY},{POP_TRANSFER}"))];
-    let response = client.get_json(index.api_url(&format!("routing/v1/providers/{root}"), &query), timeout);
-    match response.await {
-        Ok(body) => parse_providers(&body, index, root, SystemTime::now()),
-        // Older servers answer this if there are no providers.
-        Err(GatewayError::NotFound { .. }) => Ok(Providers::default()),
+    on_found: &mut (dyn FnMut(Providers) + Send),
+) -> Result<(), GatewayError> {
+    let filter = [("filter-protocols", format!("{HTTP_GATEWAY},{POP_TRANSFER}"))];
+    let url = index.api_url(&format!("routing/v1/providers/{root}"), &filter);
+    let mut query =
+        ProviderQuery { index, root, found: Providers::default(), sequences: HashMap::new(), on_found };
+    let response = client.get_records(url, timeout, |lines| {
+        query.add(lines.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok()));
+    });
+    match tokio::time::timeout(timeout, response).await.unwrap_or(Err(GatewayError::Stalled(timeout))) {
+        Ok(Some(body)) => {
+            let response: QueryResponse =
+                serde_json::from_slice(&body).map_err(|error| GatewayError::Rejected(error.to_string()))?;
+            query.add(response.providers.unwrap_or_default());
+            Ok(())
+        }
+        // Older servers answer with 404 if there are no providers.
+        Ok(None) | Err(GatewayError::NotFound { .. }) => Ok(()),
+        // An index may search for longer than this node waits.
+        Err(GatewayError::Stalled(_)) if query.found != Providers::default() => Ok(()),
         Err(error) => Err(error),
     }
 }
@@ -109,41 +132,43 @@ pub(crate) async fn publish(
     Ok(ttls.min().map(Duration::from_millis))
 }
 
-/// Returns the usable providers in the response of an HTTP index. Invalid records are skipped.
-fn parse_providers(
-    body: &[u8],
-    index: &BaseUrl,
-    root: &Cid,
-    now: SystemTime,
-) -> Result<Providers, GatewayError> {
-    let response: QueryResponse =
-        serde_json::from_slice(body).map_err(|error| GatewayError::Rejected(error.to_string()))?;
-    let mut found = Providers::default();
-    let mut newest: HashMap<PeerId, Announcement> = HashMap::new();
-    for record in response.providers.unwrap_or_default() {
-        if record.get("Schema").and_then(Value::as_str) == Some(SignedAnnouncement::SCHEMA) {
-            let announcement = serde_json::from_value::<SignedAnnouncement>(record).ok();
-            let announcement = announcement.and_then(|signed| signed.verify(now).ok());
-            let Some(announcement) = announcement.filter(|announced| announced.root == *root) else {
-                continue;
-            };
-            let is_newer = |known: &Announcement| known.sequence < announcement.sequence;
-            if newest.get(&announcement.peer).is_none_or(is_newer) {
-                newest.insert(announcement.peer, announcement);
+impl ProviderQuery<'_> {
+    /// Reports the new usable providers in records that have arrived together. Skips invalid records, and announcements
+    /// of which a newer one has arrived.
+    fn add(&mut self, records: impl IntoIterator<Item = Value>) {
+        let (peers, gateways) = (self.found.peers.len(), self.found.gateways.len());
+        let mut newest: HashMap<PeerId, Announcement> = HashMap::new();
+        for record in records {
+            if record.get("Schema").and_then(Value::as_str) == Some(SignedAnnouncement::SCHEMA) {
+                let announcement = serde_json::from_value::<SignedAnnouncement>(record).ok();
+                let announcement = announcement.and_then(|signed| signed.verify(SystemTime::now()).ok());
+                let Some(announcement) = announcement.filter(|announced| announced.root == *self.root) else {
+                    continue;
+                };
+                if self.sequences.get(&announcement.peer).is_none_or(|known| *known < announcement.sequence) {
+                    self.sequences.insert(announcement.peer, announcement.sequence);
+                    newest.insert(announcement.peer, announcement);
+                }
+            } else if let Ok(record) = serde_json::from_value(record) {
+                self.found.add_record(record, self.index);
             }
-        } else if let Ok(record) = serde_json::from_value(record) {
-            found.add_record(record, index);
+        }
+        for announcement in newest.into_values() {
+            let record = ProviderRecord {
+                id: Some(announcement.peer.to_string()),
+                addrs: Some(announcement.addresses.iter().map(ToString::to_string).collect()),
+                protocols: Some(announcement.protocols),
+            };
+            self.found.add_record(record, self.index);
+        }
+        let new = Providers {
+            peers: self.found.peers[peers..].to_vec(),
+            gateways: self.found.gateways[gateways..].to_vec(),
+        };
+        if new != Providers::default() {
+            (self.on_found)(new);
         }
     }
-    for announcement in newest.into_values() {
-        let record = ProviderRecord {
-            id: Some(announcement.peer.to_string()),
-            addrs: Some(announcement.addresses.iter().map(ToString::to_string).collect()),
-            protocols: Some(announcement.protocols),
-        };
-        found.add_record(record, index);
-    }
-    Ok(found)
 }
 
 impl Providers {

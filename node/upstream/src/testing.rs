@@ -11,6 +11,7 @@ use pop_dag::{
 use pop_units::ByteCount;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Notify;
 
 use crate::BaseUrl;
 
@@ -25,12 +26,14 @@ pub(crate) struct Reply {
     pub(crate) length: usize,
     /// Whether the connection stays open after the body.
     pub(crate) hangs: bool,
+    /// The position in the body at which the server waits for the notification.
+    pub(crate) pause: Option<(usize, Arc<Notify>)>,
 }
 
 impl Reply {
     pub(crate) fn new(status: u16, headers: &str, body: Vec<u8>) -> Self {
         let length = body.len();
-        Self { status, headers: headers.to_owned(), body, length, hangs: false }
+        Self { status, headers: headers.to_owned(), body, length, hangs: false, pause: None }
     }
 
     /// Sends only the first `size` bytes, and then closes the connection or waits.
@@ -86,6 +89,8 @@ impl ContentRequest {
 pub(crate) struct Request {
     pub(crate) method: String,
     pub(crate) target: String,
+    /// The request line and the headers, in lower case.
+    pub(crate) head: String,
     pub(crate) body: Vec<u8>,
 }
 
@@ -149,12 +154,17 @@ async fn serve(mut stream: TcpStream, answer: Arc<impl Fn(Request) -> Reply>) {
     stream.read_exact(&mut body).await.unwrap();
     let mut words = head.split(' ').map(str::to_owned);
     let (method, target) = (words.next().unwrap().to_uppercase(), words.next().unwrap());
-    let reply = answer(Request { method, target, body });
+    let mut reply = answer(Request { method, target, head, body });
     let Reply { status, headers, length, .. } = &reply;
     let head =
         format!("HTTP/1.1 {status} X\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n");
+    let rest = reply.pause.map(|(position, resume)| (reply.body.split_off(position), resume));
     // The client may close the connection early.
     let _ = stream.write_all(&[head.into_bytes(), reply.body].concat()).await;
+    if let Some((rest, resume)) = rest {
+        resume.notified().await;
+        let _ = stream.write_all(&rest).await;
+    }
     if reply.hangs {
         std::future::pending::<()>().await;
     }

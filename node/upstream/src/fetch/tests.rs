@@ -321,3 +321,34 @@ async fn an_interrupted_fetch_continues_with_the_missing_blocks() {
     complete_size(root, &store.get());
     assert!(stored > 80 && store.get().len() == blocks.len(), "{stored}");
 }
+
+#[tokio::test]
+async fn only_bytes_of_blocks_are_activity() {
+    type Change = fn(&ContentRequest, Reply) -> Reply;
+    let (root, blocks) = directory_with_two_files();
+    let cases: [(&str, Change, bool); 5] = [
+        ("a part of a CAR", |_, reply| reply.cut(9, false), true),
+        (
+            "blocks",
+            |request, reply| if request.is_car { Reply::new(406, "", Vec::new()) } else { reply },
+            true,
+        ),
+        ("headers", |_, reply| reply.cut(0, false), false),
+        ("an error page", |_, reply| Reply::new(500, "", reply.body), false),
+        ("a web page", |_, reply| Reply::new(200, HTML, reply.body), false),
+    ];
+    for (name, change, expected) in cases {
+        let (gateway, calls) = (gateway(&blocks, change).await, Arc::new(AtomicUsize::new(0)));
+        let counter = Arc::clone(&calls);
+        let client = Upstreams::new(Shaper::default()).unwrap().with_activity(Arc::new(move || {
+            counter.fetch_add(1, Ordering::Relaxed);
+        }));
+        let result =
+            client.fetch(request(root, &[&gateway]), Box::new(SharedBlocks::default()), |_| ()).await;
+        assert_eq!(
+            (calls.load(Ordering::Relaxed) > 0, result.is_ok()),
+            (expected, name == "blocks"),
+            "{name}"
+        );
+    }
+}

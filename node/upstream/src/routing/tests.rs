@@ -2,6 +2,7 @@ use std::sync::{Arc, Mutex};
 
 use libp2p_identity::Keypair;
 use pop_limiter::Shaper;
+use tokio::sync::Notify;
 
 use super::*;
 use crate::Upstreams;
@@ -26,9 +27,84 @@ fn announcement(key: &Keypair, port: u16, sequence: u64) -> SignedAnnouncement {
 
 /// Returns the providers in a response of this index.
 fn parse(index: &str, providers: &Value) -> Providers {
-    let body = serde_json::to_vec(&json!({ "Providers": providers })).unwrap();
-    let (index, root) = (index.parse().unwrap(), ROOT.parse().unwrap());
-    parse_providers(&body, &index, &root, SystemTime::now()).unwrap()
+    let (index, root) = (&index.parse().unwrap(), &ROOT.parse().unwrap());
+    let (found, sequences) = Default::default();
+    let mut query = ProviderQuery { index, root, found, sequences, on_found: &mut |_| () };
+    query.add(providers.as_array().unwrap().clone());
+    query.found
+}
+
+/// Returns the record of the gateway `NAME.example`, in one line.
+fn gateway_line(name: impl std::fmt::Display) -> String {
+    format!("{}\n", json!({ "Addrs": [format!("https://{name}.example")], "Protocols": [HTTP_GATEWAY] }))
+}
+
+fn ndjson(lines: &str) -> Reply {
+    Reply::new(200, "content-type: application/x-ndjson; charset=utf-8\r\n", lines.into())
+}
+
+/// Returns the reports and the result of a query to an index that sends `reply`. The first report ends its pause.
+async fn stream(reply: Reply, timeout: Duration) -> (Vec<Vec<String>>, Result<(), String>) {
+    let resume = reply.pause.clone().map(|(_, resume)| resume).unwrap_or_default();
+    let index = FakeServer::start(move |request| {
+        assert!(request.head.contains("\naccept: application/x-ndjson, application/json\r"));
+        reply.clone()
+    });
+    let (index, mut reports) = (index.await, Vec::new());
+    let mut on_found = |found: Providers| {
+        let peers = found.peers.iter().map(ToString::to_string);
+        reports.push(found.gateways.iter().map(ToString::to_string).chain(peers).collect());
+        resume.notify_one();
+    };
+    let client = Upstreams::new(Shaper::default()).unwrap().with_activity(Arc::new(|| panic!("no blocks")));
+    let result = client.stream_providers(&index.url, &ROOT.parse().unwrap(), timeout, &mut on_found).await;
+    (reports, result.map_err(|error| error.to_string()))
+}
+
+#[tokio::test]
+async fn streamed_providers_are_reported_once_and_as_they_arrive() {
+    let [a, b, c] = ["a", "b", "c"].map(gateway_line);
+    // The pause is inside of a line. The last line has no line break.
+    let mut reply = ndjson(&format!("{a}{b}{{broken\n\n7\r\n{a}{}", c.trim_end()));
+    reply.pause = Some((a.len() + 9, Arc::<Notify>::default()));
+    let (reports, result) = stream(reply, TIMEOUT).await;
+    assert_eq!(reports, [["https://a.example"], ["https://b.example"], ["https://c.example"]]);
+    assert_eq!(result, Ok(()));
+}
+
+#[tokio::test]
+async fn an_older_announcement_in_a_later_line_is_skipped() {
+    let key = Keypair::generate_ed25519();
+    let [new, old] = [2, 1].map(|port| json!(announcement(&key, port, port.into())).to_string());
+    let mut reply = ndjson(&format!("{new}\n{old}\n"));
+    reply.pause = Some((new.len() + 1, Arc::default()));
+    let expected = format!("/ip4/192.0.2.1/tcp/2/p2p/{}", key.public().to_peer_id());
+    assert_eq!(stream(reply, TIMEOUT).await, (vec![vec![expected]], Ok(())));
+}
+
+#[tokio::test]
+async fn an_answer_that_hangs_ends_at_the_deadline() {
+    let (line, timeout) = (gateway_line("a"), Duration::from_secs(2));
+    let hang_after = |size| stream(ndjson(&line.repeat(2)).cut(size, true), timeout);
+    let (after_a_line, in_a_line) = tokio::join!(hang_after(line.len()), hang_after(9));
+    assert_eq!(after_a_line, (vec![vec!["https://a.example".to_owned()]], Ok(())));
+    assert_eq!(in_a_line, (vec![], Err("sent no data for 2s".to_owned())));
+}
+
+#[tokio::test]
+async fn streamed_answers_are_limited() {
+    let (reports, result) = stream(ndjson(&(0..20_000).map(gateway_line).collect::<String>()), TIMEOUT).await;
+    assert_eq!(reports.concat().len(), MAX_PROVIDERS);
+    assert_eq!(result.unwrap_err(), "rejected the request: the response is longer than 1048576 bytes");
+}
+
+#[tokio::test]
+async fn the_providers_of_an_interrupted_answer_are_kept() {
+    let line = gateway_line("a");
+    let index = FakeServer::start(move |_| ndjson(&line.repeat(2)).cut(line.len(), false)).await;
+    let client = Upstreams::new(Shaper::default()).unwrap();
+    let found = client.find_providers(&index.url, &ROOT.parse().unwrap(), TIMEOUT).await.unwrap();
+    assert_eq!(found.gateways, ["https://a.example".parse().unwrap()]);
 }
 
 #[test]

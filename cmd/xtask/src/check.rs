@@ -9,7 +9,9 @@ use crate::checkout::Checkout;
 use crate::finding::Finding;
 use crate::layers::{self, DependencyUse, Package};
 use crate::links::{self, Documents};
-use crate::{manifest, released, source};
+use crate::modules::Workspace;
+use crate::released::Releases;
+use crate::{arguments, circles, manifest, source};
 
 /// The lowest layer that may read clocks and start tasks.
 const TASK_LAYER: u8 = 5;
@@ -51,7 +53,10 @@ pub(crate) fn run() -> Result<bool> {
     findings.extend(check_manifests(&checkout)?);
     findings.extend(check_sources(&checkout, &packages)?);
     findings.extend(check_documents(&checkout)?);
-    findings.extend(released::check(&checkout, &metadata)?);
+    let (workspace, releases) = (Workspace::read(&metadata)?, Releases::read(&checkout)?);
+    findings.extend(circles::check(&workspace));
+    findings.extend(arguments::check(&workspace, &releases));
+    findings.extend(releases.check(&workspace));
     Ok(report(&findings, packages.len(), checkout.files().count()))
 }
 

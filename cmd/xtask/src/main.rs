@@ -1,19 +1,22 @@
 //! `cargo xtask check`: checks project rules that the compiler and Clippy do not cover.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "the findings are printed")]
 
+mod arguments;
 mod check;
 mod checkout;
+mod circles;
 mod finding;
 mod layers;
 mod links;
 mod manifest;
+mod modules;
 mod released;
 mod source;
 
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-usage: cargo xtask check           check dependencies, file sizes, clocks and tasks, names, links and released interfaces
+usage: cargo xtask check           check dependencies, imports, arguments, sizes, tasks, names, links and releases
        cargo xtask record RELEASE  record the public Rust interface in testdata/released/RELEASE
 
 Benchmarks, attacks and crash tests are in `cargo drivers`.";

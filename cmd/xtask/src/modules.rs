@@ -1,27 +1,37 @@
-//! The modules of a library, and the items that the names in them stand for.
+//! The modules of all crates, and the items that the names in them stand for.
 
-use std::collections::{BTreeSet, HashMap};
+mod macros;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use anyhow::{Context, Result};
-use syn::{Attribute, Item, UseTree, Visibility};
+use cargo_metadata::Metadata;
+use syn::{Attribute, ImplItem, Item, UseTree, Visibility};
 
-use super::macros::Macro;
+use self::macros::Macro;
 
 /// A function that returns the text of a file by its path, or `None` if there is no such file.
-pub(super) type ReadFile<'a> = &'a dyn Fn(&str) -> Option<String>;
+type ReadFile<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// The modules and items of a library, without its tests and with its macros expanded. The first module is the root.
+/// The modules and items of all libraries and programs, without their tests and with their macros expanded.
 #[derive(Default)]
-pub(super) struct Library {
-    modules: Vec<Module>,
+pub(crate) struct Workspace {
+    pub(crate) modules: Vec<Module>,
     /// All items other than modules and imports, each with its module.
-    pub(super) items: Vec<(usize, Item)>,
+    pub(crate) items: Vec<(usize, Item)>,
+    /// The root module of each library, by the name of the library.
+    pub(crate) libraries: BTreeMap<String, usize>,
+    /// The macros of the crate that is being read.
     macros: HashMap<String, Macro>,
 }
 
-#[derive(Default)]
-struct Module {
-    parent: usize,
+/// A module, or the root of a crate.
+pub(crate) struct Module {
+    pub(crate) name: String,
+    /// The modules from the root of the crate down to this one.
+    pub(crate) ancestry: Vec<usize>,
+    /// The file with its items, relative to the workspace root.
+    pub(crate) file: String,
     /// The folder with the files of its child modules.
     folder: String,
     bindings: Vec<Binding>,
@@ -41,33 +51,81 @@ enum BindingSource {
 
 /// What a name stands for.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Definition {
+pub(crate) enum Definition {
     Module(usize),
     Item(usize),
-    /// Something in another crate.
+    /// Something outside of the workspace.
     External,
 }
 
-impl Library {
-    /// Reads the library whose `lib.rs` is in `folder`.
-    pub(super) fn read(folder: &str, read: ReadFile<'_>) -> Result<Self> {
-        let mut library = Self::default();
-        library.modules.push(Module { folder: folder.to_owned(), ..Module::default() });
-        library.add_items(0, parse_module(&format!("{folder}/lib"), read)?, read)?;
-        Ok(library)
+impl Module {
+    /// Returns the paths in its `use` declarations.
+    pub(crate) fn imports(&self) -> impl Iterator<Item = &Vec<String>> {
+        self.bindings.iter().filter_map(|binding| match &binding.source {
+            BindingSource::Imported(path) => Some(path),
+            BindingSource::Defined(_) => None,
+        })
+    }
+}
+
+impl Workspace {
+    /// Reads all libraries and programs.
+    pub(crate) fn read(metadata: &Metadata) -> Result<Self> {
+        let (mut workspace, root) = (Self::default(), &metadata.workspace_root);
+        let targets = metadata.workspace_packages().into_iter().flat_map(|package| &package.targets);
+        for target in targets.filter(|target| target.is_lib() || target.is_bin()) {
+            let file = target.src_path.strip_prefix(root)?.as_str();
+            workspace.add_crate(&target.name, file, &|path| std::fs::read_to_string(root.join(path)).ok())?;
+        }
+        Ok(workspace)
+    }
+
+    /// Returns a workspace of libraries, each with its name and the text of its only file.
+    #[cfg(test)]
+    pub(crate) fn of(libraries: &[(&str, &str)]) -> Self {
+        let mut workspace = Self::default();
+        for (name, source) in libraries {
+            workspace.add_crate(name, &format!("{name}/lib.rs"), &|_| Some((*source).to_owned())).unwrap();
+        }
+        workspace
+    }
+
+    /// Adds the crate whose root module is in `file`.
+    fn add_crate(&mut self, name: &str, file: &str, read: ReadFile<'_>) -> Result<()> {
+        let (root, (file, items)) = (self.modules.len(), parse_module(file.trim_end_matches(".rs"), read)?);
+        if file.ends_with("/lib.rs") {
+            self.libraries.insert(name.to_owned(), root);
+        }
+        let folder = file.rsplit_once('/').unwrap_or_default().0.to_owned();
+        self.modules.push(Module {
+            name: name.to_owned(),
+            ancestry: vec![root],
+            file,
+            folder,
+            bindings: Vec::new(),
+        });
+        self.macros.clear();
+        self.add_items(root, items, read)
+    }
+
+    /// Returns the root of the crate to which a module belongs.
+    pub(crate) fn root(&self, module: usize) -> usize {
+        self.modules[module].ancestry[0]
     }
 
     fn add_items(&mut self, module: usize, items: Vec<Item>, read: ReadFile<'_>) -> Result<()> {
         for item in items {
             match item {
                 Item::Mod(child) if !is_for_tests(&child.attrs) => {
-                    let folder = format!("{}/{}", self.modules[module].folder, child.ident);
-                    let items = match child.content {
-                        Some((_, items)) => items,
+                    let (parent, index) = (&self.modules[module], self.modules.len());
+                    let (name, ancestry) =
+                        (child.ident.to_string(), [&parent.ancestry[..], &[index]].concat());
+                    let folder = format!("{}/{name}", parent.folder);
+                    let (file, items) = match child.content {
+                        Some((_, items)) => (parent.file.clone(), items),
                         None => parse_module(&folder, read)?,
                     };
-                    let index = self.modules.len();
-                    self.modules.push(Module { parent: module, folder, bindings: Vec::new() });
+                    self.modules.push(Module { name, ancestry, file, folder, bindings: Vec::new() });
                     let source = BindingSource::Defined(Definition::Module(index));
                     self.bind(module, child.ident.to_string(), &child.vis, source);
                     self.add_items(index, items, read)?;
@@ -87,10 +145,16 @@ impl Library {
                         self.add_items(module, expanded.items, read)?;
                     }
                 }
-                item => {
-                    if let Some((name, visibility, attributes)) = declaration(&item)
-                        && !is_for_tests(attributes)
-                    {
+                Item::Mod(_) | Item::Use(_) => {}
+                Item::Impl(block) if is_for_tests(&block.attrs) => {}
+                item if declaration(&item).is_some_and(|(_, _, attributes)| is_for_tests(attributes)) => {}
+                mut item => {
+                    if let Item::Impl(block) = &mut item {
+                        block
+                            .items
+                            .retain(|member| !matches!(member, ImplItem::Fn(it) if is_for_tests(&it.attrs)));
+                    }
+                    if let Some((name, visibility, _)) = declaration(&item) {
                         let source = BindingSource::Defined(Definition::Item(self.items.len()));
                         self.bind(module, name.to_string(), visibility, source);
                     }
@@ -127,7 +191,7 @@ impl Library {
     }
 
     /// Returns the public names of a module.
-    pub(super) fn exports(&self, module: usize) -> BTreeSet<(String, Definition)> {
+    pub(crate) fn exports(&self, module: usize) -> BTreeSet<(String, Definition)> {
         let mut exports = BTreeSet::new();
         for binding in self.modules[module].bindings.iter().filter(|binding| binding.is_public) {
             for definition in self.follow(module, binding, &[]) {
@@ -144,20 +208,25 @@ impl Library {
 
     /// Returns what a path stands for in a module: a module and a function can have the same name. `followed` are the
     /// imports that have led here, which cannot be followed again.
-    pub(super) fn resolve(&self, module: usize, path: &[String], followed: &[&[String]]) -> Vec<Definition> {
+    pub(crate) fn resolve(&self, module: usize, path: &[String], followed: &[&[String]]) -> Vec<Definition> {
         let mut found = vec![Definition::Module(module)];
-        for name in path {
+        for (position, name) in path.iter().enumerate() {
             let module = found.iter().find_map(|definition| match definition {
                 Definition::Module(module) => Some(*module),
                 Definition::Item(_) | Definition::External => None,
             });
             found = match (module, name.as_str()) {
                 (None, _) => Vec::new(),
-                (Some(_), "crate") => vec![Definition::Module(0)],
+                (Some(module), "crate") => vec![Definition::Module(self.root(module))],
                 (Some(module), "self") => vec![Definition::Module(module)],
-                (Some(module), "super") => vec![Definition::Module(self.modules[module].parent)],
+                (Some(module), "super") => Vec::from_iter(
+                    self.modules[module].ancestry.iter().rev().nth(1).copied().map(Definition::Module),
+                ),
                 (Some(module), name) => self.look_up(module, name, followed),
             };
+            if position == 0 && found.is_empty() {
+                found.extend(self.libraries.get(name).copied().map(Definition::Module));
+            }
         }
         if found.is_empty() { vec![Definition::External] } else { found }
     }
@@ -190,15 +259,17 @@ impl Library {
     }
 }
 
-/// Parses `path.rs` or `path/mod.rs`.
-fn parse_module(path: &str, read: ReadFile<'_>) -> Result<Vec<Item>> {
-    let text = read(&format!("{path}.rs")).or_else(|| read(&format!("{path}/mod.rs")));
-    let text = text.with_context(|| format!("cannot read {path}.rs"))?;
-    Ok(syn::parse_file(&text).with_context(|| format!("cannot parse {path}.rs"))?.items)
+/// Returns the name and the items of the file `path.rs` or `path/mod.rs`.
+fn parse_module(path: &str, read: ReadFile<'_>) -> Result<(String, Vec<Item>)> {
+    let files = [format!("{path}.rs"), format!("{path}/mod.rs")];
+    let found = files.into_iter().find_map(|file| Some((read(&file)?, file)));
+    let (text, file) = found.with_context(|| format!("cannot read {path}.rs"))?;
+    let items = syn::parse_file(&text).with_context(|| format!("cannot parse {file}"))?.items;
+    Ok((file, items))
 }
 
 /// Returns the name, visibility and attributes of an item that has a name.
-pub(super) fn declaration(item: &Item) -> Option<(&syn::Ident, &Visibility, &[Attribute])> {
+pub(crate) fn declaration(item: &Item) -> Option<(&syn::Ident, &Visibility, &[Attribute])> {
     Some(match item {
         Item::Const(item) => (&item.ident, &item.vis, &item.attrs),
         Item::Enum(item) => (&item.ident, &item.vis, &item.attrs),
@@ -211,12 +282,12 @@ pub(super) fn declaration(item: &Item) -> Option<(&syn::Ident, &Visibility, &[At
     })
 }
 
-pub(super) const fn is_public(visibility: &Visibility) -> bool {
+pub(crate) const fn is_public(visibility: &Visibility) -> bool {
     matches!(visibility, Visibility::Public(_))
 }
 
 /// Returns whether the attributes hide an item from other crates, whatever features they choose.
-pub(super) fn is_for_tests(attributes: &[Attribute]) -> bool {
+pub(crate) fn is_for_tests(attributes: &[Attribute]) -> bool {
     let conditions = attributes.iter().filter(|attribute| attribute.path().is_ident("cfg"));
     conditions.filter_map(|attribute| attribute.meta.require_list().ok()).any(|list| {
         let condition = list.tokens.to_string();

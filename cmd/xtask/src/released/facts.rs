@@ -1,4 +1,4 @@
-//! The public interface of a library as lines of text.
+//! The public interface of the libraries as lines of text.
 //!
 //! The lines are such that a compatible change only adds lines, and a breaking one removes at least one. So all fields
 //! of a struct that users can build are in one line, and each field of any other struct is in a line of its own.
@@ -9,19 +9,29 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 use quote::{ToTokens, quote};
 use syn::{Attribute, Fields, FnArg, Generics, ImplItem, Item, Signature, TraitItem};
 
-use super::modules::{Definition, Library, declaration, is_for_tests, is_public};
+use crate::modules::{Definition, Workspace, declaration, is_for_tests, is_public};
 
 /// Facts by their subject, which is a module or a type.
 pub(super) type Facts = BTreeMap<String, BTreeSet<String>>;
 
-/// Returns the facts of the library with this name.
-pub(super) fn describe(name: &str, library: &Library) -> Facts {
+/// The facts of types and traits, by the index of their item.
+type Members = BTreeMap<usize, BTreeSet<String>>;
+
+/// Returns the facts of all libraries.
+pub(super) fn describe(workspace: &Workspace) -> Facts {
+    let members = describe_members(workspace);
+    workspace.libraries.keys().flat_map(|name| describe_library(name, workspace, &members)).collect()
+}
+
+/// Returns the facts of one library. What it exports from other libraries of the workspace counts as its own.
+fn describe_library(name: &str, workspace: &Workspace, members: &Members) -> Facts {
+    let root = workspace.libraries[name];
     let mut facts = Facts::new();
     // Types are subjects without their module, as they can have several paths or none.
     let mut types: BTreeMap<usize, BTreeSet<String>> = BTreeMap::new();
-    let mut modules = vec![(name.to_owned(), 0)];
+    let mut modules = vec![(name.to_owned(), root)];
     while let Some((path, module)) = modules.pop() {
-        for (export, definition) in library.exports(module) {
+        for (export, definition) in workspace.exports(module) {
             let fact = match definition {
                 Definition::Module(child) => {
                     modules.push((format!("{path}::{export}"), child));
@@ -30,14 +40,13 @@ pub(super) fn describe(name: &str, library: &Library) -> Facts {
                 Definition::External => format!("use {export}"),
                 Definition::Item(index) => {
                     types.entry(index).or_default().insert(export.clone());
-                    describe_export(&export, &library.items[index].1)
+                    describe_export(&export, &workspace.items[index].1)
                 }
             };
             facts.entry(format!("mod {path}")).or_default().insert(fact);
         }
     }
-    let members = describe_members(library);
-    add_types_without_path(library, &members, &facts, &mut types);
+    add_types_without_path(workspace, root, members, &facts, &mut types);
     for (index, exports) in types {
         for (export, members) in exports.iter().filter_map(|export| Some((export, members.get(&index)?))) {
             facts.entry(format!("type {name} {export}")).or_default().extend(members.iter().cloned());
@@ -48,17 +57,21 @@ pub(super) fn describe(name: &str, library: &Library) -> Facts {
 
 /// Adds the public types that have no public path, but that users get from a signature or a field.
 fn add_types_without_path(
-    library: &Library,
-    members: &BTreeMap<usize, BTreeSet<String>>,
+    workspace: &Workspace,
+    root: usize,
+    members: &Members,
     facts: &Facts,
     types: &mut BTreeMap<usize, BTreeSet<String>>,
 ) {
     let of_types = types.keys().filter_map(|index| members.get(index));
     let mut unread: Vec<&String> = facts.values().chain(of_types).flatten().collect();
     let mut hidden = BTreeMap::new();
-    for (index, (_, item)) in library.items.iter().enumerate().filter(|(index, _)| !types.contains_key(index))
-    {
-        if let Some((name, _, _)) = declaration(item).filter(|(_, visibility, _)| is_public(visibility)) {
+    for (index, (module, item)) in workspace.items.iter().enumerate() {
+        if let Some((name, visibility, _)) = declaration(item)
+            && is_public(visibility)
+            && workspace.root(*module) == root
+            && !types.contains_key(&index)
+        {
             hidden.insert(name.to_string(), index);
         }
     }
@@ -85,20 +98,21 @@ fn describe_export(name: &str, item: &Item) -> String {
     }
 }
 
-/// Returns the fields, variants, methods and implemented traits of each type and trait, by the index of its item.
-fn describe_members(library: &Library) -> BTreeMap<usize, BTreeSet<String>> {
-    let mut members: BTreeMap<usize, BTreeSet<String>> = BTreeMap::new();
-    for (index, (module, item)) in library.items.iter().enumerate() {
-        let (index, facts) = match item {
+/// Returns the fields, variants, methods and implemented traits of each type and trait.
+fn describe_members(workspace: &Workspace) -> Members {
+    let mut members = Members::new();
+    for (index, (module, item)) in workspace.items.iter().enumerate() {
+        let facts = match item {
             Item::Struct(item) => {
-                let facts = describe_fields("fields ", &item.attrs, &item.fields, false);
-                (index, [facts, derived(&item.attrs)].concat())
+                [describe_fields("fields ", &item.attrs, &item.fields, false), derived(&item.attrs)].concat()
             }
-            Item::Enum(item) => (index, [describe_variants(item), derived(&item.attrs)].concat()),
-            Item::Trait(item) => (index, describe_trait(item)),
-            Item::Impl(item) if !is_for_tests(&item.attrs) => {
-                let Some(described) = describe_impl(library, *module, item) else { continue };
-                described
+            Item::Enum(item) => [describe_variants(item), derived(&item.attrs)].concat(),
+            Item::Trait(item) => describe_trait(item),
+            Item::Impl(item) => {
+                for (index, facts) in describe_impl(workspace, *module, item) {
+                    members.entry(index).or_default().extend(facts);
+                }
+                continue;
             }
             _ => continue,
         };
@@ -166,11 +180,12 @@ fn describe_trait(item: &syn::ItemTrait) -> Vec<String> {
     facts
 }
 
-/// Describes an `impl` block. Its facts belong to the type if the library defines it, else to the trait or its argument.
-fn describe_impl(library: &Library, module: usize, item: &syn::ItemImpl) -> Option<(usize, Vec<String>)> {
+/// Describes an `impl` block. Its facts belong to the type, and also to the trait or its argument if another crate
+/// defines the type.
+fn describe_impl(workspace: &Workspace, module: usize, item: &syn::ItemImpl) -> Vec<(usize, Vec<String>)> {
     let defined = |path: &syn::Path| {
         let path: Vec<_> = path.segments.iter().map(|segment| segment.ident.to_string()).collect();
-        library.resolve(module, &path, &[]).into_iter().find_map(|definition| match definition {
+        workspace.resolve(module, &path, &[]).into_iter().find_map(|definition| match definition {
             Definition::Item(index) => Some(index),
             Definition::Module(_) | Definition::External => None,
         })
@@ -179,39 +194,41 @@ fn describe_impl(library: &Library, module: usize, item: &syn::ItemImpl) -> Opti
     let bounds = generics(&item.generics);
     let Some((_, implemented, _)) = &item.trait_ else {
         let members = item.items.iter().filter_map(|member| match member {
-            ImplItem::Fn(it) if is_public(&it.vis) && !is_for_tests(&it.attrs) => {
-                Some(signature(&it.sig.ident.to_string(), &it.sig))
-            }
+            ImplItem::Fn(it) if is_public(&it.vis) => Some(signature(&it.sig.ident.to_string(), &it.sig)),
             ImplItem::Const(it) if is_public(&it.vis) => {
                 Some(format!("const {}: {}", it.ident, text(&it.ty)))
             }
             _ => None,
         });
         let condition = if bounds.contains(':') { format!(" for {bounds}") } else { String::new() };
-        return Some((own?, members.map(|member| member + &condition).collect()));
+        return Vec::from_iter(own.map(|own| (own, members.map(|member| member + &condition).collect())));
     };
-    let argument = match &implemented.segments.last()?.arguments {
-        syn::PathArguments::AngleBracketed(list) => syn::parse2(list.args.to_token_stream()).ok(),
-        syn::PathArguments::None | syn::PathArguments::Parenthesized(_) => None,
-    };
-    let involved: Vec<_> =
-        [own, defined(implemented), argument.as_ref().and_then(defined)].into_iter().flatten().collect();
-    if !involved
-        .iter()
-        .all(|index| declaration(&library.items[*index].1).is_some_and(|(_, it, _)| is_public(it)))
-    {
-        return None;
-    }
-    // A derived implementation does not name the lifetime either.
-    let mut fact = format!("impl {}", text(implemented).replace("Deserialize<'de>", "Deserialize"));
-    if own.is_none() {
-        fact = format!("{fact} for {}", text(&item.self_ty));
-    }
-    let types = item.items.iter().filter_map(|member| match member {
-        ImplItem::Type(it) => Some(format!("type {} = {} in {fact}", it.ident, text(&it.ty))),
+    let argument = match implemented.segments.last().map(|last| &last.arguments) {
+        Some(syn::PathArguments::AngleBracketed(list)) => syn::parse2(list.args.to_token_stream()).ok(),
         _ => None,
-    });
-    Some((*involved.first()?, types.chain([fact.clone()]).collect()))
+    };
+    let involved = [own, defined(implemented), argument.as_ref().and_then(defined)].into_iter().flatten();
+    if !involved
+        .clone()
+        .all(|index| declaration(&workspace.items[index].1).is_some_and(|(_, it, _)| is_public(it)))
+    {
+        return Vec::new();
+    }
+    let local =
+        involved.clone().find(|index| workspace.root(workspace.items[*index].0) == workspace.root(module));
+    let describe = |index: usize| {
+        // A derived implementation does not name the lifetime either.
+        let mut fact = format!("impl {}", text(implemented).replace("Deserialize<'de>", "Deserialize"));
+        if own != Some(index) {
+            fact = format!("{fact} for {}", text(&item.self_ty));
+        }
+        let types = item.items.iter().filter_map(|member| match member {
+            ImplItem::Type(it) => Some(format!("type {} = {} in {fact}", it.ident, text(&it.ty))),
+            _ => None,
+        });
+        (index, types.chain([fact.clone()]).collect())
+    };
+    own.into_iter().chain(local).map(describe).collect()
 }
 
 /// Returns a fact for each derived trait.
@@ -230,7 +247,7 @@ fn is_exhaustive(attributes: &[Attribute]) -> bool {
 }
 
 /// Returns a signature without the names of its parameters.
-fn signature(name: &str, signature: &Signature) -> String {
+pub(super) fn signature(name: &str, signature: &Signature) -> String {
     let Signature { constness, asyncness, unsafety, generics, inputs, output, .. } = signature;
     let inputs = inputs.iter().map(|input| match input {
         FnArg::Receiver(receiver) => &receiver.ty,

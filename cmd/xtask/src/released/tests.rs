@@ -27,8 +27,7 @@ const RELEASED: &str = r#"
 "#;
 
 fn describe(source: &str) -> Facts {
-    let library = Library::read("src", &|path| (path == "src/lib.rs").then(|| source.to_owned())).unwrap();
-    facts::describe("sample", &library)
+    facts::describe(&Workspace::of(&[("sample", source)]))
 }
 
 /// Returns the problems after `old` was replaced by `new` in the released source.
@@ -85,4 +84,41 @@ fn breaking_changes_fail_with_the_item() {
         let problems = problems(old, new);
         assert!(problems.iter().any(|problem| problem.contains(expected)), "{new}: {problems:#?}");
     }
+}
+
+#[test]
+fn items_may_move_to_other_libraries_that_are_exported_again() {
+    let record = format_record(&describe(RELEASED));
+    let problems = |sample: &str, moved: &str| {
+        let middle = "pub use moved::*;";
+        let other = "pub struct Closed { pub a: u8, pub b: PathBuf }";
+        let workspace =
+            Workspace::of(&[("sample", sample), ("middle", middle), ("moved", moved), ("other", other)]);
+        let findings = compare(RECORD, &record, &facts::describe(&workspace));
+        findings.into_iter().map(|finding| finding.problem).collect::<Vec<_>>().join("\n")
+    };
+    let names = "pub use middle::{Closed, Failure, Get, Handle, Mode, Open, Put, Source, open};";
+    for limit in ["pub use moved::limit;", "pub mod limit { pub use middle::limit::MAX; }"] {
+        let sample = format!("{names} {limit}");
+        assert_eq!(problems(&sample, RELEASED), "");
+        for (old, new, expected) in [
+            ("pub a: u8", "pub a: u16", "in type sample Closed, `fields {a: u8"),
+            ("pub d: u8", "pub d: u16", "in type sample Pathless, `fields {d: u8}`"),
+            ("MAX: usize", "MAX: u64", "in mod sample::limit, `const MAX: usize`"),
+        ] {
+            assert!(problems(&sample, &RELEASED.replace(old, new)).starts_with(expected), "{new}");
+        }
+    }
+    assert!(problems(names, RELEASED).contains("`mod limit` is missing"));
+}
+
+#[test]
+fn a_released_import_needs_only_its_name() {
+    let record = "mod sample\n use Strategy\n";
+    let count = |source| {
+        let workspace = Workspace::of(&[("sample", source), ("lower", "pub enum Strategy {}")]);
+        compare(RECORD, record, &facts::describe(&workspace)).len()
+    };
+    let sources = ["pub use lower::Strategy;", "pub use external::Strategy;", "pub fn new(_: Strategy) {}"];
+    assert_eq!(sources.map(count), [0, 0, 1]);
 }

@@ -12,7 +12,9 @@ use pop_wire::transfer::{AdvanceTerms, ClientMessage, DealPayer, DealRequest, Gr
 use pop_wire::{BlockHeader, DealId, limit};
 
 use crate::deal::advance::AdvancePayments;
-use crate::deal::{MissingBlocks, PaymentSchedule, RECEIPT, SILENCE, STOP_TIMEOUT, TransferError, Unpaid};
+use crate::deal::{
+    MIN_PROGRESS, MissingBlocks, PaymentSchedule, RECEIPT, SILENCE, STOP_TIMEOUT, TransferError, Unpaid,
+};
 
 /// The price and the limits of a deal, as the client has accepted them.
 #[derive(Clone, Debug)]
@@ -126,8 +128,6 @@ pub struct Client {
     /// The maximum number of bytes that the provider has sent, or may send, and that are not staged.
     window: ByteCount,
     granted: ByteCount,
-    /// The number of staged bytes for which no new credit has been sent yet.
-    credit_due: ByteCount,
     paid: AttoFil,
     paying: Option<AttoFil>,
     /// Set if the client pays in advance.
@@ -161,7 +161,6 @@ impl Client {
             staged_blocks: 0,
             window: limit::CREDIT_WINDOW,
             granted: limit::CREDIT_WINDOW,
-            credit_due: ByteCount::ZERO,
             paid: AttoFil::ZERO,
             paying: None,
             advance: None,
@@ -264,17 +263,20 @@ impl Client {
             self.resolved = resolved;
         }
         self.staged = self.staged.saturating_add(bytes);
-        self.credit_due = self.credit_due.saturating_add(bytes);
-        let mut steps = Vec::new();
         // Granting a quarter of the window at a time needs few messages, and the provider never has to wait.
-        if self.state == ClientState::Flowing && self.credit_due.get() >= self.window.get() / 4 {
-            self.granted = self.granted.saturating_add(self.credit_due);
-            steps.push(ClientStep::Send(ClientMessage::Credit {
-                bytes: std::mem::take(&mut self.credit_due),
-            }));
-        }
+        let mut steps = Vec::from_iter(self.grant_credit(self.staged, ByteCount::new(self.window.get() / 4)));
         self.pay_or_complete(&mut steps)?;
         Ok(steps)
+    }
+
+    /// Records that `partial` bytes of the next block have arrived. Call it every few seconds. If enough bytes have arrived since
+    /// the last credit, extends the deadline, and returns the credit that tells the provider.
+    pub fn on_partial_block(&mut self, partial: ByteCount, now: Instant) -> Option<ClientStep> {
+        // The provider may count this credit before the block as sent, and limits the sum.
+        let partial = partial.min(limit::CREDIT_MAX.saturating_sub(self.window));
+        let step = self.grant_credit(self.staged.saturating_add(partial), MIN_PROGRESS)?;
+        self.last_progress = now;
+        Some(step)
     }
 
     /// Records that the voucher for the last [`ClientStep::Pay`] was sent.
@@ -433,6 +435,15 @@ impl Client {
     /// Returns true if the provider may still send blocks.
     const fn is_receiving(&self) -> bool {
         matches!(self.state, ClientState::Opening | ClientState::Flowing)
+    }
+
+    /// Grants credit up to one window after the first `arrived` bytes, if that adds at least `min` bytes.
+    fn grant_credit(&mut self, arrived: ByteCount, min: ByteCount) -> Option<ClientStep> {
+        let bytes = arrived.saturating_add(self.window).saturating_sub(self.granted);
+        (self.state == ClientState::Flowing && bytes >= min).then(|| {
+            self.granted = self.granted.saturating_add(bytes);
+            ClientStep::Send(ClientMessage::Credit { bytes })
+        })
     }
 
     /// Returns true if all received blocks are staged.

@@ -6,7 +6,7 @@ use pop_units::{AttoFil, ByteCount, PricePerByte};
 use pop_wire::transfer::ProviderMessage;
 use pop_wire::{WireError, limit};
 
-use crate::deal::{Exposure, PaymentSchedule, SILENCE, TransferError, Unpaid};
+use crate::deal::{Exposure, MIN_PROGRESS, MIN_SPEED, PaymentSchedule, SILENCE, TransferError, Unpaid};
 
 /// The number of vouchers that a client may send in addition to one per half of the smallest payment interval. The
 /// number is limited because each voucher is synced to disk.
@@ -14,8 +14,6 @@ const EXTRA_VOUCHERS: u64 = 8;
 
 /// The time that a deal may take in addition to the time for its bytes at [`MIN_SPEED`].
 const GRACE: Duration = Duration::from_secs(60);
-/// The minimum transfer rate in bytes per second. A slower client would block a permit that other clients wait for.
-const MIN_SPEED: u64 = 16 << 10;
 
 /// What the provider is waiting for: credit, a payment, or money in the payment channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +61,10 @@ pub struct Provider {
     content: ByteCount,
     credit: ByteCount,
     sent: ByteCount,
+    /// `sent`, and the size of the block that is being written.
+    begun: ByteCount,
+    /// The sum of the credit after the initial one: the number of bytes that have arrived, according to the client.
+    arrived: ByteCount,
     blocks: u64,
     paid: AttoFil,
     /// True if only blocks are sent that are paid for.
@@ -90,6 +92,8 @@ impl Provider {
             content: ByteCount::new(u64::MAX),
             credit: credit.min(limit::CREDIT_MAX),
             sent: ByteCount::ZERO,
+            begun: ByteCount::ZERO,
+            arrived: ByteCount::ZERO,
             blocks: 0,
             paid: AttoFil::ZERO,
             is_paid_in_advance: false,
@@ -160,7 +164,7 @@ impl Provider {
             self.wait_for(ProviderWait::Credit, now);
             return Ok(SendStep::AwaitCredit);
         }
-        self.waiting_for = ProviderWait::Nothing;
+        (self.waiting_for, self.begun) = (ProviderWait::Nothing, self.sent.saturating_add(len));
         Ok(SendStep::Send)
     }
 
@@ -179,6 +183,7 @@ impl Provider {
     pub fn on_sent(&mut self, len: ByteCount, now: Instant) {
         self.credit = self.credit.saturating_sub(len);
         self.sent = self.sent.saturating_add(len);
+        self.begun = self.sent;
         self.blocks = self.blocks.saturating_add(1);
         self.last_progress = now;
     }
@@ -207,9 +212,10 @@ impl Provider {
         if credit > limit::CREDIT_MAX {
             return Err(TransferError::OverCredit { sent: credit, granted: limit::CREDIT_MAX });
         }
-        self.credit = credit;
-        // While a payment is due, credit does not extend the deadline.
-        if self.waiting_for != ProviderWait::Payment {
+        (self.credit, self.arrived) = (credit, self.arrived.saturating_add(bytes));
+        // Otherwise, a client could send credit forever instead of reading or paying.
+        let is_progress = bytes >= MIN_PROGRESS && self.arrived <= self.begun;
+        if is_progress || self.waiting_for == ProviderWait::Credit {
             self.last_progress = now;
         }
         Ok(())
@@ -314,14 +320,14 @@ impl Provider {
         self.blocks
     }
 
-    /// Returns when [`Provider::on_tick`] must be called while the provider waits for the client.
+    /// Returns when [`Provider::on_tick`] must be called while the provider waits for the client, or for a write.
     pub fn deadline(&self) -> Instant {
         self.rate_deadline().min(self.last_progress + SILENCE)
     }
 
     /// Returns the time by which the client must have received more bytes to keep the minimum transfer rate.
     fn rate_deadline(&self) -> Instant {
-        self.started + GRACE.saturating_add(Duration::from_secs(self.sent.get() / MIN_SPEED))
+        self.started + GRACE.saturating_add(Duration::from_secs(self.begun.get() / MIN_SPEED))
     }
 
     /// Returns an error if the client receives blocks too slowly.

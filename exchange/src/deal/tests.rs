@@ -17,6 +17,7 @@ use super::{
 mod byte_ranges;
 mod depths;
 mod provider;
+mod slow_links;
 
 const MIB: u64 = 1 << 20;
 

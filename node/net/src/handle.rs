@@ -257,6 +257,11 @@ impl NetHandle {
         self.access.check_address(address)
     }
 
+    /// Returns the number of bytes that were read from the streams of a connected peer.
+    pub fn received_from(&self, peer: PeerId) -> ByteCount {
+        crate::streams::received_from(&self.shaper, peer)
+    }
+
     /// Returns whether the traffic cap is reached, so that all streams fail.
     pub fn is_traffic_cap_reached(&self) -> bool {
         self.shaper.is_cap_reached()

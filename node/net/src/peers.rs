@@ -10,6 +10,7 @@ use libp2p::core::transport::PortUse;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId, StreamProtocol, relay};
+use pop_units::ByteCount;
 use tokio::sync::watch;
 
 use super::address::{TransportKind, ip_address, is_link_local, is_loopback, is_unspecified};
@@ -24,8 +25,7 @@ const MAX_ADDRESSES: usize = 16;
 /// Maximum length of a stored agent string.
 const MAX_AGENT: usize = 64;
 
-/// The number of consecutive unanswered pings after which a connection is closed. A large transfer over a slow link
-/// causes fewer, and TCP would take 15 minutes to detect a dead peer.
+/// The number of consecutive unanswered pings after which a connection is closed. TCP would take 15 minutes to detect a dead peer.
 const MAX_UNANSWERED: u8 = 3;
 
 /// The protocols of relays (circuit relay v2) and of peers that test addresses (AutoNAT v2).
@@ -92,6 +92,8 @@ pub(super) struct ConnectedPeer {
     pub(super) since: SystemTime,
     /// The number of consecutive unanswered pings of each connection.
     pub(super) unanswered: HashMap<ConnectionId, u8>,
+    /// The number of bytes that were read from its streams until the last ping.
+    received: ByteCount,
     /// The deadline for its identify message; `None` once it has arrived.
     pub(super) identify_by: Option<Instant>,
 }
@@ -108,7 +110,16 @@ impl ConnectedPeer {
             latency: None,
             since: SystemTime::now(),
             unanswered: HashMap::new(),
+            received: ByteCount::ZERO,
             identify_by: Some(identify_by),
+        }
+    }
+
+    /// Records how many bytes were read from the peer's streams. If more have arrived on its only connection, forgets the unanswered
+    /// pings: on a slow link, they wait behind the data.
+    pub(super) fn record_traffic(&mut self, received: ByteCount) {
+        if std::mem::replace(&mut self.received, received) != received && self.connections.len() <= 1 {
+            self.unanswered.clear();
         }
     }
 
@@ -281,6 +292,16 @@ mod tests {
         assert_eq!([peer.record_ping(dead, None), peer.record_ping(slow, latency)], [false, false]);
         assert_eq!([peer.record_ping(dead, None), peer.record_ping(slow, None)], [true, false]);
         assert_eq!(peer.latency, latency);
+    }
+
+    #[test]
+    fn a_connection_stays_open_without_answers_to_pings_while_data_arrives() {
+        let (mut peer, slow) = (ConnectedPeer::new(Instant::now()), ConnectionId::new_unchecked(1));
+        let is_closed = [1, 2, 3, 4, 4, 4].map(|received| {
+            peer.record_traffic(ByteCount::new(received));
+            peer.record_ping(slow, None)
+        });
+        assert_eq!(is_closed, [false, false, false, false, false, true]);
     }
 
     #[test]

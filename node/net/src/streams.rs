@@ -20,6 +20,7 @@ use libp2p::swarm::{
 };
 use libp2p::{Multiaddr, PeerId, StreamProtocol};
 use pop_limiter::{RemoteEndpoint, ShapedStream, Shaper};
+use pop_units::ByteCount;
 use tokio::sync::oneshot;
 
 use self::handler::{HandlerEvent, OpenRequest, OpenStreams, StreamsHandler};
@@ -55,7 +56,7 @@ pub(super) struct StreamsBehaviour {
     protocols: Arc<[StreamProtocol]>,
     timeouts: OpenTimeouts,
     counters: Arc<Counters>,
-    shaper: Shaper,
+    pub(super) shaper: Shaper,
     connections: HashMap<PeerId, Vec<StreamConnection>>,
     /// The open streams of each connection.
     open_streams: HashMap<ConnectionId, OpenStreams>,
@@ -457,3 +458,8 @@ impl Stream {
 
 #[cfg(test)]
 mod tests;
+
+/// Returns the number of bytes that were read from the streams of a connected peer.
+pub(super) fn received_from(shaper: &Shaper, peer: PeerId) -> ByteCount {
+    shaper.traffic_with(&RemoteEndpoint::Peer(peer.to_bytes())).unwrap_or_default().received
+}

@@ -15,6 +15,7 @@ use crate::config::MAX_GOSSIP;
 use crate::event::{NetEvent, PeerIdentity, ValidationResult};
 use crate::peers::{ConnectedPeer, PeerConnection, PeerRole, dialable_addresses, sanitize_agent};
 use crate::process_start::ProcessStart;
+use crate::streams::received_from;
 
 impl Driver {
     /// Handles an event from the libp2p swarm with the method for its type.
@@ -190,6 +191,7 @@ impl Driver {
             // Other errors do not indicate whether the connection works.
             Err(ping::Failure::Unsupported | ping::Failure::Other { .. }) => return,
         };
+        peer.record_traffic(received_from(&self.swarm.behaviour().streams.shaper, event.peer));
         if peer.record_ping(event.connection, latency) {
             tracing::debug!(peer = %event.peer, "closing a connection that does not answer pings");
             self.swarm.close_connection(event.connection);

@@ -3,7 +3,7 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::{AsyncRead, AsyncWrite};
 use parking_lot::Mutex;
@@ -16,6 +16,9 @@ use super::{FRAME_SIZE, connection_closed};
 const BUDGET: usize = 2 * FRAME_SIZE;
 /// How much of the budget each frame uses in addition to its payload, so that a flood of empty frames also ends a poll.
 const FRAME_COST: usize = BUDGET / 64;
+/// How long received bytes wait for the rest of their frame. On a slow link, a whole frame takes so long that the reader of the
+/// stream would consider the peer silent.
+const MAX_DELAY: Duration = Duration::from_millis(500);
 
 /// A trait for the encrypted sockets of connections.
 pub(super) trait EncryptedSocket: AsyncRead + AsyncWrite + Send {}
@@ -33,6 +36,8 @@ pub(super) struct FrameSocket {
     payload: Vec<u8>,
     /// The number of bytes in `header`, or in `payload` if there is an incoming frame.
     filled: usize,
+    /// When the last header or part of a payload was passed on.
+    passed_at: Instant,
     outgoing: Option<OutgoingFrame<Vec<u8>>>,
     is_flushed: bool,
     /// Whether a write has failed, perhaps in the middle of a frame.
@@ -56,6 +61,7 @@ impl FrameSocket {
             header: [0; FrameHeader::LEN],
             payload: Vec::new(),
             filled: 0,
+            passed_at: Instant::now(),
             outgoing: None,
             is_flushed: true,
             is_broken: false,
@@ -145,11 +151,21 @@ impl FrameSocket {
         let buffer = if self.incoming.is_some() { &mut self.payload[..] } else { &mut self.header[..] };
         while self.filled < buffer.len() {
             let context = &mut Context::from_waker(&self.waker);
-            match ready!(self.socket.as_mut().poll_read(context, &mut buffer[self.filled..]))? {
-                0 => return Poll::Ready(Err(connection_closed())),
-                count => self.filled += count,
+            match self.socket.as_mut().poll_read(context, &mut buffer[self.filled..])? {
+                Poll::Ready(0) => return Poll::Ready(Err(connection_closed())),
+                Poll::Ready(count) => self.filled += count,
+                Poll::Pending
+                    if self.incoming.is_some()
+                        && self.filled > 0
+                        && self.passed_at.elapsed() >= MAX_DELAY =>
+                {
+                    self.payload = self.payload[..self.filled].to_vec();
+                    break;
+                }
+                Poll::Pending => return Poll::Pending,
             }
         }
+        self.passed_at = Instant::now();
         let (size, mut session) = (std::mem::take(&mut self.filled), session.lock());
         let (header, left) = match self.incoming.take() {
             Some((header, left)) => {
@@ -158,7 +174,7 @@ impl FrameSocket {
             }
             None => {
                 let header = FrameHeader::decode(self.header)?;
-                session.on_header(header, Instant::now())?;
+                session.on_header(header, self.passed_at)?;
                 (header, if header.kind == FrameKind::Data { header.size() } else { 0 })
             }
         };

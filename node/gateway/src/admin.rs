@@ -8,7 +8,6 @@ mod prometheus_text;
 mod tests;
 
 use std::convert::Infallible;
-use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +26,8 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::metrics::GatewayMetrics;
+pub use crate::metrics::Sample;
+use crate::metrics::{self, GatewayMetrics};
 use crate::server::{ServeError, listen};
 
 /// The maximum number of concurrent connections; further ones wait.
@@ -52,21 +52,6 @@ pub trait NodeStatus: Send + Sync + 'static {
 
     /// Returns the node's metrics.
     fn samples(&self) -> Vec<Sample>;
-}
-
-/// One value of a node metric.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Sample {
-    /// The metric name in snake case with the unit last, as in `pop_store_bytes`. A counter's name ends in `_total`.
-    pub name: &'static str,
-    /// One sentence without a full stop, for `# HELP`.
-    pub help: &'static str,
-    /// Whether the metric is a counter rather than a gauge.
-    pub is_counter: bool,
-    /// Label names and values. Samples of the same metric must be consecutive.
-    pub labels: Vec<(&'static str, String)>,
-    /// The value.
-    pub value: f64,
 }
 
 /// A bound admin listener. It accepts connections once [`AdminServer::run`] is called.
@@ -187,15 +172,9 @@ impl AdminState {
 
     /// Returns the metrics in the OpenMetrics format, or in the older text format of Prometheus.
     fn metrics(&self, is_openmetrics: bool) -> Response<Full<Bytes>> {
-        let mut body = String::new();
-        let written = match &self.gateway {
-            Some(metrics) => metrics.write_metrics(&mut body),
-            None => Ok(()),
-        };
-        if written.and_then(|()| write_samples(&self.node.samples(), &mut body)).is_err() {
+        let Ok(body) = metrics::encode(self.gateway.as_ref(), &self.node.samples()) else {
             return text(StatusCode::INTERNAL_SERVER_ERROR, "cannot write the metrics\n".into());
-        }
-        body.push_str("# EOF\n");
+        };
         let (body, kind) = if is_openmetrics {
             (body, "application/openmetrics-text; version=1.0.0; charset=utf-8")
         } else {
@@ -222,26 +201,4 @@ fn text(status: StatusCode, body: String) -> Response<Full<Bytes>> {
     headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     response
-}
-
-/// Writes samples in the OpenMetrics text format.
-fn write_samples(samples: &[Sample], to: &mut String) -> std::fmt::Result {
-    let mut before = "";
-    for sample in samples {
-        if sample.name != before {
-            before = sample.name;
-            let family = if sample.is_counter { before.trim_end_matches("_total") } else { before };
-            let kind = if sample.is_counter { "counter" } else { "gauge" };
-            writeln!(to, "# HELP {family} {}.", sample.help)?;
-            writeln!(to, "# TYPE {family} {kind}")?;
-        }
-        to.push_str(sample.name);
-        for (at, (label, value)) in sample.labels.iter().enumerate() {
-            let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-            write!(to, "{}{label}=\"{value}\"", if at == 0 { '{' } else { ',' })?;
-        }
-        let end = if sample.labels.is_empty() { "" } else { "}" };
-        writeln!(to, "{end} {}", sample.value)?;
-    }
-    Ok(())
 }

@@ -1,20 +1,22 @@
-//! The gateway's Prometheus metrics.
+//! The gateway's Prometheus metrics, and the registry that encodes them together with those of the node.
 //!
 //! All counters are created at startup, so an increment is a single atomic operation without a lookup or a lock. Label
 //! values come from fixed lists, so that clients cannot create new time series.
 
+mod sample;
+
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode, header};
-use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
-use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
+
+pub use self::sample::Sample;
 
 /// The histogram buckets for the time to first byte, in seconds.
 const BUCKETS: [f64; 13] =
@@ -24,9 +26,9 @@ const BUCKETS: [f64; 13] =
 #[derive(Clone)]
 pub struct GatewayMetrics(Arc<Metrics>);
 
-/// The counters of the gateway, and the registry that exports them.
+/// The counters of the gateway.
+#[derive(Default)]
 struct Metrics {
-    registry: Registry,
     /// By content kind, then by status class.
     requests: [[Counter; STATUS_CLASSES.len()]; ResponseKind::ALL.len()],
     rejected: [Counter; RejectReason::ALL.len()],
@@ -34,7 +36,7 @@ struct Metrics {
     caches: [Counter; 2],
     fetches: [Counter; FetchOutcome::ALL.len()],
     sent: Counter,
-    first_byte: Histogram,
+    first_byte: FirstByte,
     requests_open: Gauge,
     connections: Gauge,
     unlogged: Counter,
@@ -43,31 +45,20 @@ struct Metrics {
     is_draining: AtomicBool,
 }
 
+/// The times from the head of a request to that of its response.
+struct FirstByte(Histogram);
+
+impl Default for FirstByte {
+    fn default() -> Self {
+        Self(Histogram::new(BUCKETS))
+    }
+}
+
 /// The label values of status classes. `other` stands for any status outside the classes that HTTP defines.
 const STATUS_CLASSES: [&str; 6] = ["other", "1xx", "2xx", "3xx", "4xx", "5xx"];
 
-/// Label values of the first release, each with its present name. Alerts and dashboards of users still read them.
-type Aliases = &'static [(&'static str, &'static str)];
-
-const REFUSED: Aliases = &[
-    ("connections", "connections"),
-    ("address_connections", "address_connections"),
-    ("requests", "requests"),
-    ("address_requests", "address_requests"),
-    ("rate", "rate"),
-    ("head", "head"),
-];
-const CUT: Aliases = &[
-    ("idle", "idle"),
-    ("head", "head"),
-    ("stalled", "stalled"),
-    ("whole", "timeout"),
-    ("body", "content"),
-    ("gone", "disconnected"),
-    ("stopped", "shutdown"),
-];
-const FETCHES: Aliases = &[("priced", "too_expensive"), ("refused", "rejected")];
-const UPLOADS: Aliases = &[("kept", "stored"), ("refused", "failed")];
+/// The first release's names for the values of [`AbortReason`], in their order.
+const CUT: [&str; 7] = ["idle", "head", "stalled", "whole", "body", "gone", "stopped"];
 
 /// Defines an enum whose variants are the values of a label.
 macro_rules! labels {
@@ -183,76 +174,74 @@ impl ResponseKind {
 impl GatewayMetrics {
     /// Creates the metrics with all values at zero.
     pub(crate) fn new() -> Self {
-        let mut registry = Registry::with_prefix("pop_gateway");
-        let to = &mut registry;
-        let requests = Family::<[(&str, &str); 2], Counter>::default();
-        to.register("requests", "Requests that got a response", requests.clone());
-        let requests = ResponseKind::ALL.map(|kind| {
-            STATUS_CLASSES
-                .map(|class| requests.get_or_create(&[("format", kind.label()), ("status", class)]).clone())
-        });
-        let rejected = LabelledCounters::new("reason", RejectReason::ALL.map(RejectReason::label));
-        let aborted = LabelledCounters::new("reason", AbortReason::ALL.map(AbortReason::label));
-        let caches = LabelledCounters::new("result", ["hit", "miss"]);
-        let fetches = LabelledCounters::new("result", FetchOutcome::ALL.map(FetchOutcome::label));
-        let uploads = LabelledCounters::new("result", ["stored", "failed"]);
-        to.register(
-            "refused",
-            "Deprecated: use pop_gateway_rejected_total",
-            rejected.renamed("cause", REFUSED),
-        );
-        to.register("cut", "Deprecated: use pop_gateway_aborted_total", aborted.renamed("why", CUT));
-        let rejected = rejected.register(to, "rejected", "Connections and requests that were rejected");
-        let aborted = aborted.register(to, "aborted", "Connections and responses that were aborted");
-        let caches = caches.register(to, "cache", "Responses by whether the content was local");
-        let help = "Retrievals from other nodes; priced and refused are deprecated copies of too_expensive and rejected";
-        let fetches = fetches.with_aliases(FETCHES).register(to, "fetches", help);
-        let help = "Uploads that ended; kept and refused are deprecated copies of stored and failed";
-        let uploads = uploads.with_aliases(UPLOADS).register(to, "uploads", help);
-        let metrics = Metrics {
-            requests,
-            rejected,
-            aborted,
-            caches,
-            fetches,
-            uploads,
-            sent: Counter::default(),
-            first_byte: Histogram::new(BUCKETS),
-            requests_open: Gauge::default(),
-            connections: Gauge::default(),
-            unlogged: Counter::default(),
-            uploaded: Counter::default(),
-            is_draining: AtomicBool::new(false),
-            registry: Registry::default(),
-        };
-        to.register_with_unit(
-            "sent",
-            "Bytes of response bodies that were sent",
-            Unit::Bytes,
-            metrics.sent.clone(),
-        );
-        to.register_with_unit(
-            "uploaded",
-            "Bytes of uploads that were stored",
-            Unit::Bytes,
-            metrics.uploaded.clone(),
-        );
-        let first = metrics.first_byte.clone();
-        to.register_with_unit(
-            "first_byte",
-            "Time from the head of a request to that of its response",
-            Unit::Seconds,
-            first,
-        );
+        Self(Arc::default())
+    }
+
+    /// Adds the metrics to a registry.
+    fn register(&self, registry: &mut Registry) {
+        sample::register(&self.labelled_counts(), registry);
+        let (metrics, to) = (&self.0, registry.sub_registry_with_prefix("pop_gateway"));
+        let help = "Bytes of response bodies that were sent";
+        to.register_with_unit("sent", help, Unit::Bytes, metrics.sent.clone());
+        let help = "Bytes of uploads that were stored";
+        to.register_with_unit("uploaded", help, Unit::Bytes, metrics.uploaded.clone());
+        let help = "Time from the head of a request to that of its response";
+        to.register_with_unit("first_byte", help, Unit::Seconds, metrics.first_byte.0.clone());
         to.register("requests_open", "Requests in progress", metrics.requests_open.clone());
         to.register("connections", "Open connections", metrics.connections.clone());
         to.register("unlogged", "Entries that the access log dropped", metrics.unlogged.clone());
-        Self(Arc::new(Metrics { registry, ..metrics }))
     }
 
-    /// Writes the metrics in the OpenMetrics text format, without the final `# EOF`.
-    pub(crate) fn write_metrics(&self, to: &mut String) -> std::fmt::Result {
-        prometheus_client::encoding::text::encode_registry(to, &self.0.registry)
+    /// Returns the values of the counters with labels. Some appear a second time under the names of the first release,
+    /// which alerts and dashboards of users still read.
+    fn labelled_counts(&self) -> Vec<Sample> {
+        let Metrics { requests, rejected, aborted, caches, fetches, uploads, .. } = &*self.0;
+        let mut samples = Vec::new();
+        for (kind, row) in ResponseKind::ALL.into_iter().zip(requests) {
+            for (class, count) in STATUS_CLASSES.into_iter().zip(row) {
+                let sample = Sample::counter(
+                    "pop_gateway_requests_total",
+                    "Requests that got a response",
+                    count.get(),
+                );
+                samples.push(sample.with_label("format", kind.label()).with_label("status", class));
+            }
+        }
+        let mut add = |name, help, label, values: &[&str], counters: &[Counter]| {
+            for (value, count) in values.iter().zip(counters) {
+                samples.push(Sample::counter(name, help, count.get()).with_label(label, value));
+            }
+        };
+        let (reasons, help) =
+            (&RejectReason::ALL.map(RejectReason::label), "Deprecated: use pop_gateway_rejected_total");
+        add("pop_gateway_refused_total", help, "cause", &reasons[..=RejectReason::Head.position()], rejected);
+        add("pop_gateway_cut_total", "Deprecated: use pop_gateway_aborted_total", "why", &CUT, aborted);
+        let help = "Connections and requests that were rejected";
+        add("pop_gateway_rejected_total", help, "reason", reasons, rejected);
+        let help = "Connections and responses that were aborted";
+        add("pop_gateway_aborted_total", help, "reason", &AbortReason::ALL.map(AbortReason::label), aborted);
+        let help = "Responses by whether the content was local";
+        add("pop_gateway_cache_total", help, "result", &["hit", "miss"], caches);
+        let help = "Retrievals from other nodes; priced and refused are deprecated copies of too_expensive and rejected";
+        let renamed = &fetches[FetchOutcome::TooExpensive.position()..];
+        add(
+            "pop_gateway_fetches_total",
+            help,
+            "result",
+            &FetchOutcome::ALL.map(FetchOutcome::label),
+            fetches,
+        );
+        add("pop_gateway_fetches_total", help, "result", &["priced", "refused"], renamed);
+        let help = "Uploads that ended; kept and refused are deprecated copies of stored and failed";
+        add("pop_gateway_uploads_total", help, "result", &["stored", "failed"], uploads);
+        add("pop_gateway_uploads_total", help, "result", &["kept", "refused"], uploads);
+        samples
+    }
+
+    /// Writes the metrics in the OpenMetrics text format.
+    #[cfg(test)]
+    pub(crate) fn write_metrics(&self, to: &mut String) -> fmt::Result {
+        encode(Some(self), &[]).map(|text| to.push_str(&text))
     }
 
     /// Returns whether the gateway is shutting down.
@@ -268,7 +257,7 @@ impl GatewayMetrics {
     /// Counts a response. `first_byte` is the time from the request head to the response head.
     pub(crate) fn count_response(&self, status: StatusCode, headers: &HeaderMap, first_byte: Duration) {
         self.count_request(status, ResponseKind::from_response(status, headers));
-        self.0.first_byte.observe(first_byte.as_secs_f64());
+        self.0.first_byte.0.observe(first_byte.as_secs_f64());
         let Some(cache) = headers.get("cache-status").map(http::HeaderValue::as_bytes) else { return };
         let is_hit = cache.windows(4).any(|part| part == b" hit" || part == b";hit");
         let [hits, misses] = &self.0.caches;
@@ -334,49 +323,16 @@ impl GatewayMetrics {
     }
 }
 
-/// A metric with a counter for each value of a label. Several values can share a counter.
-#[derive(Debug)]
-struct LabelledCounters {
-    label: &'static str,
-    counters: Vec<(&'static str, Counter)>,
-}
-
-impl LabelledCounters {
-    fn new<const N: usize>(label: &'static str, values: [&'static str; N]) -> Self {
-        Self { label, counters: values.map(|value| (value, Counter::default())).into() }
+/// Returns the metrics of a gateway and the samples of a node in the OpenMetrics text format.
+pub(crate) fn encode(gateway: Option<&GatewayMetrics>, node: &[Sample]) -> Result<String, fmt::Error> {
+    let (mut registry, mut text) = (Registry::default(), String::new());
+    if let Some(gateway) = gateway {
+        gateway.register(&mut registry);
     }
-
-    /// Returns a metric that shows the same counters under their deprecated label and values.
-    fn renamed(&self, label: &'static str, aliases: Aliases) -> Self {
-        let counter = |value| self.counters.iter().find(|(own, _)| *own == value).map(|(_, it)| it.clone());
-        let counters = aliases.iter().filter_map(|(alias, value)| Some((*alias, counter(*value)?)));
-        Self { label, counters: counters.collect() }
-    }
-
-    /// Also shows counters under their deprecated values.
-    fn with_aliases(mut self, aliases: Aliases) -> Self {
-        self.counters.extend(self.renamed(self.label, aliases).counters);
-        self
-    }
-
-    /// Adds the metric to a registry, and returns its first `N` counters.
-    fn register<const N: usize>(self, registry: &mut Registry, name: &str, help: &str) -> [Counter; N] {
-        let counters = std::array::from_fn(|at| self.counters[at].1.clone());
-        registry.register(name, help, self);
-        counters
-    }
-}
-
-impl EncodeMetric for LabelledCounters {
-    fn encode(&self, mut encoder: MetricEncoder<'_>) -> std::fmt::Result {
-        let mut counters = self.counters.iter();
-        counters
-            .try_for_each(|(value, counter)| counter.encode(encoder.encode_family(&[(self.label, *value)])?))
-    }
-
-    fn metric_type(&self) -> MetricType {
-        MetricType::Counter
-    }
+    // Sub-registries are encoded last, in the order of their creation.
+    sample::register(node, registry.sub_registry_with_labels(std::iter::empty()));
+    prometheus_client::encoding::text::encode(&mut text, &registry)?;
+    Ok(text)
 }
 
 /// Increments the counter at an index.

@@ -30,7 +30,9 @@ impl NodeStatus for FakeNode {
             labels: Vec::new(),
             value: 7.0,
         };
-        vec![peer("one", 0.25), peer("two", 2.0), blocks]
+        let earned = Sample { value: 0.5, ..Sample::counter("pop_earned_fil_total", "Earned", 0) };
+        let unlimited = Sample::gauge("pop_open_files_limit", "Limit", u64::MAX - 4096);
+        vec![earned, unlimited, peer("one", 0.25), peer("two", 2.0), blocks]
     }
 }
 
@@ -112,6 +114,9 @@ async fn metrics_are_in_the_openmetrics_format() {
         pop_blocks_total 7\n\
         # EOF\n";
     assert!(body.ends_with(node), "{body}");
+    assert!(body.contains("# TYPE pop_earned_fil counter\npop_earned_fil_total 0.5\n"), "{body}");
+    let limit = body.lines().find_map(|line| line.strip_prefix("pop_open_files_limit "));
+    assert!(limit.unwrap().parse::<f64>().unwrap() > 1.8e19, "{body}");
     assert_eq!(body.matches("# EOF").count(), 1);
 }
 

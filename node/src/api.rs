@@ -2,40 +2,41 @@
 
 mod cluster;
 mod content;
-pub(crate) mod interledger;
 mod ls;
 mod money;
 mod peers;
 mod replicas;
 mod retrieve;
 mod share;
-mod webhooks;
 
 use pop_rpc::{
     AccountNameParams, AccountsChange, AddAccountsParams, AddParams, AddResult, Address, AddressParams, Api,
     BackupContentParams, BackupParams, BackupPhrase, BackupResult, Balance, ChainAdvanceParams, ChainInfo,
     Channel, ChannelParams, ClusterStatus, CommitParams, CommitResult, ConnectParams, ContentBackup,
-    CopyOptions, Diagnosis, DispatchParams, DispatchResult, Earnings, EffectiveConfig, ExchangeRateEntry,
-    ExchangeRateParams, ExportParams, ExportResult, ExportedKey, Extended, FindParams, FindResult,
-    FreedSpace, GcParams, GetParams, GetResult, ImportParams, ImportResult, KeyEntry, KeyParams, LimitParams,
-    LsParams, LsResult, NoParams, OffParams, OffResult, OutputOptions, PassphraseChange, PayDepositParams,
-    PaySubmitParams, Payment, PaymentQuote, PaymentRoute, PeerAccount, PeerEntry, PinState, PingParams, Pong,
-    PutParams, PutResult, QuoteParams, ReconcileParams, ReconciledAccount, RefEntry, ReplicasParams,
-    ReplicatedRoot, Reporter, RequestedWithdrawal, Result, RootParams, RouteParams, ShareParams,
-    SharePrivateParams, ShareResult, SignedReceipts, StoreStatistics, Transfer, TransfersParams, TxStatus,
-    WalletCheckParams, WalletImportParams, WalletNewParams, WalletPassphraseParams, WalletPayParams,
-    WalletRmParams, WebhookEntry, WebhookNameParams, WebhookParams,
+    CopyOptions, Diagnosis, DispatchParams, DispatchResult, Earnings, EffectiveConfig, ErrorCode,
+    ExchangeRateEntry, ExchangeRateParams, ExportParams, ExportResult, ExportedKey, Extended, FindParams,
+    FindResult, FreedSpace, GcParams, GetParams, GetResult, ImportParams, ImportResult, KeyEntry, KeyParams,
+    LimitParams, LsParams, LsResult, NoParams, OffParams, OffResult, OutputOptions, PassphraseChange,
+    PayDepositParams, PaySubmitParams, Payment, PaymentQuote, PaymentRoute, PeerAccount, PeerEntry, PinState,
+    PingParams, Pong, PutParams, PutResult, QuoteParams, ReconcileParams, ReconciledAccount, RefEntry,
+    ReplicasParams, ReplicatedRoot, Reporter, RequestedWithdrawal, Result, RootParams, RouteParams,
+    ShareParams, SharePrivateParams, ShareResult, SignedReceipts, StoreStatistics, Transfer, TransfersParams,
+    TxStatus, WalletCheckParams, WalletImportParams, WalletNewParams, WalletPassphraseParams,
+    WalletPayParams, WalletRmParams, WebhookEntry, WebhookNameParams, WebhookParams,
 };
 
+use pop_api_error::ApiError;
+use pop_backup::backing_store::content_backup;
+use pop_interledger::api::webhooks;
+use pop_interledger::{Interledger, api as interledger};
 use pop_store::Store;
 
-use crate::backing_store::content_backup;
 use crate::daemon::StopRequest;
-use crate::node::Node;
+use crate::node::NodeState;
 
 // Methods without an implementation would return an error.
 #[deny(clippy::missing_trait_methods)]
-impl Api for Node {
+impl Api for NodeState {
     /// Returns the IDs and addresses of this node, or pings another node.
     async fn ping(&self, params: PingParams) -> Result<Pong> {
         Ok(peers::ping(self, params).await?)
@@ -132,7 +133,15 @@ impl Api for Node {
     /// Returns an encrypted backup of the keys, payments and settings.
     async fn backup(&self, params: BackupParams) -> Result<BackupResult> {
         let node = self.clone();
-        let create = move |_: &Store| crate::backup::create_backup(&node, &params.passphrase);
+        let create = move |_: &Store| {
+            pop_backup::create_backup(
+                &node.repo,
+                &node.config,
+                &node.store,
+                &node.private,
+                &params.passphrase,
+            )
+        };
         Ok(content::run_on_store(self, create).await?)
     }
 
@@ -228,67 +237,67 @@ impl Api for Node {
 
     /// Returns the sales and the best vouchers as a signed document.
     async fn pay_receipts(&self, _: NoParams) -> Result<SignedReceipts> {
-        Ok(crate::receipts::export_receipts(self).await?)
+        Ok(pop_money::receipts::export_receipts(&self.wallet, self.money.chain.id().to_string()).await?)
     }
 
     /// Lists the accounts with other nodes.
     async fn accounts(&self, _: NoParams) -> Result<Vec<PeerAccount>> {
-        Ok(interledger::accounts(interledger::of(self)?).await?)
+        Ok(interledger::accounts(interledger_of(self)?).await?)
     }
 
     /// Opens accounts with other nodes, or changes them.
     async fn accounts_add(&self, params: AddAccountsParams) -> Result<AccountsChange> {
-        Ok(interledger::add_accounts(interledger::of(self)?, &params).await?)
+        Ok(interledger::add_accounts(interledger_of(self)?, &params).await?)
     }
 
     /// Closes an account with another node.
     async fn accounts_remove(&self, params: AccountNameParams) -> Result<PeerAccount> {
-        Ok(interledger::remove_account(interledger::of(self)?, params).await?)
+        Ok(interledger::remove_account(interledger_of(self)?, params).await?)
     }
 
     /// Asks another node to pay its debt to this one.
     async fn accounts_withdraw(&self, params: AccountNameParams) -> Result<RequestedWithdrawal> {
-        Ok(interledger::withdraw(interledger::of(self)?, params).await?)
+        Ok(interledger::withdraw(interledger_of(self)?, params).await?)
     }
 
     /// Sets an exchange rate, and lists all of them.
     async fn accounts_rate(&self, params: ExchangeRateParams) -> Result<Vec<ExchangeRateEntry>> {
-        Ok(interledger::exchange_rates(interledger::of(self)?, params).await?)
+        Ok(interledger::exchange_rates(interledger_of(self)?, params).await?)
     }
 
     /// Sets the limits of an account with another node.
     async fn limit(&self, params: LimitParams) -> Result<PeerAccount> {
-        Ok(interledger::set_limit(interledger::of(self)?, params).await?)
+        Ok(interledger::set_limit(interledger_of(self)?, params).await?)
     }
 
     /// Returns the price of a payment through other nodes.
     async fn quote(&self, params: QuoteParams) -> Result<PaymentQuote> {
-        Ok(interledger::quote(interledger::of(self)?, &params)?)
+        Ok(interledger::quote(interledger_of(self)?, &params)?)
     }
 
     /// Lists the routes for payments through other nodes.
     async fn route(&self, params: RouteParams) -> Result<Vec<PaymentRoute>> {
-        Ok(interledger::routes(interledger::of(self)?, params.destination.as_deref())?)
+        Ok(interledger::routes(interledger_of(self)?, params.destination.as_deref())?)
     }
 
     /// Adds a webhook, to which events are posted.
     async fn webhook_add(&self, params: WebhookParams) -> Result<WebhookEntry> {
-        Ok(webhooks::add(interledger::of(self)?, params).await?)
+        Ok(webhooks::add(interledger_of(self)?, params).await?)
     }
 
     /// Lists the webhooks.
     async fn webhook_list(&self, _: NoParams) -> Result<Vec<WebhookEntry>> {
-        Ok(webhooks::list(interledger::of(self)?).await?)
+        Ok(webhooks::list(interledger_of(self)?).await?)
     }
 
     /// Removes a webhook and the events that it has not confirmed.
     async fn webhook_remove(&self, params: WebhookNameParams) -> Result<WebhookEntry> {
-        Ok(webhooks::remove(interledger::of(self)?, params.name).await?)
+        Ok(webhooks::remove(interledger_of(self)?, params.name).await?)
     }
 
     /// Sends a test event to a webhook.
     async fn webhook_test(&self, params: WebhookNameParams) -> Result<WebhookEntry> {
-        Ok(webhooks::test(interledger::of(self)?, &params.name).await?)
+        Ok(webhooks::test(interledger_of(self)?, &params.name).await?)
     }
 
     /// Returns the state of the chain that the node uses for payments.
@@ -403,11 +412,26 @@ impl Api for Node {
 
     /// Compares the payments of other nodes with the books of this one.
     async fn reconcile(&self, params: ReconcileParams, _: Reporter) -> Result<Vec<ReconciledAccount>> {
-        Ok(interledger::reconcile(interledger::of(self)?, params).await?)
+        Ok(interledger::reconcile(interledger_of(self)?, params).await?)
     }
 
     /// Copies the pinned content to a bucket or folder.
     async fn backup_content(&self, params: BackupContentParams, progress: Reporter) -> Result<ContentBackup> {
-        Ok(content_backup::create(self, &params.url, &progress).await?)
+        let source = content_backup::BackupSource {
+            peer_id: self.net.local_peer_id(),
+            store: &self.store,
+            private: &self.private,
+            pool: &self.pool,
+            shaper: self.traffic.shaper(),
+        };
+        Ok(content_backup::create(&source, &params.url, &progress).await?)
     }
+}
+
+/// Returns the part of the node that handles Interledger payments, or an error if it is off.
+fn interledger_of(node: &NodeState) -> Result<&Interledger, ApiError> {
+    node.trade.interledger().ok_or_else(|| {
+        ApiError::new(ErrorCode::Refused, "the chain has never responded, so its accounts are unknown")
+            .with_hint(pop_api_error::CHAIN_DOWN)
+    })
 }

@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use pop_config::Config;
+use pop_config::repo::{Repo, RepoLock};
 use pop_ilp::{IlpAddress, IlpAddressError};
+use pop_interledger::{Identity, Interledger, InterledgerError, Ledger, api};
 use pop_keys::ChainId;
 use pop_postgres::{OpenError, PostgresLedger};
 use pop_rpc::{
@@ -16,18 +19,15 @@ use pop_rpc::{
     LimitParams, NoParams, OffParams, OffResult, PaymentQuote, PaymentRoute, PeerAccount, QuoteParams,
     ReconcileParams, ReconciledAccount, Reporter, RequestedWithdrawal, RouteParams,
 };
+use pop_rpc_server as rpc_server;
+use pop_rpc_server::{RpcListen, RpcServer};
 use pop_store::KeyValueStore;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use crate::api::interledger as api;
-use crate::config::Config;
 use crate::daemon::{DaemonError, StopRequest, watch_signals};
-use crate::interledger::{Identity, Interledger, InterledgerError, Ledger};
-use crate::repo::{Repo, RepoLock};
-use crate::rpc_server::{self, RpcListen, RpcServer};
 use crate::signals::Signals;
 
 /// The name of the books in the durable state. Those of a daemon have the ID of its chain.

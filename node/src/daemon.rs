@@ -14,9 +14,19 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use pop_backup::backing_store;
+use pop_backup::backing_store::BackedContent;
+use pop_config::Config;
+use pop_config::repo::{Repo, RepoLock};
+use pop_money::Money;
+use pop_money::wallet::WalletHandle;
 use pop_net::{Multiaddr, NetConfig, Reachability, dialable_addresses};
+use pop_retrieval::upstream::UpstreamRetriever;
 use pop_rpc::ErrorCode;
+use pop_rpc_server::RpcServer;
 use pop_store::Store;
+use pop_task::Pool;
+use pop_trade as trade;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -27,18 +37,9 @@ use self::start::{
     start_price, start_publishers, start_servers, start_settlement, start_trade, start_traffic,
 };
 
-use crate::backing_store::{self, BackedContent};
-use crate::config::Config;
 use crate::influx;
-use crate::money::Money;
-use crate::node::{Node, NodeParts};
-use crate::pool::Pool;
-use crate::repo::{Repo, RepoLock};
-use crate::rpc_server::RpcServer;
+use crate::node::{NodeParts, NodeState};
 use crate::signals::Signals;
-use crate::trade;
-use crate::upstream::UpstreamRetriever;
-use crate::wallet::WalletHandle;
 pub use crate::web::GatewayUrls;
 use crate::web::{self, Gateway, MemberServices};
 
@@ -110,7 +111,7 @@ pub struct Ready {
 
 impl Ready {
     /// Collects the addresses and IDs of a running node.
-    fn new(node: &Node, listeners: Vec<Multiaddr>, servers: &Servers) -> Self {
+    fn new(node: &NodeState, listeners: Vec<Multiaddr>, servers: &Servers) -> Self {
         let peer_id = node.net.local_peer_id();
         let with_peer_id = |address: Multiaddr| address.with(multiaddr::Protocol::P2p(peer_id));
         Self {
@@ -225,7 +226,7 @@ impl Drop for AbortOnDrop {
 /// The tasks and servers of a running daemon.
 struct Running {
     repo: Repo,
-    node: Node,
+    node: NodeState,
     serving: RpcServer,
     gateway: Option<Gateway>,
     /// Serves other members of the cluster until it is dropped.
@@ -282,7 +283,7 @@ impl Running {
         let listeners = net.listeners().await.map_err(|_| DaemonError::TaskEnded("net"))?;
         let upstream = UpstreamRetriever::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper());
         let backed = BackedContent::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper())?;
-        let node = Node::new(NodeParts {
+        let node = NodeState::new(NodeParts {
             wallet: WalletHandle::new(&money),
             influx: influx::start(&workers, &mut tasks),
             config,

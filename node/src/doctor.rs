@@ -9,16 +9,16 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use multiaddr::Protocol;
+use pop_config::repo::{RepoError, check_format};
+use pop_config::{ChainChoice, Config};
+use pop_money::price::CurrentPrice;
 use pop_net::{Multiaddr, Reachability};
 use pop_rpc::{BackingStoreStatus, Diagnosis, Error, ErrorCode};
+use pop_task::unix_seconds;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 
-use crate::config::{ChainChoice, Config};
-use crate::content::unix_seconds;
 use crate::daemon;
-use crate::node::Node;
-use crate::price::CurrentPrice;
-use crate::repo::{RepoError, check_format};
+use crate::node::NodeState;
 use crate::resources;
 
 pub use self::rules::diagnose;
@@ -140,7 +140,7 @@ pub fn check_stopped(repo: &Path) -> Diagnosis {
 }
 
 /// Checks a running node.
-pub(crate) async fn check_running(node: &Node) -> Diagnosis {
+pub(crate) async fn check_running(node: &NodeState) -> Diagnosis {
     let mut facts = Facts::new(&node.repo, &node.config);
     facts.price = node.price.in_fil(Instant::now());
     let store = node.store.clone();

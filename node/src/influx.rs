@@ -11,7 +11,7 @@ use pop_rpc::GetResult;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::node::Node;
+use crate::node::NodeState;
 use crate::web::{self, Gateway, NodeMonitor};
 
 /// The interval at which metrics are written.
@@ -44,7 +44,7 @@ pub(crate) fn start(stop: &CancellationToken, tasks: &mut JoinSet<&'static str>)
 /// Starts the task that queues the metrics of the node for InfluxDB at a fixed interval, if [`start`] has found a
 /// server. It runs until `stop` is cancelled.
 pub(crate) fn start_metrics(
-    node: &Node,
+    node: &NodeState,
     gateway: Option<&Gateway>,
     stop: &CancellationToken,
     tasks: &mut JoinSet<&'static str>,

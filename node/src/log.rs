@@ -8,13 +8,16 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
+use pop_config::{Config, LogFormat};
 use pop_units::name::{to_printable, to_printable_json};
 use tracing::field::Field;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
 
-use crate::config::{Config, LogFormat};
+/// The crates whose messages `log_level` selects, without their prefix.
+const LOGGED_CRATES: &str = "node backup config content interledger money retrieval rpc_server task trade net gateway \
+                             exchange store wallet chain links";
 
 /// Maximum number of bytes in the queue. Further lines are dropped and counted.
 const MAX_QUEUED: usize = 4 * 1024 * 1024;
@@ -34,10 +37,8 @@ pub fn start(config: &Config) {
         "trace" => "debug",
         _ => "warn",
     };
-    let filter = EnvFilter::new(format!(
-        "{quiet},libp2p_kad=error,pop_node={level},pop_net={level},pop_gateway={level},pop_exchange={level},pop_store={level},\
-         pop_wallet={level},pop_chain={level},pop_links={level}"
-    ));
+    let own: String = LOGGED_CRATES.split_whitespace().map(|name| format!(",pop_{name}={level}")).collect();
+    let filter = EnvFilter::new(format!("{quiet},libp2p_kad=error{own}"));
     let colour = io::stderr().is_terminal();
     let queue = QUEUE.get_or_init(|| LogQueue::start(io::stderr())).clone();
     let lines = tracing_subscriber::fmt()

@@ -3,29 +3,29 @@
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use pop_backup::backing_store::BackedContent;
+use pop_config::Config;
+use pop_content::private::PrivateContent;
+use pop_money::Money;
+use pop_money::price::CurrentPrice;
+use pop_money::wallet::WalletHandle;
 use pop_net::NetHandle;
+use pop_retrieval::upstream::UpstreamRetriever;
 use pop_rpc::{Error, ErrorCode, Result};
 use pop_store::Store;
+use pop_task::Pool;
+use pop_trade::Trade;
 use tokio::sync::{Mutex, watch};
 
-use crate::backing_store::BackedContent;
-use crate::config::Config;
 use crate::daemon::StopRequest;
-use crate::money::Money;
-use crate::pool::Pool;
-use crate::price::CurrentPrice;
-use crate::private::PrivateContent;
-use crate::trade::Trade;
 use crate::traffic::Traffic;
-use crate::upstream::UpstreamRetriever;
-use crate::wallet::WalletHandle;
 use crate::web::GatewayUrls;
 
 /// A handle to the components of the running daemon, such as its store, network and wallet. Clones share them.
 #[derive(Clone)]
-pub(crate) struct Node(Arc<NodeParts>);
+pub(crate) struct NodeState(Arc<NodeParts>);
 
-/// The components of a [`Node`].
+/// The components of a [`NodeState`].
 pub(crate) struct NodeParts {
     pub(crate) config: Config,
     /// The repository directory.
@@ -58,7 +58,7 @@ pub(crate) struct NodeParts {
     pub(crate) influx: Option<pop_influx::Writer>,
 }
 
-impl Node {
+impl NodeState {
     pub(crate) fn new(parts: NodeParts) -> Self {
         Self(Arc::new(parts))
     }
@@ -81,7 +81,7 @@ impl Node {
     }
 }
 
-impl std::ops::Deref for Node {
+impl std::ops::Deref for NodeState {
     type Target = NodeParts;
 
     fn deref(&self) -> &NodeParts {

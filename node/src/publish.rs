@@ -1,15 +1,15 @@
 //! Publishes the pinned roots of this node to HTTP indexes, from which other nodes learn its addresses.
 
-use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use pop_dag::Cid;
 use pop_net::{Keypair, Multiaddr, dialable_addresses};
+use pop_task::error_chain;
+use pop_trade::PublicationSchedule;
 use pop_upstream::{Announcement, BaseUrl, POP_TRANSFER, SignedAnnouncement};
 use tokio_util::sync::CancellationToken;
 
-use crate::node::Node;
-use crate::trade::error_chain;
+use crate::node::NodeState;
 
 /// How often to look for new roots.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -17,35 +17,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const TTL: Duration = Duration::from_secs(24 * 3600);
 /// The time after which a failed publication is repeated.
 const RETRY: Duration = Duration::from_secs(600);
-/// Maximum number of records in one request, as the specification recommends.
-const MAX_RECORDS: usize = 100;
 /// The timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The times at which each root must be published again, to one index or to the distributed hash table.
-#[derive(Debug, Default)]
-pub(crate) struct PublicationSchedule(HashMap<Cid, Instant>);
-
-impl PublicationSchedule {
-    /// Returns the roots that must be published now, at most [`MAX_RECORDS`]. Removes the roots from the schedule that
-    /// are not in `roots`.
-    pub(crate) fn due_roots(&mut self, roots: &[Cid], now: Instant) -> Vec<Cid> {
-        if self.0.len() > roots.len() {
-            let roots: HashSet<&Cid> = roots.iter().collect();
-            self.0.retain(|root, _| roots.contains(root));
-        }
-        let is_due = |root: &&Cid| self.0.get(root).is_none_or(|at| *at <= now);
-        roots.iter().filter(is_due).take(MAX_RECORDS).copied().collect()
-    }
-
-    /// Sets the time at which roots must be published again.
-    pub(crate) fn schedule(&mut self, roots: &[Cid], at: Instant) {
-        self.0.extend(roots.iter().map(|root| (*root, at)));
-    }
-}
-
 /// Publishes the pinned roots to the configured HTTP indexes until `stop` is cancelled.
-pub(crate) async fn publish_roots(node: Node, key: Keypair, stop: CancellationToken) -> &'static str {
+pub(crate) async fn publish_roots(node: NodeState, key: Keypair, stop: CancellationToken) -> &'static str {
     let indexes = node.config.index_publish.clone();
     let mut schedules: Vec<_> =
         indexes.into_iter().map(|index| (index, PublicationSchedule::default())).collect();
@@ -64,7 +40,7 @@ pub(crate) async fn publish_roots(node: Node, key: Keypair, stop: CancellationTo
 }
 
 /// Returns the complete roots that the operator has added, or `None` if the store cannot be read.
-async fn pinned_roots(node: &Node) -> Option<Vec<Cid>> {
+async fn pinned_roots(node: &NodeState) -> Option<Vec<Cid>> {
     let store = node.store.clone();
     let refs = node.pool.run(move || store.refs()).await.ok()?.ok()?;
     Some(refs.into_iter().filter(|found| found.pinned && found.complete).map(|found| found.root).collect())
@@ -72,7 +48,7 @@ async fn pinned_roots(node: &Node) -> Option<Vec<Cid>> {
 
 /// Publishes all roots that are due to one index.
 async fn publish_due(
-    node: &Node,
+    node: &NodeState,
     key: &Keypair,
     (index, schedule): (&BaseUrl, &mut PublicationSchedule),
     roots: &[Cid],
@@ -116,25 +92,4 @@ fn sign_announcement(root: Cid, key: &Keypair, addresses: &[Multiaddr]) -> Optio
         sequence: u64::try_from(now.as_millis()).ok()?,
     };
     record.sign(key).ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use pop_dag::{Block, Codec};
-
-    use super::*;
-
-    #[test]
-    fn roots_are_published_once_and_again_before_they_expire() {
-        let roots: Vec<Cid> = (0..150_u8).map(|n| *Block::of(Codec::Raw, vec![n].into()).cid()).collect();
-        let (mut schedule, now) = (PublicationSchedule::default(), Instant::now());
-        let first = schedule.due_roots(&roots, now);
-        assert_eq!(first, roots[..MAX_RECORDS]);
-        schedule.schedule(&first, now + TTL);
-        assert_eq!(schedule.due_roots(&roots, now), roots[MAX_RECORDS..]);
-        schedule.schedule(&roots, now + TTL);
-        assert!(schedule.due_roots(&roots, now).is_empty());
-        assert_eq!(schedule.due_roots(&roots[..2], now + TTL), roots[..2]);
-        assert_eq!(schedule.0.len(), 2, "removed roots are forgotten");
-    }
 }

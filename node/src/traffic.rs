@@ -7,15 +7,14 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use pop_config::Config;
 use pop_limiter::{HourRange, Month, MonthlyUsage, Overload, Shaper, TrafficLimits};
 use pop_store::{Batch, KeyValueError, KeyValueStore};
+use pop_task::{Pool, unix_seconds};
 use pop_units::ByteCount;
 use tokio_util::sync::CancellationToken;
 use tz::{DateTime, TimeZone};
 
-use crate::config::Config;
-use crate::content::unix_seconds;
-use crate::pool::Pool;
 use crate::resources;
 
 /// The interval at which the hours and the month are checked.

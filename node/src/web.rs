@@ -6,11 +6,9 @@
 
 mod cluster_host;
 mod content;
-mod fetch_policy;
 mod gateway_urls;
 mod monitor;
 mod response_guards;
-mod retrieval;
 mod settings;
 mod uploads;
 mod usage;
@@ -22,10 +20,12 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use multiaddr::Protocol;
+use pop_config::Config;
 use pop_gateway::admin::AdminServer;
 use pop_gateway::{Content, GatewayMetrics, GatewayServer, ServeError};
 use pop_links::TlsConfig;
 use pop_net::Multiaddr;
+use pop_trade::retrieval::RetrievalManager;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::Instrument;
@@ -35,10 +35,8 @@ use self::content::NodeContent;
 pub use self::gateway_urls::GatewayUrls;
 use self::gateway_urls::ListenerAddresses;
 pub(crate) use self::monitor::NodeMonitor;
-use self::retrieval::RetrievalManager;
 use self::uploads::UploadService;
-use crate::config::Config;
-use crate::node::Node;
+use crate::node::NodeState;
 
 /// Minimum time for running requests to finish during a shutdown, so that short requests are never interrupted.
 const MIN_DRAIN: Duration = Duration::from_secs(1);
@@ -75,7 +73,7 @@ impl Gateway {
     /// # Errors
     /// A listener cannot be bound, or a file named in the configuration cannot be used.
     pub(crate) async fn start(
-        node: &Node,
+        node: &NodeState,
         repo: &Path,
         stop: CancellationToken,
         tasks: &mut JoinSet<&'static str>,
@@ -130,7 +128,11 @@ impl Gateway {
 
 /// Returns the source of the metrics and the health status of the node. The node is reported as not ready when
 /// `stopping` is cancelled.
-pub(crate) fn monitor(node: &Node, gateway: Option<&Gateway>, stopping: CancellationToken) -> NodeMonitor {
+pub(crate) fn monitor(
+    node: &NodeState,
+    gateway: Option<&Gateway>,
+    stopping: CancellationToken,
+) -> NodeMonitor {
     let retrievals = gateway.map(|gateway| Arc::clone(&gateway.retrievals));
     NodeMonitor::new(node.clone(), retrievals, stopping, Instant::now())
 }
@@ -141,7 +143,7 @@ pub(crate) fn monitor(node: &Node, gateway: Option<&Gateway>, stopping: Cancella
 /// # Errors
 /// The address cannot be bound.
 pub(crate) async fn start_admin(
-    node: &Node,
+    node: &NodeState,
     gateway: Option<&Gateway>,
     stopping: CancellationToken,
     stop: CancellationToken,
@@ -186,7 +188,7 @@ async fn run(
 }
 
 /// Returns the multiaddrs of this node, each with its peer ID at the end.
-async fn announced_addresses(node: &Node) -> Vec<String> {
+async fn announced_addresses(node: &NodeState) -> Vec<String> {
     let listeners = match node.config.announce.is_empty() {
         true => node.net.listeners().await.unwrap_or_default(),
         false => node.config.announce.clone(),

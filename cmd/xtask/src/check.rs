@@ -7,14 +7,11 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 
 use crate::checkout::Checkout;
 use crate::finding::Finding;
-use crate::layers::{self, DependencyUse, Package};
+use crate::layers::{self, DependencyUse, Package, TASK_LAYER};
 use crate::links::{self, Documents};
 use crate::modules::Workspace;
 use crate::released::Releases;
 use crate::{arguments, circles, manifest, source};
-
-/// The lowest layer that may read clocks and start tasks.
-const TASK_LAYER: u8 = 5;
 
 /// Crates in lower layers that may also do so: one polls an external service, one runs processes for tests.
 const TASK_EXCEPTIONS: [&str; 2] = ["pop-chain", "pop-testkit"];

@@ -11,6 +11,12 @@ struct Crate {
     may_use: &'static [&'static str],
 }
 
+/// The lowest layer that may read clocks and start tasks.
+pub(crate) const TASK_LAYER: u8 = 5;
+
+/// Stands for all crates of lower layers.
+const ANY_LOWER: &str = "any crate of a lower layer";
+
 /// The crates of the workspace. A crate can use only crates in lower layers, and only those in its row.
 const CRATES: &[Crate] = &[
     Crate { name: "pop-units", layer: 0, may_use: &[] },
@@ -91,42 +97,22 @@ const CRATES: &[Crate] = &[
         ],
     },
     Crate { name: "pop-update", layer: 5, may_use: &["pop-http-client"] },
-    // Another exception: the daemon runs the network loop, the gateway and the client for other gateways, which are in
-    // the same layer.
-    Crate {
-        name: "pop-node",
-        layer: 5,
-        may_use: &[
-            "pop-text",
-            "pop-units",
-            "pop-limiter",
-            "pop-dag",
-            "pop-evict",
-            "pop-keys",
-            "pop-rpc",
-            "pop-store",
-            "pop-ledger",
-            "pop-payments",
-            "pop-ilp",
-            "pop-connector",
-            "pop-links",
-            "pop-postgres",
-            "pop-settlement",
-            "pop-chain",
-            "pop-wire",
-            "pop-exchange",
-            "pop-wallet",
-            "pop-gateway",
-            "pop-influx",
-            "pop-net",
-            "pop-upstream",
-            "pop-backing-store",
-        ],
-    },
+    Crate { name: "pop-task", layer: 5, may_use: &[] },
+    // The parts of the daemon.
+    Crate { name: "pop-config", layer: 6, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-api-error", layer: 6, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-content", layer: 7, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-money", layer: 7, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-interledger", layer: 7, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-rpc-server", layer: 7, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-retrieval", layer: 8, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-backup", layer: 9, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-trade", layer: 9, may_use: &[ANY_LOWER, "pop-backup"] },
+    Crate { name: "pop-node", layer: 10, may_use: &[ANY_LOWER] },
     // Tests use the simulated Filecoin node of `pop-chain`, and a wallet for Interledger.
     Crate {
         name: "pop",
-        layer: 6,
+        layer: 11,
         may_use: &[
             "pop-text",
             "pop-units",
@@ -144,7 +130,7 @@ const CRATES: &[Crate] = &[
     },
     Crate {
         name: "pop-drivers",
-        layer: 6,
+        layer: 11,
         may_use: &[
             "pop-units",
             "pop-dag",
@@ -164,8 +150,11 @@ const CRATES: &[Crate] = &[
             "pop-testkit",
         ],
     },
-    Crate { name: "xtask", layer: 6, may_use: &[] },
+    Crate { name: "xtask", layer: 11, may_use: &[] },
 ];
+
+/// Stands for the crates that may read clocks and start tasks.
+const TASK_LAYERS: &str = "the crates from layer 5 on";
 
 /// An external crate that only some crates may use, with the reason.
 struct RestrictedCrate {
@@ -183,7 +172,7 @@ const RESTRICTED: &[RestrictedCrate] = &[
     },
     RestrictedCrate {
         name: "multiaddr",
-        only: &["pop-wire", "pop-exchange", "pop-upstream", "pop-node"],
+        only: &["pop-wire", "pop-exchange", "pop-upstream", "pop-config", "pop-trade", "pop-node"],
         reason: "they need its types, not network access",
     },
     RestrictedCrate {
@@ -222,27 +211,12 @@ const RESTRICTED: &[RestrictedCrate] = &[
     },
     RestrictedCrate {
         name: "jsonrpsee",
-        only: &["pop-rpc", "pop-node"],
+        only: &["pop-rpc", "pop-rpc-server"],
         reason: "they contain the client and the server of the control API",
     },
     RestrictedCrate {
         name: "tokio",
-        only: &[
-            "pop-rpc",
-            "pop-chain",
-            "pop-gateway",
-            "pop-influx",
-            "pop-links",
-            "pop-net",
-            "pop-postgres",
-            "pop-settlement",
-            "pop-upstream",
-            "pop-backing-store",
-            "pop-update",
-            "pop-node",
-            "pop",
-            "pop-drivers",
-        ],
+        only: &["pop-rpc", "pop-chain", TASK_LAYERS],
         reason: "lower layers are state machines without I/O",
     },
 ];
@@ -301,6 +275,7 @@ fn check_dependency(package: &Package, user: &Crate, used: &str, kind: Dependenc
     if let Some(other) = layer(used) {
         // Tests may also use crates in the same layer, but not in layers that take long to build.
         let allowed = user.may_use.contains(&used)
+            || (user.may_use.contains(&ANY_LOWER) && other < user.layer)
             || used == user.name
             || (kind == DependencyUse::Test && other <= user.layer && other < 5);
         return (!allowed).then(|| {
@@ -316,7 +291,9 @@ fn check_dependency(package: &Package, user: &Crate, used: &str, kind: Dependenc
         });
     }
     let restricted = RESTRICTED.iter().find(|restricted| restricted.name == used)?;
-    let allowed = restricted.only.contains(&user.name) || (kind == DependencyUse::Test && used == "tokio");
+    let allowed = restricted.only.contains(&user.name)
+        || (restricted.only.contains(&TASK_LAYERS) && user.layer >= TASK_LAYER)
+        || (kind == DependencyUse::Test && used == "tokio");
     (!allowed).then(|| {
         Finding::error(
             &package.manifest,
@@ -402,18 +379,11 @@ mod tests {
         let exceptions = [
             ("pop-payments", "pop-ledger"),
             ("pop-sim", "pop-exchange"),
-            ("pop-node", "pop-gateway"),
-            ("pop-node", "pop-net"),
-            ("pop-node", "pop-upstream"),
-            ("pop-node", "pop-influx"),
-            ("pop-node", "pop-links"),
-            ("pop-node", "pop-postgres"),
-            ("pop-node", "pop-settlement"),
-            ("pop-node", "pop-backing-store"),
             ("pop-backing-store", "pop-upstream"),
+            ("pop-trade", "pop-backup"),
         ];
         for user in CRATES {
-            for used in user.may_use {
+            for used in user.may_use.iter().filter(|used| **used != ANY_LOWER) {
                 let is_lower = layer(used).unwrap() < user.layer;
                 assert!(is_lower || exceptions.contains(&(user.name, *used)), "{} -> {used}", user.name);
             }

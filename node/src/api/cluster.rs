@@ -1,15 +1,15 @@
 //! API method for the shared cache of a cluster.
 
 use futures::future::join_all;
+use pop_api_error::Result;
 use pop_rpc::{ClusterMember, ClusterStatus, MemberStatistics};
 use pop_units::AttoFil;
 use pop_wire::cluster::MemberStats;
 
-use crate::api_error::Result;
-use crate::node::Node;
+use crate::node::NodeState;
 
 /// Asks all members of the cluster for their statistics, and returns them with the totals.
-pub(super) async fn cluster(node: &Node) -> Result<ClusterStatus> {
+pub(super) async fn cluster(node: &NodeState) -> Result<ClusterStatus> {
     let members = node.trade.members();
     let share = 1.0 / f64::from(u32::try_from(members.len()).unwrap_or(u32::MAX).max(1));
     let own = node.net.local_peer_id();

@@ -1,5 +1,14 @@
 //! API methods for content.
 
+use pop_api_error::{ApiError, Result};
+use pop_content::archive::CarVersion;
+use pop_content::commit::CommitOptions;
+use pop_content::output::{OutputRecord, check_writable};
+use pop_content::secrets::SecretPaths;
+use pop_content::{
+    CancellableStore, add as adding, archive, commit as committing, find as finding, get as getting,
+    import as importing, listing, put as putting, remove as removing, site,
+};
 use pop_dag::unixfs::Destination;
 use pop_dag::{Cid, DagScope};
 use pop_rpc::{
@@ -9,26 +18,17 @@ use pop_rpc::{
     Replication, Reporter, RootParams, Scope, StoreStatistics, Ticket, TxStatus,
 };
 use pop_store::Store;
+use pop_task::Cancel;
+use pop_trade::{DispatchOptions, Recipients};
 use pop_units::ByteCount;
 
 use super::peers::parse_peer;
 use super::retrieve::{parse_scope, result_from_store, retrieve};
-use crate::api_error::{ApiError, Result};
-use crate::content::archive::CarVersion;
-use crate::content::commit::CommitOptions;
-use crate::content::output::{OutputRecord, check_writable};
-use crate::content::secrets::SecretPaths;
-use crate::content::{
-    CancellableStore, add as adding, archive, commit as committing, find as finding, get as getting,
-    import as importing, listing, put as putting, remove as removing, site,
-};
-use crate::node::Node;
-use crate::pool::Cancel;
-use crate::trade::{DispatchOptions, Recipients};
+use crate::node::NodeState;
 
 /// Runs blocking work with the store of public content in the thread pool.
 pub(super) async fn run_on_store<T: Send + 'static>(
-    node: &Node,
+    node: &NodeState,
     work: impl FnOnce(&Store) -> Result<T> + Send + 'static,
 ) -> Result<T> {
     let store = node.store.clone();
@@ -38,7 +38,7 @@ pub(super) async fn run_on_store<T: Send + 'static>(
 /// Like [`run_on_store`], but uses the store that contains this root or block: that of private content, or the public
 /// one.
 pub(super) async fn run_on_store_of<T: Send + 'static>(
-    node: &Node,
+    node: &NodeState,
     cid: &Cid,
     work: impl FnOnce(&Store) -> Result<T> + Send + 'static,
 ) -> Result<T> {
@@ -53,7 +53,7 @@ pub(super) async fn run_on_store_of<T: Send + 'static>(
 /// Like [`run_on_store`], but uses the store that a `get` or `ls` with these parameters reads: that of private content,
 /// or the public one.
 pub(super) async fn blocking_for<T: Send + 'static>(
-    node: &Node,
+    node: &NodeState,
     params: &GetParams,
     work: impl FnOnce(&Store) -> Result<T> + Send + 'static,
 ) -> Result<T> {
@@ -65,12 +65,12 @@ pub(super) async fn blocking_for<T: Send + 'static>(
 }
 
 /// Returns the entries of the open transaction.
-pub(super) async fn status(node: &Node) -> Result<TxStatus> {
+pub(super) async fn status(node: &NodeState) -> Result<TxStatus> {
     run_on_store(node, putting::tx_status).await
 }
 
 /// Lists the roots that are stored on this node, the least recently used first.
-pub(super) async fn list(node: &Node) -> Result<Vec<RefEntry>> {
+pub(super) async fn list(node: &NodeState) -> Result<Vec<RefEntry>> {
     let private = node.private.clone();
     let rows = move |public: &Store| {
         let mut rows: Vec<RefEntry> = public.refs()?.into_iter().map(listing::ref_entry).collect();
@@ -83,7 +83,7 @@ pub(super) async fn list(node: &Node) -> Result<Vec<RefEntry>> {
 }
 
 /// Returns the store's disk usage and the hit statistics of its eviction policies.
-pub(super) async fn store(node: &Node) -> Result<StoreStatistics> {
+pub(super) async fn store(node: &NodeState) -> Result<StoreStatistics> {
     let private = node.private.clone();
     let backing_store = match &node.backed {
         Some(backed) => Some(backed.current_status().await),
@@ -97,7 +97,7 @@ pub(super) async fn store(node: &Node) -> Result<StoreStatistics> {
 }
 
 /// Pins or unpins a root.
-pub(super) async fn set_pinned(node: &Node, params: RootParams, pinned: bool) -> Result<PinState> {
+pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: bool) -> Result<PinState> {
     let root = params.root;
     let pin = move |store: &Store| store.set_pinned(&root.0, pinned).map_err(ApiError::from);
     run_on_store_of(node, &root.0, pin).await?;
@@ -105,7 +105,7 @@ pub(super) async fn set_pinned(node: &Node, params: RootParams, pinned: bool) ->
 }
 
 /// Removes a root from the store.
-pub(super) async fn rm(node: &Node, params: RootParams) -> Result<FreedSpace> {
+pub(super) async fn rm(node: &NodeState, params: RootParams) -> Result<FreedSpace> {
     let (root, private) = (params.root.0, node.private.clone());
     let remove = move |public: &Store| match private.contains(&root)? {
         true => private.remove_root(&root),
@@ -116,7 +116,7 @@ pub(super) async fn rm(node: &Node, params: RootParams) -> Result<FreedSpace> {
 }
 
 /// Frees the disk space of unused blocks and, if requested, verifies every block.
-pub(super) async fn gc(node: &Node, params: GcParams, progress: Reporter) -> Result<FreedSpace> {
+pub(super) async fn gc(node: &NodeState, params: GcParams, progress: Reporter) -> Result<FreedSpace> {
     if params.verify && params.dry_run {
         let message = "a check changes the store where it finds damage, a dry run nothing";
         return Err(ApiError::new(ErrorCode::Usage, message).with_hint("choose one of them"));
@@ -137,7 +137,7 @@ pub(super) async fn gc(node: &Node, params: GcParams, progress: Reporter) -> Res
 }
 
 /// Makes all paths in the parameters of `put` absolute.
-fn resolve_paths(node: &Node, params: &mut PutParams) -> Result<()> {
+fn resolve_paths(node: &NodeState, params: &mut PutParams) -> Result<()> {
     for path in params.paths.iter_mut().chain(params.pipes.iter_mut().map(|pipe| &mut pipe.path)) {
         *path = node.resolve_path(path)?;
     }
@@ -145,7 +145,7 @@ fn resolve_paths(node: &Node, params: &mut PutParams) -> Result<()> {
 }
 
 /// Adds files and directories to the open transaction.
-pub(super) async fn put(node: &Node, mut params: PutParams, progress: Reporter) -> Result<PutResult> {
+pub(super) async fn put(node: &NodeState, mut params: PutParams, progress: Reporter) -> Result<PutResult> {
     resolve_paths(node, &mut params)?;
     putting::check_paths(&params.paths)?;
     let job = putting::PutJob::from_params(params)?.without(SecretPaths::new(&node.repo, &node.config));
@@ -160,7 +160,7 @@ pub(super) async fn put(node: &Node, mut params: PutParams, progress: Reporter) 
 }
 
 /// Removes an entry from the open transaction.
-pub(super) async fn unput(node: &Node, params: KeyParams) -> Result<TxStatus> {
+pub(super) async fn unput(node: &NodeState, params: KeyParams) -> Result<TxStatus> {
     let lock = node.tx.clone().lock_owned().await;
     run_on_store(node, move |store| {
         let _lock = lock;
@@ -172,7 +172,7 @@ pub(super) async fn unput(node: &Node, params: KeyParams) -> Result<TxStatus> {
 /// Adds files and directories under a new root, and asks other nodes to store copies. Does not change the open
 /// transaction.
 pub(super) async fn add(
-    node: &Node,
+    node: &NodeState,
     call: Extended<AddParams, CopyOptions>,
     progress: Reporter,
 ) -> Result<AddResult> {
@@ -205,7 +205,7 @@ pub(super) async fn add(
 }
 
 /// Finds local content by name.
-pub(super) async fn find(node: &Node, params: FindParams) -> Result<Vec<FindResult>> {
+pub(super) async fn find(node: &NodeState, params: FindParams) -> Result<Vec<FindResult>> {
     let private = node.private.clone();
     run_on_store(node, move |public| {
         let mut found = finding::find_by_name(public, &params.name)?;
@@ -219,7 +219,7 @@ pub(super) async fn find(node: &Node, params: FindParams) -> Result<Vec<FindResu
 
 /// Commits the open transaction, and asks other nodes to store copies of its root.
 pub(super) async fn commit(
-    node: &Node,
+    node: &NodeState,
     call: Extended<CommitParams, CopyOptions>,
     progress: Reporter,
 ) -> Result<CommitResult> {
@@ -237,7 +237,7 @@ pub(super) async fn commit(
 
 /// Asks other nodes to store copies of a new root. If it is a website, the result also has its URL and warnings about
 /// it.
-async fn publish(node: &Node, root: Cid, copies: Copies, progress: &Reporter) -> Result<CommitResult> {
+async fn publish(node: &NodeState, root: Cid, copies: Copies, progress: &Reporter) -> Result<CommitResult> {
     let (size, site, mut warnings) = run_on_store_of(node, &root, move |store| {
         let site = site::find_site(store, &root);
         let warnings = site::redirects_warnings(store, &site.unwrap_or(root));
@@ -255,7 +255,7 @@ async fn publish(node: &Node, root: Cid, copies: Copies, progress: &Reporter) ->
 
 /// Asks other nodes to store copies of a root.
 pub(super) async fn dispatch(
-    node: &Node,
+    node: &NodeState,
     call: Extended<DispatchParams, CopyOptions>,
     progress: Reporter,
 ) -> Result<DispatchResult> {
@@ -304,7 +304,7 @@ impl Copies {
 /// Asks other nodes to store copies of a root. Having fewer copies than requested is not an error; the result lists the
 /// peers with a copy.
 async fn replicate(
-    node: &Node,
+    node: &NodeState,
     root: Cid,
     size: pop_units::ByteCount,
     Copies { options, recipients }: Copies,
@@ -325,7 +325,11 @@ async fn replicate(
 }
 
 /// Imports a CAR archive.
-pub(super) async fn import(node: &Node, params: ImportParams, progress: Reporter) -> Result<ImportResult> {
+pub(super) async fn import(
+    node: &NodeState,
+    params: ImportParams,
+    progress: Reporter,
+) -> Result<ImportResult> {
     let copies = Copies::new(&params.replication(), CopyOptions::default())?;
     let cancel = Cancel::default();
     let guard = cancel.cancel_on_drop();
@@ -356,7 +360,7 @@ pub(super) async fn import(node: &Node, params: ImportParams, progress: Reporter
 
 /// Exports a CAR archive.
 pub(super) async fn export(
-    node: &Node,
+    node: &NodeState,
     call: Extended<ExportParams, OutputOptions>,
     progress: Reporter,
 ) -> Result<ExportResult> {
@@ -400,7 +404,7 @@ fn check_path_unused(path: &std::path::Path) -> Result<()> {
 
 /// Retrieves, verifies and stores content, and optionally writes it to a file.
 pub(super) async fn get(
-    node: &Node,
+    node: &NodeState,
     call: Extended<GetParams, OutputOptions>,
     progress: Reporter,
 ) -> Result<GetResult> {
@@ -457,7 +461,7 @@ pub(super) async fn get(
 }
 
 /// Returns the result of a `get` for content that is stored on this node, and records an access to the root.
-async fn get_local(node: &Node, params: &GetParams) -> Result<GetResult> {
+async fn get_local(node: &NodeState, params: &GetParams) -> Result<GetResult> {
     let root = params.cid.cid;
     // This fails if the disk is full, but the content can still be read.
     if let Err(error) = blocking_for(node, params, move |store| getting::record_use(store, &root)).await {

@@ -1,16 +1,16 @@
 //! `ls`: lists a directory, retrieving only the blocks that this requires.
 
+use pop_api_error::{ApiError, Result};
+use pop_content::ls as listing;
 use pop_dag::DagScope;
 use pop_rpc::{ErrorCode, GetParams, LsParams, LsResult, Reporter};
 
 use super::content::blocking_for;
 use super::retrieve::retrieve;
-use crate::api_error::{ApiError, Result};
-use crate::content::ls as listing;
-use crate::node::Node;
+use crate::node::NodeState;
 
 /// Lists a directory. Retrieves only the blocks that the listing requires.
-pub(super) async fn ls(node: &Node, params: LsParams, progress: Reporter) -> Result<LsResult> {
+pub(super) async fn ls(node: &NodeState, params: LsParams, progress: Reporter) -> Result<LsResult> {
     let LsParams { cid, ticket, peer, providers, timeout } = params;
     let wanted = GetParams { ticket, peer, providers, timeout, ..GetParams::new(cid) };
     // The owner asks for it, so it may be content that was removed.
@@ -29,7 +29,7 @@ pub(super) async fn ls(node: &Node, params: LsParams, progress: Reporter) -> Res
 }
 
 /// Lists the target from local blocks, or returns `None` if a block is missing.
-async fn list_local(node: &Node, wanted: &GetParams) -> Result<Option<LsResult>> {
+async fn list_local(node: &NodeState, wanted: &GetParams) -> Result<Option<LsResult>> {
     let target = wanted.cid.clone();
     blocking_for(node, wanted, move |store| listing::ls(store, &target)).await
 }

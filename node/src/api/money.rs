@@ -1,6 +1,8 @@
 //! API methods for keys, transfers, payment channels and the chain.
 
+use pop_api_error::{ApiError, Result};
 use pop_keys::{Address as ChainAddress, Zeroizing};
+use pop_money::receipts::to_api_sales;
 use pop_rpc::{
     Address, AddressParams, BackupPhrase, Balance, ChainAdvanceParams, ChainInfo, Channel, ChannelParams,
     Direction, Earnings, ErrorCode, ExportedKey, KeyEntry, PassphraseChange, PayDepositParams,
@@ -9,9 +11,7 @@ use pop_rpc::{
 };
 use pop_units::AttoFil;
 
-use crate::api_error::{ApiError, Result};
-use crate::node::Node;
-use crate::receipts::to_api_sales;
+use crate::node::NodeState;
 
 /// Parses a Filecoin address.
 fn parse_address(text: &str) -> Result<ChainAddress> {
@@ -28,13 +28,13 @@ fn parse_optional_address(params: &AddressParams) -> Result<Option<ChainAddress>
 }
 
 /// Creates a wallet key.
-pub(super) async fn wallet_new(node: &Node, params: WalletNewParams) -> Result<Address> {
+pub(super) async fn wallet_new(node: &NodeState, params: WalletNewParams) -> Result<Address> {
     let address = node.wallet.new_key(params.default).await?;
     Ok(Address { address: address.to_string() })
 }
 
 /// Lists the wallet keys.
-pub(super) async fn wallet_list(node: &Node) -> Result<Vec<KeyEntry>> {
+pub(super) async fn wallet_list(node: &NodeState) -> Result<Vec<KeyEntry>> {
     let entry = |key: pop_wallet::KeySummary| KeyEntry {
         address: key.address.to_string(),
         balance_atto: key.balance,
@@ -45,19 +45,19 @@ pub(super) async fn wallet_list(node: &Node) -> Result<Vec<KeyEntry>> {
 }
 
 /// Returns the default address, after changing it if an address is given.
-pub(super) async fn wallet_default(node: &Node, params: AddressParams) -> Result<Address> {
+pub(super) async fn wallet_default(node: &NodeState, params: AddressParams) -> Result<Address> {
     let address = node.wallet.default_address(parse_optional_address(&params)?).await?;
     Ok(Address { address: address.to_string() })
 }
 
 /// Returns the balance of an address.
-pub(super) async fn wallet_balance(node: &Node, params: AddressParams) -> Result<Balance> {
+pub(super) async fn wallet_balance(node: &NodeState, params: AddressParams) -> Result<Balance> {
     let (address, balance_atto) = node.wallet.balance(parse_optional_address(&params)?).await?;
     Ok(Balance { address: address.to_string(), balance_atto })
 }
 
 /// Imports a wallet key.
-pub(super) async fn wallet_import(node: &Node, params: WalletImportParams) -> Result<Address> {
+pub(super) async fn wallet_import(node: &NodeState, params: WalletImportParams) -> Result<Address> {
     let address = node.wallet.import(params.key, params.default).await?;
     // The task also searches the chain for payment channels of this key.
     node.wallet.wake_collector();
@@ -65,33 +65,33 @@ pub(super) async fn wallet_import(node: &Node, params: WalletImportParams) -> Re
 }
 
 /// Exports a wallet key.
-pub(super) async fn wallet_export(node: &Node, params: AddressParams) -> Result<ExportedKey> {
+pub(super) async fn wallet_export(node: &NodeState, params: AddressParams) -> Result<ExportedKey> {
     let (address, key) = node.wallet.export(parse_optional_address(&params)?).await?;
     Ok(ExportedKey { address: address.to_string(), key })
 }
 
 /// Deletes a wallet key.
-pub(super) async fn wallet_rm(node: &Node, params: WalletRmParams) -> Result<Address> {
+pub(super) async fn wallet_rm(node: &NodeState, params: WalletRmParams) -> Result<Address> {
     let address = parse_address(&params.address)?;
     node.wallet.remove_key(address, params.force).await?;
     Ok(Address { address: address.to_string() })
 }
 
 /// Returns a wallet key as a backup phrase that can be written down on paper.
-pub(super) async fn wallet_backup(node: &Node, params: AddressParams) -> Result<BackupPhrase> {
+pub(super) async fn wallet_backup(node: &NodeState, params: AddressParams) -> Result<BackupPhrase> {
     let (address, phrase) = node.wallet.backup_phrase(parse_optional_address(&params)?).await?;
     Ok(BackupPhrase { address: address.to_string(), phrase })
 }
 
 /// Checks that a backup matches a key in this wallet.
-pub(super) async fn wallet_check(node: &Node, params: WalletCheckParams) -> Result<Address> {
+pub(super) async fn wallet_check(node: &NodeState, params: WalletCheckParams) -> Result<Address> {
     let address = node.wallet.check_backup(Zeroizing::new(params.backup)).await?;
     Ok(Address { address: address.to_string() })
 }
 
 /// Encrypts all keys with a new passphrase.
 pub(super) async fn wallet_passphrase(
-    node: &Node,
+    node: &NodeState,
     params: WalletPassphraseParams,
 ) -> Result<PassphraseChange> {
     let passphrase = Zeroizing::new(params.passphrase);
@@ -106,7 +106,7 @@ pub(super) async fn wallet_passphrase(
 }
 
 /// Sends an on-chain transfer, without a payment channel.
-pub(super) async fn wallet_pay(node: &Node, params: WalletPayParams) -> Result<Payment> {
+pub(super) async fn wallet_pay(node: &NodeState, params: WalletPayParams) -> Result<Payment> {
     let (from, to) = (parse_address(&params.from)?, parse_address(&params.to)?);
     let sent = node.wallet.pay(from, to, params.amount).await?;
     Ok(Payment {
@@ -119,7 +119,7 @@ pub(super) async fn wallet_pay(node: &Node, params: WalletPayParams) -> Result<P
 }
 
 /// Lists the payment channels.
-pub(super) async fn pay_list(node: &Node) -> Result<Vec<Channel>> {
+pub(super) async fn pay_list(node: &NodeState) -> Result<Vec<Channel>> {
     let untracked = node.wallet.untracked_channels().await?.into_iter().map(untracked_channel_entry);
     let known = node.wallet.channels().await?.into_iter().map(|channel| channel_entry(node, channel));
     Ok(known.chain(untracked).collect())
@@ -143,7 +143,7 @@ fn untracked_channel_entry(channel: pop_wallet::UntrackedChannel) -> Channel {
 }
 
 /// Converts a payment channel to its API type.
-fn channel_entry(node: &Node, channel: pop_wallet::ChannelSummary) -> Channel {
+fn channel_entry(node: &NodeState, channel: pop_wallet::ChannelSummary) -> Channel {
     let exposure = match channel.direction {
         pop_wallet::Direction::Outbound => node.trade.debt_to(&channel.to),
         pop_wallet::Direction::Inbound => node.trade.exposure_to(&channel.channel),
@@ -167,7 +167,7 @@ fn channel_entry(node: &Node, channel: pop_wallet::ChannelSummary) -> Channel {
 }
 
 /// Returns a payment channel of the wallet as its API type.
-async fn find_channel(node: &Node, address: ChainAddress) -> Result<Channel> {
+async fn find_channel(node: &NodeState, address: ChainAddress) -> Result<Channel> {
     let found = node.wallet.channels().await?.into_iter().find(|known| known.channel == address);
     found
         .map(|channel| channel_entry(node, channel))
@@ -175,41 +175,41 @@ async fn find_channel(node: &Node, address: ChainAddress) -> Result<Channel> {
 }
 
 /// Adds an existing on-chain payment channel to the wallet.
-pub(super) async fn pay_track(node: &Node, params: ChannelParams) -> Result<Channel> {
+pub(super) async fn pay_track(node: &NodeState, params: ChannelParams) -> Result<Channel> {
     let address = parse_address(&params.channel)?;
     node.wallet.track(address).await?;
     find_channel(node, address).await
 }
 
 /// Deposits funds for purchases from one provider into a payment channel.
-pub(super) async fn pay_deposit(node: &Node, params: PayDepositParams) -> Result<Channel> {
+pub(super) async fn pay_deposit(node: &NodeState, params: PayDepositParams) -> Result<Channel> {
     let address = node.wallet.deposit(parse_address(&params.payee)?, params.amount).await?;
     find_channel(node, address).await
 }
 
 /// Submits the best vouchers of a payment channel to the chain.
-pub(super) async fn pay_submit(node: &Node, params: PaySubmitParams) -> Result<Channel> {
+pub(super) async fn pay_submit(node: &NodeState, params: PaySubmitParams) -> Result<Channel> {
     let address = parse_address(&params.channel)?;
     node.wallet.submit(address, params.lane).await?;
     find_channel(node, address).await
 }
 
 /// Starts settling a payment channel.
-pub(super) async fn pay_settle(node: &Node, params: ChannelParams) -> Result<Channel> {
+pub(super) async fn pay_settle(node: &NodeState, params: ChannelParams) -> Result<Channel> {
     let address = parse_address(&params.channel)?;
     node.wallet.settle(address).await?;
     find_channel(node, address).await
 }
 
 /// Collects the funds of a settled payment channel.
-pub(super) async fn pay_collect(node: &Node, params: ChannelParams) -> Result<Channel> {
+pub(super) async fn pay_collect(node: &NodeState, params: ChannelParams) -> Result<Channel> {
     let address = parse_address(&params.channel)?;
     node.wallet.collect(address).await?;
     find_channel(node, address).await
 }
 
 /// Returns the total amounts that this node has earned and spent.
-pub(super) async fn pay_earnings(node: &Node) -> Result<Earnings> {
+pub(super) async fn pay_earnings(node: &NodeState) -> Result<Earnings> {
     let (earnings, forwarded, sales) = node.wallet.earnings().await?;
     Ok(Earnings {
         days: to_api_sales(&sales),
@@ -223,7 +223,7 @@ pub(super) async fn pay_earnings(node: &Node) -> Result<Earnings> {
 }
 
 /// Returns the state of the chain that the node uses for payments.
-pub(super) async fn chain_status(node: &Node) -> Result<ChainInfo> {
+pub(super) async fn chain_status(node: &NodeState) -> Result<ChainInfo> {
     let head = node.money.chain.head().await?;
     Ok(ChainInfo {
         chain_id: node.money.chain.id().to_string(),
@@ -233,7 +233,7 @@ pub(super) async fn chain_status(node: &Node) -> Result<ChainInfo> {
 }
 
 /// Advances the epoch of the embedded ledger.
-pub(super) async fn chain_advance(node: &Node, params: ChainAdvanceParams) -> Result<ChainInfo> {
+pub(super) async fn chain_advance(node: &NodeState, params: ChainAdvanceParams) -> Result<ChainInfo> {
     node.money.chain_control.advance(params.epochs).await.map_err(|error| {
         let hint = "only an embedded chain moves on request, and only for the node that runs it";
         ApiError::of(ErrorCode::Refused, &error).with_hint(hint)

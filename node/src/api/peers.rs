@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use pop_api_error::{ApiError, Result};
+use pop_interledger::Interledger;
 use pop_limiter::RemoteEndpoint;
 use pop_net::{Multiaddr, PeerId, PeerSummary, PingError, PingTarget};
 use pop_rpc::{ErrorCode, PeerEntry, PingParams, Pong, Reporter, Transfer, TransfersParams};
 
-use crate::api_error::{ApiError, Result};
-use crate::interledger::Interledger;
-use crate::node::Node;
+use crate::node::NodeState;
 
 /// The timeout of a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
@@ -16,7 +16,7 @@ const PING_TIMEOUT: Duration = Duration::from_secs(10);
 const MIN_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Describes this node, or pings another node if `target` is set.
-pub(super) async fn ping(node: &Node, params: PingParams) -> Result<Pong> {
+pub(super) async fn ping(node: &NodeState, params: PingParams) -> Result<Pong> {
     match params.target {
         None => describe_this_node(node).await,
         Some(target) => Ok(ping_peer(node, &target).await?.1),
@@ -24,14 +24,14 @@ pub(super) async fn ping(node: &Node, params: PingParams) -> Result<Pong> {
 }
 
 /// Connects to another node and pings it, and records that the operator has named it.
-pub(super) async fn connect(node: &Node, target: &str) -> Result<Pong> {
+pub(super) async fn connect(node: &NodeState, target: &str) -> Result<Pong> {
     let (peer, pong) = ping_peer(node, target).await?;
     node.net.name_peer(peer);
     Ok(pong)
 }
 
 /// Returns the IDs and addresses of this node.
-async fn describe_this_node(node: &Node) -> Result<Pong> {
+async fn describe_this_node(node: &NodeState) -> Result<Pong> {
     let addresses = node.net.listeners().await?;
     let peers = node.net.peers().await?;
     let urls = node.gateway.get();
@@ -53,7 +53,7 @@ async fn describe_this_node(node: &Node) -> Result<Pong> {
 }
 
 /// Pings another node, and also returns its ID.
-async fn ping_peer(node: &Node, target: &str) -> Result<(PeerId, Pong)> {
+async fn ping_peer(node: &NodeState, target: &str) -> Result<(PeerId, Pong)> {
     let peer = match parse_target(target)? {
         PingTarget::Peer(peer) => peer,
         PingTarget::Address(address) => node.net.dial(address).await.map_err(PingError::Dial)?,
@@ -76,14 +76,18 @@ fn parse_target(text: &str) -> Result<PingTarget> {
 }
 
 /// Lists the connected peers.
-pub(super) async fn peers(node: &Node) -> Result<Vec<PeerEntry>> {
+pub(super) async fn peers(node: &NodeState) -> Result<Vec<PeerEntry>> {
     let peers = node.net.peers().await?;
     Ok(peers.into_iter().map(|peer| peer_entry(node, peer)).collect())
 }
 
 /// Returns the running transfers with other nodes. If the caller follows the progress and has set an interval, reports
 /// the transfers repeatedly until the call is cancelled.
-pub(super) async fn transfers(node: &Node, params: &TransfersParams, progress: &Reporter) -> Vec<Transfer> {
+pub(super) async fn transfers(
+    node: &NodeState,
+    params: &TransfersParams,
+    progress: &Reporter,
+) -> Vec<Transfer> {
     let Some(interval) = params.interval.filter(|_| !progress.is_mute()) else {
         return node.trade.transfers();
     };
@@ -94,7 +98,7 @@ pub(super) async fn transfers(node: &Node, params: &TransfersParams, progress: &
 }
 
 /// Converts a connected peer to its API type.
-fn peer_entry(node: &Node, peer: PeerSummary) -> PeerEntry {
+fn peer_entry(node: &NodeState, peer: PeerSummary) -> PeerEntry {
     let regions = peer.topics.iter().filter_map(|topic| pop_wire::region_of(topic));
     let (score, why) = node.trade.score(&peer.peer);
     let traffic =

@@ -1,14 +1,14 @@
 //! API method for the copies at other nodes.
 
+use pop_api_error::{ApiError, Result};
 use pop_exchange::replicate::{ReplicaRecord, ReplicaState as State};
 use pop_rpc::{ErrorCode, ReplicaEntry, ReplicaState, ReplicasParams, ReplicatedRoot};
+use pop_trade::RootReplicas;
 
-use crate::api_error::{ApiError, Result};
-use crate::node::Node;
-use crate::trade::RootReplicas;
+use crate::node::NodeState;
 
 /// Lists the copies of one root or of all roots, those with missing copies first.
-pub(super) async fn replicas(node: &Node, params: ReplicasParams) -> Result<Vec<ReplicatedRoot>> {
+pub(super) async fn replicas(node: &NodeState, params: ReplicasParams) -> Result<Vec<ReplicatedRoot>> {
     let found = node.trade.replicas(params.root.map(|root| root.0)).await;
     if let (Some(root), true) = (params.root, found.is_empty()) {
         let message = format!("no copies of {root} are recorded");

@@ -3,27 +3,29 @@
 
 use std::time::SystemTime;
 
+use pop_api_error::{ApiError, Result};
 use pop_backing_store::FetchError as BackingStoreError;
+use pop_backup::backing_store::FetchedFromBackingStore;
 use pop_dag::walk::{ByteRange, ParseByteRangeError};
 use pop_dag::{DagScope, Scope};
+use pop_exchange::offer::OfferStrategy;
 use pop_limiter::TrafficCapReached;
+use pop_retrieval::staged_fetch::Watchers;
+use pop_retrieval::upstream::{FetchedFromGateway, UpstreamFetchError};
+use pop_retrieval::{DEFAULT_PROVIDERS, FetchRequest, Fetched, Purchase};
 use pop_rpc::{ErrorCode, GetParams, GetResult, ProviderShare, Reporter, Source};
+use pop_trade::FetchError;
 use pop_units::{AttoFil, ByteCount};
 use pop_upstream::BaseUrl;
 
 use super::peers::parse_address;
 use super::share;
-use crate::api_error::{ApiError, Result};
-use crate::backing_store::FetchedFromBackingStore;
 use crate::influx::retrieval_point;
-use crate::node::Node;
-use crate::staged_fetch::Watchers;
-use crate::trade::{DEFAULT_PROVIDERS, FetchError, FetchRequest, Fetched, OfferStrategy, Purchase};
-use crate::upstream::{FetchedFromGateway, UpstreamFetchError};
+use crate::node::NodeState;
 
 /// Retrieves content. `what` selects how much of the DAG below the path is retrieved.
 pub(super) async fn retrieve(
-    node: &Node,
+    node: &NodeState,
     params: &GetParams,
     what: DagScope,
     progress: &Reporter,
@@ -37,7 +39,7 @@ pub(super) async fn retrieve(
 
 /// Retrieves content from the providers that the caller names, or else from any provider.
 async fn from_providers(
-    node: &Node,
+    node: &NodeState,
     params: &GetParams,
     what: DagScope,
     progress: &Reporter,
@@ -79,7 +81,7 @@ async fn from_providers(
 /// Retrieves content from other members of the cluster, the backing store and the configured gateways, because they cost
 /// nothing, then from other nodes, and then from the providers that an index names.
 async fn from_any_provider(
-    node: &Node,
+    node: &NodeState,
     params: &GetParams,
     request: FetchRequest,
     progress: &Reporter,
@@ -99,7 +101,7 @@ async fn from_any_provider(
 
 /// Retrieves content from outside of the cluster, if this node belongs to one.
 async fn from_outside(
-    node: &Node,
+    node: &NodeState,
     params: &GetParams,
     request: FetchRequest,
     progress: &Reporter,
@@ -166,7 +168,7 @@ const fn may_others_help(error: &FetchError) -> bool {
 /// # Errors
 /// The error of the nodes that the indexes name, or `None` if they name none.
 async fn from_indexed_providers(
-    node: &Node,
+    node: &NodeState,
     params: &GetParams,
     mut request: FetchRequest,
     progress: &Reporter,
@@ -188,7 +190,7 @@ async fn from_indexed_providers(
 }
 
 /// Converts the parameters of an API call to the request for a retrieval.
-fn build_fetch_request(node: &Node, params: &GetParams, what: DagScope) -> Result<FetchRequest> {
+fn build_fetch_request(node: &NodeState, params: &GetParams, what: DagScope) -> Result<FetchRequest> {
     let max_price = params.max_price.unwrap_or(node.config.max_price);
     let strategy = match params.strategy {
         None | Some(pop_rpc::Strategy::First) => OfferStrategy::First,

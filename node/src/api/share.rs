@@ -1,25 +1,26 @@
 //! Tickets: creating them for local content, and retrieving content from the node that created a ticket.
 
 use multiaddr::Protocol;
+use pop_api_error::{ApiError, Result};
+use pop_content::commit::private_error;
+use pop_content::get as getting;
 use pop_dag::{Cid, DagScope, Scope};
 use pop_net::{DialError, Multiaddr, PeerId, dialable_addresses};
+use pop_retrieval::{FetchRequest, Fetched, PrivateRetrieval};
 use pop_rpc::{
     CidPath, ErrorCode, Reporter, ShareParams, SharePrivateParams, ShareResult, Ticket, TicketAccess,
 };
 use pop_store::Store;
+use pop_trade::FetchError;
 use pop_units::ByteCount;
 use pop_wire::AccessKey;
 
 use super::content::run_on_store;
 use super::peers::parse_peer;
-use crate::api_error::{ApiError, Result};
-use crate::content::commit::private_error;
-use crate::content::get as getting;
-use crate::node::Node;
-use crate::trade::{FetchError, FetchRequest, Fetched, PrivateRetrieval};
+use crate::node::NodeState;
 
 /// Creates a ticket, with which others can retrieve public content. All of the content must be stored on this node.
-pub(super) async fn share(node: &Node, params: ShareParams) -> Result<ShareResult> {
+pub(super) async fn share(node: &NodeState, params: ShareParams) -> Result<ShareResult> {
     let (target, private) = (params.cid, node.private.clone());
     let wanted = target.clone();
     let size = run_on_store(node, move |store| {
@@ -33,7 +34,7 @@ pub(super) async fn share(node: &Node, params: ShareParams) -> Result<ShareResul
 }
 
 /// Makes private content public, and creates a ticket for it.
-pub(super) async fn share_public(node: &Node, params: ShareParams) -> Result<ShareResult> {
+pub(super) async fn share_public(node: &NodeState, params: ShareParams) -> Result<ShareResult> {
     let (root, private) = (params.cid.cid, node.private.clone());
     run_on_store(node, move |store| match private.contains(&root)? {
         true => private.make_public(&root, store),
@@ -44,7 +45,7 @@ pub(super) async fn share_public(node: &Node, params: ShareParams) -> Result<Sha
 }
 
 /// Makes content private, and creates a ticket for the named peers, or for all who have the ticket.
-pub(super) async fn share_private(node: &Node, params: SharePrivateParams) -> Result<ShareResult> {
+pub(super) async fn share_private(node: &NodeState, params: SharePrivateParams) -> Result<ShareResult> {
     let peers = params.to.iter().map(|text| parse_peer(text)).collect::<Result<Vec<_>>>()?;
     let (target, private) = (params.cid, node.private.clone());
     let wanted = target.clone();
@@ -111,7 +112,7 @@ fn check_not_public(public: &Store, private: &Store, root: &Cid) -> Result<()> {
 
 /// Creates a ticket with the addresses of this node.
 async fn create_ticket(
-    node: &Node,
+    node: &NodeState,
     target: CidPath,
     size: ByteCount,
     access: TicketAccess,
@@ -129,7 +130,7 @@ async fn create_ticket(
 }
 
 /// Returns the private store and the access key for the content of a ticket, or `None` if the content is public.
-pub(super) async fn private_access(node: &Node, ticket: &Ticket) -> Result<Option<PrivateRetrieval>> {
+pub(super) async fn private_access(node: &NodeState, ticket: &Ticket) -> Result<Option<PrivateRetrieval>> {
     let key = match ticket.access() {
         TicketAccess::Public => return Ok(None),
         TicketAccess::NamedPeers => None,
@@ -142,7 +143,7 @@ pub(super) async fn private_access(node: &Node, ticket: &Ticket) -> Result<Optio
 
 /// Retrieves content from the node that created the ticket, or from other nodes if that fails and the content is public.
 pub(super) async fn fetch(
-    node: &Node,
+    node: &NodeState,
     ticket: &Ticket,
     request: FetchRequest,
     progress: &Reporter,

@@ -1,19 +1,19 @@
 //! The errors that prevent or end the operation of the daemon, with hints for the operator.
 
 use multiaddr::Protocol;
+use pop_config::ConfigCheckError;
+use pop_config::identity_seed::IdentitySeedError;
+use pop_config::repo::RepoError;
 use pop_gateway::ServeError as GatewayError;
+use pop_interledger::{InterledgerError, LinkServeError};
+use pop_money::PaymentSetupError;
 use pop_net::{Multiaddr, StartError};
 use pop_postgres::OpenError as PostgresError;
 use pop_rpc::ErrorCode;
+use pop_rpc_server::RpcServeError;
 use pop_store::OpenError;
 
-use crate::config::ConfigCheckError;
 use crate::connector::ConnectorError;
-use crate::identity_seed::IdentitySeedError;
-use crate::interledger::{InterledgerError, LinkServeError};
-use crate::money::PaymentSetupError;
-use crate::repo::RepoError;
-use crate::rpc_server::RpcServeError;
 
 /// An error that prevented the daemon from starting, or that stopped it.
 #[derive(Debug, thiserror::Error)]

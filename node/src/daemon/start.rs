@@ -5,32 +5,35 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use pop_config::identity_seed::{DerivedKeys, member_ids};
+use pop_config::repo::{Repo, RepoError, RepoLock, SystemGroup};
+use pop_config::{Config, EncryptionChoice, SwitchChoice};
+use pop_content::private::PrivateContent;
+use pop_interledger as interledger;
+use pop_interledger::Interledger;
 use pop_keys::SecretKey;
+use pop_money as money;
+use pop_money::price::CurrentPrice;
+use pop_money::wallet::WalletHandle;
+use pop_money::{Endpoint, Money, PaymentSetupError};
 use pop_net::{Keypair, Limits, NetConfig, NetEvent, NetHandle, PeerId};
+use pop_rpc_server as rpc_server;
+use pop_rpc_server::{BrowserListenOptions, RpcListen, RpcServer};
 use pop_store::{Options, Store};
+use pop_task::{Pool, unix_seconds};
+use pop_trade as trade;
+use pop_trade::Trade;
 use pop_units::ByteCount;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::{CHAIN_FOUND, DaemonError, check, listen};
-use crate::config::{Config, EncryptionChoice, SwitchChoice};
-use crate::content::unix_seconds;
 use crate::dns_discovery;
-use crate::identity_seed::{DerivedKeys, member_ids};
-use crate::interledger::{self, Interledger};
-use crate::money::{self, Endpoint, Money, PaymentSetupError};
-use crate::node::Node;
-use crate::pool::Pool;
-use crate::price::CurrentPrice;
-use crate::private::PrivateContent;
+use crate::node::NodeState;
 use crate::publish;
-use crate::repo::{Repo, RepoError, RepoLock, SystemGroup};
 use crate::resources;
-use crate::rpc_server::{self, BrowserListenOptions, RpcListen, RpcServer};
-use crate::trade::{self, Trade};
 use crate::traffic::Traffic;
-use crate::wallet::WalletHandle;
 use crate::web::{self, Gateway, MemberServices};
 
 /// The interval at which files left behind by killed commands are removed.
@@ -44,7 +47,7 @@ pub(super) fn open_repo(path: &Path, config: &mut Config) -> Result<(Repo, RepoL
     let lock = repo.lock()?;
     repo.remove_api_files();
     config.listen = listen::usable_addresses(&config.listen, config.is_set("listen"), listen::check_unused)?;
-    crate::content::output::remove_interrupted_outputs(&repo.tmp());
+    pop_content::output::remove_interrupted_outputs(&repo.tmp());
     repo.clear_tmp();
     Ok((repo, lock))
 }
@@ -61,7 +64,7 @@ pub(super) struct Servers {
 
 /// Starts the configured servers. The control API starts last, so that the others are already running for its clients.
 pub(super) async fn start_servers(
-    node: &Node,
+    node: &NodeState,
     repo: &Repo,
     (calls, workers): (&CancellationToken, &CancellationToken),
     tasks: &mut JoinSet<&'static str>,
@@ -121,7 +124,7 @@ pub(super) fn segment_size(capacity: ByteCount) -> ByteCount {
 /// Starts the tasks that publish the pinned roots to HTTP indexes, and upload them to the backing store, if these are
 /// configured.
 pub(super) fn start_publishers(
-    node: &Node,
+    node: &NodeState,
     key: Keypair,
     stop: &CancellationToken,
     tasks: &mut JoinSet<&'static str>,
@@ -174,9 +177,9 @@ pub(super) async fn open_stores(
     };
     let opened = tokio::task::spawn_blocking(move || {
         let store = Store::open(&path, options.clone())?;
-        crate::content::commit::clean_up_interrupted_commit(&store)
+        pop_content::commit::clean_up_interrupted_commit(&store)
             .map_err(|error| DaemonError::Tx(error.into()))?;
-        crate::content::discard_interrupted_stagings(&store);
+        pop_content::discard_interrupted_stagings(&store);
         Ok::<_, DaemonError>((store, PrivateContent::open(path.join("private"), options)?))
     });
     let (store, private) = opened.await.map_err(|_| DaemonError::TaskEnded("store"))??;

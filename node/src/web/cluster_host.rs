@@ -5,18 +5,18 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pop_gateway::{GatewayMetrics, Retrieval, RetrievalError, RetrievalRequest};
+use pop_trade::ClusterHost;
+use pop_trade::fetch_policy::FetchPolicy;
+use pop_trade::retrieval::RetrievalManager;
 use pop_units::{AttoFil, PricePerByte};
 use pop_wire::cluster::{MemberStats, RetrievalTerms};
 
 use super::Gateway;
-use super::fetch_policy::FetchPolicy;
-use super::retrieval::RetrievalManager;
-use crate::node::Node;
-use crate::trade::ClusterHost;
+use crate::node::NodeState;
 
 /// The part of the node that serves other members of the cluster.
 pub(crate) struct MemberServices {
-    node: Node,
+    node: NodeState,
     /// Separate from the retrievals of the gateway, which may wait for other members.
     retrievals: Arc<RetrievalManager>,
     gateway: Option<GatewayMetrics>,
@@ -24,7 +24,7 @@ pub(crate) struct MemberServices {
 
 impl MemberServices {
     /// Starts to serve other members, if the node belongs to a cluster. Ends when the returned value is dropped.
-    pub(crate) fn start(node: &Node, gateway: Option<&Gateway>) -> Option<Arc<Self>> {
+    pub(crate) fn start(node: &NodeState, gateway: Option<&Gateway>) -> Option<Arc<Self>> {
         let cluster = node.trade.cluster()?;
         let (trade, store, pool) = (node.trade.clone(), node.store.clone(), node.pool.clone());
         let policy = FetchPolicy::from_config(&node.config);

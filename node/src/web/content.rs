@@ -5,27 +5,27 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use pop_config::SellChoice;
 use pop_dag::Cid;
 use pop_gateway::{
     Content, ContentGuard, ContentOffer, PriceUnknown, Retrieval, RetrievalError, RetrievalRequest,
     SharedBlocks, UpgradedStream, Upload, UploadError, UploadOptions,
 };
+use pop_task::unix_seconds;
+use pop_trade::daily_usage::DailyUsage;
+use pop_trade::fetch_policy::FetchPolicy;
+use pop_trade::retrieval::RetrievalManager;
 use pop_units::ByteCount;
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
-use super::fetch_policy::FetchPolicy;
 use super::response_guards::ResponseGuards;
-use super::retrieval::RetrievalManager;
 use super::uploads::UploadService;
 use super::usage::UsageCounter;
-use crate::config::SellChoice;
-use crate::content::unix_seconds;
-use crate::daily_usage::DailyUsage;
-use crate::node::Node;
+use crate::node::NodeState;
 
 /// The content that the node serves through its gateway: stored blocks, retrievals, prices and uploads.
 pub(super) struct NodeContent {
-    node: Node,
+    node: NodeState,
     /// The multiaddrs of this node, which offers list as provider addresses.
     addresses: Vec<String>,
     guards: ResponseGuards,
@@ -35,7 +35,7 @@ pub(super) struct NodeContent {
 }
 
 impl NodeContent {
-    pub(super) fn new(node: Node, addresses: Vec<String>) -> Self {
+    pub(super) fn new(node: NodeState, addresses: Vec<String>) -> Self {
         let (trade, store, pool) = (node.trade.clone(), node.store.clone(), node.pool.clone());
         let guards = ResponseGuards::new(store.clone());
         let policy = FetchPolicy::from_config(&node.config);
@@ -54,7 +54,7 @@ impl NodeContent {
     }
 
     /// Returns the node whose content the gateway serves.
-    pub(super) fn node(&self) -> &Node {
+    pub(super) fn node(&self) -> &NodeState {
         &self.node
     }
 

@@ -4,11 +4,10 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 use multiaddr::{Multiaddr, Protocol};
+use pop_config::ServeChoice;
 use pop_dag::Cid;
 use pop_gateway::GatewaySettings;
 use pop_gateway::settings::{CertificateSource, ServedFormats};
-
-use crate::config::ServeChoice;
 
 /// Subdomains of this name also resolve to this machine (RFC 6761, section 6.3).
 const LOCALHOST: &str = "localhost";
@@ -152,7 +151,7 @@ pub(super) fn local_ip() -> Option<IpAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Config;
+    use pop_config::Config;
 
     const ROOT: &str = "bafybeigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi";
     const V0: &str = "QmbWqxBEKC3P8tqsKc98xmWNzrzDtRLMiMPL8wBuTGsMnR";

@@ -12,11 +12,11 @@ use pop_gateway::admin::{NodeStatus, Sample};
 use pop_limiter::TrafficCounts;
 use pop_rpc::BackingStoreStatus;
 use pop_store::StoreStats;
+use pop_trade::retrieval::RetrievalManager;
 use pop_units::{AttoFil, ByteCount, ByteRate, ChainEpoch};
 use tokio_util::sync::CancellationToken;
 
-use super::retrieval::RetrievalManager;
-use crate::node::Node;
+use crate::node::NodeState;
 use crate::resources;
 use crate::traffic::Traffic;
 
@@ -29,7 +29,7 @@ const MAX_HANG: Duration = Duration::from_secs(300);
 
 /// A collector of the node's metrics, which answers requests to the admin listener from memory.
 pub(crate) struct NodeMonitor {
-    node: Node,
+    node: NodeState,
     retrievals: Option<Arc<RetrievalManager>>,
     /// Cancelled when the shutdown begins.
     stopping: CancellationToken,
@@ -61,7 +61,7 @@ impl ChainProgress {
 
 impl NodeMonitor {
     pub(super) fn new(
-        node: Node,
+        node: NodeState,
         retrievals: Option<Arc<RetrievalManager>>,
         stopping: CancellationToken,
         now: Instant,

@@ -2,13 +2,12 @@
 
 use std::path::Path;
 
+use pop_config::{AccessLogFormat, Config, FetchChoice, Network, ServeChoice};
 use pop_gateway::GatewaySettings;
 use pop_gateway::settings::{
     AccessLogSettings, CertificateSource, Limits, ListSettings, LogLineFormat, ServedFormats, TlsSettings,
     UploadSettings,
 };
-
-use crate::config::{AccessLogFormat, Config, FetchChoice, Network, ServeChoice};
 
 /// The HTTPS address if none is configured: port 443 on all IPv4 interfaces.
 const DEFAULT_HTTPS: ([u8; 4], u16) = ([0, 0, 0, 0], 443);

@@ -8,11 +8,17 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use pop_content::commit::ref_size;
+use pop_content::staging_writer::StagingError;
+use pop_content::upload;
+use pop_content::upload::{StoredUpload, UploadFailure, UploadMessage, UploadReceiver};
 use pop_dag::unixfs::NamedRoot;
 use pop_dag::{Buf, Cid};
 use pop_gateway::{CompletedUpload, DirectoryCodec, Upload, UploadError, UploadOptions, UploadedEntry};
 use pop_rpc::Reporter;
 use pop_store::Store;
+use pop_task::{Cancel, CancelGuard};
+use pop_trade::{DispatchError, DispatchOptions};
 use pop_units::{ByteCount, ReplicationFactor};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -20,12 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
-use crate::content::commit::ref_size;
-use crate::content::staging_writer::StagingError;
-use crate::content::upload::{self, StoredUpload, UploadFailure, UploadMessage, UploadReceiver};
-use crate::node::Node;
-use crate::pool::{Cancel, CancelGuard};
-use crate::trade::{DispatchError, DispatchOptions};
+use crate::node::NodeState;
 
 /// Maximum number of concurrent uploads. Each uses a few threads. They share the memory for batches of blocks.
 const MAX_UPLOADS: usize = 16;
@@ -59,7 +60,7 @@ struct UploadState {
 }
 
 impl UploadService {
-    pub(super) fn new(node: &Node) -> Self {
+    pub(super) fn new(node: &NodeState) -> Self {
         let trade = node.trade.clone();
         let dispatch = move |root, size, options| {
             let trade = trade.clone();
@@ -195,8 +196,8 @@ fn completed_upload(stored: StoredUpload, replication: u8) -> CompletedUpload {
 fn upload_error(lost: UploadFailure) -> UploadError {
     use pop_dag::unixfs::ImportError;
 
-    use crate::content::open_tx::EntryError;
-    use crate::content::upload::NameError;
+    use pop_content::open_tx::EntryError;
+    use pop_content::upload::NameError;
 
     let why = lost.to_string();
     let (store, what) = match lost {

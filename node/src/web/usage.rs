@@ -12,11 +12,9 @@ use std::time::{Duration, Instant};
 use pop_dag::Cid;
 use pop_limiter::client_network;
 use pop_store::{CompletedTransfer, Store};
+use pop_task::{Pool, unix_seconds};
 use pop_units::{AttoFil, ByteCount};
 use tokio_util::sync::CancellationToken;
-
-use crate::content::unix_seconds;
-use crate::pool::Pool;
 
 /// Maximum number of root and client pairs in one flush. Bytes for further pairs are not counted.
 const MAX_PENDING: usize = 4096;

@@ -2,6 +2,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pop_config::Config;
 use pop_dag::unixfs::{ChunkingOptions, add_file};
 use pop_gateway::{
     Content, GatewayServer, Retrieval, RetrievalError, RetrievalRequest, SharedBlocks, Upload, UploadError,
@@ -14,8 +15,6 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::config::Config;
-use crate::trade::tests::within;
 
 const MIB: usize = 1 << 20;
 
@@ -177,4 +176,8 @@ fn responses_share_guards_which_cover_at_most_half_of_the_store() {
     drop(twice);
     let guarded = guards.0.lock();
     assert!(guarded.roots.is_empty() && guarded.size.is_zero());
+}
+
+async fn within<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(std::time::Duration::from_secs(180), work).await.expect("deadline exceeded")
 }

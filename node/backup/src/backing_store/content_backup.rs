@@ -1,0 +1,126 @@
+//! `pop backup --content`: copies the pinned roots once, in the format of the backing store, and the private roots
+//! encrypted.
+//!
+//! Only the readable copies of roots that have become private are removed. So the copy can also be the backing store of
+//! this node or of others.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use pop_api_error::Result;
+use pop_backing_store::{BackingStore, BackingStoreUrl, Listing, PrivateCopy};
+use pop_content::private::PrivateContent;
+use pop_dag::Cid;
+use pop_limiter::Shaper;
+use pop_net::PeerId;
+use pop_rpc::{ContentBackup, Reporter};
+use pop_store::{RefMeta, Store};
+use pop_task::Pool;
+
+use super::records;
+use super::sync::StoredBlocks;
+use super::sync_plan::to_v1;
+
+/// The parts of a node from which a backup of its content is made.
+pub struct BackupSource<'a> {
+    /// The ID of the node, which is its name in the backup.
+    pub peer_id: PeerId,
+    /// The public content.
+    pub store: &'a Store,
+    /// The private content.
+    pub private: &'a PrivateContent,
+    /// The thread pool for blocking work.
+    pub pool: &'a Pool,
+    /// The limits on traffic.
+    pub shaper: &'a Shaper,
+}
+
+/// Copies the pinned and the private roots to a bucket or folder. If the future is dropped, the next call continues.
+///
+/// # Errors
+/// The URL is invalid, the bucket or folder cannot be written, or the store cannot be read.
+pub async fn create(node: &BackupSource<'_>, url: &str, progress: &Reporter) -> Result<ContentBackup> {
+    let url: BackingStoreUrl = url.parse()?;
+    let (shaper, state) = (node.shaper.clone(), node.store.state());
+    let backup = node.pool.run(move || records::connect(&url, &shaper, &state)).await??;
+    let copied = copy(node, &backup, progress).await;
+    backup.close().await;
+    copied
+}
+
+/// Copies the roots that the backup does not have yet, or not completely.
+async fn copy(node: &BackupSource<'_>, backup: &BackingStore, progress: &Reporter) -> Result<ContentBackup> {
+    let listing = backup.list().await?;
+    let store = node.store.clone();
+    let refs = node.pool.run(move || store.ref_metas()).await??;
+    let pinned: Vec<RefMeta> = refs.into_iter().filter(|found| found.pinned).collect();
+    let (complete, incomplete): (Vec<_>, Vec<_>) = pinned.into_iter().partition(|found| found.complete);
+    let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+    let total = complete.iter().map(|found| found.size.get()).fold(0, u64::saturating_add);
+    let (name, mut done) = (node.peer_id.to_string(), 0_u64);
+    let is_listed = |root: &Cid| listing.0.get(root).is_some_and(|listed| listed.is_complete);
+    let listed: BTreeSet<Cid> = complete.iter().map(|found| found.root).filter(is_listed).collect();
+    let damaged = backup.damaged_roots(&listed).await?;
+    for found in &complete {
+        if damaged.contains(&found.root) {
+            progress.note("upload", format!("the backup has lost data of {}; copying it again", found.root));
+        }
+        progress.report("upload", done, Some(total));
+        let listed =
+            listing.0.get(&found.root).filter(|listed| listed.is_complete && !damaged.contains(&found.root));
+        match listed.map(|listed| listed.pinned_by.contains(&name)) {
+            Some(true) => {}
+            Some(false) => backup.pin(found.root, &name).await?,
+            None => {
+                let source = Arc::new(StoredBlocks(node.store.clone()));
+                backup.upload(found.root, &name, source).await?;
+            }
+        }
+        done = done.saturating_add(found.size.get());
+    }
+    copy_private(node, backup, &listing, progress).await?;
+    if backup.check_format().await? || !listing.0.is_empty() {
+        let (state, backup) = (node.store.state(), backup.clone());
+        node.pool.run(move || records::add_folder(&state, &backup)).await??;
+    }
+    Ok(ContentBackup {
+        url: backup.url().to_string(),
+        roots: number(complete.len()),
+        incomplete: number(incomplete.len()),
+    })
+}
+
+/// Writes an encrypted copy of each complete private root, and then removes the readable one of an earlier backup.
+async fn copy_private(
+    node: &BackupSource<'_>,
+    backup: &BackingStore,
+    listing: &Listing,
+    progress: &Reporter,
+) -> Result<()> {
+    let private = node.private.clone();
+    let Some((store, secret)) = node.pool.run(move || private.backup_secret()).await?? else { return Ok(()) };
+    let source = Arc::new(StoredBlocks(store.clone()));
+    let mut roots = node.pool.run(move || store.ref_metas()).await??;
+    roots.retain(|found| found.complete);
+    let (total, mut done) = (roots.iter().map(|found| found.size.get()).fold(0, u64::saturating_add), 0_u64);
+    for found in &roots {
+        progress.report("upload", done, Some(total));
+        backup.upload_private(&PrivateCopy::new(found.root, &secret), source.clone()).await?;
+        done = done.saturating_add(found.size.get());
+    }
+    let (roots, name): (BTreeSet<Cid>, _) =
+        (roots.iter().map(|found| to_v1(&found.root)).collect(), node.peer_id.to_string());
+    for root in listing.0.keys().copied().filter(|root| roots.contains(&to_v1(root))) {
+        let public = node.store.clone();
+        // The owner can import a public copy of a private root.
+        let is_public =
+            node.pool.run(move || public.ref_meta(&root)).await??.is_some_and(|found| found.pinned);
+        if !is_public && !backup.withdraw(root, &name).await? {
+            progress.note(
+                "upload",
+                format!("another node keeps a readable copy of the private root {root} there"),
+            );
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,211 @@
+//! The creation of a repo from a backup.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use pop_api_error::{ApiError, Result};
+use pop_backing_store::{BackingStore, BackingStoreUrl, Error, PrivateCopy};
+use pop_config::repo::Repo;
+use pop_content::archive::ref_entries;
+use pop_content::discard_staging;
+use pop_content::private::PrivateContent;
+use pop_dag::Cid;
+use pop_limiter::Shaper;
+use pop_rpc::ErrorCode;
+use pop_store::{Batch, KeyValueError, KeyValueStore, Options, Ref, Staging, Store};
+use pop_task::unix_seconds;
+use pop_units::ByteCount;
+use serde::Serialize;
+
+use super::files::set_setting;
+use super::{Backup, BackupContent, RestoreError, RestoredRepo, Tables};
+
+/// The number of rows that are written at once.
+const BATCH: usize = 1000;
+/// How long the search for missing public roots may take. The node does not depend on its result.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The result of [`Backup::restore`].
+#[derive(Clone, Debug, Serialize)]
+#[non_exhaustive]
+pub struct Restoration {
+    /// The repo, with its keys and pinned roots.
+    #[serde(flatten)]
+    pub repo: RestoredRepo,
+    /// The private roots whose content was restored.
+    pub private: Vec<String>,
+    /// The private roots whose content was not restored.
+    pub private_missing: Vec<String>,
+    /// What the new repo lacks, and what differs from the old one.
+    pub notes: Vec<String>,
+}
+
+impl From<ApiError> for RestoreError {
+    fn from(error: ApiError) -> Self {
+        Self::Content(error.into())
+    }
+}
+
+impl Backup {
+    /// Creates the repo of a node at `path`. `content` is the bucket or folder of `pop backup --content`: the private
+    /// roots are read from there now, and it becomes the backing store, from which the node gets its pinned roots.
+    ///
+    /// Blocks the thread while it writes, so the caller should have no other work. If the future is dropped, the repo
+    /// contains no node yet, and the next call continues.
+    ///
+    /// # Errors
+    /// The repo already contains a node, a file cannot be written, or `content` has a newer format or is needed for
+    /// private roots and cannot be read. Incomplete files are removed.
+    pub fn restore<'a>(
+        &'a self,
+        path: &'a Path,
+        content: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Restoration, RestoreError>> {
+        self.0.restore(path, content).boxed()
+    }
+}
+
+impl BackupContent {
+    async fn restore(&self, path: &Path, content: Option<&str>) -> Result<Restoration, RestoreError> {
+        let state = path.join("state");
+        if path.join("identity.key").exists() || state.exists() {
+            return Err(RestoreError::Exists(path.to_owned()));
+        }
+        let repo =
+            RestoredRepo { repo: path.to_owned(), keys: self.count_keys(), pinned: self.pinned.clone() };
+        let notes = self.left_out.iter().map(|what| format!("not in the backup: {what}")).collect();
+        let mut result = Restoration { repo, private: Vec::new(), private_missing: Vec::new(), notes };
+        let source = match content {
+            Some(url) => self.open_content(url, &mut result.notes).await?,
+            None => None,
+        };
+        let repo = Repo::open(path)?;
+        let _lock = repo.lock()?;
+        // First, because it takes long, and can be repeated while the repo has no state.
+        self.restore_private(path, source.as_ref(), &mut result).await?;
+        let mut write = || {
+            write_tables(&KeyValueStore::open(&state)?, &self.tables)?;
+            repo.restrict_state();
+            result.notes.extend(self.write_files(path)?);
+            content.map_or(Ok(()), |url| set_setting(path, "backing_store", url))
+        };
+        write().inspect_err(|_| {
+            // Errors are ignored, because the caller needs to know the first one.
+            let _ = fs::remove_dir_all(&state);
+            self.files.keys().for_each(|name| _ = fs::remove_file(path.join(name)));
+        })?;
+        Ok(result)
+    }
+
+    /// Opens the place of the content, and notes which pinned roots it lacks. Returns `None` if it cannot be read, and
+    /// the node can try that later.
+    async fn open_content(&self, url: &str, notes: &mut Vec<String>) -> Result<Option<BackingStore>> {
+        let url: BackingStoreUrl = url.parse()?;
+        let pinned: BTreeSet<Cid> = self.pinned.iter().filter_map(|root| root.parse().ok()).collect();
+        let open = async {
+            let source = BackingStore::new(&url, &Shaper::default())?;
+            let late = || Error::TimedOut { url: url.clone(), limit: CHECK_TIMEOUT };
+            tokio::time::timeout(CHECK_TIMEOUT, source.check_format()).await.map_err(|_| late())??;
+            Ok(source)
+        };
+        let source = match open.await {
+            Ok(source) => source,
+            Err(error @ Error::NewerFormat { .. }) => return Err(error.into()),
+            Err(error) if !self.private.is_empty() => return Err(error.into()),
+            Err(error) => {
+                notes.push(format!("the content was not checked: {error}"));
+                return Ok(None);
+            }
+        };
+        if !self.private.is_empty() && !source.check_format().await? {
+            let message = format!("{url} has no content of a backup");
+            return Err(ApiError::new(ErrorCode::NotFound, message).with_hint(
+                "mount it, or leave out --content to restore the node without its private roots",
+            ));
+        }
+        match tokio::time::timeout(CHECK_TIMEOUT, source.damaged_roots(&pinned)).await {
+            Ok(Ok(damaged)) => {
+                notes.extend(
+                    damaged
+                        .iter()
+                        .map(|root| format!("the pinned root {root} is missing or damaged in {url}")),
+                );
+            }
+            Ok(Err(error)) => notes.push(format!("the content was not checked: {error}")),
+            Err(_) => notes.push(format!("the content was not checked: {url} is too large or too slow")),
+        }
+        Ok(Some(source))
+    }
+
+    /// Creates the private store, with the roots that `source` has. The grants of the others are kept, so that their
+    /// tickets work when they are shared again.
+    async fn restore_private(
+        &self,
+        repo: &Path,
+        source: Option<&BackingStore>,
+        result: &mut Restoration,
+    ) -> Result<()> {
+        if self.private_tables.is_empty() {
+            return Ok(());
+        }
+        let options = Options { capacity: ByteCount::new(u64::MAX), ..Options::default() };
+        let private = PrivateContent::open(repo.join("private"), options)?;
+        let store = private.create_store()?;
+        write_tables(&store.state(), &self.private_tables)?;
+        let secret = private.backup_secret()?.map(|(_, secret)| secret);
+        for (root, pinned) in self.private.iter().copied() {
+            let is_restored = match source.zip(secret) {
+                _ if store.ref_meta(&root)?.is_some() => true,
+                Some((source, secret)) => {
+                    let found = Ref { complete: true, pinned, last_used: unix_seconds(), ..Ref::new(root) };
+                    restore_root(source, &PrivateCopy::new(root, &secret), &store, found).await?
+                }
+                None => false,
+            };
+            if is_restored { &mut result.private } else { &mut result.private_missing }
+                .push(root.to_string());
+        }
+        Ok(store.close()?)
+    }
+}
+
+/// Commits a private root from its encrypted copy. Returns false if that is missing or damaged.
+async fn restore_root(source: &BackingStore, copy: &PrivateCopy, store: &Store, found: Ref) -> Result<bool> {
+    let staging = store.stage("restore")?;
+    stage_copy(source, copy, &staging).await?;
+    match staging.clone().commit(Ref { keys: ref_entries(&found.root, &staging), ..found }) {
+        Ok(()) => Ok(true),
+        Err(pop_store::Error::Incomplete { .. }) => {
+            discard_staging(staging);
+            Ok(false)
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Stages the blocks of an encrypted copy, up to its end or its first damaged CAR.
+async fn stage_copy(source: &BackingStore, copy: &PrivateCopy, staging: &Staging) -> Result<()> {
+    for number in 0..u32::MAX {
+        match source.read_private(copy, number).await {
+            Ok(Some(blocks)) => blocks.iter().try_for_each(|block| staging.put(block))?,
+            Ok(None) | Err(Error::Damaged { .. }) => break,
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+/// Writes the tables of a backup to a state.
+fn write_tables(state: &KeyValueStore, tables: &Tables) -> Result<(), KeyValueError> {
+    for (table, rows) in tables {
+        for rows in rows.chunks(BATCH) {
+            state
+                .apply(rows.iter().fold(Batch::new(), |batch, (key, value)| batch.put(table, key, value)))?;
+        }
+    }
+    Ok(())
+}

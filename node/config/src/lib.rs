@@ -1,0 +1,377 @@
+//! The configuration: one table of settings with their names, types, defaults and descriptions.
+//!
+//! Later sources override earlier ones: defaults, `config.toml`, `POP_*` environment variables, flags. Every value is
+//! a string with its unit (`10GiB`, `30s`, `0.01 FIL/GiB`) and has a single parser, so that an invalid value causes
+//! the same message in every source. Unknown keys in the file are errors, so that a misspelt price does not silently
+//! become the default.
+//!
+//! `POP_*` variables that match no setting are ignored, because some have other uses (`POP_REPO`,
+//! `POP_WALLET_PASSPHRASE`). One that differs from a setting in a single letter causes a warning.
+
+mod check;
+mod document;
+mod file;
+pub mod identity_seed;
+mod layer;
+mod network;
+pub mod repo;
+mod setting;
+mod units;
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::num::{NonZeroU16, NonZeroUsize};
+use std::path::{Path, PathBuf};
+
+use multiaddr::Multiaddr;
+use pop_backing_store::BackingStoreUrl;
+use pop_connector::PartsPerMillion;
+use pop_evict::PolicyKind;
+use pop_exchange::route::Region;
+use pop_limiter::HourRange;
+use pop_net::PeerRule;
+use pop_units::{AttoFil, ByteCount, ByteRate, ConfiguredPrice, ExchangeRate, HumanDuration, PricePerByte};
+use pop_upstream::BaseUrl;
+
+pub use check::ConfigCheckError;
+pub use file::{WriteError, add_in_file, remove_in_file, set_in_file, write_template};
+pub use layer::{ConfigEntry, ConfigError, Origin};
+pub use network::Network;
+pub use setting::{
+    AccessLogFormat, ChainChoice, EncryptionChoice, FetchChoice, LogFormat, LogLevel, Percent, SellChoice,
+    ServeChoice, SwitchChoice,
+};
+
+use layer::Layers;
+use setting::Setting;
+
+/// Declares the settings in one place. Generates the struct, the list of keys, the defaults and the commented file.
+macro_rules! settings {
+    ($( $(#[doc = $doc:literal])+ $name:ident: $type:ty = $default:literal; )*) => {
+        /// The configuration of a node: a parsed value for each setting.
+        #[derive(Clone, Debug, PartialEq)]
+        pub struct Config {
+            $( $(#[doc = $doc])+ pub $name: $type, )*
+            origins: BTreeMap<&'static str, Origin>,
+            /// The warnings about values that may be read differently than they were meant.
+            warnings: Vec<String>,
+        }
+
+        /// The description of a setting: its key, default, and parser.
+        #[derive(Clone, Copy, Debug)]
+        pub struct SettingInfo {
+            /// The key in the file. The flag has dashes instead of underscores; the variable is `POP_` and the key in
+            /// upper case.
+            pub key: &'static str,
+            /// The description.
+            pub doc: &'static str,
+            /// The default value as a string.
+            pub default: &'static str,
+            check: fn(&str) -> Result<(), String>,
+            unit_warning: fn(&str) -> Option<String>,
+            is_list: bool,
+        }
+
+        /// All settings, in the order in which they appear in the file.
+        pub const SETTINGS: &[SettingInfo] = &[$( SettingInfo {
+            key: stringify!($name),
+            doc: concat!($($doc, "\n"),+),
+            default: $default,
+            check: |text| <$type as Setting>::parse(text).map(drop),
+            unit_warning: <$type as Setting>::unit_warning,
+            is_list: <$type as Setting>::IS_LIST,
+        }, )*];
+
+        impl Config {
+            /// Parses the values of all settings.
+            fn from_layers(layers: &Layers) -> Result<Self, ConfigError> {
+                Ok(Self {
+                    $( $name: layers.parse(stringify!($name))?, )*
+                    origins: layers.origins(),
+                    warnings: layers.warnings(),
+                })
+            }
+
+            /// Returns the value of every setting as a string, with its source.
+            pub fn entries(&self) -> Vec<ConfigEntry> {
+                vec![$( ConfigEntry {
+                    key: stringify!($name),
+                    value: self.$name.to_text(),
+                    is_list: <$type as Setting>::IS_LIST,
+                    origin: self.origins.get(stringify!($name)).copied().unwrap_or(Origin::Default),
+                }, )*]
+            }
+        }
+    };
+}
+
+settings! {
+    /// Multiaddrs to listen on.
+    listen: Vec<Multiaddr> = "/ip4/0.0.0.0/tcp/41504 /ip4/0.0.0.0/udp/41504/quic-v1 /ip4/0.0.0.0/tcp/41505/ws \
+        /ip6/::/tcp/41504 /ip6/::/udp/41504/quic-v1 /ip6/::/tcp/41505/ws";
+    /// Public multiaddrs to announce to other nodes, if they differ from the listening ones.
+    announce: Vec<Multiaddr> = "";
+    /// Nodes to connect to at start: multiaddrs that end in /p2p/PEER, or /dns/NAME/tcp/PORT for all nodes behind a DNS
+    /// name.
+    bootstrap: Vec<Multiaddr> = "";
+    /// The only nodes with which this node has connections, besides those in bootstrap: peer IDs and IP networks; all
+    /// when empty.
+    allow_peer: Vec<PeerRule> = "";
+    /// Nodes with which this node has no connections: peer IDs and IP networks.
+    block_peer: Vec<PeerRule> = "";
+    /// File with 32 random bytes from which several nodes derive their keys, each with its ordinal; each node has random
+    /// keys when empty.
+    identity_seed_file: Option<PathBuf> = "";
+    /// Ordinal of this node among those with the same seed; the number at the end of the host name when empty.
+    identity_ordinal: Option<u32> = "";
+    /// Whether the nodes with the same seed share one cache: auto (if bootstrap has the DNS name of all nodes), on or off.
+    shared_cache: SwitchChoice = "auto";
+    /// Whether this node relays connections for nodes behind NATs: auto (while it is publicly reachable), on or off.
+    relay: SwitchChoice = "auto";
+    /// Whether relays and hole punching make this node reachable behind a NAT: auto (if needed), on or off.
+    nat: SwitchChoice = "auto";
+    /// Whether to ask the router to forward ports with UPnP: auto (unless the node listens only on loopback), on or off.
+    upnp: SwitchChoice = "auto";
+    /// Whether to find nodes in the local network with mDNS: auto (in private networks, except in Kubernetes), on or off.
+    mdns: SwitchChoice = "auto";
+    /// Encryption that this node proposes first on TCP: tls, or noise, which is slower. It accepts both.
+    encryption: EncryptionChoice = "tls";
+    /// Regions in which this node answers queries for content.
+    regions: Vec<Region> = "Global";
+    /// Maximum disk space for blocks.
+    capacity: ByteCount = "10GiB";
+    /// Eviction policy for cached content: aged, lru, s3-fifo or sieve.
+    eviction: PolicyKind = "aged";
+    /// Fill level down to which content is evicted, in percent of the space without pinned content, from 50 to 100.
+    low_watermark: Percent<50> = "95%";
+    /// Highest rate at which this node sends content, over all connections, like 10MiB/s or 50Mbit/s; unlimited when
+    /// empty.
+    up_limit: Option<ByteRate> = "";
+    /// Highest rate at which this node receives content, over all connections; unlimited when empty.
+    down_limit: Option<ByteRate> = "";
+    /// Highest part of these rates for one peer or HTTP client while others need less than their share, from 1 to 100.
+    peer_share: Percent<1> = "100%";
+    /// Hours of the day, in local time, in which these rates apply, like 8-18 or 22-6; always when empty.
+    limit_hours: Vec<HourRange> = "";
+    /// Traffic in a calendar month, sent and received together, after which transfers stop; unlimited when empty.
+    monthly_cap: Option<ByteCount> = "";
+    /// Maximum number of connections to other nodes.
+    max_connections: NonZeroUsize = "500";
+    /// Memory use of this node above which it rejects connections from others; unlimited when empty.
+    max_memory: Option<ByteCount> = "";
+    /// Maximum number of open files and sockets; as many as the system allows when 0.
+    max_open_files: u32 = "0";
+    /// Price that other nodes pay for content from this node, like 0.01 FIL/GiB or 0.50 USD/TiB.
+    price: ConfiguredPrice = "0 FIL/GiB";
+    /// Exchange rate for a price in another currency, like 4.20 USD/FIL. It is also used to show amounts.
+    price_rate: Option<ExchangeRate> = "";
+    /// URL of a JSON document with the current exchange rate, instead of price_rate.
+    price_rate_url: Option<String> = "";
+    /// JSON pointer to the exchange rate in this document, like /filecoin/usd.
+    price_rate_path: String = "";
+    /// Maximum age of a downloaded exchange rate. If it is older, the node sells nothing until it gets a new one.
+    price_rate_max_age: HumanDuration = "1h";
+    /// Highest price that this node pays for content, unless the get command sets one.
+    max_price: PricePerByte = "0.01 FIL/GiB";
+    /// Spending limit for 24 hours; unlimited when empty.
+    max_spend_per_day: Option<AttoFil> = "";
+    /// Trustless HTTP gateways, like https://gateway.example, that are asked for missing content before other nodes.
+    upstream: Vec<BaseUrl> = "";
+    /// HTTP indexes of providers, like https://index.example, that are asked if no other node has the content.
+    index: Vec<BaseUrl> = "";
+    /// HTTP indexes to which the pinned roots and the addresses of this node are published.
+    index_publish: Vec<BaseUrl> = "";
+    /// Bucket or folder that also keeps the pinned content, like s3://BUCKET/PREFIX, gs://BUCKET/PREFIX,
+    /// az://CONTAINER/PREFIX or /FOLDER; off when empty. Credentials come from the environment variables of the provider.
+    backing_store: Option<BackingStoreUrl> = "";
+    /// How often to ask other nodes for popular content and store it; 0s disables it.
+    replicate_interval: HumanDuration = "0s";
+    /// Maximum size of the popular content that is fetched in 24 hours.
+    replicate_budget: ByteCount = "1GiB";
+    /// Highest price that this node pays for popular content.
+    replicate_max_price: PricePerByte = "0 FIL/GiB";
+    /// Chain for payments: local for the embedded ledger, or the URL of a Filecoin JSON-RPC API.
+    chain: ChainChoice = "local";
+    /// Address where the embedded ledger is served to the operator's other nodes; off when empty.
+    chain_listen: Option<SocketAddr> = "";
+    /// File with the access token for the chain's API.
+    chain_token_file: Option<PathBuf> = "";
+    /// Epochs of half a minute after which deposits and messages on a Filecoin chain count as final.
+    chain_confirmations: u32 = "5";
+    /// Part of each payment between two other nodes that this node keeps as its fee, like 0.1%.
+    payment_fee: PartsPerMillion = "0%";
+    /// Address for the Interledger nodes of other systems, which use HTTP or BTP; off when empty. It needs the certificate of
+    /// the gateway or tls_cert_file, unless it is on loopback.
+    interledger_listen: Option<SocketAddr> = "";
+    /// Loopback address where settlement engines of other projects report payments, like 127.0.0.1:7771; off when empty.
+    settlement_listen: Option<SocketAddr> = "";
+    /// Address of the HTTP gateway; off when empty.
+    gateway_listen: Option<SocketAddr> = "";
+    /// What the gateway serves: full, trustless (blocks and CARs only), or auto: full on loopback, trustless elsewhere.
+    gateway_serve: ServeChoice = "auto";
+    /// Host names under which each CID has its own web origin, like CID.ipfs.localhost.
+    gateway_hosts: Vec<String> = "localhost";
+    /// Networks of reverse proxies whose X-Forwarded headers are trusted.
+    gateway_proxies: Vec<Network> = "127.0.0.0/8 ::1/128";
+    /// Whether the gateway fetches missing content: off, upstream (only from the upstream gateways), free (also from
+    /// other nodes, if it costs nothing) or paid.
+    gateway_fetch: FetchChoice = "off";
+    /// Networks of clients for which the gateway fetches missing content.
+    gateway_fetch_for: Vec<Network> = "127.0.0.0/8 ::1/128";
+    /// Spending limit for each fetch of the gateway.
+    gateway_fetch_spend: AttoFil = "0.1 FIL";
+    /// Timeout for each step of a fetch of the gateway; a response begins within four steps.
+    gateway_timeout: HumanDuration = "30s";
+    /// Price of content over HTTP: free, or node for the price setting. HTTP clients are told the price, but cannot
+    /// pay.
+    gateway_sell: SellChoice = "free";
+    /// File with CIDs and paths that the gateway never serves.
+    gateway_deny_file: Option<PathBuf> = "";
+    /// File with the only CIDs and paths that the gateway serves; no restriction when empty.
+    gateway_allow_file: Option<PathBuf> = "";
+    /// Maximum number of concurrent connections to the gateway.
+    gateway_connections: NonZeroUsize = "4096";
+    /// Maximum number of concurrent requests to the gateway.
+    gateway_requests: NonZeroUsize = "2048";
+    /// Maximum number of concurrent requests to the gateway from one IP address.
+    gateway_requests_per_address: NonZeroUsize = "512";
+    /// Maximum number of requests per second to the gateway from one IP address; unlimited when 0.
+    gateway_rate: u32 = "0";
+    /// File with upload tokens, one per line; when empty, uploads are accepted only by a gateway on loopback.
+    upload_token_file: Option<PathBuf> = "";
+    /// Maximum size of an upload.
+    upload_limit: ByteCount = "10GiB";
+    /// Upload quota of each token for 24 hours; unlimited when empty.
+    upload_quota: Option<ByteCount> = "";
+    /// Access log file of the gateway, or - for standard output; off when empty.
+    access_log: Option<PathBuf> = "";
+    /// Format of the access log: combined or json.
+    access_log_format: AccessLogFormat = "combined";
+    /// Domain names of this node, for which it obtains TLS certificates automatically.
+    domains: Vec<String> = "";
+    /// ACME directory URL of the certificate authority.
+    acme_directory: String = "https://acme-v02.api.letsencrypt.org/directory";
+    /// Contact address for the certificate authority, like mailto:me@example.org.
+    acme_contact: Option<String> = "";
+    /// File with root certificates to trust for the certificate authority; the system's when empty.
+    acme_roots_file: Option<PathBuf> = "";
+    /// Address for HTTPS; 0.0.0.0:443 when empty and domains or a certificate are set.
+    tls_listen: Option<SocketAddr> = "";
+    /// Port to which plain HTTP requests are redirected, as clients see it, usually 443; no redirect when empty.
+    https_redirect: Option<NonZeroU16> = "";
+    /// File with a TLS certificate chain.
+    tls_cert_file: Option<PathBuf> = "";
+    /// File with the private key of the TLS certificate.
+    tls_key_file: Option<PathBuf> = "";
+    /// Address for /startupz, /livez, /readyz and /metrics, which need no authentication; off when empty.
+    admin_listen: Option<SocketAddr> = "";
+    /// How long paid transfers and HTTP responses can take to finish when the node stops.
+    drain: HumanDuration = "30s";
+    /// How long the gateway accepts connections before that, while /readyz fails, so that load balancers notice.
+    shutdown_delay: HumanDuration = "0s";
+    /// Loopback address for the control API over TCP, with the token in rpc.token; off when empty.
+    rpc_listen: Option<SocketAddr> = "";
+    /// System group whose members may control this node, by name or number; only its own user and root when empty.
+    rpc_group: Option<String> = "";
+    /// Address for the control API over WebSocket for web pages, with the token in rpc.token; off when empty.
+    rpc_browser_listen: Option<SocketAddr> = "";
+    /// Origins of web pages that may use the control API, like https://console.example.org.
+    rpc_origins: Vec<String> = "";
+    /// URL of the signed manifest of releases, for `pop update`; no updates when empty.
+    update_url: Option<String> = "";
+    /// Minisign public keys that releases must be signed with: the current one, and the next one if it is known.
+    update_key: Vec<String> = "";
+    /// Log level: error, warn, info, debug or trace.
+    log_level: LogLevel = "info";
+    /// Log format: text or json.
+    log_format: LogFormat = "text";
+}
+
+impl SettingInfo {
+    /// Checks that `text` is a valid value of this setting.
+    ///
+    /// # Errors
+    /// The parser's error message.
+    pub fn check(&self, text: &str) -> Result<(), String> {
+        (self.check)(&units::add_missing_unit(self.key, text).0)
+    }
+
+    /// Returns a warning that says how `text` is read, if its unit is missing or ambiguous.
+    pub fn warning(&self, text: &str) -> Option<String> {
+        let (text, warning) = units::add_missing_unit(self.key, text);
+        warning.or_else(|| (self.unit_warning)(&text))
+    }
+
+    /// Returns whether the setting is a list of values.
+    pub const fn is_list(&self) -> bool {
+        self.is_list
+    }
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Layers::new(None, &[], &[])
+            .and_then(|layers| Self::from_layers(&layers))
+            .expect("the defaults of the table parse")
+    }
+}
+
+impl Config {
+    /// Loads the configuration of a repository from its file, if there is one, the environment and `flags`.
+    ///
+    /// Relative paths are resolved against the repository.
+    ///
+    /// # Errors
+    /// The file cannot be read, or a source has an unknown key or an invalid value.
+    pub fn load(repo: &Path, flags: &[(&str, String)]) -> Result<Self, ConfigError> {
+        let text = document::read(&repo.join("config.toml"))?;
+        let environment: Vec<_> = std::env::vars_os()
+            .map(|(name, value)| (name.to_string_lossy().into(), value.to_string_lossy().into()))
+            .collect();
+        let layers = Layers::new(text.as_deref(), &environment, flags)?;
+        let mut config = Self::from_layers(&layers)?;
+        for path in config.paths() {
+            *path = repo.join(&path);
+        }
+        Ok(config)
+    }
+
+    /// Returns whether the configuration file, the environment or a flag sets `key`. Otherwise, the setting has its
+    /// default value.
+    pub fn is_set(&self, key: &str) -> bool {
+        self.origins.get(key).is_some_and(|origin| *origin != Origin::Default)
+    }
+
+    /// Returns the configured limit on open files and sockets; `None` for as many as the system allows.
+    pub fn max_files(&self) -> Option<u64> {
+        (self.max_open_files > 0).then(|| self.max_open_files.into())
+    }
+
+    /// Returns the configured file paths, except `-`, which means standard output.
+    fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let files = [
+            &mut self.identity_seed_file,
+            &mut self.chain_token_file,
+            &mut self.gateway_deny_file,
+            &mut self.gateway_allow_file,
+            &mut self.upload_token_file,
+            &mut self.access_log,
+            &mut self.acme_roots_file,
+            &mut self.tls_cert_file,
+            &mut self.tls_key_file,
+        ];
+        files.into_iter().flatten().filter(|path| path.as_os_str() != "-")
+    }
+
+    /// Converts all values to their API type.
+    pub fn show(&self) -> pop_rpc::EffectiveConfig {
+        let values = self.entries().into_iter().map(|entry| {
+            let origin = entry.origin.to_string();
+            (entry.key.to_owned(), pop_rpc::ConfigValue { value: entry.json(), origin })
+        });
+        pop_rpc::EffectiveConfig(values.collect())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,67 @@
+//! The version of the format of a repo. `docs/store-format.md` has the rules for changing it.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use pop_store::{OpenError, Store};
+use pop_units::FormatVersion;
+
+use super::{RepoError, write_private_file};
+
+/// The format of the repos that this program writes. It reads all earlier ones.
+pub const FORMAT: u32 = 2;
+/// The name of the file with the [`FormatVersion`]. Repos without it have format 1 or 2.
+pub const FORMAT_FILE: &str = "format";
+/// The size up to which the file is read, which leaves space for the fields of later formats.
+const MAX_SIZE: u64 = 64 << 10;
+
+/// Returns the format that the repo at `path` states, if it states one. Blocks the thread.
+///
+/// # Errors
+/// The file cannot be read, or is invalid.
+pub fn read_format(path: &Path) -> Result<Option<FormatVersion>, RepoError> {
+    let (path, mut text) = (path.join(FORMAT_FILE), Vec::new());
+    match File::open(&path).and_then(|file| file.take(MAX_SIZE).read_to_end(&mut text)) {
+        Ok(_) => serde_json::from_slice(&text).map(Some).map_err(|_| RepoError::UnknownFormat { path }),
+        Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
+            Ok(None)
+        }
+        Err(source) => Err(RepoError::Io { path, source }),
+    }
+}
+
+/// Checks that no newer program has written the repo at `path`, if there is one. Changes nothing. Blocks the thread.
+///
+/// # Errors
+/// The repo or one of its stores has a newer format, or cannot be read.
+pub fn check_format(path: &Path) -> Result<(), RepoError> {
+    if let Some(found) = read_format(path)? {
+        found.check(FORMAT).map_err(|source| RepoError::NewerFormat { path: path.to_owned(), source })?;
+    }
+    for store in [path.to_owned(), path.join("private")] {
+        Store::check_format(&store).map_err(|error| match error {
+            OpenError::Io { path, source } => RepoError::Io { path, source },
+            error => RepoError::NewerStore(Box::new(error)),
+        })?;
+    }
+    Ok(())
+}
+
+/// Brings a locked repo to the current format, or fails if a newer program has migrated it in the meantime.
+///
+/// Format 2 only adds rows, fields and files to format 1, and their readers have defaults. So the migration is the
+/// atomic creation of one file.
+pub(super) fn migrate(path: &Path) -> Result<(), RepoError> {
+    if let Some(found) = read_format(path)?.filter(|found| found.format() >= FORMAT) {
+        return found
+            .check(FORMAT)
+            .map_err(|source| RepoError::NewerFormat { path: path.to_owned(), source });
+    }
+    let text = serde_json::to_string(&FormatVersion::new(FORMAT)).expect("the version has plain values");
+    // A node must start on a full disk, and a repo without the file is read in the same way.
+    if let Err(error) = write_private_file(&path.join(FORMAT_FILE), format!("{text}\n").as_bytes()) {
+        tracing::warn!(%error, "cannot record the format of the repo");
+    }
+    Ok(())
+}

@@ -1,0 +1,82 @@
+//! `commit`: turns the open transaction into a ref, in one atomic step.
+
+use pop_api_error::{ApiError, Result};
+use pop_dag::Cid;
+use pop_dag::unixfs::NamedRoot;
+use pop_rpc::ErrorCode;
+use pop_store::{NamedEntry, Ref, Staging, Store};
+use pop_task::unix_seconds;
+use pop_units::ByteCount;
+
+use super::open_tx::{OpenTx, STAGING};
+use crate::private::PrivateContent;
+
+/// Options for committing content as a new root.
+pub struct CommitOptions {
+    /// Whether to pin the root.
+    pub pin: bool,
+    /// For public content, the private content of this node: its roots do not become public without an explicit request.
+    pub private: Option<PrivateContent>,
+}
+
+impl CommitOptions {
+    /// Fails if the commit would make a private root public.
+    pub(super) fn check_not_private(&self, root: &Cid) -> Result<()> {
+        match &self.private {
+            Some(private) if private.contains(root)? => Err(private_error(root)),
+            Some(_) | None => Ok(()),
+        }
+    }
+}
+
+/// Returns the error for an operation on private content that would make it public.
+pub fn private_error(root: &Cid) -> ApiError {
+    ApiError::new(ErrorCode::Refused, format!("this content is private: {root}")).with_hint(format!(
+        "`pop share {root}` with --private or --to PEER shares it with some nodes only, and with --public it becomes public"
+    ))
+}
+
+/// Commits the open transaction and returns its root. Blocks the thread.
+pub fn commit_open_tx(store: &Store, options: &CommitOptions) -> Result<Cid> {
+    let state = store.state();
+    let Some(tx) = OpenTx::load(&state)? else {
+        let error = ApiError::new(ErrorCode::Usage, "no open transaction");
+        return Err(error.with_hint("add files first with `pop put PATH`"));
+    };
+    let root = commit_tx(&tx, store.stage(STAGING)?, options)?;
+    tx.delete(&state)?;
+    Ok(root)
+}
+
+/// Builds the root directory of a transaction and commits it as a ref. `staging` contains the blocks of the entries.
+/// Blocks the thread.
+pub(super) fn commit_tx(tx: &OpenTx, mut staging: Staging, options: &CommitOptions) -> Result<Cid> {
+    let block = tx.build_root(&mut staging)?;
+    let root = *block.cid();
+    options.check_not_private(&root)?;
+    staging.put(&block)?;
+    let key = |entry: &NamedRoot| NamedEntry::new(entry.name.as_str(), entry.cid, entry.size);
+    let keys = tx.entries().map(key).collect();
+    let new_ref =
+        Ref { keys, complete: true, pinned: options.pin, last_used: unix_seconds(), ..Ref::new(root) };
+    staging.commit(new_ref)?;
+    Ok(root)
+}
+
+/// Deletes the rows of a transaction whose commit was interrupted after the ref was written. Blocks the thread.
+///
+/// The commit removes the staging area in the same step that writes the ref, so rows without a staging area belong to
+/// such a commit.
+pub fn clean_up_interrupted_commit(store: &Store) -> Result<()> {
+    let state = store.state();
+    match OpenTx::load(&state)? {
+        Some(tx) if !store.staging_names().iter().any(|name| name == STAGING) => tx.delete(&state),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the size of a root that is stored locally. Blocks the thread.
+pub fn ref_size(store: &Store, root: &Cid) -> Result<ByteCount> {
+    let found = store.ref_meta(root)?;
+    found.map(|found| found.size).ok_or_else(|| pop_store::Error::NoRef { root: *root }.into())
+}

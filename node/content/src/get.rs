@@ -1,0 +1,220 @@
+//! `get`: resolves local content and writes it to files.
+
+use std::fs;
+use std::io::{BufWriter, Write};
+use std::ops::Range;
+
+use pop_api_error::{ApiError, Result, file_error};
+use pop_dag::unixfs::{
+    self, Attributes, Destination, EntryKind, OutsideSymlinks, Resolved, TreeOptions, TreeStats,
+};
+use pop_dag::walk::{ByteRange, Walk};
+use pop_dag::{BlockSource, Cid, DagScope, Scope, is_leaf};
+use pop_rpc::{CidPath, ErrorCode, Reporter};
+use pop_store::Store;
+use pop_task::unix_seconds;
+use pop_units::ByteCount;
+
+use super::output::PendingFile;
+
+/// The size of the write buffer in bytes, enough for a whole leaf.
+const BUFFER: usize = 1 << 20;
+
+/// The number of characters of an overlong name that an error shows.
+const NAME_START: usize = 40;
+
+/// Returns whether all content of `target` is stored on this node, without reading leaves. Blocks the thread.
+///
+/// # Errors
+/// The path does not exist in the DAG, or the store failed.
+pub fn is_complete(store: &Store, target: &CidPath) -> Result<bool> {
+    let scope = Scope::new(target.path.clone(), DagScope::All);
+    stored_size(store, &target.cid, &scope).map(|size| size.is_some())
+}
+
+/// Returns the total size of the blocks in scope, or `None` if any of them is not stored locally. Does not read leaves. Blocks
+/// the thread.
+///
+/// # Errors
+/// The path does not exist in the DAG, or the store failed.
+pub fn stored_size(store: &Store, root: &Cid, scope: &Scope) -> Result<Option<ByteCount>> {
+    let (mut walk, mut sum) = (Walk::new(*root, scope)?, ByteCount::ZERO);
+    while let Some(cid) = walk.want().copied() {
+        let is_repeated = walk.is_revisit();
+        let size = if is_leaf(&cid) {
+            let Some(size) = store.size(&cid)? else { return Ok(None) };
+            walk.on_leaf_skipped()?;
+            size
+        } else {
+            let Some(data) = store.get_checked(&cid)? else { return Ok(None) };
+            walk.on_block(&data)?;
+            ByteCount::of(&data)
+        };
+        sum = if is_repeated { sum } else { sum.saturating_add(size) };
+    }
+    Ok(Some(sum))
+}
+
+/// Records that the user accessed a root, which protects it from eviction. Blocks the thread.
+pub fn record_use(store: &Store, root: &Cid) -> Result<()> {
+    store.record_use(root, unix_seconds()).map(drop).map_err(ApiError::from)
+}
+
+/// Returns the CID that the path resolves to, and the size of its content or of the needed bytes of a file. If the depth is
+/// limited, the size is that of the blocks. Blocks the thread.
+pub fn target_and_size(store: &Store, root: &Cid, scope: &Scope) -> Result<(Cid, ByteCount)> {
+    let resolved = unixfs::resolve(root, &scope.path, store)?;
+    if scope.depth.is_some() {
+        return Ok((resolved.cid, stored_size(store, root, scope)?.unwrap_or_default()));
+    }
+    if scope.bytes.is_some() {
+        let range = absolute_range(&resolved, scope.bytes)?;
+        return Ok((resolved.cid, ByteCount::new(range.end.saturating_sub(range.start))));
+    }
+    let size = match resolved.kind {
+        EntryKind::Directory => directory_size(store, &resolved.cid)?,
+        EntryKind::File | EntryKind::Raw | EntryKind::Symlink | EntryKind::Value => resolved.size,
+    };
+    Ok((resolved.cid, size))
+}
+
+/// Returns the range of the needed bytes in a file, counted from its start.
+///
+/// # Errors
+/// The content is not a file, or the file ends before these bytes.
+fn absolute_range(resolved: &Resolved, bytes: Option<ByteRange>) -> Result<Range<u64>> {
+    let size = resolved.size.get();
+    let Some(bytes) = bytes else { return Ok(0..size) };
+    if !matches!(resolved.kind, EntryKind::File | EntryKind::Raw) {
+        let error = ApiError::new(ErrorCode::BadInput, "only a file has a range of bytes");
+        return Err(error.with_hint("name a file: CID/path"));
+    }
+    bytes.to_absolute(size).ok_or_else(|| {
+        let message = format!("the range lies outside of the file, which has {}", resolved.size);
+        ApiError::new(ErrorCode::BadInput, message)
+    })
+}
+
+/// Returns the total size of all files below a directory.
+fn directory_size(store: &Store, dir: &Cid) -> Result<ByteCount> {
+    let mut sum = ByteCount::ZERO;
+    let mut waiting = vec![*dir];
+    while let Some(dir) = waiting.pop() {
+        for entry in unixfs::list(&dir, store)? {
+            // The size of a file in one block is known without reading it.
+            if let Some(size) = is_leaf(&entry.cid).then(|| store.size(&entry.cid)).transpose()?.flatten() {
+                sum = sum.saturating_add(size);
+                continue;
+            }
+            let Resolved { cid, kind, size } = unixfs::resolve(&entry.cid, &[], store)?;
+            match kind {
+                EntryKind::Directory => waiting.push(cid),
+                EntryKind::File | EntryKind::Raw | EntryKind::Symlink | EntryKind::Value => {
+                    sum = sum.saturating_add(size);
+                }
+            }
+        }
+    }
+    Ok(sum)
+}
+
+/// Writes a file or directory tree, or the needed bytes of a file. Returns the number of symlinks that were skipped because they
+/// point outside the tree. Blocks the thread.
+pub fn write_to_disk(
+    store: &dyn BlockSource,
+    (target, bytes): (&CidPath, Option<ByteRange>),
+    destination: Destination<'_>,
+    progress: &Reporter,
+) -> Result<u64> {
+    let output = destination.path();
+    let resolved = unixfs::resolve(&target.cid, &target.path, store)?;
+    let range = absolute_range(&resolved, bytes)?;
+    let mut done = ByteCount::ZERO;
+    let mut on_piece = |size| {
+        done = done.saturating_add(size);
+        progress.report("write", done.get(), None);
+    };
+    match resolved.kind {
+        EntryKind::Directory | EntryKind::Symlink => {
+            let options =
+                TreeOptions { overwrite: true, outside: OutsideSymlinks::LeaveOut, ..TreeOptions::default() };
+            let tree = destination.write_tree(&resolved.cid, store, &options, &mut on_piece)?;
+            if resolved.kind == EntryKind::Symlink {
+                let target = fs::read_link(output).unwrap_or_default();
+                progress.note("write", format!("the content is a symlink to {}", target.display()));
+            }
+            for (link, target) in &tree.left_out_first {
+                let note = format!(
+                    "skipped: the symlink {} leads outside of the tree, to {target:?}",
+                    link.display()
+                );
+                progress.note("write", note);
+            }
+            return long_name_error(&tree).map_or(Ok(tree.left_out), Err);
+        }
+        EntryKind::File | EntryKind::Raw => {
+            let has_attributes = !is_leaf(&resolved.cid) && bytes.is_none();
+            let root = if has_attributes { store.block(&resolved.cid)? } else { None };
+            let stored = root.map_or(Attributes::NONE, |root| unixfs::read_attributes(&resolved.cid, &root));
+            let pending = PendingFile::create(destination, stored)?;
+            let mut out = BufWriter::with_capacity(BUFFER, pending.reopen()?);
+            unixfs::read_range(&resolved.cid, range, store, &mut out, &mut on_piece)?;
+            out.flush().map_err(|io| file_error(output, "written", &io))?;
+            drop(out);
+            pending.persist()?;
+        }
+        EntryKind::Value => {
+            let pending = PendingFile::create(destination, Attributes::NONE)?;
+            let data = store.block(&resolved.cid)?;
+            let written = pending.reopen()?.write_all(&data.unwrap_or_default());
+            written.map_err(|io| file_error(output, "written", &io))?;
+            pending.persist()?;
+        }
+    }
+    Ok(0)
+}
+
+/// Returns the error for exported entries whose names are too long for the file system, or `None` if there are none.
+fn long_name_error(tree: &TreeStats) -> Option<ApiError> {
+    let path = tree.too_long_first.first()?;
+    let name = path.file_name().unwrap_or_default();
+    let start: String = name.to_string_lossy().chars().take(NAME_START).collect();
+    let dir = path.parent().unwrap_or(path).display();
+    let length = name.len();
+    let mut message =
+        format!("{dir}/{start}… was not written: its name has {length} bytes, too many for a file");
+    if tree.too_long > 1 {
+        message.push_str(&format!("; {} more entries are left out for the same reason", tree.too_long - 1));
+    }
+    let hint = "everything else is written; `pop ls` names the entry, and `pop get CID -o NAME` writes it";
+    Some(ApiError::new(ErrorCode::BadInput, message).with_hint(hint))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn symlinks_that_point_outside_are_skipped_and_reported() {
+        let dir = tempfile::tempdir().unwrap();
+        let (tree, copy) = (dir.path().join("tree"), dir.path().join("copy"));
+        fs::create_dir(&tree).unwrap();
+        fs::write(tree.join("a"), b"content").unwrap();
+        std::os::unix::fs::symlink("a", tree.join("inside")).unwrap();
+        std::os::unix::fs::symlink("../../etc/passwd", tree.join("outside")).unwrap();
+        let mut blocks = pop_dag::MemoryBlocks::new();
+        let chunking = unixfs::ChunkingOptions::default();
+        let added = unixfs::add_path(&tree, &chunking, &mut blocks, &mut |_| ()).unwrap();
+        let progress = Reporter::with_queue();
+        assert_eq!(
+            write_to_disk(&blocks, (&added.cid.into(), None), Destination::new(&copy, None), &progress)
+                .unwrap(),
+            1
+        );
+        assert_eq!(fs::read(copy.join("inside")).unwrap(), b"content");
+        assert!(fs::symlink_metadata(copy.join("outside")).is_err());
+        let notes: String =
+            std::iter::from_fn(|| progress.try_next()).filter_map(|report| report.note).collect();
+        assert!(notes.contains("outside") && notes.contains("../../etc/passwd"), "{notes}");
+    }
+}

@@ -1,0 +1,76 @@
+//! Content operations of the node's owner: add, commit, import, export, retrieve.
+//!
+//! The functions block the thread, so they run in the thread pool. A cancelled operation leaves no partial result.
+
+pub mod add;
+pub mod archive;
+pub mod commit;
+pub mod find;
+mod framed;
+pub mod get;
+pub mod hash;
+pub mod import;
+pub mod listing;
+pub mod ls;
+pub mod open_tx;
+pub mod output;
+pub mod private;
+pub mod put;
+pub mod remove;
+pub mod secrets;
+pub mod site;
+mod space;
+pub mod staging_writer;
+mod survey;
+pub mod upload;
+
+use pop_api_error::Cancelled;
+use pop_dag::{BlockSource, Buf, Cid, SourceError};
+use pop_store::{Staging, Store};
+use pop_task::Cancel;
+
+/// Returns a random name for a staging area or a temporary file.
+fn random_name() -> String {
+    rand::random::<[u8; 8]>().iter().map(|b| format!("{b:02x}")).collect()
+}
+
+/// The store as a block source whose reads fail once the operation is cancelled.
+pub struct CancellableStore<'a> {
+    /// The store.
+    pub store: &'a Store,
+    /// The state of the operation.
+    pub cancel: &'a Cancel,
+}
+
+impl BlockSource for CancellableStore<'_> {
+    fn block(&self, cid: &Cid) -> Result<Option<Buf>, SourceError> {
+        match self.cancel.is_cancelled() {
+            true => Err(SourceError::new(Cancelled)),
+            false => self.store.block(cid),
+        }
+    }
+}
+
+/// Discards the staged blocks of a failed operation. Errors are only logged.
+pub fn discard_staging(staging: Staging) {
+    let name = staging.name().to_owned();
+    if let Err(error) = staging.discard() {
+        tracing::warn!(%error, name, "cannot discard a staging; the next start tries again");
+    }
+}
+
+/// Discards the staging areas of operations that a crash has interrupted. Blocks the thread.
+///
+/// The open transaction and the blocks of unfinished retrievals are kept. Copies for peers are discarded, because the
+/// peers request them again.
+pub fn discard_interrupted_stagings(store: &Store) {
+    let left_over = |name: &String| {
+        [import::IMPORT, put::PUT, upload::UPLOAD, "keep:"].iter().any(|kind| name.starts_with(kind))
+    };
+    for name in store.staging_names().into_iter().filter(left_over) {
+        match store.stage(&name) {
+            Ok(staging) => discard_staging(staging),
+            Err(error) => tracing::warn!(%error, name, "cannot open a staging to discard it"),
+        }
+    }
+}

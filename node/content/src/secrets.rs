@@ -1,0 +1,116 @@
+//! The files that are never added as content: repositories, and the secrets that the settings name.
+//!
+//! They are recognized by inode, so that no path or hard link leads to them, and keys also by their bytes, which covers
+//! copies and pipes.
+
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::fs::{self, File, Metadata};
+use std::io::Read;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use pop_config::Config;
+
+/// Maximum size in bytes of a file that is compared with the keys.
+pub(super) const MAX_KEY: u64 = 64 << 10;
+/// The size in bytes below which a copy must also have the name of the key. An unrelated file could equal a short passphrase.
+const MIN_UNIQUE: usize = 16;
+/// The levels of directories below a secret one in which files are looked for. A repository has three.
+const MAX_DEPTH: u32 = 4;
+/// The entries of a repository that contain keys.
+const REPO_KEYS: &[&str] = &["identity.key", "chain.token", "rpc.token", "keystore", "acme"];
+/// The other entries of a repository that contain secrets.
+const REPO_STATE: &[&str] = &["config.toml", "state", "private"];
+/// The environment variables that name files with secrets of the node.
+const VARIABLES: &[&str] = &[
+    "POP_WALLET_PASSPHRASE_FILE",
+    "AWS_SHARED_CREDENTIALS_FILE",
+    "AWS_WEB_IDENTITY_TOKEN_FILE",
+    "AZURE_FEDERATED_TOKEN_FILE",
+    "GOOGLE_APPLICATION_CREDENTIALS",
+    "GOOGLE_SERVICE_ACCOUNT",
+];
+
+/// The paths of the secret files and directories of a node.
+#[derive(Debug, Default)]
+pub struct SecretPaths {
+    keys: Vec<PathBuf>,
+    state: Vec<PathBuf>,
+}
+
+impl SecretPaths {
+    /// Collects the paths in the repository, in the settings and in the environment.
+    pub fn new(repo: &Path, config: &Config) -> Self {
+        let in_repo = |names: &[&str]| names.iter().map(|name| repo.join(name)).collect::<Vec<_>>();
+        let named = [
+            &config.identity_seed_file,
+            &config.chain_token_file,
+            &config.upload_token_file,
+            &config.tls_key_file,
+        ];
+        let profile =
+            config.backing_store.as_ref().and(std::env::home_dir()).map(|home| home.join(".aws/credentials"));
+        let mut keys = in_repo(REPO_KEYS);
+        keys.extend(named.into_iter().flatten().cloned().chain(profile));
+        keys.extend(VARIABLES.iter().filter_map(std::env::var_os).map(PathBuf::from));
+        Self { keys, state: in_repo(REPO_STATE) }
+    }
+
+    /// Finds the files that are at these paths now. Blocks the thread.
+    pub(super) fn load(&self) -> Secrets {
+        let mut secrets = Secrets::default();
+        self.keys.iter().for_each(|path| secrets.insert(path, true, 0));
+        self.state.iter().for_each(|path| secrets.insert(path, false, 0));
+        secrets
+    }
+}
+
+/// The secret files and directories of a node.
+#[derive(Default)]
+pub(super) struct Secrets {
+    /// Their devices and inodes.
+    inodes: HashSet<(u64, u64)>,
+    /// The names and the bytes of the keys.
+    keys: Vec<(OsString, Vec<u8>)>,
+}
+
+impl Secrets {
+    /// Returns what kind of secret an entry is, or `None` if it may be added. `found` is its metadata, without following a symlink.
+    pub(super) fn kind_of(&self, path: &Path, found: &Metadata) -> Option<&'static str> {
+        if found.is_dir() && pop_rpc::is_repo(path) {
+            return Some("the repo of a node");
+        }
+        let may_be_key =
+            found.is_file() && self.keys.iter().any(|(_, key)| u64::try_from(key.len()) == Ok(found.len()));
+        let is_secret = self.inodes.contains(&(found.dev(), found.ino()))
+            || may_be_key && read_key(path).is_some_and(|bytes| self.is_key(path, &bytes));
+        is_secret.then_some("a secret of this node")
+    }
+
+    /// Returns whether the content of a file or pipe is a key.
+    pub(super) fn is_key(&self, path: &Path, bytes: &[u8]) -> bool {
+        let is_copy = |name: &OsString| bytes.len() >= MIN_UNIQUE || path.file_name() == Some(name);
+        self.keys.iter().any(|(name, key)| key == bytes && is_copy(name))
+    }
+
+    /// Adds a file, or a directory and what is below it. Follows symlinks.
+    fn insert(&mut self, path: &Path, is_key: bool, depth: u32) {
+        let Ok(found) = fs::metadata(path) else { return };
+        self.inodes.insert((found.dev(), found.ino()));
+        if found.is_dir() && depth < MAX_DEPTH {
+            let entries = fs::read_dir(path).into_iter().flatten().flatten();
+            entries.for_each(|entry| self.insert(&entry.path(), is_key, depth + 1));
+        } else if is_key && found.is_file() && (1..=MAX_KEY).contains(&found.len()) {
+            self.keys
+                .extend(read_key(path).map(|key| (path.file_name().unwrap_or_default().to_owned(), key)));
+        }
+    }
+}
+
+/// Reads a file up to the size of a key.
+fn read_key(path: &Path) -> Option<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path).ok()?.take(MAX_KEY).read_to_end(&mut bytes).ok()?;
+    Some(bytes)
+}

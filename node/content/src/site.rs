@@ -1,0 +1,122 @@
+//! Detection of websites in committed content, to show their URL and warnings about them.
+
+use pop_dag::unixfs::{EntryKind, ListingCursor, read_range, resolve};
+use pop_dag::{BlockSource, Cid};
+
+/// The name of the file that a gateway serves for a directory.
+const INDEX: &str = "index.html";
+/// The name of the file with the redirects for missing paths.
+const REDIRECTS: &str = "_redirects";
+/// Maximum number of bytes to read from that file: one more than a gateway accepts.
+const MAX_READ: u64 = (64 << 10) + 1;
+/// Maximum number of warnings to list; the rest are only counted.
+const MAX_WARNINGS: usize = 5;
+
+/// Returns the directory of a website: the root or, if that has no index page, its only entry. Returns `None` if
+/// neither has one. Blocks the thread.
+pub fn find_site(source: &dyn BlockSource, root: &Cid) -> Option<Cid> {
+    if has_index(source, root) {
+        return Some(*root);
+    }
+    let mut entries = ListingCursor::open(root, source).ok()?;
+    let first = entries.next(source).ok()??;
+    let is_only = entries.next(source).is_ok_and(|next| next.is_none());
+    (is_only && has_index(source, &first.cid)).then_some(first.cid)
+}
+
+/// Returns a warning for each line of `_redirects` that gateways do not support, up to a limit. Blocks the thread.
+pub fn redirects_warnings(source: &dyn BlockSource, dir: &Cid) -> Vec<String> {
+    let Some(file) = find_file(source, dir, REDIRECTS) else { return Vec::new() };
+    let mut text = Vec::new();
+    // Other operations report unreadable blocks.
+    if read_range(&file, 0..MAX_READ, source, &mut text, &mut |_| {}).is_err() {
+        return Vec::new();
+    }
+    let mut warnings = pop_gateway::check_redirects(&text);
+    let more = warnings.len().saturating_sub(MAX_WARNINGS);
+    warnings.truncate(MAX_WARNINGS);
+    if more > 0 {
+        warnings.push(format!("{more} more lines of {REDIRECTS} are not supported"));
+    }
+    warnings
+}
+
+/// Returns whether a directory has an index page, as a website does.
+fn has_index(source: &dyn BlockSource, dir: &Cid) -> bool {
+    find_file(source, dir, INDEX).is_some()
+}
+
+/// Returns the CID of a file in a directory, or `None` if there is no such file.
+fn find_file(source: &dyn BlockSource, dir: &Cid, name: &str) -> Option<Cid> {
+    let found = resolve(dir, &[name.to_owned()], source).ok()?;
+    matches!(found.kind, EntryKind::File | EntryKind::Raw).then_some(found.cid)
+}
+
+#[cfg(test)]
+mod tests {
+    use pop_dag::unixfs::{Entry, Profile, write_directory};
+    use pop_dag::{Block, Codec, MemoryBlocks};
+    use pop_units::ByteCount;
+
+    use super::*;
+
+    fn add(blocks: &mut MemoryBlocks, block: Block) -> Cid {
+        let cid = *block.cid();
+        blocks.insert(block);
+        cid
+    }
+
+    fn dir(blocks: &mut MemoryBlocks, entries: &[(&str, Cid)]) -> Cid {
+        let entries = entries.iter().map(|(name, cid)| Entry {
+            name: (*name).into(),
+            cid: *cid,
+            tsize: ByteCount::new(1),
+        });
+        let (block, _) = write_directory(entries.collect(), &Profile::default(), blocks).unwrap();
+        add(blocks, block)
+    }
+
+    #[test]
+    fn warnings_list_the_first_unsupported_redirect_rules() {
+        let mut blocks = MemoryBlocks::new();
+        let mut warnings_for = |text: String| {
+            let rules = add(&mut blocks, Block::of(Codec::Raw, text.into_bytes().into()));
+            let site = dir(&mut blocks, &[(REDIRECTS, rules)]);
+            redirects_warnings(&blocks, &site)
+        };
+        let proxy = "/a/* https://api.example/:splat 200\n";
+        assert_eq!(warnings_for("/a /b 301\n".to_owned()), Vec::<String>::new());
+        assert!(warnings_for(proxy.to_owned())[0].contains("line 1"));
+        let many = warnings_for(proxy.repeat(9));
+        assert!(many.len() == 6 && many[5].starts_with("4 more"), "{many:?}");
+        assert!(warnings_for("# ".repeat(40_000))[0].contains("cannot exceed"));
+        assert_eq!(
+            redirects_warnings(&MemoryBlocks::new(), &"bafkqaaa".parse().unwrap()),
+            Vec::<String>::new()
+        );
+    }
+
+    #[test]
+    fn a_site_is_the_root_or_its_only_directory() {
+        let mut blocks = MemoryBlocks::new();
+        let page = add(&mut blocks, Block::of(Codec::Raw, b"<p>hello".to_vec().into()));
+        let site = dir(&mut blocks, &[("index.html", page), ("a.txt", page)]);
+        let around = dir(&mut blocks, &[("site", site)]);
+        let two = dir(&mut blocks, &[("site", site), ("other", page)]);
+        let none = dir(&mut blocks, &[("a.txt", page)]);
+        let no_file = dir(&mut blocks, &[("index.html", none)]);
+        let empty = dir(&mut blocks, &[]);
+        let cases = [
+            (site, Some(site)),
+            (around, Some(site)),
+            (two, None),
+            (none, None),
+            (no_file, None),
+            (empty, None),
+            (page, None),
+        ];
+        for (root, expected) in cases {
+            assert_eq!(find_site(&blocks, &root), expected, "{root}");
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! A look at the files of a `put` or `add` before they are read: their size, and what their owner should know about them.
+
+use std::fs::{self, Metadata};
+use std::path::Path;
+
+use pop_api_error::{ApiError, Cancelled, Result};
+use pop_dag::SinkError;
+use pop_dag::unixfs::{AddOptions, SourceTree};
+use pop_rpc::ErrorCode;
+use pop_task::Cancel;
+use pop_units::ByteCount;
+
+use super::secrets::Secrets;
+
+/// Maximum number of entries that are named in the warnings of one kind.
+const MAX_NAMED: usize = 10;
+/// Names of files and directories that usually contain credentials or history.
+const SENSITIVE_NAMES: &[&str] = &[
+    ".aws",
+    ".bash_history",
+    ".env",
+    ".git",
+    ".git-credentials",
+    ".gnupg",
+    ".hg",
+    ".htpasswd",
+    ".kube",
+    ".netrc",
+    ".npmrc",
+    ".pgpass",
+    ".pypirc",
+    ".ssh",
+    ".svn",
+    "id_dsa",
+    "id_ecdsa",
+    "id_ed25519",
+    "id_rsa",
+];
+/// Extensions of such files.
+const SENSITIVE_EXTENSIONS: &[&str] = &["env", "kdbx", "key", "p12", "pem", "pfx"];
+
+/// The size of the files of a `put` or `add`, and the warnings about them.
+#[derive(Debug, Default)]
+pub(super) struct Survey {
+    pub(super) size: ByteCount,
+    /// The number of files, directories and symlinks.
+    pub(super) entries: u64,
+    left_out: Warnings,
+    sensitive: Warnings,
+    links: Warnings,
+}
+
+/// The first warnings of one kind, and the number of the others.
+#[derive(Debug, Default)]
+struct Warnings {
+    first: Vec<String>,
+    more: u64,
+}
+
+impl Warnings {
+    fn push(&mut self, warning: String) {
+        if self.first.len() < MAX_NAMED { self.first.push(warning) } else { self.more += 1 }
+    }
+}
+
+impl Survey {
+    /// Adds the tree at `root`. Blocks the thread.
+    ///
+    /// # Errors
+    /// `root` itself is a secret, or a directory cannot be read.
+    pub(super) fn add_tree(
+        &mut self,
+        root: &Path,
+        options: &AddOptions,
+        secrets: &Secrets,
+        cancel: &Cancel,
+    ) -> Result<()> {
+        let kind = fs::symlink_metadata(root).ok().and_then(|found| secrets.kind_of(root, &found));
+        if let Some(kind) =
+            kind.or_else(|| pop_rpc::belongs_to_repo(root).then_some("a part of the repo of a node"))
+        {
+            return Err(secret_error(root, kind));
+        }
+        let resolved = fs::canonicalize(root).unwrap_or_default();
+        SourceTree::new(root, options).visit(&mut |path, found| {
+            let shown =
+                root.parent().and_then(|parent| path.strip_prefix(parent).ok()).unwrap_or(path).display();
+            if let Some(kind) = secrets.kind_of(path, found) {
+                self.left_out.push(format!("left out {shown}, which is {kind}"));
+                return false;
+            }
+            self.count(found);
+            if is_sensitive(path) {
+                self.sensitive.push(format!(
+                    "{shown} may contain secrets; --exclude or a .popignore file leaves it out"
+                ));
+            }
+            if let Some(target) = found.is_symlink().then(|| fs::read_link(path).ok()).flatten() {
+                let leads_outside = fs::canonicalize(path).is_ok_and(|target| !target.starts_with(&resolved));
+                if path == root || target.is_absolute() || leads_outside {
+                    let target = target.display();
+                    self.links.push(format!(
+                        "{shown} is a symlink to {target}; only the link is added, not what it leads to"
+                    ));
+                }
+            }
+            !cancel.is_cancelled()
+        })?;
+        if cancel.is_cancelled() { Err(SinkError::new(Cancelled).into()) } else { Ok(()) }
+    }
+
+    /// Returns the warnings, one line each.
+    pub(super) fn into_warnings(self) -> Vec<String> {
+        let lines = |Warnings { first, more }| {
+            first.into_iter().chain((more > 0).then(|| format!("and {more} more of this kind")))
+        };
+        [self.left_out, self.sensitive, self.links].into_iter().flat_map(lines).collect()
+    }
+
+    /// Counts an entry that is added.
+    fn count(&mut self, found: &Metadata) {
+        self.entries += 1;
+        if found.is_file() {
+            self.size = self.size.saturating_add(ByteCount::new(found.len()));
+        }
+    }
+}
+
+/// Returns the error for a secret that was named as content.
+pub(super) fn secret_error(path: &Path, kind: &str) -> ApiError {
+    ApiError::new(ErrorCode::Refused, format!("{} is {kind}, and is never added as content", path.display()))
+        .with_hint("nothing was added; `pop backup` writes an encrypted copy of the keys and settings")
+}
+
+/// Returns whether the name of an entry suggests that it contains secrets.
+fn is_sensitive(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
+    let (stem, extension) = name.rsplit_once('.').unwrap_or_default();
+    SENSITIVE_NAMES.contains(&&*name)
+        || SENSITIVE_EXTENSIONS.contains(&extension)
+        || stem.starts_with(".env") && !["example", "sample", "template"].contains(&extension)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_of_credentials_are_sensitive() {
+        for name in [".env", "a/.ENV", ".env.local", "prod.env", ".git", "id_rsa", "tls.key", "vault.kdbx"] {
+            assert!(is_sensitive(Path::new(name)), "{name}");
+        }
+        for name in [".env.example", ".gitignore", "id_rsa.pub", "key", "env", "monkey.jpg", ".git/config"] {
+            assert!(!is_sensitive(Path::new(name)), "{name}");
+        }
+    }
+}

@@ -1,0 +1,402 @@
+//! Opens the chain, the keystore and the wallet when the node starts.
+//!
+//! The embedded ledger is created together with its operator's key, which initially owns all money. The key is written
+//! to disk first. After a crash in between, there may be an unused key, but never a ledger without an owner.
+
+mod endpoint;
+pub mod price;
+pub mod receipts;
+pub mod wallet;
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use pop_chain::{
+    ChainStore, Change, Clock, EmbeddedChain, FilecoinRpc, Genesis, InProcessTransport, Router, Row,
+    StoreError, Token,
+};
+use pop_config::repo::{Repo, RepoError};
+use pop_config::{ChainChoice, Config};
+use pop_keys::{ChainId, KeyProtection, Keystore, KeystoreError, SecretKey, Zeroizing};
+use pop_payments::{Chain, ChainError};
+use pop_store::{Batch, KeyValueStore};
+use pop_text::Passphrase;
+use pop_units::ChainEpoch;
+use pop_wallet::{Wallet, WalletError, WalletPolicy};
+use tokio::net::TcpListener;
+
+pub use self::endpoint::Endpoint;
+
+/// The duration of an epoch, both on Filecoin and on the embedded ledger.
+const EPOCH: Duration = Duration::from_secs(30);
+/// The path of the JSON-RPC API, which is added to URLs without a path.
+const RPC_PATH: &str = "/rpc/v1";
+
+/// An error that occurred while opening the chain, the keystore or the wallet.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum PaymentSetupError {
+    /// A keystore operation failed.
+    #[error("wallet keys")]
+    Keys(#[source] Box<KeystoreError>),
+    /// The embedded ledger could not be opened.
+    #[error("embedded ledger")]
+    EmbeddedChain(#[from] pop_chain::Error),
+    /// The chain could not be used.
+    #[error("chain {url}")]
+    Chain {
+        /// The URL of the chain's node.
+        url: String,
+        /// The error from the node.
+        #[source]
+        source: Box<ChainError>,
+    },
+    /// The wallet could not be opened.
+    #[error("wallet")]
+    Wallet(#[source] Box<WalletError>),
+    /// The passphrase file could not be read.
+    #[error("passphrase file {path}")]
+    Passphrase {
+        /// The file.
+        path: String,
+        /// The I/O error.
+        #[source]
+        source: std::io::Error,
+    },
+    /// The passphrase file or environment variable is empty or not valid UTF-8.
+    #[error("{0} contains no passphrase")]
+    NoPassphrase(String),
+    /// A token file could not be read.
+    #[error("{path}")]
+    Secret {
+        /// The file.
+        path: String,
+        /// The I/O error.
+        #[source]
+        source: std::io::Error,
+    },
+    /// A token file does not contain a valid token.
+    #[error("{0} contains no token")]
+    NoToken(String),
+    /// The embedded ledger cannot listen on the configured address.
+    #[error("chain address {address}")]
+    Listen {
+        /// The address.
+        address: SocketAddr,
+        /// The I/O error.
+        #[source]
+        source: std::io::Error,
+    },
+    /// The token file of the repository could not be read or created.
+    #[error(transparent)]
+    Repo(#[from] RepoError),
+    /// `chain_listen` is set, but the node does not use its embedded ledger.
+    #[error("chain_listen requires the embedded ledger, but this node uses {0}")]
+    NotEmbedded(String),
+}
+
+/// The server of the embedded ledger for the operator's other nodes, bound but not running yet.
+#[derive(Debug)]
+pub struct LedgerServer {
+    /// The bound listener.
+    pub listener: TcpListener,
+    /// The JSON-RPC server.
+    pub router: Router,
+}
+
+impl PaymentSetupError {
+    /// Returns whether the error is a missing or wrong passphrase.
+    pub fn is_locked(&self) -> bool {
+        let is_of_key = |keys: &KeystoreError| {
+            matches!(keys, KeystoreError::Locked(_) | KeystoreError::NeedsPassphrase(_))
+        };
+        matches!(self, Self::Passphrase { .. } | Self::NoPassphrase(_))
+            || matches!(self, Self::Keys(keys) if is_of_key(keys))
+    }
+}
+
+impl From<KeystoreError> for PaymentSetupError {
+    fn from(error: KeystoreError) -> Self {
+        Self::Keys(Box::new(error))
+    }
+}
+
+impl From<WalletError> for PaymentSetupError {
+    fn from(error: WalletError) -> Self {
+        Self::Wallet(Box::new(error))
+    }
+}
+
+impl LedgerServer {
+    /// Returns the address of the listener.
+    ///
+    /// # Errors
+    /// The system did not return the address.
+    pub fn address(&self) -> Result<SocketAddr, PaymentSetupError> {
+        let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
+        self.listener.local_addr().map_err(|source| PaymentSetupError::Listen { address: unknown, source })
+    }
+}
+
+/// A handle for advancing the epoch of an embedded ledger.
+#[derive(Debug, Clone)]
+pub enum ChainControl {
+    /// The embedded ledger of this node.
+    Embedded(Arc<EmbeddedChain>),
+    /// The node of a remote chain, which may be the embedded ledger of another pop node.
+    Remote(Arc<endpoint::Client>),
+}
+
+impl ChainControl {
+    /// Advances the ledger by `epochs` and returns the new epoch.
+    ///
+    /// # Errors
+    /// The chain is not an embedded ledger, or does not allow this.
+    pub async fn advance(&self, epochs: u32) -> Result<ChainEpoch, ChainError> {
+        match self {
+            Self::Embedded(ledger) => ledger.advance(epochs).map_err(|e| ChainError::Storage(Box::new(e))),
+            Self::Remote(chain) => chain.advance(epochs).await,
+        }
+    }
+}
+
+/// The wallet and the chain that it uses.
+pub struct Money {
+    /// The wallet, with its keys, payment channels and vouchers.
+    pub wallet: Wallet,
+    /// The client for the chain.
+    pub chain: Arc<dyn Chain>,
+    /// A handle for advancing the epoch, if the chain is an embedded ledger.
+    pub chain_control: ChainControl,
+    /// The server of the embedded ledger, if one is configured.
+    pub ledger_server: Option<LedgerServer>,
+    /// The endpoint of the chain if it has never responded. The chain's ID is then unknown, so there are no keys and
+    /// no payment channels.
+    pub unknown_chain: Option<Endpoint>,
+}
+
+impl Money {
+    /// Opens the configured chain, the keystore and the wallet. If the wallet has no key yet, adds `new_key`, or
+    /// creates a random one.
+    ///
+    /// # Errors
+    /// The chain, the keystore or the wallet cannot be used.
+    pub async fn open(
+        repo: &Repo,
+        config: &Config,
+        new_key: Option<SecretKey>,
+        state: &KeyValueStore,
+    ) -> Result<Self, PaymentSetupError> {
+        match &config.chain {
+            ChainChoice::Local => Self::open_embedded(repo, config, new_key, state).await,
+            ChainChoice::Url(url) => Self::open_remote(repo, config, new_key, state, url).await,
+        }
+    }
+
+    /// Opens the embedded ledger. Creates it on the first start.
+    async fn open_embedded(
+        repo: &Repo,
+        config: &Config,
+        new_key: Option<SecretKey>,
+        state: &KeyValueStore,
+    ) -> Result<Self, PaymentSetupError> {
+        let store: Arc<dyn ChainStore> = Arc::new(StateChainStore(state.clone()));
+        let (genesis, keys) = match Genesis::load(&*store)? {
+            Some(genesis) => {
+                let id = ChainId::local(&genesis.hash());
+                (genesis, open_keys(repo, id)?)
+            }
+            None => create_genesis(repo, new_key)?,
+        };
+        let ledger = Arc::new(EmbeddedChain::open(store, genesis, Clock::Wall { epoch: EPOCH })?);
+        let url = "local".to_owned();
+        let client =
+            FilecoinRpc::connect(InProcessTransport::new(Arc::clone(&ledger)), Some(ledger.id())).await;
+        let chain: Arc<dyn Chain> =
+            Arc::new(client.map_err(|error| PaymentSetupError::Chain { url, source: Box::new(error) })?);
+        let ledger_server = match config.chain_listen {
+            None => None,
+            Some(address) => {
+                let token = repo.read_or_create_token("chain.token")?;
+                let token =
+                    Token::new(&token).ok_or_else(|| PaymentSetupError::NoToken("chain.token".into()))?;
+                let listener = TcpListener::bind(address).await;
+                let listener = listener.map_err(|source| PaymentSetupError::Listen { address, source })?;
+                Some(LedgerServer { listener, router: Router::new(Arc::clone(&ledger), token, false) })
+            }
+        };
+        let wallet = Wallet::open(state.clone(), keys, Arc::clone(&chain))?;
+        let chain_control = ChainControl::Embedded(ledger);
+        Ok(Self { wallet, chain, chain_control, ledger_server, unknown_chain: None })
+    }
+
+    /// Connects to the node of a remote chain. If it does not respond, uses the description of the chain that was
+    /// stored earlier.
+    async fn open_remote(
+        repo: &Repo,
+        config: &Config,
+        new_key: Option<SecretKey>,
+        state: &KeyValueStore,
+        url: &str,
+    ) -> Result<Self, PaymentSetupError> {
+        if config.chain_listen.is_some() {
+            return Err(PaymentSetupError::NotEmbedded(url.to_owned()));
+        }
+        let token = match &config.chain_token_file {
+            None => None,
+            Some(path) => Some(read_chain_token(path)?),
+        };
+        let endpoint = Endpoint::new(add_rpc_path(url), token);
+        let opened = endpoint.open(state).await;
+        let (client, is_known) = opened
+            .map_err(|error| PaymentSetupError::Chain { url: url.to_owned(), source: Box::new(error) })?;
+        let client = Arc::new(client);
+        let chain: Arc<dyn Chain> = client.clone();
+        let keys = open_keys(repo, chain.id().clone())?;
+        if is_known && keys.default_address()?.is_none() {
+            keys.insert(new_key.map_or_else(SecretKey::generate, Ok).map_err(KeystoreError::from)?)?;
+        }
+        let mut policy = WalletPolicy::for_chain(chain.id());
+        if chain.id().is_filecoin() {
+            policy.confidence = config.chain_confirmations.into();
+        }
+        let wallet = Wallet::open_with(state.clone(), keys, Arc::clone(&chain), policy)?;
+        let unknown_chain = (!is_known).then_some(endpoint);
+        let chain_control = ChainControl::Remote(client);
+        Ok(Self { wallet, chain, chain_control, ledger_server: None, unknown_chain })
+    }
+}
+
+/// Opens the keystore of a chain. Fails if the default key cannot be decrypted, because the node could not collect its
+/// money.
+fn open_keys(repo: &Repo, chain: ChainId) -> Result<Keystore, PaymentSetupError> {
+    let open = |passphrase: Option<&str>| {
+        let keys = Keystore::open(&repo.keystore(), chain.clone(), protection(passphrase))?;
+        // This comes before the encryption of plain keys, so that they are not encrypted with a mistyped passphrase.
+        if let Some(default) = keys.default_address()? {
+            keys.secret_key(&default)?;
+        }
+        Ok::<_, KeystoreError>(keys)
+    };
+    let passphrase = read_passphrase()?;
+    let keys = match &passphrase {
+        None => open(None)?,
+        Some(passphrase) => {
+            passphrase.unlock(|text| open(Some(text)), |error| matches!(error, KeystoreError::Locked(_)))?
+        }
+    };
+    if passphrase.is_none() {
+        tracing::info!("wallet keys are kept in plain files that only their owner can read");
+    }
+    let encrypted = keys.encrypt_plain_keys()?;
+    if !encrypted.is_empty() {
+        let keys: Vec<_> = encrypted.iter().map(ToString::to_string).collect();
+        tracing::warn!(
+            ?keys,
+            "plain wallet keys are now encrypted; from now on the node needs the passphrase"
+        );
+    }
+    Ok(keys)
+}
+
+/// Creates the operator's key, and the genesis of a ledger in which it owns all money.
+fn create_genesis(repo: &Repo, new_key: Option<SecretKey>) -> Result<(Genesis, Keystore), PaymentSetupError> {
+    let key = new_key.map_or_else(SecretKey::generate, Ok).map_err(KeystoreError::from)?;
+    let genesis = Genesis::new(key.address()).map_err(KeystoreError::from)?;
+    let id = ChainId::local(&genesis.hash());
+    let protection = protection(read_passphrase()?.as_ref().map(Passphrase::text));
+    let keys = Keystore::open(&repo.keystore(), id, protection)?;
+    let address = keys.insert(key)?;
+    keys.set_default(&address)?;
+    Ok((genesis, keys))
+}
+
+/// Reads the passphrase from the environment. Without a passphrase, keys are stored unencrypted.
+fn read_passphrase() -> Result<Option<Passphrase>, PaymentSetupError> {
+    const PASSPHRASE: &str = "POP_WALLET_PASSPHRASE";
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    if let Some(text) = variable(PASSPHRASE) {
+        let given = text.to_str().and_then(Passphrase::from_variable);
+        return given.map(Some).ok_or_else(|| PaymentSetupError::NoPassphrase(PASSPHRASE.to_owned()));
+    }
+    let Some(path) = variable("POP_WALLET_PASSPHRASE_FILE") else { return Ok(None) };
+    let shown = path.to_string_lossy().into_owned();
+    let read = pop_text::open(Path::new(&path), Passphrase::MAX_FILE).and_then(Passphrase::read);
+    let given = read.map_err(|source| PaymentSetupError::Passphrase { path: shown.clone(), source })?;
+    given.map(Some).ok_or(PaymentSetupError::NoPassphrase(shown))
+}
+
+/// Returns how keys are stored with a passphrase, or without one.
+fn protection(passphrase: Option<&str>) -> KeyProtection {
+    passphrase.map_or(KeyProtection::Plain, |text| KeyProtection::Passphrase(Zeroizing::new(text.to_owned())))
+}
+
+/// Reads the access token for the API of a remote chain.
+fn read_chain_token(path: &Path) -> Result<Token, PaymentSetupError> {
+    let shown = path.display().to_string();
+    let token = pop_text::open(path, pop_text::MAX_SECRET_FILE).and_then(pop_text::read_token);
+    let token = token.map_err(|source| PaymentSetupError::Secret { path: shown.clone(), source })?;
+    token.and_then(|token| Token::new(&token)).ok_or(PaymentSetupError::NoToken(shown))
+}
+
+/// Adds the path of the JSON-RPC API to a URL without a path.
+fn add_rpc_path(url: &str) -> String {
+    let after_scheme = url.find("://").map_or(0, |at| at + 3);
+    match url[after_scheme..].trim_end_matches('/').contains('/') {
+        true => url.to_owned(),
+        false => format!("{}{RPC_PATH}", url.trim_end_matches('/')),
+    }
+}
+
+/// Returns the URL of an embedded ledger that is served on `address`.
+pub fn ledger_url(address: SocketAddr) -> String {
+    format!("http://{address}{RPC_PATH}")
+}
+
+/// The storage of the embedded ledger: a table in the node's durable state.
+struct StateChainStore(KeyValueStore);
+
+const TABLE: &str = "chain";
+
+impl ChainStore for StateChainStore {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.0.get(TABLE, key).map_err(|e| StoreError(Box::new(e)))
+    }
+
+    fn apply(&self, changes: Vec<Change>) -> Result<(), StoreError> {
+        let mut batch = Batch::new();
+        for (key, value) in changes {
+            batch = match value {
+                Some(value) => batch.put(TABLE, key, value),
+                None => batch.delete(TABLE, key),
+            };
+        }
+        self.0.apply(batch).map_err(|e| StoreError(Box::new(e)))
+    }
+
+    fn scan(&self, prefix: &[u8]) -> Result<Vec<Row>, StoreError> {
+        self.0.scan(TABLE, prefix).map_err(|e| StoreError(Box::new(e)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_chain_token_is_read_as_editors_save_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("token");
+        std::fs::write(&path, "\u{feff}# of the bank\r\ns3cret # until May\r\n").unwrap();
+        assert!(read_chain_token(&path).unwrap().matches("s3cret"));
+    }
+
+    #[test]
+    fn urls_without_a_path_get_the_rpc_path() {
+        assert_eq!(add_rpc_path("http://127.0.0.1:1234"), "http://127.0.0.1:1234/rpc/v1");
+        assert_eq!(add_rpc_path("http://127.0.0.1:1234/"), "http://127.0.0.1:1234/rpc/v1");
+        assert_eq!(add_rpc_path("https://node.example/rpc/v1"), "https://node.example/rpc/v1");
+    }
+}

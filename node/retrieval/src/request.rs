@@ -1,0 +1,136 @@
+//! The request for content, its observer, and its result.
+
+use std::time::Duration;
+
+use pop_dag::walk::ByteRange;
+use pop_dag::{Cid, DagScope, Scope};
+use pop_exchange::offer::OfferStrategy;
+use pop_net::{Multiaddr, PeerId, TransportKind};
+use pop_store::{Staging, Store};
+use pop_units::{AttoFil, ByteCount, PricePerByte};
+use pop_wire::AccessKey;
+use pop_wire::cluster::RetrievalTerms;
+
+/// The default for [`FetchRequest::max_providers`]. With more, the client's connection is usually the limit.
+pub const DEFAULT_PROVIDERS: u8 = 4;
+
+/// The default spending limit of a retrieval. The size in an offer is not verified, and money for the whole size is
+/// deposited before the first byte is received.
+pub const DEFAULT_BUDGET: AttoFil = AttoFil::from_fil(10);
+
+/// The content to retrieve, and the limits on price and time.
+#[derive(Clone, Debug)]
+pub struct FetchRequest {
+    /// The root of the content.
+    pub root: Cid,
+    /// The path below the root.
+    pub path: Vec<String>,
+    /// How much of the DAG at the end of the path to retrieve.
+    pub what: DagScope,
+    /// The needed bytes, if this is a file; `None` for all of them. The retrieval may also fetch the whole file.
+    pub bytes: Option<ByteRange>,
+    /// The maximum number of links between the end of the path and a block; `None` for the whole DAG. Has an effect only with
+    /// [`DagScope::All`].
+    pub depth: Option<u32>,
+    /// The maximum price per byte.
+    pub max_price: PricePerByte,
+    /// The maximum amount to pay in total; 10 FIL if `None`.
+    pub max_spend: Option<AttoFil>,
+    /// The maximum size of the content; unlimited if `None`.
+    pub max_size: Option<ByteCount>,
+    /// The peers to ask; all peers if empty. `/p2p/PEER` without an address refers to a connected peer.
+    pub peers: Vec<Multiaddr>,
+    /// Set for private content. Only `peers` are asked for it.
+    pub private: Option<PrivateRetrieval>,
+    /// The strategy for choosing an offer.
+    pub strategy: OfferStrategy,
+    /// The maximum number of providers that send blocks of large content at the same time.
+    pub max_providers: u8,
+    /// The timeout for finding an offer. A transfer has no time limit as long as blocks arrive.
+    pub timeout: Duration,
+    /// The servers that have forwarded the HTTP request for the content, as in the header `CDN-Loop`. Empty if the content
+    /// is for this node or an end user.
+    pub cdn_loop: String,
+}
+
+impl FetchRequest {
+    /// Returns the part of the DAG to retrieve.
+    pub fn scope(&self) -> Scope {
+        Scope::new(self.path.clone(), self.what).with_bytes(self.bytes).with_depth(self.depth)
+    }
+
+    /// Returns whether the request is for all blocks below the root.
+    pub fn is_for_whole_root(&self) -> bool {
+        self.scope() == Scope::all()
+    }
+
+    /// Returns the terms on which another member may retrieve the content of this request.
+    pub fn terms_for_member(&self) -> RetrievalTerms {
+        RetrievalTerms {
+            from_peers: true,
+            max_price: self.max_price,
+            max_spend: self.max_spend.unwrap_or(DEFAULT_BUDGET),
+            timeout_s: u16::try_from(self.timeout.as_secs()).unwrap_or(u16::MAX),
+            cdn_loop: self.cdn_loop.clone(),
+        }
+    }
+}
+
+/// A trait for observers of a retrieval that read blocks as they arrive. Its methods must not block.
+pub trait FetchObserver: Send + Sync {
+    /// Receives the staging area of the retrieval. Called once, before the first block is written. Its blocks are
+    /// verified, and remain readable after the retrieval.
+    fn on_staging(&self, staging: &Staging);
+
+    /// Receives the progress of the retrieval. `stored` is the total size of the requested blocks that are stored
+    /// locally, and `total` that of all requested blocks according to the offer.
+    fn on_progress(&self, stored: ByteCount, total: Option<ByteCount>);
+}
+
+/// What a retrieval has received from one provider, and what it has paid.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Purchase {
+    /// The provider.
+    pub provider: PeerId,
+    /// The total size of the blocks.
+    pub size: ByteCount,
+    /// The amount paid, including fees and payments for earlier transfers.
+    pub spent: AttoFil,
+}
+
+/// The result of a retrieval: the content, its providers and the cost.
+#[derive(Clone, Debug)]
+pub struct Fetched {
+    /// The total size of the blocks in scope.
+    pub size: ByteCount,
+    /// The peer that sent the last blocks. `None` if this retrieval received none.
+    pub provider: Option<PeerId>,
+    /// The transport of the connection to this peer.
+    pub transport: Option<TransportKind>,
+    /// What each provider has sent, in the order in which they have sent their first blocks.
+    pub purchases: Vec<Purchase>,
+    /// The number of offers received.
+    pub offers: u64,
+    /// The amount paid, including fees.
+    pub spent: AttoFil,
+    /// The part of `spent` that was paid as fees, for deposits into payment channels or to nodes that forward payments.
+    pub fees: AttoFil,
+    /// The node through which the payments were sent, if other nodes have forwarded them.
+    pub paid_through: Option<String>,
+    /// The number of vouchers sent.
+    pub vouchers: u64,
+    /// The time spent searching for offers.
+    pub routing: Duration,
+    /// The time spent in deals.
+    pub transfer: Duration,
+}
+
+/// The store into which private content is retrieved, and the key that proves to the provider that this node may have
+/// it.
+#[derive(Clone, Debug)]
+pub struct PrivateRetrieval {
+    /// The private store.
+    pub store: Store,
+    /// The key of the content, unless the provider allows this node by its peer ID.
+    pub key: Option<AccessKey>,
+}

@@ -1,0 +1,435 @@
+//! Retrievals for HTTP requests. Requests for the same content share a retrieval, which runs only while a request
+//! waits.
+//!
+//! The first request for missing content starts a retrieval, and later requests for the same content join it. When the
+//! last of them ends, the retrieval is cancelled. Its verified blocks stay staged, so that the next retrieval can
+//! continue from there. A retrieval that has already received all its blocks still pays for them and commits them.
+
+mod blocks;
+mod upstream;
+
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use futures::FutureExt;
+use pop_backup::backing_store::BackedContent;
+use pop_dag::unixfs::{self, EntryKind, ResolveError};
+use pop_dag::walk::ByteRange;
+use pop_dag::{Cid, DagScope};
+use pop_gateway::{Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks};
+use pop_retrieval::upstream::{UpstreamRetriever, is_from_node};
+use pop_retrieval::{DEFAULT_PROVIDERS, FetchObserver, FetchRequest};
+use pop_store::{Staging, Store};
+use pop_task::Pool;
+use pop_units::{AttoFil, ByteCount};
+use pop_wire::cluster::RetrievalTerms;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+use tracing::Instrument;
+
+use self::blocks::RetrievalBlocks;
+use crate::fetch_policy::{FetchPolicy, retrieval_error};
+use crate::{FetchError, Trade};
+
+/// Maximum number of concurrent retrievals. Each may keep a batch of blocks in memory and a deal open.
+const MAX_RETRIEVALS: usize = 64;
+/// How long an abandoned retrieval waits for its final progress report. A response may have read the last block before
+/// that report arrives.
+const LAST_REPORT: Duration = Duration::from_millis(250);
+/// How long an abandoned retrieval that has received all its blocks may take to pay for them and to commit.
+const COMMIT: Duration = Duration::from_secs(30);
+/// The file that the gateway serves for a directory, if it exists.
+const INDEX_PAGE: &str = "index.html";
+
+/// The content that a retrieval for the gateway fetches: the root, the path and the part of the DAG.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct RetrievalKey {
+    root: Cid,
+    path: Vec<String>,
+    what: DagScope,
+    /// The needed bytes, if the target is a file; `None` for all of them.
+    bytes: Option<ByteRange>,
+    /// Whether the request comes from another node. Such requests do not share retrievals with those of end users: if two
+    /// gateways ask each other at the same time, each would wait for the other.
+    is_from_node: bool,
+    /// Whether only the backing store is used.
+    only_backing_store: bool,
+    /// The terms of another member of the cluster, for which the content is retrieved.
+    member_terms: Option<RetrievalTerms>,
+}
+
+impl RetrievalKey {
+    /// Returns whether a retrieval of this content also fetches everything that `other` fetches. A part of a file does not
+    /// wait for the retrieval of the whole file, which may take long.
+    fn covers(&self, other: &Self) -> bool {
+        self.root == other.root
+            && self.bytes == other.bytes
+            && self.is_from_node == other.is_from_node
+            && (other.only_backing_store || !self.only_backing_store)
+            && self.member_terms == other.member_terms
+            && match self.what {
+                DagScope::All => other.path.starts_with(&self.path),
+                DagScope::Entity => other.what != DagScope::All && other.path == self.path,
+                DagScope::Block => other == self,
+            }
+    }
+
+    /// Returns the key for the retrieval of a file in this directory.
+    fn for_child(&self, name: &str) -> Self {
+        let mut child = self.clone();
+        child.path.push(name.to_owned());
+        child
+    }
+
+    /// Returns the keys for retrievals of the root and of the path's parent directory, without duplicates. There are
+    /// none for an empty path.
+    fn broader_keys(&self) -> Vec<Self> {
+        let parent = self.path.len().checked_sub(1);
+        let mut ends: Vec<usize> = parent.into_iter().flat_map(|end| [0, end]).collect();
+        ends.dedup();
+        ends.into_iter()
+            .map(|end| Self { path: self.path[..end].to_vec(), bytes: None, ..self.clone() })
+            .collect()
+    }
+}
+
+/// The state of a retrieval that the gateway has started.
+struct RetrievalTask {
+    key: RetrievalKey,
+    /// The servers that have forwarded the request.
+    cdn_loop: String,
+    blocks: Arc<RetrievalBlocks>,
+    progress: Arc<watch::Sender<RetrievalProgress>>,
+    /// Cancelled when no more requests wait for the retrieval, or when the node stops.
+    abandoned: CancellationToken,
+    /// Whether the backing store or a gateway failed, so that it may have the content.
+    has_failed_source: AtomicBool,
+}
+
+/// The part of the gateway that starts, shares and stops retrievals.
+pub struct RetrievalManager {
+    trade: Trade,
+    store: Store,
+    pool: Pool,
+    policy: FetchPolicy,
+    backed: Option<BackedContent>,
+    upstreams: Option<UpstreamRetriever>,
+    permits: Arc<Semaphore>,
+    running: Mutex<HashMap<RetrievalKey, Weak<SharedRetrieval>>>,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+}
+
+/// A running retrieval, shared by its requests. Dropping the last reference cancels it.
+struct SharedRetrieval {
+    blocks: Arc<RetrievalBlocks>,
+    progress: watch::Receiver<RetrievalProgress>,
+    _cancel: DropGuard,
+}
+
+impl SharedRetrieval {
+    /// Returns whether the retrieval has ended, successfully or not.
+    fn has_ended(&self) -> bool {
+        self.progress.borrow().result.is_some()
+    }
+}
+
+impl RetrievalManager {
+    /// Creates a manager without retrievals.
+    pub fn new(trade: Trade, store: Store, pool: Pool, policy: FetchPolicy) -> Self {
+        Self {
+            trade,
+            store,
+            pool,
+            policy,
+            backed: None,
+            upstreams: None,
+            permits: Arc::new(Semaphore::new(MAX_RETRIEVALS)),
+            running: Mutex::default(),
+            tasks: TaskTracker::new(),
+            stop: CancellationToken::new(),
+        }
+    }
+
+    /// Starts a retrieval, or joins a running one that fetches at least the requested content.
+    ///
+    /// # Errors
+    /// The policy forbids retrievals, the node is stopping, or too many retrievals are running.
+    pub fn start_or_join(self: &Arc<Self>, wanted: RetrievalRequest) -> Result<Retrieval, RetrievalError> {
+        if !wanted.only_backing_store && !self.policy.allows_fetching() {
+            return Err(RetrievalError::NotAllowed);
+        }
+        self.start(wanted, None)
+    }
+
+    /// Like [`Self::start_or_join`], but for another member of the cluster, on its terms.
+    ///
+    /// # Errors
+    /// The node is stopping, or too many retrievals are running.
+    pub fn start_for_member(
+        self: &Arc<Self>,
+        wanted: RetrievalRequest,
+        terms: RetrievalTerms,
+    ) -> Result<Retrieval, RetrievalError> {
+        // Requests that took different ways share a retrieval.
+        self.start(wanted, Some(RetrievalTerms { cdn_loop: String::new(), ..terms }))
+    }
+
+    /// Starts a retrieval, or joins a running one on the same terms.
+    fn start(
+        self: &Arc<Self>,
+        wanted: RetrievalRequest,
+        member_terms: Option<RetrievalTerms>,
+    ) -> Result<Retrieval, RetrievalError> {
+        if self.stop.is_cancelled() {
+            return Err(RetrievalError::Stopped);
+        }
+        let RetrievalRequest { root, path, what, bytes, cdn_loop, only_backing_store } = wanted;
+        let is_from_node = is_from_node(&cdn_loop);
+        let key = RetrievalKey { root, path, what, bytes, is_from_node, only_backing_store, member_terms };
+        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        running.retain(|_, retrieval| retrieval.strong_count() > 0);
+        let joined = running.iter().filter(|(other, _)| other.covers(&key));
+        let joined = joined.filter_map(|(other, retrieval)| Some((*other != key, retrieval.upgrade()?)));
+        // A retrieval of more content may fail because of a part that this request does not need, so prefer an exact
+        // match.
+        let joined =
+            joined.filter(|(_, retrieval)| !retrieval.has_ended()).min_by_key(|(is_wider, _)| *is_wider);
+        let (is_wider, retrieval) = match joined {
+            Some(joined) => joined,
+            None => {
+                let permit =
+                    Arc::clone(&self.permits).try_acquire_owned().map_err(|_| RetrievalError::TooMany)?;
+                let retrieval = self.spawn(key.clone(), cdn_loop, permit);
+                running.insert(key, Arc::downgrade(&retrieval));
+                (false, retrieval)
+            }
+        };
+        let blocks: SharedBlocks = retrieval.blocks.clone();
+        Ok(Retrieval { blocks, progress: retrieval.progress.clone(), is_wider, guard: Box::new(retrieval) })
+    }
+
+    /// Spawns the task that retrieves the content of `key`. `cdn_loop` names the servers that have forwarded the HTTP
+    /// request.
+    fn spawn(
+        self: &Arc<Self>,
+        key: RetrievalKey,
+        cdn_loop: String,
+        permit: OwnedSemaphorePermit,
+    ) -> Arc<SharedRetrieval> {
+        let blocks = Arc::new(RetrievalBlocks::new(self.store.clone()));
+        let (sender, progress) = watch::channel(RetrievalProgress::default());
+        let cancel = self.stop.child_token();
+        let span = tracing::info_span!("retrieval", root = %key.root);
+        let (manager, task_blocks, abandoned) = (Arc::clone(self), Arc::clone(&blocks), cancel.clone());
+        let task = async move {
+            let _permit = permit;
+            let progress = Arc::new(sender);
+            let has_failed_source = AtomicBool::new(false);
+            let task =
+                RetrievalTask { key, cdn_loop, blocks: task_blocks, progress, abandoned, has_failed_source };
+            let result = manager.run_while_needed(&task).await.map_err(|error| task.final_error(error));
+            tracing::debug!(path = task.key.path.join("/"), ?result, "retrieval ended");
+            task.progress.send_modify(|progress| progress.result = Some(result));
+        };
+        self.tasks.spawn(task.instrument(span).boxed());
+        Arc::new(SharedRetrieval { blocks, progress, _cancel: cancel.drop_guard() })
+    }
+
+    /// Runs a retrieval until it ends or no request waits for it any more. In the latter case, if all blocks have been
+    /// received, it still pays for them and commits them.
+    async fn run_while_needed(&self, task: &RetrievalTask) -> Result<(), RetrievalError> {
+        let mut run = std::pin::pin!(self.run(task));
+        tokio::select! {
+            result = &mut run => return result,
+            () = task.abandoned.cancelled() => {}
+        }
+        if self.stop.is_cancelled() {
+            return Err(RetrievalError::Stopped);
+        }
+        tokio::select! {
+            result = &mut run => return result,
+            () = task.blocks.wait_complete(LAST_REPORT) => {}
+        }
+        match task.blocks.is_complete() {
+            true => tokio::time::timeout(COMMIT, run).await.unwrap_or(Err(RetrievalError::Stopped)),
+            false => Err(RetrievalError::Stopped),
+        }
+    }
+
+    /// Fetches the content of a task, including the index page if it is a directory.
+    async fn run(&self, task: &RetrievalTask) -> Result<(), RetrievalError> {
+        let (store, key) = (self.store.clone(), &task.key);
+        let root = key.root;
+        let eviction_guard =
+            self.pool.run(move || store.protect(&root)).await.map_err(|_| RetrievalError::Stopped)?;
+        // Cannot fail, because it is only set here.
+        let _ = task.blocks.eviction_guard.set(eviction_guard);
+        let spent = match self.fetch_part(task, key, key.what, AttoFil::ZERO).await {
+            Err(not_found @ RetrievalError::NotFound { .. }) => {
+                return Err(self.explain_not_found(task, not_found).await);
+            }
+            fetched => fetched?,
+        };
+        if key.what == DagScope::Entity && !task.abandoned.is_cancelled() && self.has_index_page(task).await?
+        {
+            self.fetch_part(task, &key.for_child(INDEX_PAGE), DagScope::Entity, spent).await?;
+        }
+        Ok(())
+    }
+
+    /// Finds out whether the path of a task exists for which no provider made an offer: a provider that has the
+    /// directory but not the entry makes no offer for the entry. Fetches the root first, then the parent directory.
+    /// Returns `not_found` unless the path is proven not to exist.
+    async fn explain_not_found(&self, task: &RetrievalTask, not_found: RetrievalError) -> RetrievalError {
+        let mut spent = AttoFil::ZERO;
+        for directory in task.key.broader_keys() {
+            spent = match self.fetch_part(task, &directory, DagScope::Entity, spent).await {
+                Ok(spent) => spent,
+                Err(RetrievalError::NotFound { .. }) => continue,
+                Err(_) => return not_found,
+            };
+            if let Some(why) = self.find_not_found_reason(task).await {
+                return RetrievalError::PathNotFound { why };
+            }
+        }
+        not_found
+    }
+
+    /// Returns the reason why the path of a task does not exist, if the available blocks prove it.
+    async fn find_not_found_reason(&self, task: &RetrievalTask) -> Option<String> {
+        let (key, blocks) = (task.key.clone(), Arc::clone(&task.blocks));
+        let resolved = self.pool.run(move || {
+            let error = unixfs::resolve(&key.root, &key.path, &*blocks).err()?;
+            let is_certain =
+                matches!(error, ResolveError::NotFound { .. } | ResolveError::NotADirectory { .. });
+            is_certain.then(|| error.to_string())
+        });
+        resolved.await.ok().flatten()
+    }
+
+    /// Retrieves one part of a task's content. `spent` is the amount that the retrieval has paid so far. Returns the
+    /// new total.
+    async fn fetch_part(
+        &self,
+        task: &RetrievalTask,
+        key: &RetrievalKey,
+        what: DagScope,
+        spent: AttoFil,
+    ) -> Result<AttoFil, RetrievalError> {
+        let policy = key.member_terms.as_ref().map_or_else(|| self.policy.clone(), FetchPolicy::for_member);
+        let request = FetchRequest {
+            private: None,
+            root: key.root,
+            path: key.path.clone(),
+            what,
+            bytes: key.bytes.filter(|_| what == DagScope::Entity),
+            depth: None,
+            max_price: policy.max_price,
+            max_spend: Some(policy.max_spend.saturating_sub(spent)),
+            max_size: None,
+            peers: Vec::new(),
+            strategy: policy.strategy,
+            max_providers: DEFAULT_PROVIDERS,
+            timeout: policy.timeout,
+            cdn_loop: task.cdn_loop.clone(),
+        };
+        let earlier = task.progress.borrow().bytes;
+        let (blocks, progress) = (Arc::clone(&task.blocks), Arc::clone(&task.progress));
+        blocks.complete.store(false, Ordering::Release);
+        let observer: Arc<dyn FetchObserver> = Arc::new(RetrievalObserver { blocks, progress, earlier });
+        if let Some(fetched) =
+            self.fetch_for_free(task, &request, (key, &policy), Arc::clone(&observer)).await
+        {
+            return fetched.map(|()| spent);
+        }
+        if let Some(fetched) = self.fetch_from_upstreams(task, &request, &policy, Arc::clone(&observer)).await
+        {
+            return fetched.map(|size| {
+                self.trade.record_outside_fetch(size);
+                spent
+            });
+        }
+        let paid = match self.trade.fetch_observed(request.clone(), Arc::clone(&observer)).await {
+            Ok(fetched) => {
+                self.trade.record_fetched(&fetched);
+                fetched.spent
+            }
+            Err(error) => {
+                let is_missing = matches!(
+                    error,
+                    FetchError::NotFound { .. }
+                        | FetchError::Isolated(_)
+                        | FetchError::Unreachable { .. }
+                        | FetchError::TooOld { .. }
+                );
+                let paid = match is_missing {
+                    true => self.fetch_from_indexed_providers(task, request, observer).await,
+                    false => None,
+                };
+                paid.ok_or_else(|| retrieval_error(error, policy.timeout))?
+            }
+        };
+        spent
+            .checked_add(paid)
+            .map_err(|_| RetrievalError::Rejected { why: "the sum is too large".to_owned() })
+    }
+
+    /// Returns whether the path resolves to a directory with an index page.
+    async fn has_index_page(&self, task: &RetrievalTask) -> Result<bool, RetrievalError> {
+        let (key, blocks) = (task.key.clone(), Arc::clone(&task.blocks));
+        let found = self.pool.run(move || {
+            let resolved = unixfs::resolve(&key.root, &key.path, &*blocks).ok()?;
+            let is_directory = resolved.kind == EntryKind::Directory;
+            is_directory.then(|| unixfs::lookup(&resolved.cid, INDEX_PAGE, &*blocks).ok().flatten()).flatten()
+        });
+        Ok(found.await.map_err(|_| RetrievalError::Stopped)?.is_some())
+    }
+
+    /// Returns the number of retrievals that the gateway is running.
+    pub fn running_count(&self) -> u64 {
+        u64::try_from(self.tasks.len()).unwrap_or(u64::MAX)
+    }
+
+    /// Cancels all retrievals of the gateway and waits until they have ended.
+    pub async fn shutdown(&self) {
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}
+
+impl Drop for RetrievalManager {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+/// An observer that reports the progress of a retrieval to the HTTP requests that wait for it.
+struct RetrievalObserver {
+    blocks: Arc<RetrievalBlocks>,
+    progress: Arc<watch::Sender<RetrievalProgress>>,
+    /// The number of bytes that earlier fetches of the same retrieval have received.
+    earlier: ByteCount,
+}
+
+impl FetchObserver for RetrievalObserver {
+    fn on_staging(&self, staging: &Staging) {
+        let mut stagings = self.blocks.stagings.lock().unwrap_or_else(PoisonError::into_inner);
+        stagings.push(staging.clone());
+    }
+
+    fn on_progress(&self, received: ByteCount, total: Option<ByteCount>) {
+        if total.is_some_and(|total| received >= total) {
+            self.blocks.set_complete();
+        }
+        let sum = self.earlier.saturating_add(received);
+        self.progress.send_modify(|progress| progress.bytes = progress.bytes.max(sum));
+    }
+}
+
+#[cfg(test)]
+mod tests;

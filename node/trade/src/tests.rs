@@ -1,0 +1,607 @@
+//! Tests with complete nodes on loopback: the sockets and stores are real, but payments are simulated.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use bytes::Bytes as Buf;
+use pop_connector::PartsPerMillion;
+use pop_content::private::PrivateContent;
+use pop_dag::unixfs::{self, ChunkingOptions};
+use pop_dag::{Cid, Scope};
+use pop_exchange::offer::OfferStrategy;
+use pop_interledger as interledger;
+use pop_keys::{Address, SecretKey, Signature};
+use pop_limiter::Shaper;
+use pop_net::{Keypair, Multiaddr, NetConfig, NetEvent, PeerId, Stream};
+use pop_retrieval::{DEFAULT_PROVIDERS, PrivateRetrieval};
+use pop_rpc::Reporter;
+use pop_store::{Options, Ref, Store};
+use pop_task::unix_seconds;
+use pop_units::{AttoFil, ByteCount, ChainEpoch, Lane, PricePerByte, ReplicationFactor};
+use pop_wallet::{ChannelHold, Hour, LaneReservation, Reconciliation};
+use pop_wire::offer::SignedOffer;
+use pop_wire::transfer::{
+    ClientMessage, DealPayer, DealRequest, Grant, HeldBlocks, ProviderMessage, RefusalCode,
+};
+use pop_wire::{BlockHeader, DealId, ProofKey, PullToken, TRANSFER, dispatch as wire, limit};
+use tempfile::TempDir;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::frames::{decode_message, split_stream};
+use super::payments::{PaymentError, Payments, UnpaidBytes};
+use super::shared::{Handles, OfferClock, TradePolicy, TradeState};
+use super::spending::SpendingReservation;
+use super::*;
+
+mod benchmark;
+mod byte_ranges;
+mod cache;
+mod cluster;
+mod copies;
+mod deals;
+mod depths;
+mod forwarding;
+mod hostile;
+mod legacy;
+mod limits;
+mod money;
+mod overlap;
+mod popular;
+mod private;
+mod repeated;
+mod replication;
+mod routing;
+mod several;
+
+/// Generous, because these tests may run alongside a compiler.
+const DEADLINE: Duration = Duration::from_secs(180);
+const MIB: u64 = 1 << 20;
+
+pub(crate) async fn within<T>(work: impl Future<Output = T>) -> T {
+    tokio::time::timeout(DEADLINE, work).await.expect("deadline exceeded")
+}
+
+/// Simulated payments. Channels are created immediately, and a voucher is its cumulative amount in plain text.
+#[derive(Default)]
+pub(crate) struct Bank {
+    /// The amounts paid by the payer and accepted by the payee, by channel and lane.
+    lanes: Mutex<HashMap<(Address, Lane), (AttoFil, AttoFil)>>,
+    next: Mutex<u64>,
+    /// The number of payment channels that were looked up.
+    checks: AtomicU32,
+    /// The fees that were added to pending deposits.
+    raised_fees: Mutex<AttoFil>,
+    is_chain_stuck: AtomicBool,
+    /// The amounts that were spent and earned through other nodes.
+    forwarded: Mutex<(AttoFil, AttoFil)>,
+    /// Whether the chain confirms only deposits for the first payee.
+    has_one_payee: AtomicBool,
+    first_payee: OnceLock<Address>,
+    /// If set, the next call that signs a voucher reports this, and then waits until the test drops the other sender.
+    pause: Mutex<Option<(oneshot::Sender<()>, std::sync::mpsc::Receiver<()>)>>,
+}
+
+impl Bank {
+    /// Returns the number of lanes that were reserved.
+    fn reserved_lanes(&self) -> u64 {
+        *self.next.lock().unwrap()
+    }
+
+    pub(crate) fn accepted(&self) -> AttoFil {
+        AttoFil::checked_sum(self.lanes.lock().unwrap().values().map(|(_, taken)| *taken)).unwrap()
+    }
+
+    fn promised(&self) -> AttoFil {
+        AttoFil::checked_sum(self.lanes.lock().unwrap().values().map(|(promised, _)| *promised)).unwrap()
+    }
+}
+
+struct FakePayments {
+    bank: Arc<Bank>,
+    chain: String,
+    funds: AttoFil,
+    /// The fee for each lane.
+    fee: AttoFil,
+    /// The address of this node.
+    payee: Address,
+}
+
+/// The key that owns the channel of all clients.
+fn payer_key() -> SecretKey {
+    SecretKey::from_bytes(&[7; 32]).unwrap()
+}
+
+/// Signs for a deal as the owner of a channel does.
+fn sign_deal(deal: DealId, channel: u64, offer: &SignedOffer) -> DealPayer {
+    let (key, channel) = (payer_key(), address(channel));
+    let signature = key.sign(&DealPayer::signed_bytes(deal, channel, offer).unwrap());
+    DealPayer { channel, address: key.address(), signature }
+}
+
+fn address(n: u64) -> Address {
+    format!("f0{n}").parse().unwrap()
+}
+
+#[async_trait]
+impl Payments for FakePayments {
+    fn chain_id(&self) -> String {
+        self.chain.clone()
+    }
+
+    fn is_chain_current(&self) -> bool {
+        !self.bank.is_chain_stuck.load(Ordering::Relaxed)
+    }
+
+    fn payee_address(&self) -> Result<Address, PaymentError> {
+        Ok(self.payee)
+    }
+
+    async fn reserve_lane(
+        &self,
+        to: &Address,
+        deal: DealId,
+        amount: AttoFil,
+        spending: Arc<SpendingReservation>,
+    ) -> Result<LaneReservation, PaymentError> {
+        if amount > self.funds {
+            return Err(PaymentError::CannotPay { amount, source: "insufficient funds".into() });
+        }
+        let payee = Box::new(address(7));
+        spending.record_fee(self.fee).map_err(|max| PaymentError::Fee { payee, fee: self.fee, max })?;
+        let lane = {
+            let mut next = self.bank.next.lock().unwrap();
+            *next += 1;
+            Lane::new(*next)
+        };
+        let is_first = self.bank.first_payee.get_or_init(|| *to) == to;
+        if !is_first && self.bank.has_one_payee.load(Ordering::Relaxed) {
+            std::future::pending::<()>().await;
+        }
+        let reservation = LaneReservation {
+            channel: address(1000),
+            lane,
+            deal: *deal.as_bytes(),
+            min_settle: ChainEpoch::new(0),
+        };
+        Ok(reservation)
+    }
+
+    fn take_raised_fees(&self) -> AttoFil {
+        std::mem::take(&mut self.bank.raised_fees.lock().unwrap())
+    }
+
+    fn sign_voucher(
+        &self,
+        reservation: &LaneReservation,
+        add: AttoFil,
+        _: ByteCount,
+    ) -> Result<Vec<u8>, PaymentError> {
+        let pause = self.bank.pause.lock().unwrap().take();
+        if let Some((begun, resumed)) = pause {
+            begun.send(()).unwrap();
+            let _ = resumed.recv();
+        }
+        let mut lanes = self.bank.lanes.lock().unwrap();
+        let (promised, _) = lanes.entry((reservation.channel, reservation.lane)).or_default();
+        *promised = promised.checked_add(add).unwrap();
+        Ok([&reservation.lane.get().to_be_bytes()[..], &promised.get().to_be_bytes()[..]].concat())
+    }
+
+    fn reconcile(&self, _: &LaneReservation, _: &[Vec<u8>]) -> Result<Reconciliation, PaymentError> {
+        Ok(Reconciliation::default())
+    }
+
+    fn has_funded_channel(&self, _: &Address, amount: AttoFil) -> bool {
+        self.bank.reserved_lanes() > 0 && amount <= self.funds
+    }
+
+    fn record_forwarded_spending(&self, amount: AttoFil) -> Result<Hour, PaymentError> {
+        let spent = &mut self.bank.forwarded.lock().unwrap().0;
+        *spent = spent.checked_add(amount).unwrap();
+        Ok(Hour::from_unix_seconds(unix_seconds()))
+    }
+
+    fn remove_forwarded_spending(&self, unused: AttoFil, _: Hour) {
+        let spent = &mut self.bank.forwarded.lock().unwrap().0;
+        *spent = spent.checked_sub(unused).unwrap();
+    }
+
+    fn record_forwarded_sale(&self, amount: AttoFil) {
+        let earned = &mut self.bank.forwarded.lock().unwrap().1;
+        *earned = earned.checked_add(amount).unwrap();
+    }
+
+    fn accepted_vouchers(&self, _: &Address) -> Vec<Vec<u8>> {
+        Vec::new()
+    }
+
+    fn release_lane(&self, _: &LaneReservation) {}
+
+    fn record_served(&self, _: &Address, _: ByteCount) {}
+
+    fn sign_as_payer(
+        &self,
+        _: &LaneReservation,
+        message: &[u8],
+    ) -> Result<(Address, Signature), PaymentError> {
+        let key = payer_key();
+        Ok((key.address(), key.sign(message)))
+    }
+
+    fn known_payer(&self, _: &Address) -> Option<Address> {
+        (!self.bank.accepted().is_zero()).then(|| payer_key().address())
+    }
+
+    fn can_pay(&self, _: &Address, _: AttoFil) -> bool {
+        false
+    }
+
+    async fn check_channel(&self, payer: &DealPayer) -> Result<AttoFil, PaymentError> {
+        self.bank.checks.fetch_add(1, Ordering::Relaxed);
+        match payer.channel == address(1000) && payer.address == payer_key().address() {
+            true => Ok(self.funds),
+            false => Err(PaymentError::Unacceptable("no such channel".into())),
+        }
+    }
+
+    fn hold_channel(&self, _: &Address) -> Option<ChannelHold> {
+        None
+    }
+
+    fn available_balance(&self, _: &Address) -> AttoFil {
+        self.funds.saturating_sub(self.bank.accepted())
+    }
+
+    fn accept_voucher(
+        &self,
+        channel: &Address,
+        voucher: &[u8],
+        _: UnpaidBytes,
+    ) -> Result<AttoFil, PaymentError> {
+        let malformed = || PaymentError::Unacceptable("malformed".into());
+        let (lane, amount) = voucher.split_at_checked(8).ok_or_else(malformed)?;
+        let lane = Lane::new(u64::from_be_bytes(lane.try_into().map_err(|_| malformed())?));
+        let amount = AttoFil::new(u128::from_be_bytes(amount.try_into().map_err(|_| malformed())?));
+        let mut lanes = self.bank.lanes.lock().unwrap();
+        let (_, taken) = lanes.entry((*channel, lane)).or_default();
+        let delta = amount.saturating_sub(*taken);
+        if delta.is_zero() {
+            return Err(PaymentError::Unacceptable("adds nothing".into()));
+        }
+        *taken = amount;
+        Ok(delta)
+    }
+}
+
+/// The configuration of a test node.
+pub(crate) struct Setup {
+    price: PricePerByte,
+    chain: &'static str,
+    region: &'static str,
+    other_regions: &'static [&'static str],
+    /// Changes the configuration of the network.
+    network: fn(&mut NetConfig),
+    quota: ByteCount,
+    funds: AttoFil,
+    /// The fee for each lane.
+    fee: AttoFil,
+    /// The address that receives payments.
+    payee: Address,
+    /// The amounts spent before the start.
+    spent: BTreeMap<Hour, AttoFil>,
+    spend: Option<AttoFil>,
+    protocols: Vec<String>,
+    bank: Arc<Bank>,
+    /// The capacity of the store and the size of its segments.
+    disk: (ByteCount, ByteCount),
+    /// A real wallet, to be used instead of the simulated payments.
+    wallet: Option<Wallet>,
+    /// The system time of the node as a Unix timestamp in seconds.
+    time: u64,
+    shaper: Shaper,
+    /// The identity; a new one if `None`.
+    key: Option<Keypair>,
+    /// The nodes that can belong to the cluster of this node.
+    members: Vec<PeerId>,
+    /// Whether the node forwards payments, and keeps a tenth of them. Needs a runtime with several threads.
+    is_connector: bool,
+}
+
+impl Default for Setup {
+    fn default() -> Self {
+        Self {
+            price: PricePerByte::FREE,
+            chain: "local:00000001",
+            region: "Test",
+            other_regions: &[],
+            network: |_| (),
+            quota: ByteCount::GIB,
+            funds: AttoFil::from_fil(1000),
+            fee: AttoFil::ZERO,
+            payee: address(7),
+            spend: None,
+            protocols: protocols(),
+            bank: Arc::default(),
+            disk: (ByteCount::new(u64::MAX), ByteCount::new(16 * MIB)),
+            wallet: None,
+            spent: BTreeMap::new(),
+            time: unix_seconds(),
+            shaper: Shaper::default(),
+            key: None,
+            members: Vec::new(),
+            is_connector: false,
+        }
+    }
+}
+
+impl Setup {
+    /// Returns the setup of a node with this price and these simulated payments.
+    pub(crate) fn at(price: PricePerByte, bank: &Arc<Bank>) -> Self {
+        Self { price, bank: Arc::clone(bank), ..Self::default() }
+    }
+
+    /// Returns the setup of a member of a cluster, which sells its content to others.
+    pub(crate) fn member(ordinal: u8, price: PricePerByte, bank: &Arc<Bank>) -> Self {
+        let key = |n: u8| Keypair::ed25519_from_bytes([n + 1; 32]).unwrap();
+        let members = (0..8).map(|n| key(n).public().to_peer_id()).collect();
+        Self { key: Some(key(ordinal)), members, ..Self::at(price, bank) }
+    }
+
+    /// Returns the names of all regions.
+    fn regions(&self) -> impl Iterator<Item = &'static str> {
+        std::iter::once(self.region).chain(self.other_regions.iter().copied())
+    }
+
+    fn options(&self) -> Options {
+        let (capacity, segment_size) = self.disk;
+        Options { capacity, segment_size, ..Options::default() }
+    }
+}
+
+pub(crate) struct Node {
+    shared: Arc<TradeState>,
+    trade: Trade,
+    events: Option<mpsc::Receiver<NetEvent>>,
+    stop: CancellationToken,
+    dir: Option<TempDir>,
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+impl Node {
+    /// Starts a node that serves its peers.
+    pub(crate) fn start(setup: Setup) -> Self {
+        let mut node = Self::idle(setup);
+        let events = node.events.take().unwrap();
+        tokio::spawn(serve_peers(Arc::clone(&node.shared), events));
+        node
+    }
+
+    /// Creates a node whose network events the test handles.
+    fn idle(setup: Setup) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path(), setup.options()).unwrap();
+        Self::on(dir, store, setup)
+    }
+
+    /// Stops the node gracefully, and restarts it from the same directory with a new identity.
+    async fn restart(mut self, setup: Setup) -> Self {
+        let dir = self.dir.take().unwrap();
+        self.stop.cancel();
+        self.shared.tasks.close();
+        within(self.shared.tasks.wait()).await;
+        self.shared.store.close().unwrap();
+        drop(self);
+        let reopened = async {
+            loop {
+                match Store::open(dir.path(), setup.options()) {
+                    Ok(store) => break store,
+                    // Tasks from before the stop may still be releasing the store.
+                    Err(pop_store::OpenError::InUse { .. }) => {
+                        tokio::time::sleep(Duration::from_millis(5)).await
+                    }
+                    Err(other) => panic!("{other}"),
+                }
+            }
+        };
+        let store = within(reopened).await;
+        let mut node = Self::on(dir, store, setup);
+        let events = node.events.take().unwrap();
+        tokio::spawn(serve_peers(Arc::clone(&node.shared), events));
+        node
+    }
+
+    fn on(dir: TempDir, store: Store, setup: Setup) -> Self {
+        let key = setup.key.clone().unwrap_or_else(Keypair::generate_ed25519);
+        let mut config = NetConfig::new(key.clone());
+        config.listen = vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()];
+        let regions: Vec<String> = setup.regions().map(str::to_owned).collect();
+        config.topics = topics(&regions);
+        config.protocols = setup.protocols;
+        config.shaper = setup.shaper;
+        config.limits.target_peers = 0;
+        (setup.network)(&mut config);
+        let stop = CancellationToken::new();
+        let (net, events, run) = pop_net::start(config, stop.clone()).unwrap();
+        tokio::spawn(run);
+        let interledger = setup.is_connector.then(|| {
+            let opening = async {
+                let state = store.state();
+                let parts = interledger::Parts {
+                    net: net.clone(),
+                    wallet: open_wallet(&state, dir.path()).await,
+                    state,
+                    fee: PartsPerMillion::new(100_000).unwrap(),
+                    receiver_seed: rand::random(),
+                };
+                Interledger::open(&"local:00000001".parse().unwrap(), parts).await
+            };
+            tokio::task::block_in_place(|| Handle::current().block_on(opening)).unwrap()
+        });
+        let Setup { price, chain, quota, funds, fee, payee, spend, .. } = setup;
+        let Setup { bank, wallet, spent, time, members, .. } = setup;
+        let payments: Arc<dyn Payments> = match wallet {
+            Some(wallet) => Arc::new(WalletPayments::new(wallet)),
+            None => Arc::new(FakePayments { bank, chain: chain.to_owned(), funds, fee, payee }),
+        };
+        let offer_clock = OfferClock::starting_at(time);
+        let private = PrivateContent::open(dir.path().join("private"), Options::default()).unwrap();
+        let cluster = (!members.is_empty()).then(|| SharedCache::new(net.local_peer_id(), members));
+        let pool = Pool::new();
+        let handles = Handles {
+            net,
+            store,
+            private,
+            pool,
+            payments,
+            key,
+            spent,
+            offer_clock,
+            cluster,
+            interledger: interledger.clone(),
+        };
+        let mut priced = Config::default();
+        priced.price = pop_units::ConfiguredPrice::Fil(price);
+        let price = CurrentPrice::new(&priced);
+        let policy = TradePolicy { regions, price, max_spend_per_day: spend, quota };
+        let shared = TradeState::new(handles, policy, stop.clone());
+        if let Some(interledger) = interledger {
+            shared.tasks.spawn(interledger.run(stop.clone()));
+        }
+        let trade = Trade { shared: Arc::clone(&shared) };
+        Self { shared, trade, events: Some(events), stop, dir: Some(dir) }
+    }
+
+    /// Returns the components that tests of other modules need.
+    pub(crate) fn parts(&self) -> (Trade, Store, Pool) {
+        (self.trade.clone(), self.shared.store.clone(), self.shared.pool.clone())
+    }
+
+    pub(crate) fn id(&self) -> PeerId {
+        self.shared.net.local_peer_id()
+    }
+
+    async fn address(&self) -> Multiaddr {
+        within(self.shared.net.listeners()).await.unwrap().remove(0)
+    }
+
+    /// Connects to another node, and waits until both know each other's topics.
+    pub(crate) async fn join(&self, other: &Node) {
+        within(self.shared.net.dial(other.address().await)).await.unwrap();
+        let topics = topics(&self.shared.policy.regions);
+        let other_topics = super::topics(&other.shared.policy.regions);
+        within(async {
+            loop {
+                let known_here = self.shared.net.subscribers(&other_topics[0]).await.unwrap();
+                let known_there = other.shared.net.subscribers(&topics[0]).await.unwrap();
+                if known_here.contains(&other.id()) && known_there.contains(&self.id()) {
+                    return;
+                }
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        })
+        .await;
+    }
+
+    /// Commits a file of pseudo-random bytes, which are the same for an even seed and the next one. Returns its root and the
+    /// total size of its blocks.
+    pub(crate) fn add_file(&self, len: u64, seed: u64) -> (Cid, ByteCount) {
+        let mut staging = self.shared.store.stage("test").unwrap();
+        let mut reader = Noise { left: len, state: seed | 1 };
+        let added =
+            unixfs::add_file(&mut reader, &ChunkingOptions::default(), &mut staging, &mut |_| ()).unwrap();
+        staging.commit(Ref { complete: true, ..Ref::new(added.cid) }).unwrap();
+        let size = self.shared.store.get_ref(&added.cid).unwrap().unwrap().size;
+        (added.cid, size)
+    }
+
+    async fn fetch(&self, root: Cid, change: impl FnOnce(&mut FetchRequest)) -> Result<Fetched, FetchError> {
+        let mut request = request(root);
+        change(&mut request);
+        within(self.trade.fetch(request, Reporter::mute())).await
+    }
+
+    /// Returns whether the whole DAG is stored and committed.
+    fn has_all(&self, root: &Cid) -> bool {
+        let complete = self.shared.store.get_ref(root).unwrap().is_some_and(|found| found.complete);
+        complete
+            && pop_dag::walk::walk_local(*root, &Scope::all(), &self.shared.store, &mut |_, _| Ok(())).is_ok()
+    }
+}
+
+/// Returns a request for everything below a path.
+fn request_for(root: Cid, path: &[&str]) -> FetchRequest {
+    FetchRequest { path: path.iter().map(|name| (*name).to_owned()).collect(), ..request(root) }
+}
+
+/// Returns a request for a whole root, with generous limits.
+fn request(root: Cid) -> FetchRequest {
+    FetchRequest {
+        root,
+        path: Vec::new(),
+        what: pop_dag::DagScope::All,
+        bytes: None,
+        depth: None,
+        max_price: PricePerByte::per_gib(AttoFil::from_fil(1)),
+        max_spend: None,
+        max_size: None,
+        peers: Vec::new(),
+        private: None,
+        strategy: OfferStrategy::First,
+        max_providers: DEFAULT_PROVIDERS,
+        timeout: Duration::from_secs(20),
+        cdn_loop: String::new(),
+    }
+}
+
+/// A reader of pseudo-random bytes in which no chunk is repeated.
+struct Noise {
+    left: u64,
+    state: u64,
+}
+
+impl std::io::Read for Noise {
+    fn read(&mut self, out: &mut [u8]) -> std::io::Result<usize> {
+        let count = out.len().min(usize::try_from(self.left).unwrap());
+        for byte in &mut out[..count] {
+            self.state ^= self.state << 13;
+            self.state ^= self.state >> 7;
+            self.state ^= self.state << 17;
+            *byte = self.state.to_le_bytes()[3];
+        }
+        self.left -= u64::try_from(count).unwrap();
+        Ok(count)
+    }
+}
+
+fn price() -> PricePerByte {
+    PricePerByte::per_gib(AttoFil::new(1_000_000_000_000_000))
+}
+
+/// Opens a wallet that owns all money of a new chain.
+async fn open_wallet(state: &pop_store::KeyValueStore, folder: &std::path::Path) -> Wallet {
+    use pop_chain::{Clock, EmbeddedChain, FilecoinRpc, Genesis, InProcessTransport, MemoryChainStore};
+    use pop_payments::Chain as _;
+
+    let key = SecretKey::generate().unwrap();
+    let genesis = Genesis::new(key.address()).unwrap();
+    let chain = EmbeddedChain::open(Arc::new(MemoryChainStore::new()), genesis, Clock::Manual).unwrap();
+    let chain = FilecoinRpc::connect(InProcessTransport::new(Arc::new(chain)), None).await.unwrap();
+    let keys = pop_keys::Keystore::open(
+        &folder.join("keystore"),
+        chain.id().clone(),
+        pop_keys::KeyProtection::Plain,
+    )
+    .unwrap();
+    keys.set_default(&keys.insert(key).unwrap()).unwrap();
+    Wallet::open(state.clone(), keys, Arc::new(chain)).unwrap()
+}

@@ -1,0 +1,456 @@
+//! The accounts of other nodes, and their limits.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+use std::sync::PoisonError;
+use std::sync::atomic::Ordering;
+
+use pop_connector::{AccountTerms, Clock as _, Debt, DebtLimits, Relation, RenewError, RouteAccount};
+use pop_ilp::{Amount, Withdrawal};
+use pop_ledger::{AccountId, LedgerDatabase, PostError, Transaction};
+use pop_links::SystemClock;
+use pop_net::PeerId;
+use pop_rpc::AccountRelation;
+use pop_settlement::{SettlementError, WithdrawalError, request_withdrawal};
+use pop_task::error_chain;
+use pop_units::{AssetAmount, Currency};
+
+use super::account_settings::{AccountSettings, LinkSettings, is_peer};
+use super::rates::{MAX_RATES, read_rates};
+use super::settlement::{
+    SettlementChange, SettlementStatus, accept_settlements, change_settlement, check_settlement, set_engine,
+};
+use super::unit::{InvalidAmount, Unit};
+use super::{Interledger, OWN_ACCOUNT};
+
+/// The first byte in the row keys of links. The table of all modules is in `pop_ledger`.
+const LINKS: u8 = b'k';
+/// The same for the debts with which accounts were opened.
+const OPENING: u8 = b'b';
+/// The account of the double-entry ledger on the other side of these debts.
+const OPENING_ACCOUNT: &str = "ilp-opening";
+
+/// The settings and the debt of an account with another node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AccountSummary {
+    /// The name of the account, or the ID of the peer.
+    pub name: String,
+    /// The URL of the other node's server.
+    pub(crate) url: Option<String>,
+    /// Whether there is a BTP connection. `None` if packets are sent over HTTP or libp2p.
+    pub(crate) is_connected: Option<bool>,
+    /// The limits of the debts.
+    pub(crate) limits: DebtLimits,
+    /// The debt. Positive if the other node owes money to this one.
+    pub debt: Debt,
+    /// The unit of the amounts.
+    pub(crate) unit: Unit,
+    /// How the debt is settled.
+    pub(crate) settlement: SettlementStatus,
+}
+
+/// The reason why accounts with other nodes were not changed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum AccountError {
+    /// There is no such account.
+    #[error("no account {0}")]
+    Unknown(AccountId),
+    /// The account already has another unit.
+    #[error("the unit of account {0} is {1}, which cannot change")]
+    Unit(AccountId, Unit),
+    /// The currency of a new account looks like a typing mistake.
+    #[error("unknown currency {0}: did you mean {1}?")]
+    Currency(Currency, &'static str),
+    /// There are too many exchange rates.
+    #[error("there can be at most {MAX_RATES} exchange rates")]
+    TooManyRates,
+    /// Two accounts have the same token.
+    #[error("accounts {0} and {1} have the same token, but a token must belong to one account")]
+    SharedToken(AccountId, AccountId),
+    /// Nothing can pay the debt on the account.
+    #[error("no settlement engine can pay the debt on account {0}")]
+    NoEngine(AccountId),
+    /// The debt can never reach the amount at which it is paid.
+    #[error("this node cannot pay at a debt of {threshold}, because it can owe {limit}")]
+    Threshold {
+        /// The debt at which this node pays.
+        threshold: AssetAmount,
+        /// What it can owe.
+        limit: AssetAmount,
+    },
+    /// Payments would not reduce the debt.
+    #[error("the debt after a payment must be below {highest}, not {target}")]
+    Target {
+        /// The debt after a payment.
+        target: AssetAmount,
+        /// The debt at which this node pays, or what it can owe.
+        highest: AssetAmount,
+    },
+    /// The account cannot have an amount.
+    #[error(transparent)]
+    Amount(#[from] InvalidAmount),
+    /// The settlement of the account cannot be changed.
+    #[error(transparent)]
+    Settlement(#[from] SettlementError),
+    /// The ledger cannot be read or written.
+    #[error(transparent)]
+    Ledger(#[from] RenewError),
+}
+
+impl From<PostError> for AccountError {
+    fn from(error: PostError) -> Self {
+        Self::Ledger(error.into())
+    }
+}
+
+/// Whether an account was opened, changed or left unchanged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AccountChange {
+    /// It did not exist.
+    Opened,
+    /// It has new settings.
+    Changed,
+    /// It already had these settings.
+    Unchanged,
+}
+
+/// An account with another node, as it is stored in the ledger.
+struct StoredAccount {
+    id: AccountId,
+    terms: AccountTerms,
+    /// `None` for peers, and for accounts that were removed.
+    link: Option<LinkSettings>,
+    debt: Debt,
+    settlement: SettlementStatus,
+}
+
+impl Interledger {
+    /// Opens all accounts in the ledger that have limits, and the account of this node itself.
+    pub(super) async fn open_accounts(&self) -> Result<(), RenewError> {
+        let own = AccountId::new(OWN_ACCOUNT);
+        let open_own = |ledger: &mut Transaction<'_>| {
+            let own = AccountId::new(OWN_ACCOUNT);
+            match pop_connector::terms(ledger, &own) {
+                Err(RenewError::Unknown(_)) => {
+                    let limits = DebtLimits { receivable: Amount::MAX, payable: Amount::MAX };
+                    write_terms(ledger, &own, (limits, &Unit::PEERS))
+                }
+                terms => terms.map(drop),
+            }
+        };
+        self.0.ledger.transact(open_own).await?;
+        self.open_route_account(own, Relation::Own, &Unit::PEERS);
+        self.update_accounts().await
+    }
+
+    /// Opens and closes accounts after another process has changed them in the shared ledger, and reads all balances.
+    pub(super) async fn read_accounts(&self) {
+        if let Err(error) = self.update_accounts().await {
+            tracing::warn!(error = %error_chain(&error), "changes of accounts are not known yet");
+        }
+    }
+
+    /// Opens and closes accounts so that they agree with the ledger, and uses its exchange rates.
+    pub(super) async fn update_accounts(&self) -> Result<(), RenewError> {
+        // A read that begins after a change sees it, so the result of the last one is current.
+        let number = self.0.account_reads.fetch_add(1, Ordering::SeqCst);
+        let read = |ledger: &mut Transaction<'_>| {
+            Ok::<_, RenewError>((stored_accounts(ledger)?, read_rates(ledger, SystemClock.now())?))
+        };
+        let (stored, rates) = self.0.ledger.transact(read).await?;
+        let mut version = self.0.account_version.lock().unwrap_or_else(PoisonError::into_inner);
+        if number < *version {
+            return Ok(());
+        }
+        *version = number;
+        self.0.routes.with(|routes| routes.set_asset_rates(rates.iter().map(|valid| &valid.rate)));
+        let is_open = |account: &StoredAccount| account.terms.limits != DebtLimits::default();
+        let (open, closed): (Vec<_>, Vec<_>) = stored.into_iter().partition(is_open);
+        let debtors = closed.into_iter().filter(|account| is_peer(&account.id) && account.debt > 0);
+        *self.0.closed_debtors.lock().unwrap_or_else(PoisonError::into_inner) =
+            debtors.map(|account| account.id).collect();
+        let links = open.iter().filter_map(|account| Some((account.id.clone(), account.link.clone()?)));
+        self.0.named.update(links.collect(), &self.0.handler);
+        let open: BTreeMap<_, _> = open.into_iter().map(|account| (account.id.clone(), account)).collect();
+        for relation in [Relation::Peer, Relation::Child, Relation::Parent] {
+            for id in self.0.routes.with(|routes| routes.accounts(relation)) {
+                if !open.contains_key(&id) {
+                    self.0.routes.with(|routes| routes.close_account(&id));
+                }
+            }
+        }
+        for (id, account) in open {
+            let relation = account.link.map_or(Relation::Peer, |link| relation(link.relation));
+            self.open_route_account(id.clone(), relation, &Unit::of(&account.terms));
+            self.0.routes.with(|routes| routes.set_balance(&id, account.debt, account.terms.limits));
+        }
+        self.0.changed.notify_one();
+        // Settlement engines are told about new and closed accounts.
+        self.0.settlement.settlements.wake();
+        Ok(())
+    }
+
+    /// Returns the accounts of other nodes, without those that are closed and have no debt. Packets of the last second can
+    /// be missing in their debts.
+    pub async fn accounts(&self) -> Result<Vec<AccountSummary>, RenewError> {
+        let stored = self.0.ledger.transact(|ledger| stored_accounts(ledger)).await?;
+        let is_used = |account: &StoredAccount| {
+            account.link.is_some() || account.debt != 0 || account.terms.limits != DebtLimits::default()
+        };
+        Ok(stored.into_iter().filter(is_used).map(|account| self.summary(account)).collect())
+    }
+
+    /// Opens accounts with other nodes, or changes their settings. Changes all of them or none.
+    pub(crate) async fn add_accounts(
+        &self,
+        accounts: Vec<AccountSettings>,
+    ) -> Result<Vec<AccountChange>, AccountError> {
+        let write = move |ledger: &mut Transaction<'_>| {
+            let changes = accounts.iter().map(|account| write_account(ledger, account));
+            let changes = changes.collect::<Result<Vec<_>, AccountError>>()?;
+            accounts.iter().try_for_each(|account| check_account_settlement(ledger, &account.id))?;
+            check_tokens(ledger)?;
+            Ok::<_, AccountError>(changes)
+        };
+        let changes = self.0.ledger.transact(write).await?;
+        self.update_accounts().await?;
+        Ok(changes)
+    }
+
+    /// Closes an account and deletes the URL and tokens of its node. The debt stays.
+    pub(crate) async fn remove_account(&self, id: AccountId) -> Result<AccountSummary, AccountError> {
+        let remove = move |ledger: &mut Transaction<'_>| {
+            let account = stored_account(ledger, &id)?;
+            write_terms(ledger, &id, (DebtLimits::default(), &Unit::of(&account.terms)))?;
+            if !is_peer(&id) {
+                set_engine(ledger, &id, None)?;
+            }
+            ledger.delete(&row_key(LINKS, &id));
+            stored_account(ledger, &id)
+        };
+        let account = self.0.ledger.transact(remove).await?;
+        self.update_accounts().await?;
+        Ok(self.summary(account))
+    }
+
+    /// Changes the limits of a peer, and when this node pays its debt. Opens its account if it has none, and closes it if both
+    /// limits are zero: then packets are neither sent nor accepted, but the debt stays.
+    pub async fn set_limits(
+        &self,
+        peer: PeerId,
+        limits: DebtLimits,
+        change: SettlementChange,
+    ) -> Result<AccountSummary, AccountError> {
+        let id = AccountId::new(peer.to_string());
+        let account = AccountSettings {
+            id: id.clone(),
+            link: None,
+            engine: None,
+            limits,
+            unit: Unit::PEERS,
+            opening: None,
+        };
+        let write = move |ledger: &mut Transaction<'_>| {
+            write_account(ledger, &account)?;
+            if change != SettlementChange::default() {
+                change_settlement(ledger, &id, change)?;
+            }
+            check_account_settlement(ledger, &id)?;
+            stored_account(ledger, &id)
+        };
+        let account = self.0.ledger.transact(write).await?;
+        self.update_accounts().await?;
+        Ok(self.summary(account))
+    }
+
+    /// Changes the limits of a named account, and when this node pays its debt. `change` gets the unit of the account. The
+    /// account is closed while both limits are zero.
+    pub(crate) async fn set_named_limits(
+        &self,
+        id: AccountId,
+        change: impl Fn(&Unit) -> Result<(DebtLimits, SettlementChange), InvalidAmount> + Send + Sync + 'static,
+    ) -> Result<AccountSummary, AccountError> {
+        let write = move |ledger: &mut Transaction<'_>| {
+            let account = stored_account(ledger, &id)?;
+            let unit = Unit::of(&account.terms);
+            let (limits, change) = change(&unit)?;
+            if account.link.is_none() {
+                return Err(AccountError::Unknown(id.clone()));
+            }
+            write_terms(ledger, &id, (limits, &unit))?;
+            if change != SettlementChange::default() {
+                if account.settlement.engine.is_none() {
+                    return Err(AccountError::NoEngine(id.clone()));
+                }
+                change_settlement(ledger, &id, change)?;
+            }
+            check_account_settlement(ledger, &id)?;
+            stored_account(ledger, &id)
+        };
+        let account = self.0.ledger.transact(write).await?;
+        self.update_accounts().await?;
+        Ok(self.summary(account))
+    }
+
+    /// Asks another node to pay what it owes to this one. Returns its debt as it knows it, and whether it pays now.
+    ///
+    /// # Errors
+    /// There is no response.
+    pub(crate) async fn request_withdrawal(&self, id: &AccountId) -> Result<Withdrawal, WithdrawalError> {
+        request_withdrawal(&self.0.client, &SystemClock, id).await
+    }
+
+    /// Returns the unit of the amounts on an account.
+    pub(crate) async fn unit(&self, id: AccountId) -> Result<Unit, AccountError> {
+        self.0.ledger.transact(move |ledger| Ok(Unit::of(&stored_account(ledger, &id)?.terms))).await
+    }
+
+    /// Makes an account available for packets and routes, unless it already is.
+    fn open_route_account(&self, id: AccountId, relation: Relation, unit: &Unit) {
+        self.0.balances.write_limits().set(id.clone(), unit.write_limits());
+        let peer = is_peer(&id).then(|| id.as_str().parse::<PeerId>().ok()).flatten();
+        let account = RouteAccount {
+            relation,
+            address: peer.and_then(|peer| self.address_of(peer).ok()),
+            asset: unit.asset(),
+            max_packet: Amount::MAX,
+        };
+        self.0.routes.with(|routes| {
+            if routes.account(&id) != Some(&account) {
+                // Fails only if the name of a child cannot be a part of an address, which was checked.
+                let _ = routes.open_account(id, account);
+            }
+        });
+    }
+
+    /// Returns the settings and the debt of an account, and whether its node is connected.
+    fn summary(&self, account: StoredAccount) -> AccountSummary {
+        let is_connected = account.link.as_ref().and_then(|_| self.0.named.is_connected(&account.id));
+        let is_connected = is_connected.map(|here| here || self.0.processes.is_connected(&account.id));
+        AccountSummary {
+            name: account.id.as_str().to_owned(),
+            url: account.link.and_then(|link| link.url),
+            is_connected,
+            limits: account.terms.limits,
+            debt: account.debt,
+            unit: Unit::of(&account.terms),
+            settlement: account.settlement,
+        }
+    }
+}
+
+/// Reads all accounts with other nodes from the ledger.
+fn stored_accounts(ledger: &Transaction<'_>) -> Result<Vec<StoredAccount>, RenewError> {
+    let accounts = pop_connector::accounts(ledger)?.into_iter();
+    let others = accounts.filter(|(account, _)| account.as_str() != OWN_ACCOUNT);
+    others.map(|(id, terms)| read_account(ledger, id, terms)).collect()
+}
+
+/// Reads one account with another node from the ledger.
+fn stored_account(ledger: &Transaction<'_>, id: &AccountId) -> Result<StoredAccount, AccountError> {
+    match pop_connector::terms(ledger, id) {
+        // It must never be closed.
+        _ if id.as_str() == OWN_ACCOUNT => Err(AccountError::Unknown(id.clone())),
+        Err(RenewError::Unknown(id)) => Err(AccountError::Unknown(id)),
+        terms => Ok(read_account(ledger, id.clone(), terms?)?),
+    }
+}
+
+/// Reads the debt, the link and the settlement status of an account from the ledger.
+fn read_account(
+    ledger: &Transaction<'_>,
+    id: AccountId,
+    terms: AccountTerms,
+) -> Result<StoredAccount, RenewError> {
+    let debt = pop_connector::debt(ledger, &id)?.unwrap_or_default();
+    let settlement = SettlementStatus::read(ledger, &id, &Unit::of(&terms))?;
+    Ok(StoredAccount { terms, link: ledger.read(&row_key(LINKS, &id))?, debt, settlement, id })
+}
+
+/// Writes the settings of an account to the ledger.
+fn write_account(
+    ledger: &mut Transaction<'_>,
+    account: &AccountSettings,
+) -> Result<AccountChange, AccountError> {
+    let AccountSettings { id, link, engine, limits, unit, opening } = account;
+    let old = match stored_account(ledger, id) {
+        Err(AccountError::Unknown(_)) => None,
+        old => Some(old?),
+    };
+    if let Some(old) = old.as_ref().filter(|old| Unit::of(&old.terms) != *unit) {
+        return Err(AccountError::Unit(id.clone(), Unit::of(&old.terms)));
+    }
+    if let (None, Some(currency)) = (&old, &unit.currency)
+        && let Some(meant) = currency.likely_meaning()
+    {
+        return Err(AccountError::Currency(currency.clone(), meant));
+    }
+    let known = ledger.read::<i64>(&row_key(OPENING, id))?.unwrap_or_default();
+    let opening = opening.filter(|opening| *opening != known);
+    let is_same = |old: &StoredAccount| {
+        old.link == *link && old.terms.limits == *limits && old.settlement.engine == *engine
+    };
+    if opening.is_none() && old.as_ref().is_some_and(is_same) {
+        return Ok(AccountChange::Unchanged);
+    }
+    write_terms(ledger, id, (*limits, unit))?;
+    if is_peer(id) {
+        accept_settlements(ledger, id)?;
+    } else {
+        set_engine(ledger, id, engine.as_ref())?;
+    }
+    if let Some(link) = link {
+        ledger.write(&row_key(LINKS, id), link)?;
+    }
+    if let Some(opening) = opening {
+        let change = Debt::from(opening) - Debt::from(known);
+        pop_connector::change_debt(ledger, id, change, AccountId::new(OPENING_ACCOUNT))?;
+        ledger.write(&row_key(OPENING, id), &opening)?;
+    }
+    let is_open = |old: StoredAccount| old.link.is_some() || old.terms.limits != DebtLimits::default();
+    Ok(if old.is_some_and(is_open) { AccountChange::Changed } else { AccountChange::Opened })
+}
+
+/// Checks that the debt on an account can reach the amount at which this node pays it.
+fn check_account_settlement(ledger: &Transaction<'_>, id: &AccountId) -> Result<(), AccountError> {
+    let StoredAccount { terms, settlement, .. } = stored_account(ledger, id)?;
+    check_settlement(&settlement.terms, terms.limits.payable, &Unit::of(&terms))
+}
+
+/// Checks that no two accounts have the same secret token.
+fn check_tokens(ledger: &Transaction<'_>) -> Result<(), AccountError> {
+    let mut owners = BTreeMap::new();
+    for account in stored_accounts(ledger)? {
+        let Some(digest) = account.link.and_then(|link| link.incoming) else { continue };
+        if let Some(other) = owners.insert(digest, account.id.clone()) {
+            return Err(AccountError::SharedToken(other, account.id));
+        }
+    }
+    Ok(())
+}
+
+/// Writes the debt limits and the unit of an account to the ledger.
+fn write_terms(
+    ledger: &mut Transaction<'_>,
+    id: &AccountId,
+    (limits, unit): (DebtLimits, &Unit),
+) -> Result<(), RenewError> {
+    let Unit { currency, scale } = unit.clone();
+    let terms = AccountTerms { limits, currency, scale, parallelism: NonZeroU32::MIN };
+    Ok(pop_connector::set_terms(ledger, id, &terms)?)
+}
+
+/// Returns the ledger key of a row that belongs to an account.
+fn row_key(kind: u8, account: &AccountId) -> Vec<u8> {
+    [&[kind], account.as_str().as_bytes()].concat()
+}
+
+/// Converts the relation of another node to this one from its API type.
+const fn relation(relation: AccountRelation) -> Relation {
+    match relation {
+        AccountRelation::Peer => Relation::Peer,
+        AccountRelation::Child => Relation::Child,
+        AccountRelation::Parent => Relation::Parent,
+    }
+}

@@ -1,0 +1,295 @@
+//! API methods for accounts with other nodes, and for payments through them.
+
+pub mod webhooks;
+
+use std::time::Duration;
+
+use pop_api_error::{ApiError, Result};
+use pop_connector::{DebtLimits, QuoteError, Reconciled, RenewError};
+use pop_ilp::{AddressPrefix, Amount, IlpAddress};
+use pop_ledger::AccountId;
+use pop_net::PeerId;
+use pop_rpc::{
+    AccountNameParams, AccountsChange, AddAccountsParams, ErrorCode, ExchangeRateEntry, ExchangeRateParams,
+    LimitParams, PaymentQuote, PaymentRoute, PeerAccount, QuoteParams, ReconcileParams, ReconciledAccount,
+    RequestedWithdrawal, SettlementParams,
+};
+use pop_settlement::SettlementError;
+use pop_task::error_chain;
+use pop_units::{AssetAmount, AttoFil, HumanDuration};
+
+use crate::{
+    AccountChange, AccountError, AccountSettings, AccountSummary, Interledger, InvalidAccount, InvalidAmount,
+    OWN_ACCOUNT, SettlementChange, Unit, ValidRate, to_atto_fil, to_packet_amount,
+};
+
+/// How long an exchange rate is used, unless the operator says otherwise.
+const RATE_LIFETIME: Duration = Duration::from_secs(24 * 3600);
+
+/// Lists the accounts with other nodes.
+pub async fn accounts(interledger: &Interledger) -> Result<Vec<PeerAccount>> {
+    let accounts = interledger.accounts().await.map_err(AccountError::from)?;
+    Ok(accounts.into_iter().map(account_entry).collect())
+}
+
+/// Opens accounts with other nodes, or changes them.
+pub async fn add_accounts(interledger: &Interledger, params: &AddAccountsParams) -> Result<AccountsChange> {
+    let settings = params.accounts.iter().map(|account| {
+        let settings = AccountSettings::new(account);
+        settings.map_err(|error| invalid_account(&account.name, &error))
+    });
+    let settings = settings.collect::<Result<Vec<_>>>()?;
+    let changes = interledger.add_accounts(settings).await?;
+    let with = |wanted| {
+        let accounts = params.accounts.iter().zip(&changes).filter(|(_, change)| **change == wanted);
+        accounts.map(|(account, _)| account.name.clone()).collect()
+    };
+    Ok(AccountsChange {
+        opened: with(AccountChange::Opened),
+        changed: with(AccountChange::Changed),
+        unchanged: with(AccountChange::Unchanged),
+    })
+}
+
+/// Closes an account with another node.
+pub async fn remove_account(interledger: &Interledger, params: AccountNameParams) -> Result<PeerAccount> {
+    Ok(account_entry(interledger.remove_account(AccountId::new(params.name)).await?))
+}
+
+/// Sets how much the other node of an account and this one can owe each other.
+pub async fn set_limit(interledger: &Interledger, params: LimitParams) -> Result<PeerAccount> {
+    let LimitParams { peer: name, receivable, payable, settlement } = params;
+    let change = move |unit: &Unit| {
+        let (receivable, payable) = (unit.to_exact_amount(&receivable)?, unit.to_exact_amount(&payable)?);
+        Ok((DebtLimits { receivable, payable }, settlement_change(settlement.as_ref(), unit)?))
+    };
+    let account = match name.parse::<PeerId>() {
+        Ok(peer) if interledger.address_of(peer).is_ok_and(|address| address == *interledger.address()) => {
+            return Err(ApiError::new(ErrorCode::Usage, "this is the ID of this node"));
+        }
+        Ok(peer) => {
+            let (limits, change) = change(&Unit::PEERS).map_err(AccountError::Amount)?;
+            interledger.set_limits(peer, limits, change).await?
+        }
+        Err(_) => interledger.set_named_limits(AccountId::new(name), change).await?,
+    };
+    Ok(account_entry(account))
+}
+
+/// Returns the change of when debts are paid. Without parameters, nothing changes.
+fn settlement_change(
+    params: Option<&SettlementParams>,
+    unit: &Unit,
+) -> Result<SettlementChange, InvalidAmount> {
+    let amount = |amount: &AssetAmount| unit.to_exact_amount(amount);
+    let Some(params) = params else { return Ok(SettlementChange::default()) };
+    Ok(SettlementChange {
+        is_stopped: params.stopped,
+        threshold: params.threshold.as_ref().map(amount).transpose()?,
+        target: params.target.as_ref().map(amount).transpose()?,
+        interval: params.interval,
+    })
+}
+
+/// Sets an exchange rate if there is one, and lists all of them.
+pub async fn exchange_rates(
+    interledger: &Interledger,
+    params: ExchangeRateParams,
+) -> Result<Vec<ExchangeRateEntry>> {
+    if let Some(rate) = params.rate {
+        let valid_for = params.valid_for.map_or(RATE_LIFETIME, HumanDuration::as_duration);
+        interledger.set_rate(ValidRate { rate, valid_for }).await?;
+    }
+    let entry = |ValidRate { rate, valid_for }| ExchangeRateEntry { rate, valid_for_s: valid_for.as_secs() };
+    Ok(interledger.rates().await?.into_iter().map(entry).collect())
+}
+
+/// Compares the payments between this node and another one, or all others.
+pub async fn reconcile(interledger: &Interledger, params: ReconcileParams) -> Result<Vec<ReconciledAccount>> {
+    let mut accounts = interledger.accounts_of_others();
+    if let Some(name) = params.account {
+        accounts.retain(|account| account.as_str() == name);
+        if accounts.is_empty() {
+            return Err(ApiError::new(ErrorCode::NotFound, format!("no open account {name}"))
+                .with_hint("`pop accounts` lists the accounts"));
+        }
+    }
+    // All at the same time, because each node can be slow.
+    let compare = |account| compare(interledger, account);
+    futures::future::join_all(accounts.into_iter().map(compare)).await.into_iter().collect()
+}
+
+/// Compares the payments in both directions.
+async fn compare(interledger: &Interledger, account: AccountId) -> Result<ReconciledAccount> {
+    let unit = interledger.unit(account.clone()).await?;
+    let (received, sent) = match interledger.reconcile_now(&account).await {
+        Ok(received) => (Ok(received), interledger.request_reconciliation(&account).await),
+        Err(error) => (Err(error), Ok(Reconciled::default())),
+    };
+    let is_unsupported = received.as_ref().is_err_and(|error| interledger.is_unsupported(&account, error));
+    let error = received.as_ref().err().or(sent.as_ref().err()).map(|error| error_chain(error));
+    let (received, sent) = (received.unwrap_or_default(), sent.unwrap_or_default());
+    let state = match (received.disputed.max(sent.disputed), received.found.max(sent.found)) {
+        _ if is_unsupported => "unsupported",
+        _ if error.is_some() => "failed",
+        (1.., _) => "disputed",
+        _ if !(received.is_complete && sent.is_complete) => "pending",
+        (_, 1..) => "corrected",
+        _ => "equal",
+    };
+    let amount = |debt| unit.debt_to_atto(debt);
+    Ok(ReconciledAccount {
+        name: account.as_str().to_owned(),
+        currency: unit.currency.clone(),
+        state: state.to_owned(),
+        found_atto: amount(received.found.saturating_add(sent.found)),
+        disputed_atto: amount(received.disputed),
+        refused_atto: amount(sent.disputed),
+        skipped: received.has_skipped || sent.has_skipped,
+        error: error.filter(|_| !is_unsupported),
+    })
+}
+
+/// Asks another node to pay what it owes to this one.
+pub async fn withdraw(interledger: &Interledger, params: AccountNameParams) -> Result<RequestedWithdrawal> {
+    let account = AccountId::new(&params.name);
+    if !interledger.accounts_of_others().contains(&account) {
+        return Err(AccountError::Unknown(account).into());
+    }
+    let withdrawal = interledger.request_withdrawal(&account).await.map_err(|error| {
+        ApiError::of(ErrorCode::Refused, &error).with_hint(
+            "check that the other node is connected; nodes of other systems do not know such requests",
+        )
+    })?;
+    let unit = interledger.unit(account).await?;
+    Ok(RequestedWithdrawal {
+        name: params.name,
+        owed_atto: unit.to_atto(withdrawal.debt),
+        currency: unit.currency,
+        paid: withdrawal.is_paid,
+    })
+}
+
+/// Returns the price of a payment through other nodes.
+pub fn quote(interledger: &Interledger, params: &QuoteParams) -> Result<PaymentQuote> {
+    let destination = parse_destination(interledger, &params.destination)?;
+    if let Some(account) = interledger.next_hop_in_other_unit(&destination) {
+        let message =
+            format!("{destination} is reached through account {account}, which counts in another unit");
+        let hint = "quotes are in FIL with 9 decimal places; `pop accounts rate` lists the exchange rates";
+        return Err(ApiError::new(ErrorCode::Usage, message).with_hint(hint));
+    }
+    let quote = interledger.quote(&destination).map_err(quote_error)?;
+    let source = quote.source_amount(packet_amount(params.amount)?).map_err(quote_error)?;
+    Ok(PaymentQuote {
+        destination: destination.to_string(),
+        source_atto: to_atto_fil(source),
+        destination_atto: to_atto_fil(quote.destination_amount(source).map_err(quote_error)?),
+        valid_for_s: quote.lifetime.as_secs_f64(),
+    })
+}
+
+/// Lists the routes for payments to a destination, or all routes.
+pub fn routes(interledger: &Interledger, destination: Option<&str>) -> Result<Vec<PaymentRoute>> {
+    let destination = destination.map(|text| parse_destination(interledger, text)).transpose()?;
+    let is_wanted = |prefix: &str| {
+        let prefix = AddressPrefix::new(prefix).unwrap_or_default();
+        destination.as_ref().is_none_or(|destination| prefix.matches(destination))
+    };
+    let routes = interledger.routes().into_iter().filter(|(prefix, _)| is_wanted(prefix));
+    let entry = |(prefix, route): (String, pop_connector::Route)| PaymentRoute {
+        prefix,
+        next_hop: (route.next_hop.as_str() != OWN_ACCOUNT).then(|| route.next_hop.to_string()),
+        path: route.path.iter().map(ToString::to_string).collect(),
+    };
+    Ok(routes.map(entry).collect())
+}
+
+/// Parses an Interledger address, or the ID of a peer.
+fn parse_destination(interledger: &Interledger, text: &str) -> Result<IlpAddress<'static>> {
+    if let Ok(peer) = text.parse::<PeerId>() {
+        return interledger.address_of(peer).map_err(invalid_address);
+    }
+    text.parse().map_err(invalid_address)
+}
+
+/// Returns the error for a string that is not an Interledger address.
+fn invalid_address(error: pop_ilp::IlpAddressError) -> ApiError {
+    ApiError::of(ErrorCode::Usage, &error).with_hint("write a peer ID, or an address like test.pop.PEER")
+}
+
+/// Converts an amount of FIL to the unit of Interledger packets, rounded up. Fails if it is too large.
+fn packet_amount(amount: AttoFil) -> Result<Amount> {
+    to_packet_amount(amount)
+        .ok_or_else(|| ApiError::new(ErrorCode::Usage, format!("{amount} is more than an account can have")))
+}
+
+/// Returns the error for an account with an invalid setting.
+fn invalid_account(name: &str, error: &InvalidAccount) -> ApiError {
+    ApiError::new(ErrorCode::Usage, format!("account {name}: {error}")).with_hint("nothing was changed")
+}
+
+impl From<AccountError> for ApiError {
+    fn from(error: AccountError) -> Self {
+        let (code, hint) = match &error {
+            AccountError::Unknown(_) => {
+                (ErrorCode::NotFound, "`pop accounts` lists the accounts, and `pop accounts add` opens one")
+            }
+            AccountError::Unit(..) => (ErrorCode::Usage, "use another name for the account"),
+            AccountError::Currency(..) => {
+                (ErrorCode::Usage, "the currency of an account cannot be changed later")
+            }
+            AccountError::TooManyRates => {
+                (ErrorCode::Usage, "remove one with `pop accounts rate RATE --valid-for 0s`")
+            }
+            AccountError::Threshold { .. } => (
+                ErrorCode::Usage,
+                "choose another amount with `--settle-at`, or stop payments with `--no-settle`",
+            ),
+            AccountError::Target { .. } => (ErrorCode::Usage, "choose a smaller amount with `--settle-to`"),
+            AccountError::NoEngine(_) => (
+                ErrorCode::Usage,
+                "name one with `pop accounts add NAME --settlement-engine URL`; vouchers pay only nodes with a peer ID",
+            ),
+            AccountError::Settlement(SettlementError::EngineBusy(_)) => {
+                (ErrorCode::Refused, "start the old engine, or open an account with another name")
+            }
+            AccountError::SharedToken(..) => (ErrorCode::Usage, "create a token for each account"),
+            AccountError::Amount(_) | AccountError::Ledger(RenewError::TooLarge(_)) => {
+                (ErrorCode::Usage, "choose another amount")
+            }
+            AccountError::Settlement(_) | AccountError::Ledger(_) => {
+                (ErrorCode::Storage, "check the disk; then try again")
+            }
+        };
+        Self::of(code, &error).with_hint(hint)
+    }
+}
+
+/// Converts the error for a destination without a route.
+fn quote_error(error: QuoteError) -> ApiError {
+    let hint = "`pop route` lists the known routes, and `pop accounts` the nodes that can forward payments";
+    ApiError::of(ErrorCode::NotFound, &error).with_hint(hint)
+}
+
+/// Converts an account to its API type.
+fn account_entry(account: AccountSummary) -> PeerAccount {
+    let (unit, terms) = (account.unit, account.settlement.terms);
+    let amount = |debt| unit.debt_to_atto(debt);
+    PeerAccount {
+        peer_id: account.name.parse::<PeerId>().ok().map(|peer| peer.to_string()),
+        name: account.name,
+        currency: unit.currency.clone(),
+        url: account.url,
+        connected: account.is_connected,
+        settlement_engine: account.settlement.engine.map(|url| url.to_string()),
+        receivable_atto: amount(account.debt),
+        receivable_limit_atto: unit.to_atto(account.limits.receivable),
+        payable_atto: amount(account.debt.saturating_neg()),
+        payable_limit_atto: unit.to_atto(account.limits.payable),
+        unconfirmed_atto: account.settlement.unconfirmed,
+        settle_at_atto: (terms.threshold != Amount::MAX).then(|| unit.to_atto(terms.threshold)),
+        settle_to_atto: unit.to_atto(terms.target),
+        settle_after: terms.interval,
+    }
+}

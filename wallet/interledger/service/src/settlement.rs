@@ -1,0 +1,268 @@
+//! The settlement of debts with other nodes, with vouchers of the wallet's payment channels or through other engines.
+
+use std::sync::Arc;
+
+use pop_ilp::Amount;
+use pop_ledger::{AccountId, LedgerDatabase as _, PostError, Transaction};
+use pop_links::SystemClock;
+use pop_settlement::{
+    Accounting, Budget, Dispatcher, EngineDelivery, EngineUrl, EngineWake, HttpEngines, NodeWallet,
+    PaymentDelivery, PeerMessages, ReceiptDelivery, SettlementError, SettlementTerms, Wake, WebhookDelivery,
+    Webhooks, settlement_terms,
+};
+use pop_units::{AssetAmount, AttoUnits, HumanDuration};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::Interledger;
+use super::account_settings::is_peer;
+use super::accounts::AccountError;
+use super::chain::AccountClient;
+use super::engines::Engines;
+use super::ledger::Ledger;
+use super::unit::Unit;
+use super::webhooks::PeeringRequests;
+
+/// The accounting system.
+pub(super) type Books = Accounting<Ledger, Arc<AccountClient>, SystemClock>;
+/// The engine that pays and is paid with vouchers.
+pub(super) type VoucherEngine = pop_settlement::VoucherEngine<Ledger, Books, SystemClock>;
+
+/// The accounting system of the connector, and the engines that pay and are paid for it.
+pub(super) struct Settlement {
+    pub(super) accounting: Arc<Books>,
+    engines: Arc<Engines>,
+    webhooks: Arc<Webhooks>,
+    /// The tasks that write the events of received payments.
+    pub(super) reports: TaskTracker,
+    pub(super) peering_requests: PeeringRequests,
+    /// For the dispatcher of the webhooks.
+    events: Wake,
+    pub(super) settlements: Wake,
+    vouchers: EngineWake,
+}
+
+/// A change of when this node pays its debt to a peer. Fields that are `None` stay as they are.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SettlementChange {
+    /// Ends payments, except those that have begun. The other fields are ignored.
+    pub(crate) is_stopped: bool,
+    /// The debt at which this node pays.
+    pub(crate) threshold: Option<Amount>,
+    /// The debt that is left then.
+    pub(crate) target: Option<Amount>,
+    /// The time after which smaller debts are paid as well.
+    pub(crate) interval: Option<HumanDuration>,
+}
+
+impl Settlement {
+    /// Opens the engines. That for vouchers records what the wallet had accepted before the process ended. Without a wallet,
+    /// only the engines of other projects pay.
+    pub(super) async fn open(
+        ledger: &Arc<Ledger>,
+        client: &Arc<AccountClient>,
+        wallet: Option<NodeWallet>,
+    ) -> Result<Self, SettlementError> {
+        let (clock, events) = (Arc::new(SystemClock), Wake::default());
+        let webhooks = Arc::new(Webhooks::new(events.clone()));
+        let (settlements, vouchers) = (Wake::default(), EngineWake::default());
+        // Accounts of an older version are not settled yet.
+        let accept = |ledger: &mut Transaction<'_>| {
+            let accounts = pop_connector::accounts(ledger)?.into_iter().map(|(account, _)| account);
+            accounts.filter(is_peer).try_for_each(|account| accept_settlements(ledger, &account))
+        };
+        ledger.transact(accept).await?;
+        let accounting = Arc::new(Accounting::new(
+            Arc::clone(ledger),
+            PeerMessages::new(Arc::clone(client), Arc::clone(&clock)),
+            Arc::clone(&webhooks),
+            Arc::clone(&clock),
+            settlements.clone(),
+        ));
+        let http = HttpEngines::new(Arc::clone(ledger));
+        let mut engines = Engines { vouchers: None, http };
+        if let Some(wallet) = wallet {
+            let (ledger, books) = (Arc::clone(ledger), Arc::clone(&accounting));
+            let engine = VoucherEngine::open(wallet, ledger, books, clock, vouchers.clone()).await?;
+            engines.vouchers = Some(Arc::new(engine));
+        }
+        Ok(Self {
+            accounting,
+            engines: Arc::new(engines),
+            webhooks,
+            reports: TaskTracker::new(),
+            peering_requests: PeeringRequests::default(),
+            events,
+            settlements,
+            vouchers,
+        })
+    }
+
+    /// Returns the engines, which answer the messages of other nodes.
+    pub(super) fn engines(&self) -> Arc<Engines> {
+        Arc::clone(&self.engines)
+    }
+
+    /// Waits until no voucher and no webhook event is being written.
+    pub(super) async fn close(&self) {
+        self.reports.close();
+        self.reports.wait().await;
+        if let Some(engine) = &self.engines.vouchers {
+            engine.close().await;
+        }
+    }
+
+    /// Pays and records payments until `stop` is cancelled. What is not confirmed then is repeated after the next start.
+    /// `budget` limits the vouchers; without it, there are none.
+    async fn run(&self, ledger: &Arc<Ledger>, budget: Option<Arc<dyn Budget>>, stop: CancellationToken) {
+        let delivery = EngineDelivery::new(Arc::clone(&self.engines), Arc::clone(&self.webhooks));
+        let wake = self.settlements.clone();
+        let settlements = Dispatcher::new(Arc::clone(ledger), delivery, Arc::new(SystemClock), wake);
+        tokio::join!(
+            self.accounting.run(stop.clone().cancelled_owned()),
+            settlements.run(stop.clone().cancelled_owned()),
+            self.run_vouchers(ledger, budget, stop.clone()),
+            self.send_events(ledger, stop.clone()),
+        );
+    }
+
+    /// Sends vouchers and records received ones until `stop` is cancelled.
+    async fn run_vouchers(
+        &self,
+        ledger: &Arc<Ledger>,
+        budget: Option<Arc<dyn Budget>>,
+        stop: CancellationToken,
+    ) {
+        let Some((engine, budget)) = self.engines.vouchers.as_ref().zip(budget) else { return };
+        let clock = Arc::new(SystemClock);
+        let delivery = PaymentDelivery::new(Arc::clone(engine), budget, Arc::clone(&self.webhooks));
+        let wake = self.vouchers.payments.clone();
+        let payments = Dispatcher::new(Arc::clone(ledger), delivery, Arc::clone(&clock), wake);
+        let delivery = ReceiptDelivery(Arc::clone(&self.accounting));
+        let wake = self.vouchers.receipts.clone();
+        let receipts = Dispatcher::new(Arc::clone(ledger), delivery, clock, wake);
+        tokio::join!(payments.run(stop.clone().cancelled_owned()), receipts.run(stop.cancelled_owned()));
+    }
+
+    /// Sends events to webhooks until `stop` is cancelled.
+    async fn send_events(&self, ledger: &Arc<Ledger>, stop: CancellationToken) {
+        let clock = Arc::new(SystemClock);
+        match WebhookDelivery::new(Arc::clone(ledger), Arc::clone(&clock)) {
+            Ok(delivery) => {
+                let dispatcher = Dispatcher::new(Arc::clone(ledger), delivery, clock, self.events.clone());
+                dispatcher.run(stop.cancelled_owned()).await;
+            }
+            Err(error) => {
+                tracing::error!(error = &*error, "events cannot be sent to webhooks");
+                // The end of this task would stop the daemon.
+                stop.cancelled().await;
+            }
+        }
+    }
+}
+
+impl SettlementChange {
+    /// Returns the settlement terms after this change.
+    fn apply(self, terms: SettlementTerms) -> SettlementTerms {
+        if self.is_stopped {
+            return SettlementTerms::RECEIVE_ONLY;
+        }
+        SettlementTerms {
+            threshold: self.threshold.unwrap_or(terms.threshold),
+            target: self.target.unwrap_or(terms.target),
+            interval: self.interval.or(terms.interval),
+        }
+    }
+}
+
+impl Interledger {
+    /// Settles debts with other nodes until `stop` is cancelled. `budget` limits what the wallet pays, if there is one.
+    /// External settlement engines have limits of their own.
+    pub async fn run_settlement(self, budget: Option<Arc<dyn Budget>>, stop: CancellationToken) {
+        self.0.settlement.run(&self.0.ledger, budget, stop).await;
+    }
+}
+
+/// How the debt to another node is settled.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SettlementStatus {
+    /// The engine of another project that settles it.
+    pub(crate) engine: Option<EngineUrl>,
+    /// When this node pays.
+    pub(crate) terms: SettlementTerms,
+    /// What this node is paying, until the other one has confirmed it. It is no longer part of the debt.
+    pub(crate) unconfirmed: AttoUnits,
+}
+
+impl SettlementStatus {
+    /// Reads the status of an account whose amounts have this unit.
+    pub(super) fn read(
+        ledger: &Transaction<'_>,
+        account: &AccountId,
+        unit: &Unit,
+    ) -> Result<Self, PostError> {
+        let terms = settlement_terms(ledger, account)?.unwrap_or(SettlementTerms::RECEIVE_ONLY);
+        let (engine, unconfirmed) = if is_peer(account) {
+            (None, AssetAmount::from(pop_settlement::unconfirmed_payments(ledger, account)?).atto)
+        } else {
+            let requested = pop_settlement::requested_payments(ledger, account)?;
+            (pop_settlement::engine_url(ledger, account)?, unit.to_atto(requested))
+        };
+        Ok(Self { engine, terms, unconfirmed })
+    }
+}
+
+/// Accepts payments for the debt of an account from now on, unless it has settlement terms.
+pub(super) fn accept_settlements(
+    ledger: &mut Transaction<'_>,
+    account: &AccountId,
+) -> Result<(), SettlementError> {
+    match settlement_terms(ledger, account)? {
+        Some(_) => Ok(()),
+        None => {
+            let now = pop_connector::Clock::now(&SystemClock);
+            pop_settlement::set_terms(ledger, account, SettlementTerms::RECEIVE_ONLY, now)
+        }
+    }
+}
+
+/// Sets the engine of another project that settles the debts on an account, or ends their settlement.
+pub(super) fn set_engine(
+    ledger: &mut Transaction<'_>,
+    account: &AccountId,
+    engine: Option<&EngineUrl>,
+) -> Result<(), SettlementError> {
+    pop_settlement::set_engine(ledger, account, engine, pop_connector::Clock::now(&SystemClock))
+}
+
+/// Changes when this node pays its debt on an account.
+pub(super) fn change_settlement(
+    ledger: &mut Transaction<'_>,
+    account: &AccountId,
+    change: SettlementChange,
+) -> Result<(), SettlementError> {
+    let terms = settlement_terms(ledger, account)?.unwrap_or(SettlementTerms::RECEIVE_ONLY);
+    let now = pop_connector::Clock::now(&SystemClock);
+    pop_settlement::set_terms(ledger, account, change.apply(terms), now)
+}
+
+/// Checks that a debt of at most `limit` can reach the amount at which this node pays. Otherwise, it would never pay.
+pub(super) fn check_settlement(
+    terms: &SettlementTerms,
+    limit: Amount,
+    unit: &Unit,
+) -> Result<(), AccountError> {
+    let with_asset = |amount| unit.to_asset_amount(amount);
+    if !terms.is_paying() || limit == Amount::ZERO {
+        return Ok(());
+    }
+    let threshold = terms.threshold;
+    if threshold == Amount::ZERO || (threshold > limit && threshold != Amount::MAX) {
+        return Err(AccountError::Threshold { threshold: with_asset(threshold), limit: with_asset(limit) });
+    }
+    let highest = threshold.min(limit);
+    if terms.target >= highest {
+        return Err(AccountError::Target { target: with_asset(terms.target), highest: with_asset(highest) });
+    }
+    Ok(())
+}

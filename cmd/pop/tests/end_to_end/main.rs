@@ -26,6 +26,7 @@ mod replication;
 mod secrets;
 mod several_providers;
 mod sharing;
+mod sources;
 mod store;
 mod transfers;
 mod updates;

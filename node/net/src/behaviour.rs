@@ -16,6 +16,7 @@ use super::error::StartError;
 use super::process_start::ProcessStart;
 use super::provider_records::{self, ProviderRecords};
 use super::public_only::PublicAddressFilter;
+use super::relay_limits::{CircuitRefunds, relay_limits};
 use super::streams;
 
 /// The Kademlia protocol ID. A private one keeps nodes of other networks out of the routing table.
@@ -58,6 +59,7 @@ impl Behaviour {
         config: &NetConfig,
         streams: streams::StreamsBehaviour,
         relay_client: relay::client::Behaviour,
+        refunds: CircuitRefunds,
     ) -> Result<Self, StartError> {
         let public = config.keypair.public();
         let local = public.to_peer_id();
@@ -92,7 +94,7 @@ impl Behaviour {
             gossip: new_gossipsub(config)?,
             streams,
             relay_client,
-            relay_server: relay::Behaviour::new(local, relay_limits(config.relay)),
+            relay_server: relay::Behaviour::new(local, relay_limits(config.relay, refunds)),
             autonat_client: PublicAddressFilter::new(autonat::client::Behaviour::default()),
             autonat_server: PublicAddressFilter::new(autonat::server::Behaviour::default()),
             dcutr: Toggle::from(
@@ -102,22 +104,6 @@ impl Behaviour {
             upnp: Toggle::from(uses_upnp(config).then(upnp::tokio::Behaviour::default)),
             mdns: Toggle::from(None),
         })
-    }
-}
-
-/// Returns the limits for the connections that this node relays.
-///
-/// A node that relays automatically mainly helps others to connect directly. One that was configured as a relay has
-/// more capacity, and also serves nodes that cannot connect directly.
-fn relay_limits(mode: FeatureMode) -> relay::Config {
-    let is_dedicated = mode == FeatureMode::On;
-    relay::Config {
-        max_reservations: if is_dedicated { 4096 } else { 128 },
-        max_circuits: if is_dedicated { 512 } else { 32 },
-        max_circuits_per_peer: 8,
-        max_circuit_duration: Duration::from_secs(if is_dedicated { 6 * 3600 } else { 600 }),
-        max_circuit_bytes: if is_dedicated { 4 << 30 } else { 64 << 20 },
-        ..relay::Config::default()
     }
 }
 

@@ -13,7 +13,7 @@ const MIN_BACKOFF: Duration = Duration::from_secs(2);
 /// The maximum delay, and so the maximum time until the node reconnects to a peer that is back online.
 const MAX_BACKOFF: Duration = Duration::from_secs(600);
 
-/// The maximum delay while the node has no peers.
+/// The maximum delay while the node has no peers, or has lost all of its relays.
 const MAX_BACKOFF_ALONE: Duration = Duration::from_secs(5);
 
 /// The index of an entry in the bootstrap list.
@@ -62,10 +62,10 @@ impl BootstrapList {
     }
 
     /// Returns the addresses that are due to be dialled, and marks them as being dialled. Delays are short if
-    /// `has_no_peers` is true.
-    pub(super) fn take_due_dials(&mut self, now: Instant, has_no_peers: bool) -> Vec<(Index, Multiaddr)> {
+    /// `is_isolated` is true.
+    pub(super) fn take_due_dials(&mut self, now: Instant, is_isolated: bool) -> Vec<(Index, Multiaddr)> {
         let ends = |since: Instant, until: Instant| {
-            if has_no_peers { until.min(since + MAX_BACKOFF_ALONE) } else { until }
+            if is_isolated { until.min(since + MAX_BACKOFF_ALONE) } else { until }
         };
         self.start_dialling(|since, until| ends(since, until) <= now)
     }

@@ -37,6 +37,7 @@ use super::event_sender::EventSender;
 use super::handle::{ListenAddresses, NetCommand, NetHandle, PING, PING_SIZE};
 use super::peers::{ConnectedPeer, Peers};
 use super::priority::{ConnectionTask, PeerPriorities};
+use super::relay_limits::CircuitRefunds;
 use super::streams::{self, InboundStream, OpenTimeouts};
 use super::transport;
 use super::wake::SleepDetector;
@@ -104,7 +105,7 @@ pub(super) struct Driver {
     pauses: SleepDetector,
     /// Whether a listen address has appeared or expired since the last tick.
     has_network_changed: bool,
-    /// Pings on connections that may be dead, after a change of the network.
+    /// Pings on connections that may be dead.
     checks: JoinSet<ConnectionCheck>,
 }
 
@@ -119,7 +120,8 @@ impl Driver {
         let (web_sockets, accepted) = AcceptedWebSockets::new(tasks.clone());
         let priorities = PeerPriorities::default();
         let executor = TrackedExecutor { tasks: tasks.clone(), priorities: priorities.clone() };
-        let mut swarm = build_swarm(&config, executor, &counters, accepted)?;
+        let refunds = CircuitRefunds::default();
+        let mut swarm = build_swarm(&config, executor, &counters, accepted, refunds.clone())?;
         let mut pending_listeners = Vec::new();
         for address in &config.listen {
             let listener = swarm
@@ -151,7 +153,7 @@ impl Driver {
             peers: Peers::new(),
             discovery: discovery::DiscoveryTimer::default(),
             providers: providers::ProviderQueries::default(),
-            nat: nat::NatState::new(&config),
+            nat: nat::NatState::new(&config, refunds),
             mdns: config.mdns,
             peers_file: config.peers_file,
             remember_at: Instant::now() + REMEMBER_INTERVAL,
@@ -221,6 +223,7 @@ impl Driver {
     /// Executes a command from a [`NetHandle`].
     fn on_command(&mut self, command: NetCommand) {
         match command {
+            NetCommand::Check { peer, reply } => self.check_peer(peer, reply, Instant::now()),
             NetCommand::Dial { address, reply } => self.dial(address, reply),
             NetCommand::Connect { peer, addresses, reply } => self.connect(peer, addresses, reply),
             NetCommand::DialTcp { peer, reply } => self.dial_tcp(peer, reply),
@@ -282,7 +285,7 @@ impl Driver {
             self.remember_at = now + REMEMBER_INTERVAL;
             self.save_peers();
         }
-        let due = self.bootstrap.take_due_dials(now, self.peers.is_empty());
+        let due = self.bootstrap.take_due_dials(now, self.is_isolated());
         self.dial_bootstrap(due);
         self.discover_peers(now);
         self.end_reservations(now);
@@ -380,6 +383,7 @@ fn build_swarm(
     executor: TrackedExecutor,
     counters: &Arc<Counters>,
     accepted: AcceptedWebSockets,
+    refunds: CircuitRefunds,
 ) -> Result<Swarm<Behaviour>, StartError> {
     let mut protocols = vec![PING];
     for name in &config.protocols {
@@ -393,7 +397,7 @@ fn build_swarm(
     let (counters, shaper) = (Arc::clone(counters), config.shaper.clone());
     let streams = streams::StreamsBehaviour::new(protocols.into(), timeouts, counters, shaper);
     let (relayed, relay_client) = relay::client::new(config.keypair.public().to_peer_id());
-    let behaviour = Behaviour::new(config, streams, relay_client)?;
+    let behaviour = Behaviour::new(config, streams, relay_client, refunds)?;
     let transport = transport::build_transport(config, relayed, accepted)?;
     let settings = swarm::Config::with_executor(executor)
         .with_idle_connection_timeout(config.limits.idle)

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, FutureExt};
 use libp2p::{Multiaddr, PeerId, StreamProtocol};
 use pop_limiter::Shaper;
 use pop_units::ByteCount;
@@ -12,6 +12,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::access::{AccessDenied, AccessLists};
 use super::address::is_relayed;
+use super::bootstrap::peer_id_of;
+use super::driver::EARLIER_CHECK_TIMEOUT;
 use super::error::{DialError, NetStopped, OpenError, PingError, PublishError};
 use super::event::{Counters, MessageId, PeerIdentity, PeerSummary, ValidationResult};
 use super::named_peers::{NamedPeers, PeerOrigins};
@@ -33,6 +35,9 @@ pub(super) const MAX_FOUND: usize = 16;
 const LARGE_TRANSFER: ByteCount = ByteCount::new(32 << 20);
 /// How long a large transfer waits for a TCP connection. A firewall may drop the packets.
 const TCP_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a connected peer has to answer a ping before it is dialled as well.
+const REDIAL_DELAY: Duration = Duration::from_secs(1);
 
 /// The peer or address to ping.
 #[derive(Debug, Clone)]
@@ -57,6 +62,7 @@ impl From<Multiaddr> for PingTarget {
 
 /// A command from a [`NetHandle`] to the network loop, with the channel for its reply.
 pub(super) enum NetCommand {
+    Check { peer: PeerId, reply: oneshot::Sender<()> },
     Dial { address: Multiaddr, reply: oneshot::Sender<Result<PeerId, DialError>> },
     Connect { peer: PeerId, addresses: Vec<Multiaddr>, reply: oneshot::Sender<Result<PeerId, DialError>> },
     DialTcp { peer: PeerId, reply: oneshot::Sender<Result<PeerId, DialError>> },
@@ -152,15 +158,22 @@ impl NetHandle {
         self.priorities.prioritize(peer)
     }
 
-    /// Connects to the peer at an address and returns its ID. The attempt continues if the future is dropped.
+    /// Connects to the peer at an address and returns its ID. If the address ends with a peer ID, uses an existing connection
+    /// like [`Self::connect`]. An attempt that has begun continues if the future is dropped.
     pub async fn dial(&self, address: Multiaddr) -> Result<PeerId, DialError> {
-        self.send_command(|reply| NetCommand::Dial { address, reply }).await?
+        let peer = peer_id_of(&address);
+        let dial = async { self.send_command(|reply| NetCommand::Dial { address, reply }).await? };
+        match peer {
+            Some(peer) => self.check_or_dial(peer, dial).await,
+            None => dial.await,
+        }
     }
 
-    /// Connects to a peer at the given or other known addresses, unless it is already connected. The attempt continues
-    /// if the future is dropped.
+    /// Connects to a peer at the given or other known addresses, unless it has a connection that works. An idle connection
+    /// counts only if the peer answers a ping on it. An attempt that has begun continues if the future is dropped.
     pub async fn connect(&self, peer: PeerId, addresses: Vec<Multiaddr>) -> Result<(), DialError> {
-        self.send_command(|reply| NetCommand::Connect { peer, addresses, reply }).await?.map(|_| ())
+        let dial = async { self.send_command(|reply| NetCommand::Connect { peer, addresses, reply }).await? };
+        self.check_or_dial(peer, dial).await.map(|_| ())
     }
 
     /// Closes all connections to a peer.
@@ -280,6 +293,29 @@ impl NetHandle {
         let (reply, answer) = oneshot::channel();
         self.commands.send(command(reply)).await.map_err(|_| NetStopped)?;
         answer.await.map_err(|_| NetStopped)
+    }
+
+    /// Waits until an existing connection to a peer works, or `dial` has made a new one. `dial` begins at once if the peer is not
+    /// connected, and otherwise after [`REDIAL_DELAY`].
+    async fn check_or_dial(
+        &self,
+        peer: PeerId,
+        dial: impl Future<Output = Result<PeerId, DialError>>,
+    ) -> Result<PeerId, DialError> {
+        let check = self.send_command(|reply| NetCommand::Check { peer, reply });
+        let has_answered = tokio::time::timeout(EARLIER_CHECK_TIMEOUT, check);
+        let has_answered = has_answered.map(|answer| matches!(answer, Ok(Ok(())))).shared();
+        let dial = async {
+            let _ = tokio::time::timeout(REDIAL_DELAY, has_answered.clone()).await;
+            let dialled = dial.await;
+            // A slow peer may have no address at which it can be dialled.
+            if dialled.is_err() && has_answered.clone().await { Ok(peer) } else { dialled }
+        };
+        tokio::select! {
+            biased;
+            true = has_answered.clone() => Ok(peer),
+            dialled = dial => dialled,
+        }
     }
 
     /// Sends a ping and waits for the response.

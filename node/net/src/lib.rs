@@ -7,6 +7,7 @@
 //! [`Counters`] counts both. The swarm never waits for the consumer of its events.
 
 mod access;
+mod activity;
 mod address;
 mod address_limits;
 mod behaviour;
@@ -30,6 +31,7 @@ mod provider_records;
 mod public_only;
 mod reach;
 mod reachability;
+mod relay_limits;
 mod remembered;
 mod request;
 mod reservations;

@@ -11,7 +11,7 @@ use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId, StreamProtocol, relay};
 use pop_units::ByteCount;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use super::address::{TransportKind, ip_address, is_link_local, is_loopback, is_unspecified};
 use super::bootstrap::peer_id_of;
@@ -96,6 +96,8 @@ pub(super) struct ConnectedPeer {
     received: ByteCount,
     /// The deadline for its identify message; `None` once it has arrived.
     pub(super) identify_by: Option<Instant>,
+    /// Callers that wait until it answers a ping or has a new connection. Each has a timeout.
+    pub(super) waiting: Vec<oneshot::Sender<()>>,
 }
 
 impl ConnectedPeer {
@@ -112,6 +114,7 @@ impl ConnectedPeer {
             unanswered: HashMap::new(),
             received: ByteCount::ZERO,
             identify_by: Some(identify_by),
+            waiting: Vec::new(),
         }
     }
 
@@ -140,6 +143,14 @@ impl ConnectedPeer {
         self.was_relayed |= connection.is_relayed;
         self.has_tried_tcp &= !is_tcp(&connection.remote);
         self.connections.push(connection);
+        self.on_answered();
+    }
+
+    /// Tells the waiting callers that a connection to this peer works.
+    pub(super) fn on_answered(&mut self) {
+        for reply in self.waiting.drain(..) {
+            let _ = reply.send(());
+        }
     }
 
     /// Removes a closed connection to this peer.

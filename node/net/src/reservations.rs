@@ -29,6 +29,8 @@ const MAX_REFUSALS: usize = 64;
 pub(super) struct RelayReservations {
     active: Vec<RelayReservation>,
     refused_until: HashMap<PeerId, Instant>,
+    /// Whether a reservation has ended.
+    has_ended_one: bool,
 }
 
 /// A requested or granted reservation at a relay. It ends with the connection to the relay.
@@ -81,6 +83,7 @@ impl RelayReservations {
             return false;
         };
         let ended = self.active.swap_remove(index);
+        self.has_ended_one = true;
         let is_short = now.saturating_duration_since(ended.since) < MIN_DURATION;
         if !ended.is_ending && (is_refused || is_short) {
             self.record_rejection(ended.relay, now);
@@ -110,6 +113,11 @@ impl RelayReservations {
             !active.is_ending && (active.is_outdated || (!is_needed && is_old))
         };
         self.active.iter().filter(is_due).map(|active| active.relay).collect()
+    }
+
+    /// Returns whether there were reservations, and all have ended.
+    pub(super) fn has_lost_all(&self) -> bool {
+        self.has_ended_one && self.active.is_empty()
     }
 
     /// Returns whether a reservation was requested or granted.
@@ -171,6 +179,22 @@ mod tests {
         assert_eq!(reservations.due_relays(true, now), [relay]);
         reservations.on_connection_closing(relay);
         assert_eq!(reservations.due_relays(true, now), []);
+    }
+
+    #[test]
+    fn all_reservations_are_lost_from_the_end_of_the_last_one_until_the_next_request() {
+        let mut reservations = RelayReservations::default();
+        let (listeners, now) = ([ListenerId::next(), ListenerId::next()], Instant::now());
+        assert!(!reservations.has_lost_all(), "there has never been a relay");
+        for listener in listeners {
+            reservations.add_requested(PeerId::random(), listener, now);
+        }
+        for (listener, expected) in listeners.into_iter().zip([false, true]) {
+            reservations.remove_listener(listener, false, now);
+            assert_eq!(reservations.has_lost_all(), expected);
+        }
+        reservations.add_requested(PeerId::random(), ListenerId::next(), now);
+        assert!(!reservations.has_lost_all());
     }
 
     #[test]

@@ -24,6 +24,7 @@ use pop_units::ByteCount;
 use tokio::sync::oneshot;
 
 use self::handler::{HandlerEvent, OpenRequest, OpenStreams, StreamsHandler};
+use super::activity::Activity;
 use super::address::TransportKind;
 use super::error::{DialError, OpenError};
 use super::event::Counters;
@@ -195,6 +196,17 @@ impl StreamsBehaviour {
     /// Returns whether a connection has open streams.
     pub(super) fn has_open_streams(&self, connection: ConnectionId) -> bool {
         self.open_streams.get(&connection).is_some_and(OpenStreams::has_open_streams)
+    }
+
+    /// Returns the time at which the streams of a connection last made progress.
+    pub(super) fn activity(&self, connection: ConnectionId) -> Option<&Activity> {
+        self.open_streams.get(&connection).map(|open| &open.activity)
+    }
+
+    /// Returns the connections to a peer on which no ping is waiting for its answer.
+    pub(super) fn unchecked_connections(&self, peer: PeerId) -> impl Iterator<Item = ConnectionId> {
+        let known = self.connections.get(&peer).into_iter().flatten();
+        known.filter(|known| !known.is_being_checked).map(|known| known.id)
     }
 
     /// Allows pending requests for a stream to use relayed connections to a peer, because no direct connection will

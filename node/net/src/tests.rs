@@ -14,6 +14,7 @@ use super::*;
 mod access;
 mod gossip;
 mod muxers;
+mod reconnection;
 mod relays;
 mod requests;
 mod traffic;
@@ -137,7 +138,11 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
 
 /// Returns test data that depends on the seed and differs at each position.
 fn pattern(seed: usize, length: usize) -> Vec<u8> {
-    (0..length).map(|at| u8::try_from((at * 31 + at / 251 + seed * 7) % 251).unwrap()).collect()
+    const PERIOD: usize = 251 * 251;
+    let byte = |at| u8::try_from((at * 31 + at / 251 + seed * 7) % 251).unwrap();
+    let mut bytes = (0..length.min(PERIOD)).map(byte).collect::<Vec<_>>().repeat(length.div_ceil(PERIOD));
+    bytes.truncate(length);
+    bytes
 }
 
 /// Writes and reads concurrently, as both sides of a deal do.

@@ -16,6 +16,13 @@ use crate::peers::ConnectedPeer;
 /// The reason for a connection attempt, and the receiver of its result.
 pub(super) enum DialPurpose {
     Command(oneshot::Sender<Result<PeerId, DialError>>),
+    /// A command with several addresses. If another peer answers first, libp2p ends the attempt, so it is repeated with those
+    /// of `addresses` that remain.
+    Connect {
+        peer: PeerId,
+        addresses: Vec<Multiaddr>,
+        reply: oneshot::Sender<Result<PeerId, DialError>>,
+    },
     Bootstrap(Index),
     /// A search for providers, which receives the peer if it is connected.
     Provider(mpsc::Sender<PeerId>),
@@ -43,17 +50,20 @@ impl Driver {
         }
     }
 
-    /// Dials an address, unless its peer is already connected. The result is sent to `reply`.
+    /// Dials an address, unless its peer is connected and responsive. The result is sent to `reply`.
     pub(super) fn dial(&mut self, address: Multiaddr, reply: oneshot::Sender<Result<PeerId, DialError>>) {
         if self.is_own(&address) {
             let _ = reply.send(Err(DialError::Itself));
             return;
         }
         match peer_id_of(&address) {
-            Some(peer) if self.peers.contains_key(&peer) => {
+            Some(peer) if self.is_responsive(peer) => {
                 let _ = reply.send(Ok(peer));
             }
-            Some(_) | None => self.start_dial(self.dial_options(address), DialPurpose::Command(reply)),
+            Some(_) | None => {
+                self.check_relays(std::slice::from_ref(&address), Instant::now());
+                self.start_dial(self.dial_options(address), DialPurpose::Command(reply));
+            }
         }
     }
 
@@ -66,15 +76,15 @@ impl Driver {
         }
     }
 
-    /// Dials a peer at the given and all other known addresses, unless it is already connected. The result is sent to
-    /// `reply`.
+    /// Dials a peer at the given and all other known addresses, unless it is connected and responsive. The result
+    /// is sent to `reply`.
     pub(super) fn connect(
         &mut self,
         peer: PeerId,
         addresses: Vec<Multiaddr>,
         reply: oneshot::Sender<Result<PeerId, DialError>>,
     ) {
-        if self.peers.contains_key(&peer) {
+        if self.is_responsive(peer) {
             let _ = reply.send(Ok(peer));
             return;
         }
@@ -82,7 +92,10 @@ impl Driver {
             let _ = reply.send(Err(DialError::Itself));
             return;
         }
-        self.start_dial(self.peer_dial_options(peer, addresses), DialPurpose::Command(reply));
+        self.check_relays(&addresses, Instant::now());
+        let addresses = self.without_own(addresses);
+        let options = self.peer_dial_options(peer, addresses.clone());
+        self.start_dial(options, DialPurpose::Connect { peer, addresses, reply });
     }
 
     /// Dials a connected peer over TCP as well, if that is faster for a large transfer. The result is sent to `reply`.
@@ -96,12 +109,8 @@ impl Driver {
     }
 
     /// Returns the libp2p options for dialling a peer at the given and all other known addresses.
-    pub(super) fn peer_dial_options(&self, peer: PeerId, mut addresses: Vec<Multiaddr>) -> DialOpts {
-        // Two home networks often use the same private addresses. This node would answer first, and so end the whole attempt.
-        addresses.retain(|address| {
-            let direct: Multiaddr = address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect();
-            !self.listening.borrow().addresses.contains(&direct)
-        });
+    pub(super) fn peer_dial_options(&self, peer: PeerId, addresses: Vec<Multiaddr>) -> DialOpts {
+        let addresses = self.without_own(addresses);
         let needs_listen_port = self.needs_listen_port(&addresses);
         let options = DialOpts::peer_id(peer)
             .condition(PeerCondition::Always)
@@ -110,20 +119,28 @@ impl Driver {
         if needs_listen_port { options } else { options.allocate_new_port() }.build()
     }
 
+    /// Removes the listen addresses of this node. Two home networks often use the same private addresses, and this node would
+    /// answer first, and so end the whole attempt.
+    fn without_own(&self, mut addresses: Vec<Multiaddr>) -> Vec<Multiaddr> {
+        addresses.retain(|address| !self.listening.borrow().addresses.contains(&without_peer_ids(address)));
+        addresses
+    }
+
+    /// Returns the libp2p options for dialling a peer at only these addresses.
+    fn exact_dial_options(&self, peer: PeerId, addresses: Vec<Multiaddr>) -> DialOpts {
+        let needs_listen_port = self.needs_listen_port(&addresses);
+        let options = DialOpts::peer_id(peer).condition(PeerCondition::Always).addresses(addresses);
+        if needs_listen_port { options } else { options.allocate_new_port() }.build()
+    }
+
     /// Returns the libp2p options for dialling an address, with or without a peer ID.
     fn dial_options(&self, address: Multiaddr) -> DialOpts {
-        let needs_listen_port = self.needs_listen_port(std::slice::from_ref(&address));
-        match peer_id_of(&address) {
-            Some(peer) => {
-                let options =
-                    DialOpts::peer_id(peer).condition(PeerCondition::Always).addresses(vec![address]);
-                if needs_listen_port { options } else { options.allocate_new_port() }.build()
-            }
-            None => {
-                let options = DialOpts::unknown_peer_id().address(address);
-                if needs_listen_port { options } else { options.allocate_new_port() }.build()
-            }
+        if let Some(peer) = peer_id_of(&address) {
+            return self.exact_dial_options(peer, vec![address]);
         }
+        let needs_listen_port = self.needs_listen_port(std::slice::from_ref(&address));
+        let options = DialOpts::unknown_peer_id().address(address);
+        if needs_listen_port { options } else { options.allocate_new_port() }.build()
     }
 
     /// Returns whether to dial any of these addresses from the listen port.
@@ -144,9 +161,19 @@ impl Driver {
     }
 
     /// Reports a failed connection attempt to the caller or to the bootstrap list.
-    pub(super) fn on_dial_failed(&mut self, purpose: DialPurpose, error: &swarm::DialError) {
-        let error = DialError::from_swarm(error);
+    pub(super) fn on_dial_failed(&mut self, purpose: DialPurpose, failure: &swarm::DialError) {
+        let error = DialError::from_swarm(failure);
         match purpose {
+            DialPurpose::Connect { peer, mut addresses, reply } => {
+                if let swarm::DialError::WrongPeerId { address: wrong, .. } = failure {
+                    addresses.retain(|address| without_peer_ids(address) != without_peer_ids(wrong));
+                    if !addresses.is_empty() {
+                        let options = self.exact_dial_options(peer, addresses.clone());
+                        return self.start_dial(options, DialPurpose::Connect { peer, addresses, reply });
+                    }
+                }
+                let _ = reply.send(Err(error));
+            }
             DialPurpose::Command(reply) => {
                 let _ = reply.send(Err(error));
             }
@@ -160,4 +187,9 @@ impl Driver {
             }
         }
     }
+}
+
+/// Returns an address without the peer IDs in it.
+fn without_peer_ids(address: &Multiaddr) -> Multiaddr {
+    address.iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect()
 }

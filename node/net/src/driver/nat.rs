@@ -16,6 +16,7 @@ use crate::config::{FeatureMode, NetConfig};
 use crate::peers::ConnectedPeer;
 use crate::reach::dialable_addresses;
 use crate::reachability::{Reachability, ReachabilityTests};
+use crate::relay_limits::CircuitRefunds;
 use crate::reservations::RelayReservations;
 
 /// Maximum number of external addresses that are announced.
@@ -35,6 +36,7 @@ pub(super) struct NatState {
     tests: ReachabilityTests,
     tested: TestedCandidates,
     reservations: RelayReservations,
+    refunds: CircuitRefunds,
     /// Listen addresses that are announced as reachable, because the node was configured as a relay.
     trusted: Vec<Multiaddr>,
     /// Callers that wait for the node to become reachable, with their deadlines.
@@ -42,7 +44,7 @@ pub(super) struct NatState {
 }
 
 impl NatState {
-    pub(super) fn new(config: &NetConfig) -> Self {
+    pub(super) fn new(config: &NetConfig, refunds: CircuitRefunds) -> Self {
         Self {
             relay: config.relay,
             traversal: config.nat,
@@ -50,6 +52,7 @@ impl NatState {
             tests: ReachabilityTests::new(&config.announce),
             tested: TestedCandidates::default(),
             reservations: RelayReservations::default(),
+            refunds,
             trusted: Vec::new(),
             waiting: Vec::new(),
         }
@@ -218,21 +221,41 @@ impl Driver {
     /// libp2p-relay 0.22 panics.
     pub(super) fn end_reservations(&mut self, now: Instant) {
         for relay in self.nat.reservations.due_relays(self.needs_relay(), now) {
-            let streams = &self.swarm.behaviour().streams;
-            let mut connections = self.peers.values().flat_map(|peer| &peer.connections);
-            if connections.any(|known| known.is_relayed && streams.has_open_streams(known.id)) {
+            if self.has_relayed_streams() {
                 return;
             }
             // libp2p makes reservations on the oldest connection.
             let Some(carrier) = self.peers.get(&relay).and_then(ConnectedPeer::direct_connection) else {
                 continue;
             };
-            if !streams.has_open_streams(carrier.id) {
+            if !self.swarm.behaviour().streams.has_open_streams(carrier.id) {
                 tracing::debug!(%relay, "ending a reservation");
                 let carrier = carrier.id;
                 self.nat.reservations.on_connection_closing(relay);
                 self.replace_connection(relay, carrier);
             }
+        }
+    }
+
+    /// Returns whether any connection through a relay has open streams.
+    pub(super) fn has_relayed_streams(&self) -> bool {
+        let mut connections = self.peers.values().flat_map(|peer| &peer.connections);
+        connections.any(|known| known.is_relayed && self.swarm.behaviour().streams.has_open_streams(known.id))
+    }
+
+    /// Returns whether this node has no peers, or has become unreachable because its last relay has disconnected.
+    pub(super) fn is_isolated(&self) -> bool {
+        self.peers.is_empty() || (self.needs_relay() && self.nat.reservations.has_lost_all())
+    }
+
+    /// Logs an event of the relay server, and refunds requests for nodes that are offline.
+    pub(super) fn on_relay_event(&mut self, event: &relay::Event) {
+        tracing::debug!(?event, "relay server");
+        if let relay::Event::CircuitReqDenied {
+            src_peer_id, status: relay::StatusCode::NoReservation, ..
+        } = event
+        {
+            self.nat.refunds.add(*src_peer_id);
         }
     }
 
@@ -288,6 +311,7 @@ impl Driver {
     /// Records that the last connection to a peer has closed, which ends its reservation if it is a relay.
     pub(super) fn on_relay_disconnected(&mut self, peer: PeerId) {
         self.nat.reservations.on_connection_closing(peer);
+        self.nat.refunds.remove_peer(&peer);
     }
 
     /// Records that the clock of this machine was set, or that the machine was asleep.

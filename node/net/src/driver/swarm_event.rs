@@ -35,7 +35,9 @@ impl Driver {
                 match (self.dials.remove(&connection_id), peer_id) {
                     // The dialled address may belong to a peer that already has the maximum number of connections.
                     // One of those is enough.
-                    (Some(DialPurpose::Command(reply)), Some(peer)) if self.peers.contains_key(&peer) => {
+                    (Some(DialPurpose::Command(reply) | DialPurpose::Connect { reply, .. }), Some(peer))
+                        if self.is_responsive(peer) =>
+                    {
                         let _ = reply.send(Ok(peer));
                     }
                     (Some(DialPurpose::Provider(sender)), Some(peer)) if self.peers.contains_key(&peer) => {
@@ -82,7 +84,7 @@ impl Driver {
             BehaviourEvent::Upnp(event) => self.on_upnp_event(&event),
             BehaviourEvent::Mdns(event) => self.on_mdns_event(event),
             BehaviourEvent::RelayClient(event) => tracing::debug!(?event, "relay client"),
-            BehaviourEvent::RelayServer(event) => tracing::debug!(?event, "relay server"),
+            BehaviourEvent::RelayServer(event) => self.on_relay_event(&event),
             BehaviourEvent::AutonatServer(event) => {
                 tracing::debug!(peer = %event.client, address = %event.tested_addr, "tested an address for a peer");
             }
@@ -101,7 +103,7 @@ impl Driver {
         endpoint: &ConnectedPoint,
     ) {
         match self.dials.remove(&connection) {
-            Some(DialPurpose::Command(reply)) => {
+            Some(DialPurpose::Command(reply) | DialPurpose::Connect { reply, .. }) => {
                 let _ = reply.send(Ok(peer));
             }
             Some(DialPurpose::Bootstrap(index)) => {
@@ -116,7 +118,7 @@ impl Driver {
         }
         let now = Instant::now();
         let new = PeerConnection::new(connection, endpoint, now);
-        self.check_earlier_connections(peer, now);
+        self.check_earlier_connections(peer, new.is_relayed, now);
         if let Some(known) = self.peers.get_mut(&peer) {
             known.add_connection(new);
             return;

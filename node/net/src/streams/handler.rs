@@ -19,6 +19,7 @@ use libp2p::{PeerId, StreamProtocol};
 use pop_limiter::{Meter, ShapedStream};
 
 use super::{OpenRequestId, Stream};
+use crate::activity::Activity;
 use crate::address::TransportKind;
 use crate::error::OpenError;
 use crate::event::Counters;
@@ -72,12 +73,13 @@ impl OpenFailure {
 pub(super) struct OpenStreams {
     inbound: Arc<TransportKind>,
     outbound: Arc<TransportKind>,
+    pub(super) activity: Activity,
 }
 
 impl OpenStreams {
     /// Creates the counts of a connection without streams.
     pub(super) fn new(transport: TransportKind) -> Self {
-        Self { inbound: Arc::new(transport), outbound: Arc::new(transport) }
+        Self { inbound: Arc::new(transport), outbound: Arc::new(transport), activity: Activity::new() }
     }
 
     /// Returns whether any stream is open. The behaviour and the handler hold a reference too.
@@ -134,7 +136,7 @@ impl StreamsHandler {
             return;
         }
         let inner = ShapedStream::new(inner, self.meter.clone());
-        let stream = Stream::new(inner, Some(Arc::clone(&self.open.inbound)));
+        let stream = Stream::new(inner, Some(Arc::clone(&self.open.inbound)), self.open.activity.clone());
         self.outcomes.push_back(HandlerEvent::Accepted { protocol, stream });
     }
 
@@ -142,7 +144,7 @@ impl StreamsHandler {
     fn on_outbound_stream(&mut self, inner: libp2p::Stream, id: OpenRequestId) {
         self.opening = self.opening.saturating_sub(1);
         let inner = ShapedStream::new(inner, self.meter.clone());
-        let stream = Stream::new(inner, Some(Arc::clone(&self.open.outbound)));
+        let stream = Stream::new(inner, Some(Arc::clone(&self.open.outbound)), self.open.activity.clone());
         self.outcomes.push_back(HandlerEvent::Opened { id, stream });
     }
 

@@ -6,7 +6,7 @@ use super::access::{ForeignRelay, ForeignRelayEvent, foreign_relay};
 use super::*;
 
 /// A node that cannot be dialled directly, because it listens on no address.
-fn unreachable_node(relay: &Multiaddr) -> Node {
+pub(super) fn unreachable_node(relay: &Multiaddr) -> Node {
     Node::start(|config| {
         config.listen.clear();
         config.bootstrap = vec![relay.clone()];

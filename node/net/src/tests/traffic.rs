@@ -20,9 +20,9 @@ async fn received_per_second(listen: &str, period: Duration) -> u64 {
     let mut receiver = Node::on(listen);
     sender.dial(&mut receiver).await;
     let mut stream = within(sender.net.open_stream(receiver.id(), TRANSFER)).await.unwrap();
+    let (start, mut received) = (Instant::now(), 0);
     let sending = tokio::spawn(async move { while stream.write_all(&[0; 64 * KIB]).await.is_ok() {} });
     let mut stream = receiver.inbound().await;
-    let (start, mut received) = (Instant::now(), 0);
     let mut buffer = vec![0; 64 * KIB];
     while start.elapsed() < period {
         received += u64::try_from(within(stream.read(&mut buffer)).await.unwrap()).unwrap();

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use pop_text::Limited;
 use toml_edit::{Array, Item, value};
 
-use super::layer::{ConfigError, find_setting};
+use super::layer::find_setting;
 use super::units::add_missing_unit;
-use super::{SETTINGS, SettingInfo, document};
+use super::{ConfigError, SETTINGS, SettingInfo, document};
 use crate::repo::write_private_file;
 
 /// An error from changing the configuration file.

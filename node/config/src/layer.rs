@@ -1,45 +1,12 @@
-//! The sources of settings, and how they are merged.
+//! How the sources of settings are merged.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::path::PathBuf;
 
 use toml_edit::Value;
 
 use super::setting::Setting;
 use super::units::add_missing_unit;
-use super::{SETTINGS, SettingInfo, document};
-
-/// The source of a setting's value: the default, the file, the environment or a flag.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// The built-in default.
-    Default,
-    /// `config.toml`.
-    File,
-    /// A `POP_*` environment variable.
-    Environment,
-    /// A command-line flag.
-    Flag,
-}
-
-impl Origin {
-    /// Returns the name of the source for messages and the API.
-    const fn name(self) -> &'static str {
-        match self {
-            Self::Default => "default",
-            Self::File => "file",
-            Self::Environment => "environment",
-            Self::Flag => "flag",
-        }
-    }
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
-    }
-}
+use super::{ConfigError, Origin, SETTINGS, SettingInfo, document};
 
 /// A setting's value as a string, with its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,55 +29,6 @@ impl ConfigEntry {
             false => self.value.as_str().into(),
         }
     }
-}
-
-/// An error from loading or changing the configuration.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ConfigError {
-    /// The file exists but cannot be read.
-    #[error("{}", path.display())]
-    Unreadable {
-        /// The file.
-        path: PathBuf,
-        /// The I/O error.
-        #[source]
-        source: std::io::Error,
-    },
-    /// The file is not valid TOML.
-    #[error("invalid TOML in config.toml: {0}")]
-    Syntax(String),
-    /// A source contains an unknown key.
-    #[error("unknown key {key:?} in {origin}{}", nearest.map(|key| format!("; did you mean {key:?}?")).unwrap_or_default())]
-    UnknownKey {
-        /// The key.
-        key: String,
-        /// The source that contains the key.
-        origin: &'static str,
-        /// The most similar key.
-        nearest: Option<&'static str>,
-    },
-    /// An element was added to a setting that is not a list.
-    #[error("{0} has one value and is not a list")]
-    NotAList(&'static str),
-    /// An element to remove is not in the list.
-    #[error("{key} does not contain {value}")]
-    NotInList {
-        /// The key.
-        key: &'static str,
-        /// The element.
-        value: String,
-    },
-    /// A value is invalid.
-    #[error("{key} ({origin}): {why}")]
-    BadValue {
-        /// The key.
-        key: &'static str,
-        /// The source of the value.
-        origin: Origin,
-        /// The parser's error message.
-        why: String,
-    },
 }
 
 /// Returns the known setting that is most similar to `key`, or `None` if none is similar.

@@ -10,10 +10,12 @@
 
 mod check;
 mod document;
+mod error;
 mod file;
 pub mod identity_seed;
 mod layer;
 mod network;
+mod origin;
 pub mod repo;
 mod setting;
 mod units;
@@ -34,9 +36,11 @@ use pop_units::{AttoFil, ByteCount, ByteRate, ConfiguredPrice, ExchangeRate, Hum
 use pop_upstream::BaseUrl;
 
 pub use check::ConfigCheckError;
+pub use error::ConfigError;
 pub use file::{WriteError, add_in_file, remove_in_file, set_in_file, write_template};
-pub use layer::{ConfigEntry, ConfigError, Origin};
+pub use layer::ConfigEntry;
 pub use network::Network;
+pub use origin::Origin;
 pub use setting::{
     AccessLogFormat, ChainChoice, EncryptionChoice, FetchChoice, LogFormat, LogLevel, Percent, SellChoice,
     ServeChoice, SwitchChoice,

@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header
 use jsonrpsee::Methods;
 use jsonrpsee::server::HttpBody;
 
-use super::connections::BearerToken;
+use super::bearer_token::BearerToken;
 
 /// The WebSocket subprotocol that the server accepts.
 const PROTOCOL: &str = "pop";

@@ -2,7 +2,6 @@
 
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -17,7 +16,6 @@ use jsonrpsee::core::middleware::RpcServiceBuilder;
 use jsonrpsee::server::{
     BatchRequestConfig, HttpBody, ServerConfig, ServerHandle, StopHandle, TowerServiceBuilder, stop_channel,
 };
-use subtle::ConstantTimeEq;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::task::{JoinError, JoinSet};
@@ -27,14 +25,13 @@ use tower::util::BoxCloneService;
 use tower::{Service, service_fn};
 use tracing::{debug, warn};
 
-use super::STOP_TIMEOUT;
+use super::bearer_token::BearerToken;
 use super::browser::BrowserRules;
 use super::notifications::NotificationLayer;
+use super::{MAX_RESPONSE, STOP_TIMEOUT};
 
 /// Maximum size of a request in bytes. Requests contain names and paths, but no content.
 const MAX_REQUEST: u32 = 1 << 20;
-/// Maximum size of a response in bytes, enough to `list` half a million refs.
-pub(super) const MAX_RESPONSE: u32 = 128 << 20;
 /// Maximum number of open connections.
 const MAX_CONNECTIONS: usize = 128;
 /// Maximum number of open connections from web pages. The separate limit keeps connections free for the command line.
@@ -51,29 +48,6 @@ const MAX_BATCH: u32 = 256;
 const MAX_QUEUED_MESSAGES: u32 = 256;
 /// The delay after a failed `accept`, so that running out of file descriptors does not cause a busy loop.
 const ACCEPT_PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
-
-/// The token that clients of the control API must send over TCP.
-#[derive(Clone)]
-pub(super) struct BearerToken(Arc<str>);
-
-impl BearerToken {
-    pub(super) fn new(secret: String) -> Self {
-        Self(secret.into())
-    }
-
-    /// Returns whether an `Authorization` header contains this token.
-    pub(super) fn matches_header(&self, header: Option<&HeaderValue>) -> bool {
-        let shown =
-            header.and_then(|value| value.to_str().ok()).and_then(|value| value.strip_prefix("Bearer "));
-        shown.is_some_and(|shown| self.matches(shown.trim()))
-    }
-
-    /// Returns whether `shown` equals this token. Compares in constant time.
-    pub(super) fn matches(&self, shown: &str) -> bool {
-        // An empty token would provide no protection.
-        !self.0.is_empty() && shown.as_bytes().ct_eq(self.0.as_bytes()).into()
-    }
-}
 
 /// A builder of HTTP services, one for each connection.
 type HttpServiceBuilder = TowerServiceBuilder<

@@ -4,6 +4,7 @@
 //! The Unix socket and the TCP listener both accept JSON-RPC 2.0 over HTTP POST and over WebSocket. The number of
 //! connections is limited, and they are closed when the daemon stops. The methods are implemented in `api`.
 
+mod bearer_token;
 mod browser;
 mod connections;
 mod notifications;
@@ -22,12 +23,15 @@ use tokio_util::sync::CancellationToken;
 
 pub use browser::BrowserListenOptions;
 
+use bearer_token::BearerToken;
 use browser::BrowserRules;
-use connections::{BearerToken, BrowserListener, Connections};
+use connections::{BrowserListener, Connections};
 use pop_config::repo::SystemGroup;
 
 /// How long running calls may continue during a shutdown before their connections are closed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum size of a response in bytes, enough to `list` half a million refs.
+const MAX_RESPONSE: u32 = 128 << 20;
 
 /// The addresses on which the control API accepts connections.
 #[derive(Clone, Debug)]

@@ -7,7 +7,7 @@ use jsonrpsee::core::middleware::{Batch, BatchEntry, Notification, RpcServiceT};
 use jsonrpsee::server::{BatchResponseBuilder, MethodResponse};
 use jsonrpsee::types::{Id, Request};
 
-use super::connections::MAX_RESPONSE;
+use super::MAX_RESPONSE;
 
 /// The tower layer that adds a [`NotificationService`], which runs notifications like calls.
 #[derive(Clone, Copy, Debug)]

@@ -7,16 +7,16 @@ use std::sync::atomic::Ordering;
 
 use pop_connector::{AccountTerms, Clock as _, Debt, DebtLimits, Relation, RenewError, RouteAccount};
 use pop_ilp::{Amount, Withdrawal};
-use pop_ledger::{AccountId, LedgerDatabase, PostError, Transaction};
+use pop_ledger::{AccountId, LedgerDatabase, Transaction};
 use pop_links::SystemClock;
 use pop_net::PeerId;
 use pop_rpc::AccountRelation;
-use pop_settlement::{SettlementError, WithdrawalError, request_withdrawal};
+use pop_settlement::{WithdrawalError, request_withdrawal};
 use pop_task::error_chain;
-use pop_units::{AssetAmount, Currency};
 
+use super::account_error::AccountError;
 use super::account_settings::{AccountSettings, LinkSettings, is_peer};
-use super::rates::{MAX_RATES, read_rates};
+use super::rates::read_rates;
 use super::settlement::{
     SettlementChange, SettlementStatus, accept_settlements, change_settlement, check_settlement, set_engine,
 };
@@ -49,61 +49,6 @@ pub struct AccountSummary {
     pub(crate) settlement: SettlementStatus,
 }
 
-/// The reason why accounts with other nodes were not changed.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum AccountError {
-    /// There is no such account.
-    #[error("no account {0}")]
-    Unknown(AccountId),
-    /// The account already has another unit.
-    #[error("the unit of account {0} is {1}, which cannot change")]
-    Unit(AccountId, Unit),
-    /// The currency of a new account looks like a typing mistake.
-    #[error("unknown currency {0}: did you mean {1}?")]
-    Currency(Currency, &'static str),
-    /// There are too many exchange rates.
-    #[error("there can be at most {MAX_RATES} exchange rates")]
-    TooManyRates,
-    /// Two accounts have the same token.
-    #[error("accounts {0} and {1} have the same token, but a token must belong to one account")]
-    SharedToken(AccountId, AccountId),
-    /// Nothing can pay the debt on the account.
-    #[error("no settlement engine can pay the debt on account {0}")]
-    NoEngine(AccountId),
-    /// The debt can never reach the amount at which it is paid.
-    #[error("this node cannot pay at a debt of {threshold}, because it can owe {limit}")]
-    Threshold {
-        /// The debt at which this node pays.
-        threshold: AssetAmount,
-        /// What it can owe.
-        limit: AssetAmount,
-    },
-    /// Payments would not reduce the debt.
-    #[error("the debt after a payment must be below {highest}, not {target}")]
-    Target {
-        /// The debt after a payment.
-        target: AssetAmount,
-        /// The debt at which this node pays, or what it can owe.
-        highest: AssetAmount,
-    },
-    /// The account cannot have an amount.
-    #[error(transparent)]
-    Amount(#[from] InvalidAmount),
-    /// The settlement of the account cannot be changed.
-    #[error(transparent)]
-    Settlement(#[from] SettlementError),
-    /// The ledger cannot be read or written.
-    #[error(transparent)]
-    Ledger(#[from] RenewError),
-}
-
-impl From<PostError> for AccountError {
-    fn from(error: PostError) -> Self {
-        Self::Ledger(error.into())
-    }
-}
-
 /// Whether an account was opened, changed or left unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AccountChange {
@@ -134,7 +79,7 @@ impl Interledger {
             match pop_connector::terms(ledger, &own) {
                 Err(RenewError::Unknown(_)) => {
                     let limits = DebtLimits { receivable: Amount::MAX, payable: Amount::MAX };
-                    write_terms(ledger, &own, (limits, &Unit::PEERS))
+                    write_terms(ledger, &own, limits, &Unit::PEERS)
                 }
                 terms => terms.map(drop),
             }
@@ -222,7 +167,7 @@ impl Interledger {
     pub(crate) async fn remove_account(&self, id: AccountId) -> Result<AccountSummary, AccountError> {
         let remove = move |ledger: &mut Transaction<'_>| {
             let account = stored_account(ledger, &id)?;
-            write_terms(ledger, &id, (DebtLimits::default(), &Unit::of(&account.terms)))?;
+            write_terms(ledger, &id, DebtLimits::default(), &Unit::of(&account.terms))?;
             if !is_peer(&id) {
                 set_engine(ledger, &id, None)?;
             }
@@ -278,7 +223,7 @@ impl Interledger {
             if account.link.is_none() {
                 return Err(AccountError::Unknown(id.clone()));
             }
-            write_terms(ledger, &id, (limits, &unit))?;
+            write_terms(ledger, &id, limits, &unit)?;
             if change != SettlementChange::default() {
                 if account.settlement.engine.is_none() {
                     return Err(AccountError::NoEngine(id.clone()));
@@ -394,7 +339,7 @@ fn write_account(
     if opening.is_none() && old.as_ref().is_some_and(is_same) {
         return Ok(AccountChange::Unchanged);
     }
-    write_terms(ledger, id, (*limits, unit))?;
+    write_terms(ledger, id, *limits, unit)?;
     if is_peer(id) {
         accept_settlements(ledger, id)?;
     } else {
@@ -434,7 +379,8 @@ fn check_tokens(ledger: &Transaction<'_>) -> Result<(), AccountError> {
 fn write_terms(
     ledger: &mut Transaction<'_>,
     id: &AccountId,
-    (limits, unit): (DebtLimits, &Unit),
+    limits: DebtLimits,
+    unit: &Unit,
 ) -> Result<(), RenewError> {
     let Unit { currency, scale } = unit.clone();
     let terms = AccountTerms { limits, currency, scale, parallelism: NonZeroU32::MIN };

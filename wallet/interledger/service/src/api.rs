@@ -239,7 +239,7 @@ impl From<AccountError> for ApiError {
             AccountError::Currency(..) => {
                 (ErrorCode::Usage, "the currency of an account cannot be changed later")
             }
-            AccountError::TooManyRates => {
+            AccountError::TooManyRates(_) => {
                 (ErrorCode::Usage, "remove one with `pop accounts rate RATE --valid-for 0s`")
             }
             AccountError::Threshold { .. } => (

@@ -5,27 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pop_connector::{
-    Admission, Balances, ChildNodes, ConnectionStore, Expiry, LeasedBalances, LocalReceiver, PacketClient,
-    PacketRate, Quotes, ReconciliationRequests, ReconciliationServer, RouteUpdates, Routed, Router, Service,
-    StreamReceiver, Timeout,
+    Admission, Balances, ChildNodes, ConnectionStore, Expiry, LeasedBalances, LocalReceiver, PacketRate,
+    Quotes, ReconciliationRequests, ReconciliationServer, RouteUpdates, Routed, Router, StreamReceiver,
 };
-use pop_ilp::{Fulfill, Reject};
 use pop_limiter::{KeyedLimiter, RateLimiter};
 use pop_links::stream::StreamConnections;
-use pop_links::{Chain, PacketHandler, PeerClient, SystemClock};
-use pop_net::NetHandle;
+use pop_links::{Chain, PacketHandler, SystemClock};
 use pop_settlement::{SettlementMessages, WithdrawalRequests};
 
-use super::OWN_ACCOUNT;
-use super::account_settings::is_peer;
-use super::engines::Engines;
+use super::client::Client;
 use super::ledger::Ledger;
-use super::links::PeerLinks;
-use super::named_links::NamedLinks;
 use super::processes::{Processes, RouteMessages};
 use super::receivers::ReceiverAccounts;
 use super::reconciliation::Comparisons;
-use super::settlement::Books;
+use super::settlement::Settlement;
+use super::{OWN_ACCOUNT, SharedRoutes};
 
 /// The number of packets in progress, in total and from one account. Further ones are rejected.
 const PACKETS: (usize, usize) = (4096, 1024);
@@ -35,61 +29,22 @@ const PACKET_RATE: NonZeroU32 = NonZeroU32::new(200).unwrap();
 /// The time in which as many packets can arrive at once as the rate allows.
 const PACKET_BURST: Duration = Duration::from_secs(5);
 
-/// The routes of this node.
-pub(super) type SharedRoutes = pop_connector::SharedRoutes<SystemClock>;
-/// Sends packets to other nodes, and ends those that are not answered in time.
-pub(super) type Client = Timeout<SystemClock, SharedRoutes, Arc<AccountClient>>;
-
-/// A client that sends Interledger packets over libp2p, HTTP or BTP, or through another process with the same ledger. In
-/// all cases, this process accounts for the packet.
-pub(super) struct AccountClient {
-    peers: PacketClient<SharedRoutes, PeerLinks>,
-    named: PeerClient<SharedRoutes>,
-    links: Arc<NamedLinks>,
-    /// Sends packets through the other processes with the same ledger.
-    others: PacketClient<SharedRoutes, Processes>,
-    processes: Arc<Processes>,
-}
-
-impl Service<Routed> for AccountClient {
-    async fn call(&self, request: Routed) -> Result<Fulfill, Reject> {
-        if is_peer(&request.to) {
-            self.peers.call(request).await
-        } else if self.links.is_connected(&request.to) == Some(false)
-            && self.processes.is_connected(&request.to)
-        {
-            self.others.call(request).await
-        } else {
-            self.named.call(request).await
-        }
-    }
-}
-
-impl AccountClient {
-    pub(super) fn new(
-        routes: &Arc<SharedRoutes>,
-        net: Option<NetHandle>,
-        links: &Arc<NamedLinks>,
-        processes: &Arc<Processes>,
-    ) -> Self {
-        Self {
-            peers: PacketClient::new(Arc::clone(routes), Arc::new(PeerLinks::new(net))),
-            named: links.client(routes),
-            links: Arc::clone(links),
-            others: PacketClient::new(Arc::clone(routes), Arc::clone(processes)),
-            processes: Arc::clone(processes),
-        }
-    }
+/// The parts of the connector that packets pass through.
+pub(super) struct ChainParts<'a> {
+    pub(super) ledger: &'a Arc<Ledger>,
+    pub(super) balances: &'a Arc<LeasedBalances<Ledger>>,
+    pub(super) processes: &'a Arc<Processes>,
+    pub(super) routes: &'a Arc<SharedRoutes>,
+    pub(super) connections: &'a Arc<StreamConnections>,
+    pub(super) client: &'a Arc<Client>,
+    pub(super) comparisons: &'a Arc<Comparisons>,
+    pub(super) settlement: &'a Settlement,
 }
 
 /// Creates the handler for the Interledger packets that are received from all accounts.
-pub(super) fn handler(
-    (ledger, balances, processes): (&Arc<Ledger>, &Arc<LeasedBalances<Ledger>>, &Arc<Processes>),
-    routes: &Arc<SharedRoutes>,
-    connections: &Arc<StreamConnections>,
-    client: &Arc<Client>,
-    (comparisons, engines, books): (&Arc<Comparisons>, Arc<Engines>, &Arc<Books>),
-) -> Arc<dyn PacketHandler> {
+pub(super) fn handler(parts: ChainParts<'_>) -> Arc<dyn PacketHandler> {
+    let ChainParts { ledger, balances, processes, routes, connections, client, comparisons, settlement } =
+        parts;
     let (routes, clock) = (|| Arc::clone(routes), Arc::new(SystemClock));
     let own = Arc::clone(connections);
     let is_local = move |request: &Routed| {
@@ -104,8 +59,8 @@ pub(super) fn handler(
     let compared = (Arc::clone(ledger), balances.write_limits().clone());
     let chain = ReconciliationServer::new(compared, Arc::clone(&clock), routes(), chain);
     let chain = ReconciliationRequests::new(Arc::clone(comparisons), Arc::clone(&clock), routes(), chain);
-    let chain = SettlementMessages::new(engines, chain);
-    let chain = WithdrawalRequests::new(Arc::clone(books), chain);
+    let chain = SettlementMessages::new(settlement.engines(), chain);
+    let chain = WithdrawalRequests::new(Arc::clone(&settlement.accounting), chain);
     let chain = ChildNodes::new(routes(), chain);
     let chain = Quotes::new(Arc::clone(&clock), routes(), chain);
     let chain = RouteUpdates::new(routes(), chain);

@@ -4,11 +4,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pop_ledger::AccountId;
-use pop_settlement::{ApiError, HttpEngines, IdempotencyKey, Quantity, SettlementApi, SettlementEngine};
+use pop_links::SystemClock;
+use pop_settlement::{
+    Accounting, ApiError, HttpEngines, IdempotencyKey, Quantity, SettlementApi, SettlementEngine,
+};
 
 use super::account_settings::is_peer;
+use super::client::AccountClient;
 use super::ledger::Ledger;
-use super::settlement::VoucherEngine;
+
+/// The accounting system.
+pub(super) type Books = Accounting<Ledger, Arc<AccountClient>, SystemClock>;
+/// The engine that pays and is paid with vouchers.
+pub(super) type VoucherEngine = pop_settlement::VoucherEngine<Ledger, Books, SystemClock>;
 
 /// All engines, as one for all accounts.
 pub(super) struct Engines {

@@ -4,10 +4,12 @@
 //! Each account belongs to another node and has limits for the debts of both sides. Only the operator opens accounts. Peers
 //! are reached over libp2p, and nodes of other systems over HTTP or BTP. Their accounts have names.
 
+mod account_error;
 mod account_settings;
 mod accounts;
 pub mod api;
 mod chain;
+mod client;
 mod engines;
 mod identity;
 mod ledger;
@@ -49,10 +51,12 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub(crate) use self::account_error::AccountError;
 pub(crate) use self::account_settings::AccountSettings;
 pub use self::account_settings::{InvalidAccount, check_account};
-pub(crate) use self::accounts::{AccountChange, AccountError, AccountSummary};
-use self::chain::{AccountClient, Client, SharedRoutes};
+pub(crate) use self::accounts::{AccountChange, AccountSummary};
+use self::chain::ChainParts;
+use self::client::{AccountClient, Client};
 pub use self::identity::Identity;
 pub use self::ledger::Ledger;
 use self::named_links::NamedLinks;
@@ -64,7 +68,7 @@ pub use self::server::LinkServeError;
 use self::settlement::Settlement;
 pub use self::settlement::SettlementChange;
 pub use self::unit::{InvalidAmount, Unit, to_atto_fil, to_packet_amount};
-pub use self::webhooks::WebhookStatus;
+use self::webhooks::{PeeringRequests, WebhookStatus};
 
 /// The ID of the chain with real money.
 const MAINNET: &str = "fil:mainnet";
@@ -81,6 +85,9 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The time in which a neighbour must answer a message about routes.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The routes of this node.
+type SharedRoutes = pop_connector::SharedRoutes<SystemClock>;
 
 /// A handle to the part of the node that forwards Interledger payments and keeps accounts with other nodes. Clones
 /// share it.
@@ -103,6 +110,7 @@ struct State {
     handler: Arc<dyn PacketHandler>,
     /// Pays debts, and is paid.
     settlement: Settlement,
+    peering_requests: PeeringRequests,
     /// The address of the server for links.
     listen_address: OnceLock<SocketAddr>,
     /// The tasks that answer packets, and the server for links.
@@ -194,9 +202,16 @@ impl Interledger {
         let connections = Arc::new(connections.on_payment(settlement.payment_reporter(&routes)));
         let client = Arc::new(Client::new(Arc::new(SystemClock), Arc::clone(&routes), links));
         let comparisons = Comparisons::new(&ledger, &client);
-        let peer_requests = (&comparisons, settlement.engines(), &settlement.accounting);
-        let accounting = (&ledger, &balances, &processes);
-        let handler = chain::handler(accounting, &routes, &connections, &client, peer_requests);
+        let handler = chain::handler(ChainParts {
+            ledger: &ledger,
+            balances: &balances,
+            processes: &processes,
+            routes: &routes,
+            connections: &connections,
+            client: &client,
+            comparisons: &comparisons,
+            settlement: &settlement,
+        });
 
         let state = State {
             ledger,
@@ -208,6 +223,7 @@ impl Interledger {
             client,
             handler,
             settlement,
+            peering_requests: PeeringRequests::default(),
             listen_address: OnceLock::new(),
             answers: TaskTracker::new(),
             account_reads: AtomicU64::new(0),
@@ -307,7 +323,7 @@ impl Interledger {
         let is_open = self.0.routes.with(|routes| routes.account(&account).is_some());
         if is_open || self.0.closed_debtors.lock().unwrap_or_else(PoisonError::into_inner).contains(&account)
         {
-            links::serve((&self.0.handler, &self.0.answers), account, stream).await;
+            links::serve(&self.0.handler, &self.0.answers, account, stream).await;
             if self.0.routes.take_changed() {
                 self.0.changed.notify_one();
             }

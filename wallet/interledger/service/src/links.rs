@@ -47,7 +47,8 @@ impl Exchange for PeerLinks {
 
 /// Handles the Interledger packet on a stream from a peer, and sends the response.
 pub(super) async fn serve(
-    (handler, answers): (&Arc<dyn PacketHandler>, &TaskTracker),
+    handler: &Arc<dyn PacketHandler>,
+    answers: &TaskTracker,
     from: AccountId,
     mut stream: Stream,
 ) {

@@ -11,8 +11,8 @@ use pop_links::{
 };
 use tokio_util::sync::CancellationToken;
 
+use super::SharedRoutes;
 use super::account_settings::LinkSettings;
-use super::chain::SharedRoutes;
 
 /// The time that the last packets on BTP sockets have to end when the node stops.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -25,9 +25,8 @@ use pop_postgres::{ProcessRequests, RequestHandler};
 use pop_task::error_chain;
 use serde_bytes::ByteBuf;
 
-use super::chain::SharedRoutes;
 use super::ledger::Ledger;
-use super::{Interledger, OWN_ACCOUNT};
+use super::{Interledger, OWN_ACCOUNT, SharedRoutes};
 
 /// The first bytes in the row keys of connected nodes and of routes. The table of all modules is in `pop_ledger`.
 const CONNECTED: u8 = b'd';
@@ -94,12 +93,13 @@ impl Processes {
     async fn request(
         &self,
         process: u64,
-        (task, account): (PacketTask, &AccountId),
+        task: PacketTask,
+        account: &AccountId,
         packet: &[u8],
         expires_at: Timestamp,
     ) -> Option<Bytes> {
         let limit = expires_at.duration_since(SystemClock.now())?;
-        let request = encode((task, account), packet)?;
+        let request = encode(task, account, packet)?;
         self.requests.as_ref()?.request(process, request, limit).await
     }
 }
@@ -107,12 +107,12 @@ impl Processes {
 impl Exchange for Processes {
     async fn exchange(&self, to: &AccountId, request: Bytes, expires_at: Timestamp) -> Option<Bytes> {
         let process = self.connected_to(to)?;
-        self.request(process, (PacketTask::Send, to), &request, expires_at).await
+        self.request(process, PacketTask::Send, to, &request, expires_at).await
     }
 }
 
 /// Encodes a request: one byte for the task, the length of the account's name, the name, and the packet.
-fn encode((task, account): (PacketTask, &AccountId), packet: &[u8]) -> Option<Bytes> {
+fn encode(task: PacketTask, account: &AccountId, packet: &[u8]) -> Option<Bytes> {
     let task = match task {
         PacketTask::Send => b's',
         PacketTask::Answer => b'a',
@@ -160,8 +160,10 @@ impl<S: Service<Incoming>> Service<Incoming> for RouteMessages<S> {
         };
         let Incoming { from, prepare } = request;
         let expires_at = prepare.expires_at();
-        let task = (PacketTask::Answer, &from);
-        let response = self.processes.request(process, task, &prepare.into_bytes(), expires_at).await;
+        let response = self
+            .processes
+            .request(process, PacketTask::Answer, &from, &prepare.into_bytes(), expires_at)
+            .await;
         response.and_then(|response| decode_reply(response).ok()).unwrap_or_else(|| {
             Err(self.routes.reject(IlpErrorCode::CONNECTOR_BUSY, "the exchange of routes does not respond"))
         })
@@ -333,10 +335,10 @@ mod tests {
     fn requests_name_their_task_and_account() {
         let bob = AccountId::new("bob");
         for task in [PacketTask::Send, PacketTask::Answer] {
-            let request = encode((task, &bob), b"packet").unwrap();
+            let request = encode(task, &bob, b"packet").unwrap();
             assert_eq!(decode(&request), Some((task, bob.clone(), Bytes::from_static(b"packet"))));
         }
-        assert_eq!(encode((PacketTask::Send, &AccountId::new("b".repeat(256))), b""), None);
+        assert_eq!(encode(PacketTask::Send, &AccountId::new("b".repeat(256)), b""), None);
         for invalid in [&b""[..], b"s", b"s\x04bob", b"x\x03bob", b"s\x01\xff"] {
             assert_eq!(decode(&Bytes::from_static(invalid)), None);
         }

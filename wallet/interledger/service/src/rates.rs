@@ -15,7 +15,7 @@ use super::{AccountError, Interledger};
 /// The key of the row with the rates. The table of all first bytes is in `pop_ledger`.
 const RATES: &[u8] = b"x";
 /// The largest number of rates. Their row has at most 4 KiB.
-pub(super) const MAX_RATES: usize = 50;
+const MAX_RATES: usize = 50;
 
 /// An exchange rate, as it is stored in the ledger.
 #[derive(Serialize, Deserialize)]
@@ -64,7 +64,7 @@ fn write_rate(ledger: &mut Transaction<'_>, new: &ValidRate, now: Timestamp) -> 
     rates.retain(|old| old.rate.currency() != new.rate.currency());
     rates.extend((!new.valid_for.is_zero()).then(|| new.clone()));
     if rates.len() > MAX_RATES {
-        return Err(AccountError::TooManyRates);
+        return Err(AccountError::TooManyRates(MAX_RATES));
     }
     rates.sort_by(|a, b| a.rate.currency().as_str().cmp(b.rate.currency().as_str()));
     let stored = |ValidRate { rate, valid_for }: ValidRate| StoredRate {

@@ -14,8 +14,7 @@ use pop_links::ReceiverStore;
 use pop_links::stream::{ReceivedPayment, StreamConnections};
 
 use super::account_settings::is_peer;
-use super::chain::SharedRoutes;
-use super::{Interledger, OWN_ACCOUNT};
+use super::{Interledger, OWN_ACCOUNT, SharedRoutes};
 
 /// The path of the payment pointer without a name.
 const DEFAULT_PATH: &str = "/.well-known/pay";

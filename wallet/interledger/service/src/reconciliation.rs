@@ -21,7 +21,7 @@ use tokio::task::JoinSet;
 use self::schedule::Outcome;
 pub(super) use self::schedule::ReconciliationSchedule;
 use super::account_settings::is_peer;
-use super::chain::Client;
+use super::client::Client;
 use super::ledger::Ledger;
 use super::{Interledger, OWN_ACCOUNT};
 

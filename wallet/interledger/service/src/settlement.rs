@@ -15,18 +15,12 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::Interledger;
+use super::account_error::AccountError;
 use super::account_settings::is_peer;
-use super::accounts::AccountError;
-use super::chain::AccountClient;
-use super::engines::Engines;
+use super::client::AccountClient;
+use super::engines::{Books, Engines, VoucherEngine};
 use super::ledger::Ledger;
 use super::unit::Unit;
-use super::webhooks::PeeringRequests;
-
-/// The accounting system.
-pub(super) type Books = Accounting<Ledger, Arc<AccountClient>, SystemClock>;
-/// The engine that pays and is paid with vouchers.
-pub(super) type VoucherEngine = pop_settlement::VoucherEngine<Ledger, Books, SystemClock>;
 
 /// The accounting system of the connector, and the engines that pay and are paid for it.
 pub(super) struct Settlement {
@@ -35,7 +29,6 @@ pub(super) struct Settlement {
     webhooks: Arc<Webhooks>,
     /// The tasks that write the events of received payments.
     pub(super) reports: TaskTracker,
-    pub(super) peering_requests: PeeringRequests,
     /// For the dispatcher of the webhooks.
     events: Wake,
     pub(super) settlements: Wake,
@@ -91,7 +84,6 @@ impl Settlement {
             engines: Arc::new(engines),
             webhooks,
             reports: TaskTracker::new(),
-            peering_requests: PeeringRequests::default(),
             events,
             settlements,
             vouchers,

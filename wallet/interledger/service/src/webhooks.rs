@@ -17,10 +17,9 @@ use pop_settlement::{
 };
 use pop_task::error_chain;
 
-use super::Interledger;
-use super::chain::SharedRoutes;
 use super::receivers::{account_of, log_payment};
 use super::settlement::Settlement;
+use super::{Interledger, SharedRoutes};
 
 /// Maximum number of payments whose events are written at the same time. Those of further payments are lost.
 const MAX_REPORTS: usize = 1000;
@@ -31,8 +30,12 @@ const REQUEST_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which the request of the same node is looked up again.
 const REQUEST_MEMORY: Duration = Duration::from_secs(600);
 
-/// A webhook and the number of events that it has not confirmed.
-pub type WebhookStatus = (Webhook, u64);
+/// A webhook with the state of its events.
+pub(crate) struct WebhookStatus {
+    pub(crate) webhook: Webhook,
+    /// The number of events that it has not confirmed.
+    pub(crate) waiting: u64,
+}
 
 impl Interledger {
     /// Adds a webhook.
@@ -49,7 +52,9 @@ impl Interledger {
     /// The storage failed.
     pub(crate) async fn webhooks(&self) -> Result<Vec<WebhookStatus>, SettlementError> {
         let read = |ledger: &mut Transaction<'_>| {
-            let status = |webhook: Webhook| Ok((webhook.clone(), waiting_events(ledger, &webhook.name)?));
+            let status = |webhook: Webhook| {
+                Ok(WebhookStatus { waiting: waiting_events(ledger, &webhook.name)?, webhook })
+            };
             webhooks(ledger)?.into_iter().map(status).collect()
         };
         self.0.ledger.transact(read).await
@@ -66,7 +71,7 @@ impl Interledger {
         let remove = move |ledger: &mut Transaction<'_>| {
             let (removed, waiting) = (webhook(ledger, &name)?, waiting_events(ledger, &name)?);
             remove_webhook(ledger, &name)?;
-            Ok(removed.map(|removed| (removed, waiting)))
+            Ok(removed.map(|webhook| WebhookStatus { webhook, waiting }))
         };
         self.0.ledger.transact(remove).await
     }
@@ -82,13 +87,12 @@ impl Interledger {
     /// Reports to webhooks that a node without an account has sent a packet, because its operator wants to exchange
     /// payments with this node. Most requests are ignored while there are many.
     pub(super) async fn report_peering_request(&self, peer: &AccountId, now: Instant) {
-        let settlement = &self.0.settlement;
-        let requests = &settlement.peering_requests;
+        let requests = &self.0.peering_requests;
         let Ok(_running) = requests.running.try_lock() else { return };
         if !requests.is_due(peer, now) {
             return;
         }
-        if let Err(error) = settlement.accounting.report_peering(peer).await {
+        if let Err(error) = self.0.settlement.accounting.report_peering(peer).await {
             tracing::warn!(%peer, error = %error_chain(&error), "a request for an account is not reported");
         }
     }

@@ -22,7 +22,7 @@ pub async fn add(interledger: &Interledger, params: WebhookParams) -> Result<Web
     };
     interledger.add_webhook(webhook.clone()).await.map_err(not_changed)?;
     let secret = Some(webhook.secret.expose());
-    Ok(WebhookEntry { secret, ..webhook_entry((webhook, 0)) })
+    Ok(WebhookEntry { secret, ..webhook_entry(WebhookStatus { webhook, waiting: 0 }) })
 }
 
 /// Checks that a webhook can get its events. Otherwise, its owner would wait in vain.
@@ -58,17 +58,17 @@ pub async fn remove(interledger: &Interledger, name: String) -> Result<WebhookEn
 /// Sends a test event to a webhook.
 pub async fn test(interledger: &Interledger, name: &str) -> Result<WebhookEntry> {
     let webhooks = interledger.webhooks().await.map_err(not_changed)?;
-    let found = webhooks.into_iter().find(|(webhook, _)| webhook.name == name);
-    let (webhook, waiting) = found.ok_or_else(|| not_found(name))?;
-    match interledger.test_webhook(&webhook).await {
-        Ok(()) => Ok(webhook_entry((webhook, waiting))),
+    let found = webhooks.into_iter().find(|status| status.webhook.name == name);
+    let status = found.ok_or_else(|| not_found(name))?;
+    match interledger.test_webhook(&status.webhook).await {
+        Ok(()) => Ok(webhook_entry(status)),
         Err(error) => Err(ApiError::of(ErrorCode::Refused, &*error)
             .with_hint("the server must answer POST requests with a 2xx status within 20 seconds")),
     }
 }
 
 /// Converts a webhook and the number of its waiting events to the API type.
-fn webhook_entry((webhook, waiting): WebhookStatus) -> WebhookEntry {
+fn webhook_entry(WebhookStatus { webhook, waiting }: WebhookStatus) -> WebhookEntry {
     WebhookEntry {
         name: webhook.name,
         url: webhook.url.to_string(),

@@ -1,0 +1,29 @@
+//! The token of the control API.
+
+use std::sync::Arc;
+
+use http::HeaderValue;
+use subtle::ConstantTimeEq;
+
+/// The token that clients of the control API must send over TCP.
+#[derive(Clone)]
+pub(super) struct BearerToken(Arc<str>);
+
+impl BearerToken {
+    pub(super) fn new(secret: String) -> Self {
+        Self(secret.into())
+    }
+
+    /// Returns whether an `Authorization` header contains this token.
+    pub(super) fn matches_header(&self, header: Option<&HeaderValue>) -> bool {
+        let shown =
+            header.and_then(|value| value.to_str().ok()).and_then(|value| value.strip_prefix("Bearer "));
+        shown.is_some_and(|shown| self.matches(shown.trim()))
+    }
+
+    /// Returns whether `shown` equals this token. Compares in constant time.
+    pub(super) fn matches(&self, shown: &str) -> bool {
+        // An empty token would provide no protection.
+        !self.0.is_empty() && shown.as_bytes().ct_eq(self.0.as_bytes()).into()
+    }
+}

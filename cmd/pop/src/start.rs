@@ -59,49 +59,10 @@ fn setting_flag(row: &'static SettingInfo) -> Arg {
         "" => String::new(),
         default => format!(" [default: {default}]"),
     };
-    let value = match row.key {
-        "listen" | "announce" | "bootstrap" => "MULTIADDR",
-        "allow_peer" | "block_peer" => "PEER|NETWORK",
-        key if key.ends_with("_file") => "FILE",
-        key if key.ends_with("_listen") => "ADDR",
-        "https_redirect" => "PORT",
-        "access_log" => "FILE|-",
-        "price" | "max_price" | "replicate_max_price" => "PRICE",
-        "max_spend_per_day" | "gateway_fetch_spend" => "AMOUNT",
-        "up_limit" | "down_limit" => "RATE",
-        "limit_hours" => "HOURS",
-        "max_connections" | "max_open_files" => "NUMBER",
-        "capacity" | "monthly_cap" | "max_memory" | "replicate_budget" | "upload_limit" | "upload_quota" => {
-            "SIZE"
-        }
-        "replicate_interval" | "gateway_timeout" | "price_rate_max_age" => "TIME",
-        "identity_ordinal"
-        | "chain_confirmations"
-        | "gateway_connections"
-        | "gateway_requests"
-        | "gateway_requests_per_address"
-        | "gateway_rate" => "NUMBER",
-        "encryption" => "tls|noise",
-        "eviction" => "POLICY",
-        "log_level" => "LEVEL",
-        "price_rate" => "RATE",
-        "price_rate_path" => "POINTER",
-        "acme_contact" | "price_rate_url" => "URL",
-        "gateway_serve" | "gateway_fetch" | "gateway_sell" | "relay" | "nat" | "shared_cache" | "upnp"
-        | "mdns" => "MODE",
-        key if key.ends_with("_format") => "FORMAT",
-        "low_watermark" | "payment_fee" | "peer_share" => "PERCENT",
-        "chain" => "local|URL",
-        "rpc_group" => "GROUP",
-        "acme_directory" | "backing_store" | "update_url" | "upstream" | "index" | "index_publish" => "URL",
-        "update_key" => "KEY",
-        _ if row.is_list() => "LIST",
-        _ => "VALUE",
-    };
     let doc = row.doc.trim().trim_end_matches('.').replace('\n', "");
     Arg::new(row.key)
         .long(row.key.replace('_', "-"))
-        .value_name(value)
+        .value_name(row.value_name())
         .action(ArgAction::Append)
         .help(format!("{doc}{default}"))
 }
@@ -142,8 +103,8 @@ impl SettingFlags {
     fn into_flags(self, context: &Context) -> Result<Vec<(&'static str, String)>, Error> {
         let mut flags = self.0;
         for (key, value) in &mut flags {
-            let is_file = key.ends_with("_file") || *key == "access_log" && value != "-";
-            if is_file && !value.is_empty() {
+            let is_path = SETTINGS.iter().any(|row| row.key == *key && row.is_path());
+            if is_path && !["", "-"].contains(&value.as_str()) {
                 *value = to_absolute(Path::new(value))?.to_string_lossy().into_owned();
             }
         }

@@ -50,8 +50,9 @@ use layer::Layers;
 use setting::Setting;
 
 /// Declares the settings in one place. Generates the struct, the list of keys, the defaults and the commented file.
+/// A text after the default replaces the name that the type gives to its values in help texts.
 macro_rules! settings {
-    ($( $(#[doc = $doc:literal])+ $name:ident: $type:ty = $default:literal; )*) => {
+    ($( $(#[doc = $doc:literal])+ $name:ident: $type:ty = $default:literal $(, $value_name:literal)?; )*) => {
         /// The configuration of a node: a parsed value for each setting.
         #[derive(Clone, Debug, PartialEq)]
         pub struct Config {
@@ -73,7 +74,9 @@ macro_rules! settings {
             pub default: &'static str,
             check: fn(&str) -> Result<(), String>,
             unit_warning: fn(&str) -> Option<String>,
+            value_name: &'static str,
             is_list: bool,
+            is_path: bool,
         }
 
         /// All settings, in the order in which they appear in the file.
@@ -83,7 +86,9 @@ macro_rules! settings {
             default: $default,
             check: |text| <$type as Setting>::parse(text).map(drop),
             unit_warning: <$type as Setting>::unit_warning,
+            value_name: [$($value_name,)? <$type as Setting>::VALUE_NAME][0],
             is_list: <$type as Setting>::IS_LIST,
+            is_path: <$type as Setting>::IS_PATH,
         }, )*];
 
         impl Config {
@@ -94,6 +99,11 @@ macro_rules! settings {
                     origins: layers.origins(),
                     warnings: layers.warnings(),
                 })
+            }
+
+            /// Resolves all relative paths against `folder`.
+            fn resolve_paths(&mut self, folder: &Path) {
+                $( self.$name.resolve_path(folder); )*
             }
 
             /// Returns the value of every setting as a string, with its source.
@@ -170,9 +180,9 @@ settings! {
     /// Exchange rate for a price in another currency, like 4.20 USD/FIL. It is also used to show amounts.
     price_rate: Option<ExchangeRate> = "";
     /// URL of a JSON document with the current exchange rate, instead of price_rate.
-    price_rate_url: Option<String> = "";
+    price_rate_url: Option<String> = "", "URL";
     /// JSON pointer to the exchange rate in this document, like /filecoin/usd.
-    price_rate_path: String = "";
+    price_rate_path: String = "", "POINTER";
     /// Maximum age of a downloaded exchange rate. If it is older, the node sells nothing until it gets a new one.
     price_rate_max_age: HumanDuration = "1h";
     /// Highest price that this node pays for content, unless the get command sets one.
@@ -248,15 +258,15 @@ settings! {
     /// Upload quota of each token for 24 hours; unlimited when empty.
     upload_quota: Option<ByteCount> = "";
     /// Access log file of the gateway, or - for standard output; off when empty.
-    access_log: Option<PathBuf> = "";
+    access_log: Option<PathBuf> = "", "FILE|-";
     /// Format of the access log: combined or json.
     access_log_format: AccessLogFormat = "combined";
     /// Domain names of this node, for which it obtains TLS certificates automatically.
     domains: Vec<String> = "";
     /// ACME directory URL of the certificate authority.
-    acme_directory: String = "https://acme-v02.api.letsencrypt.org/directory";
+    acme_directory: String = "https://acme-v02.api.letsencrypt.org/directory", "URL";
     /// Contact address for the certificate authority, like mailto:me@example.org.
-    acme_contact: Option<String> = "";
+    acme_contact: Option<String> = "", "URL";
     /// File with root certificates to trust for the certificate authority; the system's when empty.
     acme_roots_file: Option<PathBuf> = "";
     /// Address for HTTPS; 0.0.0.0:443 when empty and domains or a certificate are set.
@@ -276,15 +286,15 @@ settings! {
     /// Loopback address for the control API over TCP, with the token in rpc.token; off when empty.
     rpc_listen: Option<SocketAddr> = "";
     /// System group whose members may control this node, by name or number; only its own user and root when empty.
-    rpc_group: Option<String> = "";
+    rpc_group: Option<String> = "", "GROUP";
     /// Address for the control API over WebSocket for web pages, with the token in rpc.token; off when empty.
     rpc_browser_listen: Option<SocketAddr> = "";
     /// Origins of web pages that may use the control API, like https://console.example.org.
     rpc_origins: Vec<String> = "";
     /// URL of the signed manifest of releases, for `pop update`; no updates when empty.
-    update_url: Option<String> = "";
+    update_url: Option<String> = "", "URL";
     /// Minisign public keys that releases must be signed with: the current one, and the next one if it is known.
-    update_key: Vec<String> = "";
+    update_key: Vec<String> = "", "KEY";
     /// Log level: error, warn, info, debug or trace.
     log_level: LogLevel = "info";
     /// Log format: text or json.
@@ -310,6 +320,16 @@ impl SettingInfo {
     pub const fn is_list(&self) -> bool {
         self.is_list
     }
+
+    /// Returns whether the value is the path of a file.
+    pub const fn is_path(&self) -> bool {
+        self.is_path
+    }
+
+    /// Returns the name of a value in help texts, such as `SIZE`.
+    pub const fn value_name(&self) -> &'static str {
+        self.value_name
+    }
 }
 
 impl Default for Config {
@@ -334,9 +354,7 @@ impl Config {
             .collect();
         let layers = Layers::new(text.as_deref(), &environment, flags)?;
         let mut config = Self::from_layers(&layers)?;
-        for path in config.paths() {
-            *path = repo.join(&path);
-        }
+        config.resolve_paths(repo);
         Ok(config)
     }
 
@@ -349,22 +367,6 @@ impl Config {
     /// Returns the configured limit on open files and sockets; `None` for as many as the system allows.
     pub fn max_files(&self) -> Option<u64> {
         (self.max_open_files > 0).then(|| self.max_open_files.into())
-    }
-
-    /// Returns the configured file paths, except `-`, which means standard output.
-    fn paths(&mut self) -> impl Iterator<Item = &mut PathBuf> {
-        let files = [
-            &mut self.identity_seed_file,
-            &mut self.chain_token_file,
-            &mut self.gateway_deny_file,
-            &mut self.gateway_allow_file,
-            &mut self.upload_token_file,
-            &mut self.access_log,
-            &mut self.acme_roots_file,
-            &mut self.tls_cert_file,
-            &mut self.tls_key_file,
-        ];
-        files.into_iter().flatten().filter(|path| path.as_os_str() != "-")
     }
 
     /// Converts all values to their API type.

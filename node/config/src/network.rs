@@ -6,13 +6,9 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 
-use super::setting::Element;
-
 /// An IP network, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network(pub IpNet);
-
-impl Element for Network {}
 
 impl FromStr for Network {
     type Err = String;

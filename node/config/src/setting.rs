@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::SocketAddr;
 use std::num::{NonZeroU16, NonZeroUsize};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use multiaddr::Multiaddr;
@@ -15,11 +15,17 @@ use pop_limiter::HourRange;
 use pop_units::{AttoFil, ByteCount, ByteRate, ConfiguredPrice, ExchangeRate, HumanDuration, PricePerByte};
 use pop_upstream::BaseUrl;
 
+use super::Network;
+
 /// A trait for the types of settings, which are parsed from strings. An empty string means "not set", where that is
 /// allowed.
 pub(super) trait Setting: Sized {
+    /// The name of a value in help texts.
+    const VALUE_NAME: &str;
     /// Whether the type is a list.
     const IS_LIST: bool = false;
+    /// Whether the value is the path of a file.
+    const IS_PATH: bool = false;
     /// Parses the value of a setting, or returns an error message.
     fn parse(text: &str) -> Result<Self, String>;
     /// Formats the value of the setting as a string that [`Setting::parse`] accepts.
@@ -28,34 +34,47 @@ pub(super) trait Setting: Sized {
     fn unit_warning(_text: &str) -> Option<String> {
         None
     }
+    /// Resolves a relative path against `folder`, if the value is one.
+    fn resolve_path(&mut self, _folder: &Path) {}
 }
 
 /// A trait for types that can be an element of a list setting or an optional setting.
 pub(super) trait Element: FromStr<Err: fmt::Display> + fmt::Display + PartialEq {
+    /// The name of a value in help texts.
+    const VALUE_NAME: &str;
     /// Returns a warning if the unit of a valid value is ambiguous.
     fn unit_warning(_text: &str) -> Option<String> {
         None
     }
 }
-impl Element for Multiaddr {}
-impl Element for String {}
-impl Element for AttoFil {}
-impl Element for SocketAddr {}
-impl Element for NonZeroU16 {}
+
+macro_rules! elements {
+    ($($name:literal: $($type:ty),+;)*) => { $($( impl Element for $type { const VALUE_NAME: &str = $name; } )+)* };
+}
+
+elements! {
+    "ADDR": SocketAddr;
+    "AMOUNT": AttoFil;
+    "HOURS": HourRange;
+    "LIST": Network, Region, String;
+    "MULTIADDR": Multiaddr;
+    "NUMBER": u32;
+    "PEER|NETWORK": pop_net::PeerRule;
+    "PORT": NonZeroU16;
+    "RATE": ExchangeRate;
+    "URL": BackingStoreUrl, BaseUrl;
+}
+
 impl Element for ByteRate {
+    const VALUE_NAME: &str = "RATE";
+
     fn unit_warning(text: &str) -> Option<String> {
         Self::unit_warning(text)
     }
 }
-impl Element for HourRange {}
-impl Element for u32 {}
-impl Element for Region {}
-impl Element for BaseUrl {}
-impl Element for BackingStoreUrl {}
-impl Element for ExchangeRate {}
-impl Element for pop_net::PeerRule {}
 
 impl<T: Element> Setting for Vec<T> {
+    const VALUE_NAME: &str = T::VALUE_NAME;
     const IS_LIST: bool = true;
 
     /// Parses a list separated by commas, spaces or line breaks. Duplicates are dropped.
@@ -76,6 +95,8 @@ impl<T: Element> Setting for Vec<T> {
 }
 
 impl<T: Element> Setting for Option<T> {
+    const VALUE_NAME: &str = T::VALUE_NAME;
+
     fn unit_warning(text: &str) -> Option<String> {
         T::unit_warning(text)
     }
@@ -93,6 +114,14 @@ impl<T: Element> Setting for Option<T> {
 }
 
 impl Setting for Option<PathBuf> {
+    const VALUE_NAME: &str = "FILE";
+    const IS_PATH: bool = true;
+
+    /// Keeps `-`, which means standard output.
+    fn resolve_path(&mut self, folder: &Path) {
+        *self = self.take().map(|path| if path.as_os_str() == "-" { path } else { folder.join(path) });
+    }
+
     fn parse(text: &str) -> Result<Self, String> {
         Ok((!text.is_empty()).then(|| text.into()))
     }
@@ -103,8 +132,10 @@ impl Setting for Option<PathBuf> {
 }
 
 macro_rules! plain {
-    ($($type:ty),*) => { $(
+    ($($name:literal: $($type:ty),+;)*) => { $($(
         impl Setting for $type {
+            const VALUE_NAME: &str = $name;
+
             fn parse(text: &str) -> Result<Self, String> {
                 pop_text::trim(text).parse().map_err(|error: <$type as FromStr>::Err| error.to_string())
             }
@@ -113,26 +144,27 @@ macro_rules! plain {
                 self.to_string()
             }
         }
-    )* };
+    )+)* };
 }
 
-plain!(
-    PartsPerMillion,
-    PolicyKind,
-    Percent<1>,
-    Percent<50>,
-    AttoFil,
-    ConfiguredPrice,
-    PricePerByte,
-    HumanDuration,
-    NonZeroUsize,
-    u32,
-    String
-);
-plain!(ChainChoice, LogLevel, LogFormat, ServeChoice, FetchChoice, SellChoice, AccessLogFormat, SwitchChoice);
-plain!(EncryptionChoice);
+plain! {
+    "AMOUNT": AttoFil;
+    "FORMAT": AccessLogFormat, LogFormat;
+    "LEVEL": LogLevel;
+    "local|URL": ChainChoice;
+    "MODE": FetchChoice, SellChoice, ServeChoice, SwitchChoice;
+    "NUMBER": NonZeroUsize, u32;
+    "PERCENT": PartsPerMillion, Percent<1>, Percent<50>;
+    "POLICY": PolicyKind;
+    "PRICE": ConfiguredPrice, PricePerByte;
+    "TEXT": String;
+    "TIME": HumanDuration;
+    "tls|noise": EncryptionChoice;
+}
 
 impl Setting for Option<ByteCount> {
+    const VALUE_NAME: &str = "SIZE";
+
     fn unit_warning(text: &str) -> Option<String> {
         ByteCount::unit_warning(text)
     }
@@ -147,6 +179,8 @@ impl Setting for Option<ByteCount> {
 }
 
 impl Setting for ByteCount {
+    const VALUE_NAME: &str = "SIZE";
+
     fn unit_warning(text: &str) -> Option<String> {
         Self::unit_warning(text)
     }

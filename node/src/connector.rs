@@ -140,7 +140,7 @@ impl RunningConnector {
         let ledger = open_ledger(&repo, options.postgres.as_deref()).await?;
         let address = options.address.map(IlpAddress::new).transpose().map_err(ConnectorError::from)?;
         let identity = Identity::load(&ledger, address).await.map_err(InterledgerError::from)?;
-        let interledger = Interledger::open_ledger(ledger, identity, (config.payment_fee, None)).await?;
+        let interledger = Interledger::open_ledger(ledger, identity, config.payment_fee, None).await?;
         let [calls, workers] = std::array::from_fn(|_| CancellationToken::new());
         let mut tasks = JoinSet::new();
         let run = interledger.clone().run(workers.clone()).map(|()| "interledger");

@@ -122,7 +122,8 @@ fn directory_size(store: &Store, dir: &Cid) -> Result<ByteCount> {
 /// point outside the tree. Blocks the thread.
 pub fn write_to_disk(
     store: &dyn BlockSource,
-    (target, bytes): (&CidPath, Option<ByteRange>),
+    target: &CidPath,
+    bytes: Option<ByteRange>,
     destination: Destination<'_>,
     progress: &Reporter,
 ) -> Result<u64> {
@@ -207,7 +208,7 @@ mod tests {
         let added = unixfs::add_path(&tree, &chunking, &mut blocks, &mut |_| ()).unwrap();
         let progress = Reporter::with_queue();
         assert_eq!(
-            write_to_disk(&blocks, (&added.cid.into(), None), Destination::new(&copy, None), &progress)
+            write_to_disk(&blocks, &added.cid.into(), None, Destination::new(&copy, None), &progress)
                 .unwrap(),
             1
         );

@@ -446,7 +446,8 @@ pub(super) async fn get(
                 let _record = OutputRecord::create(&tmp, output);
                 getting::write_to_disk(
                     &CancellableStore { store, cancel: &cancel },
-                    (&target, bytes),
+                    &target,
+                    bytes,
                     Destination::new(output, call.options.umask),
                     &progress,
                 )?

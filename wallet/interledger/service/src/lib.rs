@@ -173,7 +173,7 @@ impl Interledger {
         let ledger = Ledger::open(state, chain)?;
         let scheme = if chain.as_str() == MAINNET { "g" } else { "test" };
         let address = peer_address(scheme, net.local_peer_id())?;
-        Self::open_ledger(ledger, Identity { address, receiver_seed }, (fee, Some((net, wallet)))).await
+        Self::open_ledger(ledger, Identity { address, receiver_seed }, fee, Some((net, wallet))).await
     }
 
     /// Opens the accounts with other nodes from a ledger. Without a network and a wallet, there are no peers, only
@@ -184,7 +184,8 @@ impl Interledger {
     pub async fn open_ledger(
         ledger: Ledger,
         identity: Identity,
-        (fee, node): (PartsPerMillion, Option<(NetHandle, Wallet)>),
+        fee: PartsPerMillion,
+        node: Option<(NetHandle, Wallet)>,
     ) -> Result<Self, InterledgerError> {
         let (ledger, Identity { address, receiver_seed }) = (Arc::new(ledger), identity);
         let routes = Routes::new(address.clone(), fee, rand::random());

@@ -29,8 +29,8 @@ impl Connector {
     async fn start(database: &str) -> Self {
         let ledger = Ledger::Shared(Box::new(PostgresLedger::open(database).await.unwrap()));
         let identity = Identity::load(&ledger, None).await.unwrap();
-        let parts = (PartsPerMillion::default(), None);
-        let interledger = Interledger::open_ledger(ledger, identity, parts).await.unwrap();
+        let interledger =
+            Interledger::open_ledger(ledger, identity, PartsPerMillion::default(), None).await.unwrap();
         let stop = CancellationToken::new();
         let address = listen(&interledger, &stop).await;
         let run = tokio::spawn(interledger.clone().run(stop.clone()));

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use tempfile::TempDir;
 
 /// The parsed flags of a command.
@@ -40,6 +40,13 @@ impl Flags {
     {
         let text = self.values.get(name).map_or(default, String::as_str);
         text.parse().map_err(|error| anyhow::anyhow!("{name} {text}: {error}"))
+    }
+
+    /// Returns the value of a flag that counts something, or `default`. Zero is an error.
+    pub(crate) fn parse_count(&self, name: &str, default: &str) -> Result<u32> {
+        let count = self.parse_value(name, default)?;
+        ensure!(count > 0, "{name} must be at least 1");
+        Ok(count)
     }
 
     /// Returns the value of `name` as a string, or `None` if the flag is not given.

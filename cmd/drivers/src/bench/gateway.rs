@@ -51,8 +51,7 @@ pub(super) fn run(args: &[&str]) -> Result<bool> {
     let only = flags.selected_names(MEASUREMENTS.map(|(name, _)| name))?;
     let size: ByteCount = flags.parse_value("--size", "1GiB")?;
     ensure!(size >= ByteCount::MIB.saturating_mul(16), "--size must be at least 16MiB");
-    let rounds: u32 = flags.parse_value("--repeat", "5")?;
-    ensure!(rounds > 0, "--repeat must be at least 1");
+    let rounds = flags.parse_count("--repeat", "5")?;
 
     program::check_installed(&[("nginx", "nginx-light"), ("wrk", "wrk")])?;
     let binary = binary::find_or_build(flags.value("--pop"))?;

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use pop_dag::hash::{implementation_name, sha256, sha256_many};
 use pop_units::ByteCount;
 
@@ -19,8 +19,7 @@ const BATCHES: [(u64, usize); 6] =
 /// Runs the hash benchmark.
 pub(crate) fn run(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--repeat"], &["--json"])?;
-    let repeat: u32 = flags.parse_value("--repeat", "7")?;
-    ensure!(repeat > 0, "--repeat must be at least 1");
+    let repeat = flags.parse_count("--repeat", "7")?;
     let rows: Vec<MeasurementRow> =
         BATCHES.iter().map(|batch| measure_row(repeat, *batch)).collect::<Result<_>>()?;
     table::print_rows(&rows, flags.has_switch("--json"));

@@ -63,10 +63,9 @@ pub(super) fn run(args: &[&str]) -> Result<bool> {
         large_size: flags.parse_value("--large", "8GiB")?,
         files: flags.parse_value("--files", "100000")?,
         kubo_files: flags.parse_value("--kubo-files", "20000")?,
-        rounds: flags.parse_value("--repeat", "5")?,
+        rounds: flags.parse_count("--repeat", "5")?,
         kubo: flags.value("--kubo").map(PathBuf::from),
     };
-    ensure!(bench.rounds > 0, "--repeat must be at least 1");
     run_measurements(&bench, &MEASUREMENTS, &only, flags.has_switch("--json"))
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, bail};
 use pop_chain::{Clock, EmbeddedChain, FilecoinRpc, Genesis, InProcessTransport, MemoryChainStore};
 use pop_exchange::deal::provider::SendStep;
 use pop_exchange::deal::{PaymentSchedule, Provider};
@@ -40,13 +40,12 @@ struct BenchPayee {
 pub(crate) fn run(args: &[&str]) -> Result<bool> {
     let allowed = ["--repeat", "--vouchers", "--closed", "--open", "--dir"];
     let flags = Flags::parse(args, &allowed, &["--json"])?;
-    let repeat: u32 = flags.parse_value("--repeat", "5")?;
+    let repeat = flags.parse_count("--repeat", "5")?;
     let (vouchers, closed, open) = (
         flags.parse_value("--vouchers", "20000")?,
         flags.parse_value("--closed", "100000")?,
         flags.parse_value("--open", "1000")?,
     );
-    ensure!(repeat > 0, "--repeat must be at least 1");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let operator = SecretKey::generate()?;
     let genesis = Genesis::new(operator.address())?;

@@ -48,8 +48,7 @@ const MEASUREMENTS: [Measurement<NetworkBench>; 3] =
 pub(super) fn run(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--size", "--repeat", "--only", "--pop", "--dir"], &["--json"])?;
     let only = flags.selected_names(MEASUREMENTS.map(|(name, _)| name))?;
-    let (size, rounds) = (flags.parse_value("--size", "1GiB")?, flags.parse_value("--repeat", "5")?);
-    ensure!(rounds > 0, "--repeat must be at least 1");
+    let (size, rounds) = (flags.parse_value("--size", "1GiB")?, flags.parse_count("--repeat", "5")?);
     let bench = NetworkBench { size, rounds, flags };
     run_measurements(&bench, &MEASUREMENTS, &only, bench.flags.has_switch("--json"))
 }

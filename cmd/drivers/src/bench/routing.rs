@@ -25,8 +25,7 @@ const fn latency_limit(nodes: u32) -> RowLimit {
 /// Runs the routing benchmark.
 pub(crate) fn run(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--repeat"], &["--json"])?;
-    let repeat: u32 = flags.parse_value("--repeat", "5")?;
-    ensure!(repeat > 0, "--repeat must be at least 1");
+    let repeat = flags.parse_count("--repeat", "5")?;
     let mut command = Command::new("cargo");
     command.args(["test", "--quiet", "--release", "--package", "pop-node", "--lib", "--"]);
     command.args(["--ignored", "--nocapture", "first_offer_benchmark"]);

@@ -43,12 +43,11 @@ pub(super) fn run(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &with_value, &["--json"])?;
     let folder = flags.temporary_folder()?;
     let bench = StoreBench {
-        rounds: flags.parse_value("--repeat", "5")?,
+        rounds: flags.parse_count("--repeat", "5")?,
         size: flags.parse_value("--size", "1GiB")?,
         blocks: flags.parse_value("--blocks", "100000")?,
         folder: folder.path().to_owned(),
     };
-    ensure!(bench.rounds > 0, "--repeat must be at least 1");
     ensure!(bench.size >= ByteCount::MIB.saturating_mul(32), "--size must be at least 32MiB");
     let only = flags.selected_names(MEASUREMENTS.map(|(name, _)| name))?;
     run_measurements(&bench, &MEASUREMENTS, &only, flags.has_switch("--json"))

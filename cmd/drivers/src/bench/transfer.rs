@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use pop_units::ByteCount;
 
 use super::gateway::servers::{BenchContent, Nginx};
@@ -112,8 +112,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
     let limit = flags.value("--provider-limit").unwrap_or("100Mbit/s");
     let (size, price): (ByteCount, String) =
         (flags.parse_value("--size", "1GiB")?, flags.parse_value("--price", "0.01 FIL/GiB")?);
-    let repeat: u32 = flags.parse_value("--repeat", "1")?;
-    ensure!(repeat > 0, "--repeat must be at least 1");
+    let repeat = flags.parse_count("--repeat", "1")?;
     parse_price(&price)?;
     let (binary, folder) = (binary::find_or_build(flags.value("--pop"))?, flags.temporary_folder()?);
     let bench =

@@ -9,7 +9,7 @@ mod upload;
 
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use pop_units::ByteCount;
 use serde_json::json;
 
@@ -33,8 +33,7 @@ struct GatewayKill {
 /// Runs all rounds of the crash test for gateways. Fails at the first violated check.
 pub(super) fn run(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--rounds", "--only", "--size", "--pop", "--dir"], &["--json"])?;
-    let rounds: u32 = flags.parse_value("--rounds", "10")?;
-    ensure!(rounds > 0, "--rounds must be at least 1");
+    let rounds = flags.parse_count("--rounds", "10")?;
     let size: ByteCount = flags.parse_value("--size", "256MiB")?;
     let only = flags.selected_names(["upload", "fetch"])?;
     let binary = binary::find_or_build(flags.value("--pop"))?;

@@ -12,8 +12,7 @@ use crate::flags::Flags;
 /// Kills the processes of a payer and a payee. Fails if money was lost or duplicated.
 pub(super) fn run_wallet(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--kills", "--dir"], &[])?;
-    let kills: u32 = flags.parse_value("--kills", "1000")?;
-    ensure!(kills > 0, "--kills must be at least 1");
+    let kills = flags.parse_count("--kills", "1000")?;
     let filter = "no_money_is_lost_or_duplicated_when_wallets_are_killed";
     let mut command = test_command("pop-wallet", filter, &flags)?;
     command.env("POP_WALLET_KILLS", kills.to_string());
@@ -30,8 +29,7 @@ pub(super) fn run(test: &str, args: &[&str]) -> Result<bool> {
         "power" => ("every_reported_commit_survives_a_power_cut", "10", true),
         _ => ("full::", "1", true),
     };
-    let rounds: u32 = flags.parse_value("--rounds", default_rounds)?;
-    ensure!(rounds > 0, "--rounds must be at least 1");
+    let rounds = flags.parse_count("--rounds", default_rounds)?;
     if needs_mount {
         check_can_mount()?;
     }

@@ -28,7 +28,7 @@ use self::target::{OWNER, RESPONSE_TIMEOUT, TargetGateway};
 use crate::binary;
 use crate::flags::Flags;
 use crate::raw_http::connect;
-use crate::table::to_mib;
+use crate::table::{percentile_ms, to_mib};
 
 /// Maximum memory above idle during an attack, in MiB: as much as a thousand slow readers need.
 const MAX_MEMORY: f64 = 128.0;
@@ -160,8 +160,8 @@ fn run_attacks(targets: &Targets, only: &[&str], client: &NormalClient) -> Resul
     let stats = client.take_stats();
     eprintln!(
         "idle: {idle:.0} MiB; latency of the normal client: at most {:.1} ms, p99 {:.1} ms",
-        milliseconds(stats.max()),
-        milliseconds(stats.p99())
+        percentile_ms(&stats.latencies, 100),
+        percentile_ms(&stats.latencies, 99)
     );
     let mut reports = Vec::new();
     for (name, attack) in ATTACKS.into_iter().filter(|(name, _)| only.contains(name)) {
@@ -213,11 +213,6 @@ fn measure_peak_memory<T>(node: &Node, work: impl FnOnce() -> T) -> (T, f64) {
     (result, to_mib(peak.into_inner()))
 }
 
-/// Converts a duration to milliseconds.
-fn milliseconds(time: Duration) -> f64 {
-    time.as_secs_f64() * 1e3
-}
-
 impl AttackReport {
     /// Returns whether all checks of the attack passed, the node's memory stayed within its limit, and the normal
     /// client received its responses in time.
@@ -234,7 +229,7 @@ impl AttackReport {
 
     /// Returns whether the normal client had no errors and no latency above the limit.
     fn is_client_unaffected(&self) -> bool {
-        self.client.errors.is_empty() && self.client.max() <= MAX_LATENCY
+        self.client.errors.is_empty() && self.client.latencies.iter().all(|time| *time <= MAX_LATENCY)
     }
 
     /// Prints every check to stderr.
@@ -251,14 +246,14 @@ impl AttackReport {
         );
         let ClientStats { latencies, errors } = &self.client;
         eprintln!(
-            "  {} normal client: {} requests, {} errors {:?}, latency p99 {:.1} ms, at most {:.1} ms (limit {:.0})",
+            "  {} normal client: {} requests, {} errors {:?}, latency p99 {:.1} ms, at most {:.1} ms (limit {})",
             verdict(self.is_client_unaffected()),
             latencies.len(),
             errors.len(),
             errors.first(),
-            milliseconds(self.client.p99()),
-            milliseconds(self.client.max()),
-            milliseconds(MAX_LATENCY)
+            percentile_ms(&self.client.latencies, 99),
+            percentile_ms(&self.client.latencies, 100),
+            MAX_LATENCY.as_millis()
         );
     }
 
@@ -274,7 +269,7 @@ impl AttackReport {
             "duration_s": self.duration.as_secs_f64(), "memory_above_idle_mib": self.memory,
             "normal_client": {
                 "requests": self.client.latencies.len(), "errors": self.client.errors,
-                "p99_ms": milliseconds(self.client.p99()), "max_ms": milliseconds(self.client.max()),
+                "p99_ms": percentile_ms(&self.client.latencies, 99), "max_ms": percentile_ms(&self.client.latencies, 100),
             },
         })
     }
@@ -299,8 +294,8 @@ fn print_reports(reports: &[AttackReport], as_json: bool) {
             report.memory,
             report.client.latencies.len(),
             report.client.errors.len(),
-            milliseconds(report.client.p99()),
-            milliseconds(report.client.max()),
+            percentile_ms(&report.client.latencies, 99),
+            percentile_ms(&report.client.latencies, 100),
             if report.passed() { "ok" } else { "FAIL" }
         );
     }

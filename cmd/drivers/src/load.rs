@@ -16,7 +16,7 @@ use pop_units::ByteCount;
 use serde_json::json;
 
 use crate::flags::Flags;
-use crate::table::to_mib;
+use crate::table::{percentile_ms, to_mib};
 use crate::{binary, files};
 
 /// One of this many actions publishes a file, until there are [`MAX_CONTENTS`].
@@ -209,23 +209,15 @@ impl LoadTest<'_> {
     }
 }
 
-/// Returns a percentile of the values in milliseconds, or 0 if there are none.
-fn percentile(values: &[Duration], percent: usize) -> f64 {
-    let mut values = values.to_vec();
-    values.sort_unstable();
-    let index = (values.len() * percent / 100).min(values.len().saturating_sub(1));
-    values.get(index).map_or(0.0, |value| value.as_secs_f64() * 1000.0)
-}
-
 /// Prints the statistics of each size.
 fn print_stats(activity: &LoadActivity, sizes: &[ByteCount], duration: Duration, as_json: bool) {
     let rows = sizes.iter().zip(&activity.sizes);
     if as_json {
         let row = |(size, stats): (&ByteCount, &SizeStats)| {
             json!({
-                "size": size, "published": stats.published.len(), "publish_ms": percentile(&stats.published, 50),
-                "fetched": stats.fetched.len(), "fetch_ms": percentile(&stats.fetched, 50),
-                "fetch_p95_ms": percentile(&stats.fetched, 95), "local": stats.local,
+                "size": size, "published": stats.published.len(), "publish_ms": percentile_ms(&stats.published, 50),
+                "fetched": stats.fetched.len(), "fetch_ms": percentile_ms(&stats.fetched, 50),
+                "fetch_p95_ms": percentile_ms(&stats.fetched, 95), "local": stats.local,
             })
         };
         let sizes: Vec<_> = rows.map(row).collect();
@@ -240,10 +232,10 @@ fn print_stats(activity: &LoadActivity, sizes: &[ByteCount], duration: Duration,
         println!(
             "| {size} | {} | {:.0} ms | {} | {:.0} ms | {:.0} ms | {} |",
             stats.published.len(),
-            percentile(&stats.published, 50),
+            percentile_ms(&stats.published, 50),
             stats.fetched.len(),
-            percentile(&stats.fetched, 50),
-            percentile(&stats.fetched, 95),
+            percentile_ms(&stats.fetched, 50),
+            percentile_ms(&stats.fetched, 95),
             stats.local
         );
     }
@@ -254,18 +246,5 @@ fn print_stats(activity: &LoadActivity, sizes: &[ByteCount], duration: Duration,
     );
     for error in activity.errors.iter().take(MAX_MESSAGES) {
         println!("error: {error}");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn percentiles_are_those_of_the_sorted_values() {
-        let values: Vec<Duration> = (1..=100).rev().map(Duration::from_millis).collect();
-        assert!((percentile(&values, 50) - 51.0).abs() < 0.01);
-        assert!((percentile(&values, 95) - 96.0).abs() < 0.01);
-        assert!(percentile(&[], 50).abs() < 0.01);
     }
 }

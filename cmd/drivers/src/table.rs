@@ -3,6 +3,8 @@
 //! Many rows are ratios to a baseline. Each round measures both in direct succession, because the speed of disks and
 //! shared machines varies.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use serde_json::{Value, json};
 
@@ -155,6 +157,13 @@ pub(crate) fn median(values: &[f64]) -> f64 {
     values.get(values.len() / 2).copied().unwrap_or(0.0)
 }
 
+/// Returns a percentile of the times in milliseconds: the longest time for 100, and zero if there are none.
+pub(crate) fn percentile_ms(times: &[Duration], percent: usize) -> f64 {
+    let mut times = times.to_vec();
+    times.sort_unstable();
+    times.get(times.len() * percent / 100).or(times.last()).map_or(0.0, |time| time.as_secs_f64() * 1e3)
+}
+
 /// Converts a count to a floating-point number.
 pub(crate) fn to_f64(count: u64) -> f64 {
     let high = u32::try_from(count >> 32).unwrap_or(u32::MAX);
@@ -190,6 +199,15 @@ mod tests {
         assert!((row.range().0 - 0.2).abs() < 1e-9);
         assert_eq!(MeasurementRow::new("x", RowLimit::AtMost(1.0), "", vec![2.0]).pass_or_miss(), "MISS");
         assert_eq!(MeasurementRow::new("x", RowLimit::None, "", vec![2.0]).passes(), None);
+    }
+
+    #[test]
+    fn percentiles_are_those_of_the_sorted_values() {
+        let values: Vec<Duration> = (1..=100).rev().map(Duration::from_millis).collect();
+        for (percent, expected) in [(50, 51.0), (95, 96.0), (100, 100.0)] {
+            assert!((percentile_ms(&values, percent) - expected).abs() < 0.01);
+        }
+        assert!(percentile_ms(&[], 50).abs() < 0.01);
     }
 
     #[test]

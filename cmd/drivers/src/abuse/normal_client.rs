@@ -28,20 +28,6 @@ pub(super) struct ClientStats {
     pub(super) errors: Vec<String>,
 }
 
-impl ClientStats {
-    /// Returns the highest latency of all requests.
-    pub(super) fn max(&self) -> Duration {
-        self.latencies.iter().copied().max().unwrap_or_default()
-    }
-
-    /// Returns the 99th percentile of the latencies.
-    pub(super) fn p99(&self) -> Duration {
-        let mut sorted = self.latencies.clone();
-        sorted.sort_unstable();
-        sorted.get(sorted.len() * 99 / 100).copied().unwrap_or_default()
-    }
-}
-
 /// A client that sends normal requests during the attacks. Its own thread and the thread that reads its statistics
 /// share it.
 #[derive(Debug, Default)]

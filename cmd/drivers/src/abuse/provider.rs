@@ -18,10 +18,9 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use self::stranger::{ATTACKS, Attack, Stranger, Target};
-use super::milliseconds;
 use crate::flags::Flags;
 use crate::market::Market;
-use crate::table::to_mib;
+use crate::table::{percentile_ms, to_mib};
 use crate::{binary, files};
 
 /// The price of the content. The client can buy all files with its initial funds.
@@ -89,7 +88,7 @@ pub(crate) fn run(words: &[&str]) -> Result<bool> {
     }
     if flags.has_switch("--log-slowest") {
         for phase in std::iter::once(&usual).chain(&phases) {
-            eprintln!("{}: {:.0} ms\n{}", phase.name, milliseconds(phase.longest_wait()), phase.slowest_log);
+            eprintln!("{}: {:.0} ms\n{}", phase.name, percentile_ms(&phase.waits, 100), phase.slowest_log);
         }
     }
     print(&usual, &phases, flags.has_switch("--json"));
@@ -181,7 +180,7 @@ fn buy_files(market: &Market, folder: &Path, plan: &Plan, name: &'static str) ->
         let (logged, begun) = (market.client.log().len(), Instant::now());
         let bought = market.client.call(&["get", &format!("{root}/{name}/{number}"), "--keep-only"]);
         let wait = begun.elapsed();
-        if wait > phase.longest_wait() {
+        if phase.waits.iter().all(|earlier| wait > *earlier) {
             phase.slowest_log = market.client.log().get(logged..).unwrap_or_default().to_owned();
         }
         phase.waits.push(wait);
@@ -195,21 +194,9 @@ fn buy_files(market: &Market, folder: &Path, plan: &Plan, name: &'static str) ->
 }
 
 impl Phase {
-    /// Returns the median time that the normal client waited for a file.
-    fn usual_wait(&self) -> Duration {
-        let mut waits = self.waits.clone();
-        waits.sort_unstable();
-        waits.get(waits.len() / 2).copied().unwrap_or_default()
-    }
-
-    /// Returns the longest time that the normal client waited for a file.
-    fn longest_wait(&self) -> Duration {
-        self.waits.iter().copied().max().unwrap_or_default()
-    }
-
     /// Returns the ratio of the longest wait in this phase to the median wait in `usual`, the phase without an attack.
     fn ratio(&self, usual: &Self) -> f64 {
-        self.longest_wait().as_secs_f64() / usual.usual_wait().as_secs_f64().max(1e-6)
+        percentile_ms(&self.waits, 100) / percentile_ms(&usual.waits, 50).max(1e-3)
     }
 
     /// Returns whether all files were bought in time, compared with `usual`, the phase without an attack.
@@ -224,7 +211,7 @@ fn print(usual: &Phase, phases: &[Phase], as_json: bool) {
         let rows = std::iter::once(usual).chain(phases).map(|phase| {
             json!({
                 "name": phase.name, "purchases": phase.waits.len(), "errors": phase.errors, "steps": phase.steps,
-                "median_ms": milliseconds(phase.usual_wait()), "max_ms": milliseconds(phase.longest_wait()),
+                "median_ms": percentile_ms(&phase.waits, 50), "max_ms": percentile_ms(&phase.waits, 100),
                 "ratio": phase.ratio(usual), "memory_mib": phase.memory,
             })
         });
@@ -240,8 +227,8 @@ fn print(usual: &Phase, phases: &[Phase], as_json: bool) {
             phase.steps,
             phase.waits.len(),
             phase.errors.len(),
-            milliseconds(phase.usual_wait()),
-            milliseconds(phase.longest_wait()),
+            percentile_ms(&phase.waits, 50),
+            percentile_ms(&phase.waits, 100),
             phase.ratio(usual),
             phase.memory,
             if phase.passed(usual) { "ok" } else { "FAIL" }

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 
 use super::GatewayBench;
 use super::connection::Connection;
@@ -26,10 +26,9 @@ pub(super) fn measure_first_byte(bench: &mut GatewayBench) -> Result<Vec<Measure
     for (name, run_round) in kinds {
         let (mut nginx_medians, mut pop_medians) = (Vec::new(), Vec::new());
         let measure_p99 = |server: &ServerAddress, medians: &mut Vec<f64>| {
-            let mut latencies = run_round(server, &path)?;
-            latencies.sort();
-            medians.push(percentile(&latencies, 50)?);
-            percentile(&latencies, 99)
+            let latencies = run_round(server, &path)?;
+            medians.push(table::percentile_ms(&latencies, 50) * 1e3);
+            anyhow::Ok(table::percentile_ms(&latencies, 99) * 1e3)
         };
         // The first round of each server is not counted, because processors may still be in a sleep state.
         measure_p99(nginx, &mut Vec::new())?;
@@ -71,10 +70,4 @@ fn measure_request(connection: &mut Connection, path: &str, started: Instant) ->
     ensure!(read > 0, "{path}: no response");
     connection.read_response(path, buffer[..read].to_vec(), &mut [0; 8192])?;
     Ok(latency)
-}
-
-/// Returns a percentile in microseconds.
-fn percentile(sorted: &[Duration], percent: usize) -> Result<f64> {
-    let latency = sorted.get(sorted.len() * percent / 100).context("no latencies")?;
-    Ok(latency.as_secs_f64() * 1e6)
 }

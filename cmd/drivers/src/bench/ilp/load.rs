@@ -20,6 +20,7 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::connector::{ACCOUNTS, Connector};
+use crate::table::percentile_ms;
 
 /// The number of packets of which the latency is measured.
 const LATENCIES: usize = 2000;
@@ -146,9 +147,7 @@ impl Path {
             self.send(amount).await?;
             times.push(started.elapsed());
         }
-        times.sort_unstable();
-        let time = times.get(LATENCIES * 99 / 100).context("there are measurements")?;
-        Ok(time.as_secs_f64() * 1000.0)
+        Ok(percentile_ms(&times, 99))
     }
 
     /// Sends one packet of `amount`, and checks that it is fulfilled.

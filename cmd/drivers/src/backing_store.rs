@@ -17,9 +17,9 @@ use pop_units::ByteCount;
 
 use self::failing_proxy::FailingProxy;
 use self::seaweed::{ACCESS_KEY, BUCKET, SECRET_KEY, SeaweedServer};
+use crate::binary;
 use crate::flags::Flags;
 use crate::table::{self, MeasurementRow, RowLimit, to_mib};
-use crate::{binary, files};
 
 /// The time for all uploads, and for the restoration of all pins.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -177,9 +177,4 @@ impl Cluster {
         ensure!(response.body == expected, "{path} has wrong content");
         Ok(())
     }
-}
-
-/// Returns whether a random number from 0 to 99 is less than `percent`.
-fn is_selected(percent: u64) -> bool {
-    files::random_between(0, 100).is_ok_and(|number| number < percent)
 }

@@ -8,8 +8,6 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::files::random_between;
-
 /// Runs the crash test selected by `args`, which kills nodes during operations. Returns whether all checks passed.
 pub(crate) fn run(args: &[&str]) -> Result<bool> {
     match args {
@@ -21,7 +19,6 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
 }
 
 /// Returns a random delay for a kill during an operation of the given duration, not close to its start or end.
-fn random_delay(operation: Duration) -> Result<Duration> {
-    let micros = u64::try_from(operation.as_micros())?;
-    Ok(Duration::from_micros(random_between(micros / 20, micros * 9 / 10)?))
+fn random_delay(operation: Duration) -> Duration {
+    operation.mul_f64(rand::random_range(0.05..0.9))
 }

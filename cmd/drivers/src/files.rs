@@ -14,23 +14,11 @@ const BUFFER: usize = 1 << 20;
 /// Writes a file of random bytes, which cannot be compressed or deduplicated.
 pub(crate) fn write_random(path: &Path, size: ByteCount) -> Result<()> {
     let file = File::create(path).with_context(|| path.display().to_string())?;
-    let mut random = random_source()?.take(size.get());
+    let mut random = File::open("/dev/urandom").context("/dev/urandom")?.take(size.get());
     std::io::copy(&mut random, &mut BufWriter::with_capacity(BUFFER, &file))?;
     // Otherwise the kernel would write the file to disk during the measurement.
     file.sync_all()?;
     Ok(())
-}
-
-/// Returns a random number in `low..high`.
-pub(crate) fn random_between(low: u64, high: u64) -> Result<u64> {
-    let mut bytes = [0; 8];
-    random_source()?.read_exact(&mut bytes)?;
-    Ok(low + u64::from_le_bytes(bytes) % high.saturating_sub(low).max(1))
-}
-
-/// Opens the random source of the operating system.
-fn random_source() -> Result<File> {
-    File::open("/dev/urandom").context("/dev/urandom")
 }
 
 /// Checks that two files have the same bytes, and returns their size.
@@ -101,13 +89,6 @@ mod tests {
         *bytes.last_mut().unwrap() ^= 1;
         std::fs::write(&b, bytes).unwrap();
         assert!(check_equal(&a, &b).is_err());
-    }
-
-    #[test]
-    fn random_between_stays_in_its_range() {
-        for _ in 0..100 {
-            assert!((5..8).contains(&random_between(5, 8).unwrap()));
-        }
     }
 
     #[test]

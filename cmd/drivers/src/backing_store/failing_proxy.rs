@@ -8,9 +8,6 @@ use std::thread;
 
 use anyhow::Result;
 
-use super::is_selected;
-use crate::files;
-
 /// The response to a third of the requests that fail.
 const ERROR: &[u8] = b"HTTP/1.1 503 Slow Down\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
 /// The maximum number of bytes of a response that is cut short.
@@ -72,13 +69,13 @@ impl FailingProxy {
 impl RequestFate {
     /// Chooses at random what happens to the next request. It fails with a probability of `failure_percent` percent.
     fn choose(failure_percent: u64) -> Self {
-        if !is_selected(failure_percent) {
+        if rand::random_range(0..100) >= failure_percent {
             return Self::Forward;
         }
-        match files::random_between(0, 3) {
-            Ok(0) => Self::Refuse,
-            Ok(1) => Self::Close,
-            _ => Self::Cut(files::random_between(0, MAX_CUT).unwrap_or_default()),
+        match rand::random_range(0..3) {
+            0 => Self::Refuse,
+            1 => Self::Close,
+            _ => Self::Cut(rand::random_range(0..MAX_CUT)),
         }
     }
 }

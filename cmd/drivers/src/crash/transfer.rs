@@ -78,8 +78,7 @@ pub(super) fn run(args: &[&str]) -> Result<bool> {
 
     let mut results = Vec::new();
     for number in 1..=rounds {
-        let victim =
-            if files::random_between(0, 2)? == 0 { KilledNode::Provider } else { KilledNode::Client };
+        let victim = if rand::random() { KilledNode::Provider } else { KilledNode::Client };
         let round = run_round(&mut market, number, settings, victim)
             .with_context(|| format!("round {number}, {victim:?} killed"))?;
         eprintln!(
@@ -132,7 +131,7 @@ fn kill_during_get(
     usual_duration: Duration,
     victim: KilledNode,
 ) -> Result<Option<(Duration, u32)>> {
-    let delay = random_delay(usual_duration)?;
+    let delay = random_delay(usual_duration);
     let copy = published.copy_path();
     let mut get = market.client.spawn(&get_args(published, &copy, &market.provider.address()?)?)?;
     std::thread::sleep(delay.saturating_sub(get.elapsed()));

@@ -1,6 +1,5 @@
 //! DAGs for the measurements. All their blocks are different, and are hashed before the measurement starts.
 
-use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -33,10 +32,10 @@ pub(super) struct LeafSource {
 }
 
 impl LeafSource {
-    pub(super) fn new(size: ByteCount) -> Result<Self> {
+    pub(super) fn new(size: ByteCount) -> Self {
         let mut data = vec![0; size.as_usize()];
-        std::fs::File::open("/dev/urandom")?.read_exact(&mut data)?;
-        Ok(Self { data, count: 0 })
+        rand::fill(&mut data[..]);
+        Self { data, count: 0 }
     }
 
     /// Returns the next leaf.
@@ -90,21 +89,4 @@ pub(super) fn disk_usage(folder: &Path) -> Result<u64> {
         total += if metadata.is_dir() { disk_usage(&entry.path())? } else { metadata.blocks() * 512 };
     }
     Ok(total)
-}
-
-/// A pseudo-random sequence of indexes, so that the kernel cannot predict which part of a file is read next.
-pub(super) struct RandomIndexes(u64);
-
-impl RandomIndexes {
-    pub(super) fn new(seed: u64) -> Self {
-        Self(seed | 1)
-    }
-
-    /// Returns a number below `limit`.
-    pub(super) fn next(&mut self, limit: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        self.0 % limit.max(1)
-    }
 }

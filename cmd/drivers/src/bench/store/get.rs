@@ -11,8 +11,10 @@ use anyhow::{Context, Result, bail, ensure};
 use pop_dag::{Block, Cid};
 use pop_store::Store;
 use pop_units::ByteCount;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 
-use super::dags::{self, LeafSource, RandomIndexes};
+use super::dags::{self, LeafSource};
 use super::{StoreBench, delete};
 use crate::table::{self, MeasurementRow, RowLimit, to_f64, to_mib};
 
@@ -34,7 +36,7 @@ pub(super) fn measure_get(bench: &StoreBench) -> Result<Vec<MeasurementRow>> {
     let mut rows = Vec::new();
     for (size, limit) in SIZES {
         let (path, repo) = (bench.unused_path("plain")?, bench.unused_path("repo")?);
-        let dag = LeafSource::new(size)?.next_dag(STORED / size.get())?;
+        let dag = LeafSource::new(size).next_dag(STORED / size.get())?;
         write_file(&path, &dag.leaves)?;
         let (file, store) = (File::open(&path)?, dags::open_store(&repo)?);
         dags::put_and_commit(&store, &dag)?;
@@ -135,9 +137,10 @@ fn read_count(size: ByteCount) -> u64 {
 
 /// Reads random parts of `size` bytes from a file, and returns the total number of bytes read.
 fn read_from_file(file: &File, size: ByteCount, seed: u64) -> Result<u64> {
-    let (mut indexes, mut buffer) = (RandomIndexes::new(seed), vec![0; size.as_usize()]);
+    // The order is random, so that the kernel cannot predict which part of the file is read next.
+    let (mut indexes, mut buffer) = (SmallRng::seed_from_u64(seed), vec![0; size.as_usize()]);
     for _ in 0..read_count(size) {
-        file.read_exact_at(&mut buffer, indexes.next(STORED / size.get()) * size.get())?;
+        file.read_exact_at(&mut buffer, indexes.random_range(0..STORED / size.get()) * size.get())?;
         std::hint::black_box(&buffer);
     }
     Ok(read_count(size) * size.get())
@@ -145,9 +148,9 @@ fn read_from_file(file: &File, size: ByteCount, seed: u64) -> Result<u64> {
 
 /// Reads random blocks of `size` bytes from a store, and returns the total number of bytes read.
 fn read_from_store(store: &Store, cids: &[Cid], size: ByteCount, seed: u64) -> Result<u64> {
-    let mut indexes = RandomIndexes::new(seed);
+    let mut indexes = SmallRng::seed_from_u64(seed);
     for _ in 0..read_count(size) {
-        let index = usize::try_from(indexes.next(STORED / size.get()))?;
+        let index = usize::try_from(indexes.random_range(0..STORED / size.get()))?;
         let data = store.get(&cids[index])?.context("a block is missing")?;
         ensure!(ByteCount::of(&data) == size, "a block has another size");
         std::hint::black_box(&data);

@@ -29,7 +29,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
 /// Puts and commits `size` bytes in blocks. Prints the idle and peak memory in KiB.
 fn measure_put(repo: &Path, size: u64, block_size: ByteCount) -> Result<()> {
     let store = dags::open_store(repo)?;
-    let mut leaves = LeafSource::new(block_size)?;
+    let mut leaves = LeafSource::new(block_size);
     // Idle memory is measured after the first use of the store.
     dags::put_and_commit(&store, &leaves.next_dag(1)?)?;
     let idle = memory_kib("VmRSS:")?;
@@ -55,7 +55,7 @@ fn measure_put(repo: &Path, size: u64, block_size: ByteCount) -> Result<()> {
 /// Fills a store with blocks of 4 KiB under many roots, and closes it.
 fn fill_store(repo: &Path, blocks: u64) -> Result<()> {
     let store = dags::open_store(repo)?;
-    let mut leaves = LeafSource::new(ByteCount::new(4 << 10))?;
+    let mut leaves = LeafSource::new(ByteCount::new(4 << 10));
     let mut left = blocks;
     while left > 0 {
         let count = left.min(LEAVES);

@@ -24,7 +24,7 @@ const SIZES: [(ByteCount, RowLimit); 3] = [
 pub(super) fn measure_put(bench: &StoreBench) -> Result<Vec<MeasurementRow>> {
     let mut rows = Vec::new();
     for (size, limit) in SIZES {
-        let dag = LeafSource::new(size)?.next_dag(bench.size.get() / size.get())?;
+        let dag = LeafSource::new(size).next_dag(bench.size.get() / size.get())?;
         let (file, repo) = (bench.unused_path("plain")?, bench.unused_path("repo")?);
         let speed = |seconds: f64| to_mib(bench.size.get()) / seconds;
         let write = || write_file(&file, &dag.leaves).map(speed);

@@ -30,7 +30,7 @@ pub(super) fn measure_commits(bench: &StoreBench) -> Result<Vec<MeasurementRow>>
 /// Compares large with small commits for one block size.
 fn measure_commits_with_size(bench: &StoreBench, size: ByteCount) -> Result<MeasurementRow> {
     let repo = bench.unused_path("repo")?;
-    let mut leaves = LeafSource::new(size)?;
+    let mut leaves = LeafSource::new(size);
     let mut one_block = || BenchDag { root: leaves.next_block(), nodes: Vec::new(), leaves: Vec::new() };
     let small: Vec<BenchDag> = (0..SMALL_COMMITS).map(|_| one_block()).collect();
     let large: Vec<BenchDag> = (0..LARGE_COMMITS).map(|_| leaves.next_dag(GROUP)).collect::<Result<_>>()?;
@@ -62,7 +62,7 @@ pub(super) fn measure_disk_usage(bench: &StoreBench) -> Result<Vec<MeasurementRo
     for _ in 0..bench.rounds {
         let repo = bench.unused_path("repo")?;
         let store = dags::open_store(&repo)?;
-        let mut leaves = LeafSource::new(BLOCK_SIZE)?;
+        let mut leaves = LeafSource::new(BLOCK_SIZE);
         let count = bench.size.get() / BLOCK_SIZE.get() / GROUP;
         let mut add_dag = || -> Result<Block> {
             let dag = leaves.next_dag(GROUP)?;

@@ -158,7 +158,7 @@ impl FetchTest {
                 }
             }
         });
-        std::thread::sleep(random_delay(self.usual_duration)?);
+        std::thread::sleep(random_delay(self.usual_duration));
         let delay = started.elapsed();
         if client.is_finished() {
             self.delete(&content)?;

@@ -122,7 +122,7 @@ impl UploadTest {
         let request = upload_request(self.address, encoding, &file)?;
         let started = Instant::now();
         let upload = std::thread::spawn(move || exchange(stream, request, ReadUntil::Complete, TIMEOUT));
-        std::thread::sleep(random_delay(self.usual_duration)?);
+        std::thread::sleep(random_delay(self.usual_duration));
         let delay = started.elapsed();
         self.node.kill();
         let response = upload.join().map_err(|_| anyhow::anyhow!("the client panicked"))??;

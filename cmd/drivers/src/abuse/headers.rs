@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::target::{RESPONSE_TIMEOUT, TargetGateway};
+use super::target::{RESPONSE_TIMEOUT, StatusTest, TargetGateway};
 use super::{AttackCheck, Targets};
 use crate::raw_http::{connect, is_would_block};
 
@@ -89,35 +89,28 @@ pub(super) fn send_invalid_headers(targets: &Targets) -> Result<Vec<AttackCheck>
         (0..count).map(|number| format!("X-{number}: {}\r\n", "y".repeat(size))).collect()
     };
     let repeated = |count: usize| "Accept: text/html\r\n".repeat(count);
-    Ok(vec![
-        gateway.check_status("header of 60 KiB", get(&large(60 << 10)), &[200])?,
-        gateway.check_status("header of 65 KiB", get(&large(65 << 10)), &[431])?,
-        gateway.check_status("header of 200 KiB", get(&large(200 << 10)), &[431])?,
-        gateway.check_status("header of 16 MiB", get(&large(16 << 20)), &[431, 0])?,
-        gateway.check_status("9 headers of 8 KiB", get(&several(9, 8 << 10)), &[431])?,
-        gateway.check_status("90 headers", get(&several(90, 1)), &[200])?,
-        gateway.check_status("1,000 headers", get(&several(1000, 1)), &[431])?,
-        gateway.check_status("1,000 headers of one name", get(&repeated(1000)), &[431])?,
-        gateway.check_status("100,000 headers", get(&several(100_000, 1)), &[431, 0])?,
-        gateway.check_status("header without colon", get("nonsense\r\n"), &[400])?,
-        gateway.check_status("header without name", get(": x\r\n"), &[400])?,
-        gateway.check_status("folded header", get("X-A: b\r\n c\r\n"), &[400])?,
-        gateway.check_status("NUL in a header", get("X-A: b\0c\r\n"), &[400])?,
-        gateway.check_status("CR alone in a header", get("X-A: b\rX-B: c\r\n"), &[400])?,
-        gateway.check_status("name that is not ASCII", get("X-\u{e9}: c\r\n"), &[400])?,
-        gateway.check_status("value that is not ASCII", get("X-A: \u{e9}\r\n"), &[200])?,
-        gateway.check_status(
-            "Accept of 60 KiB",
-            get(&format!("Accept: {}\r\n", "*/*,".repeat(15_000))),
-            &[200],
-        )?,
-        gateway.check_status(
-            "If-None-Match of 60 KiB",
-            get(&format!("If-None-Match: {}\r\n", "\"x\",".repeat(15_000))),
-            &[200],
-        )?,
-        gateway.check_status("60 KiB that are not HTTP", vec![0x16; 60 << 10], &[400, 0])?,
-    ])
+    let rows: Vec<StatusTest> = vec![
+        ("header of 60 KiB", get(&large(60 << 10)), &[200]),
+        ("header of 65 KiB", get(&large(65 << 10)), &[431]),
+        ("header of 200 KiB", get(&large(200 << 10)), &[431]),
+        ("header of 16 MiB", get(&large(16 << 20)), &[431, 0]),
+        ("9 headers of 8 KiB", get(&several(9, 8 << 10)), &[431]),
+        ("90 headers", get(&several(90, 1)), &[200]),
+        ("1,000 headers", get(&several(1000, 1)), &[431]),
+        ("1,000 headers of one name", get(&repeated(1000)), &[431]),
+        ("100,000 headers", get(&several(100_000, 1)), &[431, 0]),
+        ("header without colon", get("nonsense\r\n"), &[400]),
+        ("header without name", get(": x\r\n"), &[400]),
+        ("folded header", get("X-A: b\r\n c\r\n"), &[400]),
+        ("NUL in a header", get("X-A: b\0c\r\n"), &[400]),
+        ("CR alone in a header", get("X-A: b\rX-B: c\r\n"), &[400]),
+        ("name that is not ASCII", get("X-\u{e9}: c\r\n"), &[400]),
+        ("value that is not ASCII", get("X-A: \u{e9}\r\n"), &[200]),
+        ("Accept of 60 KiB", get(&format!("Accept: {}\r\n", "*/*,".repeat(15_000))), &[200]),
+        ("If-None-Match of 60 KiB", get(&format!("If-None-Match: {}\r\n", "\"x\",".repeat(15_000))), &[200]),
+        ("60 KiB that are not HTTP", vec![0x16; 60 << 10], &[400, 0]),
+    ];
+    gateway.check_statuses(rows)
 }
 
 /// Sends URLs that are too long.
@@ -127,32 +120,21 @@ pub(super) fn send_long_urls(targets: &Targets) -> Result<Vec<AttackCheck>> {
     let (small, root) = (gateway.small_path(), &gateway.root);
     let long = |size: usize| format!("/ipfs/{root}/{}", "a".repeat(size));
     let query = |size: usize| format!("{small}?x={}", "a".repeat(size));
-    Ok(vec![
-        gateway.check_status("path of 8,000 bytes", get(&long(7900)), &[404])?,
-        gateway.check_status("path of 9 KiB", get(&long(9 << 10)), &[414])?,
-        gateway.check_status("path of 64 KiB", get(&long(64 << 10)), &[414])?,
-        gateway.check_status("path of 1 MiB", get(&long(1 << 20)), &[414, 431, 0])?,
-        gateway.check_status("query of 8,000 bytes", get(&query(8000 - small.len())), &[200])?,
-        gateway.check_status("query of 64 KiB", get(&query(64 << 10)), &[414])?,
-        gateway.check_status(
-            "64 KiB of escapes",
-            get(&format!("/ipfs/{root}/{}", "%41".repeat(22_000))),
-            &[414],
-        )?,
-        gateway.check_status(
-            "4,000 slashes",
-            get(&format!("/ipfs/{root}{}small.bin", "/".repeat(4000))),
-            &[200],
-        )?,
-        gateway.check_status("2,000 segments", get(&format!("/ipfs/{root}{}", "/a".repeat(2000))), &[400])?,
-        gateway.check_status("200 segments", get(&format!("/ipfs/{root}{}", "/a".repeat(200))), &[404])?,
-        gateway.check_status("CID of 4 KiB", get(&format!("/ipfs/b{}", "a".repeat(4096))), &[400])?,
-        gateway.check_status(
-            "1,000 parameters",
-            get(&format!("{small}?{}", "format&".repeat(1000))),
-            &[200, 400],
-        )?,
-    ])
+    let rows: Vec<StatusTest> = vec![
+        ("path of 8,000 bytes", get(&long(7900)), &[404]),
+        ("path of 9 KiB", get(&long(9 << 10)), &[414]),
+        ("path of 64 KiB", get(&long(64 << 10)), &[414]),
+        ("path of 1 MiB", get(&long(1 << 20)), &[414, 431, 0]),
+        ("query of 8,000 bytes", get(&query(8000 - small.len())), &[200]),
+        ("query of 64 KiB", get(&query(64 << 10)), &[414]),
+        ("64 KiB of escapes", get(&format!("/ipfs/{root}/{}", "%41".repeat(22_000))), &[414]),
+        ("4,000 slashes", get(&format!("/ipfs/{root}{}small.bin", "/".repeat(4000))), &[200]),
+        ("2,000 segments", get(&format!("/ipfs/{root}{}", "/a".repeat(2000))), &[400]),
+        ("200 segments", get(&format!("/ipfs/{root}{}", "/a".repeat(200))), &[404]),
+        ("CID of 4 KiB", get(&format!("/ipfs/b{}", "a".repeat(4096))), &[400]),
+        ("1,000 parameters", get(&format!("{small}?{}", "format&".repeat(1000))), &[200, 400]),
+    ];
+    gateway.check_statuses(rows)
 }
 
 /// Requests many, huge and invalid ranges of the large file.
@@ -166,27 +148,24 @@ pub(super) fn send_many_ranges(targets: &Targets) -> Result<Vec<AttackCheck>> {
     let single = |from: &str| get(from.to_owned());
     let separate: Vec<String> =
         (0..6000_u32).map(|number| format!("{}-{}", number * 2, number * 2)).collect();
-    let mut checks = vec![
-        gateway.check_status("10,000 ranges of one byte", get(vec!["0-0"; 10_000].join(",")), &[200])?,
-        gateway.check_status("6,000 separate ranges", get(separate.join(",")), &[200])?,
-        gateway.check_status("10,000 ranges of the whole file", get(vec!["0-"; 10_000].join(",")), &[200])?,
-        gateway.check_status("16 overlapping ranges", get(vec!["0-"; 16].join(",")), &[200])?,
-        gateway.check_status("3 separate ranges", single("0-1,10-11,20-21"), &[206])?,
-        gateway.check_status("first byte above 64 bits", single("99999999999999999999999999-"), &[416])?,
-        gateway.check_status("last byte above 64 bits", single("5-99999999999999999999999999"), &[206])?,
-        gateway.check_status("suffix above 64 bits", single("-99999999999999999999999999"), &[206])?,
-        gateway.check_status(
-            "largest number",
-            single("18446744073709551615-18446744073709551615"),
-            &[416],
-        )?,
-        gateway.check_status("first byte after the end", single(&format!("{size}-")), &[416])?,
-        gateway.check_status("last byte", single(&format!("{}-", size - 1)), &[206])?,
-        gateway.check_status("empty suffix", single("-0"), &[416])?,
-        gateway.check_status("end before start", single("5-1"), &[200])?,
-        gateway.check_status("10,000 commas", single(&",".repeat(10_000)), &[200])?,
-        gateway.check_status("negative start", single("--5"), &[200])?,
+    let rows: Vec<StatusTest> = vec![
+        ("10,000 ranges of one byte", get(vec!["0-0"; 10_000].join(",")), &[200]),
+        ("6,000 separate ranges", get(separate.join(",")), &[200]),
+        ("10,000 ranges of the whole file", get(vec!["0-"; 10_000].join(",")), &[200]),
+        ("16 overlapping ranges", get(vec!["0-"; 16].join(",")), &[200]),
+        ("3 separate ranges", single("0-1,10-11,20-21"), &[206]),
+        ("first byte above 64 bits", single("99999999999999999999999999-"), &[416]),
+        ("last byte above 64 bits", single("5-99999999999999999999999999"), &[206]),
+        ("suffix above 64 bits", single("-99999999999999999999999999"), &[206]),
+        ("largest number", single("18446744073709551615-18446744073709551615"), &[416]),
+        ("first byte after the end", single(&format!("{size}-")), &[416]),
+        ("last byte", single(&format!("{}-", size - 1)), &[206]),
+        ("empty suffix", single("-0"), &[416]),
+        ("end before start", single("5-1"), &[200]),
+        ("10,000 commas", single(&",".repeat(10_000)), &[200]),
+        ("negative start", single("--5"), &[200]),
     ];
+    let mut checks = gateway.check_statuses(rows)?;
     let request = get(vec!["0-"; 10_000].join(","));
     let started = Instant::now();
     let count = if targets.is_quick { 100 } else { 400 };

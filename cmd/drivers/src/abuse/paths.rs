@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use super::target::{OWNER, TargetGateway};
+use super::target::{OWNER, StatusTest, TargetGateway};
 use super::{AttackCheck, Targets};
 
 /// The headers of a valid WebSocket handshake.
@@ -61,15 +61,9 @@ fn check_paths_below_root(gateway: &TargetGateway) -> Result<Vec<AttackCheck>> {
         ("small%2ebin", &[200]),
     ];
     let root = &gateway.root;
-    rows.iter()
-        .map(|(rest, expected)| {
-            gateway.check_status(
-                format!("/ipfs/ROOT/{rest}"),
-                gateway.get_request(&format!("/ipfs/{root}/{rest}"), ""),
-                expected,
-            )
-        })
-        .collect()
+    gateway.check_statuses(rows.map(|(rest, expected)| {
+        (format!("/ipfs/ROOT/{rest}"), gateway.get_request(&format!("/ipfs/{root}/{rest}"), ""), expected)
+    }))
 }
 
 /// Checks request targets that do not refer to content.
@@ -111,15 +105,10 @@ fn check_request_targets(gateway: &TargetGateway) -> Result<Vec<AttackCheck>> {
         ("/<script>".to_owned(), &[400, 404]),
         ("/ipfs/\\..\\..".to_owned(), &[400]),
     ];
-    let mut checks = Vec::new();
-    for (target, expected) in rows {
+    let mut checks = gateway.check_statuses(rows.into_iter().map(|(target, expected)| {
         let name = target.replace(&gateway.root, "ROOT").replace(&address.to_string(), "ADDRESS");
-        checks.push(gateway.check_status(
-            name.escape_debug().to_string(),
-            gateway.get_request(&target, ""),
-            expected,
-        )?);
-    }
+        (name.escape_debug().to_string(), gateway.get_request(&target, ""), expected)
+    }))?;
     let host = address.to_string();
     let raw = [b"GET /ipfs/\xff\xfe HTTP/1.1\r\nHost: ".as_slice(), host.as_bytes(), b"\r\n\r\n"];
     checks.push(gateway.check_status("path that is not UTF-8", raw.concat(), &[400])?);
@@ -140,33 +129,26 @@ fn check_methods(gateway: &TargetGateway) -> Result<Vec<AttackCheck>> {
     let h2c =
         "Connection: Upgrade, HTTP2-Settings\r\nUpgrade: h2c\r\nHTTP2-Settings: AAMAAABkAAQCAAAAAAIAAAAA\r\n";
     let other_url = "X-Original-URL: /rpc\r\nX-Rewrite-URL: /rpc\r\nX-HTTP-Method-Override: POST\r\n";
-    Ok(vec![
-        gateway.check_status(
-            "CONNECT to another server",
-            request("CONNECT", "192.0.2.1:22", "", ""),
-            &[405],
-        )?,
-        gateway.check_status("CONNECT /", request("CONNECT", "/", "", ""), &[400, 405])?,
-        gateway.check_status("OPTIONS *", request("OPTIONS", "*", "", ""), &[204])?,
-        gateway.check_status("TRACE", request("TRACE", "/", "", ""), &[405])?,
-        gateway.check_status("PUT", request("PUT", &small, "", "x"), &[405])?,
-        gateway.check_status("DELETE", request("DELETE", &small, "", ""), &[405])?,
-        gateway.check_status("unknown method", request("BREW", "/", "", ""), &[405])?,
-        gateway.check_status("API call to /", request("POST", "/", json, API_CALL), &[401])?,
-        gateway.check_status("API call to /rpc", request("POST", "/rpc", json, API_CALL), &[405])?,
-        gateway.check_status("API call to /rpc/v0", request("POST", "/rpc/v0", json, API_CALL), &[405])?,
-        gateway.check_status(
-            "API call to /api/v0/id",
-            request("POST", "/api/v0/id", json, API_CALL),
-            &[405],
-        )?,
-        gateway.check_status("API call as the body of GET /", request("GET", "/", json, API_CALL), &[413])?,
-        gateway.check_status("websocket at /", request("GET", "/", &upgrade, ""), &[200])?,
-        gateway.check_status("websocket at /rpc", request("GET", "/rpc", &upgrade, ""), &[404])?,
-        gateway.check_status("websocket at a file", request("GET", &small, &upgrade, ""), &[200])?,
-        gateway.check_status("upgrade to h2c", request("GET", &small, h2c, ""), &[200])?,
-        gateway.check_status("headers with another URL", request("GET", &small, other_url, ""), &[200])?,
-    ])
+    let rows: Vec<StatusTest> = vec![
+        ("CONNECT to another server", request("CONNECT", "192.0.2.1:22", "", ""), &[405]),
+        ("CONNECT /", request("CONNECT", "/", "", ""), &[400, 405]),
+        ("OPTIONS *", request("OPTIONS", "*", "", ""), &[204]),
+        ("TRACE", request("TRACE", "/", "", ""), &[405]),
+        ("PUT", request("PUT", &small, "", "x"), &[405]),
+        ("DELETE", request("DELETE", &small, "", ""), &[405]),
+        ("unknown method", request("BREW", "/", "", ""), &[405]),
+        ("API call to /", request("POST", "/", json, API_CALL), &[401]),
+        ("API call to /rpc", request("POST", "/rpc", json, API_CALL), &[405]),
+        ("API call to /rpc/v0", request("POST", "/rpc/v0", json, API_CALL), &[405]),
+        ("API call to /api/v0/id", request("POST", "/api/v0/id", json, API_CALL), &[405]),
+        ("API call as the body of GET /", request("GET", "/", json, API_CALL), &[413]),
+        ("websocket at /", request("GET", "/", &upgrade, ""), &[200]),
+        ("websocket at /rpc", request("GET", "/rpc", &upgrade, ""), &[404]),
+        ("websocket at a file", request("GET", &small, &upgrade, ""), &[200]),
+        ("upgrade to h2c", request("GET", &small, h2c, ""), &[200]),
+        ("headers with another URL", request("GET", &small, other_url, ""), &[200]),
+    ];
+    gateway.check_statuses(rows)
 }
 
 /// Checks that a `CONNECT` tunnel, which is allowed only to the gateway itself, gives access to its content.
@@ -201,10 +183,8 @@ fn check_hosts_and_versions(gateway: &TargetGateway) -> Result<Vec<AttackCheck>>
         ("HTTP/2.0 as text", "HTTP/2.0", "Host: a\r\n", &[400, 505, 0]),
     ];
     let long = format!("Host: {}\r\n", "a".repeat(60 << 10));
-    rows.iter()
-        .map(|(name, version, hosts, expected)| {
-            let hosts = if *hosts == "LONG" { long.as_str() } else { hosts };
-            gateway.check_status(*name, request(version, hosts), expected)
-        })
-        .collect()
+    gateway.check_statuses(rows.map(|(name, version, hosts, expected)| {
+        let hosts = if hosts == "LONG" { long.as_str() } else { hosts };
+        (name, request(version, hosts), expected)
+    }))
 }

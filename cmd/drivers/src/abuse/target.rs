@@ -21,6 +21,9 @@ pub(super) const OWNER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 1);
 /// The client address of single requests.
 const SINGLE_REQUESTS: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 30);
 
+/// A row for [`TargetGateway::check_statuses`].
+pub(super) type StatusTest = (&'static str, Vec<u8>, &'static [u16]);
+
 /// A node with a gateway on loopback that serves a large and a small file.
 pub(super) struct TargetGateway {
     pub(super) node: Node,
@@ -106,6 +109,14 @@ impl TargetGateway {
             format!("{status} {:?} {:?}", response.end, response.first_head())
         };
         Ok(AttackCheck { name: name.into(), expected: format_statuses(expected), actual, passed })
+    }
+
+    /// Checks each request of a table with [`Self::check_status`]. A row has a name, a request and the expected statuses.
+    pub(super) fn check_statuses<'a, N: Into<String>>(
+        &self,
+        rows: impl IntoIterator<Item = (N, Vec<u8>, &'a [u16])>,
+    ) -> Result<Vec<AttackCheck>> {
+        rows.into_iter().map(|(name, request, expected)| self.check_status(name, request, expected)).collect()
     }
 }
 

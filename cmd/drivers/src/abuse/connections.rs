@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use pop_testkit::http::HttpResponse;
 use pop_testkit::wait_for;
 use pop_units::ByteCount;
+use rustix::process::{Resource, getrlimit};
 
 use super::target::{RESPONSE_TIMEOUT, TargetGateway};
 use super::{AttackCheck, Targets};
@@ -43,11 +44,9 @@ pub(super) fn request_from_many_addresses(targets: &Targets) -> Result<Vec<Attac
 
 /// Fails if the limit on open files is too low for the attacks.
 fn check_descriptor_limit() -> Result<()> {
-    let limits = std::fs::read_to_string("/proc/self/limits")?;
-    let line = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap_or_default();
-    let limit: u32 = line.split_whitespace().next().and_then(|text| text.parse().ok()).unwrap_or(0);
+    let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
     ensure!(
-        limit > REQUESTS + 2000,
+        limit > u64::from(REQUESTS + 2000),
         "the limit of {limit} file descriptors is too low: run `ulimit -n 20000`"
     );
     Ok(())
@@ -92,12 +91,15 @@ fn send_concurrently(
         // If the gateway has closed the connection, the read below detects it.
         let _ = connection.stream.write_all(&request);
     }
-    let mut buffer = vec![0; 64 << 10];
     while !pending.is_empty() && started.elapsed() < REQUESTS_TIMEOUT {
         let before = pending.len();
         pending.retain_mut(|connection| {
-            let Some(was_reset) = connection.read_available(&mut buffer) else { return true };
-            counts.add_result(&connection.received, was_reset, gateway);
+            // What has arrived is kept even if the call ends with an error.
+            let end = connection.stream.read_to_end(&mut connection.received);
+            if end.as_ref().is_err_and(is_would_block) {
+                return true;
+            }
+            counts.add_result(&connection.received, end.is_err(), gateway);
             false
         });
         if pending.len() == before {
@@ -119,20 +121,6 @@ fn send_concurrently(
         actual,
         passed,
     ))
-}
-
-impl PendingRequest {
-    /// Reads the available bytes. Once the connection has ended, returns whether it was reset.
-    fn read_available(&mut self, buffer: &mut [u8]) -> Option<bool> {
-        loop {
-            match self.stream.read(buffer) {
-                Ok(0) => return Some(false),
-                Ok(read) => self.received.extend(&buffer[..read]),
-                Err(error) if is_would_block(&error) => return None,
-                Err(_) => return Some(true),
-            }
-        }
-    }
 }
 
 impl ResultCounts {

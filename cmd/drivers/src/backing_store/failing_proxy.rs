@@ -12,7 +12,6 @@ use anyhow::Result;
 const ERROR: &[u8] = b"HTTP/1.1 503 Slow Down\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
 /// The maximum number of bytes of a response that is cut short.
 const MAX_CUT: u64 = 4 << 20;
-const BUFFER: usize = 64 << 10;
 
 /// A proxy on loopback that lets some requests to the bucket's server fail. It serves until the process ends.
 pub(super) struct FailingProxy {
@@ -104,22 +103,11 @@ fn serve(mut client: TcpStream, server: SocketAddr, failure_percent: u64, counts
     upstream.write_all(&head[..head.len() - 2])?;
     upstream.write_all(b"connection: close\r\n\r\n")?;
     let (mut from_client, mut to_server) = (client.try_clone()?, upstream.try_clone()?);
-    let body = thread::spawn(move || _ = copy(&mut from_client, &mut to_server, u64::MAX));
-    let copied = copy(&mut upstream, &mut client, limit);
+    let body = thread::spawn(move || _ = io::copy(&mut from_client, &mut to_server));
+    let copied = io::copy(&mut (&upstream).take(limit), &mut client).map(drop);
     // Ends the other thread too.
     let _ = client.shutdown(Shutdown::Both);
     let _ = upstream.shutdown(Shutdown::Both);
     let _ = body.join();
     copied
-}
-
-/// Copies bytes until the input ends or `limit` bytes were copied.
-fn copy(from: &mut TcpStream, to: &mut TcpStream, limit: u64) -> io::Result<()> {
-    let (mut from, mut buffer) = (from.take(limit), vec![0; BUFFER]);
-    loop {
-        match from.read(&mut buffer)? {
-            0 => return Ok(()),
-            length => to.write_all(&buffer[..length])?,
-        }
-    }
 }

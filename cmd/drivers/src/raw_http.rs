@@ -10,6 +10,9 @@ use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
 /// Maximum number of response bytes to read.
 const MAX_RESPONSE: usize = 256 << 10;
+
+/// The maximum length of the head of a request.
+const MAX_HEAD: usize = 16 << 10;
 /// The pause when there is nothing to read or write.
 const IDLE_PAUSE: Duration = Duration::from_micros(300);
 /// The time without data after which no further response is expected.
@@ -147,6 +150,16 @@ pub(crate) fn exchange(
             std::thread::sleep(IDLE_PAUSE);
         }
     }
+}
+
+/// Reads the head of a request, including its empty line, and nothing after it.
+pub(crate) fn read_request_head(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
+    let (mut head, mut byte) = (Vec::new(), [0]);
+    while !head.ends_with(b"\r\n\r\n") && head.len() < MAX_HEAD {
+        stream.read_exact(&mut byte)?;
+        head.extend(byte);
+    }
+    Ok(head)
 }
 
 /// Returns whether a non-blocking operation must be retried later.

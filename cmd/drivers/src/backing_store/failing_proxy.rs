@@ -8,6 +8,8 @@ use std::thread;
 
 use anyhow::Result;
 
+use crate::raw_http::read_request_head;
+
 /// The response to a third of the requests that fail.
 const ERROR: &[u8] = b"HTTP/1.1 503 Slow Down\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
 /// The maximum number of bytes of a response that is cut short.
@@ -81,12 +83,7 @@ impl RequestFate {
 
 /// Reads the only request of a connection, and forwards it or lets it fail.
 fn serve(mut client: TcpStream, server: SocketAddr, failure_percent: u64, counts: &Counts) -> io::Result<()> {
-    let mut head = Vec::new();
-    while !head.ends_with(b"\r\n\r\n") {
-        let mut byte = [0];
-        client.read_exact(&mut byte)?;
-        head.push(byte[0]);
-    }
+    let head = read_request_head(&mut client)?;
     counts.requests.fetch_add(1, Ordering::Relaxed);
     let fate = RequestFate::choose(failure_percent);
     if !matches!(fate, RequestFate::Forward) {

@@ -4,11 +4,13 @@
 //! includes an image from this server, and requests `/finished` at the end of its script. Chromium's virtual time could
 //! also delay the event, but videos do not play in it.
 
-use std::io::{Error, ErrorKind, Read, Write};
+use std::io::Write;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use anyhow::Result;
+
+use crate::raw_http::read_request_head;
 
 /// Timeout for receiving a request from the browser.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -20,31 +22,17 @@ pub(super) fn start_server() -> Result<SocketAddr> {
     let address = listener.local_addr()?;
     std::thread::spawn(move || {
         let mut waiting = Vec::new();
-        for stream in listener.incoming().flatten() {
-            let Ok((stream, is_finished)) = read_request(stream) else { continue };
+        for mut stream in listener.incoming().flatten() {
+            let head =
+                stream.set_read_timeout(Some(REQUEST_TIMEOUT)).and_then(|()| read_request_head(&mut stream));
+            let Ok(head) = head else { continue };
             waiting.push(stream);
-            if is_finished {
+            if head.starts_with(b"GET /finished") {
                 waiting.drain(..).for_each(respond);
             }
         }
     });
     Ok(address)
-}
-
-/// Reads a request. Returns whether it is for `/finished`.
-fn read_request(mut stream: TcpStream) -> std::io::Result<(TcpStream, bool)> {
-    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-    let mut request = Vec::new();
-    let mut buffer = [0; 1024];
-    while !request.ends_with(b"\r\n\r\n") && request.len() < 16 * 1024 {
-        let read = stream.read(&mut buffer)?;
-        if read == 0 {
-            return Err(Error::from(ErrorKind::UnexpectedEof));
-        }
-        request.extend_from_slice(&buffer[..read]);
-    }
-    let is_finished = request.starts_with(b"GET /finished");
-    Ok((stream, is_finished))
 }
 
 /// Sends an empty HTTP response.

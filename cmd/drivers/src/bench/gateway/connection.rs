@@ -26,13 +26,6 @@ pub(super) enum Connection {
     Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
 }
 
-/// The head of a response, and the part of the body that was read with it.
-pub(super) struct ResponseStart {
-    pub(super) status: u16,
-    pub(super) content_length: Option<u64>,
-    pub(super) body: Vec<u8>,
-}
-
 /// Opens a TCP connection with a read timeout.
 pub(super) fn connect_tcp(address: SocketAddr) -> Result<TcpStream> {
     let stream = TcpStream::connect(address)?;
@@ -64,17 +57,13 @@ impl Connection {
         Ok(self.flush()?)
     }
 
-    /// Reads the head of a response. `received` contains bytes of the response that were already read.
-    pub(super) fn read_head(&mut self, mut received: Vec<u8>) -> Result<ResponseStart> {
+    /// Reads the head of a response, and returns it with the start of the body. `received` contains bytes of the response
+    /// that were already read.
+    pub(super) fn read_head(&mut self, mut received: Vec<u8>) -> Result<(http::ResponseHead, Vec<u8>)> {
         let mut buffer = [0; MAX_HEAD];
         loop {
             if let Some((head, length)) = http::ResponseHead::parse(&received) {
-                let body = received.split_off(length);
-                return Ok(ResponseStart {
-                    status: head.status,
-                    content_length: head.content_length(),
-                    body,
-                });
+                return Ok((head, received.split_off(length)));
             }
             ensure!(received.len() <= MAX_HEAD, "the head is longer than {MAX_HEAD} bytes");
             let read = self.read(&mut buffer)?;
@@ -91,10 +80,10 @@ impl Connection {
 
     /// Reads a response to its end and returns the size of the body. `received` contains bytes that were already read.
     pub(super) fn read_response(&mut self, path: &str, received: Vec<u8>, buffer: &mut [u8]) -> Result<u64> {
-        let start = self.read_head(received)?;
-        ensure!(start.status == 200, "{path}: status {}", start.status);
-        let length = start.content_length.with_context(|| format!("{path}: no length"))?;
-        let mut left = length.checked_sub(to_u64(start.body.len())).context("the body is too long")?;
+        let (head, body) = self.read_head(received)?;
+        ensure!(head.status == 200, "{path}: status {}", head.status);
+        let length = head.content_length().with_context(|| format!("{path}: no length"))?;
+        let mut left = length.checked_sub(to_u64(body.len())).context("the body is too long")?;
         while left > 0 {
             let read = self.read(buffer)?;
             ensure!(read > 0, "{path}: the connection was closed {left} bytes before the end");
@@ -169,17 +158,20 @@ fn check_body(
     range: std::ops::Range<u64>,
 ) -> Result<()> {
     connection.send_request(path, headers)?;
-    let start = connection.read_head(Vec::new())?;
+    let (head, mut body) = connection.read_head(Vec::new())?;
     let expected_status = if headers.is_empty() { 200 } else { 206 };
-    ensure!(start.status == expected_status, "{path}: status {} instead of {expected_status}", start.status);
+    ensure!(head.status == expected_status, "{path}: status {} instead of {expected_status}", head.status);
     let length = range.end - range.start;
-    ensure!(start.content_length == Some(length), "{path}: length {:?}, not {length}", start.content_length);
+    ensure!(
+        head.content_length() == Some(length),
+        "{path}: length {:?}, not {length}",
+        head.content_length()
+    );
     let mut file = File::open(file)?;
     file.seek(SeekFrom::Start(range.start))?;
     let mut file = BufReader::with_capacity(BUFFER, file);
     let (mut expected, mut buffer) = (new_buffer(), new_buffer());
     let mut left = length;
-    let mut body = start.body;
     loop {
         let expected = expected.get_mut(..body.len()).context("more body bytes than a buffer")?;
         file.read_exact(expected)?;

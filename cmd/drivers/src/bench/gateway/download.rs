@@ -100,10 +100,10 @@ fn download_unknown_length(mut connection: Connection, path: &str, min_size: u64
     /// The end of a chunked body.
     const LAST_CHUNK: &[u8] = b"\r\n0\r\n\r\n";
     connection.send_request(path, CLOSE)?;
-    let start = connection.read_head(Vec::new())?;
-    ensure!(start.status == 200, "{path}: status {}", start.status);
+    let (head, body) = connection.read_head(Vec::new())?;
+    ensure!(head.status == 200, "{path}: status {}", head.status);
     let mut buffer = new_buffer();
-    let (mut received, mut end) = (to_u64(start.body.len()), start.body);
+    let (mut received, mut end) = (to_u64(body.len()), body);
     loop {
         let read = connection.read(&mut buffer)?;
         if read == 0 {
@@ -115,7 +115,7 @@ fn download_unknown_length(mut connection: Connection, path: &str, min_size: u64
     }
     ensure!(received > min_size, "{path}: received only {received} bytes");
     ensure!(
-        start.content_length == Some(received) || end == LAST_CHUNK,
+        head.content_length() == Some(received) || end == LAST_CHUNK,
         "{path}: the response is incomplete"
     );
     Ok(received)

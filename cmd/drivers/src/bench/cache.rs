@@ -9,12 +9,12 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use pop_dag::{Block, Cid, Codec};
-use pop_evict::{Aged, Policy};
+use pop_evict::Aged;
 use pop_store::{CompletedTransfer, Error, Options, Ref, Store};
 use pop_units::{AttoFil, ByteCount};
 use serde_json::{Value, json};
 
-use super::trace::{RequestTrace, SizeModel};
+use super::trace::{HitTotals, RequestTrace, SizeModel, hundredths, percent};
 use crate::flags::Flags;
 
 /// The block size of objects in bytes.
@@ -40,12 +40,6 @@ struct StoreResults {
     moved: u64,
 }
 
-/// The cache hits when a trace was replayed with the eviction policy alone, without a store.
-struct PolicyResults {
-    hits: u64,
-    hit_bytes: u64,
-}
-
 /// Runs the cache benchmark. Returns whether the disk usage stayed within the capacity.
 pub(crate) fn run(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--dir", "--part", "--only"], &["--json"])?;
@@ -64,27 +58,14 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         let capacity = ByteCount::new(trace.footprint() / scale / part.max(1));
         let start = Instant::now();
         let store = replay_with_store(trace, *scale, capacity, &dir).with_context(|| trace.name)?;
-        let policy = replay_with_policy(trace, *scale, capacity);
+        let policy =
+            trace.replay(&mut Aged::new(capacity), |size| ByteCount::new((size.get() / scale).max(16)));
         is_within &= store.max_used <= capacity.get();
         let mut row = to_json_row(trace, *scale, capacity, &store, &policy);
         row["ms"] = json!(u64::try_from(start.elapsed().as_millis())?);
         print_row(&row, flags.has_switch("--json"));
     }
     Ok(is_within)
-}
-
-/// Replays the requests with the eviction policy alone. Sizes are divided by `scale`.
-fn replay_with_policy(trace: &RequestTrace, scale: u64, capacity: ByteCount) -> PolicyResults {
-    let mut policy = Aged::new(capacity);
-    let mut results = PolicyResults { hits: 0, hit_bytes: 0 };
-    for (id, size) in trace.requests() {
-        let size = ByteCount::new((size.get() / scale).max(16));
-        if policy.simulate_request(id, size) {
-            results.hits += 1;
-            results.hit_bytes += size.get();
-        }
-    }
-    results
 }
 
 /// Replays the requests with a store in `dir`. Sizes are divided by `scale`.
@@ -177,29 +158,24 @@ fn new_blocks(id: &[u8], size: u64) -> Result<Vec<Block>> {
     Ok(blocks)
 }
 
-/// Formats a ratio as a percentage with two decimals, without the percent sign.
-fn format_percent(part: u64, whole: u64) -> String {
-    let hundredths = u128::from(part) * 10_000 / u128::from(whole.max(1));
-    format!("{}.{:02}", hundredths / 100, hundredths % 100)
-}
-
 /// Returns the results of one trace as JSON.
 fn to_json_row(
     trace: &RequestTrace,
     scale: u64,
     capacity: ByteCount,
     store: &StoreResults,
-    policy: &PolicyResults,
+    policy: &HitTotals,
 ) -> Value {
     let (count, bytes, capacity) = (trace.count(), trace.bytes() / scale, capacity.get());
     let min_live = if store.samples == 0 { 0 } else { store.min_live };
+    let format_percent = |part, whole| percent(hundredths(part, whole));
     json!({
         "trace": trace.name,
         "capacity": capacity,
         "hits_%": format_percent(store.hits, count),
-        "policy_hits_%": format_percent(policy.hits, count),
+        "policy_hits_%": format_percent(policy.objects, count),
         "hit_bytes_%": format_percent(store.hit_bytes, bytes),
-        "policy_hit_bytes_%": format_percent(policy.hit_bytes, bytes),
+        "policy_hit_bytes_%": format_percent(policy.bytes, bytes),
         "mean_live_%": format_percent(store.live_sum / store.samples.max(1), capacity),
         "min_live_%": format_percent(min_live, capacity),
         "max_used_%": format_percent(store.max_used, capacity),

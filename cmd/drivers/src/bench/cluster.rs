@@ -14,7 +14,7 @@ use pop_exchange::cluster::{Cluster, Requester, Retention};
 use pop_net::{Keypair, PeerId};
 use pop_units::ByteCount;
 
-use super::trace::RequestTrace;
+use super::trace::{RequestTrace, hundredths};
 use crate::flags::Flags;
 use crate::table::{self, MeasurementRow, RowLimit};
 
@@ -98,8 +98,8 @@ impl SimulatedCluster {
     }
 
     /// Simulates a request to the node with index `at`.
-    fn request(&mut self, at: usize, root: &Cid, (id, size): (&RefId, ByteCount)) -> ResponseSource {
-        self.answer(at, root, (id, size), (Requester::Local, true))
+    fn request(&mut self, at: usize, root: &Cid, id: &RefId, size: ByteCount) -> ResponseSource {
+        self.answer(at, root, id, size, Requester::Local, true)
     }
 
     /// Simulates the answer of the node with index `at`, which may ask other nodes. Returns [`ResponseSource::Outside`]
@@ -108,8 +108,10 @@ impl SimulatedCluster {
         &mut self,
         at: usize,
         root: &Cid,
-        (id, size): (&RefId, ByteCount),
-        (requester, may_retrieve): (Requester, bool),
+        id: &RefId,
+        size: ByteCount,
+        requester: Requester,
+        may_retrieve: bool,
     ) -> ResponseSource {
         let (now, Some(node)) = (self.now, self.nodes.get_mut(at)) else { return ResponseSource::Outside };
         if node.policy.record_hit(id, RevenueWeight::NEUTRAL) {
@@ -122,8 +124,9 @@ impl SimulatedCluster {
         let mut answered = ResponseSource::Outside;
         for source in sources {
             let Some(member) = self.nodes.iter().position(|node| node.id == source.peer) else { continue };
-            let asked = (Requester::Member, source.may_retrieve);
-            if self.answer(member, root, (id, size), asked) != ResponseSource::Outside {
+            if self.answer(member, root, id, size, Requester::Member, source.may_retrieve)
+                != ResponseSource::Outside
+            {
                 answered = ResponseSource::Member;
             }
             // The owner has retrieved it.
@@ -184,13 +187,10 @@ fn measure(
             of_separate.count(answered(policy.simulate_request(id, size)), size);
         }
         if let Some(root) = roots.get(id) {
-            of_shared.count(shared.request(at, root, (id, size)), size);
+            of_shared.count(shared.request(at, root, id, size), size);
         }
     }
-    let percent = |part: u64, whole: u64| {
-        let hundredths = u128::from(part) * 10_000 / u128::from(whole.max(1));
-        f64::from(u32::try_from(hundredths).unwrap_or(u32::MAX)) / 100.0
-    };
+    let percent = |part, whole| table::to_f64(hundredths(part, whole)) / 100.0;
     let name = format!("{}, {cache_size}", trace.name);
     let objects = |hits: SharedCacheHits| percent(hits.objects, trace.count());
     let row = MeasurementRow::from_ratios(

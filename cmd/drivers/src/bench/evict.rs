@@ -2,6 +2,7 @@
 //!
 //! It also checks the exact number of hits of the `aged` policy, so that every change in its behaviour is noticed.
 
+use std::convert::identity;
 use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use pop_evict::{Aged, Lfu, Lru, Policy, RefId, S3Fifo, Sieve};
 use pop_units::ByteCount;
 use serde_json::json;
 
-use super::trace::RequestTrace;
+use super::trace::{HitTotals, RequestTrace, hundredths, percent};
 use crate::flags::Flags;
 
 /// Cache sizes relative to the total size of all objects: as a divisor, and as a percentage.
@@ -45,13 +46,6 @@ const POLICIES: [NamedPolicy; 5] = [
     NamedPolicy { name: "aged", make: |capacity| Box::new(Aged::new(capacity)) },
 ];
 
-/// The number and the total size of the cache hits of a policy, for one trace and cache size.
-#[derive(Clone, Copy, Debug)]
-struct HitTotals {
-    objects: u64,
-    bytes: u64,
-}
-
 /// The cache hits of all policies for one trace.
 struct TraceResults {
     trace: RequestTrace,
@@ -81,18 +75,6 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
     Ok(hit_checks.iter().all(|check| check.passed))
 }
 
-/// Sends all requests of a trace to a policy and counts the hits.
-fn replay(trace: &RequestTrace, policy: &mut dyn Policy) -> HitTotals {
-    let mut hits = HitTotals { objects: 0, bytes: 0 };
-    for (id, size) in trace.requests() {
-        if policy.simulate_request(id, size) {
-            hits.objects += 1;
-            hits.bytes += size.get();
-        }
-    }
-    hits
-}
-
 /// A comparison of the cache hits with [`EXPECTED_HITS`].
 struct HitCheck {
     text: String,
@@ -103,7 +85,7 @@ struct HitCheck {
 fn check_hits(traces: &[RequestTrace]) -> Vec<HitCheck> {
     let check = |&(name, capacity, objects, bytes): &(&str, u64, u64, u64)| {
         let trace = traces.iter().find(|trace| trace.name == name)?;
-        let hits = replay(trace, &mut Aged::new(ByteCount::new(capacity)));
+        let hits = trace.replay(&mut Aged::new(ByteCount::new(capacity)), identity);
         let passed = (hits.objects, hits.bytes) == (objects, bytes);
         let verdict =
             if passed { "ok".to_owned() } else { format!("WRONG, expected {objects} hits, {bytes} bytes") };
@@ -121,7 +103,7 @@ fn measure(trace: RequestTrace) -> TraceResults {
         let start = Instant::now();
         hits.push(CACHE_SIZES.map(|(divisor, _)| {
             let mut policy = (policy.make)(ByteCount::new(trace.footprint() / divisor));
-            replay(&trace, policy.as_mut())
+            trace.replay(policy.as_mut(), identity)
         }));
         durations.push(start.elapsed());
     }
@@ -137,10 +119,6 @@ impl TraceResults {
 
     /// Returns the hit ratios of `hits` for objects and for bytes, in hundredths of a percent.
     fn hit_ratios(&self, hits: HitTotals) -> (u64, u64) {
-        let hundredths = |part: u64, whole: u64| {
-            let exact = u128::from(part) * 10_000 / u128::from(whole.max(1));
-            u64::try_from(exact).unwrap_or(u64::MAX)
-        };
         (hundredths(hits.objects, self.trace.count()), hundredths(hits.bytes, self.trace.bytes()))
     }
 
@@ -207,11 +185,6 @@ fn resident_memory() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     line.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib * 1024)
-}
-
-/// Formats hundredths of a percent.
-fn percent(hundredths: u64) -> String {
-    format!("{}.{:02}", hundredths / 100, hundredths % 100)
 }
 
 /// Prints all results as text.

@@ -9,7 +9,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use lzma_rust2::XzReader;
-use pop_evict::RefId;
+use pop_evict::{Policy, RefId};
 use pop_units::ByteCount;
 
 /// The model that generates object sizes for a trace that does not contain sizes.
@@ -102,6 +102,39 @@ impl RequestTrace {
     pub(super) fn is_unit(&self) -> bool {
         self.count() == self.bytes
     }
+
+    /// Replays the requests with a policy, and counts its hits. `scale` changes the size of each object.
+    pub(super) fn replay(
+        &self,
+        policy: &mut dyn Policy,
+        scale: impl Fn(ByteCount) -> ByteCount,
+    ) -> HitTotals {
+        let mut hits = HitTotals::default();
+        for (id, size) in self.requests() {
+            if policy.simulate_request(id, scale(size)) {
+                hits.objects += 1;
+                hits.bytes += scale(size).get();
+            }
+        }
+        hits
+    }
+}
+
+/// The requests that a cache has answered.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct HitTotals {
+    pub(super) objects: u64,
+    pub(super) bytes: u64,
+}
+
+/// Returns `part` in hundredths of a percent of `whole`.
+pub(super) fn hundredths(part: u64, whole: u64) -> u64 {
+    u64::try_from(u128::from(part) * 10_000 / u128::from(whole.max(1))).unwrap_or(u64::MAX)
+}
+
+/// Formats hundredths of a percent like `12.30`.
+pub(super) fn percent(hundredths: u64) -> String {
+    format!("{}.{:02}", hundredths / 100, hundredths % 100)
 }
 
 /// Decompresses an xz file.

@@ -17,11 +17,12 @@ mod trace;
 mod transfer;
 
 use std::fs::File;
-use std::io::{self, Read as _};
-use std::path::Path;
+use std::io::{self, Read as _, Write};
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Instant;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use pop_units::ByteCount;
 
 use crate::table::{self, MeasurementRow};
@@ -86,6 +87,40 @@ fn run_measurements<B>(
 /// measurement.
 fn flush_disks() {
     rustix::fs::sync();
+}
+
+/// Deletes a file or directory if it exists, and waits until the disk has finished.
+fn delete(path: &Path) -> Result<()> {
+    if path.is_dir() {
+        std::fs::remove_dir_all(path)?;
+    } else if path.exists() {
+        std::fs::remove_file(path)?;
+    }
+    flush_disks();
+    Ok(())
+}
+
+/// Returns a path in `folder`, and deletes what an earlier round has left there.
+fn unused_path(folder: &Path, name: &str) -> Result<PathBuf> {
+    let path = folder.join(name);
+    delete(&path)?;
+    Ok(path)
+}
+
+/// Writes `parts` to a new file and syncs it. Returns the seconds that this took.
+fn write_synced<'a>(path: &Path, mut parts: impl Iterator<Item = &'a [u8]>) -> Result<f64> {
+    let started = Instant::now();
+    let mut file = File::create(path)?;
+    parts.try_for_each(|part| file.write_all(part))?;
+    file.sync_all()?;
+    Ok(started.elapsed().as_secs_f64())
+}
+
+/// Returns a field of `/proc/self/status` in KiB.
+fn memory_kib(field: &str) -> Result<u64> {
+    let status = std::fs::read_to_string("/proc/self/status")?;
+    let value = status.lines().find_map(|line| line.strip_prefix(field)).with_context(|| field.to_owned())?;
+    Ok(value.trim().trim_end_matches("kB").trim().parse()?)
 }
 
 /// Writes and deletes a file, so that the memory for the page cache of the next measurement has been used before. Virtual

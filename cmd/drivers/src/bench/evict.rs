@@ -3,7 +3,6 @@
 //! It also checks the exact number of hits of the `aged` policy, so that every change in its behaviour is noticed.
 
 use std::convert::identity;
-use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -12,6 +11,7 @@ use pop_evict::{Aged, Lfu, Lru, Policy, RefId, S3Fifo, Sieve};
 use pop_units::ByteCount;
 use serde_json::json;
 
+use super::memory_kib;
 use super::trace::{HitTotals, RequestTrace, hundredths, percent};
 use crate::flags::Flags;
 
@@ -155,7 +155,7 @@ fn print_memory(name: &str) -> Result<bool> {
         .iter()
         .find(|policy| policy.name == name)
         .with_context(|| format!("no policy is named {name}"))?;
-    let before = resident_memory().context("no /proc/self/status")?;
+    let before = memory_kib("VmRSS:")?;
     let mut policy = (policy.make)(ByteCount::new(REFS * 1024));
     // IDs as long as CIDs, and four times as many refs as fit, so that all lists of evicted refs are full.
     for number in 0..REFS * 4 {
@@ -168,8 +168,8 @@ fn print_memory(name: &str) -> Result<bool> {
             );
         }
     }
-    let used = resident_memory().context("no /proc/self/status")?.saturating_sub(before);
-    println!("{}", used / policy.usage().refs.max(1));
+    let used = memory_kib("VmRSS:")?.saturating_sub(before);
+    println!("{}", used * 1024 / policy.usage().refs.max(1));
     Ok(true)
 }
 
@@ -178,13 +178,6 @@ fn measure_memory(name: &str) -> Option<u64> {
     let program = std::env::current_exe().ok()?;
     let output = Command::new(program).args(["bench", "evict", "--memory-of", name]).output().ok()?;
     String::from_utf8(output.stdout).ok()?.trim().parse().ok()
-}
-
-/// Returns the resident memory of this process in bytes.
-fn resident_memory() -> Option<u64> {
-    let status = fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    line.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib * 1024)
 }
 
 /// Prints all results as text.

@@ -5,7 +5,6 @@
 //! are already stored are not written again.
 
 use std::fs::File;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
@@ -15,7 +14,7 @@ use pop_dag::{Block, Buf, Codec};
 use pop_testkit::{Node, path_to_str};
 use pop_units::ByteCount;
 
-use super::{Measurement, flush_disks, run_measurements, touch_page_cache};
+use super::{Measurement, run_measurements, touch_page_cache, unused_path, write_synced};
 use crate::flags::Flags;
 use crate::kubo::Kubo;
 use crate::program::{self, KillOnDrop};
@@ -92,18 +91,8 @@ impl ImportBench {
 
     /// Starts a node with a new repo.
     fn start_node(&self) -> Result<Node> {
-        let folder = self.unused_folder("node")?;
+        let folder = unused_path(&self.folder, "node")?;
         Node::start_in(&self.binary, &folder, &["--chain", "local"])
-    }
-
-    /// Returns the path of a folder, after deleting what an earlier measurement left there.
-    fn unused_folder(&self, name: &str) -> Result<PathBuf> {
-        let folder = self.folder.join(name);
-        if folder.exists() {
-            std::fs::remove_dir_all(&folder)?;
-        }
-        flush_disks();
-        Ok(folder)
     }
 
     /// Returns a file with `size` random bytes, which the first call creates.
@@ -146,11 +135,7 @@ impl ImportBench {
         let path = self.folder.join("plain");
         touch_page_cache(&self.folder, self.size)?;
         let buffer = vec![0xa5; ByteCount::MIB.as_usize()];
-        let started = Instant::now();
-        let mut file = File::create(&path)?;
-        (0..whole_mib(self.size)).try_for_each(|_| file.write_all(&buffer))?;
-        file.sync_all()?;
-        let seconds = started.elapsed().as_secs_f64();
+        let seconds = write_synced(&path, (0..whole_mib(self.size)).map(|_| &buffer[..]))?;
         std::fs::remove_file(&path)?;
         Ok(seconds)
     }
@@ -286,7 +271,7 @@ fn compare_with_kubo(bench: &ImportBench) -> Result<Vec<MeasurementRow>> {
             eprintln!("  {name}");
             let input = path_to_str(input)?;
             let kubo = || {
-                let node = Kubo::start(ipfs, &bench.unused_folder("kubo")?)?;
+                let node = Kubo::start(ipfs, &unused_path(&bench.folder, "kubo")?)?;
                 let started = Instant::now();
                 node.call(&[kubo_args, &[input]].concat())?;
                 Ok(amount / started.elapsed().as_secs_f64())

@@ -14,7 +14,7 @@ use pop_connector::testing::{ObservedLedger, TransactionObserver};
 use pop_connector::{
     AccountTerms, BalanceStore as _, DebtLimits, LeasedBalances, PacketMoney, WriteLimits, set_terms,
 };
-use pop_ilp::{Amount, Condition, Fulfillment, Timestamp};
+use pop_ilp::{Amount, Condition, Fulfillment, IlpAddress, Timestamp};
 use pop_keys::ChainId;
 use pop_ledger::{AccountId, LedgerDatabase, PostError, Transaction};
 use pop_store::KeyValueStore;
@@ -59,7 +59,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
     let ledger = EmbeddedLedger::open(state, &chain, Arc::new(|job| job()))?;
     let written = Arc::new(WrittenBytes::default());
     let ledger = Arc::new(ObservedLedger { ledger, observer: Arc::clone(&written) });
-    let balances = block_on(open_balances(ledger))?;
+    let balances = block_on(open_balances(ledger, &ACCOUNTS, "test.pop".parse()?, Amount::MAX))?;
 
     let (mut pairs, mut speeds, mut group_size) = (Vec::new(), Vec::new(), 0);
     for round in 0..u64::from(repeat) {
@@ -78,7 +78,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         }
         let ours = to_f64(groups * packets) / started.elapsed().as_secs_f64();
         group_size = written.take() / usize::try_from(groups)?;
-        let raw = write_raw(&folder.path().join("raw"), (groups, group_size))?;
+        let raw = write_raw(&folder.path().join("raw"), groups, group_size)?;
         pairs.push((to_f64(groups * packets) / raw.as_secs_f64(), ours));
         speeds.push(ours);
     }
@@ -102,16 +102,21 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
 }
 
 /// Opens the accounts in the ledger, and their balances in memory.
-async fn open_balances(ledger: Arc<CountingLedger>) -> Result<LeasedBalances<CountingLedger>> {
+pub(super) async fn open_balances<D: LedgerDatabase>(
+    ledger: Arc<D>,
+    accounts: &'static [&str],
+    address: IlpAddress<'static>,
+    durable_above: Amount,
+) -> Result<LeasedBalances<D>> {
     let limit = Amount::new(1 << 50);
     let limits = DebtLimits { receivable: limit, payable: limit };
     let terms = AccountTerms { limits, currency: None, scale: 9, parallelism: NonZeroU32::MIN };
     let open = move |ledger: &mut Transaction<'_>| {
-        ACCOUNTS.iter().try_for_each(|name| set_terms(ledger, &AccountId::new(*name), &terms))
+        accounts.iter().try_for_each(|name| set_terms(ledger, &AccountId::new(*name), &terms))
     };
     ledger.transact(open).await?;
-    let limits = WriteLimits { lease: Amount::new(1 << 40), durable_above: Amount::MAX };
-    Ok(LeasedBalances::new(ledger, "test.pop".parse()?, limits))
+    let limits = WriteLimits { lease: Amount::new(1 << 40), durable_above };
+    Ok(LeasedBalances::new(ledger, address, limits))
 }
 
 /// Records the fulfillment of a group of packets in the balances, and writes it to the ledger with one sync.
@@ -135,7 +140,7 @@ async fn record_group(balances: &LeasedBalances<CountingLedger>, group: &[Fulfil
 
 /// Appends `groups` groups of `size` bytes to a file, and syncs it after each of them, to measure the disk without a
 /// ledger.
-fn write_raw(path: &std::path::Path, (groups, size): (u64, usize)) -> Result<Duration> {
+fn write_raw(path: &std::path::Path, groups: u64, size: usize) -> Result<Duration> {
     let mut file = File::create(path)?;
     let group = vec![0x5a; size];
     let started = Instant::now();

@@ -7,12 +7,12 @@ mod put;
 mod reopen;
 mod space;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use pop_units::ByteCount;
 
-use super::{Measurement, flush_disks, run_measurements};
+use super::{Measurement, delete, flush_disks, run_measurements};
 use crate::flags::Flags;
 
 pub(super) use process::run as run_process;
@@ -51,24 +51,4 @@ pub(super) fn run(args: &[&str]) -> Result<bool> {
     ensure!(bench.size >= ByteCount::MIB.saturating_mul(32), "--size must be at least 32MiB");
     let only = flags.selected_names(MEASUREMENTS.map(|(name, _)| name))?;
     run_measurements(&bench, &MEASUREMENTS, &only, flags.has_switch("--json"))
-}
-
-impl StoreBench {
-    /// Returns the path of a file or folder, after deleting what an earlier measurement left there.
-    fn unused_path(&self, name: &str) -> Result<PathBuf> {
-        let path = self.folder.join(name);
-        delete(&path)?;
-        Ok(path)
-    }
-}
-
-/// Deletes a file or folder if it exists, and waits until the disks are idle.
-fn delete(path: &Path) -> Result<()> {
-    if path.is_dir() {
-        std::fs::remove_dir_all(path)?;
-    } else if path.exists() {
-        std::fs::remove_file(path)?;
-    }
-    flush_disks();
-    Ok(())
 }

@@ -1,16 +1,15 @@
 //! The connectors that are compared, each in a process of its own.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::num::NonZeroU32;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
-use pop_connector::{AccountTerms, DebtLimits, LeasedBalances, NodeStore as _, WriteLimits, set_terms};
+use pop_connector::{LeasedBalances, NodeStore as _};
 use pop_ilp::{AddressPrefix, Amount, IlpAddress};
-use pop_ledger::{AccountId, LedgerDatabase as _, Transaction};
+use pop_ledger::AccountId;
 use pop_links::{
     AccessTokens, BtpSockets, HttpLinks, LinkClient, LinkListener, LinkServer, PeerClient, StaticNode,
 };
@@ -106,13 +105,5 @@ async fn open_balances(
     let pool: BlockingPool = Arc::new(|job| drop(tokio::task::spawn_blocking(job)));
     let chain = "fil:benchmark".parse().context("the name of the chain is valid")?;
     let ledger = Arc::new(EmbeddedLedger::open(KeyValueStore::open(folder)?, &chain, pool)?);
-    let limit = Amount::new(1 << 50);
-    let limits = DebtLimits { receivable: limit, payable: limit };
-    let terms = AccountTerms { limits, currency: None, scale: 9, parallelism: NonZeroU32::MIN };
-    let open = move |ledger: &mut Transaction<'_>| {
-        ACCOUNTS.iter().try_for_each(|name| set_terms(ledger, &AccountId::new(*name), &terms))
-    };
-    ledger.transact(open).await?;
-    let limits = WriteLimits { lease: Amount::new(1 << 40), durable_above: RECORDED_AMOUNT };
-    Ok(LeasedBalances::new(ledger, address, limits))
+    crate::bench::ledger::open_balances(ledger, &ACCOUNTS, address, RECORDED_AMOUNT).await
 }

@@ -1,9 +1,7 @@
 //! Compares random reads of cached blocks with random reads of one file into a reused buffer.
 
 use std::fs::File;
-use std::io::Write;
 use std::os::unix::fs::FileExt;
-use std::path::Path;
 use std::sync::mpsc::sync_channel;
 use std::time::Instant;
 
@@ -16,6 +14,7 @@ use rand::{Rng, SeedableRng};
 
 use super::dags::{self, LeafSource};
 use super::{StoreBench, delete};
+use crate::bench::{unused_path, write_synced};
 use crate::table::{self, MeasurementRow, RowLimit, to_f64, to_mib};
 
 /// Block sizes with their target ratios.
@@ -35,9 +34,9 @@ const MAX_READS: u64 = 1 << 18;
 pub(super) fn measure_get(bench: &StoreBench) -> Result<Vec<MeasurementRow>> {
     let mut rows = Vec::new();
     for (size, limit) in SIZES {
-        let (path, repo) = (bench.unused_path("plain")?, bench.unused_path("repo")?);
+        let (path, repo) = (unused_path(&bench.folder, "plain")?, unused_path(&bench.folder, "repo")?);
         let dag = LeafSource::new(size).next_dag(STORED / size.get())?;
-        write_file(&path, &dag.leaves)?;
+        write_synced(&path, dag.leaves.iter().map(|leaf| &leaf.data()[..]))?;
         let (file, store) = (File::open(&path)?, dags::open_store(&repo)?);
         dags::put_and_commit(&store, &dag)?;
         check_blocks(&store, &dag.leaves)?;
@@ -97,13 +96,6 @@ fn measure_thread_switch() -> Result<f64> {
     drop(requests);
     let _ = thread.join();
     Ok(latency)
-}
-
-/// Writes all leaves to a file and syncs it.
-fn write_file(path: &Path, leaves: &[Block]) -> Result<()> {
-    let mut file = File::create(path)?;
-    leaves.iter().try_for_each(|leaf| file.write_all(leaf.data()))?;
-    Ok(file.sync_all()?)
 }
 
 /// Checks that the store returns all blocks unchanged. This also loads them into the page cache.

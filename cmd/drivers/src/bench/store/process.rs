@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail, ensure};
 use pop_units::ByteCount;
 
 use super::dags::{self, LeafSource};
+use crate::bench::memory_kib;
 
 /// Number of leaves per DAG. With the root and one node, a DAG has a thousand blocks.
 const LEAVES: u64 = 998;
@@ -86,11 +87,4 @@ fn hold_open(repo: &Path) -> Result<()> {
     // Ends when the parent process ends.
     std::io::copy(&mut std::io::stdin(), &mut std::io::sink()).context("stdin")?;
     Ok(())
-}
-
-/// Returns a memory field of `/proc/self/status` in KiB.
-fn memory_kib(field: &str) -> Result<u64> {
-    let status = std::fs::read_to_string("/proc/self/status")?;
-    let value = status.lines().find_map(|line| line.strip_prefix(field)).with_context(|| field.to_owned())?;
-    Ok(value.trim().trim_end_matches("kB").trim().parse()?)
 }

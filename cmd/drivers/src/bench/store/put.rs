@@ -1,7 +1,5 @@
 //! Compares durable puts with writing the same bytes to a file and syncing it.
 
-use std::fs::File;
-use std::io::Write;
 use std::path::Path;
 use std::time::Instant;
 
@@ -11,6 +9,7 @@ use pop_units::ByteCount;
 
 use super::dags::{self, BenchDag, LeafSource};
 use super::{StoreBench, delete, flush_disks};
+use crate::bench::{unused_path, write_synced};
 use crate::table::{self, MeasurementRow, RowLimit, to_mib};
 
 /// Block sizes with their target ratios.
@@ -25,7 +24,7 @@ pub(super) fn measure_put(bench: &StoreBench) -> Result<Vec<MeasurementRow>> {
     let mut rows = Vec::new();
     for (size, limit) in SIZES {
         let dag = LeafSource::new(size).next_dag(bench.size.get() / size.get())?;
-        let (file, repo) = (bench.unused_path("plain")?, bench.unused_path("repo")?);
+        let (file, repo) = (unused_path(&bench.folder, "plain")?, unused_path(&bench.folder, "repo")?);
         let speed = |seconds: f64| to_mib(bench.size.get()) / seconds;
         let write = || write_file(&file, &dag.leaves).map(speed);
         let pairs = table::measure_pairs(bench.rounds, write, || put_dag(&repo, &dag, false).map(speed))?;
@@ -43,11 +42,7 @@ pub(super) fn measure_put(bench: &StoreBench) -> Result<Vec<MeasurementRow>> {
 /// Writes all leaves to a file and syncs it. Returns the duration in seconds.
 fn write_file(path: &Path, leaves: &[Block]) -> Result<f64> {
     delete(path)?;
-    let started = Instant::now();
-    let mut file = File::create(path)?;
-    leaves.iter().try_for_each(|leaf| file.write_all(leaf.data()))?;
-    file.sync_all()?;
-    let seconds = started.elapsed().as_secs_f64();
+    let seconds = write_synced(path, leaves.iter().map(|leaf| &leaf.data()[..]))?;
     delete(path)?;
     Ok(seconds)
 }

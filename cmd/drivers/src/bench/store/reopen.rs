@@ -7,6 +7,7 @@ use pop_testkit::path_to_str;
 use pop_units::ByteCount;
 
 use super::StoreBench;
+use crate::bench::unused_path;
 use crate::program::KillOnDrop;
 use crate::table::{MeasurementRow, RowLimit, median, to_f64};
 
@@ -21,7 +22,7 @@ pub(super) fn measure_memory(bench: &StoreBench) -> Result<Vec<MeasurementRow>> 
     {
         let (mut memory, mut per_block) = (Vec::new(), Vec::new());
         for _ in 0..bench.rounds {
-            let repo = bench.unused_path("repo")?;
+            let repo = unused_path(&bench.folder, "repo")?;
             let (total, block) = (CONTENT.get().to_string(), size.get().to_string());
             let values = run_process(&["put", path_to_str(&repo)?, &total, &block])?;
             let [idle, peak] = values[..] else { anyhow::bail!("expected two numbers, not {values:?}") };
@@ -37,7 +38,7 @@ pub(super) fn measure_memory(bench: &StoreBench) -> Result<Vec<MeasurementRow>> 
 
 /// Measures the time to open a store after a clean stop, and after its process was killed.
 pub(super) fn measure_open(bench: &StoreBench) -> Result<Vec<MeasurementRow>> {
-    let (repo, blocks) = (bench.unused_path("repo")?, bench.blocks.to_string());
+    let (repo, blocks) = (unused_path(&bench.folder, "repo")?, bench.blocks.to_string());
     let path = path_to_str(&repo)?;
     let open = |index: &str| -> Result<f64> {
         run_process(&["open", path, index])?.first().copied().context("the process printed no number")

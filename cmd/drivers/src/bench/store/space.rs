@@ -9,6 +9,7 @@ use pop_units::ByteCount;
 
 use super::dags::{self, BenchDag, LeafSource};
 use super::{StoreBench, delete, flush_disks};
+use crate::bench::unused_path;
 use crate::table::{self, MeasurementRow, RowLimit, to_f64};
 
 /// Size of the blocks in the measurement of the disk usage.
@@ -29,7 +30,7 @@ pub(super) fn measure_commits(bench: &StoreBench) -> Result<Vec<MeasurementRow>>
 
 /// Compares large with small commits for one block size.
 fn measure_commits_with_size(bench: &StoreBench, size: ByteCount) -> Result<MeasurementRow> {
-    let repo = bench.unused_path("repo")?;
+    let repo = unused_path(&bench.folder, "repo")?;
     let mut leaves = LeafSource::new(size);
     let mut one_block = || BenchDag { root: leaves.next_block(), nodes: Vec::new(), leaves: Vec::new() };
     let small: Vec<BenchDag> = (0..SMALL_COMMITS).map(|_| one_block()).collect();
@@ -60,7 +61,7 @@ fn measure_commit_speed(repo: &Path, dags: &[BenchDag], blocks: u64) -> Result<f
 pub(super) fn measure_disk_usage(bench: &StoreBench) -> Result<Vec<MeasurementRow>> {
     let (mut filled, mut compacted, mut speeds) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..bench.rounds {
-        let repo = bench.unused_path("repo")?;
+        let repo = unused_path(&bench.folder, "repo")?;
         let store = dags::open_store(&repo)?;
         let mut leaves = LeafSource::new(BLOCK_SIZE);
         let count = bench.size.get() / BLOCK_SIZE.get() / GROUP;

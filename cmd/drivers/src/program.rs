@@ -1,5 +1,6 @@
 //! Runs other programs with a timeout, and checks whether they are installed.
 
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -9,6 +10,9 @@ use tempfile::NamedTempFile;
 
 /// The default timeout: longer than any program takes on a busy machine.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// The timeout for installing npm packages.
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Checks that programs are installed. `programs` has pairs of a program and its Debian package. The error lists all
 /// missing packages.
@@ -30,6 +34,16 @@ pub(crate) fn check_installed(programs: &[(&str, &str)]) -> Result<()> {
 pub(crate) fn version(program: &str) -> Result<String> {
     let output = run(Command::new(program).arg("--version"))?;
     Ok(output.lines().next().unwrap_or_default().trim().to_owned())
+}
+
+/// Installs npm packages into `folder`, without running their scripts.
+pub(crate) fn npm_install<'a>(folder: &Path, packages: impl IntoIterator<Item = &'a str>) -> Result<()> {
+    eprintln!("npm install ...");
+    let mut command = Command::new("npm");
+    command.args(["install", "--no-save", "--no-package-lock", "--no-audit", "--no-fund"]);
+    // The packages need no install scripts, so none may run.
+    command.args(["--ignore-scripts", "--prefix"]).arg(folder).args(packages);
+    run_with_timeout(&mut command, INSTALL_TIMEOUT).map(drop)
 }
 
 /// Runs a program and returns its stdout. Fails if the exit status is not 0 or the program takes over two minutes.

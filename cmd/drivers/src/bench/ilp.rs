@@ -5,8 +5,6 @@ mod connector;
 mod load;
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use pop_ilp::Amount;
@@ -21,8 +19,6 @@ pub(crate) use self::connector::run_process;
 
 /// The packages of the connector that is compared.
 const PACKAGES: [&str; 2] = ["ilp-connector@23.0.2", "ilp-plugin-btp@1.5.0"];
-/// The timeout for their installation.
-const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Runs the benchmark of forwarded Interledger packets, which compares this project's connector with `ilp-connector`
 /// from npm.
@@ -76,11 +72,6 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
 /// Installs the npm packages for the comparison and returns their folder.
 fn install(folder: &Path) -> Result<PathBuf> {
     program::check_installed(&[("node", "nodejs"), ("npm", "npm")])?;
-    eprintln!("npm install ...");
-    let mut command = Command::new("npm");
-    command.args(["install", "--no-save", "--no-package-lock", "--no-audit", "--no-fund"]);
-    // The packages need no install scripts, so none may run.
-    command.args(["--ignore-scripts", "--prefix"]).arg(folder).args(PACKAGES);
-    program::run_with_timeout(&mut command, INSTALL_TIMEOUT)?;
+    program::npm_install(folder, PACKAGES)?;
     Ok(folder.to_owned())
 }

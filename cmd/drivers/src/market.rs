@@ -23,7 +23,7 @@ pub(crate) struct Market {
     /// The node that sells content and serves the ledger.
     pub(crate) provider: Node,
     pub(crate) client: Node,
-    folder: PathBuf,
+    pub(crate) folder: PathBuf,
 }
 
 /// A file that the provider has published.

@@ -22,17 +22,15 @@ pub(super) fn send_heads_slowly(targets: &Targets) -> Result<Vec<AttackCheck>> {
     let start = |name: &str| format!("GET / HTTP/1.1\r\nHost: {}\r\n{name}: ", gateway.address).into_bytes();
     let slow = start("X-Slow");
     let slow_streams = open_connections(gateway, SLOW_CLIENTS, &[])?;
-    let slow_result = wait_until_closed(slow_streams, |stream, second| {
+    let name = format!("{SLOW_CLIENTS} clients that send one byte per second");
+    let slow_check = check_closed(&name, slow_streams, |stream, second| {
         let byte = slow.get(second).copied().unwrap_or(b'x');
         stream.write_all(&[byte])
     });
     let mut large = start("X-Large");
     large.resize(60 << 10, b'x');
-    let large_result = wait_until_closed(open_connections(gateway, 200, &large)?, |_, _| Ok(()));
-    Ok(vec![
-        check_closed(format!("{SLOW_CLIENTS} clients that send one byte per second"), slow_result),
-        check_closed("200 clients that stop after 60 KiB of a head", large_result),
-    ])
+    let name = "200 clients that stop after 60 KiB of a head";
+    Ok(vec![slow_check, check_closed(name, open_connections(gateway, 200, &large)?, |_, _| Ok(()))])
 }
 
 /// Opens `count` connections and sends `bytes` on each.
@@ -48,11 +46,12 @@ fn open_connections(gateway: &TargetGateway, count: u32, bytes: &[u8]) -> Result
 }
 
 /// Calls `send` for each connection once per second until the gateway has closed all of them or a timeout has passed.
-/// Returns the number of connections that are still open, and the duration.
-fn wait_until_closed(
+/// Checks that none is open any more after [`HEAD_TIMEOUT`].
+fn check_closed(
+    name: &str,
     mut streams: Vec<TcpStream>,
     mut send: impl FnMut(&mut TcpStream, usize) -> std::io::Result<()>,
-) -> (usize, Duration) {
+) -> AttackCheck {
     let started = Instant::now();
     let mut second = 0;
     while !streams.is_empty() && started.elapsed() < HEAD_TIMEOUT + Duration::from_secs(5) {
@@ -60,7 +59,10 @@ fn wait_until_closed(
         second += 1;
         std::thread::sleep(Duration::from_secs(1));
     }
-    (streams.len(), started.elapsed())
+    let (open, duration) = (streams.len(), started.elapsed());
+    let actual = format!("{open} open after {:.0} s", duration.as_secs_f64());
+    let expected = format!("all closed within {} s", HEAD_TIMEOUT.as_secs());
+    AttackCheck::new(name, expected, actual, open == 0 && duration <= HEAD_TIMEOUT)
 }
 
 /// Returns whether the gateway has kept the connection open.
@@ -70,13 +72,6 @@ fn is_open(stream: &mut TcpStream) -> bool {
         Ok(read) => read > 0,
         Err(error) => is_would_block(&error),
     }
-}
-
-/// Checks that all connections were closed in time.
-fn check_closed(name: impl Into<String>, (open, duration): (usize, Duration)) -> AttackCheck {
-    let actual = format!("{open} open after {:.0} s", duration.as_secs_f64());
-    let expected = format!("all closed within {} s", HEAD_TIMEOUT.as_secs());
-    AttackCheck::new(name, expected, actual, open == 0 && duration <= HEAD_TIMEOUT)
 }
 
 /// Sends headers that are too large, too many or invalid.

@@ -5,7 +5,6 @@
 
 mod stranger;
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -76,13 +75,13 @@ pub(crate) fn run(words: &[&str]) -> Result<bool> {
     let target = Arc::new(find_target(&market)?);
     eprintln!("without an attack ...");
     // The first purchase also creates the payment channel.
-    buy_files(&market, folder.path(), &Plan { duration: Duration::from_secs(1), ..plan }, "first")?;
-    let usual = buy_files(&market, folder.path(), &plan, "usual")?;
+    buy_files(&market, &Plan { duration: Duration::from_secs(1), ..plan }, "first")?;
+    let usual = buy_files(&market, &plan, "usual")?;
     let runtime = background_runtime()?;
     let mut phases = Vec::new();
     for (name, attack) in ATTACKS.into_iter().filter(|(name, _)| only.contains(name)) {
         eprintln!("{name} ...");
-        let phase = run_attack(&runtime, (&market, folder.path()), &target, &plan, (name, attack))?;
+        let phase = run_attack(&runtime, &market, &target, &plan, name, attack)?;
         eprintln!("  {} purchases, {} errors", phase.waits.len(), phase.errors.len());
         phases.push(phase);
     }
@@ -121,10 +120,11 @@ fn background_runtime() -> Result<Runtime> {
 /// Buys files while the attacking peers repeat one attack.
 fn run_attack(
     runtime: &Runtime,
-    (market, folder): (&Market, &Path),
+    market: &Market,
     target: &Arc<Target>,
     plan: &Plan,
-    (name, attack): (&'static str, Attack),
+    name: &'static str,
+    attack: Attack,
 ) -> Result<Phase> {
     let steps = Arc::new(AtomicU64::new(0));
     let mut strangers = JoinSet::new();
@@ -146,15 +146,15 @@ fn run_attack(
             strangers.spawn_on(repeat, runtime.handle());
         }
     }
-    let mut phase = buy_files(market, folder, plan, name)?;
+    let mut phase = buy_files(market, plan, name)?;
     runtime.block_on(strangers.shutdown());
     phase.steps = steps.load(Ordering::Relaxed);
     Ok(phase)
 }
 
 /// Publishes files, then buys one after the other for the duration of a phase.
-fn buy_files(market: &Market, folder: &Path, plan: &Plan, name: &'static str) -> Result<Phase> {
-    let files = folder.join(name);
+fn buy_files(market: &Market, plan: &Plan, name: &'static str) -> Result<Phase> {
+    let files = market.folder.join(name);
     std::fs::create_dir(&files)?;
     let count = plan.duration.as_millis() / PAUSE.as_millis() + 1;
     for number in 0..count {

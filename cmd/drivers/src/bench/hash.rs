@@ -21,13 +21,13 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--repeat"], &["--json"])?;
     let repeat = flags.parse_count("--repeat", "7")?;
     let rows: Vec<MeasurementRow> =
-        BATCHES.iter().map(|batch| measure_row(repeat, *batch)).collect::<Result<_>>()?;
+        BATCHES.iter().map(|&(length, count)| measure_row(repeat, length, count)).collect::<Result<_>>()?;
     table::print_rows(&rows, flags.has_switch("--json"));
     Ok(true)
 }
 
 /// Compares hashing `count` messages of `length` bytes in a batch and one after the other.
-fn measure_row(repeat: u32, (length, count): (u64, usize)) -> Result<MeasurementRow> {
+fn measure_row(repeat: u32, length: u64, count: usize) -> Result<MeasurementRow> {
     let size = ByteCount::new(length);
     let fill = |seed: usize| {
         (0..size.as_usize()).map(|index| (seed ^ index ^ index >> 8).to_le_bytes()[0]).collect()

@@ -266,30 +266,29 @@ fn compare_with_kubo(bench: &ImportBench) -> Result<Vec<MeasurementRow>> {
         return Ok(Vec::new());
     };
     // `amount` is the size of the input, and `unit` is the unit of the speed.
-    let compare =
-        |name: String, input: &Path, amount: f64, unit, (pop_args, kubo_args): (&[&str], &[&str])| {
-            eprintln!("  {name}");
-            let input = path_to_str(input)?;
-            let kubo = || {
-                let node = Kubo::start(ipfs, &unused_path(&bench.folder, "kubo")?)?;
-                let started = Instant::now();
-                node.call(&[kubo_args, &[input]].concat())?;
-                Ok(amount / started.elapsed().as_secs_f64())
-            };
-            let pop = || Ok(amount / bench.measure_command(&[pop_args, &[input]].concat())?.seconds);
-            let pairs = table::measure_pairs(bench.rounds, kubo, pop)?;
-            anyhow::Ok(MeasurementRow::from_ratios(name, RowLimit::AtLeast(1.0), &pairs, unit))
+    let compare = |name: String, input: &Path, amount: f64, unit, pop_args: &[&str], kubo_args: &[&str]| {
+        eprintln!("  {name}");
+        let input = path_to_str(input)?;
+        let kubo = || {
+            let node = Kubo::start(ipfs, &unused_path(&bench.folder, "kubo")?)?;
+            let started = Instant::now();
+            node.call(&[kubo_args, &[input]].concat())?;
+            Ok(amount / started.elapsed().as_secs_f64())
         };
+        let pop = || Ok(amount / bench.measure_command(&[pop_args, &[input]].concat())?.seconds);
+        let pairs = table::measure_pairs(bench.rounds, kubo, pop)?;
+        anyhow::Ok(MeasurementRow::from_ratios(name, RowLimit::AtLeast(1.0), &pairs, unit))
+    };
     let (file, size) = (bench.random_file()?, to_mib(bench.size.get()));
     let name = format!("`add` of {} ÷ `ipfs add`", bench.size);
-    let mut rows = vec![compare(name, &file, size, "MiB/s", (ADD, KUBO_ADD))?];
+    let mut rows = vec![compare(name, &file, size, "MiB/s", ADD, KUBO_ADD)?];
     let car = bench.create_car()?;
     let name = format!("CAR import of {} ÷ `ipfs dag import`", bench.size);
-    rows.push(compare(name, &car, size, "MiB/s", (&["import"], &["dag", "import"]))?);
+    rows.push(compare(name, &car, size, "MiB/s", &["import"], &["dag", "import"])?);
     std::fs::remove_file(&car)?;
     let tree = bench.create_tree(bench.kubo_files)?;
     let name = format!("`add` of {} files of 4 KiB ÷ `ipfs add`", bench.kubo_files);
-    rows.push(compare(name, &tree, to_f64(bench.kubo_files), "files/s", (ADD, KUBO_ADD))?);
+    rows.push(compare(name, &tree, to_f64(bench.kubo_files), "files/s", ADD, KUBO_ADD)?);
     std::fs::remove_dir_all(&tree)?;
     Ok(rows)
 }

@@ -55,7 +55,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
 
     let mut speeds = Vec::new();
     for round in 0..repeat {
-        speeds.push(accept_vouchers(&payee, &channels, (u64::from(round), vouchers))?);
+        speeds.push(accept_vouchers(&payee, &channels, u64::from(round), vouchers)?);
     }
     let per_core = speeds.iter().map(|speed| speed.per_core).collect();
     let per_second = speeds.iter().map(|speed| speed.per_second).collect();
@@ -131,7 +131,7 @@ impl BenchPayee {
             [(closed_id, first..first + closed), (open_id, first + closed..first + closed + open)]
         {
             let address = known[usize::try_from(from)?].channel;
-            copy_rows(&state, self.chain.id(), (from, &address), range)?;
+            copy_rows(&state, self.chain.id(), from, &address, range)?;
         }
         Ok(())
     }
@@ -141,7 +141,8 @@ impl BenchPayee {
 fn copy_rows(
     state: &KeyValueStore,
     chain: &ChainId,
-    (from, address): (u64, &Address),
+    from: u64,
+    address: &Address,
     channel_ids: std::ops::Range<u64>,
 ) -> Result<()> {
     let mut rows = Vec::new();
@@ -220,7 +221,8 @@ struct Throughput {
 fn accept_vouchers(
     payee: &BenchPayee,
     channels: &[(SecretKey, Address)],
-    (round, count): (u64, u64),
+    round: u64,
+    count: u64,
 ) -> Result<Throughput> {
     let wallet = payee.wallet()?;
     let per_lane = count / (u64::from(PAYERS) * LANES);

@@ -135,13 +135,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
             others::measure_sendme(&bench, sendme.as_ref(), flags.temporary_folder()?.path(), &mut round)?;
         }
         if parts.contains(&"providers") {
-            let limited = (size.min(MAX_LIMITED_SIZE), limit);
-            speeds.push(providers::measure(
-                &bench.binary,
-                flags.temporary_folder()?.path(),
-                limited,
-                &bench.price,
-            )?);
+            speeds.push(providers::measure(&bench, flags.temporary_folder()?.path(), limit)?);
         }
         rounds.push(round);
     }

@@ -8,7 +8,7 @@ use pop_testkit::json::{f64_field, string_field};
 use pop_units::{AttoFil, ByteCount};
 use serde_json::Value;
 
-use super::speed;
+use super::{MAX_LIMITED_SIZE, TransferBench, speed};
 use crate::files;
 use crate::market::{amount_field, parse_price};
 use crate::table::{MeasurementRow, RowLimit};
@@ -24,12 +24,8 @@ pub(super) struct ProviderSpeeds {
 }
 
 /// Publishes the same file on four nodes with an upload limit, and buys it from one, two and four of them.
-pub(super) fn measure(
-    binary: &Path,
-    folder: &Path,
-    (size, limit): (ByteCount, &str),
-    price: &str,
-) -> Result<ProviderSpeeds> {
+pub(super) fn measure(bench: &TransferBench, folder: &Path, limit: &str) -> Result<ProviderSpeeds> {
+    let (binary, price, size) = (&bench.binary, bench.price.as_str(), bench.size.min(MAX_LIMITED_SIZE));
     let flags = ["--price", price, "--up-limit", limit];
     let chain = ["--chain", "local", "--chain-listen", "127.0.0.1:0"];
     let first = Node::start_in(binary, &folder.join("provider-1"), &[&flags[..], &chain].concat())?;

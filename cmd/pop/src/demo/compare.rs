@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::{self, BufReader, Read};
+use std::io::{self, BufRead, BufReader};
 use std::path::Path;
 
 /// Size of the buffers in bytes.
@@ -45,29 +45,17 @@ fn has_equal_bytes(one: &Path, other: &Path) -> io::Result<bool> {
     if fs::metadata(one)?.len() != fs::metadata(other)?.len() {
         return Ok(false);
     }
-    let (mut one, mut other) = (BufReader::new(File::open(one)?), BufReader::new(File::open(other)?));
-    let (mut left, mut right) = (vec![0; BUFFER], vec![0; BUFFER]);
+    let open = |path| File::open(path).map(|file| BufReader::with_capacity(BUFFER, file));
+    let (mut one, mut other) = (open(one)?, open(other)?);
     loop {
-        let count = fill_buffer(&mut one, &mut left)?;
-        if count != fill_buffer(&mut other, &mut right)? || left[..count] != right[..count] {
-            return Ok(false);
+        let (left, right) = (one.fill_buf()?, other.fill_buf()?);
+        let count = left.len().min(right.len());
+        if count == 0 || left[..count] != right[..count] {
+            return Ok(left == right);
         }
-        if count == 0 {
-            return Ok(true);
-        }
+        one.consume(count);
+        other.consume(count);
     }
-}
-
-/// Reads until the buffer is full or the input ends, and returns the number of bytes read.
-fn fill_buffer(from: &mut impl Read, buffer: &mut [u8]) -> io::Result<usize> {
-    let mut filled = 0;
-    while filled < buffer.len() {
-        match from.read(&mut buffer[filled..])? {
-            0 => break,
-            count => filled += count,
-        }
-    }
-    Ok(filled)
 }
 
 #[cfg(test)]

@@ -141,8 +141,7 @@ fn accounts_table(accounts: &[PeerAccount]) -> String {
             .chain([payments(account), link.to_owned()])
             .collect()
     };
-    let rows: Vec<Vec<String>> = accounts.iter().map(row).collect();
-    table(&["account", "owes", "at most", "is owed", "at most", "is paid", "link"], &rows)
+    table(&["account", "owes", "at most", "is owed", "at most", "is paid", "link"], accounts.iter().map(row))
 }
 
 /// Describes at which debt this node pays the other one, and the payment that is under way.
@@ -165,5 +164,5 @@ fn routes_table(routes: &[PaymentRoute]) -> String {
         let next_hop = route.next_hop.clone().unwrap_or_else(|| "this node".to_owned());
         vec![route.prefix.clone(), next_hop, route.path.len().to_string()]
     };
-    table(&["address", "next node", "nodes"], &routes.iter().map(row).collect::<Vec<_>>())
+    table(&["address", "next node", "nodes"], routes.iter().map(row))
 }

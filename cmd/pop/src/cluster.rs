@@ -4,7 +4,7 @@ use pop_rpc::{ClusterMember, ClusterStatus, Error, MemberStatistics, NoParams};
 
 use crate::cli::Context;
 use crate::client;
-use crate::output::table;
+use crate::output::{percent, table};
 
 /// Runs `pop cluster`, which prints the nodes that share one cache, and their total hits, traffic and earnings.
 pub(crate) async fn run(context: &Context) -> Result<(), Error> {
@@ -63,12 +63,7 @@ fn text(status: &ClusterStatus) -> String {
         Some(ratio) => format!("{} of all requests needed no content from outside", percent(ratio)),
         None => "no requests yet".to_owned(),
     };
-    format!("{}\n{ratio}\n", table(&head, &rows))
-}
-
-/// Formats a ratio as a percentage.
-fn percent(ratio: f64) -> String {
-    format!("{:.1} %", ratio * 100.0)
+    format!("{}\n{ratio}\n", table(&head, rows))
 }
 
 #[cfg(test)]

@@ -162,16 +162,9 @@ fn settings_table(shown: &EffectiveConfig, with_origin: bool) -> String {
         Value::Array(values) => values.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" "),
         other => other.to_string(),
     };
-    let rows: Vec<_> = shown
-        .0
-        .iter()
-        .map(|(key, value)| {
-            if with_origin {
-                vec![key.clone(), value.origin.clone(), text(&value.value)]
-            } else {
-                vec![key.clone(), text(&value.value)]
-            }
-        })
-        .collect();
-    if with_origin { table(&["key", "origin", "value"], &rows) } else { table(&["key", "value"], &rows) }
+    let rows = shown.0.iter().map(|(key, value)| {
+        let origin = with_origin.then(|| value.origin.clone());
+        [key.clone()].into_iter().chain(origin).chain([text(&value.value)]).collect()
+    });
+    if with_origin { table(&["key", "origin", "value"], rows) } else { table(&["key", "value"], rows) }
 }

@@ -97,11 +97,16 @@ pub(crate) fn unix_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
+/// Formats a ratio like `12.3 %`.
+pub(crate) fn percent(ratio: f64) -> String {
+    format!("{:.1} %", ratio * 100.0)
+}
+
 /// Formats rows as aligned columns. If the terminal is too narrow, each row becomes a block with one line per field, so
 /// that addresses are not wrapped and can be copied.
-pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
+pub(crate) fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
     let rows: Vec<Vec<String>> =
-        rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
+        rows.into_iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
     let is_terminal = io::stdout().is_terminal();
     let width = is_terminal.then(|| terminal_size::terminal_size_of(io::stdout())).flatten();
     table_within(width.map(|(terminal_size::Width(columns), _)| usize::from(columns)), head, &rows)
@@ -158,14 +163,14 @@ mod tests {
         let mut written = Vec::new();
         write_text(&mut written, "\u{1b}]0;a\u{7}\r\nb\u{202e}").unwrap();
         assert_eq!(String::from_utf8(written).unwrap(), "\\u{1b}]0;a\\u{7}\\r\nb\\u{202e}\n");
-        assert_eq!(table(&["key"], &[vec!["a\nb".to_owned()]]), "key\na\\nb\n");
+        assert_eq!(table(&["key"], [vec!["a\nb".to_owned()]]), "key\na\\nb\n");
         assert_eq!(fields(&[("key", "a\nroot  b".to_owned())]), "key  a\n     root  b\n");
     }
 
     #[test]
     fn columns_are_as_wide_as_their_widest_cell() {
         let rows = [vec!["a".to_owned(), "1".to_owned()], vec!["long".to_owned(), "2".to_owned()]];
-        assert_eq!(table(&["key", "size"], &rows), "key   size\na     1\nlong  2\n");
+        assert_eq!(table(&["key", "size"], rows), "key   size\na     1\nlong  2\n");
         assert_eq!(fields(&[("a", "x".to_owned()), ("bc", "y".to_owned())]), "a   x\nbc  y\n");
     }
 

@@ -127,5 +127,5 @@ fn channels_table(channels: &[Channel]) -> String {
     if channels.is_empty() {
         return "no payment channels".to_owned();
     }
-    table(&head, &channels.iter().map(row).collect::<Vec<_>>())
+    table(&head, channels.iter().map(row))
 }

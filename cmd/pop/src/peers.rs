@@ -81,32 +81,26 @@ pub(crate) async fn run(command: PeersCommand, context: &Context) -> Result<(), 
         }
         PeersCommand::Peers => {
             let peers = client.peers(NoParams {}).await?;
-            context.output.show(&peers, |peers| {
-                let rows: Vec<_> = peers
-                    .iter()
-                    .map(|peer| {
-                        let latency =
-                            peer.latency_s.map(|s| format!("{:.1} ms", s * 1000.0)).unwrap_or_default();
-                        let connection = if peer.relayed { "relayed" } else { "direct" };
-                        let score = format!("{:.2}", peer.score);
-                        let connection = connection.to_owned();
-                        let [sent, received] = [peer.sent, peer.received].map(|size| size.to_string());
-                        let [id, regions] = [peer.peer_id.clone(), peer.regions.join(",")];
-                        vec![id, regions, connection, latency, sent, received, score, peer.why.clone()]
-                    })
-                    .collect();
-                if rows.is_empty() {
-                    let command = command_for(&context.repo);
-                    format!("not connected to any node; connect to one with: {command} connect ADDR")
-                } else {
-                    let head =
-                        ["peer", "regions", "connection", "latency", "sent", "received", "score", "reason"];
-                    table(&head, &rows)
-                }
-            });
+            context.output.show(&peers, |peers| peers_text(peers, &context.repo));
         }
     }
     Ok(())
+}
+
+/// Returns the table of connected peers, or how to connect to one.
+fn peers_text(peers: &[pop_rpc::PeerEntry], repo: &Path) -> String {
+    if peers.is_empty() {
+        return format!("not connected to any node; connect to one with: {} connect ADDR", command_for(repo));
+    }
+    let rows = peers.iter().map(|peer| {
+        let latency = peer.latency_s.map(|s| format!("{:.1} ms", s * 1000.0)).unwrap_or_default();
+        let connection = if peer.relayed { "relayed" } else { "direct" }.to_owned();
+        let score = format!("{:.2}", peer.score);
+        let [sent, received] = [peer.sent, peer.received].map(|size| size.to_string());
+        let [id, regions] = [peer.peer_id.clone(), peer.regions.join(",")];
+        vec![id, regions, connection, latency, sent, received, score, peer.why.clone()]
+    });
+    table(&["peer", "regions", "connection", "latency", "sent", "received", "score", "reason"], rows)
 }
 
 /// Returns the address of a connected peer for the setting `bootstrap`, or `None` if `target` is only a peer ID.

@@ -30,8 +30,10 @@ fn text(accounts: &[ReconciledAccount]) -> String {
         let amounts = amounts.map(|amount| amount.of(account.currency.as_ref()).to_string());
         [vec![account.name.clone(), account.state.clone()], amounts.to_vec()].concat()
     };
-    let rows: Vec<Vec<String>> = accounts.iter().map(row).collect();
-    let mut text = table(&["account", "result", "was missing", "not paid to us", "not paid by us"], &rows);
+    let mut text = table(
+        &["account", "result", "was missing", "not paid to us", "not paid by us"],
+        accounts.iter().map(row),
+    );
     for account in accounts {
         let step = match (account.state.as_str(), &account.error) {
             ("disputed", _) => "ask its operator why only one of the nodes knows these payments".to_owned(),

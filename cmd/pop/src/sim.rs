@@ -12,6 +12,7 @@ use pop_units::HumanDuration;
 
 use crate::cli::Context;
 use crate::output;
+use crate::output::percent;
 
 /// The number of queries for each number of nodes.
 const QUERIES: usize = 20;
@@ -161,7 +162,7 @@ fn routing_table(results: &[RoutingResult]) -> String {
             is_ahead.unwrap_or_default().to_owned(),
         ]
     };
-    output::table(&head, &results.iter().map(row).collect::<Vec<_>>())
+    output::table(&head, results.iter().map(row))
 }
 
 /// Formats how many messages queries cause, as a table.
@@ -192,7 +193,7 @@ fn load_table(results: &[LoadResult]) -> String {
         cells.push(format_deviation(result.first_offer_ms.mean, result.first_offer_ms.sd));
         cells
     };
-    output::table(&head, &results.iter().map(row).collect::<Vec<_>>())
+    output::table(&head, results.iter().map(row))
 }
 
 /// Formats the results of the churn simulations.
@@ -210,13 +211,12 @@ fn churn_table(results: &[ChurnResult]) -> String {
             result.lost.to_string(),
         ]
     };
-    output::table(&head, &results.iter().map(row).collect::<Vec<_>>())
+    output::table(&head, results.iter().map(row))
 }
 
 /// Formats the results of the partition simulations.
 fn partition_table(results: &[PartitionResult]) -> String {
     let head = ["nodes", "divided", "found before", "found during", "first found after", "all found after"];
-    let percent = |part: f64| format!("{:.1} %", part * 100.0);
     let seconds = |time: Option<u64>| time.map_or_else(|| "never".to_owned(), |time| format!("{time} s"));
     let row = |result: &PartitionResult| {
         vec![
@@ -228,5 +228,5 @@ fn partition_table(results: &[PartitionResult]) -> String {
             seconds(result.all_found_s),
         ]
     };
-    output::table(&head, &results.iter().map(row).collect::<Vec<_>>())
+    output::table(&head, results.iter().map(row))
 }

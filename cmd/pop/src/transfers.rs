@@ -69,7 +69,7 @@ fn format_transfers(transfers: &[Transfer]) -> String {
         return "no running transfers\n".to_owned();
     }
     let head = ["direction", "peer", "content", "transport", "done", "total", "rate", "remaining", "paid"];
-    table(&head, &transfers.iter().map(row).collect::<Vec<_>>())
+    table(&head, transfers.iter().map(row))
 }
 
 /// Formats a duration in its two largest units.

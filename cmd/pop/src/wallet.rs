@@ -111,7 +111,7 @@ pub(crate) async fn run(command: WalletCommand, context: &Context) -> Result<(),
                     let balance = key.balance_atto.to_string();
                     vec![key.address.clone(), balance, default.to_owned(), backup.to_owned()]
                 };
-                table(&["address", "balance", "use", "backup"], &keys.iter().map(row).collect::<Vec<_>>())
+                table(&["address", "balance", "use", "backup"], keys.iter().map(row))
             });
             print_play_money_note(&client, output).await;
         }

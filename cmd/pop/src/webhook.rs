@@ -78,6 +78,5 @@ fn webhooks_table(webhooks: &[WebhookEntry]) -> String {
         let receiver = webhook.receiver.clone().unwrap_or_else(|| "this node".to_owned());
         vec![webhook.name.clone(), webhook.url.clone(), receiver, events, webhook.waiting.to_string()]
     };
-    let rows: Vec<Vec<String>> = webhooks.iter().map(row).collect();
-    table(&["name", "URL", "about", "events", "unconfirmed"], &rows)
+    table(&["name", "URL", "about", "events", "unconfirmed"], webhooks.iter().map(row))
 }

@@ -127,7 +127,7 @@ fn rates_text(rates: &[ExchangeRateEntry]) -> String {
         let minutes = Duration::from_secs(entry.valid_for_s.div_ceil(60).saturating_mul(60));
         vec![entry.rate.to_string(), HumanDuration::new(minutes).to_string()]
     };
-    table(&["rate", "expires in"], &rates.iter().map(row).collect::<Vec<_>>())
+    table(&["rate", "expires in"], rates.iter().map(row))
 }
 
 /// Describes the response to a request for a withdrawal.

@@ -54,9 +54,7 @@ fn format_listing(listed: &LsResult) -> String {
     };
     match (listed.kind, listed.entries.is_empty()) {
         (Kind::Directory, true) => "the directory is empty".to_owned(),
-        (Kind::Directory, false) => {
-            table(&["name", "kind", "size", "cid"], &listed.entries.iter().map(row).collect::<Vec<_>>())
-        }
+        (Kind::Directory, false) => table(&["name", "kind", "size", "cid"], listed.entries.iter().map(row)),
         (kind, _) => format!("{}, {}, {}", kind_name(kind), listed.size, listed.cid),
     }
 }

@@ -49,7 +49,7 @@ fn format_root(root: &ReplicatedRoot, now: u64) -> String {
         };
         vec![copy.peer_id.clone(), copy.region.clone(), format_age(copy.last_proof_s, now), state.to_owned()]
     });
-    head + "\n" + &table(&["peer", "region", "last proof", "state"], &rows.collect::<Vec<_>>())
+    head + "\n" + &table(&["peer", "region", "last proof", "state"], rows)
 }
 
 /// Formats a summary of all roots, with the oldest of the last proofs of each. `now` is in seconds since 1970.
@@ -63,7 +63,7 @@ fn format_summary(roots: &[ReplicatedRoot], now: u64) -> String {
         let proof = oldest.map(|proof| format_age(proof, now)).unwrap_or_default();
         vec![root.root.to_string(), root.size.to_string(), format_copy_count(root), proof]
     });
-    table(&["root", "size", "copies", "last proofs"], &rows.collect::<Vec<_>>())
+    table(&["root", "size", "copies", "last proofs"], rows)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use pop_rpc::{
 };
 use pop_units::ByteCount;
 
-use crate::output::{fields, printable, table, unix_seconds};
+use crate::output::{fields, percent, printable, table, unix_seconds};
 use crate::paths;
 
 /// Who can read public content. A node announces its roots to other nodes, so the CID is no secret.
@@ -24,7 +24,7 @@ const MAX_NAMES: usize = 5;
 fn format_entries(entries: &[pop_rpc::Entry]) -> String {
     let row =
         |entry: &pop_rpc::Entry| vec![printable(&entry.key), entry.cid.to_string(), entry.size.to_string()];
-    table(&["key", "cid", "size"], &entries.iter().map(row).collect::<Vec<_>>())
+    table(&["key", "cid", "size"], entries.iter().map(row))
 }
 
 /// Formats the result of `put`.
@@ -237,7 +237,7 @@ pub(super) fn format_refs(refs: &[RefEntry]) -> String {
         ]
     };
     let head = ["root", "size", "added", "uses", "served", "earned", "state", "content"];
-    table(&head, &refs.iter().map(row).collect::<Vec<_>>())
+    table(&head, refs.iter().map(row))
 }
 
 /// Formats the disk usage of the store, and the hit ratios of the eviction policies.
@@ -261,7 +261,6 @@ pub(super) fn store(stats: &StoreStatistics) -> String {
     if stats.sampled.requests == 0 {
         return text;
     }
-    let percent = |ratio: f64| format!("{:.1} %", ratio * 100.0);
     let row = |name: String, shadow: &PolicyStatistics| {
         let uses = [shadow.requests.to_string(), shadow.hits.to_string()];
         let ratios = [percent(shadow.hit_ratio), percent(shadow.byte_hit_ratio)];
@@ -270,7 +269,7 @@ pub(super) fn store(stats: &StoreStatistics) -> String {
     let mut rows = vec![row(format!("{} (in use)", stats.policy), &stats.sampled)];
     rows.extend(stats.shadows.iter().map(|shadow| row(shadow.policy.clone(), shadow)));
     let head = format!("sample of 1/{}", stats.sampled_one_in);
-    text + &table(&[&head, "uses", "hits", "hit ratio", "byte hit ratio"], &rows)
+    text + &table(&[&head, "uses", "hits", "hit ratio", "byte hit ratio"], rows)
 }
 
 #[cfg(test)]

@@ -85,5 +85,5 @@ fn format_earnings(earnings: &Earnings, rate: Option<&ExchangeRate>) -> String {
         ]
     };
     let head = ["day", "payer", "served", "paid for", "vouched", "submitted", "collected"];
-    format!("{totals}\n{}", table(&head, &earnings.days.iter().map(row).collect::<Vec<_>>()))
+    format!("{totals}\n{}", table(&head, earnings.days.iter().map(row)))
 }

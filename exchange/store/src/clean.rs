@@ -33,8 +33,7 @@ pub(crate) struct CleanMarker {
 
 impl CleanMarker {
     /// Creates a marker of the current version.
-    pub(crate) fn new(generation: u64, stamp: u64, next: (u32, u64)) -> Self {
-        let (next_id, next_seq) = next;
+    pub(crate) fn new(generation: u64, stamp: u64, next_id: u32, next_seq: u64) -> Self {
         Self {
             version: VERSION,
             generation,

@@ -35,11 +35,11 @@ impl StoreInner {
         if self.index.is_stale() {
             return Ok(());
         }
-        let next = {
+        let (next_id, next_seq) = {
             let writer = self.log.lock();
             (writer.next_id, writer.next_seq)
         };
-        let mut clean = CleanMarker::new(self.state.generation(), stamp, next);
+        let mut clean = CleanMarker::new(self.state.generation(), stamp, next_id, next_seq);
         clean.blocks = self.index.block_count();
         clean.active = self.log.active();
         let table = self.log.table();

@@ -74,10 +74,10 @@ pub fn mend_segment(bytes: &mut [u8], seed: u32) {
             continue;
         };
         if random.next().is_multiple_of(4) {
-            mend_digest(bytes, at, (payload, end));
+            mend_digest(bytes, at, payload, end);
         }
         if !random.next().is_multiple_of(8) {
-            let crc = checksum(bytes, at, (rest, payload, end));
+            let crc = checksum(bytes, at, rest, payload, end);
             bytes[at + CRC.start..at + CRC.end].copy_from_slice(&crc.to_le_bytes());
         }
         at = end.next_multiple_of(8);
@@ -148,7 +148,7 @@ fn record(bytes: &[u8], at: usize) -> Option<(ScannedRecord, usize)> {
     let (rest, payload, end) = record_span(bytes, at)?;
     let next = end.next_multiple_of(8);
     let head = &bytes[at..at + HEAD];
-    let is_good = next <= bytes.len() && checksum(bytes, at, (rest, payload, end)) == u32_at(head, CRC.start);
+    let is_good = next <= bytes.len() && checksum(bytes, at, rest, payload, end) == u32_at(head, CRC.start);
     is_good.then(|| {
         let hash_len = usize::from(head[6]);
         let inline = &head[MULTIHASH..MULTIHASH + hash_len.min(INLINE)];
@@ -163,7 +163,7 @@ fn record(bytes: &[u8], at: usize) -> Option<(ScannedRecord, usize)> {
     })
 }
 
-fn checksum(bytes: &[u8], at: usize, (rest, payload, end): (usize, usize, usize)) -> u32 {
+fn checksum(bytes: &[u8], at: usize, rest: usize, payload: usize, end: usize) -> u32 {
     let mut covered = VecDeque::from(bytes[payload..end].to_vec());
     covered.extend(&bytes[rest..payload]);
     covered.extend(&bytes[at..at + CRC.start]);
@@ -182,7 +182,7 @@ fn is_proven(bytes: &[u8], found: &ScannedRecord, seq: u64) -> bool {
 }
 
 /// Writes the SHA-256 multihash of the payload to the header at `at`, if the existing multihash has the same length.
-fn mend_digest(bytes: &mut [u8], at: usize, (payload, end): (usize, usize)) {
+fn mend_digest(bytes: &mut [u8], at: usize, payload: usize, end: usize) {
     if bytes[at + 6] == 34 {
         let data = bytes[payload..end].to_vec();
         let block = pop_dag::Block::of(pop_dag::Codec::Raw, data.into());

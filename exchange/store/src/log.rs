@@ -68,7 +68,13 @@ pub(crate) struct SegmentLog {
 
 impl SegmentLog {
     /// Creates the log from opened segments. `next` is the next segment ID and the next sequence number.
-    pub(crate) fn new(dir: &Path, sizes: SizeLimits, table: SegmentTable, next: (u32, u64)) -> Self {
+    pub(crate) fn new(
+        dir: &Path,
+        sizes: SizeLimits,
+        table: SegmentTable,
+        next_id: u32,
+        next_seq: u64,
+    ) -> Self {
         let used = table.values().map(|segment| segment.len()).sum();
         Self {
             dir: dir.to_owned(),
@@ -81,8 +87,8 @@ impl SegmentLog {
             written: AtomicU64::new(0),
             moved: AtomicU64::new(0),
             writer: Mutex::new(LogWriter {
-                next_id: next.0,
-                next_seq: next.1,
+                next_id,
+                next_seq,
                 unchecked: 0,
                 recent: RecentRecords::default(),
             }),

@@ -98,7 +98,8 @@ pub(crate) fn update_completeness(
     state: &KeyValueStore,
     batch: &mut Batch,
     root: &Cid,
-    (reachable, blocks): (&ReachableBlocks, &dyn BlockLookup),
+    reachable: &ReachableBlocks,
+    blocks: &dyn BlockLookup,
 ) -> Result<(), Error> {
     let mut completeness = CompletenessCheck::new(blocks);
     for (name, row) in all(state, root)? {

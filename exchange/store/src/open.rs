@@ -157,7 +157,7 @@ impl StoreOpener<'_> {
         if !index.matches_marker(clean.stamp, clean.blocks) {
             return None;
         }
-        let log = self.new_log(table, (clean.next_id, clean.next_seq));
+        let log = self.new_log(table, clean.next_id, clean.next_seq);
         if let Some(active) = clean.active {
             log.activate(active);
         }
@@ -166,8 +166,8 @@ impl StoreOpener<'_> {
     }
 
     /// Creates the log from opened segments. `next` has the numbers of the next segment and the next record.
-    fn new_log(&self, table: SegmentTable, next: (u32, u64)) -> SegmentLog {
-        SegmentLog::new(&self.segs, SizeLimits::new(self.options), table, next)
+    fn new_log(&self, table: SegmentTable, next_id: u32, next_seq: u64) -> SegmentLog {
+        SegmentLog::new(&self.segs, SizeLimits::new(self.options), table, next_id, next_seq)
     }
 
     /// Restores the saved staging areas.
@@ -206,7 +206,7 @@ impl StoreOpener<'_> {
             table.insert(*id, segment.into());
         }
         let next_id = ids.last().map_or(0, |id| id.saturating_add(1));
-        let log = self.new_log(table, (next_id, catalog.last_seq.saturating_add(1)));
+        let log = self.new_log(table, next_id, catalog.last_seq.saturating_add(1));
         self.count_refs(&mut catalog, &log, &index)?;
         let stagings = self.restore_stagings(&CatalogBlocks { catalog: &catalog, log: &log })?;
         self.report.dropped = catalog.write_index(&log, &index, &stagings)?;
@@ -246,7 +246,8 @@ impl StoreOpener<'_> {
                     &self.state,
                     &mut batch,
                     &found.root,
-                    (&reachable, &CatalogBlocks { catalog, log }),
+                    &reachable,
+                    &CatalogBlocks { catalog, log },
                 )?;
             }
             if was_complete != found.complete || found.size != reachable.size() {

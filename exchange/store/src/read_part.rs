@@ -68,8 +68,8 @@ impl SegmentLog {
         let Some(segment) = self.table().get(&entry.segment).cloned() else { return Ok(None) };
         let head = u64::try_from(record::payload_offset(multihash.len())).unwrap_or(u64::MAX);
         let [start, end] = [range.start, range.end].map(|at| head.saturating_add(at.min(entry.len.into())));
-        let record = (entry.offset, record::record_len(multihash.len(), entry.len));
-        let read = segment.read_stable_part(record, head, start..end.max(start), mode);
+        let len = record::record_len(multihash.len(), entry.len);
+        let read = segment.read_stable_part(entry.offset, len, head, start..end.max(start), mode);
         let Some((head, part)) = read.map_err(Error::io_error("reading a block"))? else { return Ok(None) };
         let rest = head.get(HEADER_LEN..).unwrap_or_default();
         let header =

@@ -212,14 +212,15 @@ impl Segment {
     /// Reads a range of a segment that another thread may truncate at the same time. Returns `None` if the range is not
     /// completely inside the segment, or if the bytes may be from both before and after a truncation.
     pub(crate) fn read_stable(&self, offset: u64, len: u64) -> io::Result<Option<Vec<u8>>> {
-        self.read_consistent((offset, len), || self.read(offset, len))
+        self.read_consistent(offset, len, || self.read(offset, len))
     }
 
     /// Like [`Self::read_stable`], but reads only two parts of the record at `offset` with length `len`: its first
     /// `head` bytes, and the range `part`, relative to the start of the record.
     pub(crate) fn read_stable_part(
         &self,
-        (offset, len): (u64, u64),
+        offset: u64,
+        len: u64,
         head: u64,
         part: Range<u64>,
         mode: ReadMode,
@@ -228,7 +229,7 @@ impl Segment {
             ReadMode::Blocking => self.read(offset, len),
             ReadMode::CachedOnly => self.read_cached(offset, len),
         };
-        self.read_consistent((offset, len), || {
+        self.read_consistent(offset, len, || {
             let head = read(offset, head.min(len))?;
             let end = part.end.min(len);
             let part = read(offset.saturating_add(part.start), end.saturating_sub(part.start))?;
@@ -240,7 +241,8 @@ impl Segment {
     /// in the meantime.
     fn read_consistent<T>(
         &self,
-        (offset, len): (u64, u64),
+        offset: u64,
+        len: u64,
         read: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<Option<T>> {
         let before = self.truncations.load(Ordering::SeqCst);
@@ -353,7 +355,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let segment = Segment::create(dir.path(), 0).unwrap();
         segment.append(&[1; 64], &[], 64).unwrap();
-        let found = segment.read_consistent((0, 64), || {
+        let found = segment.read_consistent(0, 64, || {
             let first = segment.read(0, 32)?;
             segment.truncate(0)?;
             segment.append(&[2; 64], &[], 64)?;

@@ -297,7 +297,7 @@ impl StoreInner {
             };
             self.update_ref_blocks(&old, &new, &reachable)?;
             if !new.complete {
-                names::update_completeness(&self.state, &mut batch, &new.root, (&reachable, self))?;
+                names::update_completeness(&self.state, &mut batch, &new.root, &reachable, self)?;
             }
             refs::put_meta(&mut batch, &new)?;
             for key in met {

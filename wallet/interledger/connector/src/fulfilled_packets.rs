@@ -82,7 +82,8 @@ impl PacketSeries {
     pub(crate) fn append(
         &self,
         ledger: &mut Transaction<'_>,
-        (process, group): (u64, u64),
+        process: u64,
+        group: u64,
         packets: &[FulfilledPacket],
     ) {
         for (index, packets) in (0_u32..).zip(packets.chunks(PACKETS_PER_ROW)) {
@@ -228,8 +229,11 @@ impl PacketGroups {
     /// Adds a fulfilled packet to the group of its account and direction.
     pub(crate) fn push(
         &mut self,
-        (account, direction): (&AccountId, PacketDirection),
-        (expires_at, fulfillment, amount): (Timestamp, Fulfillment, Amount),
+        account: &AccountId,
+        direction: PacketDirection,
+        expires_at: Timestamp,
+        fulfillment: Fulfillment,
+        amount: Amount,
     ) {
         if amount == Amount::ZERO {
             return;

@@ -283,11 +283,18 @@ impl<D: LedgerDatabase> BalanceStore for LeasedBalances<D> {
         let (group, must_wait) = {
             let mut memory = self.memory.lock();
             let Some(packet) = memory.books.fulfill(reservation) else { return Ok(()) };
-            let incoming = (packet.incoming_expires_at, fulfillment, packet.incoming);
-            let outgoing = (packet.outgoing_expires_at, fulfillment, packet.outgoing);
+            let PacketMoney {
+                from, incoming, incoming_expires_at, to, outgoing, outgoing_expires_at, ..
+            } = &packet;
             let group = &mut memory.group;
-            group.fulfilled.push((&packet.from, PacketDirection::Incoming), incoming);
-            group.fulfilled.push((&packet.to, PacketDirection::Outgoing), outgoing);
+            group.fulfilled.push(
+                from,
+                PacketDirection::Incoming,
+                *incoming_expires_at,
+                fulfillment,
+                *incoming,
+            );
+            group.fulfilled.push(to, PacketDirection::Outgoing, *outgoing_expires_at, fulfillment, *outgoing);
             let is_large = self.limits.is_large(&packet);
             if is_large {
                 group.changes.push(PacketChange::Fulfill(fulfillment));

@@ -233,7 +233,7 @@ fn replace(ledger: &mut Transaction<'_>, renewal: &Renewal) -> Result<Renewed, R
         return Ok(Renewed { limits, unleased, parallelism, is_repeated: true });
     }
     let too_large = || RenewError::TooLarge(account.clone());
-    post_change(ledger, (account, &terms), &mut leases, (renewal.change, house_account()))?;
+    post_change(ledger, account, &terms, &mut leases, renewal.change, house_account())?;
     let debt = recorded_debt(ledger, account, terms.unit())?.ok_or_else(too_large)?;
 
     let leased = |part: fn(&DebtLimits) -> Amount| -> Debt {
@@ -288,7 +288,7 @@ pub fn recover(
     let missing = Debt::from(wrap(total).wrapping_sub(lease.recorded));
     let (lowest, highest) = (-Debt::from(lease.limits.payable.get()), lease.limits.receivable.get().into());
     let change = missing.clamp(lowest, highest);
-    use_ended(ledger, account, lease, (change, DebtLimits::default()))?;
+    use_ended(ledger, account, lease, change, DebtLimits::default())?;
     Ok(Recovery { recorded: change, disputed: missing - change })
 }
 
@@ -297,7 +297,8 @@ pub fn recover(
 pub(crate) fn mark_ended(
     ledger: &mut Transaction<'_>,
     account: &AccountId,
-    (processes, now): (&[u64], Timestamp),
+    processes: &[u64],
+    now: Timestamp,
 ) -> Result<(), PostError> {
     let mut leases = read_leases(ledger, account)?;
     // The packets were sent with at most this time left.
@@ -349,7 +350,7 @@ pub(crate) fn pay_from_ended(
         left = left.saturating_sub(part);
         let rest = DebtLimits { payable: Amount::new(payable.saturating_sub(part)), ..lease.limits };
         if part > 0 {
-            use_ended(ledger, account, lease, (-Debt::from(part), rest))?;
+            use_ended(ledger, account, lease, -Debt::from(part), rest)?;
         }
     }
     Ok(true)
@@ -370,7 +371,7 @@ pub(crate) fn earn_from_ended(
         receivable: to_amount(Debt::from(lease.limits.receivable.get()).saturating_sub(earned)),
         payable: to_amount(Debt::from(lease.limits.payable.get()).saturating_add(earned)),
     };
-    use_ended(ledger, account, lease, (earned, rest))
+    use_ended(ledger, account, lease, earned, rest)
 }
 
 /// Ends the leases of ended processes whose packets have all been compared with the other node. `completed` is the
@@ -383,7 +384,7 @@ pub(crate) fn release_ended(
     let leases = read_leases(ledger, account)?;
     let is_complete = |lease: &&Lease| lease.ended.is_some_and(|ended| ended <= completed.unix_ms());
     for lease in leases.ended().filter(is_complete) {
-        use_ended(ledger, account, lease, (0, DebtLimits::default()))?;
+        use_ended(ledger, account, lease, 0, DebtLimits::default())?;
     }
     Ok(())
 }
@@ -393,7 +394,8 @@ fn use_ended(
     ledger: &mut Transaction<'_>,
     account: &AccountId,
     lease: &Lease,
-    (change, rest): (Debt, DebtLimits),
+    change: Debt,
+    rest: DebtLimits,
 ) -> Result<(), RenewError> {
     let renewal = Renewal {
         account: account.clone(),
@@ -425,7 +427,7 @@ pub fn change_debt(
     }
     let terms = terms(ledger, account)?;
     let mut leases = read_leases(ledger, account)?;
-    post_change(ledger, (account, &terms), &mut leases, (change, other))?;
+    post_change(ledger, account, &terms, &mut leases, change, other)?;
     Ok(ledger.write(&key(LEASES, account), &leases)?)
 }
 
@@ -433,9 +435,11 @@ pub fn change_debt(
 /// caller writes `leases`, which contain the number of the last transfer.
 fn post_change(
     ledger: &mut Transaction<'_>,
-    (account, terms): (&AccountId, &AccountTerms),
+    account: &AccountId,
+    terms: &AccountTerms,
     leases: &mut Leases,
-    (change, other): (Debt, AccountId),
+    change: Debt,
+    other: AccountId,
 ) -> Result<(), RenewError> {
     if change == 0 {
         return Ok(());

@@ -79,8 +79,13 @@ impl PacketGroup {
                 }
                 PacketChange::Fulfill(fulfillment) => log_result(packet_log::fulfill(ledger, fulfillment))?,
                 PacketChange::Cancel(reservation, condition, reason) => {
-                    let reservation = (self.process, *reservation);
-                    log_result(packet_log::cancel_own(ledger, reservation, (condition, *reason)))?;
+                    log_result(packet_log::cancel_own(
+                        ledger,
+                        self.process,
+                        *reservation,
+                        condition,
+                        *reason,
+                    ))?;
                 }
             }
         }
@@ -101,7 +106,7 @@ impl PacketGroup {
         let until = series.completed(ledger)?.until;
         let (late, current): (Vec<FulfilledPacket>, Vec<FulfilledPacket>) =
             packets.iter().partition(|packet| packet.expires_at_ms <= until);
-        series.append(ledger, (self.process, self.number), &current);
+        series.append(ledger, self.process, self.number, &current);
         let late: Debt = late.iter().map(|packet| Debt::from(packet.amount.get())).sum();
         let correction = match series.direction {
             PacketDirection::Incoming => -late,

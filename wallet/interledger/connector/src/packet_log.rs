@@ -15,6 +15,7 @@ mod schedule;
 
 use std::fmt;
 
+use pop_ilp::reconciliation::FulfilledPacket;
 use pop_ilp::{Amount, Condition, Fulfillment, IlpErrorCode, Timestamp};
 use pop_ledger::{AccountId, LedgerDatabase, PostError, Transaction};
 use serde::{Deserialize, Serialize};
@@ -153,7 +154,7 @@ pub fn prepare(
     };
     // Most packets have ended then, and those that were rejected can be deleted.
     let check = row.outgoing_expires_at.saturating_add(CANCELLED_RETENTION_MS);
-    schedule(ledger, (&packet.condition, process), check)?;
+    schedule(ledger, &packet.condition, process, check)?;
     Ok(ledger.write(&key(&packet.condition), &row)?)
 }
 
@@ -181,11 +182,13 @@ pub fn cancel(
 /// Like [`cancel`], but changes nothing if another reservation has recorded the packet with this condition.
 pub(crate) fn cancel_own(
     ledger: &mut Transaction<'_>,
-    reservation: (u64, u64),
-    (condition, reason): (&Condition, IlpErrorCode),
+    process: u64,
+    reservation: u64,
+    condition: &Condition,
+    reason: IlpErrorCode,
 ) -> Result<(), PacketLogError> {
     match read(ledger, condition)? {
-        Some(row) if (row.process, row.reservation) != reservation => Ok(()),
+        Some(row) if (row.process, row.reservation) != (process, reservation) => Ok(()),
         _ => cancel(ledger, condition, reason),
     }
 }
@@ -221,13 +224,14 @@ pub fn packet_state(
 /// Returns whether an ended process has sent a packet to `to`, but did not learn how it has ended.
 pub(crate) fn is_interrupted(
     ledger: &Transaction<'_>,
-    (to, outgoing): (&AccountId, Amount),
-    (fulfillment, expires_at_ms): (&Fulfillment, u64),
+    to: &AccountId,
+    packet: &FulfilledPacket,
 ) -> Result<bool, PostError> {
-    let row = read(ledger, &fulfillment.condition())?;
+    let row = read(ledger, &packet.fulfillment.condition())?;
     Ok(row.is_some_and(|row| {
         let has_ended = matches!(row.end, None | Some(PacketEnd::Interrupted));
-        has_ended && (&row.to, row.outgoing, row.outgoing_expires_at) == (to, outgoing, expires_at_ms)
+        has_ended
+            && (&row.to, row.outgoing, row.outgoing_expires_at) == (to, packet.amount, packet.expires_at_ms)
     }))
 }
 
@@ -242,7 +246,7 @@ pub async fn end_interrupted_packets(ledger: &impl LedgerDatabase, now: Timestam
         processes.sort_unstable();
         processes.dedup();
         let ended = ledger.ended_processes(processes).await?;
-        ledger.transact(move |ledger| check_packets(ledger, due.period, (&ended, now))).await?;
+        ledger.transact(move |ledger| check_packets(ledger, due.period, &ended, now)).await?;
     }
     Ok(())
 }
@@ -251,15 +255,16 @@ pub async fn end_interrupted_packets(ledger: &impl LedgerDatabase, now: Timestam
 fn check_packets(
     ledger: &mut Transaction<'_>,
     period: u64,
-    (ended, now): (&[u64], Timestamp),
+    ended: &[u64],
+    now: Timestamp,
 ) -> Result<(), PostError> {
     // Read again, because another process can have checked some of them.
     let due = DuePackets::read(ledger, period)?;
     due.remove(ledger)?;
     for (condition, process) in &due.packets {
         let has_ended = ended.contains(process);
-        if let Some(next) = check_packet(ledger, condition, (has_ended, now.unix_ms()))? {
-            schedule(ledger, (condition, *process), next)?;
+        if let Some(next) = check_packet(ledger, condition, has_ended, now.unix_ms())? {
+            schedule(ledger, condition, *process, next)?;
         }
     }
     Ok(())
@@ -270,7 +275,8 @@ fn check_packets(
 fn check_packet(
     ledger: &mut Transaction<'_>,
     condition: &Condition,
-    (has_process_ended, now): (bool, u64),
+    has_process_ended: bool,
+    now: u64,
 ) -> Result<Option<u64>, PostError> {
     let Some(mut row) = read(ledger, condition)? else { return Ok(None) };
     let is_cancelled = matches!(row.end, Some(PacketEnd::Cancelled(_)));

@@ -149,7 +149,7 @@ pub async fn reconcile<D: LedgerDatabase>(
                     comparison.on_response(response).ok_or(ReconcileError::Unexpected)?
                 }
                 ComparisonStep::Add(packets) => {
-                    let added = add(ledger, &series, (packets, comparison.compared())).await?;
+                    let added = add(ledger, &series, packets, comparison.compared()).await?;
                     result.found = result.found.saturating_add(added);
                     comparison.claim()
                 }
@@ -158,8 +158,8 @@ pub async fn reconcile<D: LedgerDatabase>(
                     result.disputed = result.disputed.saturating_add(removed);
                     break;
                 }
-                ComparisonStep::Complete(completed) => {
-                    let has_ended_leases = complete(ledger, &series, completed).await?;
+                ComparisonStep::Complete(time, summary) => {
+                    let has_ended_leases = complete(ledger, &series, time, summary).await?;
                     return Ok(Reconciled { is_complete: true, has_ended_leases, ..result });
                 }
                 // The response was lost when the other node had completed the same packets.
@@ -220,7 +220,8 @@ async fn exchange(
 async fn add<D: LedgerDatabase>(
     ledger: &D,
     series: &PacketSeries,
-    (packets, compared): (Vec<FulfilledPacket>, Option<Timestamp>),
+    packets: Vec<FulfilledPacket>,
+    compared: Option<Timestamp>,
 ) -> Result<Debt, RenewError> {
     let series = series.clone();
     ledger
@@ -258,11 +259,12 @@ async fn remove<D: LedgerDatabase>(
 async fn complete<D: LedgerDatabase>(
     ledger: &D,
     series: &PacketSeries,
-    (time, summary): (ReconciledTime, PacketSummary),
+    time: ReconciledTime,
+    summary: PacketSummary,
 ) -> Result<bool, RenewError> {
     let series = series.clone();
     let complete = move |ledger: &mut Transaction<'_>| {
-        complete_series(ledger, &series, (time, summary))?;
+        complete_series(ledger, &series, time, summary)?;
         Ok(ended_leases(ledger, &series.account)?.1 > 0)
     };
     ledger.transact(complete).await
@@ -273,7 +275,8 @@ async fn complete<D: LedgerDatabase>(
 fn complete_series(
     ledger: &mut Transaction<'_>,
     series: &PacketSeries,
-    (time, summary): (ReconciledTime, PacketSummary),
+    time: ReconciledTime,
+    summary: PacketSummary,
 ) -> Result<(), RenewError> {
     let (after, until) = (time.after.unix_ms(), time.until.unix_ms());
     series.complete(ledger, &Completed { after, until, summary })?;
@@ -366,7 +369,7 @@ async fn mark_ended_leases<D: LedgerDatabase>(
         return Ok(());
     }
     let id = account.clone();
-    ledger.transact(move |ledger| mark_ended(ledger, &id, (&ended, now))).await
+    ledger.transact(move |ledger| mark_ended(ledger, &id, &ended, now)).await
 }
 
 /// Returns the sum of the packets' amounts.
@@ -444,7 +447,7 @@ impl<D: LedgerDatabase, C: Clock, N, S> ReconciliationServer<D, C, N, S> {
         let latest = now.saturating_sub(RECORD_DELAY);
         let durable_above = self.limits.of(from).durable_above;
         let answer = move |ledger: &mut Transaction<'_>| {
-            payer::answer(ledger, &series, &request, (latest, durable_above))
+            payer::answer(ledger, &series, &request, latest, durable_above)
         };
         self.ledger.transact(answer).await
     }

@@ -92,7 +92,7 @@ impl BtpSockets {
     ) -> CancellationToken {
         let (pool, stop) = (self.clone(), self.0.closing.child_token());
         let stopped = stop.clone();
-        self.spawn(async move { pool.keep_connected(&client, &peer, (&handler, &stopped)).await });
+        self.spawn(async move { pool.keep_connected(&client, &peer, &handler, &stopped).await });
         stop
     }
 
@@ -165,7 +165,8 @@ impl BtpSockets {
         &self,
         client: &LinkClient,
         peer: &BtpPeer,
-        (handler, stop): (&Arc<dyn PacketHandler>, &CancellationToken),
+        handler: &Arc<dyn PacketHandler>,
+        stop: &CancellationToken,
     ) {
         let mut delay = FIRST_RETRY;
         while !stop.is_cancelled() {

@@ -164,7 +164,7 @@ impl<L: LedgerDatabase, S: Service<Routed>, C: Clock> SettlementApi for Accounti
         let (name, key, now) = (account.clone(), key.clone(), self.clock.now());
         let webhooks = Arc::clone(&self.webhooks);
         let receive = move |ledger: &mut Transaction<'_>| {
-            let is_new = accounts::receive(ledger, &name, (&key, quantity), now)?;
+            let is_new = accounts::receive(ledger, &name, &key, quantity, now)?;
             if is_new {
                 let event = Event::SettlementReceived { account: name.clone(), amount: quantity };
                 webhooks.publish(ledger, &event, now)?;

@@ -123,7 +123,7 @@ pub(crate) fn settle(
     }
     let age = now.duration_since(row.paid_at).unwrap_or_default();
     let due = row.terms.amount_due(payable(ledger, account)?, age);
-    pay(ledger, (account, row), due, now)
+    pay(ledger, account, row, due, now)
 }
 
 /// Pays the whole debt on an account, because its owner has asked for it. Returns the amount, which is zero if this node does
@@ -142,7 +142,7 @@ pub(crate) fn pay_on_request(
     if is_rejected(ledger, account)? || SETTLEMENTS.is_full(ledger, account.as_str())? {
         return Ok(Amount::ZERO);
     }
-    pay(ledger, (account, row), due, now)
+    pay(ledger, account, row, due, now)
 }
 
 /// Records that the other node has paid `quantity`. Returns false if this was recorded before with the same key.
@@ -152,11 +152,12 @@ pub(crate) fn pay_on_request(
 pub(crate) fn receive(
     ledger: &mut Transaction<'_>,
     account: &AccountId,
-    (idempotency_key, quantity): (&IdempotencyKey, Quantity),
+    idempotency_key: &IdempotencyKey,
+    quantity: Quantity,
     now: Timestamp,
 ) -> Result<bool, SettlementError> {
     let mut row = read(ledger, account)?;
-    if !is_first_use(ledger, (Server::Accounting, account), (idempotency_key, quantity), now)? {
+    if !is_first_use(ledger, Server::Accounting, account, idempotency_key, quantity, now)? {
         return Ok(false);
     }
     let received = row.remainder.add(quantity, terms(ledger, account)?.scale)?;
@@ -216,7 +217,8 @@ pub(crate) fn payable(ledger: &Transaction<'_>, account: &AccountId) -> Result<A
 /// Reduces the debt by `due`, and queues the request for the settlement engine to pay it.
 fn pay(
     ledger: &mut Transaction<'_>,
-    (account, row): (&AccountId, AccountRow),
+    account: &AccountId,
+    row: AccountRow,
     due: Amount,
     now: Timestamp,
 ) -> Result<Amount, SettlementError> {

@@ -80,8 +80,10 @@ struct UsedKey {
 /// The key was used for another quantity, or the storage failed.
 pub(crate) fn is_first_use(
     ledger: &mut Transaction<'_>,
-    (server, account): (Server, &AccountId),
-    (key, quantity): (&IdempotencyKey, Quantity),
+    server: Server,
+    account: &AccountId,
+    key: &IdempotencyKey,
+    quantity: Quantity,
     now: Timestamp,
 ) -> Result<bool, SettlementError> {
     let server = match server {
@@ -128,7 +130,7 @@ mod tests {
             ledger.transact(move |ledger| {
                 let now = Timestamp::from_unix_ms(hour * HOUR);
                 delete_old_keys(ledger, now)?;
-                is_first_use(ledger, (Server::Accounting, &account), (&key, quantity), now)
+                is_first_use(ledger, Server::Accounting, &account, &key, quantity, now)
             })
         };
         assert!(is_first(0, quantity).await.unwrap());

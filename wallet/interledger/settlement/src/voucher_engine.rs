@@ -194,7 +194,7 @@ impl<L: LedgerDatabase + 'static, A: SettlementApi, C: Clock> VoucherEngine<L, A
                 .await;
         }
         if let Some(payee) = known.filter(|payee| *payee != address) {
-            return self.replace_payee(account, (payee, address)).await;
+            return self.replace_payee(account, payee, address).await;
         }
         let set_payee = move |ledger: &mut Transaction<'_>, account: &AccountId, record: PayeeRecord| {
             record.set_payee(ledger, account, address)
@@ -217,7 +217,8 @@ impl<L: LedgerDatabase + 'static, A: SettlementApi, C: Clock> VoucherEngine<L, A
     async fn replace_payee(
         &self,
         account: &AccountId,
-        (before, after): (Address, Address),
+        before: Address,
+        after: Address,
     ) -> Result<Address, DeliveryError> {
         let (signer, name) = (self.signer(), account.clone());
         let replace = move || signer.replace_payee(&name, before, after);
@@ -336,7 +337,7 @@ impl<L: LedgerDatabase + 'static, A: SettlementApi, C: Clock> SettlementApi for 
     ) -> Result<(), ApiError> {
         let (account, key, now) = (account.clone(), key.clone(), self.clock.now());
         let promise =
-            move |ledger: &mut Transaction<'_>| records::promise(ledger, &account, (&key, quantity), now);
+            move |ledger: &mut Transaction<'_>| records::promise(ledger, &account, &key, quantity, now);
         self.ledger.transact(promise).await?;
         self.wake.payments.wake();
         Ok(())

@@ -311,7 +311,7 @@ fn process_accepts_no_packets_after_its_leases_have_ended() {
     let (packet, fulfillment) = packet(&process, "a", "b", 10);
     let reservation = now(process.reserve(packet)).unwrap();
     let number = process.ledger.process();
-    let end = move |ledger: &mut Transaction<'_>| mark_ended(ledger, &id("a"), (&[number], TestClock::START));
+    let end = move |ledger: &mut Transaction<'_>| mark_ended(ledger, &id("a"), &[number], TestClock::START);
     now(ledger.ledger.transact(end)).unwrap();
     assert!(now(process.record()).unwrap_err().is_final());
     let error = pay(&process, "a", "b", 1).unwrap_err();

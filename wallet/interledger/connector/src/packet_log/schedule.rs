@@ -56,7 +56,8 @@ impl DuePackets {
 /// Schedules the check of a packet at a time in milliseconds after the Unix epoch. `process` has forwarded it.
 pub(super) fn schedule(
     ledger: &mut Transaction<'_>,
-    (condition, process): (&Condition, u64),
+    condition: &Condition,
+    process: u64,
     at_ms: u64,
 ) -> Result<(), PostError> {
     let (next, period) = (next_period(ledger)?, at_ms / PERIOD_MS);

@@ -15,7 +15,7 @@ const MAX_DIFFERENCES: usize = 10_000;
 const MAX_REQUESTS: u32 = 10_000;
 
 /// A range of sorted packets. The end does not belong to it.
-type PacketRange = (FulfilledPacket, FulfilledPacket);
+pub(super) type PacketRange = (FulfilledPacket, FulfilledPacket);
 
 /// All packets.
 pub(super) const ALL: PacketRange = (FulfilledPacket::FIRST, FulfilledPacket::LAST);
@@ -57,7 +57,7 @@ pub(super) enum ComparisonStep {
     /// sorted.
     Remove(Vec<FulfilledPacket>),
     /// Both nodes know the same packets.
-    Complete((ReconciledTime, PacketSummary)),
+    Complete(ReconciledTime, PacketSummary),
     /// The other node has completed the packets until this time, and did not compare later ones.
     CompletedBefore(Timestamp),
     /// The packets can still change.
@@ -97,7 +97,7 @@ impl Comparison {
                 return Some(ComparisonStep::CompletedBefore(until));
             }
             (SentRequest::Compare(ALL), ReconciliationResponse::Same) => {
-                return Some(ComparisonStep::Complete((self.time, PacketSummary::new(&self.packets))));
+                return Some(ComparisonStep::Complete(self.time, PacketSummary::new(&self.packets)));
             }
             (SentRequest::Compare(_), ReconciliationResponse::Same) => {}
             (SentRequest::Compare(range), ReconciliationResponse::Packets(theirs)) => {

@@ -7,7 +7,7 @@ use pop_ilp::reconciliation::{
 use pop_ilp::{Amount, Timestamp};
 use pop_ledger::Transaction;
 
-use super::comparison::{ALL, slice};
+use super::comparison::{ALL, PacketRange, slice};
 use super::{complete_series, skip_until, sum};
 use crate::fulfilled_packets::{PacketDirection, PacketSeries};
 use crate::leases::{RenewError, ended_leases, pay_from_ended};
@@ -19,7 +19,8 @@ pub(super) fn answer(
     ledger: &mut Transaction<'_>,
     series: &PacketSeries,
     request: &ReconciliationRequest,
-    (latest, durable_above): (Timestamp, Amount),
+    latest: Timestamp,
+    durable_above: Amount,
 ) -> Result<ReconciliationResponse, RenewError> {
     let (ReconciliationRequest::Compare { time, .. } | ReconciliationRequest::Claim { time, .. }) = request;
     let is_possible = time.after <= time.until && time.until <= latest;
@@ -44,13 +45,13 @@ pub(super) fn answer(
     }
     match request {
         ReconciliationRequest::Compare { start, end, summary, .. } => {
-            compare(ledger, (series, *time), (*start, *end), *summary)
+            compare(ledger, series, *time, (*start, *end), *summary)
         }
         ReconciliationRequest::Claim { packets, .. } if !can_decide(ledger, series, packets)? => {
             Ok(ReconciliationResponse::NotReady)
         }
         ReconciliationRequest::Claim { packets, .. } => {
-            decide(ledger, (series, *time), packets, durable_above).map(ReconciliationResponse::Decisions)
+            decide(ledger, series, *time, packets, durable_above).map(ReconciliationResponse::Decisions)
         }
     }
 }
@@ -58,15 +59,16 @@ pub(super) fn answer(
 /// Compares the packets in a range, and returns either that they are equal, smaller ranges or the packets themselves.
 fn compare(
     ledger: &mut Transaction<'_>,
-    (series, time): (&PacketSeries, ReconciledTime),
-    range: (FulfilledPacket, FulfilledPacket),
+    series: &PacketSeries,
+    time: ReconciledTime,
+    range: PacketRange,
     summary: PacketSummary,
 ) -> Result<ReconciliationResponse, RenewError> {
     let packets = series.packets(ledger, time.until.unix_ms())?;
     let packets = slice(&packets, range);
     if PacketSummary::new(packets) == summary {
         if range == ALL {
-            complete_series(ledger, series, (time, summary))?;
+            complete_series(ledger, series, time, summary)?;
         }
         return Ok(ReconciliationResponse::Same);
     }
@@ -99,7 +101,8 @@ fn can_decide(
 /// Decides for which of the packets that the other node claims this node pays, and records them.
 fn decide(
     ledger: &mut Transaction<'_>,
-    (series, time): (&PacketSeries, ReconciledTime),
+    series: &PacketSeries,
+    time: ReconciledTime,
     packets: &[FulfilledPacket],
     durable_above: Amount,
 ) -> Result<Vec<bool>, RenewError> {
@@ -108,10 +111,8 @@ fn decide(
     for packet in packets {
         let is_known = known.binary_search(packet).is_ok();
         let is_valid = || {
-            let was_sent = packet.amount < durable_above || {
-                let sent = (&series.account, packet.amount);
-                is_interrupted(ledger, sent, (&packet.fulfillment, packet.expires_at_ms))?
-            };
+            let was_sent =
+                packet.amount < durable_above || { is_interrupted(ledger, &series.account, packet)? };
             let is_in_time =
                 (time.after.unix_ms() + 1..=time.until.unix_ms()).contains(&packet.expires_at_ms);
             // Packets without money are never recorded, and every lease would cover them.

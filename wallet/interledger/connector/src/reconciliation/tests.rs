@@ -51,7 +51,7 @@ fn compare(ours: &[(u64, u64)], theirs: &[(u64, u64)]) -> (Reconciled, [Debt; 2]
         now(testing::open_accounts(ledger, &["peer"]));
         let (series, packets) = (series.clone(), packets(list));
         let write = move |ledger: &mut Transaction<'_>| {
-            series.append(ledger, (1, 1), &packets);
+            series.append(ledger, 1, 1, &packets);
             change_debt(ledger, &series.account, sign * sum(&packets), crate::house_account())
         };
         now(ledger.transact(write)).unwrap();
@@ -67,20 +67,20 @@ fn compare(ours: &[(u64, u64)], theirs: &[(u64, u64)]) -> (Reconciled, [Debt; 2]
                     requests += 1;
                     let payer = series[1].clone();
                     let answer = move |ledger: &mut Transaction<'_>| {
-                        answer(ledger, &payer, &request, (Timestamp::MAX, Amount::MAX))
+                        answer(ledger, &payer, &request, Timestamp::MAX, Amount::MAX)
                     };
                     comparison.on_response(now(ledgers[1].transact(answer)).unwrap()).unwrap()
                 }
                 ComparisonStep::Add(packets) => {
-                    result.found += now(add(&ledgers[0], &series[0], (packets, None))).unwrap();
+                    result.found += now(add(&ledgers[0], &series[0], packets, None)).unwrap();
                     comparison.claim()
                 }
                 ComparisonStep::Remove(packets) => {
                     result.disputed += now(remove(&ledgers[0], &series[0], packets)).unwrap();
                     break;
                 }
-                ComparisonStep::Complete(completed) => {
-                    now(complete(&ledgers[0], &series[0], completed)).unwrap();
+                ComparisonStep::Complete(time, summary) => {
+                    now(complete(&ledgers[0], &series[0], time, summary)).unwrap();
                     result.is_complete = true;
                     break;
                 }
@@ -165,7 +165,7 @@ fn forgotten_packets_leave_no_rows() {
     let series = PacketSeries { account: account.clone(), direction: PacketDirection::Incoming };
     let packets = packets(&[(1, 1), (2, 2), (9, 3)]);
     let write = move |ledger: &mut Transaction<'_>| {
-        series.append(ledger, (1, 1), &packets);
+        series.append(ledger, 1, 1, &packets);
         Ok::<_, PostError>(())
     };
     now(ledger.transact(write)).unwrap();
@@ -186,7 +186,7 @@ fn unpaid_packets_lower_the_limit_of_the_other_node() {
     let unpaid = packets(&[(1, 99)]);
     let (written, of) = (unpaid.clone(), series.clone());
     let write = move |ledger: &mut Transaction<'_>| {
-        of.append(ledger, (1, 1), &written);
+        of.append(ledger, 1, 1, &written);
         change_debt(ledger, &of.account, 100, crate::house_account())
     };
     now(ledger.transact(write)).unwrap();
@@ -211,7 +211,7 @@ fn claims_without_money_are_refused() {
     let time = ReconciledTime { after: Timestamp::from_unix_ms(0), until: Timestamp::MAX };
     let request = ReconciliationRequest::Claim { time, packets: vec![claimed] };
     let claim = move |ledger: &mut Transaction<'_>| {
-        let response = answer(ledger, &series, &request, (Timestamp::MAX, Amount::MAX))?;
+        let response = answer(ledger, &series, &request, Timestamp::MAX, Amount::MAX)?;
         Ok::<_, RenewError>((response, series.packets(ledger, u64::MAX)?))
     };
     let expected = (ReconciliationResponse::Decisions(vec![false]), Vec::new());
@@ -226,7 +226,7 @@ impl Service<Routed> for Payer {
         let request = ReconciliationRequest::decode(request.prepare.data()).unwrap();
         let series = PacketSeries { account: testing::account("peer"), direction: PacketDirection::Outgoing };
         let answer = move |ledger: &mut Transaction<'_>| {
-            answer(ledger, &series, &request, (Timestamp::MAX, Amount::MAX))
+            answer(ledger, &series, &request, Timestamp::MAX, Amount::MAX)
         };
         Ok(Fulfill::new(&PEER_FULFILLMENT, &self.0.transact(answer).await.unwrap().encode()).unwrap())
     }

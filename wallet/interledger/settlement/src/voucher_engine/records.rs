@@ -87,8 +87,10 @@ impl PayeeRecord {
         mut self,
         ledger: &mut Transaction<'_>,
         account: &AccountId,
-        (before, paid): (Address, AttoFil),
-        (after, paid_after): (Address, AttoFil),
+        before: Address,
+        paid: AttoFil,
+        after: Address,
+        paid_after: AttoFil,
     ) -> Result<bool, PostError> {
         let own = RowKind::Payee.key(&[account.as_str()]);
         let is_shared = |(key, record): &(Vec<u8>, Self)| {
@@ -154,11 +156,12 @@ pub(super) fn channels(ledger: &Transaction<'_>) -> Result<Vec<Address>, PostErr
 pub(super) fn promise(
     ledger: &mut Transaction<'_>,
     account: &AccountId,
-    (key, quantity): (&IdempotencyKey, Quantity),
+    key: &IdempotencyKey,
+    quantity: Quantity,
     now: Timestamp,
 ) -> Result<(), SettlementError> {
     let mut record = PayeeRecord::read_open(ledger, account)?;
-    if !is_first_use(ledger, (Server::VoucherEngine, account), (key, quantity), now)? {
+    if !is_first_use(ledger, Server::VoucherEngine, account, key, quantity, now)? {
         return Ok(());
     }
     let amount = AttoFil::new(record.remainder.add(quantity, LEDGER_SCALE)?);

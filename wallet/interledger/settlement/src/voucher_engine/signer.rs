@@ -82,8 +82,9 @@ impl<L: LedgerDatabase> Signer<L> {
         let account = account.clone();
         let replace = move |ledger: &mut Transaction<'_>| {
             let record = PayeeRecord::read_open(ledger, &account)?;
-            let (before, after) = ((before, paid.total), (after, paid_after.total));
-            Ok::<_, SettlementError>(record.replace_payee(ledger, &account, before, after)?)
+            let is_replaced =
+                record.replace_payee(ledger, &account, before, paid.total, after, paid_after.total)?;
+            Ok::<_, SettlementError>(is_replaced)
         };
         let is_replaced = self.runtime.block_on(self.ledger.transact(replace))?;
         let reason = "the other node has a new wallet, and one of its addresses has another account";

@@ -58,8 +58,10 @@ impl Wallet {
 /// backup.
 pub(crate) fn voucher_transfer(
     direction: Direction,
-    (channel_id, channel): (u64, &Address),
-    (lane, nonce): (Lane, Nonce),
+    channel_id: u64,
+    channel: &Address,
+    lane: Lane,
+    nonce: Nonce,
     delta: AttoFil,
 ) -> Transfer {
     let (debit, credit) = match direction {
@@ -94,7 +96,8 @@ pub(crate) fn payment_transfer(message: &MessageCid, epoch: ChainEpoch, amount: 
 /// Returns the ledger transfers for a collected channel: the amount paid to the payee, and the payer's refund.
 pub(crate) fn settlement_transfers(
     direction: Direction,
-    (channel_id, channel): (u64, &Address),
+    channel_id: u64,
+    channel: &Address,
     paid: AttoFil,
     refund: AttoFil,
 ) -> Vec<Transfer> {

@@ -75,7 +75,9 @@ impl ChannelTotals {
 pub(crate) fn close_channel(
     tables: &ChainTables,
     totals: &mut ChannelTotals,
-    (channel_id, channel, row): (u64, &ChannelRecord, ChannelRow),
+    channel_id: u64,
+    channel: &ChannelRecord,
+    row: ChannelRow,
     batch: Batch,
 ) -> Result<Batch, WalletError> {
     let closed = ClosedChannel { row, vouched: channel.total_vouchers()?, bytes: channel.paid_bytes() };

@@ -197,10 +197,10 @@ impl Wallet {
                 }
                 self.handle_missing_channel(&mut records, channel_id, &address)
             }
-            (Some(state), _) => self.apply_chain_state(&mut records, channel_id, (&state, confirmed)),
+            (Some(state), _) => self.apply_chain_state(&mut records, channel_id, &state, confirmed),
             (None, Some(earlier)) => {
                 // This is the final state of the channel, unless the collection is reverted.
-                self.apply_chain_state(&mut records, channel_id, (&earlier, earlier.balance))?;
+                self.apply_chain_state(&mut records, channel_id, &earlier, earlier.balance)?;
                 if let Some(channel) = records.channels.get_mut(&channel_id) {
                     channel.is_on_chain = false;
                 }
@@ -215,7 +215,8 @@ impl Wallet {
         &self,
         records: &mut Records,
         channel_id: u64,
-        (state, confirmed): (&ChannelState, AttoFil),
+        state: &ChannelState,
+        confirmed: AttoFil,
     ) -> Result<(), WalletError> {
         let epoch = records.epoch;
         let Some(channel) = records.channels.get_mut(&channel_id) else {
@@ -273,10 +274,9 @@ impl Wallet {
         };
         (closed.stage, closed.balance, closed.to_send) = (ChannelStage::Closed, AttoFil::ZERO, paid);
         closed.settled_debts = channel.final_settled_debts();
-        let entries = accounting::settlement_transfers(row.direction, (channel_id, address), paid, refund);
+        let entries = accounting::settlement_transfers(row.direction, channel_id, address, paid, refund);
         let mut totals = records.closed_totals;
-        let closed = (channel_id, &*channel, closed);
-        let batch = close_channel(&self.0.tables, &mut totals, closed, Batch::new())?;
+        let batch = close_channel(&self.0.tables, &mut totals, channel_id, channel, closed, Batch::new())?;
         self.0.state.apply(self.add_transfers(&entries, batch)?)?;
         records.closed_totals = totals;
         info!(channel = %address, %paid, %refund, "channel closed");

@@ -7,15 +7,15 @@ use pop_units::{AttoFil, ByteCount, Lane};
 use crate::error::WalletError;
 use crate::payer::find_outbound_channel;
 use crate::records::ChannelRecord;
-use crate::rows::{ChannelStage, lane_key};
+use crate::rows::{ChannelLane, ChannelStage, lane_key};
 use crate::spending::Hour;
 use crate::wallet::Wallet;
 
 /// The number in the row keys of forwarded payments. No channel has it.
 const FORWARDED: u64 = u64::MAX;
 /// The places of the rows in their tables, where others have the number of a lane.
-const BOUGHT: Lane = Lane::new(0);
-const SOLD: Lane = Lane::new(1);
+const BOUGHT: ChannelLane = ChannelLane { channel_id: FORWARDED, lane: Lane::new(0) };
+const SOLD: ChannelLane = ChannelLane { channel_id: FORWARDED, lane: Lane::new(1) };
 
 /// The totals of the content that was bought and sold with payments that other nodes forward.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,8 +33,8 @@ impl Wallet {
     /// An amount overflows, or the storage failed.
     pub fn record_forwarded_spending(&self, amount: AttoFil, now: Hour) -> Result<(), WalletError> {
         let _lock = self.0.shared_rows.lock();
-        let batch = self.record_spending((FORWARDED, BOUGHT), amount, now)?;
-        let batch = self.record_sale((FORWARDED, BOUGHT), (ByteCount::ZERO, amount), now, batch)?;
+        let batch = self.record_spending(BOUGHT, amount, now)?;
+        let batch = self.record_sale(BOUGHT, ByteCount::ZERO, amount, now, batch)?;
         Ok(self.0.state.apply(batch)?)
     }
 
@@ -45,8 +45,8 @@ impl Wallet {
     /// The storage failed.
     pub fn remove_forwarded_spending(&self, unused: AttoFil, recorded: Hour) -> Result<(), WalletError> {
         let _lock = self.0.shared_rows.lock();
-        let batch = self.remove_spending((FORWARDED, BOUGHT), unused, recorded)?;
-        let batch = self.remove_sale((FORWARDED, BOUGHT), unused, recorded, batch)?;
+        let batch = self.remove_spending(BOUGHT, unused, recorded)?;
+        let batch = self.remove_sale(BOUGHT, unused, recorded, batch)?;
         Ok(self.0.state.apply_unsynced(batch).map(drop)?)
     }
 
@@ -57,8 +57,7 @@ impl Wallet {
     /// An amount overflows, or the storage failed.
     pub fn record_forwarded_sale(&self, amount: AttoFil, now: Hour) -> Result<(), WalletError> {
         let _lock = self.0.shared_rows.lock();
-        let batch =
-            self.record_sale((FORWARDED, SOLD), (ByteCount::ZERO, amount), now, pop_store::Batch::new())?;
+        let batch = self.record_sale(SOLD, ByteCount::ZERO, amount, now, pop_store::Batch::new())?;
         Ok(self.0.state.apply_unsynced(batch).map(drop)?)
     }
 
@@ -67,7 +66,7 @@ impl Wallet {
     /// # Errors
     /// The rows cannot be read, or an amount overflows.
     pub fn forwarded_payments(&self) -> Result<ForwardedPayments, WalletError> {
-        let sum = |lane| self.sum_of_sales(&lane_key(FORWARDED, lane));
+        let sum = |row: ChannelLane| self.sum_of_sales(&lane_key(row.channel_id, row.lane));
         Ok(ForwardedPayments { earned: sum(SOLD)?, spent: sum(BOUGHT)? })
     }
 

@@ -330,7 +330,7 @@ impl Wallet {
         let key = self.0.keystore.secret_key(&raised.from)?;
         let raised = raised.sign(&key);
         warn!(message = %raised.cid(), previous = %signed.cid(), "message is pending for too long; its fee was raised");
-        self.store_raised_fee(message_id, (&signed, &raised))?;
+        self.store_raised_fee(message_id, &signed, &raised)?;
         Ok(raised)
     }
 

@@ -12,7 +12,7 @@ use crate::accounting;
 use crate::error::WalletError;
 use crate::records::{ChannelRecord, LaneLock, Records};
 use crate::rows::{
-    ChannelRow, ChannelStage, Direction, LaneRow, decode_row, encode_row, lane_key, record_key,
+    ChannelLane, ChannelRow, ChannelStage, Direction, LaneRow, decode_row, encode_row, lane_key, record_key,
 };
 use crate::spending::Hour;
 use crate::wallet::Wallet;
@@ -100,9 +100,10 @@ impl Wallet {
             previous: row.best.clone(),
             confirmed: AttoFil::ZERO,
         };
-        let sale = self.record_sale((channel_id, lane), (terms.bytes, new.delta), now, Batch::new());
-        let written = sale
-            .and_then(|batch| self.write_accepted_voucher((channel_id, &view.channel), &next, &new, batch));
+        let sale =
+            self.record_sale(ChannelLane { channel_id, lane }, terms.bytes, new.delta, now, Batch::new());
+        let written =
+            sale.and_then(|batch| self.write_accepted_voucher(channel_id, &view.channel, &next, &new, batch));
         if let Err(error) = written {
             self.reset_best_voucher(channel_id, lane, best.get(&lane));
             return Err(VoucherRejection::Storage(Box::new(error)));
@@ -236,7 +237,7 @@ impl Wallet {
             last_seen: head.epoch,
             settled: AttoFil::ZERO,
         };
-        self.insert_channel(row, (&state, confirmed), &head)
+        self.insert_channel(row, &state, confirmed, &head)
     }
 
     /// Returns the part of a payment channel's balance that was deposited long enough ago to be treated as confirmed.
@@ -286,7 +287,8 @@ impl Wallet {
     fn insert_channel(
         &self,
         row: ChannelRow,
-        (state, confirmed): (&ChannelState, AttoFil),
+        state: &ChannelState,
+        confirmed: AttoFil,
         head: &Head,
     ) -> Result<u64, WalletError> {
         let mut records = self.lock_records();
@@ -361,15 +363,16 @@ impl Wallet {
     /// Writes an accepted voucher and its ledger transfer to disk. The first voucher also writes the channel.
     fn write_accepted_voucher(
         &self,
-        (channel_id, channel): (u64, &Address),
+        channel_id: u64,
+        channel: &Address,
         row: &LaneRow,
         new: &NewVoucher,
         batch: Batch,
     ) -> Result<(), WalletError> {
-        let position = (new.voucher.lane, new.voucher.nonce);
+        let (lane, nonce) = (new.voucher.lane, new.voucher.nonce);
         let entry =
-            accounting::voucher_transfer(Direction::Inbound, (channel_id, channel), position, new.delta);
-        let mut batch = batch.put(&self.0.tables.lanes, lane_key(channel_id, position.0), encode_row(row));
+            accounting::voucher_transfer(Direction::Inbound, channel_id, channel, lane, nonce, new.delta);
+        let mut batch = batch.put(&self.0.tables.lanes, lane_key(channel_id, lane), encode_row(row));
         let new_channel = {
             let records = self.lock_records();
             let channel = records.channels.get(&channel_id).filter(|channel| !channel.is_recorded);

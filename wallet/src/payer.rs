@@ -9,7 +9,9 @@ use pop_units::{AttoFil, ByteCount, ChainEpoch, Lane};
 use crate::accounting;
 use crate::error::WalletError;
 use crate::records::{LaneLock, Records};
-use crate::rows::{ChannelRow, ChannelStage, Direction, LaneRow, MessagePurpose, encode_row, lane_key};
+use crate::rows::{
+    ChannelLane, ChannelRow, ChannelStage, Direction, LaneRow, MessagePurpose, encode_row, lane_key,
+};
 use crate::spending::Hour;
 use crate::wallet::Wallet;
 
@@ -60,12 +62,12 @@ impl Wallet {
         let mut polls = Self::max_polls();
         let (mut waited_for, mut funded) = (None, false);
         loop {
-            let next = self.next_step((&from, payee), deal, amount)?;
+            let next = self.next_step(&from, payee, deal, amount)?;
             match next {
                 FundingStep::Ready(reservation) => return Ok(reservation),
                 FundingStep::Create(_) | FundingStep::TopUp { .. } => {
                     funded = true;
-                    self.fund((&from, payee), deal, amount, approve_fee).await?;
+                    self.fund(&from, payee, deal, amount, approve_fee).await?;
                 }
                 FundingStep::Wait { channel_id } => {
                     if waited_for.replace(channel_id) == Some(channel_id) {
@@ -132,7 +134,7 @@ impl Wallet {
             previous: row.best.clone(),
             confirmed: row.confirmed,
         };
-        match self.write_lane((channel_id, &reservation.channel), reservation.lane, (&*row, &next), now) {
+        match self.write_lane(channel_id, &reservation.channel, reservation.lane, &row, &next, now) {
             Ok(()) => {
                 self.lock_records().set_paid_for(channel_id, reservation.lane, next.bytes);
                 *row = next;
@@ -173,7 +175,8 @@ impl Wallet {
     /// Reserves a lane of a payment channel for a deal, or returns what must happen on-chain first.
     fn next_step(
         &self,
-        (from, payee): (&Address, &Address),
+        from: &Address,
+        payee: &Address,
         deal: DealId,
         amount: AttoFil,
     ) -> Result<FundingStep, WalletError> {
@@ -206,17 +209,18 @@ impl Wallet {
     /// Creates the payment channel for a deal or deposits more money into it, unless another call has already done so.
     async fn fund(
         &self,
-        (from, payee): (&Address, &Address),
+        from: &Address,
+        payee: &Address,
         deal: DealId,
         amount: AttoFil,
         approve_fee: ApproveFee<'_>,
     ) -> Result<(), WalletError> {
         let lock = self.0.outbox.lock().await;
-        let mut next = self.next_step((from, payee), deal, amount)?;
+        let mut next = self.next_step(from, payee, deal, amount)?;
         if let FundingStep::TopUp { channel_id, .. } = next {
             // The channel may have been settled since then, or may be missing in a restored ledger.
             self.refresh_channel(channel_id).await?;
-            next = self.next_step((from, payee), deal, amount)?;
+            next = self.next_step(from, payee, deal, amount)?;
         }
         if matches!(next, FundingStep::Create(_)) && self.find_unknown_channels(from).await? {
             return Ok(());
@@ -306,19 +310,17 @@ impl Wallet {
     /// Writes the new database row of a lane, together with the ledger transfer and the amount spent in the hour `now`.
     pub(crate) fn write_lane(
         &self,
-        (channel_id, channel): (u64, &Address),
+        channel_id: u64,
+        channel: &Address,
         lane: Lane,
-        (before, after): (&LaneRow, &LaneRow),
+        before: &LaneRow,
+        after: &LaneRow,
         now: Hour,
     ) -> Result<(), WalletError> {
         let delta = after.amount.saturating_sub(before.amount);
-        let entry = accounting::voucher_transfer(
-            Direction::Outbound,
-            (channel_id, channel),
-            (lane, after.nonce),
-            delta,
-        );
-        let batch = self.record_spending((channel_id, lane), delta, now)?;
+        let entry =
+            accounting::voucher_transfer(Direction::Outbound, channel_id, channel, lane, after.nonce, delta);
+        let batch = self.record_spending(ChannelLane { channel_id, lane }, delta, now)?;
         let batch = batch.put(&self.0.tables.lanes, lane_key(channel_id, lane), encode_row(after));
         Ok(self.0.state.apply(self.add_transfers(&[entry], batch)?)?)
     }

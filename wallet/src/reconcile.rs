@@ -141,7 +141,7 @@ impl Wallet {
             previous: row.best.clone(),
             confirmed: row.confirmed,
         };
-        self.write_lane((channel_id, channel), payee_voucher.lane, (&*row, &next), now)?;
+        self.write_lane(channel_id, channel, payee_voucher.lane, &row, &next, now)?;
         *row = next;
         Ok(unrecorded)
     }
@@ -160,7 +160,8 @@ impl Wallet {
         let undone = ChannelRow { stage, address: None, id: None, ..channel.row.clone() };
         let entries = accounting::settlement_transfers(
             Direction::Outbound,
-            (channel_id, address),
+            channel_id,
+            address,
             AttoFil::ZERO,
             deposit,
         );

@@ -91,7 +91,8 @@ impl ChannelRecord {
     fn load(
         state: &KeyValueStore,
         tables: &ChainTables,
-        (key, row): (&[u8], ChannelRow),
+        key: &[u8],
+        row: ChannelRow,
     ) -> Result<Self, WalletError> {
         let (mut channel, mut totals) = (Self::new(row), Vec::new());
         for (key, value) in state.scan(&tables.lanes, key)? {
@@ -237,15 +238,14 @@ impl Records {
         let mut records = Self { next_channel: after_closed, closed_totals, ..Self::default() };
         let mut closed = Batch::new();
         for (key, value) in state.scan(&tables.channels, &[])? {
-            let channel =
-                ChannelRecord::load(state, tables, (key.as_slice(), decode_row(&value, "channel")?))?;
+            let channel = ChannelRecord::load(state, tables, key.as_slice(), decode_row(&value, "channel")?)?;
             let channel_id = parse_key_number(&key, 0)?;
             records.next_channel = records.next_channel.max(channel_id.saturating_add(1));
             match channel.row.stage {
                 // Earlier versions kept closed channels among the open ones.
                 ChannelStage::Closed => {
-                    let channel = (channel_id, &channel, channel.row.clone());
-                    closed = close_channel(tables, &mut records.closed_totals, channel, closed)?;
+                    let (totals, row) = (&mut records.closed_totals, channel.row.clone());
+                    closed = close_channel(tables, totals, channel_id, &channel, row, closed)?;
                 }
                 ChannelStage::Creating | ChannelStage::Open | ChannelStage::Failed(_) => {
                     records.insert(channel_id, channel)

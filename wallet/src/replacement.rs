@@ -49,7 +49,7 @@ impl Wallet {
         {
             let row = ChannelRow { stage: ChannelStage::Closed, ..channel.row.clone() };
             let mut totals = records.closed_totals;
-            let batch = close_channel(&self.0.tables, &mut totals, (channel_id, channel, row), Batch::new())?;
+            let batch = close_channel(&self.0.tables, &mut totals, channel_id, channel, row, Batch::new())?;
             self.0.state.apply(batch)?;
             tracing::debug!(
                 channel = channel.row.address.map(tracing::field::display),

@@ -31,7 +31,7 @@ impl Wallet {
         if receipt.exit.is_ok() {
             batch = match purpose {
                 MessagePurpose::Create { channel } => {
-                    self.record_created_channel(&mut records, channel, (signed, receipt), batch)?
+                    self.record_created_channel(&mut records, channel, signed, receipt, batch)?
                 }
                 MessagePurpose::TopUp { channel } => {
                     let address = records.channels.get(&channel).and_then(|channel| channel.row.address);
@@ -66,7 +66,8 @@ impl Wallet {
         &self,
         records: &mut Records,
         channel_id: u64,
-        (signed, receipt): (&SignedMessage, &Receipt),
+        signed: &SignedMessage,
+        receipt: &Receipt,
         batch: Batch,
     ) -> Result<Batch, WalletError> {
         let (cid, value) = (signed.cid(), signed.message.value);

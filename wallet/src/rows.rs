@@ -206,6 +206,20 @@ pub(crate) fn lane_key(channel: u64, lane: Lane) -> [u8; 16] {
     key
 }
 
+/// A lane in the tables of sales and spending. Some numbers that no channel has stand for other amounts.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ChannelLane {
+    pub(crate) channel_id: u64,
+    pub(crate) lane: Lane,
+}
+
+impl ChannelLane {
+    /// Returns the key of the row of this lane for a day or an hour.
+    pub(crate) fn key_at(self, period: u64) -> Vec<u8> {
+        [&lane_key(self.channel_id, self.lane)[..], &period.to_be_bytes()[..]].concat()
+    }
+}
+
 /// Returns the big-endian number at the given index in a database key.
 pub(crate) fn parse_key_number(key: &[u8], index: usize) -> Result<u64, WalletError> {
     let bytes = key.get(index * 8..index * 8 + 8).and_then(|bytes| bytes.try_into().ok());

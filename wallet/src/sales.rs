@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::WalletError;
 use crate::report::ReportedChannel;
-use crate::rows::{ChannelStage, Direction, decode_row, encode_row, lane_key, parse_key_number};
+use crate::rows::{ChannelLane, ChannelStage, Direction, decode_row, encode_row, parse_key_number};
 use crate::spending::Hour;
 use crate::wallet::Wallet;
 
@@ -70,7 +70,8 @@ impl Wallet {
         };
         let _lock = self.0.shared_rows.lock();
         let row = SalesRow { served, ..SalesRow::default() };
-        let batch = self.add_to_sales((number, SERVED), row, now, Batch::new())?;
+        let batch =
+            self.add_to_sales(ChannelLane { channel_id: number, lane: SERVED }, row, now, Batch::new())?;
         Ok(self.0.state.apply_unsynced(batch).map(drop)?)
     }
 
@@ -78,8 +79,9 @@ impl Wallet {
     /// must have locked the lane.
     pub(crate) fn record_sale(
         &self,
-        lane: (u64, Lane),
-        (paid, vouched): (ByteCount, AttoFil),
+        lane: ChannelLane,
+        paid: ByteCount,
+        vouched: AttoFil,
         now: Hour,
         batch: Batch,
     ) -> Result<Batch, WalletError> {
@@ -90,13 +92,13 @@ impl Wallet {
     /// lane.
     pub(crate) fn remove_sale(
         &self,
-        (number, lane): (u64, Lane),
+        lane: ChannelLane,
         amount: AttoFil,
         recorded: Hour,
         batch: Batch,
     ) -> Result<Batch, WalletError> {
         let table = &self.0.tables.sales;
-        let key = [&lane_key(number, lane)[..], &recorded.day().to_be_bytes()[..]].concat();
+        let key = lane.key_at(recorded.day());
         let Some(row) = self.0.state.get(table, &key)? else { return Ok(batch) };
         let row = decode_row::<SalesRow>(&row, "sales")?;
         let row = SalesRow { vouched: row.vouched.saturating_sub(amount), ..row };
@@ -106,13 +108,13 @@ impl Wallet {
     /// Adds `add` to the sales of a lane on the day of `now`, as part of `batch`.
     fn add_to_sales(
         &self,
-        (number, lane): (u64, Lane),
+        lane: ChannelLane,
         add: SalesRow,
         now: Hour,
         batch: Batch,
     ) -> Result<Batch, WalletError> {
         let table = &self.0.tables.sales;
-        let key = [&lane_key(number, lane)[..], &now.day().to_be_bytes()[..]].concat();
+        let key = lane.key_at(now.day());
         let row = match self.0.state.get(table, &key)? {
             Some(row) => decode_row::<SalesRow>(&row, "sales")?.checked_add(add)?,
             None => add,

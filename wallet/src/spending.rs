@@ -10,11 +10,13 @@ use pop_store::Batch;
 use pop_units::{AttoFil, Lane, Overflow};
 
 use crate::error::WalletError;
-use crate::rows::{MessagePurpose, decode_row, encode_row, lane_key, parse_key_number, record_key};
+use crate::rows::{
+    ChannelLane, MessagePurpose, decode_row, encode_row, lane_key, parse_key_number, record_key,
+};
 use crate::wallet::Wallet;
 
 /// The row of fees. Channels and lanes never have these numbers.
-const FEES: (u64, Lane) = (u64::MAX, Lane::new(u64::MAX));
+const FEES: ChannelLane = ChannelLane { channel_id: u64::MAX, lane: Lane::new(u64::MAX) };
 
 /// An hour in UTC, as the number of hours since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -92,7 +94,8 @@ impl Wallet {
     pub(crate) fn store_raised_fee(
         &self,
         message_id: u64,
-        (before, raised): (&SignedMessage, &SignedMessage),
+        before: &SignedMessage,
+        raised: &SignedMessage,
     ) -> Result<(), WalletError> {
         let _lock = self.0.shared_rows.lock();
         let hour = self.lock_records().hour;
@@ -122,13 +125,13 @@ impl Wallet {
     /// The caller must have locked the lane.
     pub(crate) fn record_spending(
         &self,
-        (channel_id, lane): (u64, Lane),
+        lane: ChannelLane,
         amount: AttoFil,
         now: Hour,
     ) -> Result<Batch, WalletError> {
         let table = &self.0.tables.spent;
         let (mut batch, mut sum) = (Batch::new(), amount);
-        for (key, value) in self.0.state.scan(table, &lane_key(channel_id, lane))? {
+        for (key, value) in self.0.state.scan(table, &lane_key(lane.channel_id, lane.lane))? {
             let hour = Hour(parse_key_number(&key, 2)?);
             if hour >= now {
                 sum = sum.checked_add(decode_row(&value, "spent")?)?;
@@ -137,8 +140,7 @@ impl Wallet {
                 batch = batch.delete(table, key);
             }
         }
-        let key = [&lane_key(channel_id, lane)[..], &now.0.to_be_bytes()[..]].concat();
-        Ok(batch.put(table, key, encode_row(&sum)))
+        Ok(batch.put(table, lane.key_at(now.0), encode_row(&sum)))
     }
 
     /// Returns a batch that removes `amount` from the spending of a lane in the hour `recorded`. Does nothing if there is no such
@@ -147,12 +149,12 @@ impl Wallet {
     /// The caller must have locked the lane.
     pub(crate) fn remove_spending(
         &self,
-        (channel_id, lane): (u64, Lane),
+        lane: ChannelLane,
         amount: AttoFil,
         recorded: Hour,
     ) -> Result<Batch, WalletError> {
         let table = &self.0.tables.spent;
-        let key = [&lane_key(channel_id, lane)[..], &recorded.0.to_be_bytes()[..]].concat();
+        let key = lane.key_at(recorded.0);
         let Some(row) = self.0.state.get(table, &key)? else { return Ok(Batch::new()) };
         let sum = decode_row::<AttoFil>(&row, "spent")?.saturating_sub(amount);
         Ok(Batch::new().put(table, key, encode_row(&sum)))

@@ -1,7 +1,6 @@
 //! The virtual network: one event queue, and the time that messages need.
 
-use std::cmp::Ordering;
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use pop_units::{ByteCount, ByteRate};
@@ -30,41 +29,12 @@ pub struct Uplink {
     pub loss: f64,
 }
 
-/// A simulated event and the time at which it happens. Events at the same time happen in the order of their sequence
-/// numbers.
-#[derive(Debug)]
-struct ScheduledEvent<E> {
-    at: Instant,
-    sequence: u64,
-    event: E,
-}
-
-impl<E> Ord for ScheduledEvent<E> {
-    /// Orders events so that the first one is the greatest, as the queue returns the greatest one.
-    fn cmp(&self, other: &Self) -> Ordering {
-        (other.at, other.sequence).cmp(&(self.at, self.sequence))
-    }
-}
-
-impl<E> PartialOrd for ScheduledEvent<E> {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl<E> PartialEq for ScheduledEvent<E> {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other) == Ordering::Equal
-    }
-}
-
-impl<E> Eq for ScheduledEvent<E> {}
-
 /// A simulated network with a virtual clock, which advances from one event to the next.
 #[derive(Debug)]
 pub(crate) struct VirtualNetwork<E> {
     now: Instant,
-    queue: BinaryHeap<ScheduledEvent<E>>,
+    /// The events by their time. Events at the same time happen in the order of their sequence numbers.
+    queue: BTreeMap<(Instant, u64), E>,
     sequence: u64,
     uplinks: Vec<Uplink>,
     /// When the uplink of each node has sent all messages so far.
@@ -78,7 +48,7 @@ impl<E> VirtualNetwork<E> {
     pub(crate) fn new(uplinks: Vec<Uplink>, seed: u64, start: Instant) -> Self {
         let idle_from = vec![start; uplinks.len()];
         let random = StdRng::seed_from_u64(seed);
-        Self { now: start, queue: BinaryHeap::new(), sequence: 0, uplinks, idle_from, random }
+        Self { now: start, queue: BTreeMap::new(), sequence: 0, uplinks, idle_from, random }
     }
 
     /// Returns the current virtual time.
@@ -88,7 +58,7 @@ impl<E> VirtualNetwork<E> {
 
     /// Schedules an event that happens after `delay` of virtual time.
     pub(crate) fn schedule(&mut self, delay: Duration, event: E) {
-        self.queue.push(ScheduledEvent { at: self.now + delay, sequence: self.sequence, event });
+        self.queue.insert((self.now + delay, self.sequence), event);
         self.sequence += 1;
     }
 
@@ -125,13 +95,12 @@ impl<E> VirtualNetwork<E> {
     /// Advances the clock to the next event before `end`, and returns the event. If there is none, advances the clock
     /// to `end` and returns `None`.
     pub(crate) fn next_event_before(&mut self, end: Instant) -> Option<E> {
-        if self.queue.peek().is_none_or(|next| next.at >= end) {
+        let Some(next) = self.queue.first_entry().filter(|next| next.key().0 < end) else {
             self.now = self.now.max(end);
             return None;
-        }
-        let next = self.queue.pop()?;
-        self.now = next.at;
-        Some(next.event)
+        };
+        self.now = next.key().0;
+        Some(next.remove())
     }
 }
 

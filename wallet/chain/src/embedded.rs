@@ -99,7 +99,7 @@ pub enum Error {
 
 impl Error {
     fn damaged(key: &[u8]) -> Self {
-        Self::Damaged { key: hex(key) }
+        Self::Damaged { key: hex::encode(key) }
     }
 }
 
@@ -433,10 +433,6 @@ fn create(store: &dyn ChainStore, genesis: Genesis) -> Result<(Genesis, LedgerHe
     changes.push(genesis.to_row());
     store.apply(changes)?;
     Ok((genesis, head))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
 fn unix_millis() -> u64 {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use cid::Cid;
+use hex::FromHex;
 use pop_keys::Address;
 use pop_payments::{ChainError, ChannelState, ExitCode, Head, Receipt};
 use pop_units::{AttoFil, ChainEpoch, Nonce};
@@ -138,21 +139,9 @@ pub(crate) fn parse_ledger_info(value: &Value) -> Result<LedgerInfo, ChainError>
     };
     Ok(LedgerInfo {
         id: parse_text(field("ChainId"))?.parse().map_err(|_| unexpected_response("chain id"))?,
-        genesis_hash: parse_hash(parse_text(field("GenesisHash"))?)
-            .ok_or_else(|| unexpected_response("genesis hash"))?,
+        genesis_hash: FromHex::from_hex(parse_text(field("GenesisHash"))?)
+            .map_err(|_| unexpected_response("genesis hash"))?,
         epoch,
         settle_delay: field("SettleDelay").as_i64().ok_or_else(|| unexpected_response("settle delay"))?,
     })
-}
-
-/// Parses 64 hex digits as a 32-byte hash.
-fn parse_hash(hex: &str) -> Option<[u8; 32]> {
-    if hex.len() != 64 || !hex.is_ascii() {
-        return None;
-    }
-    let mut hash = [0; 32];
-    for (at, byte) in hash.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(hex.get(2 * at..2 * at + 2)?, 16).ok()?;
-    }
-    Some(hash)
 }

@@ -74,7 +74,7 @@ pub(crate) fn audit(store: &dyn ChainStore) -> Result<u64, AuditError> {
     let wrong = found.iter().find(|row| expected.binary_search(row).is_err());
     let wrong = wrong.or_else(|| expected.iter().find(|row| found.binary_search(row).is_err()));
     match wrong {
-        Some((key, _)) => Err(AuditError::Row(super::hex(key))),
+        Some((key, _)) => Err(AuditError::Row(hex::encode(key))),
         None => Ok(end.number),
     }
 }

@@ -252,10 +252,9 @@ impl EmbeddedChain {
     /// `Pop.ChainInfo`: returns the description of the ledger.
     fn chain_info(&self) -> Value {
         let info = self.info();
-        let hash = super::hex(&info.genesis_hash);
         json!({
             "ChainId": info.id.as_str(),
-            "GenesisHash": hash,
+            "GenesisHash": hex::encode(info.genesis_hash),
             "Network": self.genesis().network,
             "Operator": self.genesis().operator,
             "EpochMillis": info.epoch.and_then(|epoch| u64::try_from(epoch.as_millis()).ok()),

@@ -169,10 +169,10 @@ impl OfferQueue {
     /// dropped, and their providers may send new ones.
     pub fn next(&mut self, now: Instant) -> NextOffer {
         let seen = &mut self.seen;
-        self.waiting.retain(|offer| {
-            let is_current = is_current(offer, now);
+        self.waiting.retain(|(signed, candidate)| {
+            let is_current = is_current(signed, candidate, now);
             if !is_current {
-                seen.retain(|provider| *provider != offer.0.offer.provider);
+                seen.retain(|provider| *provider != signed.offer.provider);
             }
             is_current
         });
@@ -196,7 +196,8 @@ impl OfferQueue {
     /// Returns the index of the best unused offer at or below `max_price`.
     fn find_offer(&self, max_price: PricePerByte, now: Instant) -> Option<usize> {
         let usable = self.waiting.iter().enumerate();
-        let usable = usable.filter(|(_, offer)| is_current(offer, now) && offer.1.price <= max_price);
+        let usable =
+            usable.filter(|(_, (signed, offer))| is_current(signed, offer, now) && offer.price <= max_price);
         let (places, offers): (Vec<_>, Vec<_>) =
             usable.map(|(place, (_, candidate))| (place, *candidate)).unzip();
         match select_offer(self.strategy, &offers, true, now) {
@@ -207,7 +208,7 @@ impl OfferQueue {
 }
 
 /// Returns whether an offer has not expired.
-fn is_current((signed, candidate): &(SignedOffer, OfferCandidate), now: Instant) -> bool {
+fn is_current(signed: &SignedOffer, candidate: &OfferCandidate, now: Instant) -> bool {
     now.saturating_duration_since(candidate.received) < signed.offer.lifetime()
 }
 

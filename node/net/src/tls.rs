@@ -111,8 +111,11 @@ impl TlsHandshake {
     where
         C: AsyncRead + AsyncWrite + Unpin,
     {
-        let mut stream =
-            TlsAcceptor::from(self.server).accept(socket).into_fallible().await.map_err(flush_alert)?;
+        let mut stream = TlsAcceptor::from(self.server)
+            .accept(socket)
+            .into_fallible()
+            .await
+            .map_err(|(error, socket)| flush_alert(error, socket))?;
         stream.get_mut().1.set_buffer_limit(Some(SEND_BUFFER));
         identify(stream.into())
     }
@@ -128,14 +131,14 @@ impl TlsHandshake {
             .connect(name, socket)
             .into_fallible()
             .await
-            .map_err(flush_alert)?;
+            .map_err(|(error, socket)| flush_alert(error, socket))?;
         stream.get_mut().1.set_buffer_limit(Some(SEND_BUFFER));
         identify(stream.into())
     }
 }
 
 /// Returns the error of a handshake after an attempt to send the alert for the peer, which rustls has not flushed.
-fn flush_alert((error, mut socket): (io::Error, impl AsyncWrite + Unpin)) -> io::Error {
+fn flush_alert(error: io::Error, mut socket: impl AsyncWrite + Unpin) -> io::Error {
     // Without the alert, the peer only sees the end of the connection.
     let _ = socket.flush().now_or_never();
     error

@@ -35,7 +35,8 @@ pub(crate) struct PendingClaims {
 impl PendingClaims {
     /// Starts to verify data against the claimed CIDs.
     pub(crate) fn new(claims: Vec<(Cid, Buf)>, hasher: Hasher) -> Self {
-        let messages = claims.iter().filter(|claim| Self::is_hashed(claim)).map(|(_, data)| data.clone());
+        let messages =
+            claims.iter().filter(|(cid, data)| Self::is_hashed(cid, data)).map(|(_, data)| data.clone());
         let digests = (hasher.start)(messages.collect());
         Self { claims, digests }
     }
@@ -43,9 +44,8 @@ impl PendingClaims {
     /// Waits for the digests and returns the results in the order of the claims.
     pub(crate) fn wait(self) -> impl Iterator<Item = Result<Block, BlockError>> {
         let mut digests = (self.digests)().into_iter();
-        self.claims.into_iter().map(move |claim| {
-            let digest = if Self::is_hashed(&claim) { digests.next() } else { None };
-            let (cid, data) = claim;
+        self.claims.into_iter().map(move |(cid, data)| {
+            let digest = if Self::is_hashed(&cid, &data) { digests.next() } else { None };
             match digest {
                 Some(digest) if digest == cid.hash().digest() => Ok(Block { cid, data }),
                 Some(_) | None => Block::verify(cid, data),
@@ -54,7 +54,7 @@ impl PendingClaims {
     }
 
     /// Returns whether a block can be hashed in the batch. Blocks with other hash functions are verified individually.
-    fn is_hashed((cid, data): &(Cid, Buf)) -> bool {
+    fn is_hashed(cid: &Cid, data: &Buf) -> bool {
         cid.hash().code() == SHA2_256 && data.len() <= MAX_BLOCK.as_usize()
     }
 }

@@ -53,17 +53,17 @@ impl GhostList {
         let (each, least) = QUEUE_LIMIT;
         if self.queue.len() > self.known.len().saturating_mul(each).saturating_add(least) {
             let known = &self.known;
-            self.queue.retain(|entry| is_current_entry(known, *entry));
+            self.queue.retain(|&(order, fingerprint)| is_current_entry(known, order, fingerprint));
         }
     }
 
     /// Removes the oldest ghost and returns its fingerprint.
     pub(super) fn pop(&mut self) -> Option<u64> {
         loop {
-            let entry = self.queue.pop_front()?;
-            if is_current_entry(&self.known, entry) {
-                self.known.remove(&entry.1);
-                return Some(entry.1);
+            let (order, fingerprint) = self.queue.pop_front()?;
+            if is_current_entry(&self.known, order, fingerprint) {
+                self.known.remove(&fingerprint);
+                return Some(fingerprint);
             }
         }
     }
@@ -97,7 +97,7 @@ impl GhostList {
 }
 
 /// Returns true if the queue entry is not outdated, which means that its ghost was neither removed nor replaced.
-fn is_current_entry(known: &HashMap<u64, u64>, (order, fingerprint): (u64, u64)) -> bool {
+fn is_current_entry(known: &HashMap<u64, u64>, order: u64, fingerprint: u64) -> bool {
     known.get(&fingerprint).is_some_and(|word| unpack(*word).0 == order)
 }
 

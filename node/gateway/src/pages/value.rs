@@ -91,11 +91,11 @@ impl<'a> ValuePrinter<'a> {
             Value::Link(cid) => self.push(&html! { a href=(self.links.cid_link(cid)) { (cid) } }),
             Value::List(items) => {
                 let items = items.iter().map(|item| (None, item));
-                self.print_members(("[", "]"), items, depth);
+                self.print_members("[", "]", items, depth);
             }
             Value::Map(map) => {
                 let entries = map.iter().map(|(key, value)| (Some(key), value));
-                self.print_members(("{", "}"), entries, depth);
+                self.print_members("{", "}", entries, depth);
             }
         }
     }
@@ -103,7 +103,8 @@ impl<'a> ValuePrinter<'a> {
     /// Prints a list or a map between `begin` and `end`, with each member on its own line.
     fn print_members<'v>(
         &mut self,
-        (begin, end): (&str, &str),
+        begin: &str,
+        end: &str,
         members: impl ExactSizeIterator<Item = (Option<&'v str>, &'v Value)>,
         depth: usize,
     ) {

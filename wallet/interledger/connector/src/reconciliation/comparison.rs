@@ -175,7 +175,8 @@ impl Comparison {
 }
 
 /// Returns the packets in a range.
-pub(super) fn slice(packets: &[FulfilledPacket], (start, end): PacketRange) -> &[FulfilledPacket] {
+pub(super) fn slice(packets: &[FulfilledPacket], range: PacketRange) -> &[FulfilledPacket] {
+    let (start, end) = range;
     let first = packets.partition_point(|packet| *packet < start);
     let last = packets.partition_point(|packet| *packet < end);
     packets.get(first..last).unwrap_or_default()

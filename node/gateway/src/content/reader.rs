@@ -43,19 +43,11 @@ struct ReaderState {
     is_head_complete: AtomicBool,
     /// The retrieval for the first missing block, and a second one if the first fetched more than was needed and
     /// failed, or only a part of a file that was not enough.
-    retrievals: [OnceCell<Result<JoinedRetrieval, RetrievalError>>; 2],
+    retrievals: [OnceCell<Result<Retrieval, RetrievalError>>; 2],
     /// Whether the result of the retrieval has been counted in the metrics.
     is_counted: AtomicBool,
     /// Protects the content from eviction; acquired once.
     guard: OnceLock<Option<ContentGuard>>,
-}
-
-/// A retrieval of missing blocks that the request has started or joined.
-struct JoinedRetrieval {
-    blocks: SharedBlocks,
-    progress: watch::Receiver<RetrievalProgress>,
-    is_wider: bool,
-    _guard: Box<dyn std::any::Any + Send + Sync>,
 }
 
 /// A read job with a type-erased result, so that the code that runs jobs is compiled only once.
@@ -283,7 +275,7 @@ impl ContentReader {
     }
 
     /// Returns the latest retrieval that the request has started or joined, if any.
-    fn retrieval(&self) -> Option<&JoinedRetrieval> {
+    fn retrieval(&self) -> Option<&Retrieval> {
         self.0.retrievals.iter().rev().find_map(|retrieval| retrieval.get()?.as_ref().ok())
     }
 
@@ -291,7 +283,7 @@ impl ContentReader {
     async fn start_retrieval(
         &self,
         cid: &Cid,
-        slot: &OnceCell<Result<JoinedRetrieval, RetrievalError>>,
+        slot: &OnceCell<Result<Retrieval, RetrievalError>>,
     ) -> Result<(), HttpError> {
         if !self.0.may_retrieve {
             return Err(self.not_stored_error(cid));
@@ -300,11 +292,9 @@ impl ContentReader {
         let is_first = std::ptr::eq(slot, &self.0.retrievals[0]);
         let bytes = self.0.request.bytes.filter(|_| is_first);
         let start = slot.get_or_init(async || {
-            let Retrieval { blocks, progress, is_wider, guard } =
-                content.retrieve(RetrievalRequest { bytes, ..self.0.request.clone() }).await?;
+            let retrieval = content.retrieve(RetrievalRequest { bytes, ..self.0.request.clone() }).await?;
             // There is no third retrieval, even if the second one also fetches more than is needed.
-            let is_wider = is_wider && is_first;
-            Ok(JoinedRetrieval { blocks, progress, is_wider, _guard: guard })
+            Ok(Retrieval { is_wider: retrieval.is_wider && is_first, ..retrieval })
         });
         let limit = self.progress_timeout().min(self.time_left());
         match timeout(limit, start).await {

@@ -18,6 +18,7 @@ use bytes::Bytes;
 use futures::stream;
 use http::{HeaderValue, Response, StatusCode, header};
 
+use self::disposition::DispositionType;
 use crate::error::HttpError;
 use crate::request::conditional::{self, PreconditionResult};
 use crate::request::content_request::ContentRequest;
@@ -44,6 +45,24 @@ fn not_modified(tag: &str) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::NOT_MODIFIED;
     response.headers_mut().insert(header::ETAG, etag_value(tag));
+    response
+}
+
+/// Returns the response for an archive, without its content. Browsers save it as `name`, unless the request has a name.
+fn archive_response(
+    request: &ContentRequest,
+    tag: &str,
+    media_type: &'static str,
+    name: &str,
+) -> Response<Body> {
+    let mut response = Response::new(body_of_unknown_length());
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media_type));
+    headers.insert(header::ETAG, etag_value(tag));
+    headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("none"));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    let name = request.query.filename.as_deref().unwrap_or(name);
+    headers.insert(header::CONTENT_DISPOSITION, DispositionType::Attachment.header_value(name));
     response
 }
 

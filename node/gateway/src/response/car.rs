@@ -7,7 +7,7 @@ mod parameters;
 mod write;
 
 use axum::body::Body;
-use http::{HeaderValue, Response, StatusCode, header};
+use http::{Response, StatusCode};
 use pop_dag::DagScope;
 
 use self::parameters::CarParameters;
@@ -17,7 +17,6 @@ use crate::content::reader::ContentReader;
 use crate::content::resolve::{ContentKind, ResolvedPath};
 use crate::error::HttpError;
 use crate::request::content_request::{ContentRequest, RawCarParameters};
-use crate::response::disposition::DispositionType;
 
 /// The version of the output, which is part of the entity tag. It must change whenever the output for the same request
 /// changes.
@@ -48,22 +47,13 @@ pub(crate) async fn respond(
     if let Some(response) = super::check_preconditions(request, &tag)? {
         return Ok(response);
     }
-    let mut response = Response::new(Body::empty());
-    let headers = response.headers_mut();
     let content_type = if parameters.repeats {
         "application/vnd.ipld.car; version=1; order=dfs; dups=y"
     } else {
         "application/vnd.ipld.car; version=1; order=dfs; dups=n"
     };
-    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
-    headers.insert(header::ETAG, super::etag_value(&tag));
-    headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("none"));
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    let file = request.query.filename.clone().unwrap_or_else(|| format!("{}.car", resolved.cid));
-    headers.insert(header::CONTENT_DISPOSITION, DispositionType::Attachment.header_value(&file));
-    if request.is_head() {
-        *response.body_mut() = super::body_of_unknown_length();
-    } else {
+    let mut response = super::archive_response(request, &tag, content_type, &format!("{}.car", resolved.cid));
+    if !request.is_head() {
         let memory = reader.state().traversals.start_archive(request.client)?;
         let source = CarSource::new(request, resolved, &parameters, memory)?;
         *response.body_mut() = Body::new(ReadAheadBody::for_archive(reader, source).await?);

@@ -9,7 +9,7 @@ mod tree_walk;
 mod write;
 
 use axum::body::Body;
-use http::{HeaderValue, Response, StatusCode, header as name};
+use http::{Response, StatusCode};
 
 use self::tree_walk::TreeWalk;
 use self::write::TarSource;
@@ -18,7 +18,6 @@ use crate::content::reader::ContentReader;
 use crate::content::resolve::{ContentKind, ResolvedPath};
 use crate::error::HttpError;
 use crate::request::content_request::ContentRequest;
-use crate::response::disposition::DispositionType;
 
 /// Responds with a tar archive that is generated while it is sent.
 ///
@@ -38,17 +37,8 @@ pub(crate) async fn respond(
     let root = resolved.cid;
     let memory = reader.state().traversals.start_archive(request.client)?;
     let tree_walk = check_names(&reader, TreeWalk::new(root, memory)).await?;
-    let mut response = Response::new(Body::empty());
-    let headers = response.headers_mut();
-    headers.insert(name::CONTENT_TYPE, HeaderValue::from_static("application/x-tar"));
-    headers.insert(name::ETAG, super::etag_value(&tag));
-    headers.insert(name::ACCEPT_RANGES, HeaderValue::from_static("none"));
-    headers.insert(name::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    let file = request.query.filename.clone().unwrap_or_else(|| format!("{root}.tar"));
-    headers.insert(name::CONTENT_DISPOSITION, DispositionType::Attachment.header_value(&file));
-    if request.is_head() {
-        *response.body_mut() = super::body_of_unknown_length();
-    } else {
+    let mut response = super::archive_response(request, &tag, "application/x-tar", &format!("{root}.tar"));
+    if !request.is_head() {
         let source = TarSource::new(tree_walk.restart());
         *response.body_mut() = Body::new(ReadAheadBody::for_archive(reader, source).await?);
     }

@@ -129,7 +129,7 @@ impl StreamsHandler {
     }
 
     /// Accepts an inbound stream, or resets it if too many are open.
-    fn on_inbound_stream(&mut self, (inner, protocol): (libp2p::Stream, StreamProtocol)) {
+    fn on_inbound_stream(&mut self, inner: libp2p::Stream, protocol: StreamProtocol) {
         // The handler and the behaviour hold two of the references.
         if Arc::strong_count(&self.open.inbound) > MAX_INBOUND + 1 {
             self.counters.count_stream_refused();
@@ -233,7 +233,8 @@ impl ConnectionHandler for StreamsHandler {
         // All other events need no action, including those of future versions of libp2p.
         match event {
             ConnectionEvent::FullyNegotiatedInbound(FullyNegotiatedInbound { protocol, info: () }) => {
-                self.on_inbound_stream(protocol);
+                let (stream, protocol) = protocol;
+                self.on_inbound_stream(stream, protocol);
             }
             ConnectionEvent::FullyNegotiatedOutbound(FullyNegotiatedOutbound { protocol, info }) => {
                 self.on_outbound_stream(protocol, info);

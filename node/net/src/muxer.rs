@@ -33,6 +33,8 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Sleep, sleep};
 
 use self::session::Session;
+#[cfg(fuzzing)]
+pub(crate) use self::session::fuzz::check;
 use self::socket::FrameSocket;
 use self::stream::MuxedStream;
 

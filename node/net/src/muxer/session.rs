@@ -45,6 +45,9 @@ pub(super) struct Session {
     /// The tasks that wait to accept and to open a stream.
     acceptor: Option<Waker>,
     opener: Option<Waker>,
+    /// Whether the stream of the incoming frame was unknown at its header. This side may open a stream with that ID before the
+    /// frame ends, and the payload has not counted against its window.
+    is_discarding: bool,
     is_closed: bool,
 }
 
@@ -80,6 +83,7 @@ impl Session {
             spare: Vec::new(),
             acceptor: None,
             opener: None,
+            is_discarding: false,
             is_closed: false,
         }
     }
@@ -263,6 +267,7 @@ impl Session {
                 }
             }
         }
+        self.is_discarding = !self.streams.contains_key(&header.stream);
         Ok(())
     }
 
@@ -273,7 +278,9 @@ impl Session {
 
     /// Passes a part of a payload to the reader of its stream.
     pub(super) fn on_payload(&mut self, id: StreamId, data: Vec<u8>) {
-        let Some(stream) = self.streams.get_mut(&id).filter(|stream| !stream.is_receive_closed) else {
+        let Some(stream) =
+            self.streams.get_mut(&id).filter(|stream| !stream.is_receive_closed && !self.is_discarding)
+        else {
             return;
         };
         match stream.received.back_mut() {
@@ -285,7 +292,7 @@ impl Session {
 
     /// Handles the flags that end a stream, after the payload of their frame.
     pub(super) fn on_frame_end(&mut self, header: FrameHeader) {
-        let is_last = header.kind != FrameKind::Ping && header.has(FIN | RST);
+        let is_last = header.kind != FrameKind::Ping && header.has(FIN | RST) && !self.is_discarding;
         let Some(stream) = self.streams.get_mut(&header.stream).filter(|_| is_last) else { return };
         stream.is_receive_closed = true;
         stream.is_send_closed |= header.has(RST);
@@ -356,6 +363,10 @@ fn wake(waker: &mut Option<Waker>) {
         waker.wake();
     }
 }
+
+#[cfg(any(test, fuzzing))]
+#[path = "tests/fuzz.rs"]
+pub(super) mod fuzz;
 
 #[cfg(test)]
 mod tests {

@@ -3,10 +3,11 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::{AsyncRead, AsyncWrite};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::header::{FrameHeader, FrameKind};
 use super::session::Session;
@@ -174,7 +175,7 @@ impl FrameSocket {
             }
             None => {
                 let header = FrameHeader::decode(self.header)?;
-                session.on_header(header, self.passed_at)?;
+                session.on_header(header, self.passed_at.into_std())?;
                 (header, if header.kind == FrameKind::Data { header.size() } else { 0 })
             }
         };

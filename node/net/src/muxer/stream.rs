@@ -4,9 +4,9 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Instant;
 
 use futures::{AsyncRead, AsyncWrite};
+use tokio::time::Instant;
 
 use super::MuxedConnection;
 use super::header::StreamId;
@@ -17,7 +17,7 @@ use super::session::Session;
 /// If the peer resets it, the data that was received can be read, and then the stream ends. If the connection ends first, reading
 /// fails after this data. What was written is sent without a flush.
 pub(crate) struct MuxedStream {
-    id: StreamId,
+    pub(super) id: StreamId,
     connection: Arc<MuxedConnection>,
     /// Received bytes that were taken from the session, so that they are copied without its lock.
     received: io::Cursor<Vec<u8>>,
@@ -52,8 +52,12 @@ impl AsyncRead for MuxedStream {
             return Poll::Ready(Ok(count));
         }
         let used = std::mem::take(&mut self.received).into_inner();
-        let next =
-            ready!(self.with_session(|session| session.poll_read(self.id, used, context, Instant::now())))?;
+        let next = ready!(self.with_session(|session| session.poll_read(
+            self.id,
+            used,
+            context,
+            Instant::now().into_std()
+        )))?;
         self.received = io::Cursor::new(next);
         Poll::Ready(io::Read::read(&mut self.received, buffer))
     }

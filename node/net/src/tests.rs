@@ -147,13 +147,14 @@ fn pattern(seed: usize, length: usize) -> Vec<u8> {
 
 /// Writes and reads concurrently, as both sides of a deal do.
 async fn exchange(stream: Stream, send: Vec<u8>) -> Vec<u8> {
-    let (mut reader, mut writer) = stream.split();
+    let (reader, mut writer) = stream.split();
     let write = async {
         writer.write_all(&send).await.unwrap();
         writer.close().await.unwrap();
     };
     let mut received = Vec::new();
-    let (_, read) = tokio::join!(write, reader.read_to_end(&mut received));
+    // Without optimization, `read_to_end` spends most of its time zeroing the buffer.
+    let (_, read) = tokio::join!(write, futures::io::copy(reader, &mut received));
     read.unwrap();
     received
 }

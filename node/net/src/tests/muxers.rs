@@ -1,4 +1,4 @@
-//! Tests of the muxer alone: with libp2p's own muxer as the peer, on a pipe that is always full, and with hostile peers.
+//! Tests of the muxer alone: with the muxers of libp2p as the peer, on a pipe that is always full, and with hostile peers.
 
 use std::task::Poll;
 use std::time::Duration;
@@ -58,14 +58,15 @@ where
 }
 
 async fn exchange(stream: impl AsyncRead + AsyncWrite, length: usize) {
-    let (mut reader, mut writer) = stream.split();
+    let (reader, mut writer) = stream.split();
     let sent = pattern(0, length);
     let write = async {
         writer.write_all(&sent).await.unwrap();
         writer.close().await.unwrap();
     };
     let mut received = Vec::new();
-    let (_, read) = tokio::join!(write, reader.read_to_end(&mut received));
+    // Without optimization, `read_to_end` spends most of its time zeroing the buffer.
+    let (_, read) = tokio::join!(write, futures::io::copy(reader, &mut received));
     read.unwrap();
     assert!(received == sent, "all bytes arrive in order");
 }
@@ -92,6 +93,34 @@ async fn client_interoperates_with_the_libp2p_muxer() {
     let (left, right) = pipe(64 * 1024);
     let stock = libp2p::yamux::Config::default().upgrade_inbound(right, "/yamux/1.0.0").await.unwrap();
     within(async { tokio::join!(drive(client(left).await, 8, MIB), drive(stock, 8, MIB)) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Go"]
+async fn bulk_data_crosses_go_yamux_in_both_directions() {
+    for is_go_server in [false, true] {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut go = tokio::process::Command::new("go")
+            .args(["run", ".", "-streams=8", &format!("-server={is_go_server}")])
+            .arg(format!("-address={}", listener.local_addr().unwrap()))
+            .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/go_yamux"))
+            .kill_on_drop(true)
+            .spawn()
+            .expect("Go is installed");
+        let socket = tokio::select! {
+            accepted = within(listener.accept()) => accepted.unwrap().0.compat(),
+            status = go.wait() => panic!("the Go program has ended: {status:?}"),
+        };
+        let config = muxer::MuxerConfig::direct();
+        let muxer = if is_go_server {
+            config.upgrade_outbound(socket, "/yamux/1.0.0").await
+        } else {
+            config.upgrade_inbound(socket, "/yamux/1.0.0").await
+        };
+        // More than the largest window of both sides.
+        within(drive(muxer.unwrap(), 8, 20 * MIB)).await;
+        assert!(within(go.wait()).await.unwrap().success());
+    }
 }
 
 #[tokio::test]
@@ -191,6 +220,21 @@ async fn violations_of_the_protocol_end_the_connection() {
         let (mut peer, socket) = pipe(MIB);
         peer.write_all(&bytes).await.unwrap();
         assert_eq!(poll_until_idle(&mut server(socket).await).await, stays_open, "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_bytes_of_a_slow_frame_can_be_read_while_it_arrives() {
+    let (mut peer, socket) = pipe(MIB);
+    peer.write_all(&frame(0, 1, 1, 256 << 10, &[])).await.unwrap();
+    let mut muxer = server(socket).await;
+    assert!(poll_until_idle(&mut muxer).await);
+    let mut stream =
+        std::future::poll_fn(|context| muxer.poll_inbound_unpin(context)).await.map_err(drop).unwrap();
+    for piece in pattern(0, 256 << 10).chunks(10_000) {
+        peer.write_all(piece).await.unwrap();
+        assert!(poll_until_idle(&mut muxer).await);
+        assert!(available(&mut stream) == piece);
     }
 }
 

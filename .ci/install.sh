@@ -1,0 +1,91 @@
+# shellcheck shell=bash
+# The part of .ci/run that installs what is missing. Installing Debian's packages needs root.
+
+# Installs those of Debian's packages whose programs are missing. Each argument is PROGRAM=PACKAGE, where PROGRAM can be a
+# pattern for an absolute path. Fails if that is not possible.
+need() {
+    local pair missing=()
+    for pair in "$@"; do
+        case $pair in
+        /*) compgen -G "${pair%=*}" ;;
+        *) command -v "${pair%=*}" ;;
+        esac >/dev/null || missing+=("${pair#*=}")
+    done
+    [ ${#missing[@]} -eq 0 ] || apt_install "${missing[@]}"
+}
+
+apt_install() {
+    if ! command -v apt-get >/dev/null || [ "$(id -u)" -ne 0 ]; then
+        echo "missing: Debian's packages $*, which only root can install with apt-get" >&2
+        return 1
+    fi
+    apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@"
+}
+
+fail() {
+    echo "missing: $*" >&2
+    exit 1
+}
+
+need_postgres() {
+    need '/usr/lib/postgresql/*/bin/initdb=postgresql'
+}
+
+can_emulate_networks() {
+    [ "$(id -u)" -eq 0 ] && [ -e /dev/net/tun ] && type ip nft miniupnpd >/dev/null 2>&1 && unshare --net true
+}
+
+# Installs what the build needs.
+install_basics() {
+    need cc=build-essential cmake=cmake git=git
+    python3 -c 'import ensurepip' 2>/dev/null || apt_install python3-venv
+    command -v cargo >/dev/null || command -v rustup >/dev/null || fail "cargo (get rustup from https://rustup.rs)"
+    if cargo fmt --version >/dev/null 2>&1 && cargo clippy --version >/dev/null 2>&1; then
+        return
+    fi
+    command -v rustup >/dev/null || fail "rustfmt and clippy for $(cargo --version)"
+    rustup show active-toolchain >/dev/null 2>&1 || rustup default stable
+    rustup component add clippy rustfmt
+}
+
+# Installs what the ignored tests need, and sets their variables.
+install_for_ignored_tests() {
+    [ "$(id -u)" -eq 0 ] || fail "root, to mount disks and to create network namespaces"
+    [ -e /dev/loop-control ] || fail "loop devices, for the disks of the tests with power cuts"
+    [ -n "${POP_VECTORS:-}" ] || fail "POP_VECTORS, the folder with the test sets that testdata/README.md lists"
+    need_postgres
+    need ip=iproute2 nft=nftables miniupnpd=miniupnpd-nftables mkfs.ext4=e2fsprogs mount=mount pebble=pebble \
+        node=nodejs npm=npm go=golang-go shellcheck=shellcheck
+    can_emulate_networks || fail "network namespaces and /dev/net/tun, for the tests with NATs"
+    (cd "${go_peer:?}" && go build -o /dev/null .) || fail "Go 1.23 or newer, and the modules of $go_peer"
+    [ -n "${POP_ILP_MODULES:-}" ] || install_npm_peers
+    [ -n "${POP_RELEASED:-}" ] || build_first_release
+}
+
+# Installs the Interledger packages of other projects, once for each list.
+install_npm_peers() {
+    local packages=(
+        btp-packet@2.2.1 ilp-connector@23.0.2 ilp-packet@3.1.3 ilp-packet-v1@2.2.0 ilp-plugin-btp@1.5.0 ilp-plugin-http@1.6.1
+        ilp-protocol-ccp@1.2.3 ilp-protocol-ildcp@2.2.3 ilp-protocol-stream@2.7.1 ilp-routing@10.1.0 ilp-settlement-core@0.1.1
+        oer-utils@5.1.2
+    )
+    export POP_ILP_MODULES=${cache:?}/npm
+    [ "$(cat "$POP_ILP_MODULES/installed" 2>/dev/null)" != "${packages[*]}" ] || return 0
+    mkdir -p "$POP_ILP_MODULES"
+    npm install --prefix "$POP_ILP_MODULES" --ignore-scripts --no-audit --no-fund --loglevel error "${packages[@]}"
+    echo "${packages[*]}" >"$POP_ILP_MODULES/installed"
+}
+
+# Builds the release that does not check the formats of stored data, once.
+build_first_release() {
+    local commit=34a4e02
+    local source=$cache/source-$commit
+    export POP_RELEASED=$cache/pop-$commit
+    [ ! -x "$POP_RELEASED" ] || return 0
+    git cat-file -e "$commit^{commit}" || fail "the commit $commit; fetch the whole history, or set POP_RELEASED to its program"
+    mkdir -p "$source"
+    git archive "$commit" | tar -x -C "$source"
+    (cd "$source" && CARGO_TARGET_DIR=target CARGO_PROFILE_DEV_DEBUG=false CARGO_PROFILE_DEV_OPT_LEVEL=0 cargo build --locked --bin pop)
+    mv "$source/target/debug/pop" "$POP_RELEASED"
+    rm -r "$source"
+}

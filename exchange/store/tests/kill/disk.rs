@@ -34,7 +34,8 @@ impl Drop for Mount {
 pub(crate) fn image(dir: &Path, mib: u64) -> PathBuf {
     let image = dir.join("disk.img");
     std::fs::File::create(&image).unwrap().set_len(mib << 20).unwrap();
-    run("mkfs.ext4", &["-q", image.to_str().unwrap()]);
+    // The tests run as root. If they filled the blocks that are reserved for root, deleting a small file would make no space available.
+    run("mkfs.ext4", &["-q", "-m", "0", image.to_str().unwrap()]);
     image
 }
 

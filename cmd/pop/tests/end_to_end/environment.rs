@@ -148,10 +148,15 @@ fn root_can_use_a_daemon_that_cannot_read_its_files() {
 
 #[test]
 fn closing_the_terminal_stops_the_daemon_gracefully() {
-    if is_hangup_ignored() {
-        return;
-    }
-    let mut node = Node::start(&[]).unwrap();
+    let mut node = Node::new(&[]).unwrap();
+    node.start_daemon_with(|command| {
+        // If the tests run under `nohup`, the daemon would ignore the signal.
+        let mut env = Command::new("env");
+        env.args(is_hangup_ignored().then_some("--default-signal=HUP"));
+        let envs = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
+        silent(env.arg(command.get_program()).args(command.get_args()).env_clear().envs(envs))
+    })
+    .unwrap();
     // Both the shell and the kernel send SIGHUP.
     signal(node.pid().unwrap(), "-HUP");
     signal(node.pid().unwrap(), "-HUP");

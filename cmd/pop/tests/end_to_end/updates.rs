@@ -2,7 +2,8 @@
 
 use std::fs;
 use std::io::Read;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, chown};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::mpsc;
@@ -268,8 +269,18 @@ fn metrics_and_retrievals_are_sent_to_influxdb() {
 
 #[test]
 fn the_service_is_installed_with_systemctl() {
-    let installation = Installation::new();
+    // Not in the folder of the build, which another user may be unable to enter.
+    let installation = Installation { folder: tempfile::tempdir().unwrap() };
     let folder = installation.folder.path();
+    // A file that this process has opened for writing could be busy in a child process of another test.
+    assert!(
+        Command::new("cp")
+            .arg(env!("CARGO_BIN_EXE_pop"))
+            .arg(installation.program())
+            .status()
+            .unwrap()
+            .success()
+    );
     // Records the calls, and answers for a service that runs.
     let script = "#!/bin/sh\necho \"$0 $*\" | sed 's/.*bin.//' >>\"$HOME/calls\"\ncase \"$*\" in *ActiveState*) echo active ;; *Linger*) echo no ;; esac\n";
     fs::create_dir(folder.join("bin")).unwrap();
@@ -278,18 +289,26 @@ fn the_service_is_installed_with_systemctl() {
         fs::set_permissions(folder.join("bin").join(name), fs::Permissions::from_mode(0o755)).unwrap();
     }
     let path = format!("{}:{}", folder.join("bin").display(), std::env::var("PATH").unwrap());
-    let service = |args: &[&str]| {
+    let run = |user: Option<u32>, args: &[&str]| {
         let mut command = Command::new(installation.program());
         command.env("HOME", folder).env("PATH", &path).env_remove("XDG_CONFIG_HOME").env_remove("POP_REPO");
-        command.args(["--json", "service"]).args(args).output().unwrap()
+        if let Some(user) = user {
+            command.uid(user).gid(user);
+        }
+        command.current_dir(folder).args(["--json", "service"]).args(args).output().unwrap()
     };
-    let installed = service(&["install", "--update"]);
-    let result: Value = serde_json::from_slice(&installed.stdout).unwrap();
-    if installed.status.code() == Some(6) {
-        // Root has no services of its own.
-        assert!(result["error"]["message"].as_str().unwrap().contains("without root"), "{result}");
-        return;
+    // Root has no services of its own, so it runs the commands as another user.
+    let user = rustix::process::geteuid().is_root().then_some(1234);
+    if user.is_some() {
+        let refused = run(None, &["install"]);
+        assert!(
+            refused.status.code() == Some(6)
+                && String::from_utf8_lossy(&refused.stdout).contains("without root")
+        );
+        chown(folder, user, user).unwrap();
     }
+    let service = |args: &[&str]| run(user, args);
+    let result: Value = serde_json::from_slice(&service(&["install", "--update"]).stdout).unwrap();
     let unit = folder.join(".config/systemd/user/pop.service");
     let expected =
         json!({"installed": true, "running": true, "file": unit, "updates": true, "lingering": false});

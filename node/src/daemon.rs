@@ -21,7 +21,8 @@ use pop_config::repo::{Repo, RepoLock};
 use pop_money::Money;
 use pop_money::wallet::WalletHandle;
 use pop_net::{Multiaddr, NetConfig, Reachability, dialable_addresses};
-use pop_retrieval::upstream::UpstreamRetriever;
+use pop_retrieval::ContentSource;
+use pop_retrieval::upstream::UpstreamClient;
 use pop_rpc::ErrorCode;
 use pop_rpc_server::RpcServer;
 use pop_store::Store;
@@ -281,9 +282,16 @@ impl Running {
         )?;
         start_settlement(&trade, &workers, &mut tasks);
         let listeners = net.listeners().await.map_err(|_| DaemonError::TaskEnded("net"))?;
-        let upstream = UpstreamRetriever::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper());
+        let upstream = UpstreamClient::new(net.local_peer_id(), &pool, traffic.shaper());
         let backed = BackedContent::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper())?;
+        let retriever = trade
+            .retriever()
+            .with_sources(backed.clone().map(|backed| -> Arc<dyn ContentSource> { Arc::new(backed) }))
+            .with_sources(config.upstream.iter().map(|url| upstream.gateway(url)))
+            .with_finders(config.index.iter().map(|url| upstream.index(url)));
+        trade.start_popular_fetches(retriever.clone(), &config);
         let node = NodeState::new(NodeParts {
+            retriever,
             wallet: WalletHandle::new(&money),
             influx: influx::start(&workers, &mut tasks),
             config,

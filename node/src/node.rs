@@ -10,7 +10,8 @@ use pop_money::Money;
 use pop_money::price::CurrentPrice;
 use pop_money::wallet::WalletHandle;
 use pop_net::NetHandle;
-use pop_retrieval::upstream::UpstreamRetriever;
+use pop_retrieval::Retriever;
+use pop_retrieval::upstream::UpstreamClient;
 use pop_rpc::{Error, ErrorCode, Result};
 use pop_store::Store;
 use pop_task::Pool;
@@ -45,7 +46,8 @@ pub(crate) struct NodeParts {
     pub(crate) net: NetHandle,
     pub(crate) trade: Trade,
     pub(crate) traffic: Traffic,
-    pub(crate) upstream: UpstreamRetriever,
+    pub(crate) upstream: UpstreamClient,
+    pub(crate) retriever: Retriever,
     /// The backing store, if one is configured.
     pub(crate) backed: Option<BackedContent>,
     /// Serializes changes of the open transaction. The blocking operation holds the lock, not the API call, because

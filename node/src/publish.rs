@@ -63,7 +63,8 @@ async fn publish_due(
         // The owner may have removed a root since the list was read.
         let public = due.iter().filter(|root| !node.store.is_withheld(root));
         let records: Vec<_> = public.filter_map(|root| sign_announcement(*root, key, &addresses)).collect();
-        match node.upstream.publish(index, &records, TIMEOUT).await {
+        let Ok(client) = node.upstream.http().await else { return };
+        match client.publish(index, &records, TIMEOUT).await {
             Ok(ttl) => {
                 tracing::debug!(%index, roots = due.len(), "roots published");
                 // Half of the time, so that one failed attempt does no harm.

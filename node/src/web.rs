@@ -25,7 +25,7 @@ use pop_gateway::admin::AdminServer;
 use pop_gateway::{Content, GatewayMetrics, GatewayServer, ServeError};
 use pop_links::TlsConfig;
 use pop_net::Multiaddr;
-use pop_trade::retrieval::RetrievalManager;
+use pop_retrieval::shared::RetrievalManager;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::Instrument;

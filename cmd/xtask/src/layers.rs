@@ -107,7 +107,7 @@ const CRATES: &[Crate] = &[
     Crate { name: "pop-rpc-server", layer: 7, may_use: &[ANY_LOWER] },
     Crate { name: "pop-retrieval", layer: 8, may_use: &[ANY_LOWER] },
     Crate { name: "pop-backup", layer: 9, may_use: &[ANY_LOWER] },
-    Crate { name: "pop-trade", layer: 9, may_use: &[ANY_LOWER, "pop-backup"] },
+    Crate { name: "pop-trade", layer: 9, may_use: &[ANY_LOWER] },
     Crate { name: "pop-node", layer: 10, may_use: &[ANY_LOWER] },
     // Tests use the simulated Filecoin node of `pop-chain`, and a wallet for Interledger.
     Crate {
@@ -380,7 +380,6 @@ mod tests {
             ("pop-payments", "pop-ledger"),
             ("pop-sim", "pop-exchange"),
             ("pop-backing-store", "pop-upstream"),
-            ("pop-trade", "pop-backup"),
         ];
         for user in CRATES {
             for used in user.may_use.iter().filter(|used| **used != ANY_LOWER) {

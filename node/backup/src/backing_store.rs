@@ -11,30 +11,23 @@ mod sync_plan;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures::FutureExt;
+use async_trait::async_trait;
+use pop_api_error::ApiError;
 use pop_backing_store::{
-    BackingStore, BackingStoreUrl, Error, FetchError, FetchedPart, ListedRoot, Listing, RequestCounts,
-    StoredPart,
+    BackingStore, BackingStoreUrl, Error, FetchError, ListedRoot, Listing, RequestCounts, StoredPart,
 };
 use pop_config::Config;
-use pop_dag::{Cid, DagScope};
-use pop_exchange::offer::OfferStrategy;
+use pop_dag::Cid;
 use pop_limiter::Shaper;
 use pop_net::PeerId;
-use pop_retrieval::FetchRequest;
-use pop_retrieval::staged_fetch::{StagedFetcher, Watchers};
-use pop_retrieval::upstream::UpstreamFetchError;
-use pop_rpc::BackingStoreStatus;
+use pop_retrieval::{Attempt, ContentSource, FailureKind, SourceFailure, SourceKind};
+use pop_rpc::{BackingStoreStatus, ErrorCode};
 use pop_store::Store;
 use pop_task::Pool;
-use pop_units::{ByteCount, PricePerByte};
 
 pub(crate) use self::records::TABLE;
-
-/// The end of the names of staging areas for content from the backing store.
-const SUFFIX: &str = "@backing-store";
 
 /// How long to wait for the answer whether the backing store has a root. Then others are asked.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -53,22 +46,11 @@ struct BackedState {
     node: String,
     store: Store,
     pool: Pool,
-    staged: StagedFetcher,
-    max_size: ByteCount,
     /// The roots in the backing store, as far as this node knows.
     listing: Mutex<Listing>,
     /// Whether the next comparison must list the roots, because a check has found a problem.
     is_listing_stale: AtomicBool,
     status: Mutex<BackingStoreStatus>,
-}
-
-/// The result of a retrieval from the backing store.
-#[derive(Clone, Copy, Debug)]
-pub struct FetchedFromBackingStore {
-    /// The total size of the blocks in scope.
-    pub size: ByteCount,
-    /// The time of the transfer.
-    pub duration: Duration,
 }
 
 /// The error for a backing store that has lost objects of this number of roots.
@@ -102,8 +84,6 @@ impl BackedContent {
             node: peer_id.to_string(),
             store: store.clone(),
             pool: pool.clone(),
-            staged: StagedFetcher::new(store, pool),
-            max_size: config.capacity,
             listing: Mutex::default(),
             is_listing_stale: AtomicBool::new(false),
             status: Mutex::new(empty_status(url)),
@@ -170,33 +150,6 @@ impl BackedContent {
         self.0.backing_store.counts()
     }
 
-    /// Retrieves content from the backing store, and commits it to the store. If the future is dropped, verified blocks
-    /// stay staged.
-    ///
-    /// # Errors
-    /// The backing store does not have the root or fails, the path does not exist, or the store fails.
-    pub async fn fetch(
-        &self,
-        request: &FetchRequest,
-        watchers: Watchers<'_>,
-    ) -> Result<FetchedFromBackingStore, UpstreamFetchError> {
-        let begun = Instant::now();
-        if !self.has(&request.root) {
-            self.look_up(request.root).await?;
-        }
-        let part = StoredPart { root: request.root, scope: request.scope(), max_size: self.0.max_size };
-        let backing_store = self.0.backing_store.clone();
-        let fetch = move |blocks, on_received| {
-            async move {
-                let FetchedPart { target, .. } = backing_store.fetch(part, blocks, on_received).await?;
-                Ok((target, ()))
-            }
-            .boxed()
-        };
-        let (size, ()) = self.0.staged.run(request, SUFFIX, watchers, fetch).await?;
-        Ok(FetchedFromBackingStore { size, duration: begun.elapsed() })
-    }
-
     /// Asks the backing store for a root that was not there when its content was last listed.
     async fn look_up(&self, root: Cid) -> Result<(), FetchError> {
         match tokio::time::timeout(LOOKUP_TIMEOUT, self.0.backing_store.has(&root)).await {
@@ -226,6 +179,43 @@ impl BackedContent {
     }
 }
 
+#[async_trait]
+impl ContentSource for BackedContent {
+    fn name(&self) -> String {
+        format!("the backing store {}", self.0.backing_store.url())
+    }
+
+    fn kind(&self) -> SourceKind {
+        SourceKind::BackingStore
+    }
+
+    async fn fetch(&self, attempt: &Attempt) -> Result<(), SourceFailure> {
+        let request = attempt.request();
+        if !self.has(&request.root) {
+            self.look_up(request.root).await.map_err(source_error)?;
+        }
+        let part = StoredPart { root: request.root, scope: request.scope(), max_size: attempt.max_size() };
+        let fetched = self.0.backing_store.fetch(part, attempt.blocks(), attempt.on_received()).await;
+        attempt.set_complete(fetched.map_err(source_error)?.target);
+        Ok(())
+    }
+}
+
+/// Converts the error of a fetch from the backing store.
+fn source_error(error: FetchError) -> SourceFailure {
+    match error {
+        FetchError::Traversal(error) => error.into(),
+        FetchError::NotFound(_) => SourceFailure::not_found(error),
+        _ => {
+            let hint = "received blocks are kept; check the backing store with `pop doctor`";
+            SourceFailure::new(
+                FailureKind::Unavailable,
+                ApiError::of(ErrorCode::TimedOut, &error).with_hint(hint),
+            )
+        }
+    }
+}
+
 /// Returns the status of the backing store before its content is first listed.
 fn empty_status(url: &BackingStoreUrl) -> BackingStoreStatus {
     BackingStoreStatus {
@@ -235,25 +225,5 @@ fn empty_status(url: &BackingStoreUrl) -> BackingStoreStatus {
         incomplete: 0,
         restoring: 0,
         error: None,
-    }
-}
-
-/// Returns the request for a whole root.
-fn whole_root(root: Cid) -> FetchRequest {
-    FetchRequest {
-        root,
-        path: Vec::new(),
-        what: DagScope::All,
-        bytes: None,
-        depth: None,
-        max_price: PricePerByte::FREE,
-        max_spend: None,
-        max_size: None,
-        peers: Vec::new(),
-        private: None,
-        strategy: OfferStrategy::First,
-        max_providers: 1,
-        timeout: Duration::ZERO,
-        cdn_loop: String::new(),
     }
 }

@@ -46,7 +46,7 @@ pub struct FetchRequest {
     pub strategy: OfferStrategy,
     /// The maximum number of providers that send blocks of large content at the same time.
     pub max_providers: u8,
-    /// The timeout for finding an offer. A transfer has no time limit as long as blocks arrive.
+    /// How long to go on without progress. A transfer has no time limit as long as data arrives.
     pub timeout: Duration,
     /// The servers that have forwarded the HTTP request for the content, as in the header `CDN-Loop`. Empty if the content
     /// is for this node or an end user.
@@ -54,6 +54,26 @@ pub struct FetchRequest {
 }
 
 impl FetchRequest {
+    /// Creates a request for all blocks below a root that pays nothing.
+    pub const fn whole_root(root: Cid, timeout: Duration) -> Self {
+        Self {
+            root,
+            path: Vec::new(),
+            what: DagScope::All,
+            bytes: None,
+            depth: None,
+            max_price: PricePerByte::FREE,
+            max_spend: None,
+            max_size: None,
+            peers: Vec::new(),
+            private: None,
+            strategy: OfferStrategy::First,
+            max_providers: DEFAULT_PROVIDERS,
+            timeout,
+            cdn_loop: String::new(),
+        }
+    }
+
     /// Returns the part of the DAG to retrieve.
     pub fn scope(&self) -> Scope {
         Scope::new(self.path.clone(), self.what).with_bytes(self.bytes).with_depth(self.depth)
@@ -65,7 +85,7 @@ impl FetchRequest {
     }
 
     /// Returns the terms on which another member may retrieve the content of this request.
-    pub fn terms_for_member(&self) -> RetrievalTerms {
+    pub(crate) fn terms_for_member(&self) -> RetrievalTerms {
         RetrievalTerms {
             from_peers: true,
             max_price: self.max_price,
@@ -99,7 +119,7 @@ pub struct Purchase {
 }
 
 /// The result of a retrieval: the content, its providers and the cost.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Fetched {
     /// The total size of the blocks in scope.
     pub size: ByteCount,
@@ -123,6 +143,31 @@ pub struct Fetched {
     pub routing: Duration,
     /// The time spent in deals.
     pub transfer: Duration,
+}
+
+impl Fetched {
+    /// Adds the providers, costs and times of a later attempt.
+    pub(crate) fn add(&mut self, later: &Self) {
+        let sum = |one: AttoFil, other| one.checked_add(other).unwrap_or(one.max(other));
+        if later.provider.is_some() {
+            (self.provider, self.transport) = (later.provider, later.transport);
+        }
+        for purchase in &later.purchases {
+            match self.purchases.iter_mut().find(|known| known.provider == purchase.provider) {
+                Some(known) => {
+                    (known.size, known.spent) =
+                        (known.size.saturating_add(purchase.size), sum(known.spent, purchase.spent))
+                }
+                None => self.purchases.push(purchase.clone()),
+            }
+        }
+        (self.spent, self.fees) = (sum(self.spent, later.spent), sum(self.fees, later.fees));
+        self.paid_through = later.paid_through.clone().or(self.paid_through.take());
+        (self.offers, self.vouchers) =
+            (self.offers.max(later.offers), self.vouchers.saturating_add(later.vouchers));
+        self.routing = self.routing.saturating_add(later.routing);
+        self.transfer = self.transfer.saturating_add(later.transfer);
+    }
 }
 
 /// The store into which private content is retrieved, and the key that proves to the provider that this node may have

@@ -7,12 +7,13 @@ use std::time::Duration;
 use pop_content::archive::ref_entries;
 use pop_dag::unixfs::{self, EntryKind};
 use pop_dag::{Block, BlockSink, BlockSource, Buf, Cid, DagScope, Scope, SinkError, SourceError};
+use pop_rpc::Reporter;
 use pop_store::{BlockHolders, NamedEntry, Ref, Staging, Store};
-use pop_task::{error_chain, unix_seconds};
+use pop_task::{NameLock, NameLocks, Pool, error_chain, unix_seconds};
 use pop_units::ByteCount;
 use pop_upstream::{Traversal, UpstreamError};
 
-use crate::FetchRequest;
+use crate::request::{FetchObserver, FetchRequest};
 
 /// Maximum length of a staging area's name in bytes. A longer path is replaced by its hash.
 const MAX_NAME: usize = 160;
@@ -21,13 +22,122 @@ const PREFIXES: [&str; 2] = ["fetch:", "keep:"];
 /// How long the blocks of an interrupted retrieval are kept.
 const EXPIRY: Duration = Duration::from_secs(7 * 24 * 3600);
 
+/// The staging areas of the running retrievals of a node. Clones share them.
+#[derive(Clone)]
+pub struct Stagings {
+    pub(crate) store: Store,
+    pub(crate) pool: Pool,
+    names: NameLocks,
+}
+
+/// The staging area of a running retrieval, and the receivers of its progress.
+pub struct StagedRetrieval {
+    /// The store for the content.
+    pub store: Store,
+    /// The staging area.
+    pub staging: Staging,
+    /// The receiver of progress reports and notes.
+    pub progress: Reporter,
+    /// The reader of arriving blocks.
+    pub observer: Option<Arc<dyn FetchObserver>>,
+    pub(crate) pool: Pool,
+    request: FetchRequest,
+    _name: NameLock,
+}
+
+impl Stagings {
+    /// Creates the set for the store of public content.
+    pub fn new(store: &Store, pool: &Pool) -> Self {
+        Self { store: store.clone(), pool: pool.clone(), names: NameLocks::default() }
+    }
+
+    /// Returns whether several retrievals of content below `root` are running.
+    pub fn has_concurrent_retrievals(&self, root: &Cid) -> bool {
+        self.names.count_locked(&staging_prefix(root)) > 1
+    }
+
+    /// Opens the staging area of an interrupted retrieval of the same content, or a new one. Cancel safe.
+    ///
+    /// # Errors
+    /// The store fails or is closed.
+    pub async fn open(
+        &self,
+        request: &FetchRequest,
+        progress: Reporter,
+        observer: Option<Arc<dyn FetchObserver>>,
+    ) -> Result<StagedRetrieval, pop_store::Error> {
+        let name = staging_name(request);
+        let mut names = std::iter::once(name.clone()).chain((1_u64..).map(|n| format!("{name}~{n}")));
+        let lock = names.find_map(|name| self.names.try_lock(&name)).ok_or(pop_store::Error::Closed)?;
+        let store = request.private.as_ref().map_or(&self.store, |private| &private.store).clone();
+        let (here, root, name) = (store.clone(), request.root, lock.name().to_owned());
+        let staging = self
+            .pool
+            .run(move || stage(&here, &name, root))
+            .await
+            .unwrap_or(Err(pop_store::Error::Closed))?;
+        if let Some(observer) = &observer {
+            observer.on_staging(&staging);
+        }
+        Ok(StagedRetrieval {
+            store,
+            staging,
+            progress,
+            observer,
+            pool: self.pool.clone(),
+            request: request.clone(),
+            _name: lock,
+        })
+    }
+}
+
+impl StagedRetrieval {
+    /// Reports that blocks have been stored, and how much a source has sent, while the total size is unknown.
+    pub fn report(&self, received: ByteCount) {
+        self.progress.report("transfer", received.get(), None);
+        if let Some(observer) = &self.observer {
+            observer.on_progress(self.staging.bytes(), None);
+        }
+    }
+
+    /// Commits the content. `target` is the block that the path resolves to. The commit continues if the future is dropped.
+    ///
+    /// # Errors
+    /// The content does not fit or is withheld, or the store fails.
+    pub async fn commit(&self, target: Option<Cid>) -> Result<(), pop_store::Error> {
+        let (staging, request, store) = (self.staging.clone(), self.request.clone(), self.store.clone());
+        if let Some(observer) = &self.observer {
+            observer.on_progress(staging.bytes(), Some(staging.bytes()));
+        }
+        let committed = self.pool.run(move || {
+            commit(staging, &request, target)?;
+            if request.is_for_whole_root() {
+                discard_parts(&store, &request.root);
+            }
+            Ok(())
+        });
+        committed.await.unwrap_or(Err(pop_store::Error::Closed))
+    }
+
+    /// Ends a retrieval that has failed. Keeps the staged blocks for a later one, unless there are none or the path does not
+    /// exist. Cancel safe.
+    pub async fn abandon(&self, is_missing_path: bool) {
+        let staging = self.staging.clone();
+        if (is_missing_path || staging.bytes().is_zero())
+            && let Ok(Err(error)) = self.pool.run(move || staging.discard()).await
+        {
+            tracing::warn!(error = %error_chain(&error), "cannot discard the staging of a failed retrieval");
+        }
+    }
+}
+
 /// Returns the prefix of the names of all staging areas for retrievals below `root`.
-pub fn staging_prefix(root: &Cid) -> String {
+fn staging_prefix(root: &Cid) -> String {
     format!("fetch:{root}")
 }
 
 /// Returns the name of the staging area for a retrieval.
-pub fn staging_name(request: &FetchRequest) -> String {
+pub(crate) fn staging_name(request: &FetchRequest) -> String {
     let path = request.path.join("/");
     let prefix = staging_prefix(&request.root);
     // Each part of a file has its own staging area, so that none waits for another one.
@@ -76,7 +186,7 @@ pub fn discard_expired(store: &Store, now: u64) -> Result<(), pop_store::Error> 
 }
 
 /// Commits the retrieved blocks as a ref. `target` is the block that the path resolves to. Blocks the thread.
-pub fn commit(staging: Staging, request: &FetchRequest, target: Option<Cid>) -> Result<(), pop_store::Error> {
+fn commit(staging: Staging, request: &FetchRequest, target: Option<Cid>) -> Result<(), pop_store::Error> {
     let keys = match target {
         Some(cid) if !request.path.is_empty() => {
             let size = size_in_parent(&staging, request, cid).unwrap_or(staging.bytes());
@@ -92,7 +202,7 @@ pub fn commit(staging: Staging, request: &FetchRequest, target: Option<Cid>) -> 
 
 /// Discards the blocks that interrupted retrievals of parts of a root have staged. Called once the whole root has been
 /// committed. Blocks the thread.
-pub fn discard_parts(store: &Store, root: &Cid) {
+fn discard_parts(store: &Store, root: &Cid) {
     let prefix = staging_prefix(root);
     for idle in store.idle_stagings().into_iter().filter(|idle| idle.name.starts_with(&prefix)) {
         if let Err(error) = store.discard_idle(&idle.name) {

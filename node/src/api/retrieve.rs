@@ -1,25 +1,23 @@
-//! Retrieval for `get` and `ls`: from the providers that the caller names, or from gateways, other nodes and the
-//! providers in HTTP indexes.
+//! Retrieval for `get` and `ls`: from the parameters of a call to a job for the retriever, and back.
 
 use std::time::SystemTime;
 
 use pop_api_error::{ApiError, Result};
-use pop_backing_store::FetchError as BackingStoreError;
-use pop_backup::backing_store::FetchedFromBackingStore;
 use pop_dag::walk::{ByteRange, ParseByteRangeError};
 use pop_dag::{DagScope, Scope};
 use pop_exchange::offer::OfferStrategy;
 use pop_limiter::TrafficCapReached;
-use pop_retrieval::staged_fetch::Watchers;
-use pop_retrieval::upstream::{FetchedFromGateway, UpstreamFetchError};
-use pop_retrieval::{DEFAULT_PROVIDERS, FetchRequest, Fetched, Purchase};
-use pop_rpc::{ErrorCode, GetParams, GetResult, ProviderShare, Reporter, Source};
-use pop_trade::FetchError;
+use pop_net::{Multiaddr, PeerId};
+use pop_retrieval::{
+    DEFAULT_PROVIDERS, FetchRequest, PrivateRetrieval, Purchase, RetrievalJob, Retrieved, SourceChoice,
+    SourceKind,
+};
+use pop_rpc::{ErrorCode, GetParams, GetResult, ProviderShare, Reporter, Source, Ticket, TicketAccess};
 use pop_units::{AttoFil, ByteCount};
 use pop_upstream::BaseUrl;
+use pop_wire::AccessKey;
 
 use super::peers::parse_address;
-use super::share;
 use crate::influx::retrieval_point;
 use crate::node::NodeState;
 
@@ -30,163 +28,60 @@ pub(super) async fn retrieve(
     what: DagScope,
     progress: &Reporter,
 ) -> Result<GetResult> {
-    let got = from_providers(node, params, what, progress).await?;
+    if node.traffic.shaper().is_cap_reached() {
+        return Err(ApiError::new(ErrorCode::Refused, TrafficCapReached.to_string())
+            .with_hint("raise it with `pop config set monthly_cap SIZE`, and start the node again"));
+    }
+    let mut job = RetrievalJob {
+        progress: progress.clone(),
+        ..RetrievalJob::new(build_fetch_request(node, params, what)?, SourceChoice::All)
+    };
+    if let Some(ticket) = &params.ticket {
+        job.request.private = private_access(node, ticket).await?;
+        // A peer that the caller names replaces the creator, and all other sources.
+        if params.peer.is_none() {
+            (job.request.peers, job.choice) = (creator_addresses(ticket)?, SourceChoice::Ticket);
+        }
+    }
+    if !params.providers.is_empty() {
+        if job.request.private.is_some() {
+            return Err(ApiError::new(ErrorCode::Usage, "no gateway has private content")
+                .with_hint("leave out --provider; the ticket names the node that has the content"));
+        }
+        let gateways = params.providers.iter().map(|text| Ok(node.upstream.gateway(&parse_gateway(text)?)));
+        (job.request.peers, job.choice) = (Vec::new(), SourceChoice::Only(gateways.collect::<Result<_>>()?));
+    }
+    let key = job.request.private.as_ref().and_then(|private| private.key);
+    let got = to_api_result(params, node.retriever.retrieve(job).await?);
+    if let Some(key) = key {
+        let (private, root) = (node.private.clone(), params.cid.cid);
+        node.pool.run(move || private.set_key(&root, key)).await??;
+    }
     if let Some(influx) = &node.influx {
         influx.write(&retrieval_point(&got, node.net.local_peer_id(), SystemTime::now()));
     }
     Ok(got)
 }
 
-/// Retrieves content from the providers that the caller names, or else from any provider.
-async fn from_providers(
-    node: &NodeState,
-    params: &GetParams,
-    what: DagScope,
-    progress: &Reporter,
-) -> Result<GetResult> {
-    if node.traffic.shaper().is_cap_reached() {
-        return Err(ApiError::new(ErrorCode::Refused, TrafficCapReached.to_string())
-            .with_hint("raise it with `pop config set monthly_cap SIZE`, and start the node again"));
-    }
-    let mut request = build_fetch_request(node, params, what)?;
-    if let Some(ticket) = &params.ticket {
-        request.private = share::private_access(node, ticket).await?;
-    }
-    if request.private.is_some() && !params.providers.is_empty() {
-        return Err(ApiError::new(ErrorCode::Usage, "no gateway has private content")
-            .with_hint("leave out --provider; the ticket names the node that has the content"));
-    }
-    let gateways = params.providers.iter().map(|text| parse_gateway(text)).collect::<Result<Vec<_>>>()?;
-    if !gateways.is_empty() {
-        let fetched = node.upstream.fetch_from(&gateways, &request, progress, None).await?;
-        return Ok(result_from_gateway(params, fetched));
-    }
-    for address in &request.peers {
-        node.net.check_access(address)?;
-    }
-    let key = request.private.as_ref().and_then(|private| private.key);
-    let fetched = match &params.ticket {
-        // If the caller specifies a peer, only that peer is asked.
-        Some(ticket) if params.peer.is_none() => share::fetch(node, ticket, request, progress).await?,
-        None if params.peer.is_none() => return from_any_provider(node, params, request, progress).await,
-        Some(_) | None => node.trade.fetch(request, progress.clone()).await?,
+/// Returns the addresses of the node that created a ticket, each with its ID. Unsupported ones are skipped.
+fn creator_addresses(ticket: &Ticket) -> Result<Vec<Multiaddr>> {
+    let peer = PeerId::from_bytes(ticket.peer()).map_err(|error| {
+        ApiError::new(ErrorCode::BadInput, format!("invalid peer ID in the ticket: {error}"))
+    })?;
+    let addresses = ticket.addresses().filter_map(|address| Multiaddr::try_from(address.to_vec()).ok());
+    Ok(addresses.chain([Multiaddr::empty()]).filter_map(|address| address.with_p2p(peer).ok()).collect())
+}
+
+/// Returns the private store and the access key for the content of a ticket, or `None` if the content is public.
+async fn private_access(node: &NodeState, ticket: &Ticket) -> Result<Option<PrivateRetrieval>> {
+    let key = match ticket.access() {
+        TicketAccess::Public => return Ok(None),
+        TicketAccess::NamedPeers => None,
+        TicketAccess::Key(key) => Some(AccessKey::new(key)),
     };
-    if let Some(key) = key {
-        let (private, root) = (node.private.clone(), params.cid.cid);
-        node.pool.run(move || private.set_key(&root, key)).await??;
-    }
-    Ok(result_from_peers(params, fetched))
-}
-
-/// Retrieves content from other members of the cluster, the backing store and the configured gateways, because they cost
-/// nothing, then from other nodes, and then from the providers that an index names.
-async fn from_any_provider(
-    node: &NodeState,
-    params: &GetParams,
-    request: FetchRequest,
-    progress: &Reporter,
-) -> Result<GetResult> {
-    let terms = Some(request.terms_for_member());
-    let fetched = node.trade.fetch_from_members(&request, terms, progress, None).await;
-    if let Some(fetched) = fetched.map_err(|error| ApiError::of(ErrorCode::NotFound, &error))? {
-        return Ok(result_from_peers(params, fetched));
-    }
-    let got = from_outside(node, params, request, progress).await?;
-    // Another retrieval may have received the content at the same time.
-    if got.source != Source::Network || got.provider.is_some() {
-        node.trade.record_outside_fetch(got.size);
-    }
-    Ok(got)
-}
-
-/// Retrieves content from outside of the cluster, if this node belongs to one.
-async fn from_outside(
-    node: &NodeState,
-    params: &GetParams,
-    request: FetchRequest,
-    progress: &Reporter,
-) -> Result<GetResult> {
-    let (has_peers, has_indexes) = (!node.net.peers().await?.is_empty(), node.upstream.has_indexes());
-    let mut failed: Option<ApiError> = None;
-    if let Some(backed) = &node.backed {
-        match backed.fetch(&request, Watchers { progress, observer: None }).await {
-            Ok(fetched) => return Ok(result_from_backing_store(params, fetched)),
-            Err(error) if !error.may_peers_help() => return Err(error.into()),
-            Err(UpstreamFetchError::BackingStore(BackingStoreError::NotFound(_))) => {}
-            Err(error) => {
-                progress.note("route", error.to_string());
-                failed = Some(error.into());
-            }
-        }
-    }
-    if node.upstream.is_configured() {
-        match node.upstream.fetch(&request, has_peers || has_indexes, progress, None).await {
-            Ok(fetched) => return Ok(result_from_gateway(params, fetched)),
-            Err(error) if !error.may_peers_help() => return Err(error.into()),
-            Err(error) => {
-                progress.note("route", error.to_string());
-                failed = Some(error.into());
-            }
-        }
-    }
-    // Without any other source, the search gives the node time to find a peer.
-    if has_peers || (failed.is_none() && !has_indexes) {
-        match node.trade.fetch(request.clone(), progress.clone()).await {
-            Ok(fetched) => return Ok(result_from_peers(params, fetched)),
-            // The errors of gateways are more helpful than the message that no node has the content.
-            Err(error) if may_others_help(&error) => {
-                failed.get_or_insert_with(|| error.into());
-            }
-            Err(error) => return Err(error.into()),
-        }
-    }
-    if has_indexes {
-        match from_indexed_providers(node, params, request, progress).await {
-            Ok(got) => return Ok(got),
-            Err(Some(error)) if !may_others_help(&error) => return Err(error.into()),
-            Err(error) => failed = failed.or(error.map(ApiError::from)),
-        }
-    }
-    let not_found = || ApiError::new(ErrorCode::NotFound, "no index knows a provider that has the content");
-    Err(failed.unwrap_or_else(not_found))
-}
-
-/// Returns whether retrieving the content from other sources could succeed after this error, because the peers do not
-/// have the content or cannot be reached.
-const fn may_others_help(error: &FetchError) -> bool {
-    matches!(
-        error,
-        FetchError::NotFound { .. }
-            | FetchError::Isolated(_)
-            | FetchError::Unreachable { .. }
-            | FetchError::TooOld { .. }
-    )
-}
-
-/// Retrieves content from the providers that the configured indexes name.
-///
-/// # Errors
-/// The error of the nodes that the indexes name, or `None` if they name none.
-async fn from_indexed_providers(
-    node: &NodeState,
-    params: &GetParams,
-    mut request: FetchRequest,
-    progress: &Reporter,
-) -> Result<GetResult, Option<FetchError>> {
-    progress.report("route", 0, None);
-    let found = node.upstream.find_providers(&request.root, request.timeout, progress).await;
-    if !found.gateways.is_empty() {
-        match node.upstream.fetch_from(&found.gateways, &request, progress, None).await {
-            Ok(fetched) => return Ok(result_from_gateway(params, fetched)),
-            Err(error) => progress.note("route", error.to_string()),
-        }
-    }
-    if found.peers.is_empty() {
-        return Err(None);
-    }
-    request.peers = found.peers;
-    let fetched = node.trade.fetch(request, progress.clone()).await?;
-    Ok(result_from_peers(params, fetched))
+    let private = node.private.clone();
+    let store = node.pool.run(move || private.create_store()).await??;
+    Ok(Some(PrivateRetrieval { store, key }))
 }
 
 /// Converts the parameters of an API call to the request for a retrieval.
@@ -247,13 +142,23 @@ fn parse_gateway(text: &str) -> Result<BaseUrl> {
     })
 }
 
-/// Returns the API result for content that was retrieved from other nodes.
-fn result_from_peers(params: &GetParams, fetched: Fetched) -> GetResult {
+/// Converts the result of a retrieval to the API type.
+fn to_api_result(params: &GetParams, retrieved: Retrieved) -> GetResult {
+    let Retrieved { kind, source: name, fetched, .. } = retrieved;
+    let (source, provider, transport) = match kind {
+        SourceKind::Cluster | SourceKind::Peers => (
+            Source::Network,
+            fetched.provider.map(|peer| peer.to_string()),
+            fetched.transport.map(|kind| kind.as_str()),
+        ),
+        SourceKind::BackingStore => (Source::BackingStore, None, None),
+        _ => (Source::Gateway, name.clone(), name.filter(|name| name.starts_with("http")).map(|_| "http")),
+    };
     GetResult {
         size: fetched.size,
-        source: Source::Network,
-        provider: fetched.provider.map(|provider| provider.to_string()),
-        transport: fetched.transport.map(|transport| transport.as_str().to_owned()),
+        source,
+        provider,
+        transport: transport.map(str::to_owned),
         providers: fetched.purchases.into_iter().map(provider_share).collect(),
         offers: fetched.offers,
         spent_atto: fetched.spent,
@@ -270,28 +175,6 @@ fn result_from_peers(params: &GetParams, fetched: Fetched) -> GetResult {
 fn provider_share(purchase: Purchase) -> ProviderShare {
     let Purchase { provider, size, spent } = purchase;
     ProviderShare { peer: provider.to_string(), size, spent_atto: spent }
-}
-
-/// Returns the API result for content that was retrieved from HTTP gateways.
-fn result_from_gateway(params: &GetParams, fetched: FetchedFromGateway) -> GetResult {
-    GetResult {
-        size: fetched.size,
-        source: Source::Gateway,
-        transport: fetched.gateway.is_some().then(|| "http".to_owned()),
-        provider: fetched.gateway.map(|gateway| gateway.to_string()),
-        transfer_s: fetched.duration.as_secs_f64(),
-        ..result_from_store(params)
-    }
-}
-
-/// Returns the API result for content that was read from the backing store.
-fn result_from_backing_store(params: &GetParams, fetched: FetchedFromBackingStore) -> GetResult {
-    GetResult {
-        size: fetched.size,
-        source: Source::BackingStore,
-        transfer_s: fetched.duration.as_secs_f64(),
-        ..result_from_store(params)
-    }
 }
 
 /// Returns the API result for content that was already stored on this node.

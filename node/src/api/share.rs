@@ -1,19 +1,13 @@
-//! Tickets: creating them for local content, and retrieving content from the node that created a ticket.
+//! Tickets for local content.
 
-use multiaddr::Protocol;
 use pop_api_error::{ApiError, Result};
 use pop_content::commit::private_error;
 use pop_content::get as getting;
 use pop_dag::{Cid, DagScope, Scope};
-use pop_net::{DialError, Multiaddr, PeerId, dialable_addresses};
-use pop_retrieval::{FetchRequest, Fetched, PrivateRetrieval};
-use pop_rpc::{
-    CidPath, ErrorCode, Reporter, ShareParams, SharePrivateParams, ShareResult, Ticket, TicketAccess,
-};
+use pop_net::{Multiaddr, dialable_addresses};
+use pop_rpc::{CidPath, ErrorCode, ShareParams, SharePrivateParams, ShareResult, Ticket, TicketAccess};
 use pop_store::Store;
-use pop_trade::FetchError;
 use pop_units::ByteCount;
-use pop_wire::AccessKey;
 
 use super::content::run_on_store;
 use super::peers::parse_peer;
@@ -127,74 +121,4 @@ async fn create_ticket(
             .with_hint("share the content by its own CID instead of a path")
     })?;
     Ok(ShareResult { root, size, ticket })
-}
-
-/// Returns the private store and the access key for the content of a ticket, or `None` if the content is public.
-pub(super) async fn private_access(node: &NodeState, ticket: &Ticket) -> Result<Option<PrivateRetrieval>> {
-    let key = match ticket.access() {
-        TicketAccess::Public => return Ok(None),
-        TicketAccess::NamedPeers => None,
-        TicketAccess::Key(key) => Some(AccessKey::new(key)),
-    };
-    let private = node.private.clone();
-    let store = node.pool.run(move || private.create_store()).await??;
-    Ok(Some(PrivateRetrieval { store, key }))
-}
-
-/// Retrieves content from the node that created the ticket, or from other nodes if that fails and the content is public.
-pub(super) async fn fetch(
-    node: &NodeState,
-    ticket: &Ticket,
-    request: FetchRequest,
-    progress: &Reporter,
-) -> Result<Fetched> {
-    let (peer, addresses) = ticket_creator(ticket)?;
-    let is_private = request.private.is_some();
-    progress.report("connect", 0, None);
-    let failed: ApiError = match node.net.connect(peer, addresses).await {
-        Ok(()) => {
-            let only = Multiaddr::empty().with(Protocol::P2p(peer));
-            let direct = FetchRequest { peers: vec![only], ..request.clone() };
-            match node.trade.fetch(direct, progress.clone()).await {
-                Ok(fetched) => return Ok(fetched),
-                // With another provider, these errors would be the same.
-                Err(
-                    error @ (FetchError::NoPath(_)
-                    | FetchError::Store(_)
-                    | FetchError::Payments(_)
-                    | FetchError::Stopped),
-                ) => return Err(error.into()),
-                Err(FetchError::NotFound { .. }) if is_private => {
-                    let message = "the node that created the ticket does not offer this content to this node";
-                    ApiError::new(ErrorCode::NotFound, message)
-                        .with_hint("ask for a new ticket; `pop ping` shows the peer ID for `pop share --to`")
-                }
-                Err(error) => error.into(),
-            }
-        }
-        Err(DialError::Denied(denied)) => denied.into(),
-        Err(error) => {
-            let message = format!("cannot reach {peer}, the node that created the ticket: {error}");
-            ApiError::new(ErrorCode::NotFound, message)
-                .with_hint("the node that created the ticket must run and be reachable from this machine")
-        }
-    };
-    if is_private {
-        return Err(failed);
-    }
-    progress.note("route", format!("{failed}; asking other nodes"));
-    match node.trade.fetch(request, progress.clone()).await {
-        Ok(fetched) => Ok(fetched),
-        // The error from the ticket's creator is more helpful than the message that no other node has the content.
-        Err(FetchError::NotFound { .. } | FetchError::Isolated(_) | FetchError::TimedOut(_)) => Err(failed),
-        Err(error) => Err(error.into()),
-    }
-}
-
-/// Returns the ID and the addresses of the peer that created a ticket. Unsupported addresses are skipped.
-fn ticket_creator(ticket: &Ticket) -> Result<(PeerId, Vec<Multiaddr>)> {
-    let peer = PeerId::from_bytes(ticket.peer()).map_err(|error| {
-        ApiError::new(ErrorCode::BadInput, format!("invalid peer ID in the ticket: {error}"))
-    })?;
-    Ok((peer, ticket.addresses().filter_map(|address| Multiaddr::try_from(address.to_vec()).ok()).collect()))
 }

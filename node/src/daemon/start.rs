@@ -134,7 +134,7 @@ pub(super) fn start_publishers(
         tasks.spawn(publisher.instrument(tracing::info_span!("publisher")).boxed());
     }
     if let Some(backed) = node.backed.clone() {
-        let sync = backed.run(node.private.clone(), stop.clone());
+        let sync = backed.run(node.private.clone(), node.retriever.clone(), stop.clone());
         tasks.spawn(sync.instrument(tracing::info_span!("backing store")).boxed());
     }
 }

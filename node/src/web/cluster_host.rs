@@ -5,9 +5,8 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use pop_gateway::{GatewayMetrics, Retrieval, RetrievalError, RetrievalRequest};
+use pop_retrieval::shared::RetrievalManager;
 use pop_trade::ClusterHost;
-use pop_trade::fetch_policy::FetchPolicy;
-use pop_trade::retrieval::RetrievalManager;
 use pop_units::{AttoFil, PricePerByte};
 use pop_wire::cluster::{MemberStats, RetrievalTerms};
 
@@ -26,11 +25,7 @@ impl MemberServices {
     /// Starts to serve other members, if the node belongs to a cluster. Ends when the returned value is dropped.
     pub(crate) fn start(node: &NodeState, gateway: Option<&Gateway>) -> Option<Arc<Self>> {
         let cluster = node.trade.cluster()?;
-        let (trade, store, pool) = (node.trade.clone(), node.store.clone(), node.pool.clone());
-        let policy = FetchPolicy::from_config(&node.config);
-        let retrievals = RetrievalManager::new(trade, store, pool, policy)
-            .with_upstreams(node.upstream.clone())
-            .with_backing_store(node.backed.clone());
+        let retrievals = RetrievalManager::new(node.retriever.clone(), &node.config);
         let gateway = gateway.map(|gateway| gateway.figures.clone());
         let services = Arc::new(Self { node: node.clone(), retrievals: Arc::new(retrievals), gateway });
         let host: Arc<dyn ClusterHost> = services.clone();

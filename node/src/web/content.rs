@@ -11,10 +11,9 @@ use pop_gateway::{
     Content, ContentGuard, ContentOffer, PriceUnknown, Retrieval, RetrievalError, RetrievalRequest,
     SharedBlocks, UpgradedStream, Upload, UploadError, UploadOptions,
 };
+use pop_retrieval::shared::RetrievalManager;
 use pop_task::unix_seconds;
 use pop_trade::daily_usage::DailyUsage;
-use pop_trade::fetch_policy::FetchPolicy;
-use pop_trade::retrieval::RetrievalManager;
 use pop_units::ByteCount;
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
@@ -36,12 +35,8 @@ pub(super) struct NodeContent {
 
 impl NodeContent {
     pub(super) fn new(node: NodeState, addresses: Vec<String>) -> Self {
-        let (trade, store, pool) = (node.trade.clone(), node.store.clone(), node.pool.clone());
-        let guards = ResponseGuards::new(store.clone());
-        let policy = FetchPolicy::from_config(&node.config);
-        let retrievals = RetrievalManager::new(trade, store, pool, policy)
-            .with_backing_store(node.backed.clone())
-            .with_upstreams(node.upstream.clone());
+        let guards = ResponseGuards::new(node.store.clone());
+        let retrievals = RetrievalManager::new(node.retriever.clone(), &node.config);
         let uploads = UploadService::new(&node);
         Self {
             node,

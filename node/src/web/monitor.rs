@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use pop_backing_store::RequestCounts;
 use pop_gateway::admin::{NodeStatus, Sample};
 use pop_limiter::TrafficCounts;
+use pop_retrieval::shared::RetrievalManager;
 use pop_rpc::BackingStoreStatus;
 use pop_store::StoreStats;
-use pop_trade::retrieval::RetrievalManager;
 use pop_units::{AttoFil, ByteCount, ByteRate, ChainEpoch};
 use tokio_util::sync::CancellationToken;
 

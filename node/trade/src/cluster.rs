@@ -20,7 +20,6 @@ use pop_wire::cluster::{ClusterMessage, MemberStats, RetrievalTerms};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-pub(crate) use self::fetch::ContentNotFound;
 pub(super) use self::fetch::fetch_from_members;
 pub(super) use self::serve::serve_member;
 use super::deal_pool::DealPool;
@@ -83,7 +82,7 @@ impl CacheCounters {
     }
 
     /// Counts a request whose content another member has sent.
-    fn on_fetched_from_member(&self) {
+    pub(super) fn on_fetched_from_member(&self) {
         self.from_members.fetch_add(1, Ordering::Relaxed);
     }
 

@@ -15,11 +15,10 @@ use std::time::{Duration, Instant};
 
 use pop_dag::{Cid, Scope};
 use pop_net::PeerId;
-use pop_retrieval::staging::{commit, discard_parts, stage, staging_name};
+use pop_retrieval::staging::StagedRetrieval;
 use pop_retrieval::{DEFAULT_BUDGET, FetchObserver, FetchRequest, Fetched, Purchase};
 use pop_rpc::Reporter;
 use pop_store::{Staging, Store};
-use pop_task::{NameLock, error_chain};
 use pop_units::ByteCount;
 use pop_wire::AccessKey;
 use pop_wire::offer::{Offer, SignedOffer};
@@ -58,32 +57,34 @@ pub(super) async fn fetch(
         // A query to all peers would tell them about the content.
         return Err(FetchError::NotFound { asked: 0 });
     }
-    let begun = Instant::now();
-    let name_lock = lock_staging_name(shared, &staging_name(&request));
-    let store = request.private.as_ref().map_or(&shared.store, |private| &private.store).clone();
-    let (here, root, name) = (store.clone(), request.root, name_lock.name().to_owned());
-    let staging = shared.pool.run(move || stage(&here, &name, root)).await??;
-    if let Some(observer) = &observer {
-        observer.on_staging(&staging);
-    }
-    let job = RunningRetrieval::new(shared, request, (store, staging), (progress, observer));
-    let fetched = job.run().await;
-    drop(name_lock);
-    if let Ok(Fetched { routing, transfer, vouchers, .. }) = &fetched {
-        tracing::debug!(%root, ?routing, ?transfer, vouchers, total = ?begun.elapsed(), "content retrieved");
-    }
-    fetched
-}
-
-/// Locks the first unlocked name of `name`, `name~1`, `name~2`, …, so that no two retrievals share a staging area.
-fn lock_staging_name(shared: &Arc<TradeState>, name: &str) -> NameLock {
-    let names = (1u64..).map(|n| format!("{name}~{n}"));
-    let mut names = std::iter::once(name.to_owned()).chain(names);
-    loop {
-        if let Some(lock) = names.next().and_then(|name| shared.names.try_lock(&name)) {
-            return lock;
+    let staged = shared.stagings.open(&request, progress, observer).await?;
+    let (fetched, result) = buy(shared, &staged, request, &|| ()).await;
+    match result {
+        Ok(target) => Ok(staged.commit(target).await.map(|()| fetched)?),
+        Err(error) => {
+            staged.abandon(matches!(error, FetchError::NoPath(_))).await;
+            Err(error)
         }
     }
+}
+
+/// Buys the missing blocks, and calls `on_offer` for each offer that it uses. Returns what it has received and paid, even
+/// after an error, and the block that the path resolves to.
+pub(super) async fn buy(
+    shared: &Arc<TradeState>,
+    staged: &StagedRetrieval,
+    request: FetchRequest,
+    on_offer: &(dyn Fn() + Sync),
+) -> (Fetched, Result<Option<Cid>, FetchError>) {
+    let (stores, root) = ((staged.store.clone(), staged.staging.clone()), request.root);
+    let mut retrieval =
+        RunningRetrieval::new(shared, request, stores, (staged.progress.clone(), staged.observer.clone()));
+    let result = retrieval.fetch_missing(on_offer).await;
+    let totals = retrieval.totals();
+    if let (Ok(_), Fetched { routing, transfer, vouchers, .. }) = (&result, &totals) {
+        tracing::debug!(%root, ?routing, ?transfer, vouchers, "content retrieved");
+    }
+    (totals, result)
 }
 
 /// The state of a retrieval that is running.
@@ -173,26 +174,8 @@ impl<'a> RunningRetrieval<'a> {
         }
     }
 
-    /// Runs the retrieval to its end. After an error, keeps the staged blocks for a later retrieval, unless there are
-    /// none or the requested path does not exist.
-    async fn run(mut self) -> Result<Fetched, FetchError> {
-        let result = self.fetch_missing().await;
-        let should_discard = match &result {
-            Err(FetchError::NoPath(_)) => true,
-            Err(_) => self.staging.bytes().is_zero(),
-            Ok(_) => false,
-        };
-        if should_discard {
-            let staging = self.staging.clone();
-            if let Ok(Err(error)) = self.shared.pool.run(move || staging.discard()).await {
-                tracing::warn!(error = %error_chain(&error), "cannot discard an empty staging");
-            }
-        }
-        result
-    }
-
     /// Finds out which blocks are missing, searches for offers, and buys blocks until the content is complete.
-    async fn fetch_missing(&mut self) -> Result<Fetched, FetchError> {
+    async fn fetch_missing(&mut self, on_offer: &(dyn Fn() + Sync)) -> Result<Option<Cid>, FetchError> {
         // A player that seeks must not wait for the rest of the file.
         let patience = if self.request.bytes.is_some() { Duration::ZERO } else { PATIENCE };
         let (mut search, mut patience) = (None::<OfferSearch>, Some(patience));
@@ -201,7 +184,7 @@ impl<'a> RunningRetrieval<'a> {
             let survey = self.survey()?;
             let survey = self.join(survey, self.lock_id(), patience).await?;
             if survey.want().is_none() {
-                return self.commit(survey.walk().target().copied()).await;
+                return Ok(survey.walk().target().copied());
             }
             let begun = Instant::now();
             let offers = search.get_or_insert_with(|| {
@@ -221,6 +204,7 @@ impl<'a> RunningRetrieval<'a> {
                 }
                 return Err(self.failure(offers).await);
             };
+            on_offer();
             if signed.offer.scope != self.scope {
                 // This provider offers the whole file, or the next one only the requested part of it.
                 self.scope = signed.offer.scope.clone();
@@ -237,12 +221,12 @@ impl<'a> RunningRetrieval<'a> {
             } else {
                 let missing = self.select_missing(survey, &signed.offer, &lock)?;
                 if missing.walk.want().is_none() {
-                    return self.commit(missing.walk.target().copied()).await;
+                    return Ok(missing.walk.target().copied());
                 }
                 self.try_offer_alone(signed, missing, (offers, &lock)).await
             };
             match outcome {
-                AttemptOutcome::Whole(target) => return self.commit(Some(target)).await,
+                AttemptOutcome::Whole(target) => return Ok(Some(target)),
                 AttemptOutcome::Joined(signed) => self.reused_offer = Some(*signed),
                 AttemptOutcome::Part => search = None,
                 AttemptOutcome::Level(signed) => {
@@ -286,18 +270,9 @@ impl<'a> RunningRetrieval<'a> {
         }
     }
 
-    /// Commits the staged blocks and returns the result of the retrieval.
-    async fn commit(&self, target: Option<Cid>) -> Result<Fetched, FetchError> {
-        let (staging, request, store) = (self.staging.clone(), self.request.clone(), self.store.clone());
-        let committed = self.shared.pool.run(move || {
-            commit(staging, &request, target)?;
-            if request.is_for_whole_root() {
-                discard_parts(&store, &request.root);
-            }
-            Ok::<_, pop_store::Error>(())
-        });
-        committed.await??;
-        Ok(Fetched {
+    /// Returns what the retrieval has received and paid.
+    fn totals(&self) -> Fetched {
+        Fetched {
             size: self.stored,
             provider: self.provider,
             transport: self.bought.transport,
@@ -309,6 +284,6 @@ impl<'a> RunningRetrieval<'a> {
             vouchers: self.bought.vouchers,
             routing: self.routing,
             transfer: self.transfer,
-        })
+        }
     }
 }

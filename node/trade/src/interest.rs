@@ -6,20 +6,17 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use multiaddr::Protocol;
-use pop_dag::{Cid, DagScope};
+use pop_dag::Cid;
 use pop_exchange::interest::{PopularRoot, PopularityReport, rank_roots};
 use pop_exchange::offer::OfferStrategy;
 use pop_exchange::replicate::CopyQuotas;
 use pop_net::{Multiaddr, PeerId};
-use pop_retrieval::FetchRequest;
-use pop_rpc::Reporter;
+use pop_retrieval::{FetchRequest, RetrievalJob, Retriever, SourceChoice, SourceFailure};
 use pop_task::{error_chain, unix_seconds};
 use pop_units::{ByteCount, PricePerByte};
 use tokio::time::sleep;
 
 use super::dispatch::peer_network;
-use super::error::FetchError;
-use super::fetch::fetch;
 use super::shared::TradeState;
 use super::summary;
 use crate::daily_usage::DailyUsage;
@@ -43,7 +40,11 @@ pub(super) struct InterestSettings {
 }
 
 /// Fetches popular content at regular intervals, until the node stops.
-pub(super) async fn run_popular_fetches(shared: Arc<TradeState>, settings: InterestSettings) {
+pub(super) async fn run_popular_fetches(
+    shared: Arc<TradeState>,
+    retriever: Retriever,
+    settings: InterestSettings,
+) {
     let (state, mut budget) = (shared.store.state(), CopyQuotas::new(settings.budget, 1));
     let restore = move || {
         DailyUsage::POPULAR.restore(&state, &mut budget, unix_seconds());
@@ -53,7 +54,7 @@ pub(super) async fn run_popular_fetches(shared: Arc<TradeState>, settings: Inter
     loop {
         // With jitter, so that nodes that were started together do not ask each other at the same time.
         sleep(settings.interval.mul_f64(rand::random_range(0.75..1.25))).await;
-        fetch_popular(&shared, &settings, &mut budget).await;
+        fetch_popular(&shared, &retriever, &settings, &mut budget).await;
     }
 }
 
@@ -61,6 +62,7 @@ pub(super) async fn run_popular_fetches(shared: Arc<TradeState>, settings: Inter
 /// the number of fetched roots.
 pub(super) async fn fetch_popular(
     shared: &Arc<TradeState>,
+    retriever: &Retriever,
     settings: &InterestSettings,
     budget: &mut CopyQuotas,
 ) -> usize {
@@ -78,7 +80,7 @@ pub(super) async fn fetch_popular(
         };
         let peers = reporters.get(&found.root).into_iter().flatten().take(MAX_PROVIDERS);
         let peers = peers.map(|peer| Multiaddr::empty().with(Protocol::P2p(*peer))).collect();
-        let result = fetch_root(shared, &found, settings.max_price, peers).await;
+        let result = fetch_root(shared, retriever, &found, settings.max_price, peers).await;
         let used = result.as_ref().copied().unwrap_or_default();
         budget.release_copy(&own, reserved, used);
         let state = shared.store.state();
@@ -148,27 +150,21 @@ async fn is_wanted(shared: &TradeState, found: &PopularRoot) -> bool {
 /// Fetches a popular root from the peers that have reported it, and returns its size.
 async fn fetch_root(
     shared: &Arc<TradeState>,
+    retriever: &Retriever,
     found: &PopularRoot,
     max_price: PricePerByte,
     peers: Vec<Multiaddr>,
-) -> Result<ByteCount, FetchError> {
+) -> Result<ByteCount, SourceFailure> {
     let request = FetchRequest {
-        root: found.root,
-        path: Vec::new(),
-        what: DagScope::All,
-        bytes: None,
-        depth: None,
         max_price,
         max_spend: max_price.cost_of(found.size).ok(),
         max_size: Some(found.size),
-        private: None,
         peers,
         strategy: OfferStrategy::Cheapest,
         max_providers: 1,
-        timeout: OFFER_TIMEOUT,
-        cdn_loop: String::new(),
+        ..FetchRequest::whole_root(found.root, OFFER_TIMEOUT)
     };
-    let fetched = fetch(shared, request, Reporter::mute(), None).await?;
+    let fetched = retriever.retrieve(RetrievalJob::new(request, SourceChoice::All)).await?.fetched;
     let (store, root) = (shared.store.clone(), found.root);
     shared.pool.run(move || store.set_annotation(&root, summary::COPY_ANNOTATION, Some(b""))).await??;
     Ok(fetched.size)

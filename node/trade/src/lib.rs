@@ -23,7 +23,6 @@ mod earlier_payments;
 mod error;
 mod fair_semaphore;
 mod fetch;
-pub mod fetch_policy;
 mod forwarding;
 mod frames;
 mod holder_addresses;
@@ -40,11 +39,11 @@ mod quote;
 mod recipients;
 mod region_peers;
 mod replicas;
-pub mod retrieval;
 mod scope_lock;
 mod serve;
 mod settlement_budget;
 mod shared;
+mod source;
 mod spending;
 mod summary;
 #[cfg(test)]
@@ -62,19 +61,18 @@ use pop_keys::Address;
 use pop_limiter::client_network;
 use pop_money::price::CurrentPrice;
 use pop_net::{Keypair, NetEvent, NetHandle, PeerId, Stream};
-use pop_retrieval::{FetchObserver, FetchRequest, Fetched, staging};
+use pop_retrieval::{ContentSource, FetchObserver, FetchRequest, Fetched, Retriever, staging};
 use pop_rpc::{Reporter, Transfer};
 use pop_settlement::Budget;
 use pop_store::Store;
 use pop_task::{Pool, error_chain, unix_seconds};
 use pop_units::{AttoFil, ByteCount};
 use pop_wallet::{Hour, Wallet, WalletError};
-use pop_wire::cluster::{MemberStats, RetrievalTerms};
+use pop_wire::cluster::MemberStats;
 use pop_wire::{CLUSTER, DISPATCH, INTERLEDGER, OFFER, SUMMARY, TRANSFER, query_topic, region_of};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::cluster::ContentNotFound;
 pub use self::cluster::{ClusterHost, SharedCache};
 pub use self::dispatch::{DispatchOptions, RemoteCopy};
 pub use self::error::{DispatchError, FetchError};
@@ -90,6 +88,7 @@ use self::payments::WalletPayments;
 use self::peer_limits::{GossipSource, RemotePeer, StreamPermit};
 use self::settlement_budget::SettlementBudget;
 use self::shared::{Handles, OfferClock, TradePolicy, TradeState};
+use self::source::{MemberSource, PeerSource};
 use crate::daily_usage::DailyUsage;
 
 /// The interval at which expired retrievals are discarded. They expire after days.
@@ -176,17 +175,9 @@ impl Trade {
         let shared = TradeState::new(handles, policy, stop);
         DailyUsage::COPIES.restore(&shared.store.state(), &mut shared.tables().quota, unix_seconds());
         let trade = Self { shared: Arc::clone(&shared) };
-        let settings = InterestSettings {
-            interval: config.replicate_interval.as_duration(),
-            budget: config.replicate_budget,
-            max_price: config.replicate_max_price,
-        };
         let run = async move {
             shared.spawn_background(replicas::run_maintenance(Arc::clone(&shared)));
             shared.spawn_background(region_peers::maintain(Arc::clone(&shared)));
-            if !settings.interval.is_zero() {
-                shared.spawn_background(interest::run_popular_fetches(Arc::clone(&shared), settings));
-            }
             serve_peers(shared, events).await;
         };
         Ok((trade, run))
@@ -213,32 +204,27 @@ impl Trade {
         fetch::fetch(&self.shared, request, Reporter::mute(), Some(observer)).await
     }
 
-    /// Retrieves content from other members of the cluster and commits it. Returns `None` if there are none, or if none of
-    /// them sends it. `terms` allow the member that keeps the content to retrieve it for this node.
-    ///
-    /// # Errors
-    /// That member has searched for the content, and nobody has it.
-    pub async fn fetch_from_members(
-        &self,
-        request: &FetchRequest,
-        terms: Option<RetrievalTerms>,
-        progress: &Reporter,
-        observer: Option<Arc<dyn FetchObserver>>,
-    ) -> Result<Option<Fetched>, ContentNotFound> {
-        cluster::fetch_from_members(&self.shared, request, terms, progress, observer).await
+    /// Returns a retriever that asks the members of the cluster, if there is one, and other nodes.
+    pub fn retriever(&self) -> Retriever {
+        let peers: Arc<dyn ContentSource> = Arc::new(PeerSource(Arc::clone(&self.shared)));
+        let members: Arc<dyn ContentSource> = Arc::new(MemberSource(Arc::clone(&self.shared)));
+        let members = self.shared.cluster.is_some().then_some(members);
+        Retriever::new(self.shared.stagings.clone()).with_sources(members.into_iter().chain([peers]))
     }
 
-    /// Counts content that was retrieved from outside of the cluster.
-    pub fn record_outside_fetch(&self, size: ByteCount) {
-        if let Some(cluster) = &self.shared.cluster {
-            cluster.counters.on_fetched_from_outside(size);
-        }
-    }
-
-    /// Counts content that other nodes have sent. Content that another retrieval of this node has received counts once.
-    pub(crate) fn record_fetched(&self, fetched: &Fetched) {
-        if fetched.provider.is_some() {
-            self.record_outside_fetch(fetched.size);
+    /// Starts to fetch popular content with `retriever`, if that is configured.
+    pub fn start_popular_fetches(&self, retriever: Retriever, config: &Config) {
+        let settings = InterestSettings {
+            interval: config.replicate_interval.as_duration(),
+            budget: config.replicate_budget,
+            max_price: config.replicate_max_price,
+        };
+        if !settings.interval.is_zero() {
+            self.shared.spawn_background(interest::run_popular_fetches(
+                Arc::clone(&self.shared),
+                retriever,
+                settings,
+            ));
         }
     }
 

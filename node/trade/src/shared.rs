@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use pop_content::private::PrivateContent;
-use pop_dag::Cid;
 use pop_exchange::deal::{Debts, Unpaid};
 use pop_exchange::offer::OfferRejection;
 use pop_exchange::replicate::{CopyQuotas, PullTokens, ReplicaMonitor};
@@ -16,7 +15,7 @@ use pop_interledger::Interledger;
 use pop_keys::Address;
 use pop_money::price::CurrentPrice;
 use pop_net::{Keypair, NetHandle, PeerId};
-use pop_retrieval::staging::staging_prefix;
+use pop_retrieval::staging::Stagings;
 use pop_store::Store;
 use pop_task::{NameLocks, Pool, error_chain};
 use pop_units::{AttoFil, ByteCount};
@@ -154,7 +153,8 @@ pub(super) struct TradeState {
     /// Changes when a peer has subscribed to a topic.
     pub(super) peer_subscribed: watch::Sender<()>,
     tables: Mutex<TradeTables>,
-    /// Locks on staging areas, and on debts and offers.
+    pub(super) stagings: Stagings,
+    /// Locks on the staging areas of copies, and on debts and offers.
     pub(super) names: NameLocks,
     /// Notified when a lock on a scope has been released.
     pub(super) freed: Notify,
@@ -277,6 +277,7 @@ impl TradeState {
             spending: DailySpending::new(spent),
         };
         Arc::new(Self {
+            stagings: Stagings::new(&store, &pool),
             net,
             store,
             private,
@@ -316,11 +317,6 @@ impl TradeState {
     /// Locks the tables. Each change is a single call, so a panic elsewhere cannot leave them inconsistent.
     pub(super) fn tables(&self) -> MutexGuard<'_, TradeTables> {
         self.tables.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns whether several retrievals of content below `root` are running.
-    pub(super) fn has_concurrent_retrievals(&self, root: &Cid) -> bool {
-        self.names.count_locked(&staging_prefix(root)) > 1
     }
 
     /// Slows down work that peers do not pay for, while this node serves paying clients. `size` is the number of bytes

@@ -46,6 +46,7 @@ mod copies;
 mod deals;
 mod depths;
 mod forwarding;
+mod gateway;
 mod hostile;
 mod legacy;
 mod limits;

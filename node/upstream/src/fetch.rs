@@ -94,7 +94,32 @@ impl Upstreams {
         store: Box<dyn DagStore>,
         on_progress: impl Fn(ByteCount) + Send + Sync + 'static,
     ) -> Result<FetchResult, UpstreamError> {
-        let on_progress: OnProgress = Arc::new(on_progress);
+        let candidates = GatewayCandidates::new(&request.gateways, request.answer_timeout);
+        self.fetch_from(candidates, request, store, Arc::new(on_progress)).await
+    }
+
+    /// Like [`Self::fetch`], but does not wait for busy gateways, so that the caller can decide when to ask them again.
+    ///
+    /// # Errors
+    /// The same as for [`Self::fetch`].
+    pub async fn fetch_without_retries(
+        &self,
+        request: DagRequest,
+        store: Box<dyn DagStore>,
+        on_progress: impl Fn(ByteCount) + Send + Sync + 'static,
+    ) -> Result<FetchResult, UpstreamError> {
+        let candidates = GatewayCandidates::new(&request.gateways, Duration::ZERO);
+        self.fetch_from(candidates, request, store, Arc::new(on_progress)).await
+    }
+
+    /// Asks the candidates until all blocks are stored.
+    async fn fetch_from(
+        &self,
+        mut candidates: GatewayCandidates,
+        request: DagRequest,
+        store: Box<dyn DagStore>,
+        on_progress: OnProgress,
+    ) -> Result<FetchResult, UpstreamError> {
         let traversal = Traversal::new((request.root, &request.scope), store, request.max_size, on_progress)?;
         let timeouts = RequestTimeouts { answer: request.answer_timeout, stall: request.stall_timeout };
         let client = self.client.with_cdn_loop(&request.cdn_loop);
@@ -103,7 +128,6 @@ impl Upstreams {
         if fetch.run_blocking(|traversal| traversal.missing_blocks(1)).await??.is_empty() {
             return fetch.result(None);
         }
-        let mut candidates = GatewayCandidates::new(&request.gateways, request.answer_timeout);
         loop {
             let index = match candidates.next_step(Instant::now()) {
                 NextStep::Ask(index) => index,

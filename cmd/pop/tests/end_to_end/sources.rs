@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use pop_testkit::http::send;
-use pop_testkit::http_server::{HttpServer, Reply};
+use pop_testkit::{HttpServer, Reply};
 use pop_testkit::{Node, random_bytes};
 use serde_json::json;
 

@@ -9,17 +9,17 @@ use futures::{FutureExt, StreamExt, stream};
 use pop_backing_store::{Error, Listing, SizedBlocks, UploadError};
 use pop_content::private::PrivateContent;
 use pop_dag::{BlockSource, Buf, Cid, SourceError};
-use pop_retrieval::staged_fetch::Watchers;
-use pop_retrieval::upstream::UpstreamFetchError;
-use pop_rpc::Reporter;
+use pop_retrieval::{FetchRequest, RetrievalJob, Retriever, SourceChoice, SourceFailure};
 use pop_store::Store;
 use pop_task::{PoolClosed, error_chain, unix_seconds};
 use pop_units::ByteCount;
 use tokio_util::sync::CancellationToken;
 
 use super::sync_plan::{PinnedRoot, SyncInput, SyncStep, plan, to_v1};
-use super::{BackedContent, LostObjects, records, whole_root};
+use super::{BackedContent, LostObjects, records};
 
+/// How long the restore of a root goes on without a new block.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often to look for roots that were pinned or unpinned here.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How much longer than the search for changes the pause after it is, so that it takes little time of large nodes.
@@ -47,7 +47,7 @@ enum SyncError {
     #[error(transparent)]
     Upload(UploadError),
     #[error(transparent)]
-    Fetch(#[from] UpstreamFetchError),
+    Fetch(#[from] SourceFailure),
     #[error(transparent)]
     Store(#[from] pop_store::Error),
     #[error(transparent)]
@@ -89,11 +89,16 @@ struct LocalRoots {
 impl BackedContent {
     /// Uploads pinned roots to the backing store, restores lost ones and removes released and private ones until
     /// `stop` is cancelled.
-    pub async fn run(self, private: PrivateContent, stop: CancellationToken) -> &'static str {
+    pub async fn run(
+        self,
+        private: PrivateContent,
+        retriever: Retriever,
+        stop: CancellationToken,
+    ) -> &'static str {
         let sync = async {
             let (mut state, mut failures) = (SyncState::default(), 0_u32);
             loop {
-                let pause = match self.sync(&private, &mut state).await {
+                let pause = match self.sync(&private, &retriever, &mut state).await {
                     Ok(search) => {
                         failures = 0;
                         CHECK_INTERVAL.max(search * PAUSE_FACTOR)
@@ -124,7 +129,12 @@ impl BackedContent {
 
     /// Compares this node with the backing store once, and takes the necessary steps. Returns how long the search for changes
     /// took. Fails if the backing store does not work.
-    async fn sync(&self, private: &PrivateContent, state: &mut SyncState) -> Result<Duration, SyncError> {
+    async fn sync(
+        &self,
+        private: &PrivateContent,
+        retriever: &Retriever,
+        state: &mut SyncState,
+    ) -> Result<Duration, SyncError> {
         let begun = Instant::now();
         let local = self.local_roots(private.clone()).await?;
         let search = begun.elapsed();
@@ -152,9 +162,9 @@ impl BackedContent {
         let is_small = |root: &Cid| local.pinned.get(root).is_some_and(|local| local.size <= SMALL);
         let (small, large): (Vec<_>, Vec<_>) = steps.into_iter().partition(|(root, _)| is_small(root));
         for (steps, concurrent) in [small, large].into_iter().zip(CONCURRENT) {
-            let steps = steps
-                .into_iter()
-                .map(|(root, step)| async move { (root, step, self.take(root, step).await) }.boxed());
+            let steps = steps.into_iter().map(|(root, step)| {
+                async move { (root, step, self.take(root, step, retriever).await) }.boxed()
+            });
             let mut steps = stream::iter(steps).buffer_unordered(concurrent);
             while let Some((root, step, taken)) = steps.next().await {
                 match taken {
@@ -248,7 +258,7 @@ impl BackedContent {
     }
 
     /// Takes a step that brings the backing store up to date: uploads, restores or releases a root.
-    async fn take(&self, root: Cid, step: SyncStep) -> Result<(), SyncError> {
+    async fn take(&self, root: Cid, step: SyncStep, retriever: &Retriever) -> Result<(), SyncError> {
         let (backing_store, node) = (&self.0.backing_store, self.0.node.as_str());
         match step {
             SyncStep::Upload => {
@@ -280,8 +290,11 @@ impl BackedContent {
                     Ok::<_, SyncError>(is_wanted.then(|| store.permit_retrieval(&root)))
                 };
                 let _permit = self.0.pool.run(permit).await??;
-                let watchers = Watchers { progress: &Reporter::mute(), observer: None };
-                let fetched = self.fetch(&whole_root(root), watchers).await?;
+                let job = RetrievalJob::new(
+                    FetchRequest::whole_root(root, RESTORE_TIMEOUT),
+                    SourceChoice::BackingStore,
+                );
+                let fetched = retriever.retrieve(job).await?.fetched;
                 let store = self.0.store.clone();
                 self.0.pool.run(move || store.set_pinned(&root, true)).await??;
                 // Last, because a root with a record that is not pinned counts as unpinned.

@@ -3,18 +3,17 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use pop_api_error::ApiError;
 use pop_dag::{Cid, Walk};
-use pop_exchange::cluster::{Requester, Retention, Source};
+use pop_exchange::cluster::{Requester, Source};
 use pop_exchange::deal::client::DealTerms;
 use pop_exchange::deal::{Client, MissingBlocks, TransferError};
 use pop_net::{PeerId, Stream, TransportKind};
-use pop_retrieval::staging::{commit, staging_name};
-use pop_retrieval::{FetchObserver, FetchRequest, Fetched, Purchase};
-use pop_rpc::Reporter;
-use pop_store::{Staging, Store};
-use pop_task::{error_chain, unix_seconds};
+use pop_retrieval::{Attempt, FailureKind, FetchRequest, Fetched, Purchase, SourceFailure};
+use pop_rpc::ErrorCode;
+use pop_store::Staging;
+use pop_task::error_chain;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
-use pop_wire::cluster::RetrievalTerms;
 use pop_wire::transfer::{Grant, RefusalCode};
 use pop_wire::{DealId, TRANSFER, limit};
 use tokio::time::{sleep, timeout};
@@ -36,70 +35,46 @@ const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of deals for one retrieval. Each but the last transfers the blocks of one survey, which has a limit.
 const MAX_DEALS: u32 = 16;
 
-/// The error for content that the responsible member of the cluster has searched for and not found. Contains what it
-/// has tried.
-#[derive(Debug, thiserror::Error)]
-#[error("not found: {0}")]
-pub struct ContentNotFound(pub(crate) String);
-
-/// Retrieves content from other members and commits it. Returns `None` if there are none, or if none of them sends it.
-/// `terms` allow the member that keeps the content to retrieve it for this node. If the future is dropped, verified blocks
-/// stay staged until the space is needed.
+/// Retrieves the missing blocks from other members.
 ///
 /// # Errors
-/// A search by this node would be useless.
+/// None of them sends the content. The error is final if the responsible member has searched for it in vain.
 pub(crate) async fn fetch_from_members(
     shared: &Arc<TradeState>,
-    request: &FetchRequest,
-    terms: Option<RetrievalTerms>,
-    progress: &Reporter,
-    observer: Option<Arc<dyn FetchObserver>>,
-) -> Result<Option<Fetched>, ContentNotFound> {
-    // Private content has named providers too.
-    let cache = shared.cluster.as_ref().filter(|_| request.peers.is_empty() && request.private.is_none());
-    let Some(cache) = cache else { return Ok(None) };
+    attempt: &Attempt,
+) -> Result<(), SourceFailure> {
+    let Some(cache) = &shared.cluster else { return Err(SourceFailure::not_found("")) };
+    let (request, begun) = (attempt.request(), Instant::now());
     // Without terms, this node already retrieves the content for another member.
-    let requester = if terms.is_some() { Requester::Local } else { Requester::Member };
-    let sources = cache.members().sources(&request.root, requester, Instant::now());
-    if sources.is_empty() {
-        return Ok(None);
-    }
-    let name =
-        format!("{}@cluster-{}", staging_name(request), if terms.is_some() { "client" } else { "owner" });
-    let _lock = shared.names.lock(&name).await;
-    let store = shared.store.clone();
-    // After an error of the store, the next attempt reports it.
-    let Ok(Ok(staging)) = shared.pool.run(move || open_staging(&store, &name)).await else { return Ok(None) };
-    if let Some(observer) = &observer {
-        observer.on_staging(&staging);
-    }
-    let fetch =
-        MemberFetch { shared, cache, request, terms, staging, progress, observer, begun: Instant::now() };
+    let requester = if attempt.member_terms().is_some() { Requester::Local } else { Requester::Member };
+    let sources = cache.members().sources(&request.root, requester, begun);
+    let fetch = MemberFetch { shared, cache, request, attempt, staging: &attempt.staged().staging };
     for source in sources {
         match fetch.ask(source).await {
-            Ok((target, transport)) => match fetch.commit(target, (source.peer, transport)).await {
-                Ok(fetched) => return Ok(Some(fetched)),
-                Err(error) => tracing::warn!(error = %error_chain(&error), "cannot keep content of a member"),
-            },
+            Ok((target, transport)) => {
+                let (provider, size) = (source.peer, fetch.staging.bytes());
+                let purchases = vec![Purchase { provider, size, spent: AttoFil::ZERO }];
+                let transfer = begun.elapsed();
+                attempt.set_deals(Fetched {
+                    provider: Some(provider),
+                    transport,
+                    purchases,
+                    transfer,
+                    ..Fetched::default()
+                });
+                attempt.set_complete(target);
+                return Ok(());
+            }
             Err(DealError::Peer(TransferError::Refused { code: RefusalCode::NotFound, why })) => {
-                fetch.discard_if_empty().await;
-                return Err(ContentNotFound(why.to_string()));
+                let error = ApiError::new(ErrorCode::NotFound, format!("not found: {why}"));
+                return Err(SourceFailure::new(FailureKind::Final, error));
             }
             Err(error) => {
                 tracing::debug!(peer = %source.peer, root = %request.root, error = %error_chain(&error), "member did not send content");
             }
         }
     }
-    fetch.discard_if_empty().await;
-    Ok(None)
-}
-
-/// Opens a staging area for content from other members of the cluster. It does not survive a restart, because members
-/// send the content again for free. Blocks the thread.
-fn open_staging(store: &Store, name: &str) -> Result<Staging, pop_store::Error> {
-    let staging = store.stage(name)?;
-    staging.set_discardable(unix_seconds())?;
-    Ok(staging)
+    Err(SourceFailure::not_found(""))
 }
 
 /// A running retrieval of content from other members of the cluster.
@@ -107,11 +82,8 @@ struct MemberFetch<'a> {
     shared: &'a Arc<TradeState>,
     cache: &'a SharedCache,
     request: &'a FetchRequest,
-    terms: Option<RetrievalTerms>,
-    staging: Staging,
-    progress: &'a Reporter,
-    observer: Option<Arc<dyn FetchObserver>>,
-    begun: Instant,
+    attempt: &'a Attempt,
+    staging: &'a Staging,
 }
 
 impl MemberFetch<'_> {
@@ -193,7 +165,7 @@ impl MemberFetch<'_> {
     ) -> (DealTotals, Result<(), DealError>) {
         let mut priority = self.shared.net.prioritize(source.peer);
         priority.keep();
-        let retrieve = self.terms.clone().filter(|_| source.may_retrieve).map(Box::new);
+        let retrieve = self.attempt.member_terms().cloned().filter(|_| source.may_retrieve).map(Box::new);
         let label = DealLabel::receive(self.request.root, source.peer, &stream, None);
         let purchase = PurchaseParams {
             terms: DealTerms {
@@ -220,64 +192,12 @@ impl MemberFetch<'_> {
             stop: CancellationToken::new(),
             active: self.shared.active_deals.begin(label, Instant::now()),
         };
-        let mut on_progress = |_: &Client| {
-            let stored = self.staging.bytes();
-            self.progress.report("transfer", stored.get(), None);
-            self.observe(stored, None);
+        let mut on_progress = |client: &Client| {
+            if !client.staged_bytes().is_zero() {
+                self.attempt.on_data();
+            }
+            self.attempt.staged().report(self.staging.bytes());
         };
         run_client(self.shared, stream, purchase, &mut on_progress).await
-    }
-
-    /// Reports the progress to the observer, if there is one.
-    fn observe(&self, stored: ByteCount, total: Option<ByteCount>) {
-        if let Some(observer) = &self.observer {
-            observer.on_progress(stored, total);
-        }
-    }
-
-    /// Commits the content that members of the cluster have sent. If another member is responsible for it, it is
-    /// evicted first.
-    async fn commit(
-        &self,
-        target: Option<Cid>,
-        (provider, transport): (PeerId, Option<TransportKind>),
-    ) -> Result<Fetched, FetchError> {
-        let size = self.staging.bytes();
-        // All blocks are here, so the retrieval continues even if no request waits for it.
-        self.observe(size, Some(size));
-        let (staging, request, store) =
-            (self.staging.clone(), self.request.clone(), self.shared.store.clone());
-        let retention = self.cache.members().retention(&request.root, Instant::now());
-        let committed = self.shared.pool.run(move || {
-            commit(staging, &request, target)?;
-            match retention {
-                Retention::Owned => Ok(()),
-                Retention::Copy(keep_after) => store.mark_copy(&request.root, keep_after),
-            }
-        });
-        committed.await??;
-        self.cache.counters.on_fetched_from_member();
-        Ok(Fetched {
-            size,
-            provider: Some(provider),
-            transport,
-            purchases: vec![Purchase { provider, size, spent: AttoFil::ZERO }],
-            offers: 0,
-            spent: AttoFil::ZERO,
-            fees: AttoFil::ZERO,
-            paid_through: None,
-            vouchers: 0,
-            routing: Duration::ZERO,
-            transfer: self.begun.elapsed(),
-        })
-    }
-
-    /// Discards the staging area if no member of the cluster has sent anything.
-    async fn discard_if_empty(&self) {
-        if self.staging.bytes().is_zero() {
-            let staging = self.staging.clone();
-            // If this fails, the store discards it when it needs space.
-            let _ = self.shared.pool.run(move || staging.discard()).await;
-        }
     }
 }

@@ -254,7 +254,7 @@ impl RunningRetrieval<'_> {
         let is_small = survey.missing_blocks().len() < SMALL_LEVEL;
         // Check and update under one lock, so that a retrieval that starts later sees that this one is open-ended.
         let mut tables = self.shared.tables();
-        if !is_related && !is_small && !self.shared.has_concurrent_retrievals(&self.request.root) {
+        if !is_related && !is_small && !self.shared.stagings.has_concurrent_retrievals(&self.request.root) {
             tables.scopes.set_open_ended(lock_id);
             return false;
         }

@@ -58,10 +58,16 @@ async fn popular_content_is_fetched_within_the_budget() {
         max_price: PricePerByte::FREE,
     };
     let mut budget = CopyQuotas::new(settings.budget, 1);
-    assert_eq!(within(fetch_popular(&collector.shared, &settings, &mut budget)).await, 1);
+    assert_eq!(
+        within(fetch_popular(&collector.shared, &collector.trade.retriever(), &settings, &mut budget)).await,
+        1
+    );
     let has = |root| collector.shared.store.get_ref(root).unwrap().is_some();
     assert!(collector.has_all(&popular) && !has(&large) && !has(&claimed));
-    assert_eq!(within(fetch_popular(&collector.shared, &settings, &mut budget)).await, 0);
+    assert_eq!(
+        within(fetch_popular(&collector.shared, &collector.trade.retriever(), &settings, &mut budget)).await,
+        0
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

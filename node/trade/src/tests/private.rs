@@ -148,6 +148,10 @@ async fn no_protocol_reveals_private_or_removed_content() {
         max_price: PricePerByte::FREE,
     };
     let mut budget = pop_exchange::replicate::CopyQuotas::new(settings.budget, 1);
-    assert_eq!(within(interest::fetch_popular(&owner.shared, &settings, &mut budget)).await, 1);
+    assert_eq!(
+        within(interest::fetch_popular(&owner.shared, &owner.trade.retriever(), &settings, &mut budget))
+            .await,
+        1
+    );
     assert!(owner.has_all(&unknown));
 }

@@ -6,21 +6,19 @@
 //! continue from there. A retrieval that has already received all its blocks still pays for them and commits them.
 
 mod blocks;
-mod upstream;
+mod policy;
 
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
-use pop_backup::backing_store::BackedContent;
+use pop_config::Config;
 use pop_dag::unixfs::{self, EntryKind, ResolveError};
 use pop_dag::walk::ByteRange;
 use pop_dag::{Cid, DagScope};
 use pop_gateway::{Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks};
-use pop_retrieval::upstream::{UpstreamRetriever, is_from_node};
-use pop_retrieval::{DEFAULT_PROVIDERS, FetchObserver, FetchRequest};
 use pop_store::{Staging, Store};
 use pop_task::Pool;
 use pop_units::{AttoFil, ByteCount};
@@ -31,8 +29,11 @@ use tokio_util::task::TaskTracker;
 use tracing::Instrument;
 
 use self::blocks::RetrievalBlocks;
-use crate::fetch_policy::{FetchPolicy, retrieval_error};
-use crate::{FetchError, Trade};
+use self::policy::FetchPolicy;
+use crate::request::{FetchObserver, FetchRequest};
+use crate::retriever::{RetrievalJob, Retriever, SourceChoice};
+use crate::staging::Stagings;
+use crate::upstream::is_from_node;
 
 /// Maximum number of concurrent retrievals. Each may keep a batch of blocks in memory and a deal open.
 const MAX_RETRIEVALS: usize = 64;
@@ -105,18 +106,14 @@ struct RetrievalTask {
     progress: Arc<watch::Sender<RetrievalProgress>>,
     /// Cancelled when no more requests wait for the retrieval, or when the node stops.
     abandoned: CancellationToken,
-    /// Whether the backing store or a gateway failed, so that it may have the content.
-    has_failed_source: AtomicBool,
 }
 
 /// The part of the gateway that starts, shares and stops retrievals.
 pub struct RetrievalManager {
-    trade: Trade,
+    retriever: Retriever,
     store: Store,
     pool: Pool,
     policy: FetchPolicy,
-    backed: Option<BackedContent>,
-    upstreams: Option<UpstreamRetriever>,
     permits: Arc<Semaphore>,
     running: Mutex<HashMap<RetrievalKey, Weak<SharedRetrieval>>>,
     tasks: TaskTracker,
@@ -139,14 +136,13 @@ impl SharedRetrieval {
 
 impl RetrievalManager {
     /// Creates a manager without retrievals.
-    pub fn new(trade: Trade, store: Store, pool: Pool, policy: FetchPolicy) -> Self {
+    pub fn new(retriever: Retriever, config: &Config) -> Self {
+        let Stagings { store, pool, .. } = retriever.stagings().clone();
         Self {
-            trade,
+            retriever,
             store,
             pool,
-            policy,
-            backed: None,
-            upstreams: None,
+            policy: FetchPolicy::from_config(config),
             permits: Arc::new(Semaphore::new(MAX_RETRIEVALS)),
             running: Mutex::default(),
             tasks: TaskTracker::new(),
@@ -228,10 +224,8 @@ impl RetrievalManager {
         let task = async move {
             let _permit = permit;
             let progress = Arc::new(sender);
-            let has_failed_source = AtomicBool::new(false);
-            let task =
-                RetrievalTask { key, cdn_loop, blocks: task_blocks, progress, abandoned, has_failed_source };
-            let result = manager.run_while_needed(&task).await.map_err(|error| task.final_error(error));
+            let task = RetrievalTask { key, cdn_loop, blocks: task_blocks, progress, abandoned };
+            let result = manager.run_while_needed(&task).await;
             tracing::debug!(path = task.key.path.join("/"), ?result, "retrieval ended");
             task.progress.send_modify(|progress| progress.result = Some(result));
         };
@@ -322,57 +316,30 @@ impl RetrievalManager {
     ) -> Result<AttoFil, RetrievalError> {
         let policy = key.member_terms.as_ref().map_or_else(|| self.policy.clone(), FetchPolicy::for_member);
         let request = FetchRequest {
-            private: None,
-            root: key.root,
             path: key.path.clone(),
             what,
             bytes: key.bytes.filter(|_| what == DagScope::Entity),
-            depth: None,
             max_price: policy.max_price,
             max_spend: Some(policy.max_spend.saturating_sub(spent)),
-            max_size: None,
-            peers: Vec::new(),
             strategy: policy.strategy,
-            max_providers: DEFAULT_PROVIDERS,
-            timeout: policy.timeout,
             cdn_loop: task.cdn_loop.clone(),
+            ..FetchRequest::whole_root(key.root, policy.timeout)
         };
         let earlier = task.progress.borrow().bytes;
         let (blocks, progress) = (Arc::clone(&task.blocks), Arc::clone(&task.progress));
         blocks.complete.store(false, Ordering::Release);
         let observer: Arc<dyn FetchObserver> = Arc::new(RetrievalObserver { blocks, progress, earlier });
-        if let Some(fetched) =
-            self.fetch_for_free(task, &request, (key, &policy), Arc::clone(&observer)).await
-        {
-            return fetched.map(|()| spent);
-        }
-        if let Some(fetched) = self.fetch_from_upstreams(task, &request, &policy, Arc::clone(&observer)).await
-        {
-            return fetched.map(|size| {
-                self.trade.record_outside_fetch(size);
-                spent
-            });
-        }
-        let paid = match self.trade.fetch_observed(request.clone(), Arc::clone(&observer)).await {
-            Ok(fetched) => {
-                self.trade.record_fetched(&fetched);
-                fetched.spent
-            }
-            Err(error) => {
-                let is_missing = matches!(
-                    error,
-                    FetchError::NotFound { .. }
-                        | FetchError::Isolated(_)
-                        | FetchError::Unreachable { .. }
-                        | FetchError::TooOld { .. }
-                );
-                let paid = match is_missing {
-                    true => self.fetch_from_indexed_providers(task, request, observer).await,
-                    false => None,
-                };
-                paid.ok_or_else(|| retrieval_error(error, policy.timeout))?
-            }
+        let choice = match (key.only_backing_store, policy.allows_peers()) {
+            (true, _) => SourceChoice::BackingStore,
+            (false, true) => SourceChoice::All,
+            (false, false) => SourceChoice::WithoutPeers,
         };
+        let job = RetrievalJob {
+            is_for_member: key.member_terms.is_some(),
+            observer: Some(observer),
+            ..RetrievalJob::new(request, choice)
+        };
+        let paid = self.retriever.retrieve(job).await?.fetched.spent;
         spent
             .checked_add(paid)
             .map_err(|_| RetrievalError::Rejected { why: "the sum is too large".to_owned() })
@@ -432,4 +399,59 @@ impl FetchObserver for RetrievalObserver {
 }
 
 #[cfg(test)]
-mod tests;
+mod tests {
+    use super::*;
+
+    #[test]
+    fn root_and_parent_of_a_path_are_listed_once() {
+        let root: Cid = "bafkqaaa".parse().unwrap();
+        let key = |path: &str| RetrievalKey {
+            root,
+            path: path.chars().map(String::from).collect(),
+            what: DagScope::Entity,
+            bytes: None,
+            is_from_node: false,
+            only_backing_store: false,
+            member_terms: None,
+        };
+        for (path, root_and_parent) in
+            [("", vec![]), ("a", vec![""]), ("ab", vec!["", "a"]), ("abc", vec!["", "ab"])]
+        {
+            let root_and_parent: Vec<RetrievalKey> = root_and_parent.into_iter().map(key).collect();
+            assert_eq!(key(path).broader_keys(), root_and_parent, "{path}");
+        }
+    }
+
+    #[test]
+    fn only_a_retrieval_of_the_whole_dag_covers_paths_below_it() {
+        use DagScope::{All, Block, Entity};
+
+        let root: Cid = "bafkqaaa".parse().unwrap();
+        let key = |path: &str, what| RetrievalKey {
+            root,
+            path: path.split('/').filter(|part| !part.is_empty()).map(str::to_owned).collect(),
+            what,
+            bytes: None,
+            is_from_node: false,
+            only_backing_store: false,
+            member_terms: None,
+        };
+        let table = [
+            (key("", All), key("a/b", Entity), true),
+            (key("a", All), key("a/b", All), true),
+            (key("a", All), key("a", Block), true),
+            (key("a", All), key("ab", Entity), false),
+            (key("a/b", All), key("a", Entity), false),
+            (key("a", Entity), key("a", Entity), true),
+            (key("a", Entity), key("a", Block), true),
+            (key("a", Entity), key("a", All), false),
+            (key("a", Entity), key("a/b", Block), false),
+            (key("a", Block), key("a", Block), true),
+            (key("a", Block), key("a", Entity), false),
+            (key("a", Block), key("a/b", Block), false),
+        ];
+        for (one, other, covers) in table {
+            assert_eq!(one.covers(&other), covers, "{one:?} {other:?}");
+        }
+    }
+}

@@ -1,11 +1,13 @@
+//! Retrievals that requests of the gateway share.
+
 mod cluster;
 
 use pop_config::Config;
-use pop_dag::{Block, Codec};
-use pop_units::PricePerByte;
+use pop_dag::{Block, Codec, DagScope};
+use pop_gateway::{Retrieval, RetrievalError, RetrievalRequest};
+use pop_retrieval::shared::RetrievalManager;
 
 use super::*;
-use crate::tests::{Node, Setup, within};
 
 /// Starts a node whose gateway fetches free content. `flags` override the configuration.
 fn gateway_node(flags: &[(&str, &str)]) -> (Node, Arc<RetrievalManager>) {
@@ -18,8 +20,7 @@ fn retrievals_of(node: &Node, flags: &[(&str, &str)]) -> Arc<RetrievalManager> {
     let mut all = vec![("gateway_fetch", "free".to_owned())];
     all.extend(flags.iter().map(|(key, value)| (*key, (*value).to_owned())));
     let config = Config::load(std::path::Path::new("/nowhere"), &all).unwrap();
-    let (trade, store, pool) = node.parts();
-    Arc::new(RetrievalManager::new(trade, store, pool, FetchPolicy::from_config(&config)))
+    Arc::new(RetrievalManager::new(node.trade.retriever(), &config))
 }
 
 fn wanted(root: Cid, path: &[&str]) -> RetrievalRequest {
@@ -193,57 +194,4 @@ async fn a_missing_path_is_reported() {
     let mut retrieval = retrievals.start_or_join(wanted(*dir.cid(), &["x", "y", "z"])).unwrap();
     let ended = end(&mut retrieval).await;
     assert!(matches!(&ended, Err(RetrievalError::PathNotFound { why }) if why.contains('x')), "{ended:?}");
-}
-
-#[test]
-fn root_and_parent_of_a_path_are_listed_once() {
-    let root: Cid = "bafkqaaa".parse().unwrap();
-    let key = |path: &str| RetrievalKey {
-        root,
-        path: path.chars().map(String::from).collect(),
-        what: DagScope::Entity,
-        bytes: None,
-        is_from_node: false,
-        only_backing_store: false,
-        member_terms: None,
-    };
-    for (path, root_and_parent) in
-        [("", vec![]), ("a", vec![""]), ("ab", vec!["", "a"]), ("abc", vec!["", "ab"])]
-    {
-        let root_and_parent: Vec<RetrievalKey> = root_and_parent.into_iter().map(key).collect();
-        assert_eq!(key(path).broader_keys(), root_and_parent, "{path}");
-    }
-}
-
-#[test]
-fn only_a_retrieval_of_the_whole_dag_covers_paths_below_it() {
-    use DagScope::{All, Block, Entity};
-
-    let root: Cid = "bafkqaaa".parse().unwrap();
-    let key = |path: &str, what| RetrievalKey {
-        root,
-        path: path.split('/').filter(|part| !part.is_empty()).map(str::to_owned).collect(),
-        what,
-        bytes: None,
-        is_from_node: false,
-        only_backing_store: false,
-        member_terms: None,
-    };
-    let table = [
-        (key("", All), key("a/b", Entity), true),
-        (key("a", All), key("a/b", All), true),
-        (key("a", All), key("a", Block), true),
-        (key("a", All), key("ab", Entity), false),
-        (key("a/b", All), key("a", Entity), false),
-        (key("a", Entity), key("a", Entity), true),
-        (key("a", Entity), key("a", Block), true),
-        (key("a", Entity), key("a", All), false),
-        (key("a", Entity), key("a/b", Block), false),
-        (key("a", Block), key("a", Block), true),
-        (key("a", Block), key("a", Entity), false),
-        (key("a", Block), key("a/b", Block), false),
-    ];
-    for (one, other, covers) in table {
-        assert_eq!(one.covers(&other), covers, "{one:?} {other:?}");
-    }
 }

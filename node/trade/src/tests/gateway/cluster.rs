@@ -4,12 +4,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use pop_exchange::cluster::{Cluster, Requester};
 use pop_limiter::Shaper;
-use pop_wire::cluster::MemberStats;
+use pop_retrieval::upstream::UpstreamClient;
+use pop_wire::cluster::{MemberStats, RetrievalTerms};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::ClusterHost;
-use crate::tests::Bank;
 
 struct Host(Arc<RetrievalManager>);
 
@@ -180,12 +179,13 @@ async fn others_search_too_if_a_source_of_the_owner_fails() {
     let url = format!("http://{}", listener.local_addr().unwrap());
     // A gateway that closes all connections.
     tokio::spawn(async move { while listener.accept().await.is_ok() {} });
-    let config = Config::load(std::path::Path::new("/nowhere"), &[("upstream", url)]).unwrap();
+    let config =
+        Config::load(std::path::Path::new("/nowhere"), &[("gateway_fetch", "free".to_owned())]).unwrap();
     let node = &members[0].node;
-    let (_, store, pool) = node.parts();
-    let upstreams = UpstreamRetriever::new(&config, node.id(), &store, &pool, &Shaper::default());
-    let retrievals = Arc::into_inner(retrievals_of(node, &[])).unwrap().with_upstreams(upstreams);
-    let retrievals = Arc::new(retrievals);
+    let upstream =
+        UpstreamClient::new(node.id(), &node.shared.pool, &Shaper::default()).gateway(&url.parse().unwrap());
+    let retrievals =
+        Arc::new(RetrievalManager::new(node.trade.retriever().with_sources([upstream]), &config));
     let terms = RetrievalTerms {
         from_peers: true,
         max_price: price(),
@@ -198,5 +198,5 @@ async fn others_search_too_if_a_source_of_the_owner_fails() {
     assert!(matches!(&ended, Err(RetrievalError::TimedOut { .. })), "{ended:?}");
     let mut for_client = retrievals.start_or_join(wanted(unknown_root(1), &[])).unwrap();
     let ended = end(&mut for_client).await;
-    assert!(matches!(&ended, Err(RetrievalError::NotFound { .. })), "{ended:?}");
+    assert!(matches!(&ended, Err(RetrievalError::TimedOut { tried }) if tried.contains(&url)), "{ended:?}");
 }

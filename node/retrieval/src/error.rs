@@ -1,0 +1,167 @@
+//! The error of a source, and that of a retrieval in which all sources have failed.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use pop_api_error::ApiError;
+use pop_gateway::RetrievalError;
+use pop_rpc::ErrorCode;
+use pop_task::PoolClosed;
+use pop_upstream::UpstreamError;
+
+/// The reason why a source has not delivered the content.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{}", .api.0.message)]
+pub struct SourceFailure {
+    pub(crate) kind: FailureKind,
+    /// The error for callers of the control API.
+    api: ApiError,
+    /// The error for HTTP requests, if it does not follow from the other one.
+    http: Option<Box<RetrievalError>>,
+}
+
+/// What a failure of a source means for the retrieval.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FailureKind {
+    /// The source does not have the content.
+    NotFound,
+    /// The source fails, so it may have the content.
+    Unavailable,
+    /// The source wants to be asked again after this time.
+    Busy(Duration),
+    /// The source is of no use to this retrieval, because of its price or its invalid data.
+    Refused,
+    /// No source can help.
+    Final,
+}
+
+impl SourceFailure {
+    /// Creates the error of a source that does not have the content. An empty reason is not shown.
+    pub fn not_found(why: impl Display) -> Self {
+        Self::new(
+            FailureKind::NotFound,
+            ApiError::new(ErrorCode::NotFound, why.to_string()).with_hint("check the CID"),
+        )
+    }
+
+    /// Creates the error of a source that fails.
+    pub fn unavailable(why: impl Display) -> Self {
+        let error = ApiError::new(ErrorCode::TimedOut, why.to_string());
+        Self::new(
+            FailureKind::Unavailable,
+            error.with_hint("received blocks are kept; run the same command again to continue"),
+        )
+    }
+
+    /// Creates an error with this code, message and hint for callers of the control API.
+    pub fn new(kind: FailureKind, error: impl Into<ApiError>) -> Self {
+        Self { kind, api: error.into(), http: None }
+    }
+
+    /// Sets the error for HTTP requests.
+    #[must_use]
+    pub fn with_http(self, error: RetrievalError) -> Self {
+        Self { http: Some(Box::new(error)), ..self }
+    }
+
+    /// Returns whether this error says nothing, because the source did not apply.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.api.0.message.is_empty()
+    }
+
+    /// Returns whether verified blocks prove that the path does not exist.
+    pub(crate) fn is_missing_path(&self) -> bool {
+        matches!(self.http.as_deref(), Some(RetrievalError::PathNotFound { .. }))
+    }
+
+    /// Returns the error of a retrieval from those of its sources. The content counts as not found only if all of them say so.
+    pub(crate) fn combine(mut errors: Vec<Self>) -> Self {
+        errors.retain(|error| !error.is_empty());
+        if let Some(refused) = errors.iter().rposition(|error| error.kind == FailureKind::Refused) {
+            return errors.swap_remove(refused);
+        }
+        errors.sort_by_key(|error| error.kind == FailureKind::NotFound);
+        let message = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+        let Some(mut first) = errors.into_iter().next() else {
+            return Self::not_found("no source has the content");
+        };
+        first.api.0.message = message;
+        first
+    }
+}
+
+impl From<SourceFailure> for ApiError {
+    fn from(error: SourceFailure) -> Self {
+        error.api
+    }
+}
+
+impl From<SourceFailure> for RetrievalError {
+    fn from(error: SourceFailure) -> Self {
+        let why = error.api.0.message;
+        match (error.http, error.api.0.code) {
+            (Some(http), _) => *http,
+            (None, ErrorCode::NotFound) => Self::NotFound { tried: why.replace("not found: ", "") },
+            (None, ErrorCode::TimedOut) => Self::TimedOut { tried: why },
+            (None, ErrorCode::Storage) => Self::StoreFull { why },
+            (None, ErrorCode::Interrupted) => Self::Stopped,
+            (None, _) => Self::Rejected { why },
+        }
+    }
+}
+
+impl From<pop_store::Error> for SourceFailure {
+    fn from(error: pop_store::Error) -> Self {
+        Self::new(FailureKind::Final, error)
+    }
+}
+
+impl From<PoolClosed> for SourceFailure {
+    fn from(error: PoolClosed) -> Self {
+        Self::new(FailureKind::Final, error)
+    }
+}
+
+impl From<UpstreamError> for SourceFailure {
+    fn from(error: UpstreamError) -> Self {
+        let api = match error {
+            UpstreamError::Gateways { .. } | UpstreamError::Client(_) => {
+                return Self::unavailable(pop_task::error_chain(&error));
+            }
+            UpstreamError::Walk(walk) => {
+                let http = RetrievalError::PathNotFound { why: pop_task::error_chain(&walk) };
+                return Self::new(FailureKind::Final, *walk).with_http(http);
+            }
+            UpstreamError::Read(error) => error.into(),
+            UpstreamError::Write(error) => error.into(),
+            UpstreamError::TooLarge { .. } => ApiError::of(ErrorCode::Storage, &error)
+                .with_hint("raise --capacity, or fetch only a part of it"),
+            UpstreamError::Unverifiable(_) => ApiError::of(ErrorCode::BadInput, &error),
+            UpstreamError::Stopped => ApiError::of(ErrorCode::Interrupted, &error),
+            _ => ApiError::of(ErrorCode::Internal, &error),
+        };
+        Self::new(FailureKind::Final, api)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn content_is_not_found_only_if_all_sources_say_so() {
+        let (missing, failing) = (SourceFailure::not_found, SourceFailure::unavailable);
+        let refused =
+            SourceFailure::new(FailureKind::Refused, ApiError::new(ErrorCode::Refused, "too expensive"));
+        for (errors, code, message) in [
+            (vec![], ErrorCode::NotFound, "no source has the content"),
+            (vec![missing(""), missing("a"), missing("b")], ErrorCode::NotFound, "a; b"),
+            (vec![missing("a"), failing("b"), failing("c")], ErrorCode::TimedOut, "b; c; a"),
+            (vec![failing("a"), refused, missing("b")], ErrorCode::Refused, "too expensive"),
+        ] {
+            let error = ApiError::from(SourceFailure::combine(errors)).0;
+            assert_eq!((error.code, error.message.as_str()), (code, message));
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The sources of a node, and the choice among them for a request.
+
+mod run;
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use pop_net::Multiaddr;
+use pop_rpc::Reporter;
+use pop_task::NameLocks;
+
+use crate::attempt::lock;
+use crate::error::SourceFailure;
+use crate::health::{Health, HealthRecords};
+use crate::plan::SourceTerms;
+use crate::request::{FetchObserver, FetchRequest};
+use crate::source::{ContentSource, ProviderFinder, Retrieved, SourceKind};
+use crate::staging::Stagings;
+
+/// How long a source may be silent before the next free one is asked too.
+const HEAD_START: Duration = Duration::from_secs(1);
+/// The same for a source that has failed in an earlier retrieval.
+const SHORT_HEAD_START: Duration = Duration::from_millis(100);
+/// The same for the creator of a ticket, who may have to be reached through a relay.
+const CREATOR_HEAD_START: Duration = Duration::from_secs(10);
+
+/// The part of a node that retrieves missing content from its sources. Clones share the health records.
+#[derive(Clone)]
+pub struct Retriever {
+    stagings: Stagings,
+    /// Sorted by kind.
+    sources: Vec<Arc<dyn ContentSource>>,
+    finders: Vec<Arc<dyn ProviderFinder>>,
+    health: Arc<Mutex<HealthRecords>>,
+    /// Locked while free sources are asked, so that they do not send the same content twice at the same time.
+    turns: NameLocks,
+}
+
+/// A request with the sources that it may use, and the receivers of its progress.
+pub struct RetrievalJob {
+    /// The content and the limits. If it names peers, only these are asked, except with [`SourceChoice::Ticket`].
+    pub request: FetchRequest,
+    /// The sources.
+    pub choice: SourceChoice,
+    /// Whether another member of the cluster has asked for the content.
+    pub is_for_member: bool,
+    /// The receiver of progress reports and notes.
+    pub progress: Reporter,
+    /// The reader of arriving blocks.
+    pub observer: Option<Arc<dyn FetchObserver>>,
+}
+
+/// The sources that a retrieval may use. Private content comes only from the peers that its request names.
+#[non_exhaustive]
+pub enum SourceChoice {
+    /// All sources.
+    All,
+    /// The peer that the request names, and then all sources.
+    Ticket,
+    /// All sources except nodes outside of the cluster, and providers that must be found first.
+    WithoutPeers,
+    /// Only the backing store.
+    BackingStore,
+    /// Only these, which need not be sources of the node.
+    Only(Vec<Arc<dyn ContentSource>>),
+}
+
+/// A source in one retrieval.
+struct Candidate {
+    source: Arc<dyn ContentSource>,
+    /// The nodes to ask if the source is the peers; all if empty.
+    peers: Vec<Multiaddr>,
+    terms: SourceTerms,
+}
+
+impl RetrievalJob {
+    /// Creates a job for this node that reports no progress.
+    pub fn new(request: FetchRequest, choice: SourceChoice) -> Self {
+        Self { request, choice, is_for_member: false, progress: Reporter::mute(), observer: None }
+    }
+}
+
+impl Retriever {
+    /// Creates a retriever without sources.
+    pub fn new(stagings: Stagings) -> Self {
+        Self {
+            stagings,
+            sources: Vec::new(),
+            finders: Vec::new(),
+            health: Arc::default(),
+            turns: NameLocks::default(),
+        }
+    }
+
+    /// Adds sources after those of their kind.
+    #[must_use]
+    pub fn with_sources(mut self, sources: impl IntoIterator<Item = Arc<dyn ContentSource>>) -> Self {
+        self.sources.extend(sources);
+        self.sources.sort_by_key(|source| source.kind());
+        self
+    }
+
+    /// Adds services that find providers.
+    #[must_use]
+    pub fn with_finders(mut self, finders: impl IntoIterator<Item = Arc<dyn ProviderFinder>>) -> Self {
+        self.finders.extend(finders);
+        self
+    }
+
+    /// Retrieves the missing blocks and commits the content. If the future is dropped or fails, verified blocks stay staged,
+    /// and later retrievals use them.
+    ///
+    /// # Errors
+    /// No source delivers the content in time and on these terms, the path does not exist, or the store fails.
+    pub fn retrieve(&self, job: RetrievalJob) -> BoxFuture<'_, Result<Retrieved, SourceFailure>> {
+        run::retrieve(self, job).boxed()
+    }
+
+    pub(crate) const fn stagings(&self) -> &Stagings {
+        &self.stagings
+    }
+
+    /// Returns the sources for a job in the order in which they are asked.
+    fn candidates(&self, job: &RetrievalJob, now: Instant) -> Vec<Candidate> {
+        let request = &job.request;
+        let named = self.named_peers(request, request.peers.clone()).filter(|named| !named.peers.is_empty());
+        let is_ticket = matches!(job.choice, SourceChoice::Ticket);
+        if request.private.is_some() || (named.is_some() && !is_ticket) {
+            return named.into_iter().collect();
+        }
+        let (sources, kinds) = match &job.choice {
+            SourceChoice::All | SourceChoice::Ticket => {
+                (&self.sources, SourceKind::Cluster..=SourceKind::Peers)
+            }
+            SourceChoice::WithoutPeers => (&self.sources, SourceKind::Cluster..=SourceKind::Upstream),
+            SourceChoice::BackingStore => {
+                (&self.sources, SourceKind::BackingStore..=SourceKind::BackingStore)
+            }
+            SourceChoice::Only(sources) => (sources, SourceKind::Cluster..=SourceKind::Peers),
+        };
+        let sources = sources.iter().filter(|source| kinds.contains(&source.kind()));
+        let mut sources: Vec<_> =
+            sources.map(|source| self.candidate(request, Arc::clone(source), now)).collect();
+        sources.sort_by_key(|(candidate, health)| (candidate.terms.is_paid, *health == Health::Suspended));
+        let creator = named.map(|named| Candidate {
+            terms: SourceTerms { head_start: CREATOR_HEAD_START, ..named.terms },
+            ..named
+        });
+        creator.into_iter().chain(sources.into_iter().map(|(candidate, _)| candidate)).collect()
+    }
+
+    /// Returns a source with its terms and its health.
+    fn candidate(
+        &self,
+        request: &FetchRequest,
+        source: Arc<dyn ContentSource>,
+        now: Instant,
+    ) -> (Candidate, Health) {
+        let (kind, health) = (source.kind(), lock(&self.health).get(&source.name(), now));
+        let head_start = if health == Health::Good { HEAD_START } else { SHORT_HEAD_START };
+        let terms = SourceTerms {
+            kind,
+            is_paid: kind == SourceKind::Peers && !request.max_price.is_free(),
+            head_start,
+        };
+        (Candidate { source, peers: Vec::new(), terms }, health)
+    }
+
+    /// Returns the source that asks these nodes, if the retriever can ask peers.
+    fn named_peers(&self, request: &FetchRequest, peers: Vec<Multiaddr>) -> Option<Candidate> {
+        let source = self.sources.iter().find(|source| source.kind() == SourceKind::Peers)?;
+        Some(Candidate { peers, ..self.candidate(request, Arc::clone(source), Instant::now()).0 })
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,97 @@
+//! The traits for sources of content, and for services that find more of them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use pop_dag::Cid;
+use pop_net::Multiaddr;
+
+use crate::attempt::Attempt;
+use crate::error::SourceFailure;
+use crate::request::Fetched;
+
+/// A place from which a node can get blocks. It need not be trusted, because every block is verified.
+#[async_trait]
+pub trait ContentSource: Send + Sync {
+    /// Returns the name of this source in messages and in its health record, such as its URL.
+    fn name(&self) -> String;
+
+    /// Returns the kind of this source, which decides when it is asked.
+    fn kind(&self) -> SourceKind {
+        SourceKind::Upstream
+    }
+
+    /// Stores all missing blocks in `attempt`. The future is dropped when another source delivers first, or when
+    /// nothing arrives for the timeout of the request. Stored blocks are kept in any case.
+    ///
+    /// # Errors
+    /// The source does not have all blocks, or fails. The next source then continues.
+    async fn fetch(&self, attempt: &Attempt) -> Result<(), SourceFailure>;
+
+    /// Learns that a retrieval which could use this source has been committed.
+    async fn on_commit(&self, _retrieved: &Retrieved) {}
+}
+
+/// The kinds of sources, in the order in which they are asked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum SourceKind {
+    /// Other members of the cluster. No other source is asked at the same time, because they may ask it too.
+    Cluster,
+    /// The bucket or folder with the pinned content.
+    BackingStore,
+    /// A server that costs nothing, such as an HTTP gateway.
+    Upstream,
+    /// Other nodes, which may have a price.
+    Peers,
+}
+
+impl SourceKind {
+    /// Returns whether the retriever keeps a health record for such a source, and ends it when it is silent. Other nodes
+    /// have timeouts of their own, because a deal can wait for the chain.
+    pub(crate) const fn is_supervised(self) -> bool {
+        matches!(self, Self::BackingStore | Self::Upstream)
+    }
+}
+
+/// A service that knows who has a root, such as an HTTP index. It is asked at the same time as other nodes.
+#[async_trait]
+pub trait ProviderFinder: Send + Sync {
+    /// Returns the name of this service in messages.
+    fn name(&self) -> String;
+
+    /// Passes each provider of `root` to `found` as soon as it is known. The future is dropped after `timeout`.
+    ///
+    /// # Errors
+    /// The service fails. To know no provider is not an error.
+    async fn find(
+        &self,
+        root: Cid,
+        timeout: Duration,
+        found: &(dyn Fn(Provider) + Send + Sync),
+    ) -> Result<(), SourceFailure>;
+}
+
+/// A provider that a [`ProviderFinder`] has found.
+#[non_exhaustive]
+pub enum Provider {
+    /// Another node.
+    Peer(Multiaddr),
+    /// Any other source.
+    Source(Arc<dyn ContentSource>),
+}
+
+/// The result of a retrieval.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Retrieved {
+    /// The root of the content.
+    pub root: Cid,
+    /// The kind of the source that has completed the content.
+    pub kind: SourceKind,
+    /// Its name, or `None` if it has sent nothing, because other retrievals had received all blocks.
+    pub source: Option<String>,
+    /// The size of the content, and what all attempts have cost.
+    pub fetched: Fetched,
+}

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use time::{Date, Month};
+
 use crate::field_error::{FieldError, Problem};
 use crate::oer::Reader;
 
@@ -14,8 +16,10 @@ const SECONDS_PER_DAY: u64 = 86_400;
 const MS_PER_DAY: u64 = SECONDS_PER_DAY * MS_PER_SECOND;
 /// The number of days from the start of year 0 to the Unix epoch.
 const EPOCH_DAYS: u64 = 719_528;
-/// The number of days before each month, and before the next year, in years with 365 days.
-const DAYS_BEFORE_MONTH: [u64; 13] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334, 365];
+/// The number of days from the start of year 0 to the start of year 10,000.
+const ALL_DAYS: u64 = 3_652_425;
+/// The Julian day number of the first day of year 0.
+const FIRST_DAY: i32 = 1_721_060;
 
 /// A UTC time in the years 0 to 9999, in milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -35,7 +39,7 @@ pub(crate) enum Fraction {
 
 impl Timestamp {
     /// The last time that can be written.
-    pub const MAX: Self = Self { ms: days_before_year(10_000) * MS_PER_DAY - 1 };
+    pub const MAX: Self = Self { ms: ALL_DAYS * MS_PER_DAY - 1 };
 
     /// Returns the time that is `ms` milliseconds after the Unix epoch. Returns [`MAX`](Self::MAX) for later times.
     pub const fn from_unix_ms(ms: u64) -> Self {
@@ -69,12 +73,14 @@ impl Timestamp {
 
     /// Returns the time as `YYYYMMDDHHmmSSfff`.
     pub(crate) fn to_fixed(self) -> [u8; FIXED_LENGTH] {
-        let Date { year, month, day } = Date::of(self.ms / MS_PER_DAY);
+        let days = i32::try_from(self.ms / MS_PER_DAY).ok();
+        let date = days.and_then(|days| Date::from_julian_day(FIRST_DAY + days).ok()).unwrap_or(Date::MAX);
+        let (year, month, day) = date.to_calendar_date();
         let second = self.ms / MS_PER_SECOND % SECONDS_PER_DAY;
         let parts = [
-            (4, year),
-            (2, month),
-            (2, day),
+            (4, year.unsigned_abs().into()),
+            (2, u8::from(month).into()),
+            (2, day.into()),
             (2, second / 3600),
             (2, second / 60 % 60),
             (2, second % 60),
@@ -170,58 +176,18 @@ impl fmt::Debug for Timestamp {
     }
 }
 
-/// A day in the Gregorian calendar.
-struct Date {
-    year: u64,
-    month: u64,
-    day: u64,
-}
-
-impl Date {
-    /// Returns the date that is `days` after the start of year 0.
-    fn of(days: u64) -> Self {
-        // Too large by at most one, because leap days are not distributed evenly.
-        let estimate = days * 400 / days_before_year(400);
-        let year = if days_before_year(estimate) > days { estimate - 1 } else { estimate };
-        let year = if days_before_year(year + 1) <= days { year + 1 } else { year };
-        let day_of_year = days - days_before_year(year);
-        let is_before = |month: &u64| days_before_month(year, *month) <= day_of_year;
-        let month = (1..=12).rev().find(is_before).unwrap_or(1);
-        Self { year, month, day: day_of_year - days_before_month(year, month) + 1 }
-    }
-}
-
-/// Returns whether a year has 366 days.
-fn is_leap(year: u64) -> bool {
-    year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400))
-}
-
-/// Returns the number of days from the start of year 0 to the start of `year`. Year 0 is a leap year.
-const fn days_before_year(year: u64) -> u64 {
-    year * 365 + year.div_ceil(4) - year.div_ceil(100) + year.div_ceil(400)
-}
-
-/// Returns the number of days of `year` before `month`, which can be 13 for the next year.
-fn days_before_month(year: u64, month: u64) -> u64 {
-    let index = usize::try_from(month.saturating_sub(1)).unwrap_or(usize::MAX);
-    let days = DAYS_BEFORE_MONTH.get(index).copied().unwrap_or(365);
-    days + u64::from(month > 2 && is_leap(year))
-}
-
 /// Parses `YYYYMMDDHHmmSS`. Returns the number of seconds since the start of year 0.
 fn parse_seconds(text: &[u8], allow_leap_second: bool) -> Option<u64> {
     let part = |from: usize, to: usize| number(text.get(from..to)?);
-    let (year, month, day) = (part(0, 4)?, part(4, 6)?, part(6, 8)?);
+    let month = Month::try_from(u8::try_from(part(4, 6)?).ok()?).ok()?;
+    let (year, day) = (part(0, 4)?.try_into().ok()?, part(6, 8)?.try_into().ok()?);
+    let date = Date::from_calendar_date(year, month, day).ok()?;
     let (hour, minute, second) = (part(8, 10)?, part(10, 12)?, part(12, 14)?);
-    if !(1..=12).contains(&month) {
+    let is_leap_second = allow_leap_second && (day, hour, minute, second) == (month.length(year), 23, 59, 60);
+    if hour > 23 || minute > 59 || (second > 59 && !is_leap_second) {
         return None;
     }
-    let days_in_month = days_before_month(year, month + 1) - days_before_month(year, month);
-    let is_leap_second = allow_leap_second && (day, hour, minute, second) == (days_in_month, 23, 59, 60);
-    if !(1..=days_in_month).contains(&day) || hour > 23 || minute > 59 || (second > 59 && !is_leap_second) {
-        return None;
-    }
-    let days = days_before_year(year) + days_before_month(year, month) + day - 1;
+    let days = u64::try_from(date.to_julian_day() - FIRST_DAY).ok()?;
     Some(days * SECONDS_PER_DAY + hour * 3600 + minute * 60 + second)
 }
 

@@ -298,25 +298,14 @@ fn parse_decimal(text: &str) -> Option<u64> {
 }
 
 /// Appends a number in LEB128 encoding.
-fn write_varint(mut number: u64, out: &mut Vec<u8>) {
-    while number >= 0x80 {
-        out.push(0x80 | (number & 0x7f).to_le_bytes()[0]);
-        number >>= 7;
-    }
-    out.push(number.to_le_bytes()[0]);
+fn write_varint(number: u64, out: &mut Vec<u8>) {
+    out.extend_from_slice(unsigned_varint::encode::u64(number, &mut unsigned_varint::encode::u64_buffer()));
 }
 
 /// Parses a minimally encoded LEB128 number that is less than 2^63. Returns it and the remaining bytes.
 fn read_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
-    let mut number = 0u64;
-    for (i, &byte) in bytes.iter().take(9).enumerate() {
-        number |= u64::from(byte & 0x7f) << (7 * i);
-        if byte & 0x80 == 0 {
-            let minimal = byte != 0 || i == 0;
-            return minimal.then_some((number, bytes.get(i + 1..)?));
-        }
-    }
-    None
+    // Nine bytes have 63 bits.
+    unsigned_varint::decode::u64(bytes).ok().filter(|(_, rest)| bytes.len() - rest.len() <= 9)
 }
 
 #[cfg(test)]

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use libp2p::autonat::v2 as autonat;
 use libp2p::connection_limits::{self, ConnectionLimits};
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
 use libp2p::{StreamProtocol, dcutr, gossipsub, identify, kad, mdns, ping, relay, upnp};
+use libp2p_autonat::v2 as autonat;
 
 use super::access::{AccessControl, AccessLists};
 use super::address::is_loopback;

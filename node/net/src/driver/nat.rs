@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use libp2p::autonat::v2 as autonat;
 use libp2p::core::transport::ListenerId;
 use libp2p::multiaddr::Protocol;
 use libp2p::swarm::ConnectionId;
 use libp2p::{Multiaddr, PeerId, dcutr, relay, upnp};
+use libp2p_autonat::v2 as autonat;
 use tokio::sync::oneshot;
 
 use super::Driver;

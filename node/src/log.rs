@@ -11,9 +11,11 @@ use std::time::Duration;
 use pop_config::{Config, LogFormat};
 use pop_units::name::{to_printable, to_printable_json};
 use tracing::field::Field;
-use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::MakeExt;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
 
 /// The crates whose messages `log_level` selects, without their prefix.
 const LOGGED_CRATES: &str = "node backup config content interledger money retrieval rpc_server task trade net gateway \
@@ -38,22 +40,26 @@ pub fn start(config: &Config) {
         _ => "warn",
     };
     let own: String = LOGGED_CRATES.split_whitespace().map(|name| format!(",pop_{name}={level}")).collect();
-    let filter = EnvFilter::new(format!("{quiet},libp2p_kad=error{own}"));
+    let filter: Targets = format!("{quiet},libp2p_kad=error{own}").parse().unwrap_or_default();
     let colour = io::stderr().is_terminal();
     let queue = QUEUE.get_or_init(|| LogQueue::start(io::stderr())).clone();
     let lines = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+        .with_max_level(LevelFilter::TRACE)
         .with_ansi(colour)
         // The subscriber would print internal errors to stderr, and a failed print panics.
         .log_internal_errors(false);
     let started = match config.log_format {
         LogFormat::Text => {
             let lines = lines.fmt_fields(debug_fn(write_field).delimited(" "));
-            lines.with_writer(move || queue.clone()).with_target(false).try_init()
+            lines.with_writer(move || queue.clone()).with_target(false).finish().with(filter).try_init()
         }
-        LogFormat::Json => {
-            lines.json().with_writer(move || JsonLines(queue.clone())).flatten_event(true).try_init()
-        }
+        LogFormat::Json => lines
+            .json()
+            .with_writer(move || JsonLines(queue.clone()))
+            .flatten_event(true)
+            .finish()
+            .with(filter)
+            .try_init(),
     };
     if let Err(error) = started {
         tracing::trace!(%error, "logging was already started");

@@ -314,7 +314,6 @@ impl Running {
         start_maintenance(&repo, &node.wallet, &workers, &mut tasks);
         start_publishers(&node, publisher_key, &workers, &mut tasks);
         let servers = start_servers(&node, &repo, (&calls, &workers), &mut tasks).await?;
-        influx::start_metrics(&node, servers.gateway.as_ref(), &workers, &mut tasks);
         repo.write_api_file(servers.serving.socket())?;
         let ready = Ready::new(&node, listeners, &servers);
         let Servers { serving, gateway, cluster, .. } = servers;

@@ -1,7 +1,7 @@
 //! Measurements for InfluxDB: the metrics of the node at a fixed interval, and each retrieval.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use futures::FutureExt;
 use pop_gateway::admin::Sample;
@@ -10,12 +10,6 @@ use pop_net::PeerId;
 use pop_rpc::GetResult;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
-
-use crate::node::NodeState;
-use crate::web::{self, Gateway, NodeMonitor};
-
-/// The interval at which metrics are written.
-const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Starts the task that sends metrics to InfluxDB, if the environment names a server. It runs until `stop` is
 /// cancelled. Returns a handle for queueing metrics.
@@ -41,45 +35,9 @@ pub(crate) fn start(stop: &CancellationToken, tasks: &mut JoinSet<&'static str>)
     Some(writer)
 }
 
-/// Starts the task that queues the metrics of the node for InfluxDB at a fixed interval, if [`start`] has found a
-/// server. It runs until `stop` is cancelled.
-pub(crate) fn start_metrics(
-    node: &NodeState,
-    gateway: Option<&Gateway>,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
-) {
-    if let Some(writer) = node.influx.clone() {
-        let peer_id = node.net.local_peer_id().to_string();
-        let monitor = web::monitor(node, gateway, stop.clone());
-        tasks.spawn(write_metrics(writer, peer_id, monitor, stop.clone()).boxed());
-    }
-}
-
-/// Queues the metrics of the node for InfluxDB at a fixed interval, until `stop` is cancelled.
-async fn write_metrics(
-    writer: Writer,
-    peer_id: String,
-    monitor: NodeMonitor,
-    stop: CancellationToken,
-) -> &'static str {
-    let write = async {
-        loop {
-            let samples = monitor.collect().await;
-            for point in metric_points(&samples, &peer_id, SystemTime::now()) {
-                writer.write(&point);
-            }
-            tokio::time::sleep(INTERVAL).await;
-        }
-    };
-    // The task never ends by itself.
-    let _: Option<()> = stop.run_until_cancelled(write).await;
-    "metrics"
-}
-
 /// Converts metrics to one point for each combination of labels. The names are those of `/metrics`, with the measurement
 /// `pop` instead of the prefix `pop_`.
-fn metric_points(samples: &[Sample], peer_id: &str, now: SystemTime) -> Vec<Point> {
+pub(crate) fn metric_points(samples: &[Sample], peer_id: &str, now: SystemTime) -> Vec<Point> {
     let mut points: BTreeMap<&[(&'static str, String)], Point> = BTreeMap::new();
     for sample in samples {
         let labels = sample.labels.as_slice();

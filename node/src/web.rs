@@ -34,7 +34,7 @@ pub(crate) use self::cluster_host::MemberServices;
 use self::content::NodeContent;
 pub use self::gateway_urls::GatewayUrls;
 use self::gateway_urls::ListenerAddresses;
-pub(crate) use self::monitor::NodeMonitor;
+use self::monitor::NodeMonitor;
 use self::uploads::UploadService;
 use crate::node::NodeState;
 
@@ -126,19 +126,8 @@ impl Gateway {
     }
 }
 
-/// Returns the source of the metrics and the health status of the node. The node is reported as not ready when
-/// `stopping` is cancelled.
-pub(crate) fn monitor(
-    node: &NodeState,
-    gateway: Option<&Gateway>,
-    stopping: CancellationToken,
-) -> NodeMonitor {
-    let retrievals = gateway.map(|gateway| Arc::clone(&gateway.retrievals));
-    NodeMonitor::new(node.clone(), retrievals, stopping, Instant::now())
-}
-
-/// Starts the admin listener for readiness checks and metrics, if one is configured, and returns its address. It
-/// accepts requests until `stop` is cancelled, and reports the node as not ready once `stopping` is cancelled.
+/// Starts to collect metrics, if the admin listener or InfluxDB needs them, and returns the address of that listener.
+/// It accepts requests until `stop` is cancelled, and reports the node as not ready once `stopping` is cancelled.
 ///
 /// # Errors
 /// The address cannot be bound.
@@ -149,19 +138,18 @@ pub(crate) async fn start_admin(
     stop: CancellationToken,
     tasks: &mut JoinSet<&'static str>,
 ) -> Result<Option<SocketAddr>, ServeError> {
+    let retrievals = gateway.map(|gateway| Arc::clone(&gateway.retrievals));
+    let monitor = Arc::new(NodeMonitor::new(node.clone(), retrievals, stopping, Instant::now()));
+    if node.config.admin_listen.is_some() || node.influx.is_some() {
+        let (monitor, stop) = (Arc::clone(&monitor), stop.clone());
+        let collect = stop.run_until_cancelled_owned(async move { monitor.run().await });
+        tasks.spawn(collect.map(|_| "metrics").boxed());
+    }
     let Some(address) = node.config.admin_listen else { return Ok(None) };
-    let monitor = Arc::new(monitor(node, gateway, stopping));
-    let figures = gateway.map(|gateway| gateway.figures.clone());
-    let admin = AdminServer::bind(address, monitor.clone(), figures).await?;
+    let admin = AdminServer::bind(address, monitor, gateway.map(|gateway| gateway.figures.clone())).await?;
     let bound = admin.address().map_err(|source| ServeError::Listen { address, source })?;
-    let task = async move {
-        tokio::select! {
-            () = admin.run(stop) => {}
-            () = monitor.run() => {}
-        }
-        "admin listener"
-    };
-    tasks.spawn(task.instrument(tracing::info_span!("admin")).boxed());
+    let serve = admin.run(stop).map(|()| "admin listener");
+    tasks.spawn(serve.instrument(tracing::info_span!("admin")).boxed());
     Ok(Some(bound))
 }
 

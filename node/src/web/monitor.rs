@@ -1,11 +1,11 @@
-//! Readiness and metrics of the node, for the admin listener.
+//! Readiness and metrics of the node, for the admin listener and InfluxDB.
 //!
 //! A metrics request must not wait for the store, the network or the ledger. A background task therefore collects the
 //! metrics every few seconds, and requests read the latest result. If the metrics are out of date, the node is not
 //! ready.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use pop_backing_store::RequestCounts;
 use pop_gateway::admin::{NodeStatus, Sample};
@@ -17,18 +17,20 @@ use pop_units::{AttoFil, ByteCount, ByteRate, ChainEpoch};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::NodeState;
-use crate::resources;
 use crate::traffic::Traffic;
+use crate::{influx, resources};
 
 /// The interval at which metrics are collected.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// Which of the collections go to InfluxDB: every second one, beginning with the first.
+const IS_FOR_INFLUX: [bool; 2] = [true, false];
 /// The age at which metrics count as out of date. They only get this old if a part of the node hangs.
 const MAX_AGE: Duration = Duration::from_secs(30);
 /// The age at which the node must be restarted. Long enough for a disk that is overloaded.
 const MAX_HANG: Duration = Duration::from_secs(300);
 
 /// A collector of the node's metrics, which answers requests to the admin listener from memory.
-pub(crate) struct NodeMonitor {
+pub(super) struct NodeMonitor {
     node: NodeState,
     retrievals: Option<Arc<RetrievalManager>>,
     /// Cancelled when the shutdown begins.
@@ -71,10 +73,15 @@ impl NodeMonitor {
         Self { node, retrievals, stopping, latest, chain_progress }
     }
 
-    /// Collects the metrics at a fixed interval. Never returns.
+    /// Collects the metrics at a fixed interval, and queues them for InfluxDB if there is a server. Never returns.
     pub(super) async fn run(&self) {
-        loop {
+        let peer_id = self.node.net.local_peer_id().to_string();
+        for is_for_influx in IS_FOR_INFLUX.into_iter().cycle() {
             let samples = self.collect().await;
+            if let Some(writer) = self.node.influx.as_ref().filter(|_| is_for_influx) {
+                let points = influx::metric_points(&samples, &peer_id, SystemTime::now());
+                points.iter().for_each(|point| writer.write(point));
+            }
             *self.lock_latest() = MetricsSnapshot { collected_at: Instant::now(), samples };
             tokio::time::sleep(INTERVAL).await;
         }
@@ -92,7 +99,7 @@ impl NodeMonitor {
     }
 
     /// Reads all metrics of the node.
-    pub(crate) async fn collect(&self) -> Vec<Sample> {
+    async fn collect(&self) -> Vec<Sample> {
         let node = &self.node;
         let mut samples = vec![
             gauge("pop_peers", "Connected nodes", self.peer_count().await),
@@ -146,9 +153,8 @@ impl NodeMonitor {
         let stats = cluster.counters.stats();
         let members = u64::try_from(self.node.trade.members().len()).unwrap_or(u64::MAX);
         let retrievals = "Retrievals of nodes that share their cache, from other members or from outside";
-        let row = |source: &str, count| Sample {
-            labels: vec![("source", source.to_owned())],
-            ..counter("pop_cluster_retrievals_total", retrievals, count)
+        let row = |source, count| {
+            counter("pop_cluster_retrievals_total", retrievals, count).with_label("source", source)
         };
         let outside = "Bytes retrieved from outside of the cluster";
         vec![
@@ -169,11 +175,8 @@ impl NodeMonitor {
             ("events", counters.events_dropped()),
             ("strangers", counters.foreign_peers()),
         ];
-        let row = |(what, count): (&str, u64)| Sample {
-            labels: vec![("what", what.to_owned())],
-            ..counter("pop_net_dropped_total", dropped, count)
-        };
-        rows.into_iter().map(row).collect()
+        rows.map(|(what, count)| counter("pop_net_dropped_total", dropped, count).with_label("what", what))
+            .into()
     }
 }
 
@@ -205,19 +208,16 @@ impl NodeStatus for NodeMonitor {
 fn traffic_metrics(traffic: &Traffic) -> Vec<Sample> {
     let TrafficCounts { sent, received } = traffic.shaper().traffic();
     let (limits, cap) = traffic.limits();
-    let labelled = |sample: Sample, direction: &str| Sample {
-        labels: vec![("direction", direction.to_owned())],
-        ..sample
-    };
     let total = "Bytes that peers and gateway clients on other machines sent and received";
     let count = |size: ByteCount| counter("pop_traffic_bytes_total", total, size.get());
-    let mut samples = vec![labelled(count(sent), "up"), labelled(count(received), "down")];
+    let mut samples =
+        vec![count(sent).with_label("direction", "up"), count(received).with_label("direction", "down")];
     for (limit, direction) in [(limits.upload, "up"), (limits.download, "down")] {
         let help = "Highest rate that the settings allow now";
         let rate = |limit: ByteRate| {
             gauge("pop_traffic_limit_bytes_per_second", help, limit.bytes_per_second().get())
         };
-        samples.extend(limit.map(|limit| labelled(rate(limit), direction)));
+        samples.extend(limit.map(|limit| rate(limit).with_label("direction", direction)));
     }
     let used = traffic.used_this_month().get();
     samples.push(gauge("pop_traffic_month_bytes", "Bytes sent and received in this calendar month", used));
@@ -259,14 +259,11 @@ fn store_metrics(figures: &StoreStats) -> Vec<Sample> {
 /// Returns the state of the backing store, and the requests and bytes that determine its costs, as metrics.
 fn backing_store_metrics(status: &BackingStoreStatus, counts: &RequestCounts) -> Vec<Sample> {
     let requests = "Requests to the backing store, which its provider charges";
-    let request = |kind: &str, count: u64| Sample {
-        labels: vec![("kind", kind.to_owned())],
-        ..counter("pop_backing_store_requests_total", requests, count)
-    };
+    let request =
+        |kind, count| counter("pop_backing_store_requests_total", requests, count).with_label("kind", kind);
     let traffic = "Bytes sent to the backing store and received from it";
-    let bytes = |direction: &str, size: ByteCount| Sample {
-        labels: vec![("direction", direction.to_owned())],
-        ..counter("pop_backing_store_bytes_total", traffic, size.get())
+    let bytes = |direction, size: ByteCount| {
+        counter("pop_backing_store_bytes_total", traffic, size.get()).with_label("direction", direction)
     };
     vec![
         gauge("pop_backing_store_uploaded_roots", "Pinned roots in the backing store", status.uploaded),
@@ -313,14 +310,12 @@ fn money_metrics(earnings: &pop_wallet::Earnings) -> Vec<Sample> {
     ]
 }
 
-/// Creates a metric whose value can increase and decrease.
 fn gauge(name: &'static str, help: &'static str, value: u64) -> Sample {
-    Sample { name, help, is_counter: false, labels: Vec::new(), value: to_f64(value.into()) }
+    Sample::gauge(name, help, value)
 }
 
-/// Creates a metric whose value only increases.
 fn counter(name: &'static str, help: &'static str, value: u64) -> Sample {
-    Sample { is_counter: true, ..gauge(name, help, value) }
+    Sample::counter(name, help, value)
 }
 
 /// Creates a counter for an amount of money, in FIL.

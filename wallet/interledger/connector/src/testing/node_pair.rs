@@ -163,9 +163,9 @@ impl<B: TestBackend> NodePair<B> {
     pub async fn run(&mut self) {
         for _ in 0..2 {
             for sender in 0..2 {
-                self.pay(sender, ("small packet", 30)).await;
-                self.pay(sender, ("large packet", 700)).await;
-                self.pay(sender, ("last packet", 50)).await;
+                self.pay(sender, "small packet", 30).await;
+                self.pay(sender, "large packet", 700).await;
+                self.pay(sender, "last packet", 50).await;
             }
             self.record().await;
         }
@@ -177,8 +177,8 @@ impl<B: TestBackend> NodePair<B> {
     /// Sends small packets in both directions, kills a node that has recorded none of them, and reconciles.
     pub async fn run_without_records(&mut self, packets: u32) {
         for _ in 0..packets {
-            self.pay(0, ("first direction", 90)).await;
-            self.pay(1, ("second direction", 89)).await;
+            self.pay(0, "first direction", 90).await;
+            self.pay(1, "second direction", 89).await;
         }
         self.plan.kill();
         self.record().await;
@@ -200,7 +200,7 @@ impl<B: TestBackend> NodePair<B> {
     }
 
     /// Sends a packet from a customer of `sender` to a customer of the other node.
-    async fn pay(&mut self, sender: usize, (step, amount): (&'static str, u64)) {
+    async fn pay(&mut self, sender: usize, step: &'static str, amount: u64) {
         self.plan.begin(step);
         self.packets += 1;
         let (fulfillment, receiver) = (fulfillment(self.packets), 1 - sender);

@@ -20,11 +20,12 @@ use pop_wire::cluster::{ClusterMessage, MemberStats, RetrievalTerms};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-pub(super) use self::fetch::fetch_from_members;
-pub(super) use self::serve::serve_member;
-use super::deal_pool::DealPool;
-use super::frames::{ANSWER_TIMEOUT, PeerStream, split_stream};
-use super::shared::TradeState;
+use crate::provider::deal_pool::DealPool;
+use crate::shared::TradeState;
+use crate::shared::frames::{ANSWER_TIMEOUT, PeerStream, split_stream};
+
+pub(crate) use self::fetch::fetch_from_members;
+pub(crate) use self::serve::serve_member;
 
 /// Maximum number of deals with members that are served concurrently, and the same for those in which this node is the
 /// client. Each has up to two batches of blocks in memory as the provider, and a credit window as the client.
@@ -82,7 +83,7 @@ impl CacheCounters {
     }
 
     /// Counts a request whose content another member has sent.
-    pub(super) fn on_fetched_from_member(&self) {
+    pub(crate) fn on_fetched_from_member(&self) {
         self.from_members.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -134,12 +135,12 @@ impl SharedCache {
     }
 
     /// Locks what this node knows about the other nodes of its cluster.
-    pub(super) fn members(&self) -> MutexGuard<'_, Cluster> {
+    pub(crate) fn members(&self) -> MutexGuard<'_, Cluster> {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the numbers and IDs of the connected members of the cluster, including this node.
-    pub(super) fn connected(&self) -> Vec<(u64, PeerId)> {
+    pub(crate) fn connected(&self) -> Vec<(u64, PeerId)> {
         let connected: Vec<PeerId> = self.members().connected().chain([self.local]).collect();
         let all = (0..).zip(self.allowed.iter().copied());
         all.filter(|(_, peer)| connected.contains(peer)).collect()
@@ -159,7 +160,7 @@ impl SharedCache {
 
 /// Asks a member of the cluster for its statistics. The member may be this node. Returns `None` if it does not answer
 /// in time.
-pub(super) async fn ask_stats(shared: &TradeState, member: PeerId) -> Option<MemberStats> {
+pub(crate) async fn ask_stats(shared: &TradeState, member: PeerId) -> Option<MemberStats> {
     if member == shared.net.local_peer_id() {
         let host = shared.cluster.as_ref()?.host()?;
         return Some(host.stats().await);
@@ -178,7 +179,7 @@ pub(super) async fn ask_stats(shared: &TradeState, member: PeerId) -> Option<Mem
 }
 
 /// Answers a request for the statistics of this node, if it comes from a member of the cluster.
-pub(super) async fn on_stream<S: PeerStream>(shared: Arc<TradeState>, peer: PeerId, stream: S) {
+pub(crate) async fn on_stream<S: PeerStream>(shared: Arc<TradeState>, peer: PeerId, stream: S) {
     let Some(cache) = shared.cluster.as_ref().filter(|cache| cache.members().is_member(&peer)) else {
         return;
     };

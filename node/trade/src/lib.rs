@@ -3,49 +3,14 @@
 //! The rules are implemented in `pop-exchange`; this module runs them in tasks. Each substream has its own task, with
 //! limits per peer and in total.
 
-mod access;
-mod active_deals;
-mod admission;
-mod answer;
-mod ask;
-mod background;
-mod block_pipeline;
-mod block_reader;
-mod buy;
+mod client;
 mod cluster;
 pub mod daily_usage;
-mod deal_pool;
-mod deal_times;
-mod debts;
-mod deliver;
-mod dispatch;
-mod earlier_payments;
-mod error;
-mod fair_semaphore;
-mod fetch;
-mod forwarding;
-mod frames;
-mod holder_addresses;
-mod interest;
-mod keep;
-mod lane;
-mod legacy;
-mod local_blocks;
 mod payments;
-mod peer_limits;
-mod providers;
-mod publication;
-mod quote;
-mod recipients;
-mod region_peers;
-mod replicas;
-mod scope_lock;
-mod serve;
-mod settlement_budget;
+mod provider;
+mod replication;
+mod routing;
 mod shared;
-mod source;
-mod spending;
-mod summary;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -73,23 +38,26 @@ use pop_wire::{CLUSTER, DISPATCH, INTERLEDGER, OFFER, SUMMARY, TRANSFER, query_t
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-pub use self::cluster::{ClusterHost, SharedCache};
-pub use self::dispatch::{DispatchOptions, RemoteCopy};
-pub use self::error::{DispatchError, FetchError};
-pub use self::payments::PaymentError;
-pub use self::publication::PublicationSchedule;
-pub use self::quote::Quote;
-pub use self::recipients::Recipients;
-pub use self::replicas::RootReplicas;
-
-use self::answer::GossipMessage;
-use self::interest::InterestSettings;
+use self::client::source::{MemberSource, PeerSource};
+use self::client::{deal, retrieval};
+use self::daily_usage::DailyUsage;
 use self::payments::WalletPayments;
-use self::peer_limits::{GossipSource, RemotePeer, StreamPermit};
-use self::settlement_budget::SettlementBudget;
+use self::payments::settlement_budget::SettlementBudget;
+use self::replication::popular::InterestSettings;
+use self::replication::{copies_for_peers, dispatch, popular, replicas, summary};
+use self::routing::queries::GossipMessage;
+use self::routing::{provider_records, queries, region_peers};
+use self::shared::peer_limits::{GossipSource, RemotePeer, StreamPermit};
 use self::shared::{Handles, OfferClock, TradePolicy, TradeState};
-use self::source::{MemberSource, PeerSource};
-use crate::daily_usage::DailyUsage;
+
+pub use self::client::quote::Quote;
+pub use self::cluster::{ClusterHost, SharedCache};
+pub use self::payments::PaymentError;
+pub use self::replication::dispatch::{DispatchOptions, RemoteCopy};
+pub use self::replication::recipients::Recipients;
+pub use self::replication::replicas::RootReplicas;
+pub use self::routing::publication::PublicationSchedule;
+pub use self::shared::error::{DispatchError, FetchError};
 
 /// The interval at which expired retrievals are discarded. They expire after days.
 const EXPIRY_CHECK: Duration = Duration::from_secs(3600);
@@ -189,7 +157,7 @@ impl Trade {
     /// # Errors
     /// No peer has the content or offers it on these terms, or this node cannot store it.
     pub async fn fetch(&self, request: FetchRequest, progress: Reporter) -> Result<Fetched, FetchError> {
-        fetch::fetch(&self.shared, request, progress, None).await
+        retrieval::fetch(&self.shared, request, progress, None).await
     }
 
     /// Like [`Self::fetch`], but with an observer that can read the content as it arrives.
@@ -201,7 +169,7 @@ impl Trade {
         request: FetchRequest,
         observer: Arc<dyn FetchObserver>,
     ) -> Result<Fetched, FetchError> {
-        fetch::fetch(&self.shared, request, Reporter::mute(), Some(observer)).await
+        retrieval::fetch(&self.shared, request, Reporter::mute(), Some(observer)).await
     }
 
     /// Returns a retriever that asks the members of the cluster, if there is one, and other nodes.
@@ -220,7 +188,7 @@ impl Trade {
             max_price: config.replicate_max_price,
         };
         if !settings.interval.is_zero() {
-            self.shared.spawn_background(interest::run_popular_fetches(
+            self.shared.spawn_background(popular::run_popular_fetches(
                 Arc::clone(&self.shared),
                 retriever,
                 settings,
@@ -255,7 +223,7 @@ impl Trade {
 
     /// Returns the size of a DAG, or `None` if any of its blocks is missing. Does not read leaves. Blocks the thread.
     pub fn size_if_complete(&self, root: &Cid) -> Option<ByteCount> {
-        answer::complete_size(&self.shared.store, root, &Scope::all())
+        queries::complete_size(&self.shared.store, root, &Scope::all())
     }
 
     /// Asks peers to store copies of a root. Having fewer copies than requested is not an error. If the future is
@@ -349,7 +317,7 @@ impl Trade {
 /// Starts tasks for network events until the node stops, then waits for the end of these tasks.
 async fn serve_peers(shared: Arc<TradeState>, mut events: mpsc::Receiver<NetEvent>) {
     let mut expiry = tokio::time::interval(EXPIRY_CHECK);
-    let mut publisher = providers::publish_to_dht(Arc::clone(&shared)).boxed();
+    let mut publisher = provider_records::publish_to_dht(Arc::clone(&shared)).boxed();
     loop {
         tokio::select! {
             biased;
@@ -397,7 +365,7 @@ fn on_event(shared: &Arc<TradeState>, event: NetEvent) {
             let permit = shared.limits.try_acquire_gossip(from, now);
             if let Some((permit, region)) = permit.zip(region_of(&topic)) {
                 let gossip = GossipMessage { author, source, region: region.to_owned(), data, id };
-                shared.spawn(with_permit(permit, answer::answer_gossip_query(Arc::clone(shared), gossip)));
+                shared.spawn(with_permit(permit, queries::answer_gossip_query(Arc::clone(shared), gossip)));
             }
         }
         NetEvent::Inbound { peer, address, protocol, stream } => {
@@ -440,9 +408,9 @@ fn on_inbound(shared: &Arc<TradeState>, peer: RemotePeer, protocol: &str, stream
                 shared.spawn(with_permit(permit, interledger.serve(peer.id, stream)));
             }
         }
-        TRANSFER => spawn_paced(shared, permit, peer.id, serve::serve_deal(state, peer, stream)),
-        OFFER => spawn_paced(shared, permit, peer.id, answer::on_stream(state, peer.id, stream)),
-        DISPATCH => spawn_paced(shared, permit, peer.id, keep::on_stream(state, peer.id, stream)),
+        TRANSFER => spawn_paced(shared, permit, peer.id, deal::serve_deal(state, peer, stream)),
+        OFFER => spawn_paced(shared, permit, peer.id, queries::on_stream(state, peer.id, stream)),
+        DISPATCH => spawn_paced(shared, permit, peer.id, copies_for_peers::on_stream(state, peer.id, stream)),
         SUMMARY => spawn_paced(shared, permit, peer.id, summary::on_stream(state, peer.id, stream)),
         CLUSTER => spawn_paced(shared, permit, peer.id, cluster::on_stream(state, peer.id, stream)),
         other => tracing::debug!(peer = %peer.id, protocol = other, "unknown protocol"),

@@ -1,5 +1,10 @@
 //! The interface between deals and the wallet.
 
+pub(crate) mod forwarding;
+pub(crate) mod lane;
+pub(crate) mod settlement_budget;
+pub(crate) mod spending;
+
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -15,7 +20,7 @@ use pop_wire::transfer::DealPayer;
 use pop_wire::{DealId, limit};
 use tokio::runtime::Handle;
 
-use super::spending::SpendingReservation;
+use self::spending::SpendingReservation;
 
 /// The reason why a payment failed.
 #[derive(Debug, thiserror::Error)]
@@ -58,16 +63,16 @@ pub enum PaymentError {
 
 /// The size of the content that is unpaid in a deal when a voucher is received.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct UnpaidBytes {
+pub(crate) struct UnpaidBytes {
     /// The number of bytes that have been sent but not paid for.
-    pub(super) size: ByteCount,
+    pub(crate) size: ByteCount,
     /// The price per byte.
-    pub(super) price: PricePerByte,
+    pub(crate) price: PricePerByte,
 }
 
 /// A trait for the payment operations that deals need, as the client and as the provider.
 #[async_trait]
-pub(super) trait Payments: Send + Sync + 'static {
+pub(crate) trait Payments: Send + Sync + 'static {
     /// Returns the ID of the blockchain that the wallet uses.
     fn chain_id(&self) -> String;
 
@@ -190,7 +195,7 @@ pub(super) trait Payments: Send + Sync + 'static {
 }
 
 /// The implementation of [`Payments`] with the node's wallet.
-pub(super) struct WalletPayments {
+pub(crate) struct WalletPayments {
     wallet: Wallet,
     /// A separate pool for deposits, which wait for minutes until the chain confirms them.
     deposit_pool: Pool,
@@ -199,7 +204,7 @@ pub(super) struct WalletPayments {
 }
 
 impl WalletPayments {
-    pub(super) fn new(wallet: Wallet) -> Self {
+    pub(crate) fn new(wallet: Wallet) -> Self {
         Self { wallet, deposit_pool: Pool::new(), check_pool: Pool::new() }
     }
 }
@@ -219,7 +224,7 @@ impl WalletPayments {
 
 impl PaymentError {
     /// Returns whether the chain's node could not be reached.
-    pub(super) fn is_chain_down(&self) -> bool {
+    pub(crate) fn is_chain_down(&self) -> bool {
         let Self::Failed(source) = self else { return false };
         let wallet = source.downcast_ref::<WalletError>();
         wallet.is_some_and(|error| matches!(error, WalletError::Chain(ChainError::Unreachable(_))))

@@ -1,6 +1,15 @@
 //! The state shared by all tasks of this module: handles, limits, and tables behind a lock that is never held across
 //! an `await`.
 
+pub(crate) mod access;
+pub(crate) mod active_deals;
+pub(crate) mod background;
+pub(crate) mod error;
+pub(crate) mod fair_semaphore;
+pub(crate) mod frames;
+pub(crate) mod legacy;
+pub(crate) mod peer_limits;
+
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -27,47 +36,47 @@ use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::active_deals::ActiveDeals;
-use super::background::Background;
-use super::cluster::SharedCache;
-use super::deal_pool::DealPool;
-use super::debts;
-use super::fair_semaphore::FairSemaphore;
-use super::forwarding::AdvanceRecords;
-use super::payments::Payments;
-use super::peer_limits::{GossipSource, PeerLimits};
-use super::replicas;
-use super::scope_lock::ScopeLocks;
-use super::spending::DailySpending;
-use super::summary::PeerFreeSpace;
+use self::active_deals::ActiveDeals;
+use self::background::Background;
+use self::fair_semaphore::FairSemaphore;
+use self::peer_limits::{GossipSource, PeerLimits};
+use crate::client::scope_lock::ScopeLocks;
+use crate::cluster::SharedCache;
+use crate::payments::Payments;
+use crate::payments::forwarding::AdvanceRecords;
+use crate::payments::spending::DailySpending;
+use crate::provider::deal_pool::DealPool;
+use crate::provider::debts;
+use crate::replication::replicas;
+use crate::replication::summary::PeerFreeSpace;
 
 /// Maximum number of free deals served concurrently. Each has two batches of blocks in memory, 128 MiB in total. Half of
 /// them are enough for all [`BUYS`] of a single client.
-pub(super) const FREE_DEALS: usize = 32;
+pub(crate) const FREE_DEALS: usize = 32;
 /// Maximum number of deals served concurrently to clients that pay, and to peers that keep copies for this node.
 const PAID_DEALS: usize = 16;
 /// Maximum number of payment channels of unknown payers that are looked up concurrently.
 const CHANNEL_CHECKS: usize = 4;
 /// Maximum number of direct queries answered concurrently, and the same for gossip. Each may traverse a DAG in the index.
-pub(super) const ANSWERS: usize = 4;
+pub(crate) const ANSWERS: usize = 4;
 /// Maximum number of offers delivered concurrently to nodes that are not neighbours.
 const DELIVERIES: usize = 48;
 /// Maximum number of offers delivered concurrently because of queries that one neighbour has forwarded.
 const DELIVERIES_PER_NEIGHBOUR: usize = 4;
 /// Maximum number of concurrent proofs for peers. Each reads a whole DAG, and deals also need the disk.
-pub(super) const PROOFS: usize = 2;
+pub(crate) const PROOFS: usize = 2;
 /// Maximum number of concurrent deals in which this node is the client. Further deals wait. Each may have a credit
 /// window of blocks in memory, 256 MiB in total.
-pub(super) const BUYS: usize = 16;
+pub(crate) const BUYS: usize = 16;
 /// Maximum number of these deals with a credit window of 32 MiB, which use another 32 MiB in total. So the provider does not
 /// have to wait for short delays of the disk, of other work on the processors, or of a long distance.
 const LARGE_WINDOWS: usize = 2;
 /// Maximum number of concurrent copies for peers.
-pub(super) const PULLS: usize = 4;
+pub(crate) const PULLS: usize = 4;
 /// Maximum number of concurrent copies for one peer.
 const PULLS_PER_PEER: u32 = 2;
 /// The number of times in 24 hours that a peer can make this node read its copies for proofs.
-pub(super) const PROOFS_PER_COPY: u64 = 4;
+pub(crate) const PROOFS_PER_COPY: u64 = 4;
 /// How long after a paid deal copies and proofs are still slow. The next purchase begins before its deal.
 const SALE_PAUSE: Duration = Duration::from_secs(10);
 /// Maximum number of peers with a record of their deals, and of clients that are known to pay.
@@ -75,19 +84,19 @@ const RECORDS: usize = 4096;
 
 /// The operator's limits and prices for deals.
 #[derive(Clone, Debug)]
-pub(super) struct TradePolicy {
+pub(crate) struct TradePolicy {
     /// The regions in which this node sends and answers queries.
-    pub(super) regions: Vec<String>,
+    pub(crate) regions: Vec<String>,
     /// The price of content from this node.
-    pub(super) price: CurrentPrice,
+    pub(crate) price: CurrentPrice,
     /// The maximum amount to spend in 24 hours.
-    pub(super) max_spend_per_day: Option<AttoFil>,
+    pub(crate) max_spend_per_day: Option<AttoFil>,
     /// Maximum size of new copies for one peer in 24 hours.
-    pub(super) quota: ByteCount,
+    pub(crate) quota: ByteCount,
 }
 
 /// An event in the search for offers after this node has published a query.
-pub(super) enum OfferReply {
+pub(crate) enum OfferReply {
     /// An acceptable offer.
     Offer(Box<SignedOffer>),
     /// A task has started that may find offers. [`Self::Done`] follows.
@@ -107,7 +116,7 @@ pub(super) enum OfferReply {
 impl OfferReply {
     /// Creates the reply for a rejected offer. The offer is included only if its price was too high and its signature
     /// is valid.
-    pub(super) fn rejected(peer: PeerId, reason: OfferRejection, signed: SignedOffer) -> Self {
+    pub(crate) fn rejected(peer: PeerId, reason: OfferRejection, signed: SignedOffer) -> Self {
         let is_too_expensive =
             matches!(reason, OfferRejection::TooExpensive { .. }) && signed.verify().is_ok();
         Self::Rejected(peer, reason, is_too_expensive.then(|| Box::new(signed.offer)))
@@ -115,113 +124,113 @@ impl OfferReply {
 }
 
 /// The state that all transfers, queries and replications share.
-pub(super) struct TradeState {
-    pub(super) net: NetHandle,
-    pub(super) store: Store,
+pub(crate) struct TradeState {
+    pub(crate) net: NetHandle,
+    pub(crate) store: Store,
     /// Read only for peers that [`readable_store`](super::access::readable_store) admits.
-    pub(super) private: PrivateContent,
-    pub(super) pool: Pool,
-    pub(super) background: Background,
-    pub(super) payments: Arc<dyn Payments>,
-    pub(super) key: Keypair,
-    pub(super) policy: TradePolicy,
+    pub(crate) private: PrivateContent,
+    pub(crate) pool: Pool,
+    pub(crate) background: Background,
+    pub(crate) payments: Arc<dyn Payments>,
+    pub(crate) key: Keypair,
+    pub(crate) policy: TradePolicy,
     /// The shared cache, if this node belongs to a cluster.
-    pub(super) cluster: Option<SharedCache>,
+    pub(crate) cluster: Option<SharedCache>,
     /// The accounts with other nodes.
-    pub(super) interledger: Option<Interledger>,
-    pub(super) stop: CancellationToken,
+    pub(crate) interledger: Option<Interledger>,
+    pub(crate) stop: CancellationToken,
     /// Cancelled when the shutdown begins. No new work is then accepted.
-    pub(super) draining: CancellationToken,
-    pub(super) tasks: TaskTracker,
-    pub(super) limits: PeerLimits,
+    pub(crate) draining: CancellationToken,
+    pub(crate) tasks: TaskTracker,
+    pub(crate) limits: PeerLimits,
     /// The running deals in both directions.
-    pub(super) active_deals: Arc<ActiveDeals>,
-    pub(super) free_deals: Arc<DealPool>,
-    pub(super) paid_deals: Arc<DealPool>,
-    pub(super) channel_checks: FairSemaphore<PeerId>,
-    pub(super) answers: FairSemaphore<PeerId>,
-    pub(super) gossip_answers: FairSemaphore<GossipSource>,
+    pub(crate) active_deals: Arc<ActiveDeals>,
+    pub(crate) free_deals: Arc<DealPool>,
+    pub(crate) paid_deals: Arc<DealPool>,
+    pub(crate) channel_checks: FairSemaphore<PeerId>,
+    pub(crate) answers: FairSemaphore<PeerId>,
+    pub(crate) gossip_answers: FairSemaphore<GossipSource>,
     /// For the queries of clients that have paid, so that they do not wait for others.
-    pub(super) payer_answers: FairSemaphore<PeerId>,
-    pub(super) deliveries: FairSemaphore<PeerId>,
-    pub(super) proofs: FairSemaphore<PeerId>,
-    pub(super) buys: Semaphore,
-    pub(super) large_windows: Semaphore,
-    pub(super) pulls: Semaphore,
+    pub(crate) payer_answers: FairSemaphore<PeerId>,
+    pub(crate) deliveries: FairSemaphore<PeerId>,
+    pub(crate) proofs: FairSemaphore<PeerId>,
+    pub(crate) buys: Semaphore,
+    pub(crate) large_windows: Semaphore,
+    pub(crate) pulls: Semaphore,
     /// The clock for the expiry of this node's offers.
-    pub(super) offer_clock: OfferClock,
+    pub(crate) offer_clock: OfferClock,
     /// Changes when a peer has subscribed to a topic.
-    pub(super) peer_subscribed: watch::Sender<()>,
+    pub(crate) peer_subscribed: watch::Sender<()>,
     tables: Mutex<TradeTables>,
-    pub(super) stagings: Stagings,
+    pub(crate) stagings: Stagings,
     /// Locks on the staging areas of copies, and on debts and offers.
-    pub(super) names: NameLocks,
+    pub(crate) names: NameLocks,
     /// Notified when a lock on a scope has been released.
-    pub(super) freed: Notify,
+    pub(crate) freed: Notify,
     /// Notified when a paid deal has ended, so that other deals of its client can use the money of the channel.
-    pub(super) exposure_released: Notify,
+    pub(crate) exposure_released: Notify,
 }
 
 /// The tables of a [`TradeState`], protected by a single lock.
-pub(super) struct TradeTables {
-    pub(super) open_queries: OpenQueries,
-    pub(super) reply_senders: HashMap<RequestId, mpsc::Sender<OfferReply>>,
-    pub(super) received_queries: ReceivedQueries,
+pub(crate) struct TradeTables {
+    pub(crate) open_queries: OpenQueries,
+    pub(crate) reply_senders: HashMap<RequestId, mpsc::Sender<OfferReply>>,
+    pub(crate) received_queries: ReceivedQueries,
     /// The debts of clients, by payment channel.
-    pub(super) debts: Debts<Address>,
+    pub(crate) debts: Debts<Address>,
     /// The debts of this node, by the address of the provider.
-    pub(super) own_debts: HashMap<Address, Unpaid>,
+    pub(crate) own_debts: HashMap<Address, Unpaid>,
     /// The providers with which payments in advance have failed.
-    pub(super) advances: AdvanceRecords,
-    pub(super) pull_tokens: PullTokens,
+    pub(crate) advances: AdvanceRecords,
+    pub(crate) pull_tokens: PullTokens,
     /// Bytes of copies made for each peer.
-    pub(super) quota: CopyQuotas,
+    pub(crate) quota: CopyQuotas,
     /// Bytes read for proofs for each peer.
-    pub(super) proof_quota: CopyQuotas,
+    pub(crate) proof_quota: CopyQuotas,
     /// The copies of this node's content at other peers.
-    pub(super) replicas: ReplicaMonitor,
+    pub(crate) replicas: ReplicaMonitor,
     /// What other peers have said about their free space.
-    pub(super) free_space: PeerFreeSpace,
+    pub(crate) free_space: PeerFreeSpace,
     /// The last summary with roots that this node has signed.
-    pub(super) own_summary: Option<(Instant, SignedSummary)>,
-    pub(super) scopes: ScopeLocks,
+    pub(crate) own_summary: Option<(Instant, SignedSummary)>,
+    pub(crate) scopes: ScopeLocks,
     records: HashMap<PeerId, PeerRecord>,
     /// The clients that have paid this node, with the time of their last deal.
     payers: HashMap<PeerId, Instant>,
-    pub(super) spending: DailySpending,
+    pub(crate) spending: DailySpending,
 }
 
 /// What this node remembers of its deals with a peer: their number, the number of those that failed because of the
 /// peer, and the bytes received.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct PeerRecord {
-    pub(super) deals: u32,
-    pub(super) received: ByteCount,
-    pub(super) faults: u32,
+pub(crate) struct PeerRecord {
+    pub(crate) deals: u32,
+    pub(crate) received: ByteCount,
+    pub(crate) faults: u32,
 }
 
 /// The handles from which a [`TradeState`] is created.
-pub(super) struct Handles {
-    pub(super) net: NetHandle,
-    pub(super) store: Store,
-    pub(super) private: PrivateContent,
-    pub(super) pool: Pool,
-    pub(super) payments: Arc<dyn Payments>,
-    pub(super) key: Keypair,
+pub(crate) struct Handles {
+    pub(crate) net: NetHandle,
+    pub(crate) store: Store,
+    pub(crate) private: PrivateContent,
+    pub(crate) pool: Pool,
+    pub(crate) payments: Arc<dyn Payments>,
+    pub(crate) key: Keypair,
     /// The amounts spent in each of the 24 hours before the start.
-    pub(super) spent: BTreeMap<Hour, AttoFil>,
+    pub(crate) spent: BTreeMap<Hour, AttoFil>,
     /// The clock for the expiry of this node's offers.
-    pub(super) offer_clock: OfferClock,
+    pub(crate) offer_clock: OfferClock,
     /// The shared cache, if this node belongs to a cluster.
-    pub(super) cluster: Option<SharedCache>,
+    pub(crate) cluster: Option<SharedCache>,
     /// The accounts with other nodes.
-    pub(super) interledger: Option<Interledger>,
+    pub(crate) interledger: Option<Interledger>,
 }
 
 /// The clock for the times in this node's offers: it counts seconds from a given start. Changes of the system clock do
 /// not affect it.
 #[derive(Debug)]
-pub(super) struct OfferClock {
+pub(crate) struct OfferClock {
     start: u64,
     started: Instant,
 }
@@ -229,25 +238,25 @@ pub(super) struct OfferClock {
 impl OfferClock {
     /// Creates a clock that starts at `start`. If this is a Unix timestamp, offers remain valid after a restart of the
     /// node.
-    pub(super) fn starting_at(start: u64) -> Self {
+    pub(crate) fn starting_at(start: u64) -> Self {
         Self { start, started: Instant::now() }
     }
 
     /// Returns the current time of this clock in seconds.
-    pub(super) fn seconds(&self) -> u64 {
+    pub(crate) fn seconds(&self) -> u64 {
         self.start.saturating_add(self.started.elapsed().as_secs())
     }
 }
 
 impl TradeTables {
     /// Returns what this node remembers of its deals with a peer.
-    pub(super) fn peer_record(&self, peer: &PeerId) -> PeerRecord {
+    pub(crate) fn peer_record(&self, peer: &PeerId) -> PeerRecord {
         self.records.get(peer).copied().unwrap_or_default()
     }
 }
 
 impl TradeState {
-    pub(super) fn new(handles: Handles, policy: TradePolicy, stop: CancellationToken) -> Arc<Self> {
+    pub(crate) fn new(handles: Handles, policy: TradePolicy, stop: CancellationToken) -> Arc<Self> {
         let Handles { net, store, private, pool, payments, key, spent, offer_clock, cluster, interledger } =
             handles;
         let debts = debts::load(&store.state()).unwrap_or_else(|error| {
@@ -315,26 +324,26 @@ impl TradeState {
     }
 
     /// Locks the tables. Each change is a single call, so a panic elsewhere cannot leave them inconsistent.
-    pub(super) fn tables(&self) -> MutexGuard<'_, TradeTables> {
+    pub(crate) fn tables(&self) -> MutexGuard<'_, TradeTables> {
         self.tables.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Slows down work that peers do not pay for, while this node serves paying clients. `size` is the number of bytes
     /// processed since the last call. Blocks the thread.
-    pub(super) fn throttle_unpaid_work(&self, size: ByteCount) {
+    pub(crate) fn throttle_unpaid_work(&self, size: ByteCount) {
         if self.has_paying_clients() {
             std::thread::sleep(self.background.add_work(size, Instant::now()));
         }
     }
 
     /// Returns whether clients are paying this node at the moment, so that it must slow down its work for other peers.
-    pub(super) fn has_paying_clients(&self) -> bool {
+    pub(crate) fn has_paying_clients(&self) -> bool {
         let now = Instant::now();
         self.paid_deals.was_used_since(now.checked_sub(SALE_PAUSE).unwrap_or(now))
     }
 
     /// Records that a client has paid. If there are too many clients, removes the one whose last payment is the oldest.
-    pub(super) fn record_payer(&self, peer: PeerId) {
+    pub(crate) fn record_payer(&self, peer: PeerId) {
         let payers = &mut self.tables().payers;
         if payers.len() >= RECORDS && !payers.contains_key(&peer) {
             let oldest = payers.iter().min_by_key(|(_, time)| **time).map(|(peer, _)| *peer);
@@ -344,12 +353,12 @@ impl TradeState {
     }
 
     /// Returns whether a client has paid this node since the start.
-    pub(super) fn has_paid(&self, peer: &PeerId) -> bool {
+    pub(crate) fn has_paid(&self, peer: &PeerId) -> bool {
         self.tables().payers.contains_key(peer)
     }
 
     /// Records the result of a deal with a peer, and whether it failed because of the peer.
-    pub(super) fn record_deal(&self, peer: PeerId, received: ByteCount, is_peer_at_fault: bool) {
+    pub(crate) fn record_deal(&self, peer: PeerId, received: ByteCount, is_peer_at_fault: bool) {
         let mut tables = self.tables();
         if tables.records.len() >= RECORDS && !tables.records.contains_key(&peer) {
             return;
@@ -361,19 +370,19 @@ impl TradeState {
     }
 
     /// Records that a peer has sent more blocks of content for which a deal has been recorded.
-    pub(super) fn record_received(&self, peer: &PeerId, received: ByteCount) {
+    pub(crate) fn record_received(&self, peer: &PeerId, received: ByteCount) {
         if let Some(record) = self.tables().records.get_mut(peer) {
             record.received = record.received.saturating_add(received);
         }
     }
 
     /// Returns what this node remembers of its deals with a peer.
-    pub(super) fn peer_record(&self, peer: &PeerId) -> PeerRecord {
+    pub(crate) fn peer_record(&self, peer: &PeerId) -> PeerRecord {
         self.tables().peer_record(peer)
     }
 
     /// Spawns a task that does not end by itself. It is cancelled when the shutdown begins.
-    pub(super) fn spawn_background(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn_background(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
         let draining = self.draining.clone();
         self.spawn(async move {
             let _ = draining.run_until_cancelled(task).await;
@@ -381,7 +390,7 @@ impl TradeState {
     }
 
     /// Spawns a task that is cancelled when the node stops.
-    pub(super) fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
+    pub(crate) fn spawn(self: &Arc<Self>, task: impl Future<Output = ()> + Send + 'static) {
         let stop = self.stop.clone();
         let task = async move {
             // Stopping a task early has the same effect as a crash, from which the next start recovers.

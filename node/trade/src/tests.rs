@@ -9,8 +9,8 @@ use async_trait::async_trait;
 use bytes::Bytes as Buf;
 use pop_connector::PartsPerMillion;
 use pop_content::private::PrivateContent;
-use pop_dag::unixfs::{self, ChunkingOptions};
-use pop_dag::{Cid, Scope};
+use pop_dag::unixfs::ChunkingOptions;
+use pop_dag::{Cid, Scope, unixfs};
 use pop_exchange::offer::OfferStrategy;
 use pop_interledger as interledger;
 use pop_keys::{Address, SecretKey, Signature};
@@ -32,11 +32,11 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::frames::{decode_message, split_stream};
-use super::payments::{PaymentError, Payments, UnpaidBytes};
-use super::shared::{Handles, OfferClock, TradePolicy, TradeState};
-use super::spending::SpendingReservation;
 use super::*;
+use crate::payments::spending::SpendingReservation;
+use crate::payments::{PaymentError, Payments, UnpaidBytes};
+use crate::shared::frames::{decode_message, split_stream};
+use crate::shared::{Handles, OfferClock, TradePolicy, TradeState};
 
 mod benchmark;
 mod byte_ranges;

@@ -20,11 +20,11 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::SharedCache;
-use crate::active_deals::DealLabel;
-use crate::buy::{DealTotals, PurchaseParams, run_client};
-use crate::error::{DealError, FetchError};
-use crate::local_blocks::scan_local_blocks;
+use crate::client::deal::{DealTotals, PurchaseParams, run_client};
+use crate::client::local_blocks::scan_local_blocks;
 use crate::shared::TradeState;
+use crate::shared::active_deals::DealLabel;
+use crate::shared::error::{DealError, FetchError};
 
 /// How long a member may take to answer a ping. Members are close to each other, and this time is lost once if one hangs.
 const PING_TIMEOUT: Duration = Duration::from_millis(400);

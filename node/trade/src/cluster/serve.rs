@@ -12,15 +12,15 @@ use pop_wire::cluster::RetrievalTerms;
 use pop_wire::transfer::{DealRequest, ProviderMessage, RefusalCode};
 
 use super::SharedCache;
-use crate::active_deals::DealLabel;
-use crate::admission::DealAborted;
-use crate::answer::complete_size;
-use crate::block_reader::{ArrivingContent, BlockReader, walk_missing};
-use crate::debts::DebtGuard;
-use crate::frames::{FrameReader, FrameWriter, PeerStream};
-use crate::peer_limits::RemotePeer;
-use crate::serve::{ServedDeal, record_delivery};
+use crate::provider::admission::DealAborted;
+use crate::provider::block_reader::{ArrivingContent, BlockReader, walk_missing};
+use crate::provider::deal::{ServedDeal, record_delivery};
+use crate::provider::debts::DebtGuard;
+use crate::routing::queries::complete_size;
 use crate::shared::TradeState;
+use crate::shared::active_deals::DealLabel;
+use crate::shared::frames::{FrameReader, FrameWriter, PeerStream};
+use crate::shared::peer_limits::RemotePeer;
 
 /// Serves a deal with another member. `terms` allow this node to retrieve what it has not stored.
 pub(crate) async fn serve_member<S: PeerStream>(

@@ -89,7 +89,7 @@ async fn open_deal(
     seller: &Node,
     root: Cid,
     skip: u64,
-) -> (frames::FrameReader<impl futures::AsyncRead + Unpin>, impl Drop) {
+) -> (crate::shared::frames::FrameReader<impl futures::AsyncRead + Unpin>, impl Drop) {
     within(client.shared.net.dial(seller.address().await)).await.unwrap();
     let query = Query {
         v: VERSION,
@@ -101,7 +101,7 @@ async fn open_deal(
         reply_addrs: Vec::new(),
         chain: "local:00000001".to_owned(),
     };
-    let offer = within(answer::query_peer(&client.shared, seller.id(), &query, None))
+    let offer = within(crate::routing::queries::query_peer(&client.shared, seller.id(), &query, None))
         .await
         .unwrap()
         .expect("an offer");
@@ -122,7 +122,9 @@ async fn open_deal(
 }
 
 /// A writer that cancels its deal when it is dropped.
-struct Cancelling<W: futures::AsyncWrite + Unpin + Send + 'static>(Option<frames::FrameWriter<W>>);
+struct Cancelling<W: futures::AsyncWrite + Unpin + Send + 'static>(
+    Option<crate::shared::frames::FrameWriter<W>>,
+);
 
 impl<W: futures::AsyncWrite + Unpin + Send + 'static> Drop for Cancelling<W> {
     fn drop(&mut self) {

@@ -1,7 +1,7 @@
 //! Tests of the record of copies, and of their maintenance. The schedule itself is tested in `pop-exchange`.
 
-use super::replicas::{execute_step, since_epoch};
 use super::*;
+use crate::replication::replicas::{execute_step, since_epoch};
 use pop_exchange::replicate::{MonitorStep, ReplicaState};
 
 const HOUR: Duration = Duration::from_secs(3600);

@@ -73,7 +73,7 @@ async fn identical_queries_are_all_answered() {
     buyer.join(&seller).await;
     let (root, _) = seller.add_file(1000, 3);
     for _ in 0..3 {
-        let offer_request = ask::OfferRequest {
+        let offer_request = crate::client::offer_search::OfferRequest {
             root,
             scope: Scope::all(),
             max_price: PricePerByte::FREE,
@@ -82,7 +82,8 @@ async fn identical_queries_are_all_answered() {
             strategy: OfferStrategy::First,
             deadline: Instant::now() + DEADLINE,
         };
-        let mut search = ask::OfferSearch::new(&buyer.shared, offer_request, Reporter::mute());
+        let mut search =
+            crate::client::offer_search::OfferSearch::new(&buyer.shared, offer_request, Reporter::mute());
         let signed = within(search.next()).await.unwrap().expect("an offer");
         assert_eq!(signed.offer.provider, seller.id());
     }

@@ -328,8 +328,11 @@ pub(super) async fn open_deal(
     client: &Node,
     provider: &Node,
     change: impl FnOnce(&mut DealRequest),
-) -> (frames::FrameReader<ReadHalf<Stream>>, frames::FrameWriter<WriteHalf<Stream>>) {
-    let offer_request = ask::OfferRequest {
+) -> (
+    crate::shared::frames::FrameReader<ReadHalf<Stream>>,
+    crate::shared::frames::FrameWriter<WriteHalf<Stream>>,
+) {
+    let offer_request = crate::client::offer_search::OfferRequest {
         root: Cid::default(),
         scope: Scope::all(),
         max_price: price(),
@@ -349,14 +352,14 @@ pub(super) async fn open_deal(
     };
     change(&mut open);
     let stream = within(client.shared.net.open_stream(provider.id(), TRANSFER)).await.unwrap();
-    let (reader, mut writer) = frames::split_block_stream(stream);
+    let (reader, mut writer) = crate::shared::frames::split_block_stream(stream);
     writer.send(&ClientMessage::Open(Box::new(open))).await.unwrap();
     (reader, writer)
 }
 
 /// Receives blocks until the provider asks for a payment. Returns their size.
 pub(super) async fn receive_until_payment_is_due(
-    reader: &mut frames::FrameReader<ReadHalf<Stream>>,
+    reader: &mut crate::shared::frames::FrameReader<ReadHalf<Stream>>,
 ) -> ByteCount {
     let mut received = ByteCount::ZERO;
     loop {
@@ -381,7 +384,7 @@ pub(super) fn code(message: &ProviderMessage) -> Option<RefusalCode> {
 
 /// Returns the provider's offer for a query from the client.
 pub(super) async fn offer_of(seller: &Node, buyer: &Node, root: Cid) -> Box<SignedOffer> {
-    let offer_request = ask::OfferRequest {
+    let offer_request = crate::client::offer_search::OfferRequest {
         root,
         scope: Scope::all(),
         max_price: price(),
@@ -390,7 +393,8 @@ pub(super) async fn offer_of(seller: &Node, buyer: &Node, root: Cid) -> Box<Sign
         strategy: OfferStrategy::First,
         deadline: Instant::now() + DEADLINE,
     };
-    let mut search = ask::OfferSearch::new(&buyer.shared, offer_request, Reporter::mute());
+    let mut search =
+        crate::client::offer_search::OfferSearch::new(&buyer.shared, offer_request, Reporter::mute());
     Box::new(within(search.next()).await.unwrap().expect("an offer"))
 }
 
@@ -437,7 +441,7 @@ async fn an_unpaid_deal_stops_after_two_intervals_and_is_recorded() {
     let (root, _) = seller.add_file(8 * MIB, 24);
     let signed = offer_of(&seller, &buyer, root).await;
     let stream = within(buyer.shared.net.open_stream(seller.id(), TRANSFER)).await.unwrap();
-    let (mut reader, mut writer) = frames::split_block_stream(stream);
+    let (mut reader, mut writer) = crate::shared::frames::split_block_stream(stream);
     let payer = sign_deal(DealId::new([1; 16]), 1000, &signed);
     let first = DealRequest {
         deal: DealId::new([1; 16]),

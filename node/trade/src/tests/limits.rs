@@ -201,7 +201,14 @@ async fn at_the_traffic_cap_nothing_is_offered() {
         reply_addrs: Vec::new(),
         chain: "local:00000001".to_owned(),
     };
-    let offer = || answer::make_offer(&provider.shared, &provider.shared.store, &query, limit::INTERVAL_MIN);
+    let offer = || {
+        crate::routing::queries::make_offer(
+            &provider.shared,
+            &provider.shared.store,
+            &query,
+            limit::INTERVAL_MIN,
+        )
+    };
     assert!(offer().await.is_some());
     shaper.set_remaining_traffic(Some(ByteCount::ZERO));
     assert!(offer().await.is_none());

@@ -1,7 +1,7 @@
 //! Tests of deals with real wallets on an embedded ledger.
 
-use super::debts::DebtGuard;
 use super::*;
+use crate::provider::debts::DebtGuard;
 use pop_chain::{Clock, EmbeddedChain, FilecoinRpc, Genesis, InProcessTransport, MemoryChainStore};
 use pop_exchange::deal::{MAX_UNPAID, Unpaid};
 use pop_keys::{KeyProtection, Keystore, SecretKey};

@@ -1,8 +1,8 @@
 //! Tests of summaries, and of fetching popular content.
 
-use super::interest::{InterestSettings, fetch_popular};
-use super::summary::{COPY_ANNOTATION, request_summary};
 use super::*;
+use crate::replication::popular::{InterestSettings, fetch_popular};
+use crate::replication::summary::{COPY_ANNOTATION, request_summary};
 use pop_exchange::replicate::CopyQuotas;
 use pop_store::CompletedTransfer;
 use pop_wire::SUMMARY;

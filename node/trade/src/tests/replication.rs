@@ -1,12 +1,13 @@
 //! Tests of replication to other nodes.
 
-use super::dispatch::{CopyError, compute_proof, read_proof};
-use super::*;
 use futures::io::{ReadHalf, WriteHalf};
 use pop_exchange::deal::TransferError;
 use pop_exchange::replicate::QuotaRefusal;
 use pop_wire::{DISPATCH, Reason, RequestId};
 use tokio_util::compat::TokioAsyncReadCompatExt;
+
+use super::*;
+use crate::replication::dispatch::{CopyError, compute_proof, read_proof};
 
 fn options(factor: u8) -> DispatchOptions {
     DispatchOptions {
@@ -199,8 +200,12 @@ async fn a_pull_token_is_valid_for_one_peer_and_one_use() {
 
 #[test]
 fn slow_copies_are_aborted() {
-    let is_too_slow =
-        |seconds, received| keep::is_too_slow(Duration::from_secs(seconds), ByteCount::new(received));
+    let is_too_slow = |seconds, received| {
+        crate::replication::copies_for_peers::is_too_slow(
+            Duration::from_secs(seconds),
+            ByteCount::new(received),
+        )
+    };
     assert!(!is_too_slow(119, 0) && is_too_slow(120, 0));
     assert!(is_too_slow(3600, MIB), "regardless of the announced size");
     assert!(!is_too_slow(3600, 1024 * MIB));
@@ -240,7 +245,10 @@ async fn request(
     keeper: &Node,
     root: Cid,
     region: &str,
-) -> (frames::FrameReader<ReadHalf<Stream>>, frames::FrameWriter<WriteHalf<Stream>>) {
+) -> (
+    crate::shared::frames::FrameReader<ReadHalf<Stream>>,
+    crate::shared::frames::FrameWriter<WriteHalf<Stream>>,
+) {
     let stream = within(client.shared.net.open_stream(keeper.id(), DISPATCH)).await.unwrap();
     let (reader, mut writer) = split_stream(stream);
     let request = wire::DispatchRequest {

@@ -8,9 +8,9 @@ use pop_retrieval::Purchase;
 use pop_wire::OFFER;
 use pop_wire::offer::OfferMessage;
 
-use super::frames::ANSWER_TIMEOUT;
 use super::hostile::{forged, malicious_with};
 use super::*;
+use crate::shared::frames::ANSWER_TIMEOUT;
 
 /// The files of the test content and their sizes in MiB, 82 in total.
 const FILES: [(&str, u32); 4] = [("a", 40), ("b/c", 30), ("b/d", 12), ("b/e", 0)];
@@ -180,7 +180,12 @@ fn understating_provider(bank: &Arc<Bank>, payee: u64, claimed: ByteCount) -> (N
                     let (mut reader, mut writer) = split_stream(stream);
                     let message = reader.read_message(ANSWER_TIMEOUT).await.unwrap();
                     let OfferMessage::Ask(query) = message else { panic!("{message:?}") };
-                    let honest = answer::make_offer(&shared, &shared.store, &query, limit::INTERVAL_MIN);
+                    let honest = crate::routing::queries::make_offer(
+                        &shared,
+                        &shared.store,
+                        &query,
+                        limit::INTERVAL_MIN,
+                    );
                     let mut offer = honest.await.unwrap().offer;
                     offer.size = claimed;
                     let signed = SignedOffer::sign(offer, &shared.key).unwrap();

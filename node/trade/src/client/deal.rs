@@ -1,0 +1,447 @@
+//! The client's side of a deal, run over a substream.
+
+mod advance;
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::future::BoxFuture;
+use futures::io::{ReadHalf, WriteHalf};
+use pop_dag::{Block, Cid};
+use pop_exchange::deal::client::{ClientStep, DealTerms};
+use pop_exchange::deal::{Client, MissingBlocks, TransferError, Unpaid};
+use pop_interledger::UNIT;
+use pop_ledger::AccountId;
+use pop_net::TransportKind;
+use pop_store::Staging;
+use pop_task::error_chain;
+use pop_units::{AttoFil, ByteCount};
+use pop_wallet::{LaneReservation, Reconciliation};
+use pop_wire::transfer::{ClientMessage, DealPayer, Grant, ProviderMessage};
+use pop_wire::{Frame, Reason, limit};
+use tokio::sync::SemaphorePermit;
+use tokio::time::sleep_until;
+use tokio_util::sync::CancellationToken;
+
+use super::block_pipeline::{BlockPipeline, ReceivedBlock, StagedBatch, wait_and_clear};
+use super::deal_times::DealTimes;
+use crate::payments::PaymentError;
+use crate::payments::forwarding::{Delivery, ForwardedPayer};
+use crate::payments::spending::SpendingReservation;
+use crate::provider::debts::OwnDebt;
+use crate::shared::TradeState;
+use crate::shared::active_deals::ActiveDeal;
+use crate::shared::error::DealError;
+use crate::shared::frames::{FrameReader, FrameWriter, PeerStream, decode_message, split_block_stream};
+
+/// The credit window of large deals, which is also the most memory that their blocks need: what 300 MiB/s need with a round-trip
+/// time of 100 ms.
+const LARGE_WINDOW: ByteCount = limit::CREDIT_WINDOW.saturating_mul(2);
+
+/// What this node needs for a deal in which it is the client: the offer, the missing blocks and the payment.
+pub(crate) struct PurchaseParams {
+    pub(crate) terms: DealTerms,
+    pub(crate) grant: Grant,
+    /// The lane for payments, or `None` if the content is free or other nodes forward the payments.
+    pub(crate) lane: Option<LaneReservation>,
+    /// The payer with its signature for the provider, or `None` if there is no lane.
+    pub(crate) payer: Option<DealPayer>,
+    /// Set if other nodes forward the payments.
+    pub(crate) forwarded: Option<Arc<ForwardedPayer>>,
+    /// The debt to the provider. The lane covers its payment.
+    pub(crate) debt: Option<OwnDebt>,
+    /// The part of the daily spending limit that is reserved for the deal.
+    pub(crate) spending: Option<Arc<SpendingReservation>>,
+    pub(crate) staging: Staging,
+    pub(crate) missing: MissingBlocks,
+    /// Cancelled to end the deal early without an error.
+    pub(crate) stop: CancellationToken,
+    /// Whether the deal is slowed down while this node serves clients that pay.
+    pub(crate) is_background: bool,
+    /// The entry in the table of running deals.
+    pub(crate) active: ActiveDeal,
+}
+
+/// The received blocks, the payments and the fees of a deal, which may have ended early.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct DealTotals {
+    pub(crate) bytes: ByteCount,
+    pub(crate) spent: AttoFil,
+    /// The part of `spent` that was paid as fees, for deposits or to nodes that have forwarded payments.
+    pub(crate) fees: AttoFil,
+    /// The account of the node through which the payments were sent.
+    pub(crate) paid_through: Option<AccountId>,
+    /// The part of `spent` that was paid for content of earlier deals.
+    pub(crate) earlier: AttoFil,
+    pub(crate) vouchers: u64,
+    /// The value of earlier vouchers to the provider that were missing in the wallet's records.
+    pub(crate) unrecorded: AttoFil,
+    /// The block that the path resolves to, once the whole scope is staged.
+    pub(crate) target: Option<Cid>,
+    /// The transport of the connection to the provider.
+    pub(crate) transport: Option<TransportKind>,
+}
+
+impl DealTotals {
+    /// Returns the totals of a deal that ended after a deposit, before it began.
+    pub(crate) fn from_fees(fees: AttoFil) -> Self {
+        Self { spent: fees, fees, ..Self::default() }
+    }
+}
+
+/// Runs the client's side of a deal. `progress` is called whenever verified blocks have been staged. If the future is
+/// dropped, staged blocks are kept, and at most one payment interval of them is unpaid.
+pub(crate) async fn run_client<S: PeerStream>(
+    shared: &Arc<TradeState>,
+    stream: S,
+    purchase: PurchaseParams,
+    progress: &mut (dyn FnMut(&Client) + Send),
+) -> (DealTotals, Result<(), DealError>) {
+    let (reader, writer) = split_block_stream(stream);
+    let PurchaseParams { terms, grant, lane, payer, forwarded, debt, spending, .. } = purchase;
+    let PurchaseParams { staging, missing, stop, is_background, active, .. } = purchase;
+    let (window, _permit) = credit_window(shared, terms.size, is_background);
+    let mut client = Client::new(terms, missing, Instant::now()).with_credit_window(window);
+    if forwarded.is_some() {
+        client = client.paying_in_advance(UNIT);
+    }
+    let blocks = BlockPipeline::new(staging.clone(), (shared, is_background), window);
+    let fees = spending.as_ref().map(|spending| spending.paid_fees()).unwrap_or_default();
+    let open = client.open_message(grant, payer);
+    let mut buyer = ClientDeal {
+        shared,
+        client,
+        reader,
+        writer,
+        blocks,
+        staging,
+        lane,
+        forwarded,
+        debt,
+        earlier: AttoFil::ZERO,
+        spending,
+        paying: None,
+        payment_error: None,
+        vouchers: 0,
+        unrecorded: AttoFil::ZERO,
+        paid_for: ByteCount::ZERO,
+        is_closed: false,
+        stop,
+        progress,
+        times: DealTimes::new(Instant::now()),
+        active,
+    };
+    let mut result = buyer.writer.send(&open).await.map_err(DealError::from);
+    if result.is_ok() {
+        result = buyer.run().await;
+    }
+    let result = buyer.finish(result).await;
+    buyer.times.log(Instant::now());
+    let (spent, fees) = match &buyer.forwarded {
+        Some(payer) => payer.totals(),
+        None => (AttoFil::checked_sum([buyer.client.paid(), fees, buyer.earlier]).unwrap_or(fees), fees),
+    };
+    let bought = DealTotals {
+        bytes: buyer.client.staged_bytes(),
+        spent,
+        fees,
+        paid_through: buyer.forwarded.as_ref().map(|payer| payer.next_hop().clone()),
+        earlier: buyer.earlier,
+        vouchers: buyer.vouchers,
+        unrecorded: buyer.unrecorded,
+        target: buyer.client.completed_target().copied(),
+        transport: buyer.active.transport(),
+    };
+    (bought, result)
+}
+
+/// Returns the credit window of a deal: how many bytes the provider may send before this node has staged the earlier
+/// ones. Few deals at a time have a large one, and its permit.
+fn credit_window(
+    shared: &TradeState,
+    size: ByteCount,
+    is_background: bool,
+) -> (ByteCount, Option<SemaphorePermit<'_>>) {
+    let is_large = !is_background && size > LARGE_WINDOW;
+    let permit = if is_large { shared.large_windows.try_acquire().ok() } else { None };
+    (if permit.is_some() { LARGE_WINDOW } else { limit::CREDIT_WINDOW }, permit)
+}
+
+/// The result of starting a payment: a signed voucher, or a payment that other nodes forward.
+enum SentPayment {
+    /// A signed voucher, which must be sent to the provider.
+    Voucher(Vec<u8>),
+    /// What other nodes have delivered.
+    Forwarded(Delivery),
+    /// Nothing was paid, because no voucher could be signed.
+    Failed(DealError),
+}
+
+/// The client's side of a running deal: it connects the state machine to the substream, the wallet and the store.
+struct ClientDeal<'a, S> {
+    shared: &'a Arc<TradeState>,
+    client: Client,
+    reader: FrameReader<ReadHalf<S>>,
+    writer: FrameWriter<WriteHalf<S>>,
+    blocks: BlockPipeline,
+    staging: Staging,
+    lane: Option<LaneReservation>,
+    forwarded: Option<Arc<ForwardedPayer>>,
+    debt: Option<OwnDebt>,
+    earlier: AttoFil,
+    spending: Option<Arc<SpendingReservation>>,
+    paying: Option<BoxFuture<'static, Result<SentPayment, DealError>>>,
+    /// Set if a payment through other nodes has failed. The deal then ends after the blocks that are paid for.
+    payment_error: Option<DealError>,
+    vouchers: u64,
+    unrecorded: AttoFil,
+    /// The number of staged bytes for which vouchers have been signed.
+    paid_for: ByteCount,
+    /// Whether the provider has closed its half of the substream.
+    is_closed: bool,
+    stop: CancellationToken,
+    progress: &'a mut (dyn FnMut(&Client) + Send),
+    times: DealTimes,
+    active: ActiveDeal,
+}
+
+impl<S: PeerStream> ClientDeal<'_, S> {
+    /// Receives blocks and pays for them until the deal is complete.
+    async fn run(&mut self) -> Result<(), DealError> {
+        while !self.client.is_done() {
+            let deadline = self.client.deadline().into();
+            let can_receive = !self.is_closed && !self.blocks.is_full();
+            tokio::select! {
+                biased;
+                () = self.stop.cancelled(), if !self.client.is_stopping() => {
+                    let steps = self.client.stop(Instant::now());
+                    self.run_steps(steps).await?;
+                }
+                staged = self.blocks.next_staged() => self.report_staged(staged?).await?,
+                payment = wait_and_clear(&mut self.paying) => self.on_payment(payment?).await?,
+                frame = self.reader.read_frame(), if can_receive => self.handle_frame(frame?).await?,
+                () = sleep_until(deadline) => {
+                    let steps = self.client.on_tick(Instant::now())?;
+                    self.run_steps(steps).await?;
+                }
+            }
+        }
+        // The last blocks can arrive before the other nodes have confirmed their payment.
+        if self.forwarded.is_some() && self.paying.is_some() {
+            let payment = wait_and_clear(&mut self.paying).await?;
+            self.on_payment(payment).await?;
+        }
+        self.finish_blocks().await
+    }
+
+    /// Passes a frame from the provider, or the end of the substream (`None`), to the state machine, and performs the
+    /// resulting steps. Queues received blocks for verification.
+    async fn handle_frame(&mut self, frame: Option<Frame>) -> Result<(), DealError> {
+        let now = Instant::now();
+        if !matches!(frame, Some(Frame::Block(..))) {
+            self.blocks.flush(now);
+        }
+        let steps = match frame {
+            None => {
+                self.is_closed = true;
+                self.client.on_closed()?
+            }
+            Some(Frame::Block(header, data)) => match self.client.on_block(&header, &data, now) {
+                Ok(cid) => {
+                    self.times.on_block(now);
+                    self.active.add(ByteCount::of(&data), now);
+                    self.blocks.push(ReceivedBlock { seq: header.seq, cid, data }, now);
+                    Vec::new()
+                }
+                // If a block cannot be decoded, the reason may be that it does not match its CID.
+                Err(TransferError::Traversal { cid, .. }) if Block::verify(cid, data).is_err() => {
+                    return Err(TransferError::BadBlock { seq: header.seq, want: cid }.into());
+                }
+                Err(fault) => return Err(fault.into()),
+            },
+            Some(control @ Frame::Control(_)) => {
+                let message: ProviderMessage = decode_message(&control).map_err(TransferError::from)?;
+                message.check().map_err(TransferError::from)?;
+                self.client.on_frame(message, now)?
+            }
+        };
+        self.run_steps(steps).await
+    }
+
+    /// Tells the state machine that received blocks are in the staging area, and performs the resulting steps.
+    async fn report_staged(&mut self, staged: StagedBatch) -> Result<(), DealError> {
+        let steps = self.client.on_staged(staged.blocks, staged.bytes, Instant::now())?;
+        (self.progress)(&self.client);
+        self.run_steps(steps).await
+    }
+
+    /// Sends the voucher of a signed payment, or records the result of a forwarded one, and performs the resulting
+    /// steps.
+    async fn on_payment(&mut self, payment: SentPayment) -> Result<(), DealError> {
+        match payment {
+            SentPayment::Voucher(voucher) => self.send_voucher(voucher).await,
+            SentPayment::Forwarded(delivery) => self.on_delivery(delivery).await,
+            SentPayment::Failed(error) => {
+                self.client.on_payment_failed();
+                Err(error)
+            }
+        }
+    }
+
+    /// Sends a signed voucher to the provider.
+    async fn send_voucher(&mut self, voucher: Vec<u8>) -> Result<(), DealError> {
+        self.writer.send(&ClientMessage::Voucher { voucher }).await?;
+        self.times.on_paid(Instant::now());
+        self.vouchers = self.vouchers.saturating_add(1);
+        self.active.set_paid(self.client.paid());
+        let steps = self.client.on_paid(Instant::now())?;
+        self.run_steps(steps).await
+    }
+
+    /// Performs the steps that the client's state machine has returned.
+    async fn run_steps(&mut self, steps: Vec<ClientStep>) -> Result<(), DealError> {
+        for step in steps {
+            match step {
+                ClientStep::Send(message) => self.writer.send(&message).await?,
+                ClientStep::ReconcileVouchers(vouchers) => self.reconcile_vouchers(vouchers).await?,
+                ClientStep::PayInAdvance(terms) => self.set_receiver(*terms)?,
+                ClientStep::Pay(amount) => self.start_payment(amount)?,
+                ClientStep::Done => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Updates the wallet's records with the vouchers that the provider has, and sends the provider those that it
+    /// lacks. No vouchers are signed in the meantime.
+    async fn reconcile_vouchers(&mut self, vouchers: Vec<Vec<u8>>) -> Result<(), DealError> {
+        let Some(lane) = self.lane.clone() else { return Ok(()) };
+        let payments = self.shared.payments.clone();
+        let reconciled = self.shared.pool.run(move || payments.reconcile(&lane, &vouchers)).await?;
+        let Reconciliation { unrecorded, short, missing_at_payee } = match reconciled {
+            Err(PaymentError::ForeignVoucher) => return Err(TransferError::ForeignVoucher.into()),
+            reconciled => reconciled?,
+        };
+        if !missing_at_payee.is_empty() {
+            let vouchers = missing_at_payee.into_iter().map(Into::into).collect();
+            self.writer.send(&ClientMessage::EarlierVouchers { vouchers }).await?;
+        }
+        self.unrecorded = unrecorded;
+        if let Some(spending) = &self.spending {
+            spending.record_payment(unrecorded);
+        }
+        // The channel and the daily limit covered the deal according to the outdated records. The next attempt checks
+        // them again.
+        match unrecorded.is_zero() && short.is_zero() {
+            true => self.pay_debt().await,
+            false => Err(DealError::OutdatedRecords { missing: unrecorded }),
+        }
+    }
+
+    /// Pays for unpaid content of earlier deals, before the first payment of this deal.
+    async fn pay_debt(&mut self) -> Result<(), DealError> {
+        let (Some(lane), Some(debt)) = (self.lane.clone(), &mut self.debt) else { return Ok(()) };
+        let Unpaid { size, cost } = debt.unpaid();
+        if cost.is_zero() {
+            return Ok(());
+        }
+        let (payments, spending) = (self.shared.payments.clone(), self.spending.clone());
+        // The voucher can still be signed after the deal was cancelled. If it is not signed, dropping `paying` puts the debt
+        // back.
+        let mut paying = debt.split_off();
+        let signing = self.shared.pool.run(move || {
+            let voucher = payments.sign_voucher(&lane, cost, size)?;
+            paying.record_paid();
+            if let Some(spending) = spending {
+                spending.record_payment(cost);
+            }
+            Ok::<_, DealError>(voucher)
+        });
+        let voucher = signing.await??;
+        self.earlier = cost;
+        let vouchers = vec![voucher.into()];
+        Ok(self.writer.send(&ClientMessage::EarlierVouchers { vouchers }).await?)
+    }
+
+    /// Starts to sign a voucher. It is sent when the staged blocks are on the disk, so that no paid block is lost in a crash.
+    fn start_payment(&mut self, amount: AttoFil) -> Result<(), DealError> {
+        if let Some(payer) = self.forwarded.clone() {
+            self.pay_in_advance(payer, amount);
+            return Ok(());
+        }
+        let lane = self.lane.clone().ok_or(TransferError::Price)?;
+        let (pool, payments) = (self.shared.pool.clone(), self.shared.payments.clone());
+        let (staging, spending) = (self.staging.clone(), self.spending.clone());
+        self.times.on_paying(Instant::now());
+        let staged = self.client.staged_bytes();
+        let bytes = staged.saturating_sub(std::mem::replace(&mut self.paid_for, staged));
+        self.paying = Some(Box::pin(async move {
+            // Both sync files. At the same time, that takes little longer than for one of them.
+            let synced = pool.run(move || staging.sync());
+            let signed = pool.run(move || {
+                let voucher = payments.sign_voucher(&lane, amount, bytes)?;
+                if let Some(spending) = spending {
+                    spending.record_payment(amount);
+                }
+                Ok::<_, DealError>(voucher)
+            });
+            let (synced, signed) = tokio::join!(synced, signed);
+            match signed? {
+                Ok(voucher) => synced?.map(|()| SentPayment::Voucher(voucher)).map_err(DealError::from),
+                Err(error) => Ok(SentPayment::Failed(error)),
+            }
+        }));
+        Ok(())
+    }
+
+    /// Verifies and stages all blocks that have been received.
+    async fn finish_blocks(&mut self) -> Result<(), DealError> {
+        let mut result = Ok(());
+        while !self.blocks.is_empty() {
+            self.blocks.flush(Instant::now());
+            match self.blocks.next_staged().await {
+                Ok(StagedBatch { blocks, bytes }) => {
+                    // The deal has ended, so ignore its next steps.
+                    drop(self.client.on_staged(blocks, bytes, Instant::now()));
+                    (self.progress)(&self.client);
+                }
+                // The blocks before an invalid one are staged.
+                Err(error @ DealError::Peer(_)) => result = result.and(Err(error)),
+                Err(error) => return Err(error),
+            }
+        }
+        result
+    }
+
+    /// Closes the substream and returns `result`. After an error, reports the error to the provider, and stages the
+    /// valid blocks that have been received, so that the next provider does not have to send them again.
+    async fn finish(&mut self, result: Result<(), DealError>) -> Result<(), DealError> {
+        if let Err(error) = &result {
+            self.client.fail();
+            if !matches!(error, DealError::Peer(TransferError::Closed | TransferError::Silence { .. })) {
+                let cancel = ClientMessage::Cancel { why: Reason::new(error.to_string()) };
+                // If this fails, the provider still sees the end of the substream.
+                let _ = self.writer.send(&cancel).await;
+            }
+            if let Err(error) = self.finish_blocks().await {
+                tracing::debug!(error = %error_chain(&error), "cannot stage the last blocks of a deal");
+            }
+        }
+        let _ = self.writer.close().await;
+        let result = result.and(self.payment_error.take().map_or(Ok(()), Err));
+        match &self.forwarded {
+            Some(payer) => payer.finish(&self.client, result),
+            None => result,
+        }
+    }
+}
+
+impl<S> Drop for ClientDeal<'_, S> {
+    fn drop(&mut self) {
+        // A provider that is paid in advance sends no unpaid blocks. If some seem to be unpaid, the confirmation of their payment
+        // is late.
+        if let Some(debt) = self.debt.as_mut().filter(|_| self.forwarded.is_none()) {
+            debt.add(self.client.unpaid());
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The search for the blocks of a retrieval that are stored already.
+
+use std::collections::HashMap;
+
+use pop_dag::codec::pb;
+use pop_dag::{Cid, Codec, MAX_BLOCK, Walk, is_leaf};
+use pop_exchange::deal::LocalBlockScan;
+use pop_store::{BlockHolders, Staging};
+use pop_units::ByteCount;
+
+use crate::shared::error::FetchError;
+
+/// Determines which blocks below a path are missing, and adds the stored ones to the staging area. Blocks the thread.
+pub(crate) fn scan_local_blocks(staging: &Staging, walk: Walk) -> Result<LocalBlockScan, FetchError> {
+    let mut survey = LocalBlockScan::new(walk);
+    complete_scan(staging, &mut survey, BlockHolders::Retrieved)?;
+    Ok(survey)
+}
+
+/// Continues a scan to the end of its scope. Blocks the thread.
+pub(crate) fn complete_scan(
+    staging: &Staging,
+    survey: &mut LocalBlockScan,
+    holders: BlockHolders,
+) -> Result<(), FetchError> {
+    loop {
+        adopt_local_blocks(staging, survey, holders)?;
+        if survey.want().is_none() {
+            return Ok(());
+        }
+        survey.on_missing()?;
+    }
+}
+
+/// Continues a scan to the first missing block, and adds the local blocks before it to the staging area. Does not read
+/// leaves, because their checksums are verified when the content is read. Blocks the thread.
+pub(crate) fn adopt_local_blocks(
+    staging: &Staging,
+    survey: &mut LocalBlockScan,
+    holders: BlockHolders,
+) -> Result<(), FetchError> {
+    while let Some(cid) = survey.want().copied() {
+        let Some(size) = staging.adopt(&cid, holders)? else { break };
+        if is_leaf(&cid) && survey.on_leaf_found(size).is_ok() {
+            continue;
+        }
+        let Some(data) = staging.get_checked(&cid)? else { break };
+        survey.on_found(&data)?;
+    }
+    Ok(())
+}
+
+/// Returns the sizes of missing leaves according to the blocks that link to them, or the largest possible size if they do not
+/// state it. Blocks the thread.
+pub(crate) fn read_leaf_sizes(
+    staging: &Staging,
+    mut walk: Walk,
+    leaves: &[Cid],
+) -> Result<HashMap<Cid, ByteCount>, FetchError> {
+    let mut sizes: HashMap<Cid, ByteCount> = leaves.iter().map(|leaf| (*leaf, MAX_BLOCK)).collect();
+    while let Some(cid) = walk.want().copied() {
+        if is_leaf(&cid) && walk.on_leaf_skipped().is_ok() {
+            continue;
+        }
+        let Some(data) = staging.get_checked(&cid)? else { break };
+        let node = (cid.codec() == Codec::DagPb.code()).then(|| pb::Node::decode(&data).ok()).flatten();
+        for link in node.iter().flat_map(|node| &node.links) {
+            if let (Some(size), Some(stated)) = (sizes.get_mut(&link.cid), link.tsize) {
+                *size = ByteCount::new(stated).min(MAX_BLOCK);
+            }
+        }
+        walk.on_block(&data)?;
+    }
+    Ok(sizes)
+}

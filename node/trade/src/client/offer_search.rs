@@ -1,0 +1,446 @@
+//! The search for offers: sends queries by gossip or to specific peers, and repeats them until there are offers.
+
+use std::collections::{BTreeSet, HashSet};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use multiaddr::Protocol;
+use pop_dag::{Cid, Scope};
+use pop_exchange::offer::{
+    NextOffer, OfferQueue, OfferRejection, OfferStrategy, ProviderHistory, check_offer,
+};
+use pop_net::{Multiaddr, PeerId, PublishError};
+use pop_rpc::Reporter;
+use pop_task::error_chain;
+use pop_units::PricePerByte;
+use pop_wire::offer::{Offer, SignedOffer};
+use pop_wire::query::{Query, VERSION};
+use pop_wire::{AccessKey, RequestId, limit, query_topic, region_of};
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep_until;
+
+use super::quote::Quote;
+use crate::routing::provider_records;
+use crate::routing::queries::{QueryError, query_peer};
+use crate::shared::error::{FetchError, IsolationReason};
+use crate::shared::{OfferReply, TradeState};
+
+/// The duration of a gossip round. It includes the time that a distant provider needs to connect.
+const ROUND_TIME: Duration = Duration::from_secs(3);
+/// How long gossip has to find an offer before the distributed hash table is asked too. Even distant nodes answer sooner.
+const GOSSIP_HEAD_START: Duration = Duration::from_millis(500);
+/// The search ends after this many rounds that reached a peer but resulted in no offer.
+const MAX_SILENT_ROUNDS: u32 = 2;
+/// The search ends after this many rounds that reached no peer. They give the node time to connect to a peer and to
+/// learn its subscriptions.
+const MAX_ISOLATED_ROUNDS: u32 = 3;
+/// The capacity of the reply queue.
+const MAX_REPLIES: usize = 64;
+
+/// The content for which offers are searched, and the terms that the offers must meet.
+#[derive(Clone, Debug)]
+pub(crate) struct OfferRequest {
+    pub(crate) root: Cid,
+    pub(crate) scope: Scope,
+    pub(crate) max_price: PricePerByte,
+    /// The peers to query; all peers if empty.
+    pub(crate) peers: Vec<Multiaddr>,
+    /// The key of private content.
+    pub(crate) key: Option<AccessKey>,
+    pub(crate) strategy: OfferStrategy,
+    pub(crate) deadline: Instant,
+}
+
+/// A search for offers for some content. Dropping it ends its queries.
+pub(crate) struct OfferSearch {
+    shared: Arc<TradeState>,
+    request: OfferRequest,
+    queue: OfferQueue,
+    replies: mpsc::Receiver<OfferReply>,
+    sender: mpsc::Sender<OfferReply>,
+    ids: Vec<RequestId>,
+    /// The peers that were subscribed when a query was published.
+    reached: HashSet<PeerId>,
+    /// Changes when a peer subscribes to a topic.
+    subscriptions: watch::Receiver<()>,
+    round_ends: Instant,
+    /// The number of rounds that reached a peer but resulted in no offer.
+    silent_rounds: u32,
+    /// The number of consecutive rounds that reached no peer.
+    isolated_rounds: u32,
+    started: Instant,
+    progress: Reporter,
+    /// Whether an offer has been returned since the last round started.
+    has_used_offer: bool,
+    last_rejection: Option<OfferRejection>,
+    /// The number of running tasks that may still find offers.
+    pending: usize,
+    /// When to search the distributed hash table; `None` if a search has begun, or if specific peers are asked.
+    dht_search_at: Option<Instant>,
+    /// The last provider that has made an acceptable offer but cannot be reached, and the reason.
+    unreachable: Option<(PeerId, String)>,
+    /// The last provider whose offer cannot be used, because it runs the first release.
+    too_old: Option<PeerId>,
+    /// The cheapest of the offers that exceed the maximum price.
+    cheapest_rejected: Option<Box<Offer>>,
+}
+
+impl Drop for OfferSearch {
+    fn drop(&mut self) {
+        let mut tables = self.shared.tables();
+        for id in &self.ids {
+            tables.open_queries.remove_query(id);
+            tables.reply_senders.remove(id);
+        }
+    }
+}
+
+impl OfferSearch {
+    pub(crate) fn new(shared: &Arc<TradeState>, request: OfferRequest, progress: Reporter) -> Self {
+        let (sender, replies) = mpsc::channel(MAX_REPLIES);
+        Self {
+            shared: Arc::clone(shared),
+            queue: OfferQueue::new(request.strategy, request.deadline),
+            round_ends: Instant::now(),
+            request,
+            replies,
+            sender,
+            ids: Vec::new(),
+            reached: HashSet::new(),
+            subscriptions: shared.peer_subscribed.subscribe(),
+            silent_rounds: 0,
+            isolated_rounds: 0,
+            started: Instant::now(),
+            progress,
+            has_used_offer: false,
+            last_rejection: None,
+            pending: 0,
+            dht_search_at: None,
+            unreachable: None,
+            too_old: None,
+            cheapest_rejected: None,
+        }
+    }
+
+    /// Returns the number of acceptable offers received.
+    pub(crate) fn offer_count(&self) -> u64 {
+        u64::try_from(self.queue.offer_count()).unwrap_or(u64::MAX)
+    }
+
+    /// Returns when the search began. None of the offers is older.
+    pub(crate) const fn started(&self) -> Instant {
+        self.started
+    }
+
+    /// Returns the number of peers to which the query was sent.
+    pub(crate) fn queried_peers(&self) -> usize {
+        if self.is_gossip() { self.reached.len() } else { self.request.peers.len() }
+    }
+
+    /// Returns the reason why the last rejected offer was rejected, or `None` if none was rejected.
+    pub(crate) const fn last_rejection(&self) -> Option<&OfferRejection> {
+        self.last_rejection.as_ref()
+    }
+
+    /// Removes and returns the last provider that has made an acceptable offer but could not be reached, with the
+    /// reason.
+    pub(crate) fn take_unreachable(&mut self) -> Option<(PeerId, String)> {
+        self.unreachable.take()
+    }
+
+    /// Returns the last provider that has the content, but runs the first release.
+    pub(crate) const fn too_old(&self) -> Option<PeerId> {
+        self.too_old
+    }
+
+    /// Removes and returns the cheapest offer that was rejected because of its price.
+    pub(crate) fn take_cheapest_rejected(&mut self) -> Option<Box<Offer>> {
+        self.cheapest_rejected.take()
+    }
+
+    /// Returns the next offer to try, or `None` if there are no more. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Result<Option<SignedOffer>, FetchError> {
+        if self.ids.is_empty() {
+            self.start_round().await?;
+        }
+        loop {
+            while let Ok(reply) = self.replies.try_recv() {
+                self.handle_reply(reply);
+            }
+            let now = Instant::now();
+            let until = match self.queue.next(now) {
+                NextOffer::Take(signed) => {
+                    self.has_used_offer = true;
+                    return Ok(Some(*signed));
+                }
+                NextOffer::Exhausted => return Ok(None),
+                NextOffer::Wait(until) => until,
+            };
+            let is_without_offer = self.queue.offer_count() == 0 || self.has_used_offer;
+            if self.dht_search_at.is_some_and(|at| at <= now) && is_without_offer {
+                self.search_dht().await?;
+            }
+            let until = self.dht_search_at.filter(|at| *at > now).map_or(until, |at| at.min(until));
+            if !self.is_gossip() {
+                self.wait_for_reply(until).await?;
+            } else if now < self.round_ends {
+                self.wait_for_reply(until.min(self.round_ends)).await?;
+            } else if self.should_repeat_query() {
+                self.start_round().await?;
+            } else if self.pending > 0 {
+                self.wait_for_reply(until).await?;
+            } else {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Returns whether there is an unused offer at or below `max_price`.
+    pub(crate) fn has_offer(&mut self, max_price: PricePerByte) -> bool {
+        while let Ok(reply) = self.replies.try_recv() {
+            self.handle_reply(reply);
+        }
+        self.queue.has_offer(max_price, Instant::now())
+    }
+
+    /// Removes and returns the best unused offer at or below `max_price`.
+    pub(crate) fn take_offer(&mut self, max_price: PricePerByte) -> Option<SignedOffer> {
+        self.queue.take_offer(max_price, Instant::now())
+    }
+
+    /// Waits until there is an unused offer at or below `max_price`, without sending more queries. Cancel safe.
+    pub(crate) async fn wait_for_offer(&mut self, max_price: PricePerByte) {
+        while !self.has_offer(max_price) {
+            // Cannot return `None`, because this search has a sender too.
+            if let Some(reply) = self.replies.recv().await {
+                self.handle_reply(reply);
+            }
+        }
+    }
+
+    /// Waits for an answer to the query, until `until` at the latest, and handles it.
+    async fn wait_for_reply(&mut self, until: Instant) -> Result<(), FetchError> {
+        let is_isolated = self.is_gossip() && self.reached.is_empty();
+        tokio::select! {
+            Some(reply) = self.replies.recv() => self.handle_reply(reply),
+            // New peers subscribe to one topic after the other, and only that of the queries matters.
+            Ok(()) = self.subscriptions.changed(), if is_isolated => {
+                if self.has_subscribers().await? {
+                    (self.round_ends, self.isolated_rounds) = (Instant::now(), 0);
+                }
+            }
+            () = sleep_until(until.into()) => {}
+        }
+        Ok(())
+    }
+
+    /// Returns whether a connected peer is subscribed to the queries of a region of this node.
+    async fn has_subscribers(&self) -> Result<bool, FetchError> {
+        for region in &self.shared.policy.regions {
+            if !self.shared.net.subscribers(&query_topic(region)).await?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns whether the query is sent by gossip instead of to specific peers.
+    fn is_gossip(&self) -> bool {
+        self.request.peers.is_empty()
+    }
+
+    /// Returns whether to send the query again. If an offer was tried and failed, repeats the query to reach new
+    /// peers. If there were no offers, repeats it until the limit for silent or isolated rounds is reached.
+    fn should_repeat_query(&self) -> bool {
+        let is_answered =
+            self.queue.offer_count() > 0 || self.last_rejection.is_some() || self.unreachable.is_some();
+        match is_answered {
+            true => self.has_used_offer,
+            false => self.silent_rounds < MAX_SILENT_ROUNDS && self.isolated_rounds < MAX_ISOLATED_ROUNDS,
+        }
+    }
+
+    /// Handles an answer to the query: queues an offer, or records why an offer was rejected or that no more offers are
+    /// expected.
+    fn handle_reply(&mut self, reply: OfferReply) {
+        match reply {
+            OfferReply::Offer(signed) => self.queue_offer(*signed),
+            OfferReply::Pending => self.pending = self.pending.saturating_add(1),
+            OfferReply::Done => self.pending = self.pending.saturating_sub(1),
+            OfferReply::Unreachable(provider, why) => {
+                self.progress
+                    .note("route", format!("{provider} has the content, but cannot be reached: {why}"));
+                self.unreachable = Some((provider, why));
+            }
+            OfferReply::TooOld(provider) => self.too_old = Some(provider),
+            OfferReply::Rejected(peer, rejection, too_expensive) => {
+                tracing::debug!(%peer, reason = %rejection, "offer rejected");
+                if let Some(too_expensive) = too_expensive {
+                    self.cheapest_rejected =
+                        Some(Quote::cheaper_offer(self.cheapest_rejected.take(), too_expensive));
+                }
+                self.last_rejection = Some(rejection);
+            }
+            OfferReply::AllAnswered => self.queue.set_complete(),
+        }
+    }
+
+    /// Adds an offer to the queue, which ignores it if it is full.
+    fn queue_offer(&mut self, signed: SignedOffer) {
+        let record = self.shared.peer_record(&signed.offer.provider);
+        let history = ProviderHistory { deals: record.deals, faults: record.faults };
+        self.queue.add_offer(signed, history, Instant::now());
+    }
+
+    /// Sends the query again with a new ID, which starts a new round of the search.
+    async fn start_round(&mut self) -> Result<(), FetchError> {
+        self.round_ends = Instant::now() + ROUND_TIME;
+        self.has_used_offer = false;
+        // Peers that subscribe from now on may not get the query.
+        self.subscriptions.mark_unchanged();
+        let query = self.build_query().await?;
+        self.ids.push(query.req_id);
+        if !self.request.peers.is_empty() {
+            self.query_named_peers(&query);
+            return Ok(());
+        }
+        if self.pending == 0 {
+            self.dht_search_at = Some(Instant::now() + GOSSIP_HEAD_START);
+        }
+        {
+            let mut tables = self.shared.tables();
+            let opened = tables.open_queries.add_query(query.clone(), self.request.deadline, Instant::now());
+            opened.map_err(|e| FetchError::TimedOut(e.to_string()))?;
+            tables.reply_senders.insert(query.req_id, self.sender.clone());
+        }
+        let bytes = query.to_gossip().map_err(|e| FetchError::Refused { why: e.to_string(), quote: None })?;
+        for region in &self.shared.policy.regions {
+            let topic = query_topic(region);
+            let published = self.shared.net.publish(&topic, bytes.clone()).await;
+            let subscribers = self.shared.net.subscribers(&topic).await?;
+            // Otherwise, the peers have subscribed after the query was published.
+            if !matches!(published, Err(PublishError::InsufficientPeers { .. })) {
+                self.reached.extend(subscribers);
+            }
+            if let Err(error) = published {
+                tracing::debug!(%topic, error = %error_chain(&error), "query was not published");
+            }
+        }
+        if !self.reached.is_empty() {
+            (self.silent_rounds, self.isolated_rounds) = (self.silent_rounds.saturating_add(1), 0);
+            return Ok(());
+        }
+        if self.ids.len() == 1 {
+            let isolation = self.isolation_reason().await?;
+            self.progress.note("route", format!("{isolation}; waiting for a peer"));
+        }
+        self.isolated_rounds = self.isolated_rounds.saturating_add(1);
+        Ok(())
+    }
+
+    /// Starts to search the distributed hash table for providers of the content.
+    async fn search_dht(&mut self) -> Result<(), FetchError> {
+        self.dht_search_at = None;
+        self.pending = self.pending.saturating_add(1);
+        let query = self.build_query().await?;
+        self.shared.spawn(provider_records::search_dht(Arc::clone(&self.shared), query, self.sender.clone()));
+        Ok(())
+    }
+
+    /// Returns the reason why the queries of this node do not reach any peer.
+    pub(crate) async fn isolation_reason(&self) -> Result<IsolationReason, FetchError> {
+        let peers = self.shared.net.peers().await?;
+        let topics = peers.iter().flat_map(|peer| &peer.topics);
+        let regions: BTreeSet<_> = topics.filter_map(|topic| region_of(topic)).map(str::to_owned).collect();
+        Ok(IsolationReason {
+            peers: peers.len(),
+            own: self.shared.policy.regions.clone(),
+            theirs: regions.into_iter().collect(),
+        })
+    }
+
+    /// Creates a query for the content with a new ID.
+    async fn build_query(&self) -> Result<Query, FetchError> {
+        let mut reply_addrs = self.shared.net.listeners().await?;
+        reply_addrs.truncate(limit::REPLY_ADDRS);
+        let left = self.request.deadline.saturating_duration_since(Instant::now());
+        Ok(Query {
+            v: VERSION,
+            req_id: RequestId::new(rand::random()),
+            root: self.request.root,
+            scope: self.request.scope.clone(),
+            max_price: self.request.max_price,
+            ttl_s: u16::try_from(left.as_secs()).unwrap_or(u16::MAX),
+            reply_addrs,
+            chain: self.shared.payments.chain_id(),
+        })
+    }
+
+    /// Sends the query to each of the peers that the request names. No more offers are expected once all have answered.
+    fn query_named_peers(&self, query: &Query) {
+        let queries: Vec<_> = self
+            .request
+            .peers
+            .iter()
+            .cloned()
+            .map(|address| {
+                let (shared, query, sender) = (Arc::clone(&self.shared), query.clone(), self.sender.clone());
+                let key = self.request.key;
+                async move {
+                    if let Some(reply) = query_address(&shared, address, &query, key.as_ref()).await {
+                        // The search may have ended in the meantime.
+                        let _ = sender.send(reply).await;
+                    }
+                }
+            })
+            .collect();
+        let sender = self.sender.clone();
+        self.shared.spawn(async move {
+            futures::future::join_all(queries).await;
+            let _ = sender.send(OfferReply::AllAnswered).await;
+        });
+    }
+}
+
+/// Connects to the peer at an address and sends it a query. Returns its offer, or `None` if it has none.
+async fn query_address(
+    shared: &TradeState,
+    address: Multiaddr,
+    query: &Query,
+    key: Option<&AccessKey>,
+) -> Option<OfferReply> {
+    let peer = match peer_id_of(&address) {
+        Some(peer) if address.iter().count() == 1 => peer,
+        Some(_) | None => shared.net.dial(address.clone()).await.ok()?,
+    };
+    query_provider(shared, peer, query, key).await
+}
+
+/// Sends a query to a connected peer. Returns its offer, or `None` if it has none. `key` is that of private content.
+pub(crate) async fn query_provider(
+    shared: &TradeState,
+    peer: PeerId,
+    query: &Query,
+    key: Option<&AccessKey>,
+) -> Option<OfferReply> {
+    match query_peer(shared, peer, query, key).await {
+        Ok(Some(signed)) => match check_offer(&signed, &peer, query) {
+            Ok(()) => Some(OfferReply::Offer(Box::new(signed))),
+            Err(rejection) => Some(OfferReply::rejected(peer, rejection, signed)),
+        },
+        Ok(None) => None,
+        Err(QueryError::TooOld) => Some(OfferReply::TooOld(peer)),
+        Err(error) => {
+            tracing::debug!(%peer, %error, "peer did not answer a query");
+            None
+        }
+    }
+}
+
+/// Returns the peer ID in a multiaddr, if any.
+fn peer_id_of(address: &Multiaddr) -> Option<PeerId> {
+    address.iter().find_map(|part| match part {
+        Protocol::P2p(peer) => Some(peer),
+        _ => None,
+    })
+}

@@ -1,0 +1,80 @@
+//! The price of content whose offers were too expensive.
+
+use std::time::Duration;
+
+use multiaddr::Protocol;
+use pop_dag::Cid;
+use pop_keys::Address;
+use pop_net::Multiaddr;
+use pop_task::unix_seconds;
+use pop_units::{AttoFil, ByteCount, PricePerByte};
+use pop_wire::offer::Offer;
+
+use crate::shared::TradeState;
+
+/// Maximum number of provider addresses in a quote.
+const MAX_ADDRESSES: usize = 8;
+
+/// The cheapest of the offers that a retrieval has rejected because of their prices, which is shown to the user.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Quote {
+    /// The root of the content.
+    pub root: Cid,
+    /// The size of the requested blocks.
+    pub size: ByteCount,
+    /// The price per byte.
+    pub price: PricePerByte,
+    /// The total price.
+    pub cost: AttoFil,
+    /// The multiaddrs of the provider, each with its peer ID at the end.
+    pub providers: Vec<Multiaddr>,
+    /// The address that receives the payment.
+    pub payee: Option<Address>,
+    /// The ID of the chain for the payment.
+    pub chain: String,
+    /// When the offer expires, as a Unix timestamp in seconds according to this node's clock.
+    pub expiry: u64,
+}
+
+impl Quote {
+    /// Returns the cheaper of two offers for the same content. The first one can be missing.
+    pub(crate) fn cheaper_offer(first: Option<Box<Offer>>, second: Box<Offer>) -> Box<Offer> {
+        match first {
+            Some(first) if first.price <= second.price => first,
+            Some(_) | None => second,
+        }
+    }
+
+    /// Creates a quote from an offer that was received at most `age` ago, and adds the addresses of the provider.
+    pub(crate) async fn from_offer(
+        shared: &TradeState,
+        offer: Option<Box<Offer>>,
+        age: Duration,
+    ) -> Option<Box<Self>> {
+        let offer = offer?;
+        let peers = shared.net.peers().await.unwrap_or_default();
+        let known = peers.into_iter().find(|known| known.peer == offer.provider);
+        let mut providers: Vec<Multiaddr> = known.map(|known| known.addresses).unwrap_or_default();
+        providers.truncate(MAX_ADDRESSES);
+        let named = Protocol::P2p(offer.provider);
+        for address in &mut providers {
+            if address.iter().last() != Some(named.clone()) {
+                address.push(named.clone());
+            }
+        }
+        if providers.is_empty() {
+            providers.push(Multiaddr::empty().with(named));
+        }
+        let expiry = unix_seconds().saturating_add(offer.lifetime().saturating_sub(age).as_secs());
+        Some(Box::new(Self {
+            root: offer.root,
+            size: offer.size,
+            price: offer.price,
+            cost: offer.price.cost_of(offer.size).ok()?,
+            providers,
+            payee: offer.payee,
+            chain: offer.chain,
+            expiry,
+        }))
+    }
+}

@@ -1,0 +1,191 @@
+//! Other nodes and the members of the cluster as sources of content.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Instant;
+
+use async_trait::async_trait;
+use futures::FutureExt;
+use futures::future::select_ok;
+use multiaddr::Protocol;
+use pop_api_error::ApiError;
+use pop_exchange::cluster::Retention;
+use pop_gateway::{ContentOffer, RetrievalError};
+use pop_net::{DialError, Multiaddr};
+use pop_retrieval::{
+    Attempt, ContentSource, FailureKind, FetchRequest, Retrieved, SourceFailure, SourceKind,
+};
+use pop_rpc::ErrorCode;
+use pop_task::error_chain;
+
+use super::quote::Quote;
+use super::retrieval;
+use crate::cluster;
+use crate::payments::PaymentError;
+use crate::shared::TradeState;
+use crate::shared::error::FetchError;
+
+/// The nodes that a request names, or all nodes that a search reaches.
+pub(crate) struct PeerSource(pub(crate) Arc<TradeState>);
+
+/// The other members of the cluster.
+pub(crate) struct MemberSource(pub(crate) Arc<TradeState>);
+
+#[async_trait]
+impl ContentSource for PeerSource {
+    fn name(&self) -> String {
+        "other nodes".to_owned()
+    }
+
+    fn kind(&self) -> SourceKind {
+        SourceKind::Peers
+    }
+
+    async fn fetch(&self, attempt: &Attempt) -> Result<(), SourceFailure> {
+        let mut request = attempt.request().clone();
+        if !request.peers.is_empty() {
+            attempt.staged().progress.report("connect", 0, None);
+            request.peers = self.connect(&request).await?;
+        } else if attempt.has_alternatives() && self.0.net.peers().await.map_err(FetchError::from)?.is_empty()
+        {
+            // Only without other sources is it worth waiting for a peer.
+            return Err(SourceFailure::not_found(""));
+        }
+        let is_private = request.private.is_some();
+        let (deals, result) = retrieval::buy(&self.0, attempt.staged(), request, &|| attempt.on_data()).await;
+        attempt.set_deals(deals);
+        match result {
+            Ok(target) => {
+                attempt.set_complete(target);
+                Ok(())
+            }
+            Err(FetchError::NotFound { .. }) if is_private => {
+                let error = ApiError::new(
+                    ErrorCode::NotFound,
+                    "the node that created the ticket does not offer this content to this node",
+                );
+                let hint = "ask for a new ticket; `pop ping` shows the peer ID for `pop share --to`";
+                Err(SourceFailure::new(FailureKind::NotFound, error.with_hint(hint)))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+impl PeerSource {
+    /// Waits until one of the nodes that a request names is connected. Returns each of them once.
+    async fn connect(&self, request: &FetchRequest) -> Result<Vec<Multiaddr>, SourceFailure> {
+        // An address without an ID stands for itself.
+        let mut nodes: BTreeMap<Multiaddr, Vec<Multiaddr>> = BTreeMap::new();
+        for address in &request.peers {
+            let mut rest = address.clone();
+            match rest.pop() {
+                Some(id @ Protocol::P2p(_)) => {
+                    nodes.entry(id.into()).or_default().extend((!rest.is_empty()).then_some(rest))
+                }
+                Some(_) | None => _ = nodes.insert(address.clone(), Vec::new()),
+            }
+        }
+        let (net, names) = (&self.0.net, nodes.keys().cloned().collect::<Vec<_>>());
+        let dials = nodes.into_iter().map(|(node, addresses)| match node.iter().next() {
+            Some(Protocol::P2p(peer)) => net.connect(peer, addresses).boxed(),
+            Some(_) | None => net.dial(node.clone()).map(|dialed| dialed.map(drop)).boxed(),
+        });
+        let why = match tokio::time::timeout(request.timeout, select_ok(dials)).await {
+            Ok(Ok(_)) => return Ok(names),
+            Ok(Err(DialError::Denied(denied))) => {
+                return Err(SourceFailure::new(FailureKind::Refused, denied));
+            }
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "no answer in time".to_owned(),
+        };
+        let names: Vec<_> = names.iter().map(|name| name.to_string().replace("/p2p/", "")).collect();
+        let error = ApiError::new(ErrorCode::TimedOut, format!("cannot reach {}: {why}", names.join(" or ")));
+        Err(SourceFailure::new(
+            FailureKind::Unavailable,
+            error.with_hint("that node must run, and be reachable from this machine"),
+        ))
+    }
+}
+
+#[async_trait]
+impl ContentSource for MemberSource {
+    fn name(&self) -> String {
+        "the cluster".to_owned()
+    }
+
+    fn kind(&self) -> SourceKind {
+        SourceKind::Cluster
+    }
+
+    async fn fetch(&self, attempt: &Attempt) -> Result<(), SourceFailure> {
+        cluster::fetch_from_members(&self.0, attempt).await
+    }
+
+    /// Counts where the content came from. If another member is responsible for it, it is evicted first.
+    async fn on_commit(&self, retrieved: &Retrieved) {
+        let Some(cache) = &self.0.cluster else { return };
+        if retrieved.kind != SourceKind::Cluster {
+            if retrieved.source.is_some() {
+                cache.counters.on_fetched_from_outside(retrieved.fetched.size);
+            }
+            return;
+        }
+        cache.counters.on_fetched_from_member();
+        let (store, root) = (self.0.store.clone(), retrieved.root);
+        let retention = cache.members().retention(&root, Instant::now());
+        if let Retention::Copy(keep_after) = retention
+            && let Ok(Err(error)) = self.0.pool.run(move || store.mark_copy(&root, keep_after)).await
+        {
+            tracing::warn!(%root, error = %error_chain(&error), "cannot mark content of a member as a copy");
+        }
+    }
+}
+
+impl From<FetchError> for SourceFailure {
+    fn from(error: FetchError) -> Self {
+        let (kind, http) = match &error {
+            FetchError::NotFound { .. } => (FailureKind::NotFound, None),
+            FetchError::Isolated(_) => (
+                FailureKind::NotFound,
+                Some(RetrievalError::TimedOut { tried: "this node found no peer to ask".to_owned() }),
+            ),
+            FetchError::TimedOut(_) | FetchError::Unreachable { .. } | FetchError::Broken { .. } => {
+                (FailureKind::Unavailable, None)
+            }
+            FetchError::Refused { quote, .. } => (
+                FailureKind::Refused,
+                quote
+                    .as_deref()
+                    .map(|quote| RetrievalError::PaymentRequired(Box::new(to_content_offer(quote.clone())))),
+            ),
+            FetchError::Payments(PaymentError::CannotPay { .. }) => {
+                let why = "this node's wallet does not cover the price".to_owned();
+                (FailureKind::Refused, Some(RetrievalError::Rejected { why }))
+            }
+            FetchError::TooOld { .. }
+            | FetchError::BadData { .. }
+            | FetchError::Forwarding { .. }
+            | FetchError::Payments(_) => (FailureKind::Refused, None),
+            FetchError::NoPath(_) => {
+                (FailureKind::Final, Some(RetrievalError::PathNotFound { why: error_chain(&error) }))
+            }
+            FetchError::Store(_) | FetchError::Stopped => (FailureKind::Final, None),
+        };
+        http.into_iter().fold(Self::new(kind, error), Self::with_http)
+    }
+}
+
+/// Converts the price for which content is available to the gateway's type.
+fn to_content_offer(quote: Quote) -> ContentOffer {
+    ContentOffer {
+        root: quote.root,
+        size: quote.size,
+        price: quote.price,
+        cost: quote.cost,
+        providers: quote.providers.iter().map(ToString::to_string).collect(),
+        payee: quote.payee.map(|payee| payee.to_string()),
+        chain: Some(quote.chain),
+        expires: Some(quote.expiry),
+    }
+}

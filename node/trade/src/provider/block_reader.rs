@@ -1,0 +1,157 @@
+//! Reads the blocks of a deal in traversal order, also while the content is still being retrieved.
+
+use std::any::Any;
+use std::sync::Arc;
+
+use bytes::Bytes as Buf;
+use pop_dag::{BlockSource, Cid, Walk};
+use pop_exchange::deal::survey;
+use pop_gateway::{Retrieval, RetrievalError, RetrievalProgress, SharedBlocks};
+use pop_task::error_chain;
+use pop_units::ByteCount;
+use pop_wire::BlockHeader;
+use pop_wire::transfer::{DealRequest, RefusalCode};
+use tokio::sync::watch;
+
+use super::admission::DealAborted;
+use crate::shared::TradeState;
+
+/// The amount of data to read ahead: one large block or several small ones.
+const BATCH: ByteCount = ByteCount::new(2 << 20);
+/// Maximum number of blocks to read ahead, regardless of their size.
+const BATCH_BLOCKS: usize = 4096;
+
+/// Content that this node sends to a client while it is still retrieving it.
+pub(crate) struct ArrivingContent {
+    progress: watch::Receiver<RetrievalProgress>,
+    /// Keeps the retrieval running.
+    _guard: Box<dyn Any + Send + Sync>,
+}
+
+impl ArrivingContent {
+    /// Returns the blocks of a retrieval, and the retrieval itself.
+    pub(crate) fn new(retrieval: Retrieval) -> (SharedBlocks, Self) {
+        let Retrieval { blocks, progress, guard, is_wider: _ } = retrieval;
+        (blocks, Self { progress, _guard: guard })
+    }
+
+    /// Returns whether the retrieval is running, so that more blocks may arrive. Later changes complete
+    /// [`Self::changed`].
+    ///
+    /// # Errors
+    /// The retrieval has failed.
+    pub(crate) fn is_running(&mut self) -> Result<bool, DealAborted> {
+        // If the sender is gone, the task of the retrieval has ended without a result.
+        let is_abandoned = self.progress.has_changed().is_err();
+        match &self.progress.borrow_and_update().result {
+            None => Ok(!is_abandoned),
+            Some(Ok(())) => Ok(false),
+            Some(Err(RetrievalError::NotFound { tried: why } | RetrievalError::PathNotFound { why })) => {
+                Err(DealAborted::new(RefusalCode::NotFound, why))
+            }
+            Some(Err(error)) => Err(DealAborted::new(RefusalCode::NotHere, error)),
+        }
+    }
+
+    /// Waits until blocks have arrived or the retrieval has ended. Cancel safe.
+    pub(crate) async fn changed(&mut self) {
+        // Without a sender, nothing changes any more.
+        let _ = self.progress.changed().await;
+    }
+}
+
+/// Returns the traversal of the blocks that the client of a deal does not have.
+pub(crate) async fn walk_missing(
+    shared: &TradeState,
+    blocks: &SharedBlocks,
+    open: &DealRequest,
+) -> Result<Walk, DealAborted> {
+    let blocks = Arc::clone(blocks);
+    let (root, scope, held) = (open.root, open.scope.clone(), open.held.clone());
+    let walked = shared.pool.run(move || {
+        let not_here = |e: &dyn std::error::Error| DealAborted::new(RefusalCode::NotHere, e);
+        let mut walk = Walk::new(root, &scope).map_err(|e| not_here(&e))?;
+        let first = walk.want().copied();
+        survey::replay(&mut walk, &held, |cid| read_stored_block(&*blocks, cid))?;
+        // Report a missing root before the deal is accepted.
+        if let Some(cid) = first {
+            read_stored_block(&*blocks, &cid)?;
+        }
+        Ok(walk)
+    });
+    walked.await?
+}
+
+/// Reads a stored block for a client and verifies its checksum. Blocks the thread.
+fn read_block(blocks: &dyn BlockSource, cid: &Cid) -> Result<Option<Buf>, DealAborted> {
+    blocks.block(cid).map_err(|error| {
+        tracing::error!(%cid, error = %error_chain(&error), "cannot read a block; `pop gc --verify` finds all damaged blocks");
+        DealAborted::new(RefusalCode::Internal, "a block cannot be read")
+    })
+}
+
+/// Like [`read_block`], but fails if the block is missing.
+fn read_stored_block(blocks: &dyn BlockSource, cid: &Cid) -> Result<Buf, DealAborted> {
+    read_block(blocks, cid)?.ok_or_else(|| missing_block(cid))
+}
+
+/// Returns the error for a deal that needs a block that is not stored.
+fn missing_block(cid: &Cid) -> DealAborted {
+    DealAborted::new(RefusalCode::NotHere, format!("block {cid} is not stored here"))
+}
+
+/// A reader for the blocks that a deal sends, in traversal order.
+pub(crate) struct BlockReader {
+    blocks: SharedBlocks,
+    walk: Walk,
+    seq: u64,
+    /// Set if the content is still being retrieved.
+    arriving: Option<ArrivingContent>,
+}
+
+impl BlockReader {
+    pub(crate) fn new(blocks: SharedBlocks, walk: Walk, arriving: Option<ArrivingContent>) -> Self {
+        Self { blocks, walk, seq: 0, arriving }
+    }
+
+    /// Sets the sequence number of the next block.
+    pub(crate) fn starting_at(self, seq: u64) -> Self {
+        Self { seq, ..self }
+    }
+
+    /// Returns whether all blocks were read.
+    pub(crate) fn is_at_end(&self) -> bool {
+        self.walk.want().is_none()
+    }
+
+    /// Returns the retrieval that the remaining blocks come from. `None` if there is none, or all blocks were read.
+    pub(crate) fn pending_retrieval(&mut self) -> Option<&mut ArrivingContent> {
+        self.arriving.as_mut().filter(|_| self.walk.want().is_some())
+    }
+
+    /// Reads the next batch, which is empty at the end, and while the next block has not arrived. Blocks the thread.
+    pub(crate) fn read_batch(mut self) -> Result<(Self, Vec<(BlockHeader, Buf)>), DealAborted> {
+        let (mut batch, mut size) = (Vec::new(), ByteCount::ZERO);
+        // Checked before the blocks are read, so that none that arrives in between is missed.
+        let is_running = self.arriving.as_mut().map_or(Ok(false), ArrivingContent::is_running);
+        while let Some(cid) = self.walk.want().copied() {
+            let Some(data) = read_block(&*self.blocks, &cid)? else {
+                match is_running? {
+                    true => break,
+                    false => return Err(missing_block(&cid)),
+                }
+            };
+            let walked = self.walk.on_block(&data);
+            walked.map_err(|e| DealAborted::new(RefusalCode::NotHere, e))?;
+            let len = u32::try_from(data.len())
+                .map_err(|_| DealAborted::new(RefusalCode::Internal, "a block is too large"))?;
+            size = size.saturating_add(ByteCount::of(&data));
+            batch.push((BlockHeader::new(&cid, len, self.seq), data));
+            self.seq = self.seq.saturating_add(1);
+            if size >= BATCH || batch.len() >= BATCH_BLOCKS {
+                break;
+            }
+        }
+        Ok((self, batch))
+    }
+}

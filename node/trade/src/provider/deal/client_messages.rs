@@ -1,0 +1,103 @@
+//! The messages that a client sends during a deal.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Instant;
+
+use pop_exchange::deal::TransferError;
+use pop_task::error_chain;
+use pop_wire::ByteBuf;
+use pop_wire::transfer::{ClientMessage, RefusalCode};
+
+use super::ServedDeal;
+use crate::payments::UnpaidBytes;
+use crate::provider::admission::DealAborted;
+use crate::provider::earlier_payments::record_earlier_vouchers;
+use crate::shared::frames::{FrameReader, decode_message};
+
+impl ServedDeal<'_> {
+    /// Receives messages from the client and handles them. Returns only if the client has disconnected.
+    pub(super) async fn receive<R: futures::AsyncRead + Unpin>(
+        &self,
+        reader: &mut FrameReader<R>,
+    ) -> DealAborted {
+        loop {
+            let frame = match reader.read_frame().await {
+                Ok(Some(frame)) => frame,
+                // After a finished deal, the client may close the substream before the last flush.
+                Ok(None) | Err(TransferError::Closed) if self.provider().is_finished() => {
+                    std::future::pending().await
+                }
+                Ok(None) | Err(TransferError::Closed) => return TransferError::Closed.into(),
+                Err(fault) => break self.abort_with(fault.into()).await,
+            };
+            let message = decode_message::<ClientMessage>(&frame);
+            let handled = match message.and_then(|message| message.check().map(|()| message)) {
+                Ok(message) => self.handle_message(message).await,
+                Err(error) => Err(TransferError::from(error).into()),
+            };
+            if let Err(refused) = handled {
+                break self.abort_with(refused).await;
+            }
+            self.changed.notify_one();
+        }
+    }
+
+    /// Makes the task that sends blocks end the deal with this error. Never returns.
+    async fn abort_with(&self, refused: DealAborted) -> DealAborted {
+        *self.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(refused);
+        self.changed.notify_one();
+        std::future::pending().await
+    }
+
+    /// Updates the state of the deal after a message from the client. Vouchers are first validated and written to disk.
+    async fn handle_message(&self, message: ClientMessage) -> Result<(), DealAborted> {
+        match message {
+            ClientMessage::Open(_) => {
+                Err(DealAborted::new(RefusalCode::Protocol, "the deal is open already"))
+            }
+            ClientMessage::Credit { bytes } => Ok(self.provider().on_credit(bytes, Instant::now())?),
+            ClientMessage::Stop => {
+                self.provider().on_stop();
+                Ok(())
+            }
+            ClientMessage::Cancel { why } => Err(TransferError::Cancelled { why }.into()),
+            ClientMessage::Voucher { voucher } => self.handle_voucher(voucher).await,
+            ClientMessage::EarlierVouchers { vouchers } => self.handle_earlier_vouchers(vouchers).await,
+        }
+    }
+
+    /// Handles vouchers for earlier deals. They do not pay for this deal.
+    async fn handle_earlier_vouchers(&self, vouchers: Vec<ByteBuf>) -> Result<(), DealAborted> {
+        let channel =
+            self.channel.ok_or_else(|| DealAborted::new(RefusalCode::Voucher, "nothing is owed"))?;
+        let price = {
+            let mut provider = self.provider();
+            provider.on_voucher()?;
+            provider.price()
+        };
+        record_earlier_vouchers(self.shared, channel, price, vouchers).await
+    }
+
+    /// Validates a voucher and records it on disk. Only then are more blocks sent.
+    async fn handle_voucher(&self, voucher: Vec<u8>) -> Result<(), DealAborted> {
+        let channel =
+            self.channel.ok_or_else(|| DealAborted::new(RefusalCode::Voucher, "nothing is owed"))?;
+        let unpaid = {
+            let mut provider = self.provider();
+            provider.on_voucher()?;
+            UnpaidBytes { size: provider.unpaid(), price: provider.price() }
+        };
+        let payments = Arc::clone(&self.shared.payments);
+        let accepted =
+            self.shared.pool.run(move || payments.accept_voucher(&channel, &voucher, unpaid)).await?;
+        let amount = accepted.map_err(|e| DealAborted::new(RefusalCode::Voucher, error_chain(&e)))?;
+        {
+            let mut provider = self.provider();
+            provider.on_payment(amount, Instant::now())?;
+            self.active.set_paid(provider.paid());
+            self.debt.record_payment(amount)?;
+            self.debt.limit(&mut provider);
+        }
+        self.raise_exposure().await.map(drop)
+    }
+}

@@ -1,0 +1,67 @@
+//! Payments for earlier deals, which a client sends at the beginning of a deal.
+
+use std::sync::Arc;
+
+use pop_exchange::deal::{DebtRefusal, TransferError};
+use pop_keys::Address;
+use pop_task::error_chain;
+use pop_units::{ByteCount, PricePerByte};
+use pop_wire::ByteBuf;
+use pop_wire::transfer::{ClientMessage, RefusalCode};
+
+use super::admission::DealAborted;
+use super::debts;
+use super::debts::DebtGuard;
+use crate::payments::{PaymentError, UnpaidBytes};
+use crate::shared::TradeState;
+use crate::shared::frames::{ANSWER_TIMEOUT, FrameReader};
+
+/// Waits until a client that has left too much unpaid pays for its earlier deals, and then accepts its new deal.
+pub(crate) async fn wait_for_debt_payment<R: futures::AsyncRead + Unpin>(
+    shared: &Arc<TradeState>,
+    (channel, exposure): (Option<Address>, (ByteCount, PricePerByte)),
+    reader: &mut FrameReader<R>,
+    refusal: DebtRefusal,
+) -> Result<DebtGuard, DealAborted> {
+    let mut refused = DealAborted::from(refusal);
+    let Some(payer) = channel else { return Err(refused) };
+    // The client may first send vouchers that this node has lost, and then a payment.
+    for _ in 0..2 {
+        let Ok(message) = reader.read_message::<ClientMessage>(ANSWER_TIMEOUT).await else { break };
+        message.check().map_err(TransferError::from)?;
+        let ClientMessage::EarlierVouchers { vouchers } = message else { break };
+        record_earlier_vouchers(shared, payer, exposure.1, vouchers).await?;
+        match DebtGuard::reserve_exposure(shared, channel, exposure) {
+            Ok(debt) => return Ok(debt),
+            Err(refusal) => refused = refusal.into(),
+        }
+    }
+    Err(refused)
+}
+
+/// Records vouchers for earlier deals, and reduces the client's debt. Invalid vouchers are ignored, because another deal
+/// with the client may have received a newer one in the meantime.
+pub(crate) async fn record_earlier_vouchers(
+    shared: &Arc<TradeState>,
+    channel: Address,
+    price: PricePerByte,
+    vouchers: Vec<ByteBuf>,
+) -> Result<(), DealAborted> {
+    for voucher in vouchers {
+        let payments = Arc::clone(&shared.payments);
+        let unpaid = UnpaidBytes { size: shared.tables().debts.unpaid(&channel).size, price };
+        match shared.pool.run(move || payments.accept_voucher(&channel, &voucher, unpaid)).await? {
+            Ok(amount) => {
+                tracing::info!(%channel, %amount, "recorded a payment for earlier deals");
+                shared.tables().debts.on_payment(&channel, amount);
+            }
+            Err(error @ PaymentError::Failed(_)) => {
+                return Err(DealAborted::new(RefusalCode::Voucher, error_chain(&error)));
+            }
+            Err(error) => {
+                tracing::debug!(%channel, error = %error_chain(&error), "ignored an invalid voucher of an earlier deal")
+            }
+        }
+    }
+    Ok(debts::store_debt(shared, channel).await?)
+}

@@ -1,0 +1,66 @@
+//! The addresses of peers that store copies, so that they are found again after a restart.
+
+use std::collections::HashSet;
+use std::time::Duration;
+
+use pop_net::{Multiaddr, PeerId};
+use pop_store::{Batch, KeyValueError, KeyValueStore};
+use pop_task::error_chain;
+use tokio::time::timeout;
+
+use crate::shared::TradeState;
+
+/// The name of the table. The keys are peer IDs, the values lists of multiaddrs in JSON.
+const TABLE: &str = "replica-addresses";
+/// The maximum number of stored addresses of a peer.
+const MAX_ADDRESSES: usize = 8;
+/// The maximum length of a stored address. Those of 8 relays would exceed the size of a row otherwise.
+const MAX_LENGTH: usize = 256;
+/// The timeout for connecting to a peer.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Connects to a peer that stores copies for this node, at its stored and other known addresses. Returns whether it is
+/// connected.
+pub(crate) async fn connect_to_holder(shared: &TradeState, peer: PeerId) -> bool {
+    let state = shared.store.state();
+    let stored = shared.pool.run(move || load_addresses(&state, &peer)).await;
+    let addresses = stored.unwrap_or_else(|_| Ok(Vec::new())).unwrap_or_default();
+    let connected = timeout(CONNECT_TIMEOUT, shared.net.connect(peer, addresses)).await;
+    matches!(connected, Ok(Ok(())))
+}
+
+/// Stores the current addresses of a connected peer that holds copies. After a restart, this node needs them to
+/// connect to the peer and check the copies.
+pub(crate) async fn store_addresses(shared: &TradeState, peer: PeerId) {
+    let peers = shared.net.peers().await.unwrap_or_default();
+    let Some(known) = peers.into_iter().find(|known| known.peer == peer) else { return };
+    let texts = known.addresses.iter().map(ToString::to_string).filter(|text| text.len() <= MAX_LENGTH);
+    let row = serde_json::to_vec(&texts.take(MAX_ADDRESSES).collect::<Vec<_>>()).unwrap_or_default();
+    let state = shared.store.state();
+    let store = move || match state.get(TABLE, &peer.to_bytes())? {
+        Some(old) if old == row => Ok(()),
+        Some(_) | None => state.apply(Batch::new().put(TABLE, peer.to_bytes(), row)),
+    };
+    if let Ok(Err(error)) = shared.pool.run(store).await {
+        tracing::warn!(%peer, error = %error_chain(&error), "cannot store the addresses of a peer");
+    }
+}
+
+/// Returns the stored addresses of a peer. Blocks the thread.
+fn load_addresses(state: &KeyValueStore, peer: &PeerId) -> Result<Vec<Multiaddr>, KeyValueError> {
+    let row = state.get(TABLE, &peer.to_bytes())?.unwrap_or_default();
+    let texts: Vec<String> = serde_json::from_slice(&row).unwrap_or_default();
+    Ok(texts.iter().filter_map(|text| text.parse().ok()).collect())
+}
+
+/// Deletes the stored addresses of all peers that are not in `holders`, the peers with copies. Blocks the thread.
+pub(crate) fn retain_holders(state: &KeyValueStore, holders: &HashSet<PeerId>) -> Result<(), KeyValueError> {
+    let mut batch = Batch::new();
+    for (key, _) in state.scan(TABLE, &[])? {
+        let is_holder = PeerId::from_bytes(&key).is_ok_and(|peer| holders.contains(&peer));
+        if !is_holder {
+            batch = batch.delete(TABLE, key);
+        }
+    }
+    state.apply(batch)
+}

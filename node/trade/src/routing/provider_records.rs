@@ -1,0 +1,123 @@
+//! Provider records in the distributed hash table (DHT), which finds content that gossip does not reach.
+//!
+//! The records of other nodes are only hints: the peers that they name are asked for signed offers.
+
+use std::cmp::Reverse;
+use std::convert::Infallible;
+use std::slice;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use pop_dag::Cid;
+use pop_net::MAX_KEYS_PER_PROVIDER;
+use pop_store::Ref;
+use pop_wire::query::Query;
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+
+use super::publication::PublicationSchedule;
+use crate::client::offer_search::query_provider;
+use crate::shared::{OfferReply, TradeState};
+
+/// How often to look for new roots. Gossip finds them without a record.
+const CHECK_INTERVAL: Duration = Duration::from_secs(120);
+/// The time after which a record is published again: half of its lifetime, so that a failed attempt does no harm.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(12 * 3600);
+/// The pause after each record. Publishing one sends messages to about twenty nodes.
+const PAUSE: Duration = Duration::from_millis(200);
+/// The time for finding providers and asking them. Gossip is repeated for as long.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Returns the key of a root in the distributed hash table: its multihash, because the codec does not affect the
+/// content.
+fn dht_key(root: &Cid) -> Vec<u8> {
+    root.hash().to_bytes()
+}
+
+/// Publishes in the distributed hash table that this node has its complete roots, and repeats this before the records
+/// expire.
+pub(crate) async fn publish_to_dht(shared: Arc<TradeState>) -> Infallible {
+    let mut schedule = PublicationSchedule::default();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        publish_due(&shared, &mut schedule).await;
+    }
+}
+
+/// Publishes the DHT records that are due, one after the other. Stops if no peer stores them, and continues with the
+/// next call.
+pub(crate) async fn publish_due(shared: &TradeState, schedule: &mut PublicationSchedule) {
+    let store = shared.store.clone();
+    let Ok(Ok(refs)) = shared.pool.run(move || store.refs()).await else { return };
+    let roots = published_roots(refs);
+    loop {
+        let due = schedule.due_roots(&roots, Instant::now());
+        if due.is_empty() {
+            return;
+        }
+        for root in &due {
+            // The owner may have removed the root since the list was read.
+            let is_withheld = shared.store.is_withheld(root);
+            if !is_withheld && !shared.net.publish_provider(dht_key(root)).await.unwrap_or(false) {
+                return;
+            }
+            schedule.schedule(slice::from_ref(root), Instant::now() + REPEAT_INTERVAL);
+            sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Returns the roots that this node publishes in the distributed hash table: complete ones, first the pinned and then
+/// the last used. Other nodes store a limited number of records for each peer.
+fn published_roots(mut refs: Vec<Ref>) -> Vec<Cid> {
+    refs.retain(|found| found.complete);
+    refs.sort_by_key(|found| Reverse((found.pinned, found.last_used)));
+    refs.into_iter().map(|found| found.root).take(MAX_KEYS_PER_PROVIDER).collect()
+}
+
+/// Searches the distributed hash table for providers of a query's content, asks them for offers, and sends the replies
+/// to the search. The last one is [`OfferReply::Done`].
+pub(crate) async fn search_dht(shared: Arc<TradeState>, query: Query, replies: mpsc::Sender<OfferReply>) {
+    let answers = async {
+        let Ok(mut found) = shared.net.find_providers(dht_key(&query.root)).await else { return };
+        let mut asked = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                Some(peer) = found.recv() => asked.push(query_provider(&shared, peer, &query, None)),
+                // The search may have ended.
+                Some(reply) = asked.next() => if let Some(reply) = reply { let _ = replies.send(reply).await; },
+                else => return,
+            }
+        }
+    };
+    // The other providers are not worth waiting for.
+    let _ = timeout(SEARCH_TIMEOUT, answers).await;
+    let _ = replies.send(OfferReply::Done).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use pop_dag::{Block, Codec};
+
+    use super::*;
+
+    #[test]
+    fn pinned_and_recently_used_roots_are_published_first() {
+        let found = |n: u8, pinned, last_used, complete| Ref {
+            pinned,
+            last_used,
+            complete,
+            ..Ref::new(*Block::of(Codec::Raw, vec![n].into()).cid())
+        };
+        let refs = vec![
+            found(1, false, 9, true),
+            found(2, false, 8, true),
+            found(3, true, 1, true),
+            found(4, true, 9, false),
+        ];
+        let expected: Vec<Cid> = [3, 1, 2].map(|n| found(n, true, 0, true).root).to_vec();
+        assert_eq!(published_roots(refs), expected);
+    }
+}

@@ -1,0 +1,72 @@
+//! Access to private content: the store that the request of a peer may read, and the proofs that this node sends.
+
+use pop_dag::Cid;
+use pop_net::PeerId;
+use pop_store::Store;
+use pop_task::PoolClosed;
+use pop_wire::access::{AccessClaim, AccessRequest};
+use pop_wire::offer::{OfferMessage, SignedOffer};
+use pop_wire::query::Query;
+use pop_wire::transfer::Grant;
+use pop_wire::{AccessKey, AccessProof, DealId};
+
+use super::TradeState;
+
+/// Returns the store from which this node sends a root to a peer: the private store if the peer has access to the root
+/// there, and otherwise the public one. Peers without access therefore get the same response as if the private content
+/// did not exist.
+pub(crate) async fn readable_store(
+    shared: &TradeState,
+    peer: PeerId,
+    root: Cid,
+    proven: Option<(AccessRequest, AccessProof)>,
+) -> Result<Store, PoolClosed> {
+    if shared.private.store().is_none() {
+        return Ok(shared.store.clone());
+    }
+    let (private, public) = (shared.private.clone(), shared.store.clone());
+    let provider = shared.net.local_peer_id();
+    let choose = move || {
+        let has_key = |key: &AccessKey| {
+            proven.is_some_and(|(request, proof)| {
+                let claim = AccessClaim { request, root: &root, client: &peer, provider: &provider };
+                claim.verify_proof(&proof, key)
+            })
+        };
+        private.store_for_peer(&root, &peer, has_key).cloned().unwrap_or(public)
+    };
+    shared.pool.run(choose).await
+}
+
+/// Returns the message that sends a query directly to a provider. `key` is the access key of private content.
+pub(crate) fn direct_query_message(
+    shared: &TradeState,
+    provider: PeerId,
+    query: &Query,
+    key: Option<&AccessKey>,
+) -> OfferMessage {
+    let query = Box::new(query.clone());
+    let Some(key) = key else { return OfferMessage::Ask(query) };
+    let request = AccessRequest::Query(query.req_id);
+    let client = shared.net.local_peer_id();
+    let proof =
+        AccessClaim { request, root: &query.root, client: &client, provider: &provider }.create_proof(key);
+    OfferMessage::AskPrivate { query, proof }
+}
+
+/// Returns the client's authorization for a deal: the offer and, for private content, a proof that the client has
+/// `key`.
+pub(crate) fn authorize(
+    shared: &TradeState,
+    deal: DealId,
+    offer: SignedOffer,
+    key: Option<&AccessKey>,
+) -> Grant {
+    let offer = Box::new(offer);
+    let Some(key) = key else { return Grant::Offer(offer) };
+    let (client, request) = (shared.net.local_peer_id(), AccessRequest::Deal(deal));
+    let claim =
+        AccessClaim { request, root: &offer.offer.root, client: &client, provider: &offer.offer.provider };
+    let proof = claim.create_proof(key);
+    Grant::PrivateOffer { offer, proof }
+}

@@ -1,0 +1,277 @@
+//! The running deals, in both directions, with their speed and payments.
+//!
+//! Each deal has a permit, which limits their number.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use pop_dag::Cid;
+use pop_net::{PeerId, Stream, TransportKind};
+use pop_rpc::{Transfer, TransferDirection};
+use pop_units::{AttoFil, ByteCount};
+
+use super::peer_limits::RemotePeer;
+
+/// The speed is that of the last one to two of these periods, and of the time since then.
+const PERIOD: Duration = Duration::from_secs(2);
+
+/// A table of the running deals, which `pop transfers` shows.
+#[derive(Debug, Default)]
+pub(crate) struct ActiveDeals(Mutex<DealList>);
+
+/// The running deals, in the order of their start.
+#[derive(Debug, Default)]
+struct DealList {
+    next: u64,
+    running: BTreeMap<u64, Arc<DealMeter>>,
+}
+
+/// What a running deal transfers: the root, the direction, and the peer on the other side.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DealLabel {
+    pub(crate) root: Cid,
+    pub(crate) peer: PeerId,
+    pub(crate) transport: Option<TransportKind>,
+    pub(crate) direction: TransferDirection,
+    /// The expected number of bytes, if it is known.
+    pub(crate) total: Option<ByteCount>,
+}
+
+impl DealLabel {
+    /// Returns the label of a deal in which this node receives content from `peer` on `stream`.
+    pub(crate) fn receive(root: Cid, peer: PeerId, stream: &Stream, total: Option<ByteCount>) -> Self {
+        Self { root, peer, transport: stream.transport(), direction: TransferDirection::Receive, total }
+    }
+
+    /// Returns the label of a deal in which this node sends content to `peer`.
+    pub(crate) fn send(root: Cid, peer: &RemotePeer, total: Option<ByteCount>) -> Self {
+        let (peer, transport) = (peer.id, peer.transport);
+        Self { root, peer, transport, direction: TransferDirection::Send, total }
+    }
+}
+
+/// A guard for the entry of a running deal in the table. Dropping it removes it.
+#[derive(Debug)]
+pub(crate) struct ActiveDeal {
+    table: Arc<ActiveDeals>,
+    id: u64,
+    meter: Arc<DealMeter>,
+}
+
+/// The counters of a deal's transferred bytes and payments. Only the task of the deal changes them.
+#[derive(Debug)]
+struct DealMeter {
+    label: DealLabel,
+    started: Instant,
+    bytes: AtomicU64,
+    /// The end of the current period, in milliseconds since the start.
+    period_end: AtomicU64,
+    /// What changes seldom: for each payment, and after each period.
+    totals: Mutex<DealProgress>,
+}
+
+/// The payments of a deal, and its number of transferred bytes at the start of the last two periods, from which its
+/// speed is computed.
+#[derive(Debug)]
+struct DealProgress {
+    paid: AttoFil,
+    earlier: (Instant, u64),
+    latest: (Instant, u64),
+}
+
+impl ActiveDeals {
+    /// Adds a deal that begins now to the table.
+    pub(crate) fn begin(self: &Arc<Self>, label: DealLabel, now: Instant) -> ActiveDeal {
+        let meter = Arc::new(DealMeter::new(label, now));
+        let id = {
+            let mut deals = self.deals();
+            let id = deals.next;
+            deals.next = id.saturating_add(1);
+            deals.running.insert(id, Arc::clone(&meter));
+            id
+        };
+        ActiveDeal { table: Arc::clone(self), id, meter }
+    }
+
+    /// Returns all running deals for the user, oldest first.
+    pub(crate) fn list(&self, now: Instant) -> Vec<Transfer> {
+        self.deals().running.values().map(|meter| meter.to_transfer(now)).collect()
+    }
+
+    /// Returns the peers from which this node is receiving content of `root`, and the total of what it has paid them for these
+    /// deals.
+    pub(crate) fn providers_of(&self, root: &Cid) -> (Vec<String>, AttoFil) {
+        let deals = self.deals();
+        let is_wanted = |meter: &&Arc<DealMeter>| {
+            meter.label.root == *root && meter.label.direction == TransferDirection::Receive
+        };
+        let (mut peers, mut paid) = (Vec::new(), AttoFil::ZERO);
+        for meter in deals.running.values().filter(is_wanted) {
+            let peer = meter.label.peer.to_string();
+            if !peers.contains(&peer) {
+                peers.push(peer);
+            }
+            paid = paid.checked_add(meter.totals().paid).unwrap_or(paid);
+        }
+        (peers, paid)
+    }
+
+    /// Returns the number of bytes of `root` that the running deals have sent to `peer`.
+    pub(crate) fn sent_to(&self, peer: &PeerId, root: &Cid) -> ByteCount {
+        let deals = self.deals();
+        let is_wanted = |meter: &&Arc<DealMeter>| {
+            let DealLabel { root: sent, peer: client, direction, .. } = &meter.label;
+            (sent, client, *direction) == (root, peer, TransferDirection::Send)
+        };
+        let sent = deals.running.values().filter(is_wanted).map(|meter| meter.bytes.load(Ordering::Relaxed));
+        ByteCount::new(sent.fold(0, u64::saturating_add))
+    }
+
+    /// Locks the table. Each change is a single call, so a panic elsewhere cannot leave it inconsistent.
+    fn deals(&self) -> MutexGuard<'_, DealList> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl ActiveDeal {
+    /// Counts bytes that the deal has transferred.
+    pub(crate) fn add(&self, size: ByteCount, now: Instant) {
+        self.meter.add(size, now);
+    }
+
+    /// Records the total of all payments of the deal.
+    pub(crate) fn set_paid(&self, paid: AttoFil) {
+        self.meter.totals().paid = paid;
+    }
+
+    /// Returns the transport of the connection to the peer.
+    pub(crate) fn transport(&self) -> Option<TransportKind> {
+        self.meter.label.transport
+    }
+}
+
+impl Drop for ActiveDeal {
+    fn drop(&mut self) {
+        self.table.deals().running.remove(&self.id);
+    }
+}
+
+impl DealMeter {
+    fn new(label: DealLabel, now: Instant) -> Self {
+        let totals = DealProgress { paid: AttoFil::ZERO, earlier: (now, 0), latest: (now, 0) };
+        Self {
+            label,
+            started: now,
+            bytes: AtomicU64::new(0),
+            period_end: AtomicU64::new(to_millis(PERIOD)),
+            totals: Mutex::new(totals),
+        }
+    }
+
+    /// Counts bytes that the deal has transferred. Takes the lock only after the end of a period.
+    fn add(&self, size: ByteCount, now: Instant) {
+        let bytes = self.bytes.fetch_add(size.get(), Ordering::Relaxed).saturating_add(size.get());
+        let age = to_millis(now.saturating_duration_since(self.started));
+        if age >= self.period_end.load(Ordering::Relaxed) {
+            self.period_end.store(age.saturating_add(to_millis(PERIOD)), Ordering::Relaxed);
+            let mut totals = self.totals();
+            totals.earlier = totals.latest;
+            totals.latest = (now, bytes);
+        }
+    }
+
+    /// Converts the state of the deal to its API type.
+    fn to_transfer(&self, now: Instant) -> Transfer {
+        let DealLabel { root, peer, transport, direction, total } = self.label;
+        let done = self.bytes.load(Ordering::Relaxed);
+        let (paid, (since, before)) = {
+            let totals = self.totals();
+            (totals.paid, totals.earlier)
+        };
+        let millis = to_millis(now.saturating_duration_since(since)).max(1);
+        let rate = done.saturating_sub(before).saturating_mul(1000) / millis;
+        let left = total.map(|total| total.get().saturating_sub(done));
+        Transfer {
+            root: root.into(),
+            peer_id: peer.to_string(),
+            direction,
+            transport: transport.map(|transport| transport.as_str().to_owned()),
+            done: ByteCount::new(done),
+            total,
+            rate: ByteCount::new(rate),
+            remaining_s: left.filter(|_| rate > 0).map(|left| left.div_ceil(rate)),
+            paid_atto: paid,
+        }
+    }
+
+    /// Locks the payments and the state of the last periods.
+    fn totals(&self) -> MutexGuard<'_, DealProgress> {
+        // Each change is complete before anything can panic.
+        self.totals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Converts a duration to milliseconds.
+fn to_millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn label(total: Option<ByteCount>) -> DealLabel {
+        DealLabel {
+            root: Cid::default(),
+            peer: PeerId::random(),
+            transport: Some(TransportKind::Quic),
+            direction: TransferDirection::Receive,
+            total,
+        }
+    }
+
+    #[test]
+    fn the_rate_is_that_of_the_last_seconds_and_falls_when_nothing_arrives() {
+        let (table, start) = (Arc::<ActiveDeals>::default(), Instant::now());
+        let deal = table.begin(label(Some(ByteCount::new(100_000))), start);
+        let second = |seconds| start + Duration::from_secs(seconds);
+        let state = |now| {
+            let listed = table.list(now);
+            (listed[0].rate.get(), listed[0].remaining_s)
+        };
+        assert_eq!(state(start), (0, None));
+        for at in 1..=10 {
+            deal.add(ByteCount::new(1000), second(at));
+        }
+        assert_eq!(state(second(10)), (1000, Some(90)));
+        for at in 11..=20 {
+            deal.add(ByteCount::new(4000), second(at));
+        }
+        assert_eq!(state(second(20)), (4000, Some(13)));
+        assert_eq!(state(second(22)), (2000, Some(25)), "a pause");
+        assert_eq!(table.list(second(20))[0].done.get(), 50_000);
+    }
+
+    #[test]
+    fn an_ended_deal_is_not_listed() {
+        let (table, now) = (Arc::<ActiveDeals>::default(), Instant::now());
+        let [first, second] = [1, 2].map(|_| table.begin(label(None), now));
+        first.set_paid(AttoFil::new(3));
+        second.set_paid(AttoFil::new(4));
+        let sent = DealLabel { direction: TransferDirection::Send, ..label(None) };
+        let sending = table.begin(sent, now);
+        sending.add(ByteCount::new(5), now);
+        assert_eq!(table.sent_to(&sent.peer, &sent.root), ByteCount::new(5));
+        assert_eq!(table.sent_to(&first.meter.label.peer, &sent.root), ByteCount::ZERO);
+        drop(sending);
+        assert_eq!(table.sent_to(&sent.peer, &sent.root), ByteCount::ZERO);
+        let (peers, paid) = table.providers_of(&Cid::default());
+        assert_eq!((peers.len(), paid), (2, AttoFil::new(7)));
+        drop(first);
+        let listed = table.list(now);
+        assert_eq!(listed.len(), 1);
+        assert_eq!((listed[0].paid_atto, listed[0].transport.as_deref()), (AttoFil::new(4), Some("quic")));
+    }
+}

@@ -1,0 +1,245 @@
+//! The errors of retrievals, deals and replication.
+
+use std::fmt;
+
+use pop_api_error::{ApiError, CHAIN_DOWN};
+use pop_exchange::deal::TransferError;
+use pop_net::PeerId;
+use pop_rpc::ErrorCode;
+use pop_units::{AttoFil, ByteCount};
+
+use crate::client::quote::Quote;
+use crate::payments::PaymentError;
+
+/// The reason why a retrieval failed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum FetchError {
+    /// No peer offered the content.
+    #[error("not found: {} asked", peer_count_text(*asked))]
+    NotFound {
+        /// The number of peers that were asked.
+        asked: usize,
+    },
+    /// The queries of this node do not reach any peer.
+    #[error("no node to ask: {0}")]
+    Isolated(IsolationReason),
+    /// The content exists, but the path does not.
+    #[error("no such path in this content")]
+    NoPath(#[source] Box<pop_dag::WalkError>),
+    /// The timeout passed without an offer or without progress.
+    #[error("timed out: {0}")]
+    TimedOut(String),
+    /// The deal was refused because of its price, its chain or the provider's policy.
+    #[error("refused: {why}")]
+    Refused {
+        /// The reason for the refusal.
+        why: String,
+        /// The price of the content, if that is the reason.
+        quote: Option<Box<Quote>>,
+    },
+    /// A provider has offered the content, but this node cannot connect to it.
+    #[error("{peer} has the content, but cannot be reached: {why}")]
+    Unreachable {
+        /// The provider.
+        peer: PeerId,
+        /// The reason the connection failed.
+        why: String,
+    },
+    /// The only provider runs the first release, from which this node cannot fetch.
+    #[error("{peer} has the content, but that node is too old to send it to this one")]
+    TooOld {
+        /// The provider.
+        peer: PeerId,
+    },
+    /// The last provider sent invalid data.
+    #[error("{peer} sent bad data")]
+    BadData {
+        /// The provider.
+        peer: PeerId,
+        /// The error in the data.
+        #[source]
+        fault: Box<TransferError>,
+    },
+    /// The last provider ended the transfer early.
+    #[error("{peer} stopped in the middle of the transfer")]
+    Broken {
+        /// The provider.
+        peer: PeerId,
+        /// The error of the transfer.
+        #[source]
+        fault: Box<TransferError>,
+    },
+    /// The store failed or is full.
+    #[error(transparent)]
+    Store(#[from] pop_store::Error),
+    /// The wallet could not pay.
+    #[error("payment failed")]
+    Payments(#[from] PaymentError),
+    /// Other nodes did not forward a payment, and there is no other way to pay.
+    #[error("{why}")]
+    Forwarding {
+        /// The first node on the way, and the reason.
+        why: String,
+    },
+    /// The node is stopping.
+    #[error("the node is stopping")]
+    Stopped,
+}
+
+/// The reason why the queries of this node do not reach any peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IsolationReason {
+    /// The number of connected peers.
+    pub peers: usize,
+    /// The regions of this node.
+    pub own: Vec<String>,
+    /// The regions of its connected peers.
+    pub theirs: Vec<String>,
+}
+
+impl fmt::Display for IsolationReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let own = self.own.join(", ");
+        match (self.peers, self.theirs.as_slice()) {
+            (0, _) => f.write_str("this node is not connected to any peer"),
+            (_, []) => write!(f, "no connected peer takes part in the region {own}"),
+            (_, theirs) => {
+                write!(f, "the connected peers are in {}, this node is in {own}", theirs.join(", "))
+            }
+        }
+    }
+}
+
+/// The reason why this node could not ask for copies of content. Having too few copies is not an error.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DispatchError {
+    /// The node is stopping.
+    #[error("the node is stopping")]
+    Stopped,
+}
+
+/// The reason why a deal in which this node is the client ended early.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub(crate) enum DealError {
+    /// The content is larger than the client wants.
+    #[error("{size} exceeds the limit of {max}")]
+    TooLarge {
+        /// The size in the offer.
+        size: ByteCount,
+        /// The limit.
+        max: ByteCount,
+    },
+    /// The peer violated the protocol or ended the deal.
+    #[error(transparent)]
+    Peer(#[from] TransferError),
+    /// The cost exceeds the remaining spending limit.
+    #[error("costs {cost}, but the spending limit {of} leaves {budget}")]
+    TooExpensive { cost: AttoFil, budget: AttoFil, of: &'static str },
+    /// The fee for a deposit into a payment channel is higher than the price of the content.
+    #[error(
+        "costs {cost}, but the fee for a payment channel is {fee}: `pop pay deposit {payee} AMOUNT` opens one for many \
+         purchases"
+    )]
+    Fee { payee: Box<pop_keys::Address>, fee: AttoFil, cost: AttoFil },
+    /// The wallet's records of earlier payments were incomplete. They have been updated, so the same deal can be tried
+    /// again.
+    #[error("local payment records lacked {missing} that the provider has received")]
+    OutdatedRecords { missing: AttoFil },
+    /// Other nodes did not forward a payment.
+    #[error("the payment through {next_hop} failed: {why}")]
+    Forwarding { next_hop: pop_ledger::AccountId, why: String },
+    /// The peer could not be reached.
+    #[error("cannot be reached: {0}")]
+    Unreachable(String),
+    /// The store failed or is full.
+    #[error(transparent)]
+    Store(#[from] pop_store::Error),
+    /// The wallet could not pay.
+    #[error(transparent)]
+    Payments(#[from] PaymentError),
+    /// The node is stopping.
+    #[error("the node is stopping")]
+    Stopped,
+}
+
+impl From<pop_task::PoolClosed> for DealError {
+    fn from(_: pop_task::PoolClosed) -> Self {
+        Self::Stopped
+    }
+}
+
+impl From<pop_task::PoolClosed> for FetchError {
+    fn from(_: pop_task::PoolClosed) -> Self {
+        Self::Stopped
+    }
+}
+
+impl From<pop_dag::WalkError> for FetchError {
+    fn from(error: pop_dag::WalkError) -> Self {
+        Self::NoPath(Box::new(error))
+    }
+}
+
+impl From<Box<pop_dag::WalkError>> for FetchError {
+    fn from(error: Box<pop_dag::WalkError>) -> Self {
+        Self::NoPath(error)
+    }
+}
+
+impl From<pop_net::NetStopped> for FetchError {
+    fn from(_: pop_net::NetStopped) -> Self {
+        Self::Stopped
+    }
+}
+
+/// Returns `1 peer was` or `N peers were`.
+fn peer_count_text(count: usize) -> String {
+    if count == 1 { "1 peer was".to_owned() } else { format!("{count} peers were") }
+}
+
+impl From<FetchError> for ApiError {
+    fn from(error: FetchError) -> Self {
+        match error {
+            FetchError::Isolated(IsolationReason { peers: 0, .. }) => {
+                Self::of(ErrorCode::NotFound, &error).with_hint("connect to a node with `pop connect ADDR`")
+            }
+            FetchError::Isolated(_) => Self::of(ErrorCode::NotFound, &error).with_hint(
+                "join a region of your peers with `pop config add regions REGION`, then restart the node",
+            ),
+            FetchError::NotFound { .. } => Self::of(ErrorCode::NotFound, &error)
+                .with_hint("check the CID, or name a node that has the content with --peer"),
+            FetchError::NoPath(_) => Self::of(ErrorCode::NotFound, &error),
+            FetchError::TimedOut(_) | FetchError::Broken { .. } => Self::of(ErrorCode::TimedOut, &error)
+                .with_hint("received blocks are kept; run the same command again to continue"),
+            FetchError::Unreachable { .. } => Self::of(ErrorCode::TimedOut, &error).with_hint(
+                "if both nodes are behind NATs, run `pop relay` on a public machine and connect both to it",
+            ),
+            FetchError::Refused { .. } => Self::of(ErrorCode::Refused, &error)
+                .with_hint("check --max-price and --max-spend, and that both nodes use the same chain"),
+            FetchError::TooOld { .. } => Self::of(ErrorCode::Refused, &error)
+                .with_hint("ask its operator to install a newer pop, or name another node with --peer"),
+            FetchError::Forwarding { .. } => Self::of(ErrorCode::Refused, &error)
+                .with_hint("received blocks are kept; `pop accounts` shows whether a limit is reached"),
+            FetchError::Payments(PaymentError::CannotPay { .. }) => {
+                Self::of(ErrorCode::Refused, &error).with_hint("`pop wallet list` shows the available money")
+            }
+            FetchError::Payments(ref payments) if payments.is_chain_down() => {
+                Self::of(ErrorCode::Refused, &error).with_hint(CHAIN_DOWN)
+            }
+            FetchError::Payments(_) => Self::of(ErrorCode::Internal, &error),
+            FetchError::BadData { .. } => Self::of(ErrorCode::BadInput, &error)
+                .with_hint("only verified blocks are kept and paid for; try another provider"),
+            FetchError::Store(store) => store.into(),
+            FetchError::Stopped => Self::of(ErrorCode::Interrupted, &error),
+        }
+    }
+}
+
+impl From<DispatchError> for ApiError {
+    fn from(error: DispatchError) -> Self {
+        Self::of(ErrorCode::Interrupted, &error)
+    }
+}

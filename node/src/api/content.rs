@@ -313,7 +313,7 @@ async fn replicate(
     let requested = options.factor.get();
     let caches = match requested {
         0 => Vec::new(),
-        _ => node.trade.dispatch_to(recipients, (root, size), options, progress.clone()).await?,
+        _ => node.trade.dispatch_to(recipients, root, size, options, progress.clone()).await?,
     };
     let is_short = recipients == Recipients::Named && caches.len() < usize::from(requested);
     if is_short && node.net.peers().await?.len() > caches.len() {

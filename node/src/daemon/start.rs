@@ -22,8 +22,9 @@ use pop_rpc_server::{BrowserListenOptions, RpcListen, RpcServer};
 use pop_store::{Options, Store};
 use pop_task::{Pool, unix_seconds};
 use pop_trade as trade;
-use pop_trade::Trade;
+use pop_trade::{InboundProtocol, StreamLimits, Trade};
 use pop_units::ByteCount;
+use pop_wire::INTERLEDGER;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
@@ -38,6 +39,8 @@ use crate::web::{self, Gateway, MemberServices};
 
 /// The interval at which files left behind by killed commands are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
+/// Maximum number of concurrent Interledger packets, in total and for each peer.
+const PACKETS: StreamLimits = StreamLimits::new(4096, 1024);
 
 /// Opens and locks the repository, and removes unusable default listen addresses from `config`.
 pub(super) fn open_repo(path: &Path, config: &mut Config) -> Result<(Repo, RepoLock), DaemonError> {
@@ -357,12 +360,20 @@ pub(super) fn start_trade(
     tasks: &mut JoinSet<&'static str>,
 ) -> Result<Trade, DaemonError> {
     let members = load_members(config, parts.net.local_peer_id())?;
-    let (trade, driver) = Trade::new(parts, members, config, events, stop.clone())
+    let trade = Trade::new(parts, members, config, stop.clone())
         .map_err(|error| PaymentSetupError::Wallet(Box::new(error)))?;
-    let task = async move {
-        driver.await;
-        "trade"
-    };
+    let mut router = trade.router();
+    if let Some(interledger) = trade.interledger().cloned() {
+        // The connector limits the rate of the packets of each account.
+        let protocol = InboundProtocol::new(INTERLEDGER, PACKETS).unpaced();
+        router.serve(protocol, &interledger, |interledger, peer, stream| interledger.serve(peer.id, stream));
+        router.observe(move |event| {
+            if let NetEvent::Connected { peer, .. } = event {
+                interledger.on_connected(*peer);
+            }
+        });
+    }
+    let task = trade.run(router, events).map(|()| "trade");
     tasks.spawn(task.instrument(tracing::info_span!("trade")).boxed());
     Ok(trade)
 }

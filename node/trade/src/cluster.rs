@@ -5,31 +5,35 @@
 
 mod fetch;
 mod serve;
+pub(crate) mod source;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use pop_exchange::cluster::Cluster;
 use pop_gateway::{Retrieval, RetrievalError, RetrievalRequest};
-use pop_net::PeerId;
+use pop_net::{NetEvent, PeerId, Stream};
 use pop_units::ByteCount;
-use pop_wire::CLUSTER;
 use pop_wire::cluster::{ClusterMessage, MemberStats, RetrievalTerms};
+use pop_wire::{CLUSTER, TRANSFER};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use crate::client::ClientState;
+use crate::provider::ProviderState;
 use crate::provider::deal_pool::DealPool;
-use crate::shared::TradeState;
-use crate::shared::frames::{ANSWER_TIMEOUT, PeerStream, split_stream};
-
-pub(crate) use self::fetch::fetch_from_members;
-pub(crate) use self::serve::serve_member;
+use crate::router::{InboundProtocol, Router};
+use crate::shared::frames::{ANSWER_TIMEOUT, request, send_last, split_stream};
+use crate::shared::peer_limits::{RemotePeer, StreamLimits};
 
 /// Maximum number of deals with members that are served concurrently, and the same for those in which this node is the
 /// client. Each has up to two batches of blocks in memory as the provider, and a credit window as the client.
 const DEALS: usize = 32;
+/// Maximum number of concurrent substreams of other members of the cluster, for all protocols. Strangers do not use them up.
+const MEMBERS: StreamLimits = StreamLimits { total: 1024, per_network: 1024, per_peer: 256 };
 /// The timeout for the statistics of a member. Others are shown without it.
 const STATS_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -44,7 +48,8 @@ pub trait ClusterHost: Send + Sync {
 
 /// What this node knows about the cache that it shares with other members of its cluster.
 pub struct SharedCache {
-    local: PeerId,
+    client: Arc<ClientState>,
+    provider: Arc<ProviderState>,
     /// The IDs of all nodes that can belong to the cluster, by their ordinals.
     allowed: Vec<PeerId>,
     members: Mutex<Cluster>,
@@ -115,9 +120,15 @@ impl DealPermits {
 
 impl SharedCache {
     /// Creates the shared cache of a cluster. `allowed` are the IDs of all nodes that can belong to it, by their ordinals.
-    pub(crate) fn new(local: PeerId, allowed: Vec<PeerId>) -> Self {
+    pub(crate) fn new(
+        client: &Arc<ClientState>,
+        provider: &Arc<ProviderState>,
+        allowed: Vec<PeerId>,
+    ) -> Self {
+        let local = client.shared.net.local_peer_id();
         Self {
-            local,
+            client: Arc::clone(client),
+            provider: Arc::clone(provider),
             members: Mutex::new(Cluster::new(local, allowed.iter().copied())),
             allowed,
             host: OnceLock::new(),
@@ -127,6 +138,36 @@ impl SharedCache {
         }
     }
 
+    /// Registers the protocols that members use. This must come before the provider, which serves the deals of all other peers.
+    pub(crate) fn register(self: &Arc<Self>, router: &mut Router) {
+        let (filter, observer) = (Arc::clone(self), Arc::clone(self));
+        let protocol = InboundProtocol::new(CLUSTER, MEMBERS)
+            .only_for(move |peer| filter.members.lock().is_member(peer));
+        router.serve(protocol.with_id(TRANSFER), self, serve::serve_deal);
+        router.serve(protocol, self, send_stats);
+        router.observe(move |event| match event {
+            NetEvent::Connected { peer, .. } => observer.members.lock().on_connected(*peer),
+            NetEvent::Disconnected { peer, .. } => observer.members.lock().on_disconnected(peer),
+            _ => {}
+        });
+    }
+
+    /// Asks a member of the cluster for its statistics. The member may be this node. Returns `None` if it does not answer
+    /// in time.
+    pub(crate) async fn ask_stats(&self, member: PeerId) -> Option<MemberStats> {
+        let net = &self.client.shared.net;
+        if member == net.local_peer_id() {
+            return Some(self.host()?.stats().await);
+        }
+        let ask = async {
+            request(net.open_stream(member, CLUSTER).await.ok()?, &ClusterMessage::Ask, STATS_TIMEOUT)
+                .await
+                .ok()
+        };
+        let ClusterMessage::Stats(stats) = timeout(STATS_TIMEOUT, ask).await.ok()?? else { return None };
+        Some(*stats)
+    }
+
     /// Sets the part of the node that retrieves missing content for other members. Until then, they get only stored
     /// content.
     pub fn set_host(&self, host: Weak<dyn ClusterHost>) {
@@ -134,14 +175,10 @@ impl SharedCache {
         let _ = self.host.set(host);
     }
 
-    /// Locks what this node knows about the other nodes of its cluster.
-    pub(crate) fn members(&self) -> MutexGuard<'_, Cluster> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the numbers and IDs of the connected members of the cluster, including this node.
     pub(crate) fn connected(&self) -> Vec<(u64, PeerId)> {
-        let connected: Vec<PeerId> = self.members().connected().chain([self.local]).collect();
+        let connected: Vec<PeerId> =
+            self.members.lock().connected().chain([self.client.shared.net.local_peer_id()]).collect();
         let all = (0..).zip(self.allowed.iter().copied());
         all.filter(|(_, peer)| connected.contains(peer)).collect()
     }
@@ -158,36 +195,10 @@ impl SharedCache {
     }
 }
 
-/// Asks a member of the cluster for its statistics. The member may be this node. Returns `None` if it does not answer
-/// in time.
-pub(crate) async fn ask_stats(shared: &TradeState, member: PeerId) -> Option<MemberStats> {
-    if member == shared.net.local_peer_id() {
-        let host = shared.cluster.as_ref()?.host()?;
-        return Some(host.stats().await);
-    }
-    let ask = async {
-        let (mut reader, mut writer) = split_stream(shared.net.open_stream(member, CLUSTER).await.ok()?);
-        writer.send(&ClusterMessage::Ask).await.ok()?;
-        let answer = reader.read_message::<ClusterMessage>(STATS_TIMEOUT).await.ok()?;
-        let _ = writer.close().await;
-        match answer {
-            ClusterMessage::Stats(stats) => Some(*stats),
-            ClusterMessage::Ask => None,
-        }
-    };
-    timeout(STATS_TIMEOUT, ask).await.ok().flatten()
-}
-
-/// Answers a request for the statistics of this node, if it comes from a member of the cluster.
-pub(crate) async fn on_stream<S: PeerStream>(shared: Arc<TradeState>, peer: PeerId, stream: S) {
-    let Some(cache) = shared.cluster.as_ref().filter(|cache| cache.members().is_member(&peer)) else {
-        return;
-    };
-    let (mut reader, mut writer) = split_stream(stream);
+/// Answers the request of a member for the statistics of this node.
+async fn send_stats(cache: Arc<SharedCache>, _: RemotePeer, stream: Stream) {
+    let (mut reader, writer) = split_stream(stream);
     let Ok(ClusterMessage::Ask) = reader.read_message(ANSWER_TIMEOUT).await else { return };
     let Some(host) = cache.host() else { return };
-    let stats = ClusterMessage::Stats(Box::new(host.stats().await));
-    if writer.send(&stats).await.is_ok() && writer.close().await.is_ok() {
-        reader.wait_until_closed(ANSWER_TIMEOUT).await;
-    }
+    send_last(reader, writer, &ClusterMessage::Stats(Box::new(host.stats().await))).await;
 }

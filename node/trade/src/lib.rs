@@ -1,7 +1,8 @@
 //! Content transfers: retrieval, serving and replication, based on the network, the store and the wallet.
 //!
-//! The rules are implemented in `pop-exchange`; this module runs them in tasks. Each substream has its own task, with
-//! limits per peer and in total.
+//! The rules are implemented in `pop-exchange`; this crate runs them in tasks. Each side has its own state, and registers its
+//! protocols with the [`Router`]. A side uses only those before it in this order: `payments`, `client` and `provider`, and then
+//! `routing`, `replication` and `cluster`.
 
 mod client;
 mod cluster;
@@ -9,6 +10,7 @@ pub mod daily_usage;
 mod payments;
 mod provider;
 mod replication;
+mod router;
 mod routing;
 mod shared;
 #[cfg(test)]
@@ -17,47 +19,50 @@ pub(crate) mod tests;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::FutureExt;
 use pop_config::Config;
 use pop_content::private::PrivateContent;
 use pop_dag::{Cid, Scope};
 use pop_interledger::Interledger;
 use pop_keys::Address;
-use pop_limiter::client_network;
 use pop_money::price::CurrentPrice;
-use pop_net::{Keypair, NetEvent, NetHandle, PeerId, Stream};
+use pop_net::{Keypair, NetEvent, NetHandle, PeerId};
 use pop_retrieval::{ContentSource, FetchObserver, FetchRequest, Fetched, Retriever, staging};
 use pop_rpc::{Reporter, Transfer};
 use pop_settlement::Budget;
 use pop_store::Store;
 use pop_task::{Pool, error_chain, unix_seconds};
 use pop_units::{AttoFil, ByteCount};
-use pop_wallet::{Hour, Wallet, WalletError};
+use pop_wallet::{Wallet, WalletError};
 use pop_wire::cluster::MemberStats;
-use pop_wire::{CLUSTER, DISPATCH, INTERLEDGER, OFFER, SUMMARY, TRANSFER, query_topic, region_of};
+use pop_wire::{CLUSTER, DISPATCH, INTERLEDGER, OFFER, SUMMARY, TRANSFER, query_topic};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use self::client::source::{MemberSource, PeerSource};
-use self::client::{deal, retrieval};
-use self::daily_usage::DailyUsage;
-use self::payments::WalletPayments;
+use self::client::source::PeerSource;
+use self::client::{ClientState, retrieval};
+use self::cluster::source::MemberSource;
+use self::payments::PaymentState;
 use self::payments::settlement_budget::SettlementBudget;
+use self::payments::spending::DailySpending;
+use self::payments::wallet::{WalletPayments, this_hour};
+use self::provider::offers::OfferState;
+use self::provider::{ProviderState, offers};
 use self::replication::popular::InterestSettings;
-use self::replication::{copies_for_peers, dispatch, popular, replicas, summary};
-use self::routing::queries::GossipMessage;
-use self::routing::{provider_records, queries, region_peers};
-use self::shared::peer_limits::{GossipSource, RemotePeer, StreamPermit};
-use self::shared::{Handles, OfferClock, TradePolicy, TradeState};
+use self::replication::{ReplicationState, dispatch, maintenance, popular, replicas};
+use self::routing::{provider_records, region_peers};
+use self::shared::Shared;
 
+pub use self::client::error::FetchError;
 pub use self::client::quote::Quote;
 pub use self::cluster::{ClusterHost, SharedCache};
-pub use self::payments::PaymentError;
+pub use self::payments::error::PaymentError;
 pub use self::replication::dispatch::{DispatchOptions, RemoteCopy};
+pub use self::replication::error::DispatchError;
 pub use self::replication::recipients::Recipients;
 pub use self::replication::replicas::RootReplicas;
+pub use self::router::{InboundProtocol, Router};
 pub use self::routing::publication::PublicationSchedule;
-pub use self::shared::error::{DispatchError, FetchError};
+pub use self::shared::peer_limits::{RemotePeer, StreamLimits};
 
 /// The interval at which expired retrievals are discarded. They expire after days.
 const EXPIRY_CHECK: Duration = Duration::from_secs(3600);
@@ -87,7 +92,7 @@ pub fn topics(regions: &[impl AsRef<str>]) -> Vec<String> {
     regions.iter().map(|region| query_topic(region.as_ref())).collect()
 }
 
-/// Returns the protocols that this module serves.
+/// Returns the protocols that a node serves.
 pub fn protocols() -> Vec<String> {
     [TRANSFER, OFFER, DISPATCH, SUMMARY, CLUSTER, INTERLEDGER].map(str::to_owned).to_vec()
 }
@@ -95,13 +100,17 @@ pub fn protocols() -> Vec<String> {
 /// A handle for retrieving, serving and replicating content.
 #[derive(Clone)]
 pub struct Trade {
-    shared: Arc<TradeState>,
+    shared: Arc<Shared>,
+    payments: Arc<PaymentState>,
+    client: Arc<ClientState>,
+    provider: Arc<ProviderState>,
+    replication: Arc<ReplicationState>,
+    cluster: Option<Arc<SharedCache>>,
 }
 
 impl Trade {
-    /// Creates the handle and the task that serves peers until `stop` is cancelled or `events` ends. `members` are the IDs of
-    /// all nodes that can belong to the cluster of this node; empty without a cluster. Blocks the
-    /// thread.
+    /// Creates the handle. `members` are the IDs of all nodes that can belong to the cluster of this node; empty without a cluster.
+    /// Its tasks end when `stop` is cancelled. Blocks the thread.
     ///
     /// # Errors
     /// The amounts spent in the last 24 hours cannot be read.
@@ -109,46 +118,68 @@ impl Trade {
         parts: Parts,
         members: Vec<PeerId>,
         config: &Config,
-        events: mpsc::Receiver<NetEvent>,
         stop: CancellationToken,
-    ) -> Result<(Self, impl Future<Output = ()> + Send + use<>), WalletError> {
+    ) -> Result<Self, WalletError> {
         let Parts { net, store, private, wallet, pool, keypair, price, interledger } = parts;
-        let policy = TradePolicy {
-            regions: config.regions.iter().map(ToString::to_string).collect(),
-            price,
-            max_spend_per_day: config.max_spend_per_day,
-            // Limits copies for one peer to a quarter of the capacity per day.
-            quota: ByteCount::new(config.capacity.get() / 4),
-        };
         if let Err(error) = staging::make_old_discardable(&store) {
             tracing::warn!(error = %error_chain(&error), "unfinished retrievals of an older version stay until `pop gc`");
         }
-        let spent = wallet.spent_by_hour(Hour::from_unix_seconds(unix_seconds()))?;
-        let payments = Arc::new(WalletPayments::new(wallet));
-        let offer_clock = OfferClock::starting_at(unix_seconds());
         members.iter().for_each(|member| net.name_peer(*member));
-        let cluster = (!members.is_empty()).then(|| SharedCache::new(net.local_peer_id(), members));
-        let handles = Handles {
-            net,
-            store,
-            private,
-            pool,
-            payments,
-            key: keypair,
-            spent,
-            offer_clock,
-            cluster,
-            interledger,
-        };
-        let shared = TradeState::new(handles, policy, stop);
-        DailyUsage::COPIES.restore(&shared.store.state(), &mut shared.tables().quota, unix_seconds());
-        let trade = Self { shared: Arc::clone(&shared) };
-        let run = async move {
-            shared.spawn_background(replicas::run_maintenance(Arc::clone(&shared)));
+        let regions = config.regions.iter().map(ToString::to_string).collect();
+        let shared = Shared::new(net, store, private, pool, keypair, regions, stop);
+        let spending = DailySpending::new(config.max_spend_per_day, wallet.spent_by_hour(this_hour())?);
+        let payments =
+            PaymentState::new(shared, Arc::new(WalletPayments::new(wallet)), interledger, spending);
+        // Limits copies for one peer to a quarter of the capacity per day.
+        let quota = ByteCount::new(config.capacity.get() / 4);
+        Ok(Self::with_payments(payments, OfferState::new(price, unix_seconds()), quota, members))
+    }
+
+    /// Creates the state of all sides. Blocks the thread.
+    fn with_payments(
+        payments: Arc<PaymentState>,
+        offers: OfferState,
+        quota: ByteCount,
+        members: Vec<PeerId>,
+    ) -> Self {
+        let (client, provider) =
+            (ClientState::new(Arc::clone(&payments)), ProviderState::new(&payments, offers));
+        let replication = ReplicationState::new(&client, &provider, quota);
+        let cluster = (!members.is_empty()).then(|| Arc::new(SharedCache::new(&client, &provider, members)));
+        Self { shared: Arc::clone(&payments.shared), payments, client, provider, replication, cluster }
+    }
+
+    /// Returns a router with the protocols for content. The caller can register others, and then passes it to [`Self::run`].
+    pub fn router(&self) -> Router {
+        let mut router = Router::new(&self.shared);
+        if let Some(cluster) = &self.cluster {
+            cluster.register(&mut router);
+        }
+        self.client.register(&mut router);
+        self.provider.register(&mut router);
+        self.replication.register(&mut router);
+        routing::register(&self.client, &self.provider, &mut router);
+        router
+    }
+
+    /// Returns the task that serves peers until the node stops or `events` ends, and then waits for the end of all others.
+    pub fn run(
+        &self,
+        router: Router,
+        events: mpsc::Receiver<NetEvent>,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        let Self { shared, replication, .. } = self.clone();
+        async move {
+            shared.spawn_background(discard_expired(Arc::clone(&shared)));
+            shared.spawn_background(provider_records::publish_to_dht(Arc::clone(&shared)));
             shared.spawn_background(region_peers::maintain(Arc::clone(&shared)));
-            serve_peers(shared, events).await;
-        };
-        Ok((trade, run))
+            shared.spawn_background(maintenance::run_maintenance(Arc::clone(&replication)));
+            router.run(events).await;
+            shared.draining.cancel();
+            shared.tasks.close();
+            shared.tasks.wait().await;
+            replication.background.pool.close().await;
+        }
     }
 
     /// Retrieves content and commits it. If the future is dropped, verified blocks stay staged, and the next call for
@@ -157,7 +188,7 @@ impl Trade {
     /// # Errors
     /// No peer has the content or offers it on these terms, or this node cannot store it.
     pub async fn fetch(&self, request: FetchRequest, progress: Reporter) -> Result<Fetched, FetchError> {
-        retrieval::fetch(&self.shared, request, progress, None).await
+        retrieval::fetch(&self.client, request, progress, None).await
     }
 
     /// Like [`Self::fetch`], but with an observer that can read the content as it arrives.
@@ -169,15 +200,15 @@ impl Trade {
         request: FetchRequest,
         observer: Arc<dyn FetchObserver>,
     ) -> Result<Fetched, FetchError> {
-        retrieval::fetch(&self.shared, request, Reporter::mute(), Some(observer)).await
+        retrieval::fetch(&self.client, request, Reporter::mute(), Some(observer)).await
     }
 
     /// Returns a retriever that asks the members of the cluster, if there is one, and other nodes.
     pub fn retriever(&self) -> Retriever {
-        let peers: Arc<dyn ContentSource> = Arc::new(PeerSource(Arc::clone(&self.shared)));
-        let members: Arc<dyn ContentSource> = Arc::new(MemberSource(Arc::clone(&self.shared)));
-        let members = self.shared.cluster.is_some().then_some(members);
-        Retriever::new(self.shared.stagings.clone()).with_sources(members.into_iter().chain([peers]))
+        let peers: Arc<dyn ContentSource> = Arc::new(PeerSource(Arc::clone(&self.client)));
+        let members =
+            self.cluster.clone().map(|cache| -> Arc<dyn ContentSource> { Arc::new(MemberSource(cache)) });
+        Retriever::new(self.client.stagings.clone()).with_sources(members.into_iter().chain([peers]))
     }
 
     /// Starts to fetch popular content with `retriever`, if that is configured.
@@ -189,7 +220,7 @@ impl Trade {
         };
         if !settings.interval.is_zero() {
             self.shared.spawn_background(popular::run_popular_fetches(
-                Arc::clone(&self.shared),
+                Arc::clone(&self.replication),
                 retriever,
                 settings,
             ));
@@ -198,32 +229,32 @@ impl Trade {
 
     /// Returns the accounts with other nodes, or `None` if the chain has never responded.
     pub fn interledger(&self) -> Option<&Interledger> {
-        self.shared.interledger.as_ref()
+        self.payments.interledger.as_ref()
     }
 
     /// Returns the limit for payments that settle debts with other nodes. It is the same as for deals.
     pub fn settlement_budget(&self) -> Arc<dyn Budget> {
-        Arc::new(SettlementBudget(Arc::clone(&self.shared)))
+        Arc::new(SettlementBudget(Arc::clone(&self.payments)))
     }
 
     /// Returns the part of this node in the shared cache of its cluster, if it belongs to one.
     pub fn cluster(&self) -> Option<&SharedCache> {
-        self.shared.cluster.as_ref()
+        self.cluster.as_deref()
     }
 
     /// Returns the ordinals and IDs of the connected members of the cluster, including this node.
     pub fn members(&self) -> Vec<(u64, PeerId)> {
-        self.shared.cluster.as_ref().map(SharedCache::connected).unwrap_or_default()
+        self.cluster.as_deref().map(SharedCache::connected).unwrap_or_default()
     }
 
     /// Returns the statistics of a member of the cluster, or `None` if it does not answer in time.
     pub async fn member_stats(&self, member: PeerId) -> Option<MemberStats> {
-        cluster::ask_stats(&self.shared, member).await
+        self.cluster()?.ask_stats(member).await
     }
 
     /// Returns the size of a DAG, or `None` if any of its blocks is missing. Does not read leaves. Blocks the thread.
     pub fn size_if_complete(&self, root: &Cid) -> Option<ByteCount> {
-        queries::complete_size(&self.shared.store, root, &Scope::all())
+        offers::complete_size(&self.shared.store, root, &Scope::all())
     }
 
     /// Asks peers to store copies of a root. Having fewer copies than requested is not an error. If the future is
@@ -238,24 +269,25 @@ impl Trade {
         options: DispatchOptions,
         progress: Reporter,
     ) -> Result<Vec<RemoteCopy>, DispatchError> {
-        self.dispatch_to(Recipients::Any, (root, size), options, progress).await
+        self.dispatch_to(Recipients::Any, root, size, options, progress).await
     }
 
     /// Like [`Self::dispatch`], but asks only `recipients`, also when copies are replaced later.
     pub async fn dispatch_to(
         &self,
         recipients: Recipients,
-        content: (Cid, ByteCount),
+        root: Cid,
+        size: ByteCount,
         options: DispatchOptions,
         progress: Reporter,
     ) -> Result<Vec<RemoteCopy>, DispatchError> {
-        recipients.store(&self.shared, content.0).await?;
-        dispatch::dispatch_root(&self.shared, content, options, progress).await
+        recipients.store(&self.shared, root).await?;
+        dispatch::dispatch_root(&self.replication, root, size, options, progress).await
     }
 
     /// Returns the recorded copies of one root or of all roots.
     pub async fn replicas(&self, root: Option<Cid>) -> Vec<RootReplicas> {
-        replicas::list_replicas(&self.shared, root).await
+        replicas::list_replicas(&self.replication, root).await
     }
 
     /// Stops maintaining the copies of a root at other peers.
@@ -263,7 +295,7 @@ impl Trade {
     /// # Errors
     /// The store returns an error.
     pub async fn forget_replicas(&self, root: Cid) -> Result<(), pop_store::Error> {
-        replicas::remove_root(&self.shared, root).await
+        replicas::remove_root(&self.replication, root).await
     }
 
     /// Returns the score of a peer and an explanation: 1 for each successful deal, -5 for each deal that the peer
@@ -280,17 +312,17 @@ impl Trade {
 
     /// Returns the number of bytes that clients have received but not paid for.
     pub fn unpaid(&self) -> ByteCount {
-        self.shared.tables().debts.total_unpaid()
+        self.provider.debts.table.lock().total_unpaid()
     }
 
     /// Returns the price of the content that the client of a payment channel can leave unpaid, in ended and running deals.
     pub fn exposure_to(&self, channel: &Address) -> AttoFil {
-        self.shared.tables().debts.exposure(channel).cost
+        self.provider.debts.table.lock().exposure(channel).cost
     }
 
     /// Returns the amount that this node owes to a provider for content of ended deals.
     pub fn debt_to(&self, payee: &Address) -> AttoFil {
-        self.shared.tables().own_debts.get(payee).copied().unwrap_or_default().cost
+        self.payments.own_debts.owed_to(payee)
     }
 
     /// Returns the running transfers with other nodes, oldest first.
@@ -300,7 +332,7 @@ impl Trade {
 
     /// Returns the number of deals in which this node is currently the provider.
     pub fn deals_served(&self) -> u64 {
-        let deals = self.shared.free_deals.len().saturating_add(self.shared.paid_deals.len());
+        let deals = self.provider.free_deals.len().saturating_add(self.provider.paid_deals.len());
         u64::try_from(deals).unwrap_or(u64::MAX)
     }
 
@@ -314,126 +346,17 @@ impl Trade {
     }
 }
 
-/// Starts tasks for network events until the node stops, then waits for the end of these tasks.
-async fn serve_peers(shared: Arc<TradeState>, mut events: mpsc::Receiver<NetEvent>) {
-    let mut expiry = tokio::time::interval(EXPIRY_CHECK);
-    let mut publisher = provider_records::publish_to_dht(Arc::clone(&shared)).boxed();
+/// Discards interrupted retrievals that have expired, at intervals.
+async fn discard_expired(shared: Arc<Shared>) {
     loop {
-        tokio::select! {
-            biased;
-            () = shared.stop.cancelled() => break,
-            _ = expiry.tick() => shared.spawn(discard_expired(Arc::clone(&shared))),
-            never = &mut publisher => match never {},
-            event = events.recv() => match event {
-                Some(event) => on_event(&shared, event),
-                None => break,
-            },
+        let (store, private) = (shared.store.clone(), shared.private.clone());
+        let expired = shared.pool.run(move || {
+            let mut stores = [Some(&store), private.store()].into_iter().flatten();
+            stores.try_for_each(|store| staging::discard_expired(store, unix_seconds()))
+        });
+        if let Ok(Err(error)) = expired.await {
+            tracing::warn!(error = %error_chain(&error), "cannot discard expired retrievals");
         }
+        tokio::time::sleep(EXPIRY_CHECK).await;
     }
-    shared.tasks.close();
-    shared.tasks.wait().await;
-    shared.background.pool.close().await;
-}
-
-/// Discards interrupted retrievals that have expired.
-async fn discard_expired(shared: Arc<TradeState>) {
-    let (store, private) = (shared.store.clone(), shared.private.clone());
-    let expired = shared.pool.run(move || {
-        let mut stores = [Some(&store), private.store()].into_iter().flatten();
-        stores.try_for_each(|store| staging::discard_expired(store, unix_seconds()))
-    });
-    let expired = expired.await;
-    if let Ok(Err(error)) = expired {
-        tracing::warn!(error = %error_chain(&error), "cannot discard expired retrievals");
-    }
-}
-
-/// Starts a task for a content query or a new substream, unless a limit has been reached. Ignores most other events.
-fn on_event(shared: &Arc<TradeState>, event: NetEvent) {
-    match event {
-        NetEvent::Gossip { author, source, topic, data, id } => {
-            let (from, now) = (GossipSource::new(source, author), Instant::now());
-            if let Some(permit) = shared.limits.check_flood(from, now) {
-                tracing::debug!(peer = %source, "disconnected: too many gossip messages");
-                let net = shared.net.clone();
-                let disconnected = async move {
-                    // Fails only if the node is stopping.
-                    let _ = net.disconnect(source).await;
-                };
-                shared.spawn(with_permit(permit, disconnected));
-            }
-            let permit = shared.limits.try_acquire_gossip(from, now);
-            if let Some((permit, region)) = permit.zip(region_of(&topic)) {
-                let gossip = GossipMessage { author, source, region: region.to_owned(), data, id };
-                shared.spawn(with_permit(permit, queries::answer_gossip_query(Arc::clone(shared), gossip)));
-            }
-        }
-        NetEvent::Inbound { peer, address, protocol, stream } => {
-            let (network, transport) = (address.map(client_network), stream.transport());
-            let peer = RemotePeer { id: peer, network, transport };
-            on_inbound(shared, peer, &protocol, stream);
-        }
-        NetEvent::Subscribed { .. } => shared.peer_subscribed.send_replace(()),
-        NetEvent::Connected { peer, .. } => {
-            if let Some(cluster) = &shared.cluster {
-                cluster.members().on_connected(peer);
-            }
-            if let Some(interledger) = &shared.interledger {
-                interledger.on_connected(peer);
-            }
-        }
-        NetEvent::Disconnected { peer, .. } => {
-            if let Some(cluster) = &shared.cluster {
-                cluster.members().on_disconnected(&peer);
-            }
-        }
-        NetEvent::Identified { .. } => {}
-    }
-}
-
-/// Starts the task that serves a new substream, unless a limit has been reached.
-fn on_inbound(shared: &Arc<TradeState>, peer: RemotePeer, protocol: &str, stream: Stream) {
-    let is_member = shared.cluster.as_ref().is_some_and(|cluster| cluster.members().is_member(&peer.id));
-    let Some(permit) = shared.limits.admit_stream(&peer, protocol, is_member) else {
-        tracing::debug!(peer = %peer.id, protocol, "substream rejected: a limit is reached");
-        return;
-    };
-    let state = Arc::clone(shared);
-    match protocol {
-        INTERLEDGER => {
-            // The connector limits the packets of each account. No new ones are accepted during the shutdown, which waits
-            // for their tasks.
-            let interledger = shared.interledger.clone().filter(|_| !shared.draining.is_cancelled());
-            if let Some(interledger) = interledger {
-                shared.spawn(with_permit(permit, interledger.serve(peer.id, stream)));
-            }
-        }
-        TRANSFER => spawn_paced(shared, permit, peer.id, deal::serve_deal(state, peer, stream)),
-        OFFER => spawn_paced(shared, permit, peer.id, queries::on_stream(state, peer.id, stream)),
-        DISPATCH => spawn_paced(shared, permit, peer.id, copies_for_peers::on_stream(state, peer.id, stream)),
-        SUMMARY => spawn_paced(shared, permit, peer.id, summary::on_stream(state, peer.id, stream)),
-        CLUSTER => spawn_paced(shared, permit, peer.id, cluster::on_stream(state, peer.id, stream)),
-        other => tracing::debug!(peer = %peer.id, protocol = other, "unknown protocol"),
-    }
-}
-
-/// Spawns the task of a substream. It starts when the rate limit of the peer allows it.
-fn spawn_paced(
-    shared: &Arc<TradeState>,
-    permit: StreamPermit,
-    peer: PeerId,
-    work: impl Future<Output = ()> + Send + 'static,
-) {
-    let state = Arc::clone(shared);
-    let paced = async move {
-        state.limits.wait_for_stream_rate(peer).await;
-        work.await;
-    };
-    shared.spawn(with_permit(permit, paced));
-}
-
-/// Runs a task for a peer, then releases its permit.
-async fn with_permit<P>(permit: P, work: impl Future<Output = ()>) {
-    work.await;
-    drop(permit);
 }

@@ -1,64 +1,68 @@
-//! The interface between deals and the wallet.
+//! Payments for content: the interface between deals and the wallet, the spending limit, and the debts of this node.
 
+pub(crate) mod error;
 pub(crate) mod forwarding;
 pub(crate) mod lane;
+pub(crate) mod own_debts;
 pub(crate) mod settlement_budget;
 pub(crate) mod spending;
+pub(crate) mod wallet;
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use async_trait::async_trait;
-use pop_exchange::deal::PaymentSchedule;
+use parking_lot::Mutex;
+use pop_interledger::Interledger;
 use pop_keys::{Address, Signature};
-use pop_payments::payee::{VoucherRejection, VoucherTerms};
-use pop_payments::payer::PayError;
-use pop_payments::{ChainError, Voucher};
-use pop_task::{Cancel, Pool, unix_seconds};
 use pop_units::{AttoFil, ByteCount, PricePerByte};
-use pop_wallet::{ChannelHold, Hour, LaneReservation, Reconciliation, Wallet, WalletError};
+use pop_wallet::{ChannelHold, Hour, LaneReservation, Reconciliation};
+use pop_wire::DealId;
 use pop_wire::transfer::DealPayer;
-use pop_wire::{DealId, limit};
-use tokio::runtime::Handle;
 
-use self::spending::SpendingReservation;
+use self::error::PaymentError;
+use self::forwarding::AdvanceRecords;
+use self::own_debts::OwnDebts;
+use self::spending::{DailySpending, SpendingReservation};
+use crate::shared::Shared;
 
-/// The reason why a payment failed.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum PaymentError {
-    /// The wallet has no key, too little money, no free lane to the payee, or too many payment channels.
-    #[error("the wallet cannot pay {amount}")]
-    CannotPay {
-        /// The required amount.
-        amount: AttoFil,
-        /// The error from the wallet.
-        #[source]
-        source: Box<dyn std::error::Error + Send + Sync>,
-    },
-    /// The fee for a deposit into a payment channel exceeds the limit.
-    #[error("the fee for a payment channel to {payee} is {fee}, but at most {max} is allowed")]
-    Fee {
-        /// The provider's address.
-        payee: Box<Address>,
-        /// The fee.
-        fee: AttoFil,
-        /// The maximum fee.
-        max: AttoFil,
-    },
-    /// The peer's payment channel or voucher is not acceptable.
-    #[error("not acceptable")]
-    Unacceptable(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// Many payment channels to this node are in use, so it accepts no new one.
-    #[error(
-        "the provider already has its maximum of {0} payment channels: try again later, or use another provider"
-    )]
-    TooManyPayers(usize),
-    /// A voucher that should be from this wallet was not signed by it.
-    #[error("the voucher was not signed by this wallet")]
-    ForeignVoucher,
-    /// The wallet failed, or its chain did not respond.
-    #[error("wallet failed")]
-    Failed(#[source] Box<dyn std::error::Error + Send + Sync>),
+/// The means of payment of this node, and what it has spent and owes. No change needs two of the locks.
+pub(crate) struct PaymentState {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) wallet: Arc<dyn Payments>,
+    /// The accounts with other nodes, or `None` if the chain has never responded.
+    pub(crate) interledger: Option<Interledger>,
+    pub(crate) spending: Arc<DailySpending>,
+    pub(crate) own_debts: OwnDebts,
+    /// The providers with which payments in advance have failed.
+    pub(crate) advances: Mutex<AdvanceRecords>,
+}
+
+impl PaymentState {
+    pub(crate) fn new(
+        shared: Arc<Shared>,
+        wallet: Arc<dyn Payments>,
+        interledger: Option<Interledger>,
+        spending: Arc<DailySpending>,
+    ) -> Arc<Self> {
+        let (own_debts, advances) = Default::default();
+        Arc::new(Self { shared, wallet, interledger, spending, own_debts, advances })
+    }
+
+    /// Reserves `cost` and up to `max_fees` of the spending limit for 24 hours, so that concurrent deals cannot exceed
+    /// the limit together. When the last handle is dropped, the unpaid part is released.
+    ///
+    /// # Errors
+    /// The unused part of the limit, if it is less than `cost`.
+    pub(crate) fn reserve_spending(
+        &self,
+        cost: AttoFil,
+        max_fees: AttoFil,
+        now: Instant,
+    ) -> Result<Arc<SpendingReservation>, AttoFil> {
+        self.spending.end_reservation(AttoFil::ZERO, self.wallet.take_raised_fees(), now);
+        self.spending.reserve(cost, max_fees, now)
+    }
 }
 
 /// The size of the content that is unpaid in a deal when a voucher is received.
@@ -192,246 +196,4 @@ pub(crate) trait Payments: Send + Sync + 'static {
         voucher: &[u8],
         unpaid: UnpaidBytes,
     ) -> Result<AttoFil, PaymentError>;
-}
-
-/// The implementation of [`Payments`] with the node's wallet.
-pub(crate) struct WalletPayments {
-    wallet: Wallet,
-    /// A separate pool for deposits, which wait for minutes until the chain confirms them.
-    deposit_pool: Pool,
-    /// A separate pool for checks of clients' channels, so that neither deposits nor disk operations delay them.
-    check_pool: Pool,
-}
-
-impl WalletPayments {
-    pub(crate) fn new(wallet: Wallet) -> Self {
-        Self { wallet, deposit_pool: Pool::new(), check_pool: Pool::new() }
-    }
-}
-
-impl WalletPayments {
-    /// Returns the number of bytes that a voucher pays for, as recorded in the ledger. Returns zero for an invalid
-    /// voucher.
-    fn bytes_paid_by(&self, channel: &Address, voucher: &[u8], unpaid: UnpaidBytes) -> ByteCount {
-        let Ok(voucher) = Voucher::decode(voucher) else { return ByteCount::ZERO };
-        let before =
-            self.wallet.best_voucher(channel, voucher.lane).map_or(AttoFil::ZERO, |best| best.amount);
-        let added = voucher.amount.saturating_sub(before);
-        let schedule = PaymentSchedule::new(unpaid.price, limit::INTERVAL_MIN, limit::INTERVAL_MAX);
-        schedule.bytes_paid_by(added).min(unpaid.size)
-    }
-}
-
-impl PaymentError {
-    /// Returns whether the chain's node could not be reached.
-    pub(crate) fn is_chain_down(&self) -> bool {
-        let Self::Failed(source) = self else { return false };
-        let wallet = source.downcast_ref::<WalletError>();
-        wallet.is_some_and(|error| matches!(error, WalletError::Chain(ChainError::Unreachable(_))))
-    }
-
-    /// Returns [`Self::Failed`] with `error` as its source.
-    fn from_error(error: impl std::error::Error + Send + Sync + 'static) -> Self {
-        Self::Failed(Box::new(error))
-    }
-
-    /// Converts an error of the wallet that occurred during a payment of `amount`.
-    fn from_wallet(error: WalletError, amount: AttoFil) -> Self {
-        match &error {
-            WalletError::NotOurVoucher => Self::ForeignVoucher,
-            WalletError::Funds { .. }
-            | WalletError::NoKey
-            | WalletError::TooManyChannels(_)
-            | WalletError::Pay(PayError::Shortfall { .. } | PayError::LanesBusy) => {
-                Self::CannotPay { amount, source: Box::new(error) }
-            }
-            WalletError::UnknownChannel(_)
-            | WalletError::ForeignChannel(_)
-            | WalletError::OtherPayer(_)
-            | WalletError::NoRobustAddress(_)
-            | WalletError::Phase { .. } => Self::Unacceptable(Box::new(error)),
-            _ => Self::Failed(Box::new(error)),
-        }
-    }
-}
-
-#[async_trait]
-impl Payments for WalletPayments {
-    fn chain_id(&self) -> String {
-        self.wallet.chain_id().to_string()
-    }
-
-    fn is_chain_current(&self) -> bool {
-        self.wallet.is_chain_current(Hour::from_unix_seconds(unix_seconds()))
-    }
-
-    fn payee_address(&self) -> Result<Address, PaymentError> {
-        self.wallet.default_address().map_err(PaymentError::from_error)
-    }
-
-    async fn reserve_lane(
-        &self,
-        payee: &Address,
-        deal: DealId,
-        amount: AttoFil,
-        spending: Arc<SpendingReservation>,
-    ) -> Result<LaneReservation, PaymentError> {
-        let (wallet, payee, cancel) = (self.wallet.clone(), *payee, Cancel::default());
-        let _guard = cancel.cancel_on_drop();
-        let result = self.deposit_pool.run(move || {
-            let approve_fee = |fee| {
-                spending.record_fee(fee).map_err(|max| WalletError::Fee { fee, max })?;
-                wallet.record_fee(fee, Hour::from_unix_seconds(unix_seconds()))
-            };
-            let reserving = wallet.reserve_lane(&payee, *deal.as_bytes(), amount, &approve_fee);
-            let reserved = Handle::current().block_on(reserving);
-            if let (Ok(reservation), true) = (&reserved, cancel.is_cancelled()) {
-                wallet.release_lane(reservation);
-            }
-            spending.record_raised_fees(wallet.take_raised_fees());
-            reserved
-        });
-        result.await.map_err(PaymentError::from_error)?.map_err(|error| match error {
-            WalletError::Fee { fee, max } => PaymentError::Fee { payee: Box::new(payee), fee, max },
-            error => PaymentError::from_wallet(error, amount),
-        })
-    }
-
-    fn take_raised_fees(&self) -> AttoFil {
-        self.wallet.take_raised_fees()
-    }
-
-    fn sign_voucher(
-        &self,
-        reservation: &LaneReservation,
-        amount: AttoFil,
-        bytes: ByteCount,
-    ) -> Result<Vec<u8>, PaymentError> {
-        let voucher =
-            self.wallet.sign_voucher(reservation, amount, bytes, Hour::from_unix_seconds(unix_seconds()));
-        voucher.map(|voucher| voucher.encode()).map_err(|error| PaymentError::from_wallet(error, amount))
-    }
-
-    fn reconcile(
-        &self,
-        reservation: &LaneReservation,
-        payee_vouchers: &[Vec<u8>],
-    ) -> Result<Reconciliation, PaymentError> {
-        let payee_vouchers: Result<Vec<Voucher>, _> =
-            payee_vouchers.iter().map(|bytes| Voucher::decode(bytes)).collect();
-        let payee_vouchers = payee_vouchers.map_err(|_| PaymentError::ForeignVoucher)?;
-        let now = Hour::from_unix_seconds(unix_seconds());
-        self.wallet
-            .reconcile(reservation, &payee_vouchers, now)
-            .map_err(|error| PaymentError::from_wallet(error, AttoFil::ZERO))
-    }
-
-    fn has_funded_channel(&self, payee: &Address, amount: AttoFil) -> bool {
-        self.wallet.has_funded_channel(payee, amount)
-    }
-
-    fn record_forwarded_spending(&self, amount: AttoFil) -> Result<Hour, PaymentError> {
-        let now = Hour::from_unix_seconds(unix_seconds());
-        let recorded = self.wallet.record_forwarded_spending(amount, now);
-        recorded.map(|()| now).map_err(|error| PaymentError::from_wallet(error, amount))
-    }
-
-    fn remove_forwarded_spending(&self, unused: AttoFil, recorded: Hour) {
-        if let Err(error) = self.wallet.remove_forwarded_spending(unused, recorded) {
-            tracing::warn!(%unused, %error, "cannot correct the record of a payment through other nodes");
-        }
-    }
-
-    fn record_forwarded_sale(&self, amount: AttoFil) {
-        let now = Hour::from_unix_seconds(unix_seconds());
-        if let Err(error) = self.wallet.record_forwarded_sale(amount, now) {
-            tracing::warn!(%amount, %error, "cannot record a payment that came through other nodes");
-        }
-    }
-
-    fn accepted_vouchers(&self, channel: &Address) -> Vec<Vec<u8>> {
-        self.wallet.accepted_vouchers(channel)
-    }
-
-    fn release_lane(&self, reservation: &LaneReservation) {
-        self.wallet.release_lane(reservation);
-    }
-
-    fn sign_as_payer(
-        &self,
-        lane: &LaneReservation,
-        message: &[u8],
-    ) -> Result<(Address, Signature), PaymentError> {
-        self.wallet
-            .sign_as_payer(lane, message)
-            .map_err(|error| PaymentError::from_wallet(error, AttoFil::ZERO))
-    }
-
-    fn known_payer(&self, channel: &Address) -> Option<Address> {
-        self.wallet.payer_of(channel)
-    }
-
-    fn can_pay(&self, channel: &Address, amount: AttoFil) -> bool {
-        self.wallet.can_pay(channel, amount)
-    }
-
-    async fn check_channel(&self, payer: &DealPayer) -> Result<AttoFil, PaymentError> {
-        let (wallet, channel, from) = (self.wallet.clone(), payer.channel, payer.address);
-        let result = self
-            .check_pool
-            .run(move || Handle::current().block_on(wallet.load_inbound_channel(&channel, Some(&from))));
-        let view = result.await.map_err(PaymentError::from_error)?;
-        let view = view.map_err(|error| match error {
-            WalletError::TooManyChannels(max) => PaymentError::TooManyPayers(max),
-            error => PaymentError::from_wallet(error, AttoFil::ZERO),
-        })?;
-        // Debts are recorded by channel address, so a channel with a second address could avoid them.
-        if view.channel != channel {
-            let why = format!("channel {channel} must be called by its address {}", view.channel);
-            return Err(PaymentError::Unacceptable(why.into()));
-        }
-        if !view.exists {
-            return Err(PaymentError::Unacceptable(Box::new(VoucherRejection::Closed)));
-        }
-        if view.settling_at.get() != 0 {
-            return Err(PaymentError::Unacceptable(Box::new(VoucherRejection::Settling {
-                at: view.settling_at,
-            })));
-        }
-        Ok(self.wallet.available_balance(&channel))
-    }
-
-    fn hold_channel(&self, channel: &Address) -> Option<ChannelHold> {
-        self.wallet.hold_channel(channel)
-    }
-
-    fn available_balance(&self, channel: &Address) -> AttoFil {
-        self.wallet.available_balance(channel)
-    }
-
-    fn record_served(&self, channel: &Address, size: ByteCount) {
-        if let Err(error) = self.wallet.record_served(channel, size, Hour::from_unix_seconds(unix_seconds()))
-        {
-            tracing::warn!(%channel, %error, "cannot record the bytes served");
-        }
-    }
-
-    fn accept_voucher(
-        &self,
-        channel: &Address,
-        voucher: &[u8],
-        unpaid: UnpaidBytes,
-    ) -> Result<AttoFil, PaymentError> {
-        let bytes = self.bytes_paid_by(channel, voucher, unpaid);
-        // Any amount is accepted here. The deal compares the total to the amount due.
-        let expect = VoucherTerms::new(AttoFil::new(1), bytes);
-        match self.wallet.accept_voucher(voucher, channel, &expect, Hour::from_unix_seconds(unix_seconds())) {
-            Ok(accepted) => Ok(accepted.delta),
-            Err(storage @ VoucherRejection::Storage(_)) => Err(PaymentError::from_error(storage)),
-            Err(rejection) => {
-                tracing::debug!(%channel, code = rejection.code(), "voucher rejected");
-                Err(PaymentError::Unacceptable(Box::new(rejection)))
-            }
-        }
-    }
 }

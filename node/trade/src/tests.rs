@@ -33,10 +33,12 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
+use crate::client::direct_query::query_peer;
+use crate::client::offer_search::{OfferRequest, OfferSearch};
+use crate::payments::error::PaymentError;
 use crate::payments::spending::SpendingReservation;
-use crate::payments::{PaymentError, Payments, UnpaidBytes};
-use crate::shared::frames::{decode_message, split_stream};
-use crate::shared::{Handles, OfferClock, TradePolicy, TradeState};
+use crate::payments::{Payments, UnpaidBytes};
+use crate::shared::frames::{FrameReader, FrameWriter, decode_message, split_stream};
 
 mod benchmark;
 mod byte_ranges;
@@ -58,6 +60,7 @@ mod repeated;
 mod replication;
 mod routing;
 mod several;
+mod slow_links;
 
 /// Generous, because these tests may run alongside a compiler.
 const DEADLINE: Duration = Duration::from_secs(180);
@@ -365,7 +368,8 @@ impl Setup {
 }
 
 pub(crate) struct Node {
-    shared: Arc<TradeState>,
+    shared: Arc<Shared>,
+    router: Arc<Router>,
     trade: Trade,
     events: Option<mpsc::Receiver<NetEvent>>,
     stop: CancellationToken,
@@ -382,9 +386,14 @@ impl Node {
     /// Starts a node that serves its peers.
     pub(crate) fn start(setup: Setup) -> Self {
         let mut node = Self::idle(setup);
-        let events = node.events.take().unwrap();
-        tokio::spawn(serve_peers(Arc::clone(&node.shared), events));
+        node.serve();
         node
+    }
+
+    /// Starts to serve peers.
+    fn serve(&mut self) {
+        let (router, events) = (Arc::clone(&self.router), self.events.take().unwrap());
+        tokio::spawn(async move { router.run(events).await });
     }
 
     /// Creates a node whose network events the test handles.
@@ -416,8 +425,7 @@ impl Node {
         };
         let store = within(reopened).await;
         let mut node = Self::on(dir, store, setup);
-        let events = node.events.take().unwrap();
-        tokio::spawn(serve_peers(Arc::clone(&node.shared), events));
+        node.serve();
         node
     }
 
@@ -454,32 +462,28 @@ impl Node {
             Some(wallet) => Arc::new(WalletPayments::new(wallet)),
             None => Arc::new(FakePayments { bank, chain: chain.to_owned(), funds, fee, payee }),
         };
-        let offer_clock = OfferClock::starting_at(time);
         let private = PrivateContent::open(dir.path().join("private"), Options::default()).unwrap();
-        let cluster = (!members.is_empty()).then(|| SharedCache::new(net.local_peer_id(), members));
-        let pool = Pool::new();
-        let handles = Handles {
-            net,
-            store,
-            private,
-            pool,
-            payments,
-            key,
-            spent,
-            offer_clock,
-            cluster,
-            interledger: interledger.clone(),
-        };
         let mut priced = Config::default();
         priced.price = pop_units::ConfiguredPrice::Fil(price);
         let price = CurrentPrice::new(&priced);
-        let policy = TradePolicy { regions, price, max_spend_per_day: spend, quota };
-        let shared = TradeState::new(handles, policy, stop.clone());
+        let shared = Shared::new(net, store, private, Pool::new(), key, regions, stop.clone());
+        let spending = DailySpending::new(spend, spent);
+        let payments = PaymentState::new(Arc::clone(&shared), payments, interledger.clone(), spending);
+        let trade = Trade::with_payments(payments, OfferState::new(price, time), quota, members);
+        let mut router = trade.router();
         if let Some(interledger) = interledger {
-            shared.tasks.spawn(interledger.run(stop.clone()));
+            let protocol = InboundProtocol::new(INTERLEDGER, StreamLimits::new(4096, 1024)).unpaced();
+            router.serve(protocol, &interledger, |interledger, peer, stream| {
+                interledger.serve(peer.id, stream)
+            });
+            shared.tasks.spawn(interledger.clone().run(stop.clone()));
+            router.observe(move |event| {
+                if let NetEvent::Connected { peer, .. } = event {
+                    interledger.on_connected(*peer);
+                }
+            });
         }
-        let trade = Trade { shared: Arc::clone(&shared) };
-        Self { shared, trade, events: Some(events), stop, dir: Some(dir) }
+        Self { shared, router: Arc::new(router), trade, events: Some(events), stop, dir: Some(dir) }
     }
 
     /// Returns the components that tests of other modules need.
@@ -498,8 +502,8 @@ impl Node {
     /// Connects to another node, and waits until both know each other's topics.
     pub(crate) async fn join(&self, other: &Node) {
         within(self.shared.net.dial(other.address().await)).await.unwrap();
-        let topics = topics(&self.shared.policy.regions);
-        let other_topics = super::topics(&other.shared.policy.regions);
+        let topics = topics(&self.shared.regions);
+        let other_topics = super::topics(&other.shared.regions);
         within(async {
             loop {
                 let known_here = self.shared.net.subscribers(&other_topics[0]).await.unwrap();

@@ -16,8 +16,8 @@ use pop_task::Pool;
 use pop_units::ByteCount;
 use tokio::time::sleep_until;
 
-use crate::shared::TradeState;
-use crate::shared::error::DealError;
+use crate::payments::error::DealError;
+use crate::shared::background::Background;
 
 /// Maximum number of bytes to stage at once: enough to keep the disk busy, but few enough to limit memory usage.
 const STAGING_BATCH: ByteCount = ByteCount::new(4 << 20);
@@ -57,7 +57,7 @@ pub(crate) struct BlockPipeline {
     staging: Staging,
     pool: Pool,
     /// Slows the deal down while this node serves clients that pay. `None` for deals that a user waits for.
-    throttle: Option<Arc<TradeState>>,
+    throttle: Option<Arc<Background>>,
     /// The number of bytes that are hashed together.
     hash_batch: ByteCount,
     arrived: Vec<ReceivedBlock>,
@@ -72,26 +72,20 @@ pub(crate) struct BlockPipeline {
 }
 
 impl BlockPipeline {
-    /// Creates an empty pipeline for a deal. `window` is the maximum size of all blocks in it.
+    /// Creates an empty pipeline for a deal. `window` is the maximum size of all blocks in it. With a `throttle`, it uses the
+    /// threads for background work instead of `pool`.
     pub(crate) fn new(
         staging: Staging,
-        (shared, is_background): (&Arc<TradeState>, bool),
+        pool: &Pool,
+        throttle: Option<Arc<Background>>,
         window: ByteCount,
     ) -> Self {
-        let pool = if is_background { &shared.background.pool } else { &shared.pool };
-        let throttle = is_background.then(|| Arc::clone(shared));
-        Self::with_pool(staging, pool.clone(), throttle, window)
-    }
-
-    /// Creates a pipeline that uses this thread pool. With a `throttle`, it processes the blocks as background work.
-    fn with_pool(staging: Staging, pool: Pool, throttle: Option<Arc<TradeState>>, window: ByteCount) -> Self {
-        // While some batches are hashed, others must be able to arrive.
-        let hash_batch = Hasher::default().batch.min(ByteCount::new(window.get() / 4));
         Self {
             staging,
-            pool,
+            pool: throttle.as_ref().map_or(pool, |background| &background.pool).clone(),
             throttle,
-            hash_batch,
+            // While some batches are hashed, others must be able to arrive.
+            hash_batch: Hasher::default().batch.min(ByteCount::new(window.get() / 4)),
             arrived: Vec::new(),
             arrived_size: ByteCount::ZERO,
             due: None,
@@ -151,7 +145,7 @@ impl BlockPipeline {
     /// Starts to hash the received blocks on the idle processors, and to stage the next verified blocks.
     fn start_batches(&mut self) {
         while self.can_hash() {
-            let batch = take_batch(&mut self.arrived, (self.hash_batch, HASH_BLOCKS), ReceivedBlock::size);
+            let batch = take_batch(&mut self.arrived, self.hash_batch, HASH_BLOCKS, ReceivedBlock::size);
             let size = batch.iter().fold(ByteCount::ZERO, |sum, block| sum.saturating_add(block.size()));
             self.arrived_size = self.arrived_size.saturating_sub(size);
             self.has_hashed = true;
@@ -163,13 +157,13 @@ impl BlockPipeline {
             self.verifying.push_back(Box::pin(verify));
         }
         if self.staging_batch.is_none() && !self.verified.is_empty() {
-            let batch = take_batch(&mut self.verified, (STAGING_BATCH, MAX_QUEUED), Block::size);
+            let batch = take_batch(&mut self.verified, STAGING_BATCH, MAX_QUEUED, Block::size);
             let (pool, staging, throttle) = (self.pool.clone(), self.staging.clone(), self.throttle.clone());
             self.staging_batch = Some(Box::pin(async move {
                 let staged = pool.run(move || {
                     let staged = stage_batch(&staging, &batch)?;
-                    if let Some(shared) = throttle {
-                        shared.throttle_unpaid_work(staged.bytes);
+                    if let Some(background) = throttle {
+                        background.throttle(staged.bytes);
                     }
                     Ok(staged)
                 });
@@ -220,7 +214,8 @@ pub(crate) async fn wait_and_clear<T>(work: &mut Option<BoxFuture<'static, T>>) 
 /// Removes a batch of about `max_size` bytes and at most `max_count` items from the front of a queue.
 fn take_batch<T>(
     queue: &mut Vec<T>,
-    (max_size, max_count): (ByteCount, usize),
+    max_size: ByteCount,
+    max_count: usize,
     size_of: impl Fn(&T) -> ByteCount,
 ) -> Vec<T> {
     let mut size = ByteCount::ZERO;
@@ -285,8 +280,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path(), Options::default()).unwrap();
         let staging = store.stage("t").unwrap();
-        let mut pipeline =
-            BlockPipeline::with_pool(staging.clone(), Pool::new(), None, ByteCount::new(4 << 20));
+        let mut pipeline = BlockPipeline::new(staging.clone(), &Pool::new(), None, ByteCount::new(4 << 20));
         let (mut staged, mut bytes, mut error) = (0, ByteCount::ZERO, None);
         for seq in 0..COUNT {
             let cid = *block(seq).cid();

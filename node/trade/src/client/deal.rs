@@ -3,48 +3,62 @@
 mod advance;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
-use futures::io::{ReadHalf, WriteHalf};
-use pop_dag::{Block, Cid};
+use pop_dag::{Block, Cid, Scope};
 use pop_exchange::deal::client::{ClientStep, DealTerms};
 use pop_exchange::deal::{Client, MissingBlocks, TransferError, Unpaid};
 use pop_interledger::UNIT;
 use pop_ledger::AccountId;
-use pop_net::TransportKind;
+use pop_net::{Stream, TransportKind};
 use pop_store::Staging;
 use pop_task::error_chain;
-use pop_units::{AttoFil, ByteCount};
+use pop_units::{AttoFil, ByteCount, PricePerByte};
 use pop_wallet::{LaneReservation, Reconciliation};
 use pop_wire::transfer::{ClientMessage, DealPayer, Grant, ProviderMessage};
-use pop_wire::{Frame, Reason, limit};
-use tokio::sync::SemaphorePermit;
-use tokio::time::sleep_until;
+use pop_wire::{DealId, Frame, Reason, limit};
+use tokio::time::{interval_at, sleep_until};
 use tokio_util::sync::CancellationToken;
 
+use super::ClientState;
 use super::block_pipeline::{BlockPipeline, ReceivedBlock, StagedBatch, wait_and_clear};
 use super::deal_times::DealTimes;
-use crate::payments::PaymentError;
+use crate::payments::error::{DealError, PaymentError};
 use crate::payments::forwarding::{Delivery, ForwardedPayer};
+use crate::payments::own_debts::OwnDebt;
 use crate::payments::spending::SpendingReservation;
-use crate::provider::debts::OwnDebt;
-use crate::shared::TradeState;
-use crate::shared::active_deals::ActiveDeal;
-use crate::shared::error::DealError;
-use crate::shared::frames::{FrameReader, FrameWriter, PeerStream, decode_message, split_block_stream};
+use crate::shared::active_deals::{ActiveDeal, DealLabel};
+use crate::shared::background::Background;
+use crate::shared::frames::{Reader, Writer, decode_message, split_block_stream};
 
 /// The credit window of large deals, which is also the most memory that their blocks need: what 300 MiB/s need with a round-trip
 /// time of 100 ms.
 const LARGE_WINDOW: ByteCount = limit::CREDIT_WINDOW.saturating_mul(2);
+/// The interval at which bytes that have arrived are reported while no block is complete. Deals on fast links are rarely longer.
+const PROGRESS_CHECK: Duration = Duration::from_secs(2);
 
 /// What this node needs for a deal in which it is the client: the offer, the missing blocks and the payment.
 pub(crate) struct PurchaseParams {
     pub(crate) terms: DealTerms,
     pub(crate) grant: Grant,
-    /// The lane for payments, or `None` if the content is free or other nodes forward the payments.
+    pub(crate) payment: DealPayment,
+    pub(crate) staging: Staging,
+    pub(crate) missing: MissingBlocks,
+    /// Cancelled to end the deal early without an error.
+    pub(crate) stop: CancellationToken,
+    /// Set if the deal is slowed down while this node serves clients that pay.
+    pub(crate) background: Option<Arc<Background>>,
+    /// The peer, the root and the expected size for the table of running deals.
+    pub(crate) label: DealLabel,
+}
+
+/// The means with which a deal is paid. A free deal has none.
+#[derive(Default)]
+pub(crate) struct DealPayment {
+    /// The lane for payments, unless other nodes forward them.
     pub(crate) lane: Option<LaneReservation>,
-    /// The payer with its signature for the provider, or `None` if there is no lane.
+    /// The payer with its signature for the provider, if there is a lane.
     pub(crate) payer: Option<DealPayer>,
     /// Set if other nodes forward the payments.
     pub(crate) forwarded: Option<Arc<ForwardedPayer>>,
@@ -52,14 +66,32 @@ pub(crate) struct PurchaseParams {
     pub(crate) debt: Option<OwnDebt>,
     /// The part of the daily spending limit that is reserved for the deal.
     pub(crate) spending: Option<Arc<SpendingReservation>>,
-    pub(crate) staging: Staging,
-    pub(crate) missing: MissingBlocks,
-    /// Cancelled to end the deal early without an error.
-    pub(crate) stop: CancellationToken,
-    /// Whether the deal is slowed down while this node serves clients that pay.
-    pub(crate) is_background: bool,
-    /// The entry in the table of running deals.
-    pub(crate) active: ActiveDeal,
+}
+
+impl PurchaseParams {
+    /// Returns the parameters of a free deal for at most `size` bytes of the root in `label`.
+    pub(crate) fn free(
+        label: DealLabel,
+        scope: Scope,
+        size: ByteCount,
+        grant: Grant,
+        staging: Staging,
+        missing: MissingBlocks,
+    ) -> Self {
+        let terms = DealTerms {
+            deal: DealId::new(rand::random()),
+            root: label.root,
+            scope,
+            size,
+            price: PricePerByte::FREE,
+            interval: limit::INTERVAL_MIN,
+            interval_max: limit::INTERVAL_MAX,
+            budget: AttoFil::ZERO,
+            can_wait: matches!(grant, Grant::Member { .. }),
+        };
+        let (payment, stop) = Default::default();
+        Self { terms, grant, payment, staging, missing, stop, background: None, label }
+    }
 }
 
 /// The received blocks, the payments and the fees of a deal, which may have ended early.
@@ -89,37 +121,36 @@ impl DealTotals {
     }
 }
 
-/// Runs the client's side of a deal. `progress` is called whenever verified blocks have been staged. If the future is
+/// Runs the client's side of a deal. `progress` is called whenever blocks have been staged or bytes have arrived. If the future is
 /// dropped, staged blocks are kept, and at most one payment interval of them is unpaid.
-pub(crate) async fn run_client<S: PeerStream>(
-    shared: &Arc<TradeState>,
-    stream: S,
+pub(crate) async fn run_client(
+    state: &Arc<ClientState>,
+    stream: Stream,
     purchase: PurchaseParams,
     progress: &mut (dyn FnMut(&Client) + Send),
 ) -> (DealTotals, Result<(), DealError>) {
     let (reader, writer) = split_block_stream(stream);
-    let PurchaseParams { terms, grant, lane, payer, forwarded, debt, spending, .. } = purchase;
-    let PurchaseParams { staging, missing, stop, is_background, active, .. } = purchase;
-    let (window, _permit) = credit_window(shared, terms.size, is_background);
+    let PurchaseParams { terms, grant, mut payment, staging, missing, stop, background, label } = purchase;
+    // Few deals at a time have a large credit window.
+    let is_large = background.is_none() && terms.size > LARGE_WINDOW;
+    let permit = if is_large { state.large_windows.try_acquire().ok() } else { None };
+    let window = if permit.is_some() { LARGE_WINDOW } else { limit::CREDIT_WINDOW };
     let mut client = Client::new(terms, missing, Instant::now()).with_credit_window(window);
-    if forwarded.is_some() {
+    if payment.forwarded.is_some() {
         client = client.paying_in_advance(UNIT);
     }
-    let blocks = BlockPipeline::new(staging.clone(), (shared, is_background), window);
-    let fees = spending.as_ref().map(|spending| spending.paid_fees()).unwrap_or_default();
-    let open = client.open_message(grant, payer);
+    let blocks = BlockPipeline::new(staging.clone(), &state.shared.pool, background, window);
+    let fees = payment.spending.as_ref().map(|spending| spending.paid_fees()).unwrap_or_default();
+    let open = client.open_message(grant, payment.payer.take());
     let mut buyer = ClientDeal {
-        shared,
+        state,
         client,
         reader,
         writer,
         blocks,
         staging,
-        lane,
-        forwarded,
-        debt,
+        payment,
         earlier: AttoFil::ZERO,
-        spending,
         paying: None,
         payment_error: None,
         vouchers: 0,
@@ -129,7 +160,7 @@ pub(crate) async fn run_client<S: PeerStream>(
         stop,
         progress,
         times: DealTimes::new(Instant::now()),
-        active,
+        active: state.shared.active_deals.begin(label, Instant::now()),
     };
     let mut result = buyer.writer.send(&open).await.map_err(DealError::from);
     if result.is_ok() {
@@ -137,7 +168,7 @@ pub(crate) async fn run_client<S: PeerStream>(
     }
     let result = buyer.finish(result).await;
     buyer.times.log(Instant::now());
-    let (spent, fees) = match &buyer.forwarded {
+    let (spent, fees) = match &buyer.payment.forwarded {
         Some(payer) => payer.totals(),
         None => (AttoFil::checked_sum([buyer.client.paid(), fees, buyer.earlier]).unwrap_or(fees), fees),
     };
@@ -145,7 +176,7 @@ pub(crate) async fn run_client<S: PeerStream>(
         bytes: buyer.client.staged_bytes(),
         spent,
         fees,
-        paid_through: buyer.forwarded.as_ref().map(|payer| payer.next_hop().clone()),
+        paid_through: buyer.payment.forwarded.as_ref().map(|payer| payer.next_hop().clone()),
         earlier: buyer.earlier,
         vouchers: buyer.vouchers,
         unrecorded: buyer.unrecorded,
@@ -153,18 +184,6 @@ pub(crate) async fn run_client<S: PeerStream>(
         transport: buyer.active.transport(),
     };
     (bought, result)
-}
-
-/// Returns the credit window of a deal: how many bytes the provider may send before this node has staged the earlier
-/// ones. Few deals at a time have a large one, and its permit.
-fn credit_window(
-    shared: &TradeState,
-    size: ByteCount,
-    is_background: bool,
-) -> (ByteCount, Option<SemaphorePermit<'_>>) {
-    let is_large = !is_background && size > LARGE_WINDOW;
-    let permit = if is_large { shared.large_windows.try_acquire().ok() } else { None };
-    (if permit.is_some() { LARGE_WINDOW } else { limit::CREDIT_WINDOW }, permit)
 }
 
 /// The result of starting a payment: a signed voucher, or a payment that other nodes forward.
@@ -178,18 +197,15 @@ enum SentPayment {
 }
 
 /// The client's side of a running deal: it connects the state machine to the substream, the wallet and the store.
-struct ClientDeal<'a, S> {
-    shared: &'a Arc<TradeState>,
+struct ClientDeal<'a> {
+    state: &'a Arc<ClientState>,
     client: Client,
-    reader: FrameReader<ReadHalf<S>>,
-    writer: FrameWriter<WriteHalf<S>>,
+    reader: Reader,
+    writer: Writer,
     blocks: BlockPipeline,
     staging: Staging,
-    lane: Option<LaneReservation>,
-    forwarded: Option<Arc<ForwardedPayer>>,
-    debt: Option<OwnDebt>,
+    payment: DealPayment,
     earlier: AttoFil,
-    spending: Option<Arc<SpendingReservation>>,
     paying: Option<BoxFuture<'static, Result<SentPayment, DealError>>>,
     /// Set if a payment through other nodes has failed. The deal then ends after the blocks that are paid for.
     payment_error: Option<DealError>,
@@ -205,9 +221,10 @@ struct ClientDeal<'a, S> {
     active: ActiveDeal,
 }
 
-impl<S: PeerStream> ClientDeal<'_, S> {
+impl ClientDeal<'_> {
     /// Receives blocks and pays for them until the deal is complete.
     async fn run(&mut self) -> Result<(), DealError> {
+        let mut check = interval_at((Instant::now() + PROGRESS_CHECK).into(), PROGRESS_CHECK);
         while !self.client.is_done() {
             let deadline = self.client.deadline().into();
             let can_receive = !self.is_closed && !self.blocks.is_full();
@@ -220,6 +237,7 @@ impl<S: PeerStream> ClientDeal<'_, S> {
                 staged = self.blocks.next_staged() => self.report_staged(staged?).await?,
                 payment = wait_and_clear(&mut self.paying) => self.on_payment(payment?).await?,
                 frame = self.reader.read_frame(), if can_receive => self.handle_frame(frame?).await?,
+                _ = check.tick() => self.report_partial_block().await?,
                 () = sleep_until(deadline) => {
                     let steps = self.client.on_tick(Instant::now())?;
                     self.run_steps(steps).await?;
@@ -227,7 +245,7 @@ impl<S: PeerStream> ClientDeal<'_, S> {
             }
         }
         // The last blocks can arrive before the other nodes have confirmed their payment.
-        if self.forwarded.is_some() && self.paying.is_some() {
+        if self.payment.forwarded.is_some() && self.paying.is_some() {
             let payment = wait_and_clear(&mut self.paying).await?;
             self.on_payment(payment).await?;
         }
@@ -268,6 +286,15 @@ impl<S: PeerStream> ClientDeal<'_, S> {
         self.run_steps(steps).await
     }
 
+    /// Tells the provider and the caller if bytes have arrived since the last credit.
+    async fn report_partial_block(&mut self) -> Result<(), DealError> {
+        let Some(credit) = self.client.on_partial_block(self.reader.partial(), Instant::now()) else {
+            return Ok(());
+        };
+        (self.progress)(&self.client);
+        self.run_steps(vec![credit]).await
+    }
+
     /// Tells the state machine that received blocks are in the staging area, and performs the resulting steps.
     async fn report_staged(&mut self, staged: StagedBatch) -> Result<(), DealError> {
         let steps = self.client.on_staged(staged.blocks, staged.bytes, Instant::now())?;
@@ -302,6 +329,13 @@ impl<S: PeerStream> ClientDeal<'_, S> {
     async fn run_steps(&mut self, steps: Vec<ClientStep>) -> Result<(), DealError> {
         for step in steps {
             match step {
+                // A provider that has sent everything may have stopped reading. If blocks are missing, the reader reports it.
+                ClientStep::Send(credit @ ClientMessage::Credit { .. }) => {
+                    match self.writer.send(&credit).await {
+                        Err(TransferError::Closed) => {}
+                        sent => sent?,
+                    }
+                }
                 ClientStep::Send(message) => self.writer.send(&message).await?,
                 ClientStep::ReconcileVouchers(vouchers) => self.reconcile_vouchers(vouchers).await?,
                 ClientStep::PayInAdvance(terms) => self.set_receiver(*terms)?,
@@ -315,9 +349,9 @@ impl<S: PeerStream> ClientDeal<'_, S> {
     /// Updates the wallet's records with the vouchers that the provider has, and sends the provider those that it
     /// lacks. No vouchers are signed in the meantime.
     async fn reconcile_vouchers(&mut self, vouchers: Vec<Vec<u8>>) -> Result<(), DealError> {
-        let Some(lane) = self.lane.clone() else { return Ok(()) };
-        let payments = self.shared.payments.clone();
-        let reconciled = self.shared.pool.run(move || payments.reconcile(&lane, &vouchers)).await?;
+        let Some(lane) = self.payment.lane.clone() else { return Ok(()) };
+        let payments = self.state.payments.wallet.clone();
+        let reconciled = self.state.shared.pool.run(move || payments.reconcile(&lane, &vouchers)).await?;
         let Reconciliation { unrecorded, short, missing_at_payee } = match reconciled {
             Err(PaymentError::ForeignVoucher) => return Err(TransferError::ForeignVoucher.into()),
             reconciled => reconciled?,
@@ -327,7 +361,7 @@ impl<S: PeerStream> ClientDeal<'_, S> {
             self.writer.send(&ClientMessage::EarlierVouchers { vouchers }).await?;
         }
         self.unrecorded = unrecorded;
-        if let Some(spending) = &self.spending {
+        if let Some(spending) = &self.payment.spending {
             spending.record_payment(unrecorded);
         }
         // The channel and the daily limit covered the deal according to the outdated records. The next attempt checks
@@ -340,16 +374,18 @@ impl<S: PeerStream> ClientDeal<'_, S> {
 
     /// Pays for unpaid content of earlier deals, before the first payment of this deal.
     async fn pay_debt(&mut self) -> Result<(), DealError> {
-        let (Some(lane), Some(debt)) = (self.lane.clone(), &mut self.debt) else { return Ok(()) };
+        let (Some(lane), Some(debt)) = (self.payment.lane.clone(), &mut self.payment.debt) else {
+            return Ok(());
+        };
         let Unpaid { size, cost } = debt.unpaid();
         if cost.is_zero() {
             return Ok(());
         }
-        let (payments, spending) = (self.shared.payments.clone(), self.spending.clone());
+        let (payments, spending) = (self.state.payments.wallet.clone(), self.payment.spending.clone());
         // The voucher can still be signed after the deal was cancelled. If it is not signed, dropping `paying` puts the debt
         // back.
         let mut paying = debt.split_off();
-        let signing = self.shared.pool.run(move || {
+        let signing = self.state.shared.pool.run(move || {
             let voucher = payments.sign_voucher(&lane, cost, size)?;
             paying.record_paid();
             if let Some(spending) = spending {
@@ -365,13 +401,13 @@ impl<S: PeerStream> ClientDeal<'_, S> {
 
     /// Starts to sign a voucher. It is sent when the staged blocks are on the disk, so that no paid block is lost in a crash.
     fn start_payment(&mut self, amount: AttoFil) -> Result<(), DealError> {
-        if let Some(payer) = self.forwarded.clone() {
+        if let Some(payer) = self.payment.forwarded.clone() {
             self.pay_in_advance(payer, amount);
             return Ok(());
         }
-        let lane = self.lane.clone().ok_or(TransferError::Price)?;
-        let (pool, payments) = (self.shared.pool.clone(), self.shared.payments.clone());
-        let (staging, spending) = (self.staging.clone(), self.spending.clone());
+        let lane = self.payment.lane.clone().ok_or(TransferError::Price)?;
+        let (pool, payments) = (self.state.shared.pool.clone(), self.state.payments.wallet.clone());
+        let (staging, spending) = (self.staging.clone(), self.payment.spending.clone());
         self.times.on_paying(Instant::now());
         let staged = self.client.staged_bytes();
         let bytes = staged.saturating_sub(std::mem::replace(&mut self.paid_for, staged));
@@ -429,18 +465,18 @@ impl<S: PeerStream> ClientDeal<'_, S> {
         }
         let _ = self.writer.close().await;
         let result = result.and(self.payment_error.take().map_or(Ok(()), Err));
-        match &self.forwarded {
+        match &self.payment.forwarded {
             Some(payer) => payer.finish(&self.client, result),
             None => result,
         }
     }
 }
 
-impl<S> Drop for ClientDeal<'_, S> {
+impl Drop for ClientDeal<'_> {
     fn drop(&mut self) {
         // A provider that is paid in advance sends no unpaid blocks. If some seem to be unpaid, the confirmation of their payment
         // is late.
-        if let Some(debt) = self.debt.as_mut().filter(|_| self.forwarded.is_none()) {
+        if let Some(debt) = self.payment.debt.as_mut().filter(|_| self.payment.forwarded.is_none()) {
             debt.add(self.client.unpaid());
         }
     }

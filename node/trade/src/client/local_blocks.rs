@@ -8,7 +8,7 @@ use pop_exchange::deal::LocalBlockScan;
 use pop_store::{BlockHolders, Staging};
 use pop_units::ByteCount;
 
-use crate::shared::error::FetchError;
+use super::error::FetchError;
 
 /// Determines which blocks below a path are missing, and adds the stored ones to the staging area. Blocks the thread.
 pub(crate) fn scan_local_blocks(staging: &Staging, walk: Walk) -> Result<LocalBlockScan, FetchError> {

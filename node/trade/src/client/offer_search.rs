@@ -4,11 +4,8 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use multiaddr::Protocol;
 use pop_dag::{Cid, Scope};
-use pop_exchange::offer::{
-    NextOffer, OfferQueue, OfferRejection, OfferStrategy, ProviderHistory, check_offer,
-};
+use pop_exchange::offer::{NextOffer, OfferQueue, OfferRejection, OfferStrategy, ProviderHistory};
 use pop_net::{Multiaddr, PeerId, PublishError};
 use pop_rpc::Reporter;
 use pop_task::error_chain;
@@ -19,11 +16,11 @@ use pop_wire::{AccessKey, RequestId, limit, query_topic, region_of};
 use tokio::sync::{mpsc, watch};
 use tokio::time::sleep_until;
 
+use super::ClientState;
+use super::direct_query::{query_address, search_dht};
+use super::error::{FetchError, IsolationReason};
+use super::open_searches::OfferReply;
 use super::quote::Quote;
-use crate::routing::provider_records;
-use crate::routing::queries::{QueryError, query_peer};
-use crate::shared::error::{FetchError, IsolationReason};
-use crate::shared::{OfferReply, TradeState};
 
 /// The duration of a gossip round. It includes the time that a distant provider needs to connect.
 const ROUND_TIME: Duration = Duration::from_secs(3);
@@ -53,7 +50,7 @@ pub(crate) struct OfferRequest {
 
 /// A search for offers for some content. Dropping it ends its queries.
 pub(crate) struct OfferSearch {
-    shared: Arc<TradeState>,
+    state: Arc<ClientState>,
     request: OfferRequest,
     queue: OfferQueue,
     replies: mpsc::Receiver<OfferReply>,
@@ -87,19 +84,19 @@ pub(crate) struct OfferSearch {
 
 impl Drop for OfferSearch {
     fn drop(&mut self) {
-        let mut tables = self.shared.tables();
+        let mut table = self.state.searches.0.lock();
         for id in &self.ids {
-            tables.open_queries.remove_query(id);
-            tables.reply_senders.remove(id);
+            table.queries.remove_query(id);
+            table.senders.remove(id);
         }
     }
 }
 
 impl OfferSearch {
-    pub(crate) fn new(shared: &Arc<TradeState>, request: OfferRequest, progress: Reporter) -> Self {
+    pub(crate) fn new(state: &Arc<ClientState>, request: OfferRequest, progress: Reporter) -> Self {
         let (sender, replies) = mpsc::channel(MAX_REPLIES);
         Self {
-            shared: Arc::clone(shared),
+            state: Arc::clone(state),
             queue: OfferQueue::new(request.strategy, request.deadline),
             round_ends: Instant::now(),
             request,
@@ -107,7 +104,7 @@ impl OfferSearch {
             sender,
             ids: Vec::new(),
             reached: HashSet::new(),
-            subscriptions: shared.peer_subscribed.subscribe(),
+            subscriptions: state.peer_subscribed.subscribe(),
             silent_rounds: 0,
             isolated_rounds: 0,
             started: Instant::now(),
@@ -236,8 +233,8 @@ impl OfferSearch {
 
     /// Returns whether a connected peer is subscribed to the queries of a region of this node.
     async fn has_subscribers(&self) -> Result<bool, FetchError> {
-        for region in &self.shared.policy.regions {
-            if !self.shared.net.subscribers(&query_topic(region)).await?.is_empty() {
+        for region in &self.state.shared.regions {
+            if !self.state.shared.net.subscribers(&query_topic(region)).await?.is_empty() {
                 return Ok(true);
             }
         }
@@ -287,7 +284,7 @@ impl OfferSearch {
 
     /// Adds an offer to the queue, which ignores it if it is full.
     fn queue_offer(&mut self, signed: SignedOffer) {
-        let record = self.shared.peer_record(&signed.offer.provider);
+        let record = self.state.shared.peer_record(&signed.offer.provider);
         let history = ProviderHistory { deals: record.deals, faults: record.faults };
         self.queue.add_offer(signed, history, Instant::now());
     }
@@ -308,16 +305,16 @@ impl OfferSearch {
             self.dht_search_at = Some(Instant::now() + GOSSIP_HEAD_START);
         }
         {
-            let mut tables = self.shared.tables();
-            let opened = tables.open_queries.add_query(query.clone(), self.request.deadline, Instant::now());
+            let mut table = self.state.searches.0.lock();
+            let opened = table.queries.add_query(query.clone(), self.request.deadline, Instant::now());
             opened.map_err(|e| FetchError::TimedOut(e.to_string()))?;
-            tables.reply_senders.insert(query.req_id, self.sender.clone());
+            table.senders.insert(query.req_id, self.sender.clone());
         }
         let bytes = query.to_gossip().map_err(|e| FetchError::Refused { why: e.to_string(), quote: None })?;
-        for region in &self.shared.policy.regions {
+        for region in &self.state.shared.regions {
             let topic = query_topic(region);
-            let published = self.shared.net.publish(&topic, bytes.clone()).await;
-            let subscribers = self.shared.net.subscribers(&topic).await?;
+            let published = self.state.shared.net.publish(&topic, bytes.clone()).await;
+            let subscribers = self.state.shared.net.subscribers(&topic).await?;
             // Otherwise, the peers have subscribed after the query was published.
             if !matches!(published, Err(PublishError::InsufficientPeers { .. })) {
                 self.reached.extend(subscribers);
@@ -343,25 +340,25 @@ impl OfferSearch {
         self.dht_search_at = None;
         self.pending = self.pending.saturating_add(1);
         let query = self.build_query().await?;
-        self.shared.spawn(provider_records::search_dht(Arc::clone(&self.shared), query, self.sender.clone()));
+        self.state.shared.spawn(search_dht(Arc::clone(&self.state.shared), query, self.sender.clone()));
         Ok(())
     }
 
     /// Returns the reason why the queries of this node do not reach any peer.
     pub(crate) async fn isolation_reason(&self) -> Result<IsolationReason, FetchError> {
-        let peers = self.shared.net.peers().await?;
+        let peers = self.state.shared.net.peers().await?;
         let topics = peers.iter().flat_map(|peer| &peer.topics);
         let regions: BTreeSet<_> = topics.filter_map(|topic| region_of(topic)).map(str::to_owned).collect();
         Ok(IsolationReason {
             peers: peers.len(),
-            own: self.shared.policy.regions.clone(),
+            own: self.state.shared.regions.clone(),
             theirs: regions.into_iter().collect(),
         })
     }
 
     /// Creates a query for the content with a new ID.
     async fn build_query(&self) -> Result<Query, FetchError> {
-        let mut reply_addrs = self.shared.net.listeners().await?;
+        let mut reply_addrs = self.state.shared.net.listeners().await?;
         reply_addrs.truncate(limit::REPLY_ADDRS);
         let left = self.request.deadline.saturating_duration_since(Instant::now());
         Ok(Query {
@@ -372,7 +369,7 @@ impl OfferSearch {
             max_price: self.request.max_price,
             ttl_s: u16::try_from(left.as_secs()).unwrap_or(u16::MAX),
             reply_addrs,
-            chain: self.shared.payments.chain_id(),
+            chain: self.state.payments.wallet.chain_id(),
         })
     }
 
@@ -384,10 +381,10 @@ impl OfferSearch {
             .iter()
             .cloned()
             .map(|address| {
-                let (shared, query, sender) = (Arc::clone(&self.shared), query.clone(), self.sender.clone());
+                let (state, query, sender) = (Arc::clone(&self.state), query.clone(), self.sender.clone());
                 let key = self.request.key;
                 async move {
-                    if let Some(reply) = query_address(&shared, address, &query, key.as_ref()).await {
+                    if let Some(reply) = query_address(&state.shared, address, &query, key.as_ref()).await {
                         // The search may have ended in the meantime.
                         let _ = sender.send(reply).await;
                     }
@@ -395,52 +392,9 @@ impl OfferSearch {
             })
             .collect();
         let sender = self.sender.clone();
-        self.shared.spawn(async move {
+        self.state.shared.spawn(async move {
             futures::future::join_all(queries).await;
             let _ = sender.send(OfferReply::AllAnswered).await;
         });
     }
-}
-
-/// Connects to the peer at an address and sends it a query. Returns its offer, or `None` if it has none.
-async fn query_address(
-    shared: &TradeState,
-    address: Multiaddr,
-    query: &Query,
-    key: Option<&AccessKey>,
-) -> Option<OfferReply> {
-    let peer = match peer_id_of(&address) {
-        Some(peer) if address.iter().count() == 1 => peer,
-        Some(_) | None => shared.net.dial(address.clone()).await.ok()?,
-    };
-    query_provider(shared, peer, query, key).await
-}
-
-/// Sends a query to a connected peer. Returns its offer, or `None` if it has none. `key` is that of private content.
-pub(crate) async fn query_provider(
-    shared: &TradeState,
-    peer: PeerId,
-    query: &Query,
-    key: Option<&AccessKey>,
-) -> Option<OfferReply> {
-    match query_peer(shared, peer, query, key).await {
-        Ok(Some(signed)) => match check_offer(&signed, &peer, query) {
-            Ok(()) => Some(OfferReply::Offer(Box::new(signed))),
-            Err(rejection) => Some(OfferReply::rejected(peer, rejection, signed)),
-        },
-        Ok(None) => None,
-        Err(QueryError::TooOld) => Some(OfferReply::TooOld(peer)),
-        Err(error) => {
-            tracing::debug!(%peer, %error, "peer did not answer a query");
-            None
-        }
-    }
-}
-
-/// Returns the peer ID in a multiaddr, if any.
-fn peer_id_of(address: &Multiaddr) -> Option<PeerId> {
-    address.iter().find_map(|part| match part {
-        Protocol::P2p(peer) => Some(peer),
-        _ => None,
-    })
 }

@@ -10,7 +10,7 @@ use pop_task::unix_seconds;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 use pop_wire::offer::Offer;
 
-use crate::shared::TradeState;
+use crate::shared::Shared;
 
 /// Maximum number of provider addresses in a quote.
 const MAX_ADDRESSES: usize = 8;
@@ -47,7 +47,7 @@ impl Quote {
 
     /// Creates a quote from an offer that was received at most `age` ago, and adds the addresses of the provider.
     pub(crate) async fn from_offer(
-        shared: &TradeState,
+        shared: &Shared,
         offer: Option<Box<Offer>>,
         age: Duration,
     ) -> Option<Box<Self>> {

@@ -17,12 +17,12 @@ use tokio_util::sync::CancellationToken;
 #[derive(Debug, Default)]
 pub(crate) struct ScopeLocks {
     next: u64,
-    locks: BTreeMap<u64, ScopeLock>,
+    locks: BTreeMap<u64, LockedScope>,
 }
 
 /// The lock of one retrieval on the part of a DAG that it buys.
 #[derive(Debug)]
-struct ScopeLock {
+struct LockedScope {
     root: Cid,
     scope: Scope,
     /// The number of path segments that have been resolved with local blocks.
@@ -48,11 +48,11 @@ pub(crate) struct EarlierRetrievals {
 impl ScopeLocks {
     /// Locks the part of a DAG that a retrieval buys, and returns the ID of the lock. `yields` is cancelled when
     /// another retrieval asks this one to end its deal.
-    pub(crate) fn lock(&mut self, root: Cid, scope: Scope, yields: CancellationToken) -> u64 {
+    pub(crate) fn add(&mut self, root: Cid, scope: Scope, yields: CancellationToken) -> u64 {
         let lock_id = self.next;
         self.next = self.next.saturating_add(1);
         let (crossed, received, ordered) = (0, ByteCount::ZERO, Arc::default());
-        let lock = ScopeLock { root, scope, crossed, received, ordered, is_open_ended: false, yields };
+        let lock = LockedScope { root, scope, crossed, received, ordered, is_open_ended: false, yields };
         self.locks.insert(lock_id, lock);
         lock_id
     }
@@ -127,7 +127,7 @@ impl ScopeLocks {
         &'a self,
         lock_id: u64,
         missing: &'a HashSet<Cid>,
-    ) -> impl Iterator<Item = &'a ScopeLock> {
+    ) -> impl Iterator<Item = &'a LockedScope> {
         let others = self.locks.iter().filter(move |(other, _)| **other != lock_id);
         others.map(|(_, lock)| lock).filter(move |lock| !lock.ordered.is_disjoint(missing))
     }
@@ -144,7 +144,7 @@ impl ScopeLocks {
         root: &'a Cid,
         scope: &'a Scope,
         lock_id: u64,
-    ) -> impl Iterator<Item = &'a ScopeLock> {
+    ) -> impl Iterator<Item = &'a LockedScope> {
         let before = self.locks.range(..lock_id).map(|(_, lock)| lock);
         before.filter(move |lock| lock.root == *root && conflicts(lock, scope))
     }
@@ -152,7 +152,7 @@ impl ScopeLocks {
 
 /// Returns whether the retrieval with the lock may still fetch a block that `scope` needs. Different parts of a file have only
 /// its upper blocks in common, which are not bought twice either: see [`ScopeLocks::start_buying`].
-fn conflicts(lock: &ScopeLock, scope: &Scope) -> bool {
+fn conflicts(lock: &LockedScope, scope: &Scope) -> bool {
     let (held, wanted) = (&lock.scope.path, &scope.path);
     let ranges = lock.scope.bytes.zip(scope.bytes);
     if held == wanted && ranges.is_some_and(|(held, wanted)| held.is_disjoint(&wanted)) {
@@ -217,7 +217,7 @@ mod tests {
         ]);
         for (locked, crossed, wanted, expected) in table {
             let mut locks = ScopeLocks::default();
-            let first = locks.lock(Cid::default(), locked.clone(), CancellationToken::new());
+            let first = locks.add(Cid::default(), locked.clone(), CancellationToken::new());
             locks.record_progress(first, crossed, ByteCount::MIB);
             let ahead = locks.earlier_retrievals(&Cid::default(), &wanted, u64::MAX, &HashSet::new());
             let expected =
@@ -239,7 +239,7 @@ mod tests {
             (part("0:4"), part("5:*"), None),
         ] {
             let mut locks = ScopeLocks::default();
-            locks.lock(Cid::default(), locked.clone(), CancellationToken::new());
+            locks.add(Cid::default(), locked.clone(), CancellationToken::new());
             let ahead = locks.earlier_retrievals(&Cid::default(), &wanted, u64::MAX, &HashSet::new());
             assert_eq!(ahead.map(|ahead| ahead.are_wider), expected, "{locked:?}, then {wanted:?}");
         }
@@ -250,8 +250,8 @@ mod tests {
         let (mut locks, root) = (ScopeLocks::default(), Cid::default());
         let (all, part) = (scope("", DagScope::All), scope("a", DagScope::All));
         let yields = CancellationToken::new();
-        let first = locks.lock(root, all.clone(), yields.clone());
-        let second = locks.lock(root, part.clone(), CancellationToken::new());
+        let first = locks.add(root, all.clone(), yields.clone());
+        let second = locks.add(root, part.clone(), CancellationToken::new());
         let none = HashSet::new();
         assert_eq!(locks.earlier_retrievals(&root, &all, first, &none), None);
         assert!(locks.earlier_retrievals(&root, &part, second, &none).is_some());
@@ -269,8 +269,8 @@ mod tests {
     fn open_ended_deals_yield_to_other_retrievals_of_the_root() {
         let cid = |byte: u8| *pop_dag::Block::of(pop_dag::Codec::Raw, vec![byte].into()).cid();
         let (mut locks, yields) = (ScopeLocks::default(), CancellationToken::new());
-        let first = locks.lock(cid(1), scope("a", DagScope::All), yields.clone());
-        let second = locks.lock(cid(1), scope("b", DagScope::All), CancellationToken::new());
+        let first = locks.add(cid(1), scope("a", DagScope::All), yields.clone());
+        let second = locks.add(cid(1), scope("b", DagScope::All), CancellationToken::new());
         assert!(!locks.interrupt_open_ended(&cid(1), second));
         locks.set_open_ended(first);
         assert!(!locks.interrupt_open_ended(&cid(1), first), "a retrieval does not wait for itself");
@@ -287,7 +287,7 @@ mod tests {
         let cid = |byte: u8| *pop_dag::Block::of(pop_dag::Codec::Raw, vec![byte].into()).cid();
         let blocks = |bytes: &[u8]| Arc::new(bytes.iter().map(|byte| cid(*byte)).collect::<HashSet<_>>());
         let mut locks = ScopeLocks::default();
-        let mut lock = |root| locks.lock(cid(root), scope("", DagScope::All), CancellationToken::new());
+        let mut lock = |root| locks.add(cid(root), scope("", DagScope::All), CancellationToken::new());
         let (first, second) = (lock(101), lock(102));
         assert!(locks.start_buying(second, &blocks(&[1, 2])));
         assert!(!locks.start_buying(first, &blocks(&[2, 3])), "the later lock has ordered one of them");

@@ -1,35 +1,26 @@
-//! Other nodes and the members of the cluster as sources of content.
+//! Other nodes as a source of content.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Instant;
 
 use async_trait::async_trait;
 use futures::FutureExt;
 use futures::future::select_ok;
 use multiaddr::Protocol;
 use pop_api_error::ApiError;
-use pop_exchange::cluster::Retention;
 use pop_gateway::{ContentOffer, RetrievalError};
 use pop_net::{DialError, Multiaddr};
-use pop_retrieval::{
-    Attempt, ContentSource, FailureKind, FetchRequest, Retrieved, SourceFailure, SourceKind,
-};
+use pop_retrieval::{Attempt, ContentSource, FailureKind, FetchRequest, SourceFailure, SourceKind};
 use pop_rpc::ErrorCode;
 use pop_task::error_chain;
 
+use super::error::FetchError;
 use super::quote::Quote;
-use super::retrieval;
-use crate::cluster;
-use crate::payments::PaymentError;
-use crate::shared::TradeState;
-use crate::shared::error::FetchError;
+use super::{ClientState, retrieval};
+use crate::payments::error::PaymentError;
 
 /// The nodes that a request names, or all nodes that a search reaches.
-pub(crate) struct PeerSource(pub(crate) Arc<TradeState>);
-
-/// The other members of the cluster.
-pub(crate) struct MemberSource(pub(crate) Arc<TradeState>);
+pub(crate) struct PeerSource(pub(crate) Arc<ClientState>);
 
 #[async_trait]
 impl ContentSource for PeerSource {
@@ -46,7 +37,8 @@ impl ContentSource for PeerSource {
         if !request.peers.is_empty() {
             attempt.staged().progress.report("connect", 0, None);
             request.peers = self.connect(&request).await?;
-        } else if attempt.has_alternatives() && self.0.net.peers().await.map_err(FetchError::from)?.is_empty()
+        } else if attempt.has_alternatives()
+            && self.0.shared.net.peers().await.map_err(FetchError::from)?.is_empty()
         {
             // Only without other sources is it worth waiting for a peer.
             return Err(SourceFailure::not_found(""));
@@ -86,7 +78,7 @@ impl PeerSource {
                 Some(_) | None => _ = nodes.insert(address.clone(), Vec::new()),
             }
         }
-        let (net, names) = (&self.0.net, nodes.keys().cloned().collect::<Vec<_>>());
+        let (net, names) = (&self.0.shared.net, nodes.keys().cloned().collect::<Vec<_>>());
         let dials = nodes.into_iter().map(|(node, addresses)| match node.iter().next() {
             Some(Protocol::P2p(peer)) => net.connect(peer, addresses).boxed(),
             Some(_) | None => net.dial(node.clone()).map(|dialed| dialed.map(drop)).boxed(),
@@ -105,40 +97,6 @@ impl PeerSource {
             FailureKind::Unavailable,
             error.with_hint("that node must run, and be reachable from this machine"),
         ))
-    }
-}
-
-#[async_trait]
-impl ContentSource for MemberSource {
-    fn name(&self) -> String {
-        "the cluster".to_owned()
-    }
-
-    fn kind(&self) -> SourceKind {
-        SourceKind::Cluster
-    }
-
-    async fn fetch(&self, attempt: &Attempt) -> Result<(), SourceFailure> {
-        cluster::fetch_from_members(&self.0, attempt).await
-    }
-
-    /// Counts where the content came from. If another member is responsible for it, it is evicted first.
-    async fn on_commit(&self, retrieved: &Retrieved) {
-        let Some(cache) = &self.0.cluster else { return };
-        if retrieved.kind != SourceKind::Cluster {
-            if retrieved.source.is_some() {
-                cache.counters.on_fetched_from_outside(retrieved.fetched.size);
-            }
-            return;
-        }
-        cache.counters.on_fetched_from_member();
-        let (store, root) = (self.0.store.clone(), retrieved.root);
-        let retention = cache.members().retention(&root, Instant::now());
-        if let Retention::Copy(keep_after) = retention
-            && let Ok(Err(error)) = self.0.pool.run(move || store.mark_copy(&root, keep_after)).await
-        {
-            tracing::warn!(%root, error = %error_chain(&error), "cannot mark content of a member as a copy");
-        }
     }
 }
 

@@ -6,25 +6,24 @@ use std::time::{Duration, Instant};
 use pop_api_error::ApiError;
 use pop_dag::{Cid, Walk};
 use pop_exchange::cluster::{Requester, Source};
-use pop_exchange::deal::client::DealTerms;
 use pop_exchange::deal::{Client, MissingBlocks, TransferError};
 use pop_net::{PeerId, Stream, TransportKind};
 use pop_retrieval::{Attempt, FailureKind, FetchRequest, Fetched, Purchase, SourceFailure};
 use pop_rpc::ErrorCode;
-use pop_store::Staging;
+use pop_store::{Staging, Store};
 use pop_task::error_chain;
-use pop_units::{AttoFil, ByteCount, PricePerByte};
+use pop_units::{AttoFil, ByteCount};
+use pop_wire::TRANSFER;
 use pop_wire::transfer::{Grant, RefusalCode};
-use pop_wire::{DealId, TRANSFER, limit};
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 
 use super::SharedCache;
+use crate::client::ClientState;
 use crate::client::deal::{DealTotals, PurchaseParams, run_client};
+use crate::client::error::FetchError;
 use crate::client::local_blocks::scan_local_blocks;
-use crate::shared::TradeState;
+use crate::payments::error::DealError;
 use crate::shared::active_deals::DealLabel;
-use crate::shared::error::{DealError, FetchError};
 
 /// How long a member may take to answer a ping. Members are close to each other, and this time is lost once if one hangs.
 const PING_TIMEOUT: Duration = Duration::from_millis(400);
@@ -39,16 +38,13 @@ const MAX_DEALS: u32 = 16;
 ///
 /// # Errors
 /// None of them sends the content. The error is final if the responsible member has searched for it in vain.
-pub(crate) async fn fetch_from_members(
-    shared: &Arc<TradeState>,
-    attempt: &Attempt,
-) -> Result<(), SourceFailure> {
-    let Some(cache) = &shared.cluster else { return Err(SourceFailure::not_found("")) };
+pub(crate) async fn fetch_from_members(cache: &SharedCache, attempt: &Attempt) -> Result<(), SourceFailure> {
     let (request, begun) = (attempt.request(), Instant::now());
     // Without terms, this node already retrieves the content for another member.
     let requester = if attempt.member_terms().is_some() { Requester::Local } else { Requester::Member };
-    let sources = cache.members().sources(&request.root, requester, begun);
-    let fetch = MemberFetch { shared, cache, request, attempt, staging: &attempt.staged().staging };
+    let sources = cache.members.lock().sources(&request.root, requester, begun);
+    let fetch =
+        MemberFetch { state: &cache.client, cache, request, attempt, staging: &attempt.staged().staging };
     for source in sources {
         match fetch.ask(source).await {
             Ok((target, transport)) => {
@@ -79,7 +75,7 @@ pub(crate) async fn fetch_from_members(
 
 /// A running retrieval of content from other members of the cluster.
 struct MemberFetch<'a> {
-    shared: &'a Arc<TradeState>,
+    state: &'a Arc<ClientState>,
     cache: &'a SharedCache,
     request: &'a FetchRequest,
     attempt: &'a Attempt,
@@ -101,15 +97,15 @@ impl MemberFetch<'_> {
             let (totals, result) = tokio::select! {
                 done = self.deal(source, stream, missing) => done,
                 () = self.wait_until_dead(source.peer) => {
-                    self.cache.members().on_silence(&source.peer, Instant::now());
+                    self.cache.members.lock().on_silence(&source.peer, Instant::now());
                     return Err(DealError::Unreachable("the member does not answer".to_owned()));
                 }
             };
             match &result {
                 Err(DealError::Peer(TransferError::Closed | TransferError::Silence { .. })) => {
-                    self.cache.members().on_silence(&source.peer, Instant::now());
+                    self.cache.members.lock().on_silence(&source.peer, Instant::now());
                 }
-                Ok(()) | Err(_) => self.cache.members().on_answer(&source.peer),
+                Ok(()) | Err(_) => self.cache.members.lock().on_answer(&source.peer),
             }
             result?;
             if totals.target.is_some() {
@@ -125,7 +121,7 @@ impl MemberFetch<'_> {
         let scope = self.request.scope();
         let find =
             move || Ok::<_, FetchError>(scan_local_blocks(&staging, Walk::new(root, &scope)?)?.finish()?);
-        self.shared.pool.run(find).await?.map_err(|error| match error {
+        self.state.shared.pool.run(find).await?.map_err(|error| match error {
             FetchError::Store(error) => DealError::Store(error),
             other => DealError::Unreachable(other.to_string()),
         })
@@ -133,23 +129,24 @@ impl MemberFetch<'_> {
 
     /// Opens a substream to a member of the cluster. If that fails, the member is not asked again for a while.
     async fn open(&self, member: PeerId) -> Result<Stream, DealError> {
-        let opened = timeout(PING_TIMEOUT, self.shared.net.open_stream(member, TRANSFER)).await;
+        let opened = timeout(PING_TIMEOUT, self.state.shared.net.open_stream(member, TRANSFER)).await;
         let why = match opened {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => error.to_string(),
             Err(late) => late.to_string(),
         };
-        self.cache.members().on_silence(&member, Instant::now());
+        self.cache.members.lock().on_silence(&member, Instant::now());
         Err(DealError::Unreachable(why))
     }
 
-    /// Waits until a member of the cluster no longer answers pings. A member that retrieves content can be silent in a
-    /// deal for seconds.
+    /// Waits until a member of the cluster neither answers pings nor sends data. A member that retrieves content can be
+    /// silent in a deal for seconds, and on a slow link, pings wait behind the blocks.
     async fn wait_until_dead(&self, member: PeerId) {
-        let mut wait = FIRST_PING;
+        let (net, mut wait) = (&self.state.shared.net, FIRST_PING);
         loop {
+            let received = net.received_from(member);
             sleep(wait).await;
-            if self.shared.net.ping(member, PING_TIMEOUT).await.is_err() {
+            if net.ping(member, PING_TIMEOUT).await.is_err() && net.received_from(member) == received {
                 return;
             }
             wait = PING_INTERVAL;
@@ -163,41 +160,19 @@ impl MemberFetch<'_> {
         stream: Stream,
         missing: MissingBlocks,
     ) -> (DealTotals, Result<(), DealError>) {
-        let mut priority = self.shared.net.prioritize(source.peer);
+        let mut priority = self.state.shared.net.prioritize(source.peer);
         priority.keep();
         let retrieve = self.attempt.member_terms().cloned().filter(|_| source.may_retrieve).map(Box::new);
         let label = DealLabel::receive(self.request.root, source.peer, &stream, None);
-        let purchase = PurchaseParams {
-            terms: DealTerms {
-                deal: DealId::new(rand::random()),
-                root: self.request.root,
-                scope: self.request.scope(),
-                // The member may not know it either.
-                size: ByteCount::new(u64::MAX),
-                price: PricePerByte::FREE,
-                interval: limit::INTERVAL_MIN,
-                interval_max: limit::INTERVAL_MAX,
-                budget: AttoFil::ZERO,
-                can_wait: true,
-            },
-            grant: Grant::Member { retrieve },
-            lane: None,
-            payer: None,
-            forwarded: None,
-            debt: None,
-            spending: None,
-            is_background: false,
-            staging: self.staging.clone(),
-            missing,
-            stop: CancellationToken::new(),
-            active: self.shared.active_deals.begin(label, Instant::now()),
-        };
-        let mut on_progress = |client: &Client| {
-            if !client.staged_bytes().is_zero() {
-                self.attempt.on_data();
-            }
+        // The member may not know the size either.
+        let (size, grant) = (ByteCount::new(u64::MAX), Grant::Member { retrieve });
+        let purchase =
+            PurchaseParams::free(label, self.request.scope(), size, grant, self.staging.clone(), missing);
+        let mut on_progress = |_: &Client| {
+            self.attempt.on_data();
+
             self.attempt.staged().report(self.staging.bytes());
         };
-        run_client(self.shared, stream, purchase, &mut on_progress).await
+        run_client(self.state, stream, purchase, &mut on_progress).await
     }
 }

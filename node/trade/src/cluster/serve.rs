@@ -3,36 +3,49 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::io::{ReadHalf, WriteHalf};
 use pop_dag::Walk;
 use pop_exchange::deal::{PaymentSchedule, Provider};
 use pop_gateway::{RetrievalRequest, SharedBlocks};
+use pop_net::Stream;
 use pop_units::{ByteCount, PricePerByte};
 use pop_wire::cluster::RetrievalTerms;
-use pop_wire::transfer::{DealRequest, ProviderMessage, RefusalCode};
+use pop_wire::transfer::{DealRequest, Grant, ProviderMessage, RefusalCode};
 
 use super::SharedCache;
-use crate::provider::admission::DealAborted;
+use crate::provider::aborted::DealAborted;
 use crate::provider::block_reader::{ArrivingContent, BlockReader, walk_missing};
-use crate::provider::deal::{ServedDeal, record_delivery};
+use crate::provider::deal::{ServedDeal, close_deal, read_request, record_delivery, run_deal};
 use crate::provider::debts::DebtGuard;
-use crate::routing::queries::complete_size;
-use crate::shared::TradeState;
-use crate::shared::active_deals::DealLabel;
-use crate::shared::frames::{FrameReader, FrameWriter, PeerStream};
+use crate::provider::offers::complete_size;
+use crate::shared::Shared;
+use crate::shared::active_deals::{ActiveDeal, DealLabel};
+use crate::shared::frames::{Reader, Writer, split_stream};
 use crate::shared::peer_limits::RemotePeer;
 
-/// Serves a deal with another member. `terms` allow this node to retrieve what it has not stored.
-pub(crate) async fn serve_member<S: PeerStream>(
-    shared: &Arc<TradeState>,
-    peer: &RemotePeer,
-    (open, terms): (&DealRequest, Option<&RetrievalTerms>),
-    (reader, writer): (&mut FrameReader<ReadHalf<S>>, &mut FrameWriter<WriteHalf<S>>),
-) -> Result<(), DealAborted> {
-    let is_member = |cache: &&SharedCache| cache.members().is_member(&peer.id);
-    let Some(cache) = shared.cluster.as_ref().filter(is_member) else {
-        return Err(DealAborted::new(RefusalCode::Token, "this node is not in your cluster"));
+/// Serves a deal on a substream that a member has opened. A member can also buy content or fetch a copy, like any other peer.
+pub(super) async fn serve_deal(cache: Arc<SharedCache>, peer: RemotePeer, stream: Stream) {
+    let (mut reader, mut writer) = split_stream(stream);
+    let served = async {
+        let (open, legacy_start) = read_request(&cache.provider, &mut reader).await?;
+        if let Grant::Member { retrieve } = &open.grant {
+            return serve_member(&cache, &peer, &open, retrieve.as_deref(), &mut reader, &mut writer).await;
+        }
+        run_deal(&cache.provider, &peer, &open, legacy_start, &mut reader, &mut writer).await
     };
+    let result = served.await;
+    close_deal(result, &peer, reader, writer).await;
+}
+
+/// Sends content to a member for free. `terms` allow this node to retrieve what it has not stored.
+async fn serve_member(
+    cache: &SharedCache,
+    peer: &RemotePeer,
+    open: &DealRequest,
+    terms: Option<&RetrievalTerms>,
+    reader: &mut Reader,
+    writer: &mut Writer,
+) -> Result<ActiveDeal, DealAborted> {
+    let (state, shared) = (&cache.provider, &cache.provider.shared);
     let permit = cache.permits(terms.is_some()).served.acquire(*peer).await;
     let permit = permit.map_err(|error| DealAborted::new(RefusalCode::Busy, error))?;
     let mut priority = shared.net.prioritize(peer.id);
@@ -55,19 +68,19 @@ pub(crate) async fn serve_member<S: PeerStream>(
     };
     // This comes before the content has arrived, so that the client knows that this node works on it.
     writer.send(&ProviderMessage::Accept { deal: open.deal, vouchers: Vec::new() }).await?;
-    let debt = DebtGuard::reserve_exposure(shared, None, (ByteCount::ZERO, PricePerByte::FREE))?;
+    let debt = DebtGuard::reserve_exposure(&state.debts, None, ByteCount::ZERO, PricePerByte::FREE)?;
     let provider = Provider::new(PaymentSchedule::free(), open.credit, Instant::now());
     let active = shared.active_deals.begin(DealLabel::send(open.root, peer, size), Instant::now());
-    let served = ServedDeal::new(shared, (&debt, None), (permit, active), provider);
+    let served = ServedDeal::new(state, &debt, None, permit, &active, provider);
     let sending = async {
-        let walk = walk_arriving(&served, (&blocks, open), &mut arriving, writer).await?;
+        let walk = walk_arriving(shared, &served, &blocks, open, &mut arriving, writer).await?;
         served.send(writer, BlockReader::new(blocks, walk, arriving)).await
     };
     let result = served.run(reader, sending).await;
     let provider = served.into_provider();
     tracing::debug!(peer = %peer.id, root = %open.root, sent = %provider.sent(), "deal with a member ended");
     result?;
-    record_delivery(shared, shared.store.clone(), (peer.id, open.root), &provider).await
+    record_delivery(state, shared.store.clone(), peer.id, open.root, &provider).await.map(|()| active)
 }
 
 /// Starts the retrieval of the content that another member of the cluster has requested, or joins a running one.
@@ -91,16 +104,18 @@ fn retrieve(
 
 /// Returns the traversal of the blocks that the client does not have. Waits for blocks that are still being retrieved
 /// if the traversal needs them.
-async fn walk_arriving<W: futures::AsyncWrite + Unpin>(
+async fn walk_arriving(
+    shared: &Shared,
     served: &ServedDeal<'_>,
-    (blocks, open): (&SharedBlocks, &DealRequest),
+    blocks: &SharedBlocks,
+    open: &DealRequest,
     arriving: &mut Option<ArrivingContent>,
-    writer: &mut FrameWriter<W>,
+    writer: &mut Writer,
 ) -> Result<Walk, DealAborted> {
     loop {
         // Checked before the blocks are read, so that none that arrives in between is missed.
         let is_running = arriving.as_mut().map_or(Ok(false), ArrivingContent::is_running);
-        let refused = match walk_missing(served.shared(), blocks, open).await {
+        let refused = match walk_missing(shared, blocks, open).await {
             Err(refused) if refused.code == RefusalCode::NotHere => refused,
             walked => return walked,
         };

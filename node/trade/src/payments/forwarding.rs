@@ -1,9 +1,10 @@
 //! Payments for a deal in advance, which other nodes forward to the provider.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use pop_exchange::deal::{Client, TransferError};
 use pop_ilp::spsp::ReceiverDetails;
 use pop_ilp::stream::SharedSecret;
@@ -18,9 +19,9 @@ use pop_wire::transfer::{AdvanceTerms, RefusalCode};
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
+use super::PaymentState;
+use super::error::DealError;
 use super::spending::SpendingReservation;
-use crate::shared::TradeState;
-use crate::shared::error::DealError;
 
 /// How long a deal waits for a payment. Afterwards, it ends without an error for the provider, whose own timeout is
 /// [`SILENCE`](pop_exchange::deal::SILENCE).
@@ -108,7 +109,7 @@ impl AcceptedPrice {
 
 /// The payer of one deal whose payments other nodes forward.
 pub(crate) struct ForwardedPayer {
-    shared: Arc<TradeState>,
+    payments: Arc<PaymentState>,
     interledger: Interledger,
     provider: PeerId,
     price: AcceptedPrice,
@@ -131,7 +132,7 @@ struct PayerState {
 impl PayerState {
     /// Records the end of a payment for which `limit` was counted as sent. Returns whether money was lost: it has left this
     /// node after the deal has stopped waiting for it.
-    fn on_end(&mut self, limit: AttoFil, (sent, delivered): (AttoFil, AttoFil)) -> bool {
+    fn on_end(&mut self, limit: AttoFil, sent: AttoFil, delivered: AttoFil) -> bool {
         self.sent = self.sent.saturating_sub(limit).checked_add(sent).unwrap_or(self.sent);
         self.delivered = self.delivered.checked_add(delivered).unwrap_or(self.delivered);
         self.is_late && !sent.is_zero()
@@ -148,14 +149,14 @@ pub(crate) struct Delivery {
 
 impl ForwardedPayer {
     pub(crate) fn new(
-        shared: &Arc<TradeState>,
+        payments: &Arc<PaymentState>,
         interledger: &Interledger,
         provider: PeerId,
         price: AcceptedPrice,
         spending: &Arc<SpendingReservation>,
     ) -> Arc<Self> {
         Arc::new(Self {
-            shared: Arc::clone(shared),
+            payments: Arc::clone(payments),
             interledger: interledger.clone(),
             provider,
             price,
@@ -174,7 +175,7 @@ impl ForwardedPayer {
             TransferError::from(pop_wire::WireError::Invalid("an Interledger address of another node")),
         )?;
         let shared_secret = SharedSecret::new(*terms.secret.as_bytes());
-        self.lock_state().receiver = Some(ReceiverDetails { destination, shared_secret });
+        self.state.lock().receiver = Some(ReceiverDetails { destination, shared_secret });
         Ok(())
     }
 
@@ -185,7 +186,7 @@ impl ForwardedPayer {
             amount: AttoFil::ZERO,
             error: Some(DealError::Forwarding { next_hop: self.next_hop().clone(), why }),
         };
-        let Some(receiver) = self.lock_state().receiver.clone() else {
+        let Some(receiver) = self.state.lock().receiver.clone() else {
             return failed("the provider has not said where to pay".to_owned());
         };
         let price = match self.interledger.price_of_payment(&receiver.destination, amount) {
@@ -193,7 +194,7 @@ impl ForwardedPayer {
             Err(error) => return failed(error.to_string()),
         };
         let limit = {
-            let mut state = self.lock_state();
+            let mut state = self.state.lock();
             let limit = self.price.limit(amount, state.sent).unwrap_or_default();
             match state.sent.checked_add(limit) {
                 Ok(sent) if price <= limit => state.sent = sent,
@@ -205,15 +206,15 @@ impl ForwardedPayer {
         let (sender, delivered) = oneshot::channel();
         let payer = Arc::clone(&self);
         // A task of its own, so that the amount is recorded even if the deal ends first.
-        self.shared.spawn(async move {
+        self.payments.shared.spawn(async move {
             // If the deal has ended, nobody waits for the result.
-            let _ = sender.send(payer.send(receiver, (amount, price), (limit, until)).await);
+            let _ = sender.send(payer.send(receiver, amount, price, limit, until).await);
         });
         match timeout_at(until.into(), delivered).await {
             Ok(Ok(delivery)) => delivery,
             Ok(Err(_)) => Delivery { amount: AttoFil::ZERO, error: Some(DealError::Stopped) },
             Err(_) => {
-                self.lock_state().is_late = true;
+                self.state.lock().is_late = true;
                 failed(format!("no answer for {} s", PAYMENT_TIMEOUT.as_secs()))
             }
         }
@@ -223,29 +224,32 @@ impl ForwardedPayer {
     async fn send(
         &self,
         receiver: ReceiverDetails,
-        (amount, price): (AttoFil, AttoFil),
-        (limit, until): (AttoFil, Instant),
+        amount: AttoFil,
+        price: AttoFil,
+        limit: AttoFil,
+        until: Instant,
     ) -> Delivery {
         // This comes first, so that the payment counts for the daily limit even if the node stops before it is answered.
         let hour = match self.record_spending(limit).await {
             Ok(hour) => hour,
             Err(error) => {
-                self.lock_state().on_end(limit, (AttoFil::ZERO, AttoFil::ZERO));
+                self.state.lock().on_end(limit, AttoFil::ZERO, AttoFil::ZERO);
                 return Delivery { amount: AttoFil::ZERO, error: Some(error) };
             }
         };
         let limits = PaymentLimits { amount: to_packet_amount(limit).unwrap_or_default(), until };
-        let report = self.interledger.pay(receiver, (amount, price), limits).await;
+        let report = self.interledger.pay(receiver, amount, price, limits).await;
         let (sent, delivered) = (to_atto_fil(report.sent), to_atto_fil(report.delivered));
         self.spending.record_payment(sent);
-        let is_lost = self.lock_state().on_end(limit, (sent, delivered));
+        let is_lost = self.state.lock().on_end(limit, sent, delivered);
         if is_lost {
-            self.shared.tables().advances.on_loss(self.provider, Instant::now());
+            self.payments.advances.lock().on_loss(self.provider, Instant::now());
         }
-        let (payments, unused) = (Arc::clone(&self.shared.payments), limit.saturating_sub(sent));
+        let (payments, unused) = (Arc::clone(&self.payments.wallet), limit.saturating_sub(sent));
         if !unused.is_zero() {
             // Fails only if the node is stopping.
-            let _ = self.shared.pool.run(move || payments.remove_forwarded_spending(unused, hour)).await;
+            let _ =
+                self.payments.shared.pool.run(move || payments.remove_forwarded_spending(unused, hour)).await;
         }
         let why = report.error.map(|error| error.to_string());
         let error = why.map(|why| DealError::Forwarding { next_hop: self.next_hop().clone(), why });
@@ -254,14 +258,14 @@ impl ForwardedPayer {
 
     /// Records `amount` on the disk as spent in the current hour, which is returned.
     async fn record_spending(&self, amount: AttoFil) -> Result<Hour, DealError> {
-        let payments = Arc::clone(&self.shared.payments);
-        Ok(self.shared.pool.run(move || payments.record_forwarded_spending(amount)).await??)
+        let payments = Arc::clone(&self.payments.wallet);
+        Ok(self.payments.shared.pool.run(move || payments.record_forwarded_spending(amount)).await??)
     }
 
     /// Returns the total amount that has left this node for the deal, and the part of it that other nodes have kept as
     /// fees.
     pub(crate) fn totals(&self) -> (AttoFil, AttoFil) {
-        let PayerState { sent, delivered, .. } = self.lock_state().clone();
+        let PayerState { sent, delivered, .. } = self.state.lock().clone();
         (sent, sent.saturating_sub(delivered))
     }
 
@@ -274,7 +278,7 @@ impl ForwardedPayer {
     /// no payments in advance, so that the same offer is tried with a payment channel.
     pub(crate) fn finish(&self, client: &Client, result: Result<(), DealError>) -> Result<(), DealError> {
         let (provider, now) = (self.provider, Instant::now());
-        let records = &mut self.shared.tables().advances;
+        let records = &mut self.payments.advances.lock();
         let unused = client.unused_advance();
         if !unused.is_zero() && !client.is_stopping() {
             tracing::debug!(%provider, %unused, "a provider has not sent everything that was paid for");
@@ -291,11 +295,6 @@ impl ForwardedPayer {
             }
             result => result,
         }
-    }
-
-    /// Locks the state of the payer.
-    fn lock_state(&self) -> MutexGuard<'_, PayerState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -345,7 +344,7 @@ mod tests {
     fn money_that_leaves_after_the_timeout_is_a_loss() {
         for (is_late, sent, is_lost) in [(false, 5, false), (true, 0, false), (true, 5, true)] {
             let mut state = PayerState { sent: units(17), is_late, ..PayerState::default() };
-            assert_eq!(state.on_end(units(7), (units(sent), units(sent))), is_lost);
+            assert_eq!(state.on_end(units(7), units(sent), units(sent)), is_lost);
             assert_eq!((state.sent, state.delivered), (units(10 + sent), units(sent)));
         }
     }

@@ -7,14 +7,14 @@ use pop_settlement::{Budget, ReservedMoney};
 use pop_units::AttoFil;
 use pop_wallet::WalletError;
 
+use super::PaymentState;
 use super::spending::SpendingReservation;
-use crate::shared::TradeState;
 
 /// The maximum fee for a payment channel, 0.1 FIL, which is also the usual limit of the wallet.
 const MAX_FEE: AttoFil = AttoFil::new(100_000_000_000_000_000);
 
 /// The spending limit for paying debts to other nodes, which is shared with all deals.
-pub(crate) struct SettlementBudget(pub(crate) Arc<TradeState>);
+pub(crate) struct SettlementBudget(pub(crate) Arc<PaymentState>);
 
 /// Money of the spending limit that is reserved for a voucher, which pays a debt to another node.
 struct ReservedVoucher {

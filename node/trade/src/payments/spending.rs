@@ -1,30 +1,65 @@
 //! The spending limit for 24 hours, which all deals share.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use pop_task::unix_seconds;
 use pop_units::AttoFil;
 use pop_wallet::Hour;
 
-use crate::shared::TradeState;
-
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
-/// How much this node has paid in the last 24 hours, and how much is reserved for running deals.
+/// The spending limit for 24 hours, and its use.
 pub(crate) struct DailySpending {
+    limit: Option<AttoFil>,
+    usage: Mutex<SpendingUsage>,
+}
+
+/// How much this node has paid in the last 24 hours, and how much is reserved for running deals.
+struct SpendingUsage {
     spent: VecDeque<(Instant, AttoFil)>,
     reserved: AttoFil,
 }
 
 impl DailySpending {
-    /// Creates the state from the amounts that were spent in each hour before the start.
-    pub(crate) fn new(spent: BTreeMap<Hour, AttoFil>) -> Self {
+    /// Creates the state from the limit, and the amounts that were spent in each hour before the start.
+    pub(crate) fn new(limit: Option<AttoFil>, spent: BTreeMap<Hour, AttoFil>) -> Arc<Self> {
         let spent = spent.into_iter().map(|(hour, amount)| (end_of_hour(hour), amount)).collect();
-        Self { spent, reserved: AttoFil::ZERO }
+        Arc::new(Self { limit, usage: Mutex::new(SpendingUsage { spent, reserved: AttoFil::ZERO }) })
     }
 
+    /// Reserves `cost` and up to `max_fees`, or returns the unused part of the limit if it is less than `cost`.
+    pub(super) fn reserve(
+        self: &Arc<Self>,
+        cost: AttoFil,
+        mut max_fees: AttoFil,
+        now: Instant,
+    ) -> Result<Arc<SpendingReservation>, AttoFil> {
+        let mut reserved = AttoFil::ZERO;
+        if let Some(limit) = self.limit {
+            let mut usage = self.usage.lock();
+            let left = usage.remaining(limit, now);
+            max_fees = max_fees.min(left.checked_sub(cost).map_err(|_| left)?);
+            reserved = cost.checked_add(max_fees).map_err(|_| left)?;
+            usage.reserved = usage.reserved.checked_add(reserved).map_err(|_| left)?;
+        }
+        let amounts = SpendingAmounts { reserved, paid: AttoFil::ZERO, fees: AttoFil::ZERO, max_fees };
+        Ok(Arc::new(SpendingReservation { daily: Arc::clone(self), amounts: Mutex::new(amounts) }))
+    }
+
+    /// Releases `reserved` and counts `paid` as spent in one step, so that no other deal can reserve what was paid.
+    pub(super) fn end_reservation(&self, reserved: AttoFil, paid: AttoFil, now: Instant) {
+        let mut usage = self.usage.lock();
+        usage.reserved = usage.reserved.saturating_sub(reserved);
+        if self.limit.is_some() && !paid.is_zero() {
+            usage.spent.push_back((now, paid));
+        }
+    }
+}
+
+impl SpendingUsage {
     /// Returns how much of the daily spending `limit` is left.
     fn remaining(&mut self, limit: AttoFil, now: Instant) -> AttoFil {
         while self.spent.front().is_some_and(|(at, _)| now.saturating_duration_since(*at) >= DAY) {
@@ -39,7 +74,7 @@ impl DailySpending {
 /// A part of the daily spending limit that is reserved for a deal. The tasks that send deposits and sign vouchers also
 /// have handles, so that the reservation exists until the last payment has been counted.
 pub(crate) struct SpendingReservation {
-    shared: Arc<TradeState>,
+    daily: Arc<DailySpending>,
     amounts: Mutex<SpendingAmounts>,
 }
 
@@ -54,50 +89,15 @@ struct SpendingAmounts {
     max_fees: AttoFil,
 }
 
-impl TradeState {
-    /// Reserves `cost` and up to `max_fees` of the spending limit for 24 hours, so that concurrent deals cannot exceed
-    /// the limit together. When the last handle is dropped, the unpaid part is released.
-    ///
-    /// # Errors
-    /// The unused part of the limit, if it is less than `cost`.
-    pub(crate) fn reserve_spending(
-        self: &Arc<Self>,
-        cost: AttoFil,
-        max_fees: AttoFil,
-        now: Instant,
-    ) -> Result<Arc<SpendingReservation>, AttoFil> {
-        let raised_fees = self.payments.take_raised_fees();
-        let (reserved, max_fees) = match self.policy.max_spend_per_day {
-            None => (AttoFil::ZERO, max_fees),
-            Some(limit) => {
-                let spending = &mut self.tables().spending;
-                if !raised_fees.is_zero() {
-                    spending.spent.push_back((now, raised_fees));
-                }
-                let left = spending.remaining(limit, now);
-                if cost > left {
-                    return Err(left);
-                }
-                let max_fees = max_fees.min(left.saturating_sub(cost));
-                let reserved = cost.checked_add(max_fees).map_err(|_| left)?;
-                spending.reserved = spending.reserved.checked_add(reserved).map_err(|_| left)?;
-                (reserved, max_fees)
-            }
-        };
-        let amounts = SpendingAmounts { reserved, paid: AttoFil::ZERO, fees: AttoFil::ZERO, max_fees };
-        Ok(Arc::new(SpendingReservation { shared: Arc::clone(self), amounts: Mutex::new(amounts) }))
-    }
-}
-
 impl SpendingReservation {
     /// Returns the amount that is reserved for fees.
     pub(crate) fn max_fees(&self) -> AttoFil {
-        self.lock_amounts().max_fees
+        self.amounts.lock().max_fees
     }
 
     /// Counts a payment of the deal as spent.
     pub(crate) fn record_payment(&self, amount: AttoFil) {
-        let mut amounts = self.lock_amounts();
+        let mut amounts = self.amounts.lock();
         amounts.paid = amounts.paid.checked_add(amount).unwrap_or(AttoFil::new(u128::MAX));
     }
 
@@ -106,7 +106,7 @@ impl SpendingReservation {
     /// # Errors
     /// The amount reserved for fees, if it does not cover this fee.
     pub(crate) fn record_fee(&self, fee: AttoFil) -> Result<(), AttoFil> {
-        let mut amounts = self.lock_amounts();
+        let mut amounts = self.amounts.lock();
         let left = amounts.max_fees.saturating_sub(amounts.fees);
         let (fees, paid) = (amounts.fees.checked_add(fee), amounts.paid.checked_add(fee));
         match (fees, paid) {
@@ -120,43 +120,30 @@ impl SpendingReservation {
 
     /// Records fees that were raised because the chain did not execute a deposit. They can exceed the reserved amount.
     pub(crate) fn record_raised_fees(&self, raised: AttoFil) {
-        let mut amounts = self.lock_amounts();
+        let mut amounts = self.amounts.lock();
         amounts.fees = amounts.fees.checked_add(raised).unwrap_or(AttoFil::new(u128::MAX));
         amounts.paid = amounts.paid.checked_add(raised).unwrap_or(AttoFil::new(u128::MAX));
     }
 
     /// Returns the total fees that were paid for the deal.
     pub(crate) fn paid_fees(&self) -> AttoFil {
-        self.lock_amounts().fees
+        self.amounts.lock().fees
     }
 
     /// Releases the amount that was reserved for fees and was not needed.
     pub(crate) fn release_unused_fees(&self) {
-        let mut tables = self.shared.tables();
-        let mut amounts = self.lock_amounts();
+        let mut amounts = self.amounts.lock();
         let unused = amounts.max_fees.saturating_sub(amounts.fees).min(amounts.reserved);
         amounts.max_fees = amounts.fees;
         amounts.reserved = amounts.reserved.saturating_sub(unused);
-        tables.spending.reserved = tables.spending.reserved.saturating_sub(unused);
-    }
-
-    /// Locks the amounts.
-    fn lock_amounts(&self) -> MutexGuard<'_, SpendingAmounts> {
-        self.amounts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.daily.end_reservation(unused, AttoFil::ZERO, Instant::now());
     }
 }
 
 impl Drop for SpendingReservation {
     fn drop(&mut self) {
-        let SpendingAmounts { reserved, paid, .. } = *self.lock_amounts();
-        if self.shared.policy.max_spend_per_day.is_none() {
-            return;
-        }
-        let spending = &mut self.shared.tables().spending;
-        spending.reserved = spending.reserved.saturating_sub(reserved);
-        if !paid.is_zero() {
-            spending.spent.push_back((Instant::now(), paid));
-        }
+        let SpendingAmounts { reserved, paid, .. } = *self.amounts.lock();
+        self.daily.end_reservation(reserved, paid, Instant::now());
     }
 }
 

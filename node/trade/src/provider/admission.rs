@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pop_dag::Scope;
-use pop_exchange::deal::{DebtRefusal, PaymentSchedule, TransferError};
+use pop_exchange::deal::PaymentSchedule;
 use pop_keys::Address;
 use pop_store::Store;
 use pop_task::error_chain;
@@ -18,63 +18,16 @@ use pop_wire::offer::SignedOffer;
 use pop_wire::transfer::{DealPayer, DealRequest, Grant, RefusalCode};
 use tokio::time::timeout;
 
+use super::ProviderState;
+use super::aborted::DealAborted;
 use super::deal_pool::DealPermit;
-use crate::payments::PaymentError;
-use crate::shared::TradeState;
+use crate::payments::error::PaymentError;
 use crate::shared::access::readable_store;
-use crate::shared::peer_limits::RemotePeer;
+use crate::shared::peer_limits::{RemotePeer, wait_for_rate};
 
 /// The time limit for checking a channel on the chain. The client's own time limit is
 /// [`SILENCE`](pop_exchange::deal::SILENCE).
 const CHANNEL_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// The reason why this node, as a provider, has refused a deal or ended it early.
-pub(crate) struct DealAborted {
-    pub(crate) code: RefusalCode,
-    pub(crate) why: String,
-    /// Whether the client can still be told.
-    pub(crate) is_reported: bool,
-}
-
-impl DealAborted {
-    pub(crate) fn new(code: RefusalCode, why: impl ToString) -> Self {
-        Self { code, why: why.to_string(), is_reported: true }
-    }
-
-    /// Returns the error for a deal that must end immediately, because another client needs its permit.
-    pub(crate) fn displaced() -> Self {
-        let why = "the client receives nothing and others wait".to_owned();
-        Self { code: RefusalCode::Busy, why, is_reported: false }
-    }
-}
-
-impl From<TransferError> for DealAborted {
-    fn from(fault: TransferError) -> Self {
-        let code = match &fault {
-            TransferError::Silence { .. } | TransferError::TooSlow { .. } => RefusalCode::Silence,
-            // This node's blocks cannot be traversed.
-            TransferError::Traversal { .. } => RefusalCode::NotHere,
-            _ => RefusalCode::Protocol,
-        };
-        Self::new(code, fault)
-    }
-}
-
-impl From<DebtRefusal> for DealAborted {
-    fn from(refusal: DebtRefusal) -> Self {
-        let code = match refusal {
-            DebtRefusal::Funds { .. } => RefusalCode::Funds,
-            _ => RefusalCode::Unpaid,
-        };
-        Self::new(code, refusal)
-    }
-}
-
-impl From<pop_task::PoolClosed> for DealAborted {
-    fn from(stopped: pop_task::PoolClosed) -> Self {
-        Self::new(RefusalCode::Busy, stopped)
-    }
-}
 
 /// The terms and reservations of a deal that may start.
 pub(crate) struct AdmittedDeal {
@@ -94,7 +47,7 @@ pub(crate) struct AdmittedDeal {
 
 /// Checks a client's request for a deal, and waits for a permit.
 pub(crate) async fn admit(
-    shared: &Arc<TradeState>,
+    state: &Arc<ProviderState>,
     peer: RemotePeer,
     open: &DealRequest,
 ) -> Result<AdmittedDeal, DealAborted> {
@@ -104,41 +57,43 @@ pub(crate) async fn admit(
                 let why = "a pull token is valid only for the whole DAG";
                 return Err(DealAborted::new(RefusalCode::Token, why));
             }
-            let redeemed = shared.tables().pull_tokens.redeem(token, &open.root, &peer.id, Instant::now());
+            let redeemed = state.pull_tokens.lock().redeem(token, &open.root, &peer.id, Instant::now());
             if let Err(refusal) = redeemed {
                 tracing::debug!(peer = %peer.id, root = %open.root, reason = %refusal, "pull token refused");
                 return Err(DealAborted::new(RefusalCode::Token, "invalid pull token"));
             }
             let free = PaymentSchedule::new(PricePerByte::FREE, limit::INTERVAL_MIN, limit::INTERVAL_MAX);
-            (free, None, ByteCount::new(u64::MAX), &shared.paid_deals)
+            (free, None, ByteCount::new(u64::MAX), &state.paid_deals)
         }
-        // `cluster::serve_member` admits members.
-        Grant::Member { .. } => return Err(DealAborted::new(RefusalCode::Token, "not a member")),
+        // The requests of members have a handler of their own.
+        Grant::Member { .. } => {
+            return Err(DealAborted::new(RefusalCode::Token, "this node is not in your cluster"));
+        }
         Grant::Offer(signed) | Grant::PrivateOffer { offer: signed, .. } => {
-            check_offer(shared, signed, open)?;
+            check_offer(state, signed, open)?;
             let offer = &signed.offer;
             let schedule = PaymentSchedule::new(offer.price, offer.interval, offer.interval_max);
             if offer.price.is_free() {
-                (schedule, None, offer.size, &shared.free_deals)
-            } else if open.payer.is_none() && shared.interledger.is_some() {
+                (schedule, None, offer.size, &state.free_deals)
+            } else if open.payer.is_none() && state.interledger.is_some() {
                 // A client that has never paid must not take the place of one that has.
-                let pool = if shared.has_paid(&peer.id) { &shared.paid_deals } else { &shared.free_deals };
+                let pool = if state.has_paid(&peer.id) { &state.paid_deals } else { &state.free_deals };
                 (schedule, None, offer.size, pool)
             } else {
                 let payer = check_payer(signed, open)?;
                 let price = offer.price.cost_of(offer.size).unwrap_or(AttoFil::new(u128::MAX));
-                check_channel(shared, peer, payer, price).await?;
-                (schedule, Some(payer.channel), offer.size, &shared.paid_deals)
+                check_channel(state, peer, payer, price).await?;
+                (schedule, Some(payer.channel), offer.size, &state.paid_deals)
             }
         }
     };
-    let hold = channel.and_then(|channel| shared.payments.hold_channel(&channel));
+    let hold = channel.and_then(|channel| state.payments.hold_channel(&channel));
     let store = match &open.grant {
-        Grant::Token(_) | Grant::Member { .. } => shared.store.clone(),
-        Grant::Offer(_) => readable_store(shared, peer.id, open.root, None).await?,
+        Grant::Token(_) | Grant::Member { .. } => state.shared.store.clone(),
+        Grant::Offer(_) => readable_store(&state.shared, peer.id, open.root, None).await?,
         Grant::PrivateOffer { proof, .. } => {
             let proven = (AccessRequest::Deal(open.deal), *proof);
-            readable_store(shared, peer.id, open.root, Some(proven)).await?
+            readable_store(&state.shared, peer.id, open.root, Some(proven)).await?
         }
     };
     let permit = pool.acquire(peer).await.map_err(|error| DealAborted::new(RefusalCode::Busy, error))?;
@@ -148,19 +103,19 @@ pub(crate) async fn admit(
 
 /// Checks the offer in a client's request for a deal: that this node signed it, that the offer is still valid, and that
 /// it is for the requested content.
-fn check_offer(shared: &TradeState, signed: &SignedOffer, open: &DealRequest) -> Result<(), DealAborted> {
+fn check_offer(state: &ProviderState, signed: &SignedOffer, open: &DealRequest) -> Result<(), DealAborted> {
     let refuse = |why: &str| Err(DealAborted::new(RefusalCode::Offer, why));
     let offer = &signed.offer;
-    if offer.provider != shared.net.local_peer_id() {
+    if offer.provider != state.shared.net.local_peer_id() {
         return refuse("offer is of another provider");
     }
     if offer.root != open.root || offer.scope != open.scope {
         return refuse("offer is for other content");
     }
-    if !offer.is_valid_at(shared.offer_clock.seconds()) {
+    if !offer.is_valid_at(state.offers.seconds()) {
         return refuse("offer expired");
     }
-    if !offer.price.is_free() && offer.chain != shared.payments.chain_id() {
+    if !offer.price.is_free() && offer.chain != state.payments.chain_id() {
         return refuse("offer is for another chain");
     }
     signed.verify().map_err(|e| DealAborted::new(RefusalCode::Offer, e))
@@ -180,24 +135,24 @@ fn check_payer<'a>(signed: &SignedOffer, open: &'a DealRequest) -> Result<&'a De
 /// paid before and is known to have enough money, including what earlier deals have left unpaid. Lookups of channels
 /// that have never paid this node are limited, because any peer can name a channel.
 async fn check_channel(
-    shared: &TradeState,
+    state: &ProviderState,
     peer: RemotePeer,
     payer: &DealPayer,
     price: AttoFil,
 ) -> Result<(), DealAborted> {
-    let has_paid = shared.payments.known_payer(&payer.channel) == Some(payer.address);
-    let owed = shared.tables().debts.exposure(&payer.channel).cost;
+    let has_paid = state.payments.known_payer(&payer.channel) == Some(payer.address);
+    let owed = state.debts.table.lock().exposure(&payer.channel).cost;
     let needed = price.checked_add(owed).unwrap_or(price);
-    if has_paid && shared.payments.can_pay(&payer.channel, needed) {
+    if has_paid && state.payments.can_pay(&payer.channel, needed) {
         return Ok(());
     }
     let check = async {
         if has_paid {
-            return shared.payments.check_channel(payer).await;
+            return state.payments.check_channel(payer).await;
         }
-        shared.limits.wait_for_lookup_rate(peer.network).await;
-        let _permit = shared.channel_checks.acquire(peer.id).await;
-        shared.payments.check_channel(payer).await
+        wait_for_rate(&state.channel_rate, peer.network).await;
+        let _permit = state.channel_checks.acquire(peer.id).await;
+        state.payments.check_channel(payer).await
     };
     let late = |_| DealAborted::new(RefusalCode::Channel, "the chain does not answer in time");
     let funds = timeout(CHANNEL_TIMEOUT, check).await.map_err(late)?;

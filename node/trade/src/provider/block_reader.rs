@@ -13,8 +13,8 @@ use pop_wire::BlockHeader;
 use pop_wire::transfer::{DealRequest, RefusalCode};
 use tokio::sync::watch;
 
-use super::admission::DealAborted;
-use crate::shared::TradeState;
+use super::aborted::DealAborted;
+use crate::shared::Shared;
 
 /// The amount of data to read ahead: one large block or several small ones.
 const BATCH: ByteCount = ByteCount::new(2 << 20);
@@ -62,7 +62,7 @@ impl ArrivingContent {
 
 /// Returns the traversal of the blocks that the client of a deal does not have.
 pub(crate) async fn walk_missing(
-    shared: &TradeState,
+    shared: &Shared,
     blocks: &SharedBlocks,
     open: &DealRequest,
 ) -> Result<Walk, DealAborted> {

@@ -3,17 +3,17 @@
 mod advance;
 mod client_messages;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes as Buf;
-use futures::io::{ReadHalf, WriteHalf};
+use parking_lot::Mutex;
 use pop_dag::Cid;
 use pop_exchange::deal::provider::{ClosingStep, SendStep};
-use pop_exchange::deal::{Provider, TransferError};
+use pop_exchange::deal::{Provider, SILENCE, TransferError};
 use pop_gateway::SharedBlocks;
 use pop_keys::Address;
-use pop_net::PeerId;
+use pop_net::{PeerId, Stream};
 use pop_store::{CompletedTransfer, Store};
 use pop_task::{error_chain, unix_seconds};
 use pop_units::ByteCount;
@@ -23,16 +23,17 @@ use pop_wire::{BlockHeader, Reason, limit};
 use tokio::sync::Notify;
 use tokio::time::{sleep, sleep_until};
 
-use super::admission::{AdmittedDeal, DealAborted, admit};
+use super::ProviderState;
+use super::aborted::DealAborted;
+use super::admission::{AdmittedDeal, admit};
 use super::block_reader::{ArrivingContent, BlockReader, walk_missing};
 use super::deal_pool::DealPermit;
 use super::debts::DebtGuard;
 use super::earlier_payments::wait_for_debt_payment;
-use crate::cluster;
-use crate::shared::TradeState;
+use super::offers::OFFER_LIFE;
 use crate::shared::active_deals::{ActiveDeal, DealLabel};
-use crate::shared::frames::{ANSWER_TIMEOUT, FrameReader, FrameWriter, PeerStream, split_stream};
-use crate::shared::legacy::{Received, read_either, translate_open};
+use crate::shared::frames::{CHUNK, Reader, Writer, send_last, split_stream};
+use crate::shared::legacy::{Received, read_either};
 use crate::shared::peer_limits::RemotePeer;
 
 /// How often a client that waits for content that is being retrieved learns that it follows. Its own timeout is
@@ -42,51 +43,66 @@ const KEEP_ALIVE: Duration = Duration::from_secs(4);
 const MIN_EXPOSURE: ByteCount = limit::INTERVAL_MIN.saturating_mul(2);
 /// A client that has at most this many blocks has probably only bought the upper levels of the DAG.
 const MAX_UPPER_BLOCKS: u64 = 32;
+/// Maximum number of messages that are read after a deal. On a slow link, the client sends credit for each 32 KiB of the blocks that
+/// are still in buffers, which are at most a credit window.
+const MAX_LATE_CREDITS: u32 = 1024;
 
-/// Runs the provider's side of a deal on a [`TRANSFER`](pop_wire::TRANSFER) substream, and reports errors to the
-/// client.
-pub(crate) async fn serve_deal<S: PeerStream>(shared: Arc<TradeState>, peer: RemotePeer, stream: S) {
+/// Runs the provider's side of a deal on a [`TRANSFER`](pop_wire::TRANSFER) substream.
+pub(crate) async fn serve_deal(state: Arc<ProviderState>, peer: RemotePeer, stream: Stream) {
     let (mut reader, mut writer) = split_stream(stream);
-    if let Err(refused) = run_deal(&shared, &peer, &mut reader, &mut writer).await {
-        tracing::debug!(peer = %peer.id, code = ?refused.code, why = %refused.why, "deal ended early");
-        if !refused.is_reported {
-            return;
+    let served = async {
+        let (open, legacy_start) = read_request(&state, &mut reader).await?;
+        run_deal(&state, &peer, &open, legacy_start, &mut reader, &mut writer).await
+    };
+    let result = served.await;
+    close_deal(result, &peer, reader, writer).await;
+}
+
+/// Reports an error to the client, and closes the substream. A complete deal stays in the table of running deals until its blocks
+/// have arrived.
+pub(crate) async fn close_deal(
+    result: Result<ActiveDeal, DealAborted>,
+    peer: &RemotePeer,
+    mut reader: Reader,
+    mut writer: Writer,
+) {
+    match result {
+        Ok(_active) => {
+            let _ = writer.close().await;
+            for _ in 0..MAX_LATE_CREDITS {
+                let Ok(_) = reader.read_frame_within(SILENCE).await else { break };
+            }
         }
-        let message = ProviderMessage::Refused { code: refused.code, why: Reason::new(&refused.why) };
-        // The client may have disconnected.
-        let _ = writer.send(&message).await;
-    }
-    if writer.close().await.is_ok() {
-        reader.wait_until_closed(ANSWER_TIMEOUT).await;
+        Err(DealAborted { code, why, is_reported }) => {
+            tracing::debug!(peer = %peer.id, ?code, %why, "deal ended early");
+            if is_reported {
+                send_last(reader, writer, &ProviderMessage::Refused { code, why: Reason::new(why) }).await;
+            }
+        }
     }
 }
 
-/// Checks the first message, then sends blocks and receives payments until the deal ends.
-async fn run_deal<S: PeerStream>(
-    shared: &Arc<TradeState>,
+/// Admits a deal, then sends blocks and receives payments until it ends.
+pub(crate) async fn run_deal(
+    state: &Arc<ProviderState>,
     peer: &RemotePeer,
-    reader: &mut FrameReader<ReadHalf<S>>,
-    writer: &mut FrameWriter<WriteHalf<S>>,
-) -> Result<(), DealAborted> {
-    let (open, legacy_start) = read_request(shared, reader).await?;
-    if shared.draining.is_cancelled() {
-        return Err(DealAborted::new(RefusalCode::Busy, "the node is stopping"));
-    }
-    if let Grant::Member { retrieve } = &open.grant {
-        return cluster::serve_member(shared, peer, (&open, retrieve.as_deref()), (reader, writer)).await;
-    }
+    open: &DealRequest,
+    legacy_start: Option<u64>,
+    reader: &mut Reader,
+    writer: &mut Writer,
+) -> Result<ActiveDeal, DealAborted> {
     let AdmittedDeal { schedule, store, channel, hold: _hold, is_paid_in_advance, size, permit } =
-        admit(shared, *peer, &open).await?;
-    let mut priority = shared.net.prioritize(peer.id);
+        admit(state, *peer, open).await?;
+    let mut priority = state.shared.net.prioritize(peer.id);
     // Protects the content from eviction until the deal has ended.
     let (protected, root) = (store.clone(), open.root);
-    let _guard = shared.pool.run(move || protected.protect(&root)).await?;
+    let _guard = state.shared.pool.run(move || protected.protect(&root)).await?;
     let blocks: SharedBlocks = Arc::new(store.clone());
-    let walk = walk_missing(shared, &blocks, &open).await?;
-    let advance = advance::expect_payments(shared, is_paid_in_advance, (&store, &walk)).await?;
-    let exposure = (schedule.max_unpaid().min(MIN_EXPOSURE).min(size), schedule.price());
-    let debt = DebtGuard::reserve_exposure(shared, channel, exposure);
-    let vouchers = accepted_vouchers(shared, channel).await?.into_iter().map(Into::into).collect();
+    let walk = walk_missing(&state.shared, &blocks, open).await?;
+    let advance = advance::expect_payments(state, is_paid_in_advance, &store, &walk).await?;
+    let (exposure, price) = (schedule.max_unpaid().min(MIN_EXPOSURE).min(size), schedule.price());
+    let debt = DebtGuard::reserve_exposure(&state.debts, channel, exposure, price);
+    let vouchers = accepted_vouchers(state, channel).await?.into_iter().map(Into::into).collect();
     match legacy_start {
         Some(_) => writer.send(&LegacyAccept::new(open.deal)).await?,
         None => writer.send(&ProviderMessage::Accept { deal: open.deal, vouchers }).await?,
@@ -97,7 +113,7 @@ async fn run_deal<S: PeerStream>(
     let debt = match debt {
         Ok(debt) => debt,
         Err(refusal) => tokio::select! {
-            debt = wait_for_debt_payment(shared, (channel, exposure), reader, refusal) => debt?,
+            debt = wait_for_debt_payment(state, channel, exposure, price, reader, refusal) => debt?,
             () = permit.displaced() => return Err(DealAborted::displaced()),
         },
     };
@@ -107,55 +123,48 @@ async fn run_deal<S: PeerStream>(
         .with_content(size)
         .with_advance_payments(is_paid_in_advance);
     debt.limit(&mut provider);
-    let label = DealLabel::send(open.root, peer, expected_size(&open, size));
-    let active = shared.active_deals.begin(label, Instant::now());
-    let served = ServedDeal::new(shared, (&debt, channel), (permit, active), provider);
+    let label = DealLabel::send(open.root, peer, expected_size(open, size));
+    let active = state.shared.active_deals.begin(label, Instant::now());
+    let served = ServedDeal::new(state, &debt, channel, permit, &active, provider);
     let blocks = BlockReader::new(blocks, walk, None).starting_at(legacy_start.unwrap_or_default());
     let sending = served.run(reader, served.send(writer, blocks));
     let result = served.run_with_payments(sending, advance.map(|(payments, _)| payments)).await;
     let provider = served.into_provider();
     if !provider.paid().is_zero() {
-        shared.record_payer(peer.id);
+        state.record_payer(peer.id);
         priority.keep();
     }
-    record_ended_deal(shared, (debt, channel), &provider).await?;
+    debt.close(&provider).await?;
+    if let Some(channel) = channel {
+        let (payments, sent) = (Arc::clone(&state.payments), provider.sent());
+        state.shared.pool.run(move || payments.record_served(&channel, sent)).await?;
+    }
     tracing::debug!(
         peer = %peer.id, root = %open.root, deal = %open.deal, blocks = provider.blocks(),
         sent = %provider.sent(), paid = %provider.paid(), "deal ended",
     );
     result?;
-    record_delivery(shared, store, (peer.id, open.root), &provider).await
+    record_delivery(state, store, peer.id, open.root, &provider).await.map(|()| active)
 }
 
 /// Reads and checks the first message of a deal. For a client of the first release, also returns the sequence number that it
 /// expects for the first block.
-async fn read_request<R: futures::AsyncRead + Unpin>(
-    shared: &TradeState,
-    reader: &mut FrameReader<R>,
+pub(crate) async fn read_request(
+    state: &ProviderState,
+    reader: &mut Reader,
 ) -> Result<(Box<DealRequest>, Option<u64>), DealAborted> {
     let (legacy_start, first) = match read_either::<_, LegacyOpen>(reader).await? {
         Received::Current(first) => (None, first),
-        Received::Legacy(open) => (Some(open.skipped()), translate_open(shared, open)?),
+        Received::Legacy(open) => (Some(open.skipped()), translate_open(state, open)?),
     };
     first.check().map_err(TransferError::from)?;
     let ClientMessage::Open(open) = first else {
         return Err(DealAborted::new(RefusalCode::Protocol, "the first message must open a deal"));
     };
-    Ok((open, legacy_start))
-}
-
-/// Records what the client of an ended deal has left unpaid, and how many bytes it was sent.
-async fn record_ended_deal(
-    shared: &TradeState,
-    (debt, channel): (DebtGuard, Option<Address>),
-    provider: &Provider,
-) -> Result<(), DealAborted> {
-    debt.close(provider).await?;
-    if let Some(channel) = channel {
-        let (payments, sent) = (Arc::clone(&shared.payments), provider.sent());
-        shared.pool.run(move || payments.record_served(&channel, sent)).await?;
+    if state.shared.draining.is_cancelled() {
+        return Err(DealAborted::new(RefusalCode::Busy, "the node is stopping"));
     }
-    Ok(())
+    Ok((open, legacy_start))
 }
 
 /// Returns the number of bytes that a client wants of content of `size`, or `None` if that is unknown, because it already has
@@ -169,9 +178,10 @@ fn expected_size(open: &DealRequest, size: ByteCount) -> Option<ByteCount> {
 
 /// Records a completed transfer in the usage statistics of the root, with the payments received as its revenue.
 pub(crate) async fn record_delivery(
-    shared: &TradeState,
+    state: &ProviderState,
     store: Store,
-    (peer, root): (PeerId, Cid),
+    peer: PeerId,
+    root: Cid,
     provider: &Provider,
 ) -> Result<(), DealAborted> {
     let (bytes, revenue) = (provider.sent(), provider.paid());
@@ -179,7 +189,7 @@ pub(crate) async fn record_delivery(
     if bytes.is_zero() {
         return Ok(());
     }
-    let recorded = shared.pool.run(move || {
+    let recorded = state.shared.pool.run(move || {
         let peer = peer.to_bytes();
         store.record_delivery(&root, CompletedTransfer { peer: &peer, bytes, revenue, now: unix_seconds() })
     });
@@ -192,12 +202,12 @@ pub(crate) async fn record_delivery(
 /// Returns the accepted vouchers of the client's payment channel. They are sent to the client, because it may have
 /// been restored from an older backup.
 async fn accepted_vouchers(
-    shared: &TradeState,
+    state: &ProviderState,
     channel: Option<Address>,
 ) -> Result<Vec<Vec<u8>>, DealAborted> {
     let Some(channel) = channel else { return Ok(Vec::new()) };
-    let payments = Arc::clone(&shared.payments);
-    let mut vouchers = shared.pool.run(move || payments.accepted_vouchers(&channel)).await?;
+    let payments = Arc::clone(&state.payments);
+    let mut vouchers = state.shared.pool.run(move || payments.accepted_vouchers(&channel)).await?;
     vouchers.truncate(limit::LANES);
     Ok(vouchers)
 }
@@ -205,11 +215,11 @@ async fn accepted_vouchers(
 /// The state of a running deal in which this node is the provider. The sending and the receiving half share the state
 /// machine, and never hold its lock across an `await`.
 pub(crate) struct ServedDeal<'a> {
-    shared: &'a Arc<TradeState>,
+    state: &'a Arc<ProviderState>,
     debt: &'a DebtGuard,
     channel: Option<Address>,
     permit: DealPermit,
-    active: ActiveDeal,
+    active: &'a ActiveDeal,
     provider: Mutex<Provider>,
     /// Notified when the client has sent credit or a payment, or has ended the deal.
     changed: Notify,
@@ -221,30 +231,27 @@ pub(crate) struct ServedDeal<'a> {
 impl<'a> ServedDeal<'a> {
     /// Creates the state of a deal. `channel` pays for it, unless it is free.
     pub(crate) fn new(
-        shared: &'a Arc<TradeState>,
-        (debt, channel): (&'a DebtGuard, Option<Address>),
-        (permit, active): (DealPermit, ActiveDeal),
+        state: &'a Arc<ProviderState>,
+        debt: &'a DebtGuard,
+        channel: Option<Address>,
+        permit: DealPermit,
+        active: &'a ActiveDeal,
         provider: Provider,
     ) -> Self {
         let (provider, error) = (Mutex::new(provider), Mutex::new(None));
-        Self { shared, debt, channel, permit, active, provider, changed: Notify::new(), error }
-    }
-
-    /// Returns the state that all transfers share.
-    pub(crate) const fn shared(&self) -> &'a Arc<TradeState> {
-        self.shared
+        Self { state, debt, channel, permit, active, provider, changed: Notify::new(), error }
     }
 
     /// Returns the final state of the provider's state machine after the deal has ended.
     pub(crate) fn into_provider(self) -> Provider {
-        self.provider.into_inner().unwrap_or_else(PoisonError::into_inner)
+        self.provider.into_inner()
     }
 
     /// Handles the client's messages until `sending` has ended, the client has disconnected, or another client needs
     /// the permit.
-    pub(crate) async fn run<R: futures::AsyncRead + Unpin>(
+    pub(crate) async fn run(
         &self,
-        reader: &mut FrameReader<R>,
+        reader: &mut Reader,
         sending: impl Future<Output = Result<(), DealAborted>>,
     ) -> Result<(), DealAborted> {
         tokio::select! {
@@ -254,18 +261,9 @@ impl<'a> ServedDeal<'a> {
         }
     }
 
-    /// Locks the provider's state machine.
-    fn provider(&self) -> MutexGuard<'_, Provider> {
-        self.provider.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sends all blocks of the deal as fast as credit and payments allow, and waits for the last payment.
-    pub(crate) async fn send<W: futures::AsyncWrite + Unpin>(
-        &self,
-        writer: &mut FrameWriter<W>,
-        blocks: BlockReader,
-    ) -> Result<(), DealAborted> {
-        let pool = &self.shared.pool;
+    pub(crate) async fn send(&self, writer: &mut Writer, blocks: BlockReader) -> Result<(), DealAborted> {
+        let pool = &self.state.shared.pool;
         if !blocks.is_at_end() {
             self.wait_for_first_payment().await?;
         }
@@ -290,34 +288,34 @@ impl<'a> ServedDeal<'a> {
 
     /// Waits until more of the content has arrived that this node is still retrieving. Tells the client at intervals to
     /// keep waiting.
-    pub(crate) async fn wait_for_blocks<W: futures::AsyncWrite + Unpin>(
+    pub(crate) async fn wait_for_blocks(
         &self,
-        writer: &mut FrameWriter<W>,
+        writer: &mut Writer,
         arriving: &mut ArrivingContent,
     ) -> Result<(), DealAborted> {
         let begun = Instant::now();
-        writer.flush().await?;
+        self.write(writer.flush()).await?;
         loop {
             let changed = self.changed.notified();
             self.check_running()?;
             tokio::select! {
-                () = arriving.changed() => break,
-                () = changed => {}
-                () = sleep(KEEP_ALIVE) => {
-                    let follows = self.provider().keep_alive();
-                    writer.send(&follows).await?;
-                    self.permit.on_blocks_awaited(Instant::now());
-                }
-            }
+                           () = arriving.changed() => break,
+                           () = changed => {}
+                           () = sleep(KEEP_ALIVE) => {
+                               writer.queue(&self.provider.lock().keep_alive())?;
+            self.write(writer.flush()).await?;
+                               self.permit.on_blocks_awaited(Instant::now());
+                           }
+                       }
         }
-        self.provider().on_blocks_awaited(begun.elapsed(), Instant::now());
+        self.provider.lock().on_blocks_awaited(begun.elapsed(), Instant::now());
         Ok(())
     }
 
     /// Sends a batch of blocks. Returns false if the client needs no more blocks.
-    async fn send_batch<W: futures::AsyncWrite + Unpin>(
+    async fn send_batch(
         &self,
-        writer: &mut FrameWriter<W>,
+        writer: &mut Writer,
         batch: Vec<(BlockHeader, Buf)>,
     ) -> Result<bool, DealAborted> {
         for (header, data) in batch {
@@ -325,44 +323,63 @@ impl<'a> ServedDeal<'a> {
             if !self.wait_to_send(writer, size).await? {
                 return Ok(false);
             }
-            writer.write_block(&header, &data).await?;
-            let now = Instant::now();
-            self.provider().on_sent(size, now);
-            self.permit.record_sent(size, now);
-            self.active.add(size, now);
+            self.write(writer.write(&header.encode())).await?;
+            for chunk in data.chunks(CHUNK) {
+                self.write(writer.write(chunk)).await?;
+                let (size, now) = (ByteCount::of(chunk), Instant::now());
+                self.permit.record_sent(size, now);
+                self.active.add(size, now);
+            }
+            self.provider.lock().on_sent(size, Instant::now());
         }
         Ok(true)
     }
 
-    /// Waits until a block of `size` bytes may be sent. Returns false if the client needs no more blocks.
-    async fn wait_to_send<W: futures::AsyncWrite + Unpin>(
+    /// Waits for a write. It may take longer than [`SILENCE`] while the client reports that earlier bytes arrive.
+    async fn write(
         &self,
-        writer: &mut FrameWriter<W>,
-        size: ByteCount,
-    ) -> Result<bool, DealAborted> {
+        write: impl Future<Output = Result<(), TransferError>>,
+    ) -> Result<(), TransferError> {
+        let stalled = async {
+            sleep(SILENCE).await;
+            loop {
+                let deadline = self.provider.lock().deadline();
+                sleep_until(deadline.into()).await;
+                self.provider.lock().on_tick(Instant::now())?;
+            }
+        };
+        tokio::select! {
+            biased;
+            written = write => written,
+            error = stalled => error,
+        }
+    }
+
+    /// Waits until a block of `size` bytes may be sent. Returns false if the client needs no more blocks.
+    async fn wait_to_send(&self, writer: &mut Writer, size: ByteCount) -> Result<bool, DealAborted> {
         loop {
             let changed = self.changed.notified();
             self.check_running()?;
-            let next = self.provider().next(size, Instant::now())?;
+            let next = self.provider.lock().next(size, Instant::now())?;
             match next {
                 SendStep::Send => return Ok(true),
                 SendStep::Close => return Ok(false),
                 SendStep::AwaitPayment(Some(bill)) => writer.queue(&bill)?,
                 SendStep::AwaitPayment(None) | SendStep::AwaitCredit => {}
                 SendStep::AwaitFunds => {
-                    writer.flush().await?;
+                    self.write(writer.flush()).await?;
                     self.wait_for_funds(changed).await?;
                     continue;
                 }
             }
-            writer.flush().await?;
+            self.write(writer.flush()).await?;
             self.wait_for_change(changed).await?;
         }
     }
 
     /// Waits until other deals of the client release money that this deal needs. Fails if there are none.
     async fn wait_for_funds(&self, changed: impl Future<Output = ()>) -> Result<(), DealAborted> {
-        let released = self.shared.exposure_released.notified();
+        let released = self.state.debts.released.notified();
         if self.raise_exposure().await? {
             return Ok(());
         }
@@ -376,24 +393,21 @@ impl<'a> ServedDeal<'a> {
     /// Raises the amount of content that the client may receive without having paid for it, as far as its limits allow,
     /// and writes it to disk first. Returns whether it has changed.
     async fn raise_exposure(&self) -> Result<bool, DealAborted> {
-        let size = self.provider().max_exposure();
+        let size = self.provider.lock().max_exposure();
         let is_raised = self.debt.raise_exposure(size);
         if is_raised {
             self.debt.store().await?;
-            self.debt.limit(&mut self.provider());
+            self.debt.limit(&mut self.provider.lock());
         }
         Ok(is_raised)
     }
 
     /// Tells the client that all blocks were sent, and waits for the final payment.
-    async fn finish_sending<W: futures::AsyncWrite + Unpin>(
-        &self,
-        writer: &mut FrameWriter<W>,
-    ) -> Result<(), DealAborted> {
+    async fn finish_sending(&self, writer: &mut Writer) -> Result<(), DealAborted> {
         loop {
             let changed = self.changed.notified();
             self.check_running()?;
-            let closing = self.provider().next_closing_step(Instant::now())?;
+            let closing = self.provider.lock().next_closing_step(Instant::now())?;
             let (frames, is_over) = match closing {
                 ClosingStep::Finish(frames) => (frames, true),
                 ClosingStep::AwaitPayment(frames) => (frames, false),
@@ -401,7 +415,7 @@ impl<'a> ServedDeal<'a> {
             for frame in &frames {
                 writer.queue(frame)?;
             }
-            writer.flush().await?;
+            self.write(writer.flush()).await?;
             if is_over {
                 return Ok(());
             }
@@ -411,16 +425,27 @@ impl<'a> ServedDeal<'a> {
 
     /// Waits for a change of the state machine. Fails if the client's deadline passes first.
     async fn wait_for_change(&self, changed: impl Future<Output = ()>) -> Result<(), DealAborted> {
-        let deadline = self.provider().deadline();
+        let deadline = self.provider.lock().deadline();
         tokio::select! {
             () = changed => Ok(()),
-            () = sleep_until(deadline.into()) => Ok(self.provider().on_tick(Instant::now())?),
+            () = sleep_until(deadline.into()) => Ok(self.provider.lock().on_tick(Instant::now())?),
         }
     }
 
     /// Fails if the receiving half has ended the deal.
     fn check_running(&self) -> Result<(), DealAborted> {
-        let error = self.error.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let error = self.error.lock().take();
         error.map_or(Ok(()), Err)
     }
+}
+
+/// Converts the first message of a deal to the present form, or refuses the deal if it has a price.
+fn translate_open(state: &ProviderState, open: LegacyOpen) -> Result<ClientMessage, DealAborted> {
+    let is_free = state.offers.price.in_fil(Instant::now()).is_some_and(|price| price.is_free());
+    if !open.is_free(is_free) {
+        let why = "your node is too old to pay for this content: install a newer pop and try again";
+        return Err(DealAborted::new(RefusalCode::Offer, why));
+    }
+    let request = open.into_request(OFFER_LIFE, &state.shared.key);
+    Ok(ClientMessage::Open(Box::new(request.map_err(|error| DealAborted::new(RefusalCode::Offer, error))?)))
 }

@@ -5,9 +5,10 @@
 //! client that has more of them, so that a few slow clients cannot keep all permits.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use pop_units::ByteCount;
 use tokio::sync::oneshot;
 use tokio::time::{sleep_until, timeout};
@@ -107,12 +108,12 @@ impl DealPool {
 
     /// Returns the number of running deals.
     pub(crate) fn len(&self) -> usize {
-        self.deals().running.len()
+        self.deals.lock().running.len()
     }
 
     /// Returns whether a deal has had a permit at `time` or later.
     pub(crate) fn was_used_since(&self, time: Instant) -> bool {
-        let deals = self.deals();
+        let deals = self.deals.lock();
         !deals.running.is_empty() || deals.last_end.is_some_and(|end| end >= time)
     }
 
@@ -120,7 +121,7 @@ impl DealPool {
     fn enqueue(self: &Arc<Self>, peer: RemotePeer, now: Instant) -> oneshot::Receiver<DealPermit> {
         let (permit, receiver) = oneshot::channel();
         {
-            let mut deals = self.deals();
+            let mut deals = self.deals.lock();
             let deal_id = deals.next;
             deals.next = deal_id.saturating_add(1);
             deals.waiting.insert(deal_id, WaitingDeal { peer, permit });
@@ -140,7 +141,7 @@ impl DealPool {
 
     /// Moves the next deal from the queue to the running ones, if there is a permit for it.
     fn take_next_waiting(&self, now: Instant) -> Option<(u64, CancellationToken, WaitingDeal)> {
-        let mut deals = self.deals();
+        let mut deals = self.deals.lock();
         deals.waiting.retain(|_, waiting| !waiting.permit.is_closed());
         if deals.running.len() >= self.size {
             return None;
@@ -181,7 +182,7 @@ impl DealPool {
     /// Ends the deal that has made no progress for the longest time, if the waiting `peer` may get its permit. Returns
     /// when to try again.
     pub(crate) fn preempt_stalled(&self, peer: &RemotePeer, now: Instant) -> Instant {
-        let deals = self.deals();
+        let deals = self.deals.lock();
         let share = deals.permit_counts(peer);
         let frees_permit = |deal: &RunningDeal| {
             if share.of_peer >= self.peer_limit() {
@@ -205,7 +206,7 @@ impl DealPool {
     /// `peer`. Selects the deal that has made no progress for the longest time. Does nothing while another preempted
     /// deal is ending.
     fn preempt_excess(&self, peer: &RemotePeer) {
-        let deals = self.deals();
+        let deals = self.deals.lock();
         if deals.running.values().any(|deal| deal.displaced.is_cancelled()) {
             return;
         }
@@ -221,12 +222,6 @@ impl DealPool {
         if let Some((_, deal)) = largest {
             deal.displaced.cancel();
         }
-    }
-
-    /// Locks the tables of running and waiting deals. Each change is a single call, so a panic elsewhere cannot leave
-    /// them inconsistent.
-    fn deals(&self) -> MutexGuard<'_, DealTable> {
-        self.deals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -253,7 +248,7 @@ impl DealTable {
 impl DealPermit {
     /// Records that the deal has sent bytes, so that it does not count as stalled.
     pub(crate) fn record_sent(&self, size: ByteCount, now: Instant) {
-        if let Some(deal) = self.pool.deals().running.get_mut(&self.deal_id) {
+        if let Some(deal) = self.pool.deals.lock().running.get_mut(&self.deal_id) {
             deal.sent = deal.sent.saturating_add(size);
             if deal.sent >= PROGRESS {
                 (deal.sent, deal.last_progress) = (ByteCount::ZERO, now);
@@ -263,7 +258,7 @@ impl DealPermit {
 
     /// Records that the deal waits for this node and not for its client, so that it does not count as stalled.
     pub(crate) fn on_blocks_awaited(&self, now: Instant) {
-        if let Some(deal) = self.pool.deals().running.get_mut(&self.deal_id) {
+        if let Some(deal) = self.pool.deals.lock().running.get_mut(&self.deal_id) {
             deal.last_progress = now;
         }
     }
@@ -278,7 +273,7 @@ impl Drop for DealPermit {
     fn drop(&mut self) {
         let now = Instant::now();
         {
-            let mut deals = self.pool.deals();
+            let mut deals = self.pool.deals.lock();
             deals.running.remove(&self.deal_id);
             deals.last_end = Some(now);
         }

@@ -1,18 +1,21 @@
-//! Unpaid content: the exposure of this node to its clients, and its own debts to providers.
+//! The debts of clients, and what they can leave unpaid in running deals: the exposure of this node.
 //!
 //! An exposure is stored on disk before blocks are sent for it, so that debts survive a crash.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use pop_exchange::deal::{DEBT_EXPIRY, DebtRefusal, Debts, Exposure, Funds, Provider, Unpaid};
 use pop_keys::Address;
 use pop_store::{Batch, KeyValueError, KeyValueStore};
-use pop_task::{PoolClosed, error_chain, unix_seconds};
+use pop_task::{NameLocks, PoolClosed, error_chain, unix_seconds};
 use pop_units::{AttoFil, ByteCount, PricePerByte};
+use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use crate::shared::TradeState;
+use crate::payments::{PaymentState, Payments};
+use crate::shared::Shared;
 
 /// The name of the table with the debt of each payment channel.
 const TABLE: &str = "trade-debts";
@@ -20,13 +23,42 @@ const TABLE: &str = "trade-debts";
 const ROW: usize = 8 + 16 + 8;
 /// How long the stored debt of a client stays too high after a deal. Most purchases of a web page follow each other faster.
 const LOWERING_DELAY: Duration = Duration::from_secs(2);
-/// Maximum number of providers to which this node can have debts.
-const OWN_DEBTS: usize = 4096;
+
+/// The debts of all clients.
+pub(crate) struct ClientDebts {
+    shared: Arc<Shared>,
+    payments: Arc<dyn Payments>,
+    /// The debts and exposures, by payment channel.
+    pub(crate) table: Mutex<Debts<Address>>,
+    /// Notified when a paid deal has ended, so that other deals of its client can use the money of the channel.
+    pub(super) released: Notify,
+    /// Locks on the stored debts.
+    names: NameLocks,
+}
+
+impl ClientDebts {
+    /// Loads the stored debts. Blocks the thread.
+    pub(super) fn load(payments: &PaymentState) -> Arc<Self> {
+        let (shared, payments) = (Arc::clone(&payments.shared), Arc::clone(&payments.wallet));
+        let table = read_rows(&shared.store.state()).unwrap_or_else(|error| {
+            tracing::warn!(error = %error_chain(&error), "cannot read the debts of clients");
+            Debts::default()
+        });
+        let (released, names) = Default::default();
+        Arc::new(Self { shared, payments, table: Mutex::new(table), released, names })
+    }
+
+    /// Returns the money in a client's payment channel that is still available for payments.
+    fn funds(&self, channel: &Address) -> Funds {
+        let payments = self.table.lock().total_payments(channel);
+        Funds { free: self.payments.available_balance(channel), payments }
+    }
+}
 
 /// A guard for the exposure of a deal in which this node is the provider: the amount that the client can leave unpaid.
 /// Dropping it releases the exposure.
 pub(crate) struct DebtGuard {
-    shared: Arc<TradeState>,
+    debts: Arc<ClientDebts>,
     /// The payment channel of the client, or `None` for a free deal.
     channel: Option<Address>,
     exposure: Mutex<Option<Exposure>>,
@@ -36,23 +68,24 @@ impl DebtGuard {
     /// Reserves the exposure of a deal in which the client can leave up to `size` bytes unpaid. Fails if the client
     /// could leave too much unpaid, or if its channel cannot pay. Does nothing for a free deal.
     pub(crate) fn reserve_exposure(
-        shared: &Arc<TradeState>,
+        debts: &Arc<ClientDebts>,
         channel: Option<Address>,
-        (size, price): (ByteCount, PricePerByte),
+        size: ByteCount,
+        price: PricePerByte,
     ) -> Result<Self, DebtRefusal> {
         let exposure = channel.as_ref().map(|channel| {
-            let funds = channel_funds(shared, channel);
-            shared.tables().debts.open_deal(channel, (size, price), funds, Instant::now())
+            let funds = debts.funds(channel);
+            debts.table.lock().open_deal(channel, (size, price), funds, Instant::now())
         });
-        Ok(Self { shared: Arc::clone(shared), channel, exposure: Mutex::new(exposure.transpose()?) })
+        Ok(Self { debts: Arc::clone(debts), channel, exposure: Mutex::new(exposure.transpose()?) })
     }
 
     /// Writes the client's debt to disk, including what it can leave unpaid in this deal, unless the stored debt is
     /// already high enough.
     pub(crate) async fn store(&self) -> Result<(), PoolClosed> {
         match self.channel {
-            Some(channel) if !self.shared.tables().debts.is_stored(&channel) => {
-                store_debt(&self.shared, channel).await
+            Some(channel) if !self.debts.table.lock().is_stored(&channel) => {
+                store_debt(&self.debts, channel).await
             }
             Some(_) | None => Ok(()),
         }
@@ -60,7 +93,7 @@ impl DebtGuard {
 
     /// Makes the state machine `provider` send no more unpaid bytes than were reserved for the deal.
     pub(crate) fn limit(&self, provider: &mut Provider) {
-        if let Some(exposure) = &*self.lock_exposure() {
+        if let Some(exposure) = &*self.exposure.lock() {
             provider.set_exposure(exposure);
         }
     }
@@ -68,27 +101,27 @@ impl DebtGuard {
     /// Records a payment for the deal, which lowers its exposure. Fails if the client has paid in advance with money that
     /// its other deals need.
     pub(crate) fn record_payment(&self, amount: AttoFil) -> Result<(), DebtRefusal> {
-        let mut exposure = self.lock_exposure();
+        let mut exposure = self.exposure.lock();
         let (Some(channel), Some(exposure)) = (&self.channel, exposure.as_mut()) else { return Ok(()) };
-        self.shared.tables().debts.on_deal_payment(channel, exposure, amount)
+        self.debts.table.lock().on_deal_payment(channel, exposure, amount)
     }
 
     /// Raises the amount that the client can leave unpaid to the price of `size` bytes, as far as the limit for the
     /// client and its payment channel allow. Returns true if it has changed and must be stored.
     pub(crate) fn raise_exposure(&self, size: ByteCount) -> bool {
         let Some(channel) = &self.channel else { return false };
-        let funds = channel_funds(&self.shared, channel);
-        let mut exposure = self.lock_exposure();
+        let funds = self.debts.funds(channel);
+        let mut exposure = self.exposure.lock();
         let Some(exposure) = exposure.as_mut() else { return false };
-        self.shared.tables().debts.raise_exposure(channel, exposure, size, funds)
+        self.debts.table.lock().raise_exposure(channel, exposure, size, funds)
     }
 
     /// Returns an error unless another deal of the client can release money that this deal needs.
     pub(crate) fn check_other_deals(&self) -> Result<(), DebtRefusal> {
-        let exposure = self.lock_exposure();
+        let exposure = self.exposure.lock();
         let (Some(channel), Some(exposure)) = (&self.channel, exposure.as_ref()) else { return Ok(()) };
-        let free = channel_funds(&self.shared, channel).free;
-        let debts = &self.shared.tables().debts;
+        let free = self.debts.funds(channel).free;
+        let debts = self.debts.table.lock();
         match debts.other_exposures(channel, exposure).is_zero() {
             true => Err(DebtRefusal::Funds { free, owed: debts.unpaid(channel).cost }),
             false => Ok(()),
@@ -99,10 +132,10 @@ impl DebtGuard {
     pub(crate) async fn close(self, provider: &Provider) -> Result<(), PoolClosed> {
         self.release(provider.unpaid_content());
         match self.channel {
-            Some(channel) if !self.shared.tables().debts.is_stored(&channel) => {
-                store_debt(&self.shared, channel).await?;
+            Some(channel) if !self.debts.table.lock().is_stored(&channel) => {
+                store_debt(&self.debts, channel).await?;
             }
-            Some(channel) => store_debt_later(&self.shared, channel),
+            Some(channel) => store_debt_later(&self.debts, channel),
             None => {}
         }
         Ok(())
@@ -110,16 +143,11 @@ impl DebtGuard {
 
     /// Releases what was reserved for the deal, and records the `unpaid` content, if this has not happened yet.
     fn release(&self, unpaid: Unpaid) {
-        let exposure = self.lock_exposure().take();
+        let exposure = self.exposure.lock().take();
         if let (Some(channel), Some(exposure)) = (&self.channel, exposure) {
-            self.shared.tables().debts.close_deal(channel, exposure, unpaid, Instant::now());
-            self.shared.exposure_released.notify_waiters();
+            self.debts.table.lock().close_deal(channel, exposure, unpaid, Instant::now());
+            self.debts.released.notify_waiters();
         }
-    }
-
-    /// Locks the exposure, which is `None` after it was released.
-    fn lock_exposure(&self) -> MutexGuard<'_, Option<Exposure>> {
-        self.exposure.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -129,18 +157,12 @@ impl Drop for DebtGuard {
     }
 }
 
-/// Returns the money in a client's payment channel that is still available for payments.
-fn channel_funds(shared: &TradeState, channel: &Address) -> Funds {
-    let payments = shared.tables().debts.total_payments(channel);
-    Funds { free: shared.payments.available_balance(channel), payments }
-}
-
 /// Writes the current debt of a client to disk. A failed write is only logged.
-pub(crate) async fn store_debt(shared: &Arc<TradeState>, channel: Address) -> Result<(), PoolClosed> {
+pub(crate) async fn store_debt(debts: &Arc<ClientDebts>, channel: Address) -> Result<(), PoolClosed> {
     // Without the lock, an older value could be written after a newer one.
-    let _lock = shared.names.lock(&format!("debt of {channel}")).await;
+    let _lock = debts.names.lock(&format!("debt of {channel}")).await;
     let unpaid = {
-        let debts = &mut shared.tables().debts;
+        let mut debts = debts.table.lock();
         let unpaid = debts.exposure(&channel);
         if debts.is_stored(&channel) {
             // The stored debt becomes lower, so a deal that begins in the meantime must store it again.
@@ -148,10 +170,10 @@ pub(crate) async fn store_debt(shared: &Arc<TradeState>, channel: Address) -> Re
         }
         unpaid
     };
-    let state = shared.store.state();
-    let stored = shared.pool.run(move || write_row(&state, &channel, unpaid)).await?;
+    let db = debts.shared.store.state();
+    let stored = debts.shared.pool.run(move || write_row(&db, &channel, unpaid)).await?;
     match stored {
-        Ok(()) => shared.tables().debts.set_stored(&channel, unpaid),
+        Ok(()) => debts.table.lock().set_stored(&channel, unpaid),
         Err(error) => {
             tracing::warn!(%channel, error = %error_chain(&error), "cannot store the debt of a client");
         }
@@ -161,37 +183,37 @@ pub(crate) async fn store_debt(shared: &Arc<TradeState>, channel: Address) -> Re
 
 /// Lowers the stored debt of a client after [`LOWERING_DELAY`]. Until then, it also covers the next deal, which then does
 /// not have to wait for the disk.
-fn store_debt_later(shared: &Arc<TradeState>, channel: Address) {
-    let Some(lock) = shared.names.try_lock(&format!("lower debt of {channel}")) else { return };
-    let state = Arc::clone(shared);
-    shared.spawn(async move {
+fn store_debt_later(debts: &Arc<ClientDebts>, channel: Address) {
+    let Some(lock) = debts.names.try_lock(&format!("lower debt of {channel}")) else { return };
+    let later = Arc::clone(debts);
+    debts.shared.spawn(async move {
         tokio::select! {
             () = sleep(LOWERING_DELAY) => {}
-            () = state.draining.cancelled() => {}
+            () = later.shared.draining.cancelled() => {}
         }
         // A deal that ends from now on starts a task of its own.
         drop(lock);
         // Fails only if the node is stopping. The stored debt is then too high, as after a crash.
-        let _ = store_debt(&state, channel).await;
+        let _ = store_debt(&later, channel).await;
     });
 }
 
 /// Writes the debt of a client to the database, or deletes it if it is zero. Blocks the thread.
-fn write_row(state: &KeyValueStore, channel: &Address, unpaid: Unpaid) -> Result<(), KeyValueError> {
+fn write_row(db: &KeyValueStore, channel: &Address, unpaid: Unpaid) -> Result<(), KeyValueError> {
     let key = channel.as_bytes();
     if unpaid == Unpaid::default() {
-        return state.apply(Batch::new().delete(TABLE, key));
+        return db.apply(Batch::new().delete(TABLE, key));
     }
     let size = unpaid.size.get().to_be_bytes();
     let row = [&size[..], &unpaid.cost.get().to_be_bytes(), &unix_seconds().to_be_bytes()].concat();
-    state.apply(Batch::new().put(TABLE, key, row))
+    db.apply(Batch::new().put(TABLE, key, row))
 }
 
 /// Loads the debts of all clients from the database, and deletes expired ones. Blocks the thread.
-pub(crate) fn load(state: &KeyValueStore) -> Result<Debts<Address>, KeyValueError> {
+fn read_rows(db: &KeyValueStore) -> Result<Debts<Address>, KeyValueError> {
     let (mut debts, mut expired) = (Debts::default(), Batch::new());
     let (now, time) = (Instant::now(), unix_seconds());
-    for (key, row) in state.scan(TABLE, &[])? {
+    for (key, row) in db.scan(TABLE, &[])? {
         let age = |stored: u64| Duration::from_secs(time.saturating_sub(stored));
         match (Address::from_bytes(&key), parse_row(&row)) {
             (Ok(channel), Some((unpaid, stored))) if age(stored) < DEBT_EXPIRY => {
@@ -200,7 +222,7 @@ pub(crate) fn load(state: &KeyValueStore) -> Result<Debts<Address>, KeyValueErro
             _ => expired = expired.delete(TABLE, key),
         }
     }
-    state.apply(expired)?;
+    db.apply(expired)?;
     Ok(debts)
 }
 
@@ -214,54 +236,4 @@ fn parse_row(row: &[u8]) -> Option<(Unpaid, u64)> {
         cost: AttoFil::new(u128::from_be_bytes(*cost)),
     };
     Some((unpaid, u64::from_be_bytes(time.try_into().ok()?)))
-}
-
-/// The amount that this node owes to one provider. Dropping it puts the unpaid part back into the table of debts.
-pub(crate) struct OwnDebt {
-    shared: Arc<TradeState>,
-    payee: Address,
-    unpaid: Unpaid,
-}
-
-impl OwnDebt {
-    /// Removes the debt to a provider from the table of debts, so that only one deal pays it.
-    pub(crate) fn take_from_table(shared: &Arc<TradeState>, payee: Address) -> Self {
-        let unpaid = shared.tables().own_debts.remove(&payee).unwrap_or_default();
-        Self { shared: Arc::clone(shared), payee, unpaid }
-    }
-
-    /// Moves the debt into a new value for the task that pays it. That task can end after the deal.
-    pub(crate) fn split_off(&mut self) -> Self {
-        let unpaid = std::mem::take(&mut self.unpaid);
-        Self { shared: Arc::clone(&self.shared), payee: self.payee, unpaid }
-    }
-
-    /// Returns the size and price of the content that this node owes for.
-    pub(crate) const fn unpaid(&self) -> Unpaid {
-        self.unpaid
-    }
-
-    /// Records that this node has paid its whole debt to the provider.
-    pub(crate) fn record_paid(&mut self) {
-        self.unpaid = Unpaid::default();
-    }
-
-    /// Adds content that was received in a deal but not paid for.
-    pub(crate) fn add(&mut self, unpaid: Unpaid) {
-        self.unpaid = self.unpaid.saturating_add(unpaid);
-    }
-}
-
-impl Drop for OwnDebt {
-    fn drop(&mut self) {
-        if self.unpaid == Unpaid::default() {
-            return;
-        }
-        let mut tables = self.shared.tables();
-        // If deals with thousands of providers have failed, this debt is forgotten.
-        if tables.own_debts.len() < OWN_DEBTS || tables.own_debts.contains_key(&self.payee) {
-            let debt = tables.own_debts.entry(self.payee).or_default();
-            *debt = debt.saturating_add(self.unpaid);
-        }
-    }
 }

@@ -9,18 +9,20 @@ use pop_units::{ByteCount, PricePerByte};
 use pop_wire::ByteBuf;
 use pop_wire::transfer::{ClientMessage, RefusalCode};
 
-use super::admission::DealAborted;
-use super::debts;
+use super::aborted::DealAborted;
 use super::debts::DebtGuard;
-use crate::payments::{PaymentError, UnpaidBytes};
-use crate::shared::TradeState;
-use crate::shared::frames::{ANSWER_TIMEOUT, FrameReader};
+use super::{ProviderState, debts};
+use crate::payments::UnpaidBytes;
+use crate::payments::error::PaymentError;
+use crate::shared::frames::{ANSWER_TIMEOUT, Reader};
 
 /// Waits until a client that has left too much unpaid pays for its earlier deals, and then accepts its new deal.
-pub(crate) async fn wait_for_debt_payment<R: futures::AsyncRead + Unpin>(
-    shared: &Arc<TradeState>,
-    (channel, exposure): (Option<Address>, (ByteCount, PricePerByte)),
-    reader: &mut FrameReader<R>,
+pub(crate) async fn wait_for_debt_payment(
+    state: &Arc<ProviderState>,
+    channel: Option<Address>,
+    size: ByteCount,
+    price: PricePerByte,
+    reader: &mut Reader,
     refusal: DebtRefusal,
 ) -> Result<DebtGuard, DealAborted> {
     let mut refused = DealAborted::from(refusal);
@@ -30,8 +32,8 @@ pub(crate) async fn wait_for_debt_payment<R: futures::AsyncRead + Unpin>(
         let Ok(message) = reader.read_message::<ClientMessage>(ANSWER_TIMEOUT).await else { break };
         message.check().map_err(TransferError::from)?;
         let ClientMessage::EarlierVouchers { vouchers } = message else { break };
-        record_earlier_vouchers(shared, payer, exposure.1, vouchers).await?;
-        match DebtGuard::reserve_exposure(shared, channel, exposure) {
+        record_earlier_vouchers(state, payer, price, vouchers).await?;
+        match DebtGuard::reserve_exposure(&state.debts, channel, size, price) {
             Ok(debt) => return Ok(debt),
             Err(refusal) => refused = refusal.into(),
         }
@@ -42,18 +44,18 @@ pub(crate) async fn wait_for_debt_payment<R: futures::AsyncRead + Unpin>(
 /// Records vouchers for earlier deals, and reduces the client's debt. Invalid vouchers are ignored, because another deal
 /// with the client may have received a newer one in the meantime.
 pub(crate) async fn record_earlier_vouchers(
-    shared: &Arc<TradeState>,
+    state: &Arc<ProviderState>,
     channel: Address,
     price: PricePerByte,
     vouchers: Vec<ByteBuf>,
 ) -> Result<(), DealAborted> {
     for voucher in vouchers {
-        let payments = Arc::clone(&shared.payments);
-        let unpaid = UnpaidBytes { size: shared.tables().debts.unpaid(&channel).size, price };
-        match shared.pool.run(move || payments.accept_voucher(&channel, &voucher, unpaid)).await? {
+        let payments = Arc::clone(&state.payments);
+        let unpaid = UnpaidBytes { size: state.debts.table.lock().unpaid(&channel).size, price };
+        match state.shared.pool.run(move || payments.accept_voucher(&channel, &voucher, unpaid)).await? {
             Ok(amount) => {
                 tracing::info!(%channel, %amount, "recorded a payment for earlier deals");
-                shared.tables().debts.on_payment(&channel, amount);
+                state.debts.table.lock().on_payment(&channel, amount);
             }
             Err(error @ PaymentError::Failed(_)) => {
                 return Err(DealAborted::new(RefusalCode::Voucher, error_chain(&error)));
@@ -63,5 +65,5 @@ pub(crate) async fn record_earlier_vouchers(
             }
         }
     }
-    Ok(debts::store_debt(shared, channel).await?)
+    Ok(debts::store_debt(&state.debts, channel).await?)
 }

@@ -8,33 +8,30 @@ use std::time::{Duration, Instant};
 use futures::stream::FuturesUnordered;
 use futures::{AsyncRead, StreamExt};
 use multiaddr::Protocol;
-use pop_dag::proof::{Proof, Prover};
-use pop_dag::walk::LocalWalkError;
-use pop_dag::{Buf, Cid, Scope, SinkError, walk};
-use pop_exchange::deal::TransferError;
+use pop_dag::Cid;
+use pop_dag::proof::Proof;
+use pop_exchange::deal::{MIN_SPEED, TransferError};
 use pop_exchange::replicate::{
     Dispatch, DispatchPlan, DispatchStep, PeerCandidate, PullTokens, RequestOutcome, TokenScope,
     operator_network, rank_peers,
 };
-use pop_net::{OpenError, PeerId, PeerSummary};
+use pop_net::{PeerId, PeerSummary};
 use pop_rpc::Reporter;
-use pop_store::Store;
-use pop_task::{Cancel, Pool, PoolClosed};
 use pop_units::{ByteCount, ReplicationFactor};
 use pop_wire::dispatch::{DispatchMessage, DispatchRequest};
-use pop_wire::{DISPATCH, ProofKey, PullToken, Reason, RequestId, query_topic};
+use pop_wire::{DISPATCH, ProofKey, PullToken, RequestId, query_topic};
 use tokio::time::{sleep_until, timeout};
 
+use super::error::{CopyError, DispatchError};
+use super::proof::compute_proof;
 use super::recipients::allowed_peers;
 use super::replicas::DispatchGuard;
-use super::{replicas, summary};
-use crate::shared::TradeState;
-use crate::shared::error::DispatchError;
+use super::{ReplicationState, replicas, summary};
 use crate::shared::frames::{ANSWER_TIMEOUT, FrameReader, split_stream};
 
 /// The time for a copy in addition to the transfer: for queueing, disk access and the proof.
-const COPY_BASE: Duration = Duration::from_secs(120);
-/// The minimum accepted transfer rate, in bytes per second.
+pub(super) const COPY_BASE: Duration = Duration::from_secs(120);
+/// The lowest transfer rate, in bytes per second, at which a copy may keep a permit that others need.
 const MIN_COPY_RATE: u64 = 256 << 10;
 
 /// The time for queueing before a peer computes a proof.
@@ -44,17 +41,15 @@ const MIN_PROOF_RATE: u64 = 4 << 20;
 /// The interval at which the progress of a peer that makes a copy is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Returns the time limit for a copy of `size` bytes. Both nodes use it, so that the other node does not continue
-/// after the requesting node has given up.
+/// Returns the time limit for a copy of `size` bytes at [`MIN_COPY_RATE`].
 pub(crate) fn copy_timeout(size: ByteCount) -> Duration {
     COPY_BASE.saturating_add(Duration::from_secs(size.get() / MIN_COPY_RATE))
 }
 
-/// Returns the time limit for the next answer of a peer that has been sent `sent` of the `size` bytes of a root. It is
-/// longer than that of the peer for the transfer, so that the peer is the first to report a slow one.
-fn answer_timeout(size: ByteCount, sent: ByteCount) -> Duration {
+/// Returns the time limit for the next answer of a peer that is not being sent any of the `size` bytes of a root.
+fn answer_timeout(size: ByteCount) -> Duration {
     let proof = PROOF_BASE.saturating_add(Duration::from_secs(size.get() / MIN_PROOF_RATE));
-    copy_timeout(sent).saturating_add(proof).min(copy_timeout(size))
+    COPY_BASE.saturating_add(proof).min(copy_timeout(size))
 }
 
 /// The options for asking other nodes to store copies of a root.
@@ -90,53 +85,54 @@ impl From<RemoteCopy> for pop_rpc::Replica {
 /// recorded and maintained. If the future is dropped, its pull tokens are revoked, but copies that have started may
 /// still finish.
 pub(crate) async fn dispatch_root(
-    shared: &Arc<TradeState>,
-    content: (Cid, ByteCount),
+    state: &Arc<ReplicationState>,
+    root: Cid,
+    size: ByteCount,
     options: DispatchOptions,
     progress: Reporter,
 ) -> Result<Vec<RemoteCopy>, DispatchError> {
-    let record = DispatchGuard::start(shared, content.0, options.factor);
+    let record = DispatchGuard::start(state, root, options.factor);
     let plan = DispatchPlan { rf: options.factor, attempts: options.attempts, backoff: options.backoff };
     // Peers that have a copy only need to prove it.
     let first = [options.peers, record.holders()].concat();
-    let copies = run_dispatch(shared, content, Dispatch::new(plan, first), progress).await;
+    let copies = run_dispatch(state, root, size, Dispatch::new(plan, first), progress).await;
     drop(record);
-    replicas::store_changes(shared).await;
+    replicas::store_changes(state).await;
     copies
 }
 
 /// Asks peers for copies as the state machine `rounds` decides, and records the copies.
 pub(crate) async fn run_dispatch(
-    shared: &Arc<TradeState>,
-    (root, size): (Cid, ByteCount),
+    state: &Arc<ReplicationState>,
+    root: Cid,
+    size: ByteCount,
     mut rounds: Dispatch,
     progress: Reporter,
 ) -> Result<Vec<RemoteCopy>, DispatchError> {
     // Protects the content from eviction while peers fetch it and this node verifies their proofs.
-    let store = shared.store.clone();
-    let guard = shared.pool.run(move || store.protect(&root)).await;
-    let _guard = guard.map_err(|_| DispatchError::Stopped)?;
-    let mut allowed = allowed_peers(shared, root).await?;
-    let candidates = find_candidates(shared, allowed.as_ref()).await?;
+    let store = state.shared.store.clone();
+    let _guard = state.shared.pool.run(move || store.protect(&root)).await?;
+    let mut allowed = allowed_peers(&state.shared, root).await?;
+    let candidates = find_candidates(state, allowed.as_ref()).await?;
     let peers: Vec<PeerId> = candidates.into_iter().map(|known| known.peer).collect();
-    summary::update_free_space(shared, &peers, size).await;
+    summary::update_free_space(state, &peers, size).await;
     let requested = u64::from(rounds.requested_copies().get());
     let mut running = FuturesUnordered::new();
     let mut copies: Vec<RemoteCopy> = Vec::new();
     loop {
-        let known = rank_peers(&find_candidates(shared, allowed.as_ref()).await?, &rounds.holders(), size);
+        let known = rank_peers(&find_candidates(state, allowed.as_ref()).await?, &rounds.holders(), size);
         match rounds.next(&known, Instant::now()) {
             DispatchStep::Done => return Ok(copies),
             DispatchStep::Ask(peers) => {
                 running.extend(
                     peers
                         .into_iter()
-                        .map(|peer| async move { (peer, request_copy(shared, peer, root, size).await) }),
+                        .map(|peer| async move { (peer, request_copy(state, peer, root, size).await) }),
                 );
             }
             DispatchStep::Wait(until) => {
                 sleep_until(until.into()).await;
-                allowed = allowed_peers(shared, root).await?;
+                allowed = allowed_peers(&state.shared, root).await?;
             }
             DispatchStep::Await => {}
         }
@@ -144,7 +140,7 @@ pub(crate) async fn run_dispatch(
         let outcome = match result {
             Ok(ProvenCopy { proof, region, .. }) => {
                 progress.note("dispatch", format!("cached by {peer}"));
-                replicas::record_copy(shared, root, peer, region).await;
+                replicas::record_copy(state, root, peer, region).await;
                 copies.push(RemoteCopy { peer, proof });
                 progress.report("copies", to_u64(copies.len()), Some(requested));
                 RequestOutcome::Confirmed
@@ -166,19 +162,18 @@ fn to_u64(n: usize) -> u64 {
 
 /// Returns the connected peers in the regions of this node, which could store a copy: all, or the `allowed` ones.
 async fn find_candidates(
-    shared: &TradeState,
+    state: &ReplicationState,
     allowed: Option<&HashSet<PeerId>>,
 ) -> Result<Vec<PeerCandidate>, DispatchError> {
-    let mut peers = shared.net.peers().await.map_err(|_| DispatchError::Stopped)?;
+    let mut peers = state.shared.net.peers().await.map_err(|_| DispatchError::Stopped)?;
     peers.retain(|known| allowed.is_none_or(|allowed| allowed.contains(&known.peer)));
-    let tables = shared.tables();
     let candidate = |peer: PeerSummary| {
-        let record = tables.peer_record(&peer.peer);
+        let record = state.shared.peer_record(&peer.peer);
         Some(PeerCandidate {
-            region: common_region(&shared.policy.regions, &peer)?,
+            region: common_region(&state.shared.regions, &peer)?,
             network: peer_network(&peer),
             latency: peer.latency,
-            free: tables.free_space.get(&peer.peer, Instant::now()),
+            free: state.free_space.lock().get(&peer.peer, Instant::now()),
             deals: record.deals,
             faults: record.faults,
             peer: peer.peer,
@@ -202,44 +197,6 @@ pub(crate) fn peer_network(peer: &PeerSummary) -> Option<IpAddr> {
     })
 }
 
-/// The reason why a peer has not proved that it stores a copy.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum CopyError {
-    /// The peer cannot be reached.
-    #[error("{0}")]
-    Unreachable(OpenError),
-    /// The peer stores no copy.
-    #[error("{0}")]
-    Refused(Reason),
-    /// The proof is wrong, or the peer violated the protocol.
-    #[error("{0}")]
-    Invalid(&'static str),
-    /// The connection broke, or the peer did not answer in time.
-    #[error("{0}")]
-    Broken(#[from] TransferError),
-    /// The peer could not fetch the content.
-    #[error("{0}")]
-    NotCopied(Reason),
-    /// This node could not send the request, or not check the proof.
-    #[error("{0}")]
-    Local(String),
-}
-
-impl CopyError {
-    /// Converts the error for the state machine, which then decides whether to ask the peer again.
-    const fn to_outcome(&self) -> RequestOutcome {
-        match self {
-            // A silent peer would delay the next round as well.
-            Self::Refused(_) | Self::Invalid(_) | Self::Broken(TransferError::Silence { .. }) => {
-                RequestOutcome::Refused
-            }
-            Self::Unreachable(_) | Self::Broken(_) | Self::NotCopied(_) | Self::Local(_) => {
-                RequestOutcome::Failed
-            }
-        }
-    }
-}
-
 /// A copy at another peer, which has proved that it stores it.
 pub(crate) struct ProvenCopy {
     pub(crate) proof: Proof,
@@ -251,20 +208,20 @@ pub(crate) struct ProvenCopy {
 
 /// A guard for a pull token, with which a peer can fetch a copy. The token is revoked when the guard is dropped.
 struct TokenGuard<'a> {
-    shared: &'a TradeState,
+    state: &'a ReplicationState,
     token: PullToken,
 }
 
 impl Drop for TokenGuard<'_> {
     fn drop(&mut self) {
-        self.shared.tables().pull_tokens.revoke(&self.token);
+        self.state.provider.pull_tokens.lock().revoke(&self.token);
     }
 }
 
 /// Asks a peer to store a copy, unless it has one, and verifies its proof. The proof depends on a key that is new for
 /// each request.
 pub(crate) async fn request_copy(
-    shared: &Arc<TradeState>,
+    state: &Arc<ReplicationState>,
     peer: PeerId,
     root: Cid,
     size: ByteCount,
@@ -273,25 +230,25 @@ pub(crate) async fn request_copy(
     let (token, key) = (PullToken::new(rand::random()), ProofKey::new(rand::random()));
     let time_limit = copy_timeout(size);
     let bound = TokenScope { root, peer, expiry: now + time_limit.min(PullTokens::MAX_LIFETIME) };
-    if !shared.tables().pull_tokens.issue(token, bound, now) {
+    if !state.provider.pull_tokens.lock().issue(token, bound, now) {
         return Err(CopyError::Local("too many copies are being made".to_owned()));
     }
-    let _token_guard = TokenGuard { shared, token };
-    let stream = shared.net.open_stream(peer, DISPATCH).await.map_err(CopyError::Unreachable)?;
-    let peers = shared.net.peers().await.unwrap_or_default();
+    let _token_guard = TokenGuard { state, token };
+    let stream = state.shared.net.open_stream(peer, DISPATCH).await.map_err(CopyError::Unreachable)?;
+    let peers = state.shared.net.peers().await.unwrap_or_default();
     let summary = peers.iter().find(|known| known.peer == peer);
-    let region = summary.and_then(|known| common_region(&shared.policy.regions, known)).unwrap_or_default();
+    let region = summary.and_then(|known| common_region(&state.shared.regions, known)).unwrap_or_default();
     let (mut reader, mut writer) = split_stream(stream);
     let req_id = RequestId::new(rand::random());
     let request = DispatchRequest { req_id, root, size, token, key, region: region.clone() };
     writer.send(&DispatchMessage::Request(request)).await?;
-    let answered = read_proof(&mut reader, size, || shared.active_deals.sent_to(&peer, &root)).await;
+    let answered = read_proof(&mut reader, size, || state.shared.active_deals.sent_to(&peer, &root)).await;
     if matches!(answered, Err(CopyError::Broken(TransferError::Silence { .. }))) {
-        shared.record_deal(peer, ByteCount::ZERO, true);
+        state.shared.record_deal(peer, ByteCount::ZERO, true);
     }
     let (proof, is_new) = answered?;
     let _ = timeout(ANSWER_TIMEOUT, writer.close()).await;
-    let expected = compute_proof((&shared.store, &shared.pool), root, key, |_| ()).await;
+    let expected = compute_proof(&state.shared.store, &state.shared.pool, root, key, |_| ()).await;
     match expected.map_err(CopyError::Local)? == proof {
         true => Ok(ProvenCopy { proof, region, is_new }),
         false => Err(CopyError::Invalid("invalid proof")),
@@ -300,8 +257,8 @@ pub(crate) async fn request_copy(
 
 /// Reads the answers of a peer to the request for a copy of `size` bytes. `sent` returns the number of bytes that the
 /// peer is being sent. Returns the proof, and whether the peer had to fetch the content first.
-pub(crate) async fn read_proof<R: AsyncRead + Unpin>(
-    reader: &mut FrameReader<R>,
+pub(crate) async fn read_proof(
+    reader: &mut FrameReader<impl AsyncRead + Unpin>,
     size: ByteCount,
     sent: impl Fn() -> ByteCount,
 ) -> Result<(Proof, bool), CopyError> {
@@ -322,17 +279,20 @@ pub(crate) async fn read_proof<R: AsyncRead + Unpin>(
 }
 
 /// Reads the next message of a peer that makes a copy or a proof. Fails if the peer makes too little progress.
-async fn read_answer<R: AsyncRead + Unpin>(
-    reader: &mut FrameReader<R>,
+async fn read_answer(
+    reader: &mut FrameReader<impl AsyncRead + Unpin>,
     size: ByteCount,
     sent: &impl Fn() -> ByteCount,
 ) -> Result<DispatchMessage, TransferError> {
-    let (begun, mut most) = (tokio::time::Instant::now(), ByteCount::ZERO);
+    let (begun, mut most, mut transfer) = (tokio::time::Instant::now(), ByteCount::ZERO, Duration::ZERO);
     loop {
-        // After the transfer, while the peer computes its proof, `sent` returns 0.
-        most = most.max(sent());
-        let elapsed = begun.elapsed();
-        let left = answer_timeout(size, most).saturating_sub(elapsed);
+        let (elapsed, sent) = (begun.elapsed(), sent());
+        // After the transfer, while the peer computes its proof, `sent` is 0.
+        if !sent.is_zero() {
+            most = most.max(sent);
+            transfer = elapsed.min(Duration::from_secs(most.get() / MIN_SPEED));
+        }
+        let left = answer_timeout(size).saturating_add(transfer).saturating_sub(elapsed);
         if left.is_zero() {
             return Err(TransferError::Silence { seconds: elapsed.as_secs() });
         }
@@ -341,45 +301,4 @@ async fn read_answer<R: AsyncRead + Unpin>(
             answer => return answer,
         }
     }
-}
-
-/// Computes the proof of possession from the local copy. Calls `on_read` with the size of each block that was read. If
-/// the future is dropped, reading stops at the next block.
-pub(crate) async fn compute_proof(
-    (store, pool): (&Store, &Pool),
-    root: Cid,
-    key: ProofKey,
-    mut on_read: impl FnMut(ByteCount) + Send + 'static,
-) -> Result<Proof, String> {
-    let (store, cancel) = (store.clone(), Cancel::default());
-    let _guard = cancel.cancel_on_drop();
-    let proved = pool.run(move || {
-        // Protects the content from eviction while it is being read.
-        let _guard = store.protect(&root);
-        read_and_prove(&store, root, &key, &mut |size| {
-            on_read(size);
-            !cancel.is_cancelled()
-        })
-    });
-    let proved = proved.await;
-    proved.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
-}
-
-/// Reads a whole DAG and computes its proof of possession. Calls `on_read` with the size of each block, and stops if it
-/// returns false. Blocks the thread.
-fn read_and_prove(
-    store: &Store,
-    root: Cid,
-    key: &ProofKey,
-    on_read: &mut dyn FnMut(ByteCount) -> bool,
-) -> Result<Proof, LocalWalkError> {
-    let mut prover = Prover::new(key.as_bytes());
-    walk::walk_local(root, &Scope::all(), store, &mut |cid: &Cid, data: &Buf| {
-        if !on_read(ByteCount::of(data)) {
-            return Err(SinkError::new(PoolClosed));
-        }
-        prover.add_block(cid, data);
-        Ok(())
-    })?;
-    Ok(prover.finish())
 }

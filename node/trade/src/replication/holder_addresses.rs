@@ -8,7 +8,7 @@ use pop_store::{Batch, KeyValueError, KeyValueStore};
 use pop_task::error_chain;
 use tokio::time::timeout;
 
-use crate::shared::TradeState;
+use crate::shared::Shared;
 
 /// The name of the table. The keys are peer IDs, the values lists of multiaddrs in JSON.
 const TABLE: &str = "replica-addresses";
@@ -21,7 +21,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connects to a peer that stores copies for this node, at its stored and other known addresses. Returns whether it is
 /// connected.
-pub(crate) async fn connect_to_holder(shared: &TradeState, peer: PeerId) -> bool {
+pub(crate) async fn connect_to_holder(shared: &Shared, peer: PeerId) -> bool {
     let state = shared.store.state();
     let stored = shared.pool.run(move || load_addresses(&state, &peer)).await;
     let addresses = stored.unwrap_or_else(|_| Ok(Vec::new())).unwrap_or_default();
@@ -31,7 +31,7 @@ pub(crate) async fn connect_to_holder(shared: &TradeState, peer: PeerId) -> bool
 
 /// Stores the current addresses of a connected peer that holds copies. After a restart, this node needs them to
 /// connect to the peer and check the copies.
-pub(crate) async fn store_addresses(shared: &TradeState, peer: PeerId) {
+pub(crate) async fn store_addresses(shared: &Shared, peer: PeerId) {
     let peers = shared.net.peers().await.unwrap_or_default();
     let Some(known) = peers.into_iter().find(|known| known.peer == peer) else { return };
     let texts = known.addresses.iter().map(ToString::to_string).filter(|text| text.len() <= MAX_LENGTH);

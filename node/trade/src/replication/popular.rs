@@ -17,9 +17,8 @@ use pop_units::{ByteCount, PricePerByte};
 use tokio::time::sleep;
 
 use super::dispatch::peer_network;
-use super::summary;
+use super::{ReplicationState, summary};
 use crate::daily_usage::DailyUsage;
-use crate::shared::TradeState;
 
 /// The maximum number of peers whose summaries are compared. Each has up to 64 KiB.
 const MAX_REPORTS: usize = 64;
@@ -41,53 +40,55 @@ pub(crate) struct InterestSettings {
 
 /// Fetches popular content at regular intervals, until the node stops.
 pub(crate) async fn run_popular_fetches(
-    shared: Arc<TradeState>,
+    state: Arc<ReplicationState>,
     retriever: Retriever,
     settings: InterestSettings,
 ) {
-    let (state, mut budget) = (shared.store.state(), CopyQuotas::new(settings.budget, 1));
+    let (db, mut budget) = (state.shared.store.state(), CopyQuotas::new(settings.budget, 1));
     let restore = move || {
-        DailyUsage::POPULAR.restore(&state, &mut budget, unix_seconds());
+        DailyUsage::POPULAR.restore(&db, &mut budget, unix_seconds());
         budget
     };
-    let Ok(mut budget) = shared.pool.run(restore).await else { return };
+    let Ok(mut budget) = state.shared.pool.run(restore).await else { return };
     loop {
         // With jitter, so that nodes that were started together do not ask each other at the same time.
         sleep(settings.interval.mul_f64(rand::random_range(0.75..1.25))).await;
-        fetch_popular(&shared, &retriever, &settings, &mut budget).await;
+        fetch_popular(&state, &retriever, &settings, &mut budget).await;
     }
 }
 
 /// Asks peers which roots are popular with them, and fetches the most popular ones as far as the quota allows. Returns
 /// the number of fetched roots.
 pub(crate) async fn fetch_popular(
-    shared: &Arc<TradeState>,
+    state: &Arc<ReplicationState>,
     retriever: &Retriever,
     settings: &InterestSettings,
     budget: &mut CopyQuotas,
 ) -> usize {
-    let (reports, reporters) = collect_reports(shared).await;
-    let own_uses = incomplete_root_uses(shared).await;
-    let (own, mut fetched) = (shared.net.local_peer_id(), 0);
+    let (reports, reporters) = collect_reports(state).await;
+    let own_uses = incomplete_root_uses(state).await;
+    let (own, mut fetched) = (state.shared.net.local_peer_id(), 0);
     for found in rank_roots(&reports, &own_uses) {
-        if !is_wanted(shared, &found).await {
+        if !is_wanted(state, &found).await {
             continue;
         }
         // The budget is a quota of this node for itself.
-        let Ok(reserved) = budget.reserve_copy(own, found.size, shared.store.capacity(), Instant::now())
+        let Ok(reserved) =
+            budget.reserve_copy(own, found.size, state.shared.store.capacity(), Instant::now())
         else {
             continue;
         };
         let peers = reporters.get(&found.root).into_iter().flatten().take(MAX_PROVIDERS);
         let peers = peers.map(|peer| Multiaddr::empty().with(Protocol::P2p(*peer))).collect();
-        let result = fetch_root(shared, retriever, &found, settings.max_price, peers).await;
+        let result = fetch_root(state, retriever, &found, settings.max_price, peers).await;
         let used = result.as_ref().copied().unwrap_or_default();
         budget.release_copy(&own, reserved, used);
-        let state = shared.store.state();
+        let db = state.shared.store.state();
         // Fails only if the node is stopping.
-        let _ = shared
+        let _ = state
+            .shared
             .pool
-            .run(move || DailyUsage::POPULAR.record(&state, &own.to_bytes(), used, unix_seconds()))
+            .run(move || DailyUsage::POPULAR.record(&db, &own.to_bytes(), used, unix_seconds()))
             .await;
         match result {
             Ok(size) => {
@@ -106,13 +107,13 @@ pub(crate) async fn fetch_popular(
 type Reporters = HashMap<Cid, Vec<PeerId>>;
 
 /// Asks the connected peers which roots are popular with them.
-async fn collect_reports(shared: &TradeState) -> (Vec<PopularityReport>, Reporters) {
-    let peers = shared.net.peers().await.unwrap_or_default();
+async fn collect_reports(state: &ReplicationState) -> (Vec<PopularityReport>, Reporters) {
+    let peers = state.shared.net.peers().await.unwrap_or_default();
     let asked = peers.iter().filter_map(|peer| Some((peer.peer, peer_network(peer)?))).take(MAX_REPORTS);
     let asked = asked.map(|(peer, network)| async move {
-        let answer = summary::request_summary(shared, peer, true).await;
+        let answer = summary::request_summary(state, peer, true).await;
         let answer = answer.inspect_err(|error| tracing::debug!(%peer, %error, "peer has sent no summary"));
-        let record = shared.peer_record(&peer);
+        let record = state.shared.peer_record(&peer);
         let roots = answer.ok()?.roots;
         Some((peer, PopularityReport { network, deals: record.deals, faults: record.faults, roots }))
     });
@@ -125,9 +126,9 @@ async fn collect_reports(shared: &TradeState) -> (Vec<PopularityReport>, Reporte
 }
 
 /// Returns how often each root was used that this node stores only in part.
-async fn incomplete_root_uses(shared: &TradeState) -> HashMap<Cid, u64> {
-    let store = shared.store.clone();
-    let refs = shared.pool.run(move || store.ref_metas()).await;
+async fn incomplete_root_uses(state: &ReplicationState) -> HashMap<Cid, u64> {
+    let store = state.shared.store.clone();
+    let refs = state.shared.pool.run(move || store.ref_metas()).await;
     let refs = refs.unwrap_or_else(|_| Ok(Vec::new())).unwrap_or_default();
     // Retrieving a part is a use that is not counted in the frequency.
     let partial = refs.into_iter().filter(|found| !found.complete);
@@ -135,21 +136,21 @@ async fn incomplete_root_uses(shared: &TradeState) -> HashMap<Cid, u64> {
 }
 
 /// Returns whether a popular root is missing and not withheld, and the eviction policy would keep it.
-async fn is_wanted(shared: &TradeState, found: &PopularRoot) -> bool {
-    let (store, PopularRoot { root, size, .. }) = (shared.store.clone(), *found);
-    let private = shared.private.clone();
+async fn is_wanted(state: &ReplicationState, found: &PopularRoot) -> bool {
+    let (store, PopularRoot { root, size, .. }) = (state.shared.store.clone(), *found);
+    let private = state.shared.private.clone();
     let is_wanted = move || {
         let is_here = store.ref_meta(&root)?.is_some_and(|known| known.complete);
         Ok::<_, pop_store::Error>(
             !is_here && !private.is_withheld(&root, &store) && store.should_store(&root, size),
         )
     };
-    matches!(shared.pool.run(is_wanted).await, Ok(Ok(true)))
+    matches!(state.shared.pool.run(is_wanted).await, Ok(Ok(true)))
 }
 
 /// Fetches a popular root from the peers that have reported it, and returns its size.
 async fn fetch_root(
-    shared: &Arc<TradeState>,
+    state: &Arc<ReplicationState>,
     retriever: &Retriever,
     found: &PopularRoot,
     max_price: PricePerByte,
@@ -165,7 +166,7 @@ async fn fetch_root(
         ..FetchRequest::whole_root(found.root, OFFER_TIMEOUT)
     };
     let fetched = retriever.retrieve(RetrievalJob::new(request, SourceChoice::All)).await?.fetched;
-    let (store, root) = (shared.store.clone(), found.root);
-    shared.pool.run(move || store.set_annotation(&root, summary::COPY_ANNOTATION, Some(b""))).await??;
+    let (store, root) = (state.shared.store.clone(), found.root);
+    state.shared.pool.run(move || store.set_annotation(&root, summary::COPY_ANNOTATION, Some(b""))).await??;
     Ok(fetched.size)
 }

@@ -6,8 +6,8 @@ use pop_dag::Cid;
 use pop_net::PeerId;
 use pop_task::error_chain;
 
-use crate::shared::TradeState;
-use crate::shared::error::DispatchError;
+use super::error::DispatchError;
+use crate::shared::Shared;
 
 /// The name of the annotation of roots whose copies may go to any peer.
 const ANY_PEER: &str = "any-peer";
@@ -23,13 +23,13 @@ pub enum Recipients {
 
 impl Recipients {
     /// Records the recipients of a root. If the disk is full, [`Self::Any`] is not recorded, and fewer peers are asked.
-    pub(crate) async fn store(self, shared: &TradeState, root: Cid) -> Result<(), DispatchError> {
+    pub(crate) async fn store(self, shared: &Shared, root: Cid) -> Result<(), DispatchError> {
         let (store, value) = (shared.store.clone(), (self == Self::Any).then_some(&[][..]));
         let write = move || {
             let is_stored = store.get_annotation(&root, ANY_PEER)?.as_deref() == value;
             if is_stored { Ok(true) } else { store.set_annotation(&root, ANY_PEER, value) }
         };
-        if let Err(error) = shared.pool.run(write).await.map_err(|_| DispatchError::Stopped)? {
+        if let Err(error) = shared.pool.run(write).await? {
             tracing::warn!(%root, error = %error_chain(&error), "cannot record which peers may get copies");
         }
         Ok(())
@@ -38,7 +38,7 @@ impl Recipients {
 
 /// Returns the connected peers that may get copies of a root, or `None` if all may.
 pub(crate) async fn allowed_peers(
-    shared: &TradeState,
+    shared: &Shared,
     root: Cid,
 ) -> Result<Option<HashSet<PeerId>>, DispatchError> {
     let store = shared.store.clone();

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use pop_dag::Cid;
-use pop_net::PeerId;
+use pop_net::{PeerId, Stream};
 use pop_store::{RefMeta, Store};
 use pop_task::unix_seconds;
 use pop_units::ByteCount;
@@ -14,9 +14,10 @@ use pop_wire::summary::{SignedSummary, Summary, SummaryMessage, SummaryRoot};
 use pop_wire::{SUMMARY, SignatureError, limit};
 use tokio::time::timeout;
 
-use super::replicas;
-use crate::shared::TradeState;
-use crate::shared::frames::{ANSWER_TIMEOUT, PeerStream, split_stream};
+use super::{ReplicationState, replicas};
+use crate::provider::offers::QUEUE_TIMEOUT;
+use crate::shared::frames::{ANSWER_TIMEOUT, request, send_last, split_stream};
+use crate::shared::peer_limits::RemotePeer;
 
 /// The name of the annotation of roots that this node stores for others. Together with the roots that this node has
 /// published with copies, these are the only ones in its summary: what its owner adds for friends or retrieves is nobody
@@ -36,8 +37,6 @@ const MAX_PEERS: usize = 1024;
 const MAX_ASKED: usize = 32;
 /// The time for these answers. Peers that take longer are ranked without them.
 const FREE_SPACE_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a request may wait for those of other peers. The peer waits for [`ANSWER_TIMEOUT`].
-const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The free space of peers, as they have reported it.
 #[derive(Debug, Default)]
@@ -62,16 +61,16 @@ impl PeerFreeSpace {
 }
 
 /// Asks peers for their free space, before they are asked to store copies of large content.
-pub(crate) async fn update_free_space(shared: &TradeState, peers: &[PeerId], size: ByteCount) {
+pub(crate) async fn update_free_space(state: &ReplicationState, peers: &[PeerId], size: ByteCount) {
     if size < MIN_ASKED_SIZE {
         return;
     }
     let unknown: Vec<PeerId> = {
-        let (tables, now) = (shared.tables(), Instant::now());
-        let is_unknown = |peer: &&PeerId| tables.free_space.get(peer, now).is_none();
+        let (free_space, now) = (state.free_space.lock(), Instant::now());
+        let is_unknown = |peer: &&PeerId| free_space.get(peer, now).is_none();
         peers.iter().filter(is_unknown).take(MAX_ASKED).copied().collect()
     };
-    let asked = unknown.into_iter().map(|peer| request_summary(shared, peer, false));
+    let asked = unknown.into_iter().map(|peer| request_summary(state, peer, false));
     // The answers are recorded as they arrive.
     let _ = timeout(FREE_SPACE_TIMEOUT, join_all(asked)).await;
 }
@@ -96,62 +95,58 @@ pub(crate) enum SummaryError {
 /// Asks a peer for its summary: its free space and, if `with_roots` is true, its most popular roots. Records the free
 /// space.
 pub(crate) async fn request_summary(
-    shared: &TradeState,
+    state: &ReplicationState,
     peer: PeerId,
     with_roots: bool,
 ) -> Result<Summary, SummaryError> {
-    let stream = shared.net.open_stream(peer, SUMMARY).await?;
-    let (mut reader, mut writer) = split_stream(stream);
-    writer.send(&SummaryMessage::Ask { with_roots }).await?;
-    let answer = reader.read_message::<SummaryMessage>(ANSWER_TIMEOUT).await?;
-    let _ = writer.close().await;
+    let stream = state.shared.net.open_stream(peer, SUMMARY).await?;
+    let answer = request(stream, &SummaryMessage::Ask { with_roots }, ANSWER_TIMEOUT).await?;
     let SummaryMessage::Summary(signed) = answer else { return Err(SummaryError::Unexpected) };
     // The signature of a summary with a wrong peer is not checked, because that takes longer.
     if signed.summary.peer != peer {
         return Err(SummaryError::Unexpected);
     }
     signed.verify()?;
-    shared.tables().free_space.set(peer, signed.summary.free, Instant::now());
+    state.free_space.lock().set(peer, signed.summary.free, Instant::now());
     Ok(signed.summary)
 }
 
 /// Handles a substream on which a peer asks for the summary of this node.
-pub(crate) async fn on_stream<S: PeerStream>(shared: Arc<TradeState>, peer: PeerId, stream: S) {
-    let (mut reader, mut writer) = split_stream(stream);
+pub(crate) async fn on_stream(state: Arc<ReplicationState>, peer: RemotePeer, stream: Stream) {
+    let (mut reader, writer) = split_stream(stream);
     let Ok(SummaryMessage::Ask { with_roots }) = reader.read_message(ANSWER_TIMEOUT).await else { return };
     let summary = {
-        let Ok(_permit) = timeout(QUEUE_TIMEOUT, shared.answers.acquire(peer)).await else { return };
-        own_summary(&shared, with_roots).await
+        let Ok(_permit) = timeout(QUEUE_TIMEOUT, state.provider.offers.answers.acquire(peer.id)).await else {
+            return;
+        };
+        own_summary(&state, with_roots).await
     };
     let Some(signed) = summary else { return };
-    if writer.send(&SummaryMessage::Summary(Box::new(signed))).await.is_ok() && writer.close().await.is_ok() {
-        reader.wait_until_closed(ANSWER_TIMEOUT).await;
-    }
+    send_last(reader, writer, &SummaryMessage::Summary(Box::new(signed))).await;
 }
 
 /// Returns the signed summary (free space and popular roots) of this node, or `None` if it cannot be created.
-async fn own_summary(shared: &Arc<TradeState>, with_roots: bool) -> Option<SignedSummary> {
-    // Only one task creates it; the others wait and reuse it.
-    let _lock = shared.names.lock("summary").await;
-    let known = shared.tables().own_summary.clone().filter(|(made, signed)| {
+async fn own_summary(state: &Arc<ReplicationState>, with_roots: bool) -> Option<SignedSummary> {
+    let mut last = state.own_summary.lock().await;
+    let known = last.clone().filter(|(made, signed)| {
         made.elapsed() < LIFETIME
-            && !signed.summary.roots.iter().any(|found| shared.store.is_withheld(&found.root))
+            && !signed.summary.roots.iter().any(|found| state.shared.store.is_withheld(&found.root))
     });
     if let Some((_, signed)) = known.filter(|_| with_roots) {
         return Some(signed);
     }
-    let (store, quota) = (shared.store.clone(), shared.policy.quota);
+    let (store, quota) = (state.shared.store.clone(), state.quota);
     let read = move || {
         let stats = store.stats();
         let free = stats.capacity.saturating_sub(stats.pinned).min(quota);
         let roots = if with_roots { popular_roots(&store) } else { Ok(Vec::new()) };
         roots.map(|roots| (free, roots))
     };
-    let (free, roots) = shared.pool.run(read).await.ok()?.ok()?;
-    let summary = Summary { peer: shared.net.local_peer_id(), made: unix_seconds(), free, roots };
-    let signed = SignedSummary::sign(summary, &shared.key).ok()?;
+    let (free, roots) = state.shared.pool.run(read).await.ok()?.ok()?;
+    let summary = Summary { peer: state.shared.net.local_peer_id(), made: unix_seconds(), free, roots };
+    let signed = SignedSummary::sign(summary, &state.shared.key).ok()?;
     if with_roots {
-        shared.tables().own_summary = Some((Instant::now(), signed.clone()));
+        *last = Some((Instant::now(), signed.clone()));
     }
     Some(signed)
 }

@@ -13,9 +13,10 @@ use pop_wire::{OFFER, limit};
 use serde::Serialize;
 use tokio::time::timeout;
 
-use crate::shared::frames::{ANSWER_TIMEOUT, split_stream};
+use super::RoutingState;
+use crate::client::open_searches::OfferReply;
+use crate::shared::frames::{send_last, split_stream};
 use crate::shared::legacy::is_legacy;
-use crate::shared::{OfferReply, TradeState};
 
 /// The timeout for connecting to a client and sending it an offer. Clients search for little longer than this.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -35,16 +36,20 @@ pub(crate) struct ClientRoute {
 /// Sends an offer to the client of a query. If connecting to the client fails or takes longer than [`PATH_DELAY`], also
 /// sends the offer to the neighbour from which the query was received. Returns whether the offer was delivered to
 /// either of them.
-pub(crate) async fn deliver_offer(shared: &Arc<TradeState>, route: ClientRoute, signed: SignedOffer) -> bool {
-    let mut direct = pin!(deliver_directly(shared, &route, signed.clone()));
+pub(crate) async fn deliver_offer(
+    state: &Arc<RoutingState>,
+    route: ClientRoute,
+    signed: SignedOffer,
+) -> bool {
+    let mut direct = pin!(deliver_directly(state, &route, signed.clone()));
     if route.client == route.source {
         return direct.await;
     }
     match timeout(PATH_DELAY, &mut direct).await {
         Ok(true) => true,
-        Ok(false) => send_to_neighbour(shared, &route, signed).await,
+        Ok(false) => send_to_neighbour(state, &route, signed).await,
         Err(_) => {
-            let (is_delivered, is_passed) = tokio::join!(direct, send_to_neighbour(shared, &route, signed));
+            let (is_delivered, is_passed) = tokio::join!(direct, send_to_neighbour(state, &route, signed));
             is_delivered || is_passed
         }
     }
@@ -52,57 +57,56 @@ pub(crate) async fn deliver_offer(shared: &Arc<TradeState>, route: ClientRoute, 
 
 /// Connects to the client of a query and sends it the offer. Returns whether it was delivered. Offers to the same
 /// client are sent one at a time, so that an unreachable client does not delay offers to others.
-async fn deliver_directly(shared: &Arc<TradeState>, route: &ClientRoute, signed: SignedOffer) -> bool {
+async fn deliver_directly(state: &Arc<RoutingState>, route: &ClientRoute, signed: SignedOffer) -> bool {
     let ClientRoute { client, source, addresses } = route;
     let delivery = async {
-        let _name_lock = shared.names.lock(&format!("offer:{client}")).await;
+        let _turn = state.clients.acquire(*client).await;
         // A client that is not a neighbour may be unreachable. Connecting to it uses the share of the neighbour that has
         // forwarded its query.
-        let _permit = if client == source { None } else { Some(shared.deliveries.acquire(*source).await) };
-        let is_connected = client == source || shared.net.connect(*client, addresses.clone()).await.is_ok();
+        let _permit = if client == source { None } else { Some(state.deliveries.acquire(*source).await) };
+        let is_connected =
+            client == source || state.shared.net.connect(*client, addresses.clone()).await.is_ok();
         if !is_connected {
             return false;
         }
         // The present form is sent first, so that it does not wait until a new peer has identified itself.
         let offer = signed.offer.clone();
-        let is_sent = send_message(shared, *client, &OfferMessage::Offer(Box::new(signed))).await;
-        if !is_legacy(shared, *client).await {
+        let is_sent = send_message(state, *client, &OfferMessage::Offer(Box::new(signed))).await;
+        if !is_legacy(&state.shared, *client).await {
             return is_sent;
         }
-        let Ok(offer) = LegacyOffer::sign_without_price(offer, &shared.key) else { return false };
-        send_message(shared, *client, &offer).await
+        let Ok(offer) = LegacyOffer::sign_without_price(offer, &state.shared.key) else { return false };
+        send_message(state, *client, &offer).await
     };
     timeout(DELIVERY_TIMEOUT, delivery).await.unwrap_or(false)
 }
 
 /// Sends an offer of this node to the neighbour from which the query was received.
-async fn send_to_neighbour(shared: &TradeState, route: &ClientRoute, signed: SignedOffer) -> bool {
-    let Ok(mut provider_addrs) = shared.net.listeners().await else { return false };
+async fn send_to_neighbour(state: &RoutingState, route: &ClientRoute, signed: SignedOffer) -> bool {
+    let Ok(mut provider_addrs) = state.shared.net.listeners().await else { return false };
     provider_addrs.truncate(limit::REPLY_ADDRS);
     let forwarded = ForwardedOffer { client: route.client, signed, provider_addrs };
-    forward_offer(shared, route.source, forwarded).await
+    forward_offer(state, route.source, forwarded).await
 }
 
 /// Sends an offer of another provider to a neighbour that is closer to the client. Returns whether the neighbour has
 /// received it.
-async fn forward_offer(shared: &TradeState, neighbour: PeerId, forwarded: ForwardedOffer) -> bool {
+async fn forward_offer(state: &RoutingState, neighbour: PeerId, forwarded: ForwardedOffer) -> bool {
     let message = OfferMessage::Forward(Box::new(forwarded));
-    timeout(FORWARD_TIMEOUT, send_message(shared, neighbour, &message)).await.unwrap_or(false)
+    timeout(FORWARD_TIMEOUT, send_message(state, neighbour, &message)).await.unwrap_or(false)
 }
 
 /// Sends an offer or query on a new substream, and waits until the peer has read it.
-async fn send_message(shared: &TradeState, peer: PeerId, message: &(impl Serialize + Sync)) -> bool {
-    let Ok(stream) = shared.net.open_stream(peer, OFFER).await else { return false };
-    let (mut reader, mut writer) = split_stream(stream);
-    let is_sent = writer.send(message).await.is_ok() && writer.close().await.is_ok();
-    reader.wait_until_closed(ANSWER_TIMEOUT).await;
-    is_sent
+async fn send_message(state: &RoutingState, peer: PeerId, message: &(impl Serialize + Sync)) -> bool {
+    let Ok(stream) = state.shared.net.open_stream(peer, OFFER).await else { return false };
+    let (reader, writer) = split_stream(stream);
+    send_last(reader, writer, message).await
 }
 
 /// Handles an offer that a neighbour has forwarded along the path of its query. It is for a query of this node, or for
 /// a query that this node has forwarded.
 pub(crate) async fn handle_forwarded_offer(
-    shared: &Arc<TradeState>,
+    state: &Arc<RoutingState>,
     neighbour: PeerId,
     forwarded: ForwardedOffer,
 ) {
@@ -110,17 +114,15 @@ pub(crate) async fn handle_forwarded_offer(
         tracing::debug!(%neighbour, %error, "invalid forwarded offer");
         return;
     }
-    if forwarded.client == shared.net.local_peer_id() {
-        handle_own_offer(shared, neighbour, forwarded).await;
+    if forwarded.client == state.shared.net.local_peer_id() {
+        handle_own_offer(state, neighbour, forwarded).await;
         return;
     }
-    let next = {
-        let received = &mut shared.tables().received_queries;
-        received.forward_offer(forwarded.client, &forwarded.signed, neighbour, Instant::now())
-    };
+    let (client, now) = (forwarded.client, Instant::now());
+    let next = state.received_queries.lock().forward_offer(client, &forwarded.signed, neighbour, now);
     match next {
         Ok(next) => {
-            let is_sent = forward_offer(shared, next, forwarded).await;
+            let is_sent = forward_offer(state, next, forwarded).await;
             tracing::debug!(%neighbour, %next, is_sent, "offer passed on");
         }
         Err(error) => tracing::debug!(%neighbour, %error, "offer not passed on"),
@@ -128,27 +130,23 @@ pub(crate) async fn handle_forwarded_offer(
 }
 
 /// Connects to the provider of an offer for a query of this node, and then passes the offer to the search.
-async fn handle_own_offer(shared: &Arc<TradeState>, neighbour: PeerId, forwarded: ForwardedOffer) {
+async fn handle_own_offer(state: &Arc<RoutingState>, neighbour: PeerId, forwarded: ForwardedOffer) {
     let ForwardedOffer { signed, provider_addrs, .. } = forwarded;
-    let (id, provider, now) = (signed.offer.req_id, signed.offer.provider, Instant::now());
-    let (result, replies) = {
-        let mut tables = shared.tables();
-        if tables.received_queries.check_neighbour(&neighbour, now).is_err() {
-            return;
-        }
-        let result = tables.open_queries.match_forwarded_offer(&signed, now);
-        if matches!(result, Err(OfferRejection::Signature(_) | OfferRejection::OtherContent)) {
-            tables.received_queries.record_invalid_offer(neighbour, now);
-        }
-        (result, tables.reply_senders.get(&id).cloned())
-    };
+    let (provider, now) = (signed.offer.provider, Instant::now());
+    if state.received_queries.lock().check_neighbour(&neighbour, now).is_err() {
+        return;
+    }
+    let (result, replies) = state.client.searches.match_forwarded_offer(&signed, now);
+    if matches!(result, Err(OfferRejection::Signature(_) | OfferRejection::OtherContent)) {
+        state.received_queries.lock().record_invalid_offer(neighbour, now);
+    }
     let Some(replies) = replies else { return };
     // The search may have ended, so errors of the channel are ignored.
     match result {
-        Ok(_) => {
+        Ok(()) => {
             // The search waits for the result. Connecting has a timeout.
             let _ = replies.send(OfferReply::Pending).await;
-            let reply = match shared.net.connect(provider, provider_addrs).await {
+            let reply = match state.shared.net.connect(provider, provider_addrs).await {
                 Ok(()) => OfferReply::Offer(Box::new(signed)),
                 Err(error) => OfferReply::Unreachable(provider, error.to_string()),
             };

@@ -3,23 +3,18 @@
 //! The records of other nodes are only hints: the peers that they name are asked for signed offers.
 
 use std::cmp::Reverse;
-use std::convert::Infallible;
 use std::slice;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use pop_dag::Cid;
 use pop_net::MAX_KEYS_PER_PROVIDER;
 use pop_store::Ref;
-use pop_wire::query::Query;
-use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::publication::PublicationSchedule;
-use crate::client::offer_search::query_provider;
-use crate::shared::{OfferReply, TradeState};
+use crate::client::direct_query::dht_key;
+use crate::shared::Shared;
 
 /// How often to look for new roots. Gossip finds them without a record.
 const CHECK_INTERVAL: Duration = Duration::from_secs(120);
@@ -27,18 +22,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(120);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(12 * 3600);
 /// The pause after each record. Publishing one sends messages to about twenty nodes.
 const PAUSE: Duration = Duration::from_millis(200);
-/// The time for finding providers and asking them. Gossip is repeated for as long.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Returns the key of a root in the distributed hash table: its multihash, because the codec does not affect the
-/// content.
-fn dht_key(root: &Cid) -> Vec<u8> {
-    root.hash().to_bytes()
-}
 
 /// Publishes in the distributed hash table that this node has its complete roots, and repeats this before the records
 /// expire.
-pub(crate) async fn publish_to_dht(shared: Arc<TradeState>) -> Infallible {
+pub(crate) async fn publish_to_dht(shared: Arc<Shared>) {
     let mut schedule = PublicationSchedule::default();
     loop {
         sleep(CHECK_INTERVAL).await;
@@ -48,7 +35,7 @@ pub(crate) async fn publish_to_dht(shared: Arc<TradeState>) -> Infallible {
 
 /// Publishes the DHT records that are due, one after the other. Stops if no peer stores them, and continues with the
 /// next call.
-pub(crate) async fn publish_due(shared: &TradeState, schedule: &mut PublicationSchedule) {
+pub(crate) async fn publish_due(shared: &Shared, schedule: &mut PublicationSchedule) {
     let store = shared.store.clone();
     let Ok(Ok(refs)) = shared.pool.run(move || store.refs()).await else { return };
     let roots = published_roots(refs);
@@ -75,26 +62,6 @@ fn published_roots(mut refs: Vec<Ref>) -> Vec<Cid> {
     refs.retain(|found| found.complete);
     refs.sort_by_key(|found| Reverse((found.pinned, found.last_used)));
     refs.into_iter().map(|found| found.root).take(MAX_KEYS_PER_PROVIDER).collect()
-}
-
-/// Searches the distributed hash table for providers of a query's content, asks them for offers, and sends the replies
-/// to the search. The last one is [`OfferReply::Done`].
-pub(crate) async fn search_dht(shared: Arc<TradeState>, query: Query, replies: mpsc::Sender<OfferReply>) {
-    let answers = async {
-        let Ok(mut found) = shared.net.find_providers(dht_key(&query.root)).await else { return };
-        let mut asked = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                Some(peer) = found.recv() => asked.push(query_provider(&shared, peer, &query, None)),
-                // The search may have ended.
-                Some(reply) = asked.next() => if let Some(reply) = reply { let _ = replies.send(reply).await; },
-                else => return,
-            }
-        }
-    };
-    // The other providers are not worth waiting for.
-    let _ = timeout(SEARCH_TIMEOUT, answers).await;
-    let _ = replies.send(OfferReply::Done).await;
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use pop_dag::{Block, Codec};
 use pop_wire::query_topic;
 use tokio::time::{sleep, timeout};
 
-use crate::shared::TradeState;
+use crate::shared::Shared;
 
 /// The number of connected nodes that a region needs. Queries still spread if some of them leave.
 const MIN_PEERS: usize = 4;
@@ -25,7 +25,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(3600);
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Keeps this node connected to other nodes of its regions, until it stops.
-pub(crate) async fn maintain(shared: Arc<TradeState>) {
+pub(crate) async fn maintain(shared: Arc<Shared>) {
     let mut pause = MIN_PAUSE;
     let mut published = None::<Instant>;
     loop {
@@ -40,8 +40,8 @@ pub(crate) async fn maintain(shared: Arc<TradeState>) {
 
 /// Publishes in the distributed hash table that this node belongs to its regions. Returns false if no peer stores the
 /// records.
-pub(crate) async fn publish(shared: &TradeState) -> bool {
-    for region in &shared.policy.regions {
+pub(crate) async fn publish(shared: &Shared) -> bool {
+    for region in &shared.regions {
         if !shared.net.publish_provider(dht_key(region)).await.unwrap_or(false) {
             return false;
         }
@@ -51,9 +51,9 @@ pub(crate) async fn publish(shared: &TradeState) -> bool {
 
 /// Connects to other nodes of the regions in which this node has too few neighbours. Returns whether there are such
 /// regions.
-pub(crate) async fn connect(shared: &TradeState) -> bool {
+pub(crate) async fn connect(shared: &Shared) -> bool {
     let mut has_searched = false;
-    for region in &shared.policy.regions {
+    for region in &shared.regions {
         let neighbours = shared.net.subscribers(&query_topic(region)).await.unwrap_or_default();
         if neighbours.len() >= MIN_PEERS {
             continue;

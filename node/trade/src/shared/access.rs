@@ -10,13 +10,13 @@ use pop_wire::query::Query;
 use pop_wire::transfer::Grant;
 use pop_wire::{AccessKey, AccessProof, DealId};
 
-use super::TradeState;
+use super::Shared;
 
 /// Returns the store from which this node sends a root to a peer: the private store if the peer has access to the root
 /// there, and otherwise the public one. Peers without access therefore get the same response as if the private content
 /// did not exist.
 pub(crate) async fn readable_store(
-    shared: &TradeState,
+    shared: &Shared,
     peer: PeerId,
     root: Cid,
     proven: Option<(AccessRequest, AccessProof)>,
@@ -40,7 +40,7 @@ pub(crate) async fn readable_store(
 
 /// Returns the message that sends a query directly to a provider. `key` is the access key of private content.
 pub(crate) fn direct_query_message(
-    shared: &TradeState,
+    shared: &Shared,
     provider: PeerId,
     query: &Query,
     key: Option<&AccessKey>,
@@ -56,12 +56,7 @@ pub(crate) fn direct_query_message(
 
 /// Returns the client's authorization for a deal: the offer and, for private content, a proof that the client has
 /// `key`.
-pub(crate) fn authorize(
-    shared: &TradeState,
-    deal: DealId,
-    offer: SignedOffer,
-    key: Option<&AccessKey>,
-) -> Grant {
+pub(crate) fn authorize(shared: &Shared, deal: DealId, offer: SignedOffer, key: Option<&AccessKey>) -> Grant {
     let offer = Box::new(offer);
     let Some(key) = key else { return Grant::Offer(offer) };
     let (client, request) = (shared.net.local_peer_id(), AccessRequest::Deal(deal));

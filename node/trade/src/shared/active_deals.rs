@@ -3,10 +3,11 @@
 //! Each deal has a permit, which limits their number.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use pop_dag::Cid;
 use pop_net::{PeerId, Stream, TransportKind};
 use pop_rpc::{Transfer, TransferDirection};
@@ -47,8 +48,7 @@ impl DealLabel {
 
     /// Returns the label of a deal in which this node sends content to `peer`.
     pub(crate) fn send(root: Cid, peer: &RemotePeer, total: Option<ByteCount>) -> Self {
-        let (peer, transport) = (peer.id, peer.transport);
-        Self { root, peer, transport, direction: TransferDirection::Send, total }
+        Self { root, peer: peer.id, transport: peer.transport, direction: TransferDirection::Send, total }
     }
 }
 
@@ -86,7 +86,7 @@ impl ActiveDeals {
     pub(crate) fn begin(self: &Arc<Self>, label: DealLabel, now: Instant) -> ActiveDeal {
         let meter = Arc::new(DealMeter::new(label, now));
         let id = {
-            let mut deals = self.deals();
+            let mut deals = self.0.lock();
             let id = deals.next;
             deals.next = id.saturating_add(1);
             deals.running.insert(id, Arc::clone(&meter));
@@ -97,13 +97,13 @@ impl ActiveDeals {
 
     /// Returns all running deals for the user, oldest first.
     pub(crate) fn list(&self, now: Instant) -> Vec<Transfer> {
-        self.deals().running.values().map(|meter| meter.to_transfer(now)).collect()
+        self.0.lock().running.values().map(|meter| meter.to_transfer(now)).collect()
     }
 
     /// Returns the peers from which this node is receiving content of `root`, and the total of what it has paid them for these
     /// deals.
     pub(crate) fn providers_of(&self, root: &Cid) -> (Vec<String>, AttoFil) {
-        let deals = self.deals();
+        let deals = self.0.lock();
         let is_wanted = |meter: &&Arc<DealMeter>| {
             meter.label.root == *root && meter.label.direction == TransferDirection::Receive
         };
@@ -113,25 +113,20 @@ impl ActiveDeals {
             if !peers.contains(&peer) {
                 peers.push(peer);
             }
-            paid = paid.checked_add(meter.totals().paid).unwrap_or(paid);
+            paid = paid.checked_add(meter.totals.lock().paid).unwrap_or(paid);
         }
         (peers, paid)
     }
 
     /// Returns the number of bytes of `root` that the running deals have sent to `peer`.
     pub(crate) fn sent_to(&self, peer: &PeerId, root: &Cid) -> ByteCount {
-        let deals = self.deals();
+        let deals = self.0.lock();
         let is_wanted = |meter: &&Arc<DealMeter>| {
             let DealLabel { root: sent, peer: client, direction, .. } = &meter.label;
             (sent, client, *direction) == (root, peer, TransferDirection::Send)
         };
         let sent = deals.running.values().filter(is_wanted).map(|meter| meter.bytes.load(Ordering::Relaxed));
         ByteCount::new(sent.fold(0, u64::saturating_add))
-    }
-
-    /// Locks the table. Each change is a single call, so a panic elsewhere cannot leave it inconsistent.
-    fn deals(&self) -> MutexGuard<'_, DealList> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -143,7 +138,7 @@ impl ActiveDeal {
 
     /// Records the total of all payments of the deal.
     pub(crate) fn set_paid(&self, paid: AttoFil) {
-        self.meter.totals().paid = paid;
+        self.meter.totals.lock().paid = paid;
     }
 
     /// Returns the transport of the connection to the peer.
@@ -154,7 +149,7 @@ impl ActiveDeal {
 
 impl Drop for ActiveDeal {
     fn drop(&mut self) {
-        self.table.deals().running.remove(&self.id);
+        self.table.0.lock().running.remove(&self.id);
     }
 }
 
@@ -176,7 +171,7 @@ impl DealMeter {
         let age = to_millis(now.saturating_duration_since(self.started));
         if age >= self.period_end.load(Ordering::Relaxed) {
             self.period_end.store(age.saturating_add(to_millis(PERIOD)), Ordering::Relaxed);
-            let mut totals = self.totals();
+            let mut totals = self.totals.lock();
             totals.earlier = totals.latest;
             totals.latest = (now, bytes);
         }
@@ -187,7 +182,7 @@ impl DealMeter {
         let DealLabel { root, peer, transport, direction, total } = self.label;
         let done = self.bytes.load(Ordering::Relaxed);
         let (paid, (since, before)) = {
-            let totals = self.totals();
+            let totals = self.totals.lock();
             (totals.paid, totals.earlier)
         };
         let millis = to_millis(now.saturating_duration_since(since)).max(1);
@@ -204,12 +199,6 @@ impl DealMeter {
             remaining_s: left.filter(|_| rate > 0).map(|left| left.div_ceil(rate)),
             paid_atto: paid,
         }
-    }
-
-    /// Locks the payments and the state of the last periods.
-    fn totals(&self) -> MutexGuard<'_, DealProgress> {
-        // Each change is complete before anything can panic.
-        self.totals.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -10,22 +10,11 @@ use std::time::{Duration, Instant};
 use pop_limiter::{KeyedLimiter, Permit, RateLimiter};
 use pop_net::{PeerId, TransportKind};
 use pop_task::KeyedSemaphore;
-use pop_wire::{CLUSTER, DISPATCH, INTERLEDGER, OFFER, SUMMARY, TRANSFER};
 
-/// Maximum number of concurrent substreams for deals.
-const TRANSFERS: StreamLimits = StreamLimits { total: 1024, per_network: 512, per_peer: 32 };
-/// Maximum number of concurrent substreams for queries and offers.
-const OFFERS: StreamLimits = StreamLimits { total: 1024, per_network: 512, per_peer: 32 };
-/// Maximum number of concurrent substreams for copies.
-const DISPATCHES: StreamLimits = StreamLimits { total: 256, per_network: 128, per_peer: 8 };
-/// Maximum number of concurrent substreams for summaries.
-const SUMMARIES: StreamLimits = StreamLimits { total: 128, per_network: 64, per_peer: 2 };
-/// Maximum number of concurrent Interledger packets.
-const PACKETS: StreamLimits = StreamLimits { total: 4096, per_network: 2048, per_peer: 1024 };
-/// Maximum number of concurrent substreams of other members of the cluster, for all protocols. Strangers do not use them up.
-const MEMBERS: StreamLimits = StreamLimits { total: 1024, per_network: 1024, per_peer: 256 };
-/// Maximum number of gossip messages handled concurrently, in total and for each [`GossipSource`].
-const GOSSIP: (usize, usize) = (4096, 128);
+/// Maximum number of gossip messages handled concurrently.
+const GOSSIP: usize = 4096;
+/// The same for each [`GossipSource`].
+const GOSSIP_PER_SOURCE: usize = 128;
 /// Maximum number of substreams of one peer per second on average. Further ones wait.
 const STREAM_RATE: NonZeroU32 = NonZeroU32::new(64).expect("not zero");
 /// Maximum number of gossip messages that one neighbour forwards per second on average. Further ones are ignored.
@@ -37,26 +26,29 @@ const QUERY_RATE: NonZeroU32 = NonZeroU32::new(64).expect("not zero");
 const FLOOD_RATE: NonZeroU32 = NonZeroU32::new(512).expect("not zero");
 /// Maximum number of neighbours that are disconnected at the same time.
 const DISCONNECTS: usize = 64;
-/// Maximum number of queries per second from peers that have not paid, while this node serves clients that pay. Further
-/// ones wait.
-const FREE_ANSWER_RATE: NonZeroU32 = NonZeroU32::new(256).expect("not zero");
-/// Maximum number of payment channels of unknown payers from one network that are looked up per second on average.
-/// Further ones wait. Public endpoints of a chain allow few requests.
-const CHANNEL_RATE: NonZeroU32 = NonZeroU32::new(2).expect("not zero");
 /// Each rate allows bursts of as many events as in this time: enough for a web page with a few hundred files.
-const BURST: Duration = Duration::from_secs(10);
+pub(crate) const BURST: Duration = Duration::from_secs(10);
 
-/// The limits on substreams that peers can open for one protocol.
-struct StreamLimits {
-    total: usize,
-    per_network: usize,
-    per_peer: usize,
+/// The maximum numbers of concurrent substreams that peers can open for a protocol.
+#[derive(Clone, Copy, Debug)]
+pub struct StreamLimits {
+    pub(crate) total: usize,
+    pub(crate) per_network: usize,
+    pub(crate) per_peer: usize,
+}
+
+impl StreamLimits {
+    /// Returns limits of which the peers of one network can use half of the `total`.
+    pub const fn new(total: usize, per_peer: usize) -> Self {
+        Self { total, per_network: total / 2, per_peer }
+    }
 }
 
 /// The peer from which a request comes, and its network.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct RemotePeer {
-    pub(crate) id: PeerId,
+pub struct RemotePeer {
+    /// Its peer ID.
+    pub id: PeerId,
     /// The network of its IP address, if it is known.
     pub(crate) network: Option<IpAddr>,
     /// The transport of its connection, if it is known.
@@ -86,14 +78,8 @@ impl GossipSource {
     }
 }
 
-/// The limits on substreams, gossip messages and lookups of payment channels.
+/// The limits on the rate of substreams, and on gossip messages.
 pub(crate) struct PeerLimits {
-    transfers: StreamLimiter,
-    offers: StreamLimiter,
-    dispatches: StreamLimiter,
-    summaries: StreamLimiter,
-    packets: StreamLimiter,
-    members: StreamLimiter,
     gossip: Arc<KeyedLimiter<GossipSource>>,
     stream_rate: RateLimiter<PeerId>,
     /// Only one substream of each peer waits for `stream_rate`. Otherwise, all of them would wake up for each that may
@@ -103,12 +89,11 @@ pub(crate) struct PeerLimits {
     query_rate: RateLimiter<PeerId>,
     flood_rate: RateLimiter<PeerId>,
     disconnects: Arc<KeyedLimiter<PeerId>>,
-    free_answer_rate: RateLimiter<()>,
-    channel_rate: RateLimiter<Option<IpAddr>>,
 }
 
-/// A limiter for the substreams that peers open for one protocol.
-struct StreamLimiter {
+/// A limiter for the substreams that peers open for a protocol. Clones share the limits.
+#[derive(Clone)]
+pub(crate) struct StreamLimiter {
     peers: Arc<KeyedLimiter<PeerId>>,
     networks: Arc<KeyedLimiter<IpAddr>>,
 }
@@ -120,7 +105,7 @@ pub(crate) struct StreamPermit {
 }
 
 impl StreamLimiter {
-    fn new(limits: &StreamLimits) -> Self {
+    pub(crate) fn new(limits: StreamLimits) -> Self {
         Self {
             peers: KeyedLimiter::new(limits.total, limits.per_peer),
             networks: KeyedLimiter::new(limits.total, limits.per_network),
@@ -128,7 +113,7 @@ impl StreamLimiter {
     }
 
     /// Acquires a permit for a substream. Returns `None` if a limit is reached.
-    fn try_acquire(&self, peer: &RemotePeer) -> Option<StreamPermit> {
+    pub(crate) fn try_acquire(&self, peer: &RemotePeer) -> Option<StreamPermit> {
         let of_peer = self.peers.try_acquire(peer.id).ok()?;
         let of_network = match peer.network {
             Some(network) => Some(self.networks.try_acquire(network).ok()?),
@@ -141,43 +126,14 @@ impl StreamLimiter {
 impl PeerLimits {
     pub(crate) fn new() -> Self {
         Self {
-            transfers: StreamLimiter::new(&TRANSFERS),
-            offers: StreamLimiter::new(&OFFERS),
-            dispatches: StreamLimiter::new(&DISPATCHES),
-            summaries: StreamLimiter::new(&SUMMARIES),
-            packets: StreamLimiter::new(&PACKETS),
-            members: StreamLimiter::new(&MEMBERS),
-            gossip: KeyedLimiter::new(GOSSIP.0, GOSSIP.1),
+            gossip: KeyedLimiter::new(GOSSIP, GOSSIP_PER_SOURCE),
             stream_rate: RateLimiter::new(STREAM_RATE, BURST),
             stream_turns: KeyedSemaphore::new(1),
             gossip_rate: RateLimiter::new(GOSSIP_RATE, BURST),
             query_rate: RateLimiter::new(QUERY_RATE, BURST),
             flood_rate: RateLimiter::new(FLOOD_RATE, BURST),
             disconnects: KeyedLimiter::new(DISCONNECTS, 1),
-            // Without a burst, no more than a part of the processor is used at any time.
-            free_answer_rate: RateLimiter::new(FREE_ANSWER_RATE, Duration::ZERO),
-            channel_rate: RateLimiter::new(CHANNEL_RATE, BURST),
         }
-    }
-
-    /// Returns a permit for a substream that a peer has opened. Returns `None` if a limit is reached or the protocol is
-    /// unknown. `is_member` means that the peer belongs to the cluster of this node.
-    pub(crate) fn admit_stream(
-        &self,
-        peer: &RemotePeer,
-        protocol: &str,
-        is_member: bool,
-    ) -> Option<StreamPermit> {
-        let limiter = match protocol {
-            TRANSFER | CLUSTER if is_member => &self.members,
-            TRANSFER => &self.transfers,
-            OFFER => &self.offers,
-            DISPATCH => &self.dispatches,
-            SUMMARY => &self.summaries,
-            INTERLEDGER => &self.packets,
-            _ => return None,
-        };
-        limiter.try_acquire(peer)
     }
 
     /// Returns a permit for a gossip message. Returns `None` if a limit is reached.
@@ -203,20 +159,10 @@ impl PeerLimits {
         let _turn = self.stream_turns.acquire(peer).await;
         wait_for_rate(&self.stream_rate, peer).await;
     }
-
-    /// Waits until the rate limit allows another answer to a peer that has not paid. Cancel safe.
-    pub(crate) async fn wait_for_free_answer_rate(&self) {
-        wait_for_rate(&self.free_answer_rate, ()).await;
-    }
-
-    /// Waits until the rate limit of a network allows another lookup of an unknown payment channel. Cancel safe.
-    pub(crate) async fn wait_for_lookup_rate(&self, network: Option<IpAddr>) {
-        wait_for_rate(&self.channel_rate, network).await;
-    }
 }
 
 /// Waits until a rate limit allows another event, and records the event.
-async fn wait_for_rate<K: Eq + Hash + Copy>(limiter: &RateLimiter<K>, key: K) {
+pub(crate) async fn wait_for_rate<K: Eq + Hash + Copy>(limiter: &RateLimiter<K>, key: K) {
     while let Err(wait) = limiter.check(key, Instant::now()) {
         tokio::time::sleep(wait).await;
     }
@@ -232,22 +178,13 @@ mod tests {
     }
 
     #[test]
-    fn substreams_of_one_protocol_or_network_do_not_block_others() {
-        let limits = PeerLimits::new();
-        let flood = |protocol| {
-            let peers = std::iter::repeat_with(|| peer(1)).take(100);
-            let streams = peers.flat_map(|peer| {
-                std::iter::repeat_with(move || peer)
-                    .take(100)
-                    .filter_map(|peer| limits.admit_stream(&peer, protocol, false))
-            });
-            streams.collect::<Vec<_>>()
-        };
-        let flood = flood(OFFER);
-        assert_eq!(flood.len(), OFFERS.per_network);
-        assert!(limits.admit_stream(&peer(1), TRANSFER, false).is_some());
-        assert!(limits.admit_stream(&peer(2), OFFER, false).is_some());
-        assert!(limits.admit_stream(&peer(2), "/other/1.0.0", true).is_none());
+    fn substreams_of_one_network_do_not_block_others() {
+        let limiter = StreamLimiter::new(StreamLimits::new(1024, 32));
+        let peers = std::iter::repeat_with(|| peer(1)).take(100);
+        let streams = peers.flat_map(|peer| std::iter::repeat_n(peer, 100));
+        let flood: Vec<_> = streams.filter_map(|peer| limiter.try_acquire(&peer)).collect();
+        assert_eq!(flood.len(), 512);
+        assert!(limiter.try_acquire(&peer(2)).is_some());
     }
 
     #[test]

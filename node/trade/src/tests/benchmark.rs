@@ -28,7 +28,7 @@ async fn start_network(count: usize) -> Vec<Node> {
 
 /// Searches for the root, and returns the time to the first offer.
 async fn time_to_offer(client: &Node, root: Cid) -> Duration {
-    let request = crate::client::offer_search::OfferRequest {
+    let request = OfferRequest {
         root,
         scope: Scope::all(),
         max_price: PricePerByte::FREE,
@@ -38,7 +38,7 @@ async fn time_to_offer(client: &Node, root: Cid) -> Duration {
         deadline: Instant::now() + DEADLINE,
     };
     let begun = Instant::now();
-    let mut search = crate::client::offer_search::OfferSearch::new(&client.shared, request, Reporter::mute());
+    let mut search = OfferSearch::new(&client.trade.client, request, Reporter::mute());
     assert!(within(search.next()).await.unwrap().is_some());
     begun.elapsed()
 }

@@ -57,6 +57,7 @@ async fn a_provider_without_support_for_byte_ranges_sends_the_whole_file() {
     let (buyer, mut seller) = (Node::start(Setup::default()), Node::idle(Setup::default()));
     let (root, size) = seller.add_file(5 * MIB, 122);
     let (mut events, shared) = (seller.events.take().unwrap(), Arc::clone(&seller.shared));
+    let (provider, router) = (Arc::clone(&seller.trade.provider), Arc::clone(&seller.router));
     tokio::spawn(async move {
         while let Some(event) = events.recv().await {
             match event {
@@ -67,17 +68,12 @@ async fn a_provider_without_support_for_byte_ranges_sends_the_whole_file() {
                     };
                     // Such a node ignores the field.
                     assert!(query.scope.bytes.take().is_some());
-                    let offer = crate::routing::queries::make_offer(
-                        &shared,
-                        &shared.store,
-                        &query,
-                        limit::INTERVAL_MIN,
-                    )
-                    .await;
+                    let offer =
+                        offers::make_offer(&provider, &shared.store, &query, limit::INTERVAL_MIN).await;
                     writer.send(&OfferMessage::Offer(Box::new(offer.unwrap()))).await.unwrap();
                     writer.close().await.unwrap();
                 }
-                event => on_event(&shared, event),
+                event => router.route(event),
             }
         }
     });

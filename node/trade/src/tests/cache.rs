@@ -89,7 +89,7 @@ async fn open_deal(
     seller: &Node,
     root: Cid,
     skip: u64,
-) -> (crate::shared::frames::FrameReader<impl futures::AsyncRead + Unpin>, impl Drop) {
+) -> (FrameReader<impl futures::AsyncRead + Unpin>, impl Drop) {
     within(client.shared.net.dial(seller.address().await)).await.unwrap();
     let query = Query {
         v: VERSION,
@@ -101,10 +101,8 @@ async fn open_deal(
         reply_addrs: Vec::new(),
         chain: "local:00000001".to_owned(),
     };
-    let offer = within(crate::routing::queries::query_peer(&client.shared, seller.id(), &query, None))
-        .await
-        .unwrap()
-        .expect("an offer");
+    let offer =
+        within(query_peer(&client.shared, seller.id(), &query, None)).await.unwrap().expect("an offer");
     let stream = within(client.shared.net.open_stream(seller.id(), TRANSFER)).await.unwrap();
     let (mut reader, mut writer) = split_stream(stream);
     let open = DealRequest {
@@ -122,9 +120,7 @@ async fn open_deal(
 }
 
 /// A writer that cancels its deal when it is dropped.
-struct Cancelling<W: futures::AsyncWrite + Unpin + Send + 'static>(
-    Option<crate::shared::frames::FrameWriter<W>>,
-);
+struct Cancelling<W: futures::AsyncWrite + Unpin + Send + 'static>(Option<FrameWriter<W>>);
 
 impl<W: futures::AsyncWrite + Unpin + Send + 'static> Drop for Cancelling<W> {
     fn drop(&mut self) {

@@ -1,8 +1,10 @@
 //! Tests of the record of copies, and of their maintenance. The schedule itself is tested in `pop-exchange`.
 
-use super::*;
-use crate::replication::replicas::{execute_step, since_epoch};
 use pop_exchange::replicate::{MonitorStep, ReplicaState};
+
+use super::*;
+use crate::replication::maintenance::execute_step;
+use crate::replication::replicas::since_epoch;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -26,10 +28,10 @@ async fn copies(node: &Node, root: Cid) -> Option<(u8, usize, Vec<PeerId>)> {
 /// Executes the first step that is due at `at` and that `is_wanted` selects. Earlier ones are skipped.
 async fn run_step(node: &Node, at: Duration, is_wanted: impl Fn(&MonitorStep) -> bool) {
     loop {
-        let step = node.shared.tables().replicas.next(at);
+        let step = node.trade.replication.replicas.lock().next(at);
         assert!(!matches!(step, MonitorStep::Wait(_)), "no such step is due");
         if is_wanted(&step) {
-            return within(execute_step(&node.shared, step)).await;
+            return within(execute_step(&node.trade.replication, step)).await;
         }
     }
 }
@@ -53,7 +55,7 @@ async fn copies_are_recorded_until_their_root_is_deleted() {
     owner.shared.store.remove(&content.0).unwrap();
     assert_eq!(copies(&owner, content.0).await, None);
     let owner = owner.restart(Setup::default()).await;
-    assert_eq!(owner.shared.tables().replicas.roots().count(), 0);
+    assert_eq!(owner.trade.replication.replicas.lock().roots().count(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -73,7 +73,7 @@ async fn identical_queries_are_all_answered() {
     buyer.join(&seller).await;
     let (root, _) = seller.add_file(1000, 3);
     for _ in 0..3 {
-        let offer_request = crate::client::offer_search::OfferRequest {
+        let offer_request = OfferRequest {
             root,
             scope: Scope::all(),
             max_price: PricePerByte::FREE,
@@ -82,13 +82,12 @@ async fn identical_queries_are_all_answered() {
             strategy: OfferStrategy::First,
             deadline: Instant::now() + DEADLINE,
         };
-        let mut search =
-            crate::client::offer_search::OfferSearch::new(&buyer.shared, offer_request, Reporter::mute());
+        let mut search = OfferSearch::new(&buyer.trade.client, offer_request, Reporter::mute());
         let signed = within(search.next()).await.unwrap().expect("an offer");
         assert_eq!(signed.offer.provider, seller.id());
     }
-    assert!(buyer.shared.tables().open_queries.is_empty(), "closed queries are removed");
-    assert!(buyer.shared.tables().reply_senders.is_empty());
+    assert!(buyer.trade.client.searches.0.lock().queries.is_empty(), "closed queries are removed");
+    assert!(buyer.trade.client.searches.0.lock().senders.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -293,7 +292,7 @@ async fn concurrent_fetches_share_the_daily_spending_limit() {
     }
     // The reservation of a dropped deal has been released, except for the vouchers already signed.
     let reserve_spending =
-        |amount| buyer.shared.reserve_spending(AttoFil::new(amount), AttoFil::ZERO, Instant::now());
+        |amount| buyer.trade.payments.reserve_spending(AttoFil::new(amount), AttoFil::ZERO, Instant::now());
     let left = reserve_spending(u128::MAX).err().unwrap();
     let spending = reserve_spending(left.get()).ok().unwrap();
     assert_eq!(reserve_spending(1).err(), Some(AttoFil::ZERO));
@@ -310,7 +309,7 @@ async fn spending_before_a_restart_counts_towards_the_daily_limit() {
     let setup = Setup::at(PricePerByte::FREE, &bank);
     let node = Node::idle(Setup { spend: Some(AttoFil::new(10)), spent: spent.into(), ..setup });
     let reserve_spending =
-        |amount| node.shared.reserve_spending(AttoFil::new(amount), AttoFil::ZERO, Instant::now());
+        |amount| node.trade.payments.reserve_spending(AttoFil::new(amount), AttoFil::ZERO, Instant::now());
     assert_eq!(reserve_spending(2).err(), Some(AttoFil::new(1)));
     assert!(reserve_spending(1).is_ok());
     *bank.raised_fees.lock().unwrap() = AttoFil::new(1);
@@ -335,7 +334,7 @@ async fn debts_are_paid_within_the_daily_limit() {
     second.record_voucher(AttoFil::new(18));
     drop(second);
     assert_eq!(
-        node.shared.reserve_spending(AttoFil::new(3), AttoFil::ZERO, Instant::now()).err(),
+        node.trade.payments.reserve_spending(AttoFil::new(3), AttoFil::ZERO, Instant::now()).err(),
         Some(AttoFil::new(2))
     );
 }
@@ -381,8 +380,8 @@ async fn a_busy_node_refuses_a_direct_query_in_time() {
     let (root, _) = seller.add_file(10, 69);
     let address = seller.address().await;
     let mut busy = Vec::new();
-    for _ in 0..shared::ANSWERS {
-        busy.push(seller.shared.answers.acquire(PeerId::random()).await);
+    for _ in 0..offers::ANSWERS {
+        busy.push(seller.trade.provider.offers.answers.acquire(PeerId::random()).await);
     }
     let named = |request: &mut FetchRequest| request.peers = vec![address.clone()];
     assert!(buyer.fetch(root, named).await.is_err(), "the provider refuses because it is busy");
@@ -460,7 +459,7 @@ async fn payments_of_debts_leave_a_part_of_the_daily_limit_for_the_fee() {
         let reserved = node.trade.settlement_budget().reserve(milli_fil(debt)).unwrap();
         assert_eq!(reserved.amount(), milli_fil(paid), "{debt}");
         assert!(reserved.record_fee(milli_fil(fee + 1)).is_err(), "{debt}");
-        let left = node.shared.reserve_spending(milli_fil(501), AttoFil::ZERO, Instant::now()).err();
+        let left = node.trade.payments.reserve_spending(milli_fil(501), AttoFil::ZERO, Instant::now()).err();
         assert_eq!(left, Some(milli_fil(500 - paid - fee)), "{debt}");
     }
 }

@@ -168,7 +168,7 @@ async fn payment_channel_is_used_when_the_limit_of_a_debt_is_reached() {
     })
     .await;
     assert!(path.forwarded().0 <= limit);
-    assert!(path.buyer.shared.tables().own_debts.is_empty(), "nothing is paid again");
+    assert!(path.buyer.trade.payments.own_debts.0.lock().is_empty(), "nothing is paid again");
 }
 
 #[tokio::test(flavor = "multi_thread")]

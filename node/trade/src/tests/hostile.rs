@@ -9,14 +9,14 @@ use pop_dag::MemoryBlocks;
 fn malicious<F: Future<Output = ()> + Send + 'static>(deal: impl Fn(Stream) -> F + Send + 'static) -> Node {
     let mut node = Node::idle(Setup::default());
     let mut events = node.events.take().unwrap();
-    let shared = Arc::clone(&node.shared);
+    let router = Arc::clone(&node.router);
     tokio::spawn(async move {
         while let Some(event) = events.recv().await {
             match event {
                 NetEvent::Inbound { protocol, stream, .. } if protocol == TRANSFER => {
                     tokio::spawn(deal(stream));
                 }
-                other => on_event(&shared, other),
+                other => router.route(other),
             }
         }
     });
@@ -328,11 +328,8 @@ pub(super) async fn open_deal(
     client: &Node,
     provider: &Node,
     change: impl FnOnce(&mut DealRequest),
-) -> (
-    crate::shared::frames::FrameReader<ReadHalf<Stream>>,
-    crate::shared::frames::FrameWriter<WriteHalf<Stream>>,
-) {
-    let offer_request = crate::client::offer_search::OfferRequest {
+) -> (FrameReader<ReadHalf<Stream>>, FrameWriter<WriteHalf<Stream>>) {
+    let offer_request = OfferRequest {
         root: Cid::default(),
         scope: Scope::all(),
         max_price: price(),
@@ -358,9 +355,7 @@ pub(super) async fn open_deal(
 }
 
 /// Receives blocks until the provider asks for a payment. Returns their size.
-pub(super) async fn receive_until_payment_is_due(
-    reader: &mut crate::shared::frames::FrameReader<ReadHalf<Stream>>,
-) -> ByteCount {
+pub(super) async fn receive_until_payment_is_due(reader: &mut FrameReader<ReadHalf<Stream>>) -> ByteCount {
     let mut received = ByteCount::ZERO;
     loop {
         match within(reader.read_frame()).await.unwrap().unwrap() {
@@ -384,7 +379,7 @@ pub(super) fn code(message: &ProviderMessage) -> Option<RefusalCode> {
 
 /// Returns the provider's offer for a query from the client.
 pub(super) async fn offer_of(seller: &Node, buyer: &Node, root: Cid) -> Box<SignedOffer> {
-    let offer_request = crate::client::offer_search::OfferRequest {
+    let offer_request = OfferRequest {
         root,
         scope: Scope::all(),
         max_price: price(),
@@ -393,8 +388,7 @@ pub(super) async fn offer_of(seller: &Node, buyer: &Node, root: Cid) -> Box<Sign
         strategy: OfferStrategy::First,
         deadline: Instant::now() + DEADLINE,
     };
-    let mut search =
-        crate::client::offer_search::OfferSearch::new(&buyer.shared, offer_request, Reporter::mute());
+    let mut search = OfferSearch::new(&buyer.trade.client, offer_request, Reporter::mute());
     Box::new(within(search.next()).await.unwrap().expect("an offer"))
 }
 

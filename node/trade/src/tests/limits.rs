@@ -33,10 +33,10 @@ async fn unknown_peers_with_all_free_deals_do_not_delay_a_paying_client() {
     buyer.join(&seller).await;
     let (root, _) = seller.add_file(MIB, 23);
     let mut permits = Vec::new();
-    for network in 0..u8::try_from(shared::FREE_DEALS).unwrap() {
+    for network in 0..u8::try_from(crate::provider::FREE_DEALS).unwrap() {
         let network = Some([192, 0, 2, network].into());
         let stranger = RemotePeer { id: PeerId::random(), network, transport: None };
-        permits.push(within(seller.shared.free_deals.acquire(stranger)).await.unwrap());
+        permits.push(within(seller.trade.provider.free_deals.acquire(stranger)).await.unwrap());
     }
     buyer.fetch(root, |_| ()).await.unwrap();
     assert!(buyer.has_all(&root));
@@ -151,7 +151,7 @@ async fn a_stalled_deal_ends_when_another_client_needs_its_permit() {
     })
     .await;
     let newcomer = RemotePeer { id: PeerId::random(), network: None, transport: None };
-    seller.shared.free_deals.preempt_stalled(&newcomer, Instant::now() + Duration::from_secs(60));
+    seller.trade.provider.free_deals.preempt_stalled(&newcomer, Instant::now() + Duration::from_secs(60));
     within(async {
         while seller.trade.deals_served() > 0 {
             tokio::task::yield_now().await;
@@ -201,14 +201,8 @@ async fn at_the_traffic_cap_nothing_is_offered() {
         reply_addrs: Vec::new(),
         chain: "local:00000001".to_owned(),
     };
-    let offer = || {
-        crate::routing::queries::make_offer(
-            &provider.shared,
-            &provider.shared.store,
-            &query,
-            limit::INTERVAL_MIN,
-        )
-    };
+    let offer =
+        || offers::make_offer(&provider.trade.provider, &provider.shared.store, &query, limit::INTERVAL_MIN);
     assert!(offer().await.is_some());
     shaper.set_remaining_traffic(Some(ByteCount::ZERO));
     assert!(offer().await.is_none());

@@ -157,7 +157,9 @@ async fn a_repeatedly_interrupted_purchase_loses_no_voucher() {
 /// Returns a seller that knows of an unpaid exposure of `size` from before a crash.
 async fn seller_with_debt(bank: &Arc<Bank>, size: ByteCount) -> Node {
     let seller = Node::start(Setup::at(price(), bank));
-    let running = DebtGuard::reserve_exposure(&seller.shared, Some(address(1000)), (size, price())).unwrap();
+    let running =
+        DebtGuard::reserve_exposure(&seller.trade.provider.debts, Some(address(1000)), size, price())
+            .unwrap();
     running.store().await.unwrap();
     drop(running);
     assert_eq!(seller.trade.unpaid(), ByteCount::ZERO, "only the stored debt is left");
@@ -184,7 +186,8 @@ async fn a_client_raises_its_deposit_after_a_crash_of_the_seller() {
         fetched.spent
     };
     let first = get(&seller, 95).await;
-    let running = DebtGuard::reserve_exposure(&seller.shared, Some(channel), (unpaid, price)).unwrap();
+    let running =
+        DebtGuard::reserve_exposure(&seller.trade.provider.debts, Some(channel), unpaid, price).unwrap();
     running.store().await.unwrap();
     drop(running);
 
@@ -203,14 +206,14 @@ async fn a_debt_survives_a_crash_and_is_paid_before_the_next_deal() {
         assert_eq!(seller.trade.unpaid(), debt);
         let buyer = Node::start(Setup::at(PricePerByte::FREE, &bank));
         let cost = price().cost_of(debt).unwrap();
-        buyer.shared.tables().own_debts.insert(address(7), Unpaid { size: debt, cost });
+        buyer.trade.payments.own_debts.0.lock().insert(address(7), Unpaid { size: debt, cost });
         buyer.join(&seller).await;
         let (root, content) = seller.add_file(100_000, 91);
         let fetched = buyer.fetch(root, |_| ()).await.unwrap();
         assert_eq!(fetched.spent, price().cost_of(content).unwrap().checked_add(cost).unwrap());
         assert_eq!(bank.accepted(), fetched.spent);
         assert_eq!(seller.trade.unpaid(), ByteCount::ZERO);
-        assert!(buyer.shared.tables().own_debts.is_empty());
+        assert!(buyer.trade.payments.own_debts.0.lock().is_empty());
         let state = seller.shared.store.state();
         let is_deleted = async {
             while !state.scan("trade-debts", &[]).unwrap().is_empty() {
@@ -227,7 +230,7 @@ async fn a_debt_whose_voucher_is_signed_after_a_cancellation_is_paid_once() {
     let (seller, buyer) = (Node::start(Setup::at(price(), &bank)), Node::start(Setup::at(price(), &bank)));
     let size = ByteCount::new(2 * MIB);
     let cost = price().cost_of(size).unwrap();
-    buyer.shared.tables().own_debts.insert(address(7), Unpaid { size, cost });
+    buyer.trade.payments.own_debts.0.lock().insert(address(7), Unpaid { size, cost });
     buyer.join(&seller).await;
     let (root, _) = seller.add_file(100_000, 99);
     let ((begun, signing), (resume, resumed)) = (oneshot::channel(), std::sync::mpsc::channel());
@@ -239,7 +242,7 @@ async fn a_debt_whose_voucher_is_signed_after_a_cancellation_is_paid_once() {
     drop(resume);
     within(buyer.shared.pool.close()).await;
     assert_eq!(bank.promised(), cost);
-    assert!(buyer.shared.tables().own_debts.is_empty(), "the debt would be paid again");
+    assert!(buyer.trade.payments.own_debts.0.lock().is_empty(), "the debt would be paid again");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -31,11 +31,11 @@ async fn summaries_contain_only_public_content_that_others_have_fetched() {
     let (unused, _) = node.add_file(1000, 95);
     node.shared.store.set_annotation(&unused, COPY_ANNOTATION, Some(b"")).unwrap();
 
-    let summary = within(request_summary(&client.shared, node.id(), true)).await.unwrap();
+    let summary = within(request_summary(&client.trade.replication, node.id(), true)).await.unwrap();
     let listed: Vec<_> = summary.roots.iter().map(|found| (found.root, found.uses)).collect();
     assert_eq!(listed, [(popular, 0)]);
-    assert_eq!(within(request_summary(&client.shared, node.id(), false)).await.unwrap().roots, []);
-    assert!(client.shared.tables().free_space.get(&node.id(), Instant::now()).is_some());
+    assert_eq!(within(request_summary(&client.trade.replication, node.id(), false)).await.unwrap().roots, []);
+    assert!(client.trade.replication.free_space.lock().get(&node.id(), Instant::now()).is_some());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -59,13 +59,25 @@ async fn popular_content_is_fetched_within_the_budget() {
     };
     let mut budget = CopyQuotas::new(settings.budget, 1);
     assert_eq!(
-        within(fetch_popular(&collector.shared, &collector.trade.retriever(), &settings, &mut budget)).await,
+        within(fetch_popular(
+            &collector.trade.replication,
+            &collector.trade.retriever(),
+            &settings,
+            &mut budget
+        ))
+        .await,
         1
     );
     let has = |root| collector.shared.store.get_ref(root).unwrap().is_some();
     assert!(collector.has_all(&popular) && !has(&large) && !has(&claimed));
     assert_eq!(
-        within(fetch_popular(&collector.shared, &collector.trade.retriever(), &settings, &mut budget)).await,
+        within(fetch_popular(
+            &collector.trade.replication,
+            &collector.trade.retriever(),
+            &settings,
+            &mut budget
+        ))
+        .await,
         0
     );
 }
@@ -101,7 +113,7 @@ async fn forged_and_long_summaries_are_rejected() {
     });
     within(client.shared.net.dial(server.address().await)).await.unwrap();
     for _ in 0..count {
-        assert!(within(request_summary(&client.shared, peer, true)).await.is_err());
+        assert!(within(request_summary(&client.trade.replication, peer, true)).await.is_err());
     }
-    assert_eq!(client.shared.tables().free_space.get(&peer, Instant::now()), None);
+    assert_eq!(client.trade.replication.free_space.lock().get(&peer, Instant::now()), None);
 }

@@ -64,20 +64,20 @@ async fn without_the_key_private_content_does_not_exist() {
     let wrong = AccessKey::new([0; 32]);
     for (root, key) in [(root, None), (root, Some(&wrong)), (unknown, None), (unknown, Some(&key))] {
         let query = query(root);
-        let answer = crate::routing::queries::query_peer(&stranger.shared, provider.id(), &query, key);
+        let answer = query_peer(&stranger.shared, provider.id(), &query, key);
         assert!(matches!(within(answer).await, Ok(None)), "{root}");
     }
     // Answers to gossip use only the public store.
     let public = &provider.shared.store;
     assert!(
-        crate::routing::queries::make_offer(&provider.shared, public, &query(root), limit::INTERVAL_MIN)
+        offers::make_offer(&provider.trade.provider, public, &query(root), limit::INTERVAL_MIN)
             .await
             .is_none()
     );
 
     // An offer and a proof that were stolen from a client are of no use.
     let query = query(root);
-    let offered = crate::routing::queries::query_peer(&friend.shared, provider.id(), &query, Some(&key));
+    let offered = query_peer(&friend.shared, provider.id(), &query, Some(&key));
     let offer = Box::new(within(offered).await.unwrap().expect("an offer"));
     let claim = AccessClaim {
         request: AccessRequest::Deal(DealId::new([1; 16])),
@@ -111,7 +111,7 @@ async fn no_protocol_reveals_private_or_removed_content() {
         offers.push(hostile::offer_of(&owner, &client, root).await);
     }
     let summary = async || {
-        within(crate::replication::summary::request_summary(&client.shared, owner.id(), true))
+        within(crate::replication::summary::request_summary(&client.trade.replication, owner.id(), true))
             .await
             .unwrap()
             .roots
@@ -119,24 +119,13 @@ async fn no_protocol_reveals_private_or_removed_content() {
     assert_eq!(summary().await.len(), 3);
     owner.shared.private.make_private(&roots[1], &owner.shared.store).unwrap();
     pop_content::remove::remove_root(&owner.shared.store, &roots[2]).unwrap();
-    within(crate::routing::provider_records::publish_due(
-        &owner.shared,
-        &mut crate::PublicationSchedule::default(),
-    ))
-    .await;
+    within(provider_records::publish_due(&owner.shared, &mut crate::PublicationSchedule::default())).await;
 
     for ((root, offer), is_public) in roots.into_iter().zip(offers).zip([true, false, false]) {
-        let asked =
-            within(crate::routing::queries::query_peer(&client.shared, owner.id(), &query(root), None))
-                .await
-                .unwrap();
-        let gossip = crate::routing::queries::make_offer(
-            &owner.shared,
-            &owner.shared.store,
-            &query(root),
-            limit::INTERVAL_MIN,
-        )
-        .await;
+        let asked = within(query_peer(&client.shared, owner.id(), &query(root), None)).await.unwrap();
+        let gossip =
+            offers::make_offer(&owner.trade.provider, &owner.shared.store, &query(root), limit::INTERVAL_MIN)
+                .await;
         let deal = open(&client, &owner, |open| (open.root, open.grant) = (root, Grant::Offer(offer))).await;
         let mut providers = client.shared.net.find_providers(root.hash().to_bytes()).await.unwrap();
         for (way, is_open) in [
@@ -170,7 +159,7 @@ async fn no_protocol_reveals_private_or_removed_content() {
     let mut budget = pop_exchange::replicate::CopyQuotas::new(settings.budget, 1);
     assert_eq!(
         within(crate::replication::popular::fetch_popular(
-            &owner.shared,
+            &owner.trade.replication,
             &owner.trade.retriever(),
             &settings,
             &mut budget

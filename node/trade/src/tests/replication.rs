@@ -7,7 +7,9 @@ use pop_wire::{DISPATCH, Reason, RequestId};
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
 use super::*;
-use crate::replication::dispatch::{CopyError, compute_proof, read_proof};
+use crate::replication::dispatch::read_proof;
+use crate::replication::error::CopyError;
+use crate::replication::proof::compute_proof;
 
 fn options(factor: u8) -> DispatchOptions {
     DispatchOptions {
@@ -74,7 +76,7 @@ fn answer_with_proof(
 ) -> Node {
     let mut node = node;
     let mut events = node.events.take().unwrap();
-    let shared = Arc::clone(&node.shared);
+    let (shared, router) = (Arc::clone(&node.shared), Arc::clone(&node.router));
     tokio::spawn(async move {
         while let Some(event) = events.recv().await {
             match event {
@@ -89,7 +91,7 @@ fn answer_with_proof(
                     writer.send(&wire::DispatchMessage::Have { proof }).await.unwrap();
                     writer.close().await.unwrap();
                 }
-                other => on_event(&shared, other),
+                other => router.route(other),
             }
         }
     });
@@ -199,22 +201,25 @@ async fn a_pull_token_is_valid_for_one_peer_and_one_use() {
 }
 
 #[test]
-fn slow_copies_are_aborted() {
-    let is_too_slow = |seconds, received| {
-        crate::replication::copies_for_peers::is_too_slow(
-            Duration::from_secs(seconds),
-            ByteCount::new(received),
-        )
-    };
-    assert!(!is_too_slow(119, 0) && is_too_slow(120, 0));
-    assert!(is_too_slow(3600, MIB), "regardless of the announced size");
-    assert!(!is_too_slow(3600, 1024 * MIB));
+fn slow_copies_are_aborted_early_only_if_their_permit_is_needed() {
+    for (seconds, received, is_contended, expected) in [
+        (119, 0, true, false),
+        (120, 0, true, true),
+        (3600, MIB, true, true),
+        (3600, 1024 * MIB, true, false),
+        (3600, 3600 * 15_000, false, false),
+        (3600, MIB, false, true),
+    ] {
+        let (elapsed, received) = (Duration::from_secs(seconds), ByteCount::new(received));
+        let found = crate::replication::copies_for_peers::is_too_slow(elapsed, received, is_contended);
+        assert_eq!(found, expected, "{received} in {seconds} s, contended: {is_contended}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_peers_that_fetch_the_content_get_time_for_it() {
     let minutes = |count: u64| Duration::from_secs(60 * count);
-    for (rate, answers) in [(0, false), (100 << 10, false), (MIB, true)] {
+    for (rate, answers) in [(0, false), (100, false), (15_000, true), (MIB, true)] {
         let (here, there) = tokio::io::duplex(1 << 10);
         let (mut reader, _writer) = split_stream(here.compat());
         let (_reader, mut peer) = split_stream(there.compat());
@@ -245,10 +250,7 @@ async fn request(
     keeper: &Node,
     root: Cid,
     region: &str,
-) -> (
-    crate::shared::frames::FrameReader<ReadHalf<Stream>>,
-    crate::shared::frames::FrameWriter<WriteHalf<Stream>>,
-) {
+) -> (FrameReader<ReadHalf<Stream>>, FrameWriter<WriteHalf<Stream>>) {
     let stream = within(client.shared.net.open_stream(keeper.id(), DISPATCH)).await.unwrap();
     let (reader, mut writer) = split_stream(stream);
     let request = wire::DispatchRequest {
@@ -294,8 +296,8 @@ async fn proofs_for_peers_are_limited_and_cancelled_on_disconnect() {
     drop((reader, _writer));
 
     let mut taken = Vec::new();
-    for _ in 0..shared::PROOFS {
-        taken.push(keeper.shared.proofs.acquire(PeerId::random()).await);
+    for _ in 0..crate::replication::PROOFS {
+        taken.push(keeper.trade.replication.proofs.acquire(PeerId::random()).await);
     }
     let (reader, writer) = request(&owner, &keeper, root, "Test").await;
     let tasks = async |count: usize| {
@@ -314,7 +316,7 @@ async fn proofs_for_peers_are_limited_and_cancelled_on_disconnect() {
     drop(taken);
     let proved = reader.read_message::<wire::DispatchMessage>(DEADLINE).await.unwrap();
     let right =
-        compute_proof((&keeper.shared.store, &keeper.shared.pool), root, ProofKey::new([3; 32]), |_| ())
+        compute_proof(&keeper.shared.store, &keeper.shared.pool, root, ProofKey::new([3; 32]), |_| ())
             .await
             .unwrap();
     assert!(matches!(proved, wire::DispatchMessage::Have { proof } if proof == right.0), "{proved:?}");
@@ -328,7 +330,8 @@ async fn a_failed_copy_counts_towards_the_quota() {
     let (root, _) = owner.add_file(8 * MIB, 74);
     // The copy is aborted when it reaches the size in the request.
     assert!(dispatch(&owner, (root, ByteCount::new(3 * MIB)), options(1)).await.is_empty());
-    let left = keeper.shared.tables().quota.reserve_copy(owner.id(), quota, quota, Instant::now());
+    let left =
+        keeper.trade.replication.copy_quotas.lock().reserve_copy(owner.id(), quota, quota, Instant::now());
     let is_charged = matches!(left, Err(QuotaRefusal::Used { left }) if left < ByteCount::new(2 * MIB));
     assert!(is_charged, "{left:?}");
 }
@@ -349,5 +352,5 @@ async fn bytes_read_for_proofs_count_towards_a_quota() {
             }
         }
     }
-    assert_eq!(proofs, shared::PROOFS_PER_COPY * MIB / size.get());
+    assert_eq!(proofs, crate::replication::PROOFS_PER_COPY * MIB / size.get());
 }

@@ -78,7 +78,7 @@ async fn offers_arrive_through_a_neighbour_if_the_ends_cannot_connect() {
 /// Publishes the roots of a provider, and waits until a peer stores the records.
 async fn publish(provider: &Node) {
     let mut schedule = PublicationSchedule::default();
-    within(crate::routing::provider_records::publish_due(&provider.shared, &mut schedule)).await;
+    within(provider_records::publish_due(&provider.shared, &mut schedule)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -106,11 +106,8 @@ async fn nodes_of_a_region_find_each_other_through_nodes_of_others() {
     let topic = query_topic("Test");
     within(async {
         while !nodes[1].shared.net.subscribers(&topic).await.unwrap().contains(&nodes[0].id()) {
-            crate::routing::region_peers::publish(&nodes[0].shared).await;
-            assert!(
-                crate::routing::region_peers::connect(&nodes[1].shared).await,
-                "there are too few neighbours"
-            );
+            region_peers::publish(&nodes[0].shared).await;
+            assert!(region_peers::connect(&nodes[1].shared).await, "there are too few neighbours");
         }
     })
     .await;

@@ -43,8 +43,7 @@ fn add_files(node: &Node) -> (Cid, ByteCount) {
 /// Starts a provider of the test content with an upload limit and a payment address. Returns the root and the size too.
 fn provider(bank: &Arc<Bank>, payee: u64, limit: &str) -> (Node, Cid, ByteCount) {
     let (mut node, root, size) = idle_provider(bank, payee, limit);
-    let events = node.events.take().unwrap();
-    tokio::spawn(serve_peers(Arc::clone(&node.shared), events));
+    node.serve();
     (node, root, size)
 }
 
@@ -173,6 +172,7 @@ async fn a_lying_provider_is_excluded() {
 fn understating_provider(bank: &Arc<Bank>, payee: u64, claimed: ByteCount) -> (Node, Cid) {
     let (mut node, root, _) = idle_provider(bank, payee, "20MiB/s");
     let (mut events, shared) = (node.events.take().unwrap(), Arc::clone(&node.shared));
+    let (provider, router) = (Arc::clone(&node.trade.provider), Arc::clone(&node.router));
     tokio::spawn(async move {
         while let Some(event) = events.recv().await {
             match event {
@@ -180,19 +180,14 @@ fn understating_provider(bank: &Arc<Bank>, payee: u64, claimed: ByteCount) -> (N
                     let (mut reader, mut writer) = split_stream(stream);
                     let message = reader.read_message(ANSWER_TIMEOUT).await.unwrap();
                     let OfferMessage::Ask(query) = message else { panic!("{message:?}") };
-                    let honest = crate::routing::queries::make_offer(
-                        &shared,
-                        &shared.store,
-                        &query,
-                        limit::INTERVAL_MIN,
-                    );
+                    let honest = offers::make_offer(&provider, &shared.store, &query, limit::INTERVAL_MIN);
                     let mut offer = honest.await.unwrap().offer;
                     offer.size = claimed;
                     let signed = SignedOffer::sign(offer, &shared.key).unwrap();
                     writer.send(&OfferMessage::Offer(Box::new(signed))).await.unwrap();
                     writer.close().await.unwrap();
                 }
-                other => on_event(&shared, other),
+                other => router.route(other),
             }
         }
     });

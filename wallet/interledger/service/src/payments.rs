@@ -53,7 +53,8 @@ impl Interledger {
     pub async fn pay(
         &self,
         receiver: ReceiverDetails,
-        (amount, price): (AttoFil, AttoFil),
+        amount: AttoFil,
+        price: AttoFil,
         limits: PaymentLimits,
     ) -> PaymentReport {
         let amounts = to_packet_amount(price).zip(to_packet_amount(amount));

@@ -8,20 +8,19 @@ use pop_units::AttoFil;
 use pop_wire::transfer::AdvanceTerms;
 
 use super::{ClientDeal, SentPayment};
+use crate::payments::error::DealError;
 use crate::payments::forwarding::{Delivery, ForwardedPayer};
-use crate::shared::error::DealError;
-use crate::shared::frames::PeerStream;
 
-impl<S: PeerStream> ClientDeal<'_, S> {
+impl ClientDeal<'_> {
     /// Sets the receiver of all further payments in advance, which the provider has named.
     pub(super) fn set_receiver(&self, terms: AdvanceTerms) -> Result<(), DealError> {
-        self.forwarded.as_ref().ok_or(TransferError::Price)?.set_receiver(terms)
+        self.payment.forwarded.as_ref().ok_or(TransferError::Price)?.set_receiver(terms)
     }
 
     /// Starts a payment in advance, which other nodes forward. Meanwhile, the staged blocks are written to the disk, so
     /// that few paid blocks are lost in a crash.
     pub(super) fn pay_in_advance(&mut self, payer: Arc<ForwardedPayer>, amount: AttoFil) {
-        let (pool, staging) = (self.shared.pool.clone(), self.staging.clone());
+        let (pool, staging) = (self.state.shared.pool.clone(), self.staging.clone());
         self.times.on_paying(Instant::now());
         self.paying = Some(Box::pin(async move {
             let (synced, delivery) = tokio::join!(pool.run(move || staging.sync()), payer.pay(amount));

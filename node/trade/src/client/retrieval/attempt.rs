@@ -1,28 +1,36 @@
 //! A deal with one provider, as a part of a retrieval.
 
-use std::time::Instant;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use pop_dag::Cid;
 use pop_exchange::deal::client::DealTerms;
 use pop_exchange::deal::{Client, MissingBlocks, TransferError};
 use pop_net::{PeerId, Stream};
-use pop_retrieval::Purchase;
 use pop_rpc::Progress;
 use pop_task::error_chain;
 use pop_units::{AttoFil, ByteCount};
-use pop_wire::offer::SignedOffer;
+use pop_wire::offer::{Offer, SignedOffer};
 use pop_wire::transfer::{RefusalCode, Wanted};
 use pop_wire::{DealId, TRANSFER};
+use tokio_util::sync::CancellationToken;
 
+use super::budget::DealBudget;
+use super::context::RetrievalContext;
+use super::failure::Failures;
 use super::join::ScopeLock;
-use super::{MIN_PROGRESS, RunningRetrieval, STREAM_LIFETIME};
+use super::payment::PaymentPlan;
+use super::retry::{Retries, Retry};
+use super::totals::RetrievalTotals;
+use crate::client::ClientState;
 use crate::client::deal::{DealTotals, PurchaseParams, run_client};
-use crate::client::quote::Quote;
-use crate::provider::debts::OwnDebt;
-use crate::shared::TradeState;
+use crate::payments::error::DealError;
+use crate::payments::spending::SpendingReservation;
 use crate::shared::access::authorize;
 use crate::shared::active_deals::DealLabel;
-use crate::shared::error::DealError;
+
+/// How long an idle substream can be used. The provider waits slightly longer for the first message.
+const STREAM_LIFETIME: Duration = Duration::from_secs(5);
 
 /// The outcome of trying to buy content with one offer.
 pub(super) enum AttemptOutcome {
@@ -31,82 +39,100 @@ pub(super) enum AttemptOutcome {
     /// The requested blocks have been received, but others are missing.
     Part,
     /// One level of the DAG has been received. The same offer is used for the next level.
-    Level(Box<SignedOffer>),
-    /// The deal was ended early, because other providers can send blocks at the same time.
-    Joined(Box<SignedOffer>),
-    Failed,
+    Level,
+    /// The deal has ended early.
+    Failed(Retry),
 }
 
-impl RunningRetrieval<'_> {
-    /// Tries to buy the missing blocks with one offer.
+/// What differs in a deal for a part of the content from a deal for all of it.
+#[derive(Default)]
+pub(super) struct PortionTerms {
+    /// The expected price of the portions that the same provider sends later.
+    pub(super) later_cost: AttoFil,
+    /// Whether this retrieval already had a deal with the provider.
+    pub(super) is_continued: bool,
+    /// What the current deal spends. If the deal is dropped while a deposit is sent, the fee was paid nevertheless.
+    pub(super) spending: OnceLock<Arc<SpendingReservation>>,
+}
+
+/// The deals of a retrieval, or those with one of several providers, which run one after the other.
+pub(super) struct Buyer<'a> {
+    pub(super) context: RetrievalContext<'a>,
+    pub(super) totals: RetrievalTotals,
+    pub(super) failures: Failures,
+    retries: Retries,
+    /// Set if this is the part of a retrieval that one of several providers sends.
+    pub(super) portion: Option<PortionTerms>,
+}
+
+impl<'a> Buyer<'a> {
+    pub(super) fn new(context: RetrievalContext<'a>, portion: Option<PortionTerms>) -> Self {
+        let (totals, failures, retries) = Default::default();
+        Self { context, totals, failures, retries, portion }
+    }
+
+    /// Returns what the next deal may spend.
+    pub(super) fn budget(&self) -> DealBudget {
+        let DealTotals { spent, fees, .. } = self.totals.bought;
+        let later_cost = self.portion.as_ref().map_or(AttoFil::ZERO, |portion| portion.later_cost);
+        DealBudget { max_spend: self.context.request.max_spend, spent, fees, later_cost }
+    }
+
+    /// Tries to buy the missing blocks with one offer. `stop` ends the deal early. If the blocks are one level of the DAG, up to
+    /// `later_levels` deals follow.
     pub(super) async fn try_offer(
         &mut self,
-        signed: SignedOffer,
+        signed: &SignedOffer,
         missing: MissingBlocks,
         lock: &ScopeLock,
+        stop: CancellationToken,
+        later_levels: u32,
     ) -> AttemptOutcome {
-        let begun = Instant::now();
-        let provider = signed.offer.provider;
-        let offer = Box::new(signed.offer.clone());
-        let is_second =
-            matches!(&self.last_error, Some((peer, DealError::OutdatedRecords { .. })) if *peer == provider);
+        let (begun, provider) = (Instant::now(), signed.offer.provider);
         let is_level = missing.held.wanted == Wanted::ListedBlocks;
-        let reusable = (is_level || !is_second).then(|| signed.clone());
-        let (bought, result) = match self.run_deal(signed, missing, lock).await {
-            Ok(done) => done,
-            Err(error) => (DealTotals::default(), Err(error)),
-        };
-        self.transfer = self.transfer.saturating_add(begun.elapsed());
-        self.record_purchase(provider, &bought);
-        if !bought.earlier.is_zero() {
-            let paid = bought.earlier;
-            self.progress.note("transfer", format!("paid {paid} for an earlier transfer from {provider}"));
+        // Each deal rounds up. Without this reserve, the payment channel might have to be topped up.
+        let rounding = AttoFil::new(if is_level { later_levels.into() } else { 0 });
+        let ran = self.run_deal(signed, missing, lock, stop, rounding).await;
+        let (bought, result) = ran.unwrap_or_else(|error| (DealTotals::default(), Err(error)));
+        self.totals.transfer = self.totals.transfer.saturating_add(begun.elapsed());
+        self.totals.record_purchase(provider, &bought);
+        let (progress, DealTotals { earlier, unrecorded, .. }) = (&self.context.progress, &bought);
+        if !earlier.is_zero() {
+            progress.note("transfer", format!("paid {earlier} for an earlier transfer from {provider}"));
         }
-        if result.is_ok() || !bought.bytes.is_zero() {
-            (self.provider, self.bought.transport) = (Some(provider), bought.transport);
-            self.stored = self.stored.saturating_add(bought.bytes);
-        }
-        if !bought.unrecorded.is_zero() {
-            let unrecorded = bought.unrecorded;
+        if !unrecorded.is_zero() {
             let why = "this node's payment records were older, and were brought up to date";
-            self.progress.note(
-                "transfer",
-                format!("counted {unrecorded} of earlier payments to {provider} as spent: {why}"),
-            );
+            let note = format!("counted {unrecorded} of earlier payments to {provider} as spent: {why}");
+            progress.note("transfer", note);
         }
-        let needs_deposit =
-            matches!(&result, Err(DealError::Peer(TransferError::Refused { code: RefusalCode::Funds, .. })));
         self.record_result(provider, bought.bytes, result.as_ref().err());
         if let Err(error) = result {
             tracing::debug!(%provider, error = %error_chain(&error), "offer failed");
-            self.progress.note("transfer", format!("{provider}: {error}"));
-            let has_updated_records = matches!(error, DealError::OutdatedRecords { .. }) && !is_second;
-            let is_interrupted =
-                matches!(error, DealError::Peer(TransferError::Closed | TransferError::Silence { .. }));
-            let can_deposit = needs_deposit && !std::mem::replace(&mut self.covers_unpaid, true);
-            if has_updated_records
-                || can_deposit
-                || (is_interrupted && bought.bytes >= MIN_PROGRESS)
-                || matches!(error, DealError::Peer(TransferError::TooSlow { .. }))
-                || matches!(error, DealError::Forwarding { .. })
-            {
-                self.reused_offer = reusable;
-            }
-            if matches!(error, DealError::TooExpensive { .. } | DealError::Fee { .. }) {
-                self.cheapest_rejected = Some(Quote::cheaper_offer(self.cheapest_rejected.take(), offer));
-            }
-            self.last_error = Some((provider, error));
-            return AttemptOutcome::Failed;
+            self.context.progress.note("transfer", format!("{provider}: {error}"));
+            return self.fail(&signed.offer, error, bought.bytes, is_level);
         }
-        match (bought.target, reusable) {
-            (Some(target), _) => AttemptOutcome::Whole(target),
-            (None, Some(signed)) if is_level => AttemptOutcome::Level(Box::new(signed)),
-            (None, _) => AttemptOutcome::Part,
-        }
+        (self.totals.provider, self.totals.bought.transport) = (Some(provider), bought.transport);
+        bought.target.map_or(
+            if is_level { AttemptOutcome::Level } else { AttemptOutcome::Part },
+            AttemptOutcome::Whole,
+        )
+    }
+
+    /// Records the error of a deal in which `received` bytes were staged, and decides how to continue.
+    pub(super) fn fail(
+        &mut self,
+        offer: &Offer,
+        error: DealError,
+        received: ByteCount,
+        is_level: bool,
+    ) -> AttemptOutcome {
+        let retry = self.retries.on_failure(offer.provider, &error, received, is_level);
+        self.failures.record(offer, error);
+        AttemptOutcome::Failed(retry)
     }
 
     /// Records whether a deal has succeeded in the history of its provider, on which the selection of offers depends.
-    pub(super) fn record_result(&mut self, provider: PeerId, received: ByteCount, error: Option<&DealError>) {
+    fn record_result(&mut self, provider: PeerId, received: ByteCount, error: Option<&DealError>) {
         let is_peer_at_fault = match error {
             // A larger deposit or more time is enough.
             Some(DealError::Peer(
@@ -121,31 +147,8 @@ impl RunningRetrieval<'_> {
         let is_continued =
             self.portion.as_mut().is_some_and(|portion| std::mem::replace(&mut portion.is_continued, true));
         match is_continued && !is_peer_at_fault {
-            true => self.shared.record_received(&provider, received),
-            false => self.shared.record_deal(provider, received, is_peer_at_fault),
-        }
-    }
-
-    /// Adds the received bytes and payments of a deal to what the retrieval has bought from the provider.
-    pub(super) fn record_purchase(&mut self, provider: PeerId, bought: &DealTotals) {
-        let add = |sum: AttoFil, amount: AttoFil| sum.checked_add(amount).unwrap_or(sum);
-        let total = &mut self.bought;
-        total.bytes = total.bytes.saturating_add(bought.bytes);
-        total.vouchers = total.vouchers.saturating_add(bought.vouchers);
-        (total.spent, total.fees) = (add(total.spent, bought.spent), add(total.fees, bought.fees));
-        total.paid_through = bought.paid_through.clone().or(total.paid_through.take());
-        if bought.bytes.is_zero() && bought.spent.is_zero() {
-            return;
-        }
-        match self.purchases.iter_mut().find(|purchase| purchase.provider == provider) {
-            Some(known) => {
-                (known.size, known.spent) =
-                    (known.size.saturating_add(bought.bytes), add(known.spent, bought.spent));
-            }
-            None => {
-                let (size, spent) = (bought.bytes, bought.spent);
-                self.purchases.push(Purchase { provider, size, spent });
-            }
+            true => self.context.state.shared.record_received(&provider, received),
+            false => self.context.state.shared.record_deal(provider, received, is_peer_at_fault),
         }
     }
 
@@ -153,90 +156,79 @@ impl RunningRetrieval<'_> {
     /// not be started.
     async fn run_deal(
         &self,
-        signed: SignedOffer,
+        signed: &SignedOffer,
         missing: MissingBlocks,
         lock: &ScopeLock,
+        stop: CancellationToken,
+        rounding: AttoFil,
     ) -> Result<(DealTotals, Result<(), DealError>), DealError> {
-        let (shared, offer) = (self.shared, &signed.offer);
-        if let Some(max) = self.request.max_size.filter(|max| offer.size > *max) {
+        let (context, state, offer) = (&self.context, self.context.state, &signed.offer);
+        if let Some(max) = context.request.max_size.filter(|max| offer.size > *max) {
             return Err(DealError::TooLarge { size: offer.size, max });
         }
-        let _permit = shared.buys.acquire().await.map_err(|_| DealError::Stopped)?;
-        let size = offer.size.saturating_sub(self.stored);
-        let debt = offer
-            .payee
-            .filter(|_| !offer.price.is_free())
-            .map(|payee| OwnDebt::take_from_table(shared, payee));
-        let owed = debt.as_ref().map(|debt| debt.unpaid().cost).unwrap_or_default();
-        let cost = offer.price.cost_of(size).and_then(|cost| cost.checked_add(owed));
-        let cost = cost.map_err(TransferError::from)?;
-        let budget = self.remaining_budget(cost)?;
-        let plan = self.plan_payment(offer, (size, cost, owed), budget);
-        // This comes first, so that content that does not fit in the store costs nothing.
-        let _space = self.reserve_space(size).await?;
-        let spending = self.reserve_spending(&plan)?;
-        let deal = DealId::new(rand::random());
-        // This comes before money is deposited, because a payment channel to an unreachable provider would be useless.
-        let mut stream = open_stream(shared, offer.provider, size).await?;
-        let _priority = shared.net.prioritize(offer.provider);
-        let begun = Instant::now();
-        let need = cost.checked_add(self.rounding_reserve(&missing)).unwrap_or(cost);
-        let payment = match self.reserve_payment(&signed, (deal, need), plan, &spending).await {
-            Ok(reserved) => reserved,
-            Err(error) => {
-                let error = self.add_price_to_error(error, cost, self.max_fees(cost));
-                return Ok((DealTotals::from_fees(spending.paid_fees()), Err(error)));
-            }
-        };
-        spending.release_unused_fees();
-        self.report_progress(self.stored, None);
-        if begun.elapsed() > STREAM_LIFETIME {
-            stream = match open_stream(shared, offer.provider, size).await {
-                Ok(stream) => stream,
-                Err(error) => return Ok((DealTotals::from_fees(spending.paid_fees()), Err(error))),
-            };
+        let _permit = state.buys.acquire().await.map_err(|_| DealError::Stopped)?;
+        let (stored, size) = (self.totals.stored, offer.size.saturating_sub(self.totals.stored));
+        let plan = PaymentPlan::new(context, offer, size, self.budget())?;
+        // This comes first, so that content that does not fit in the store costs nothing. Divided content has its space already.
+        let _space = if self.portion.is_none() { Some(context.reserve_space(size).await?) } else { None };
+        let spending = plan.reserve_spending(&state.payments)?;
+        if let Some(portion) = &self.portion {
+            portion.spending.get_or_init(|| Arc::clone(&spending));
         }
-        let budget = budget.saturating_sub(spending.paid_fees()).saturating_sub(owed);
-        let terms = DealTerms { size, ..DealTerms::new(offer, deal, budget) };
-        let total = offer.size.get();
-        let is_size_known = self.portion.is_some() || missing.held.wanted == Wanted::All;
-        let expected = is_size_known.then_some(size);
-        let label = DealLabel::receive(offer.root, offer.provider, &stream, expected);
-        let fees = spending.paid_fees();
-        let purchase = PurchaseParams {
-            terms,
-            lane: payment.lane.as_ref().map(|lane| lane.reservation.clone()),
-            payer: payment.payer,
-            forwarded: payment.forwarded,
-            debt,
-            spending: Some(spending),
-            staging: self.staging.clone(),
-            missing,
-            stop: self.stop.clone(),
-            is_background: false,
-            grant: authorize(shared, deal, signed, self.access_key()),
-            active: shared.active_deals.begin(label, Instant::now()),
+        let (deal, budget) =
+            (DealId::new(rand::random()), self.budget().remaining(plan.owed())?.saturating_sub(plan.owed()));
+        // This comes before money is deposited, because a payment channel to an unreachable provider would be useless.
+        let mut stream = open_stream(state, offer.provider, size).await?;
+        let _priority = state.shared.net.prioritize(offer.provider);
+        let reserve = async {
+            let (begun, covers_unpaid) = (Instant::now(), self.retries.covers_unpaid);
+            let reserved =
+                plan.reserve_payment(context, signed, deal, rounding, covers_unpaid, &spending).await?;
+            spending.release_unused_fees();
+            context.report_progress(stored, None);
+            if begun.elapsed() > STREAM_LIFETIME {
+                stream = open_stream(state, offer.provider, size).await?;
+            }
+            Ok(reserved)
         };
-        let before = self.stored;
+        let (reserved, fees) = (reserve.await, spending.paid_fees());
+        let (payment, _lane) = match reserved {
+            Ok(reserved) => reserved,
+            Err(error) => return Ok((DealTotals::from_fees(fees), Err(error))),
+        };
+        let is_size_known = self.portion.is_some() || missing.held.wanted == Wanted::All;
+        let purchase = PurchaseParams {
+            terms: DealTerms { size, ..DealTerms::new(offer, deal, budget.saturating_sub(fees)) },
+            grant: authorize(&state.shared, deal, signed.clone(), context.access_key()),
+            payment,
+            staging: context.staging.clone(),
+            missing,
+            stop,
+            background: None,
+            label: DealLabel::receive(offer.root, offer.provider, &stream, is_size_known.then_some(size)),
+        };
         let mut on_progress = |client: &Client| {
             lock.on_progress(client.count_resolved_segments(), client.staged_bytes());
-            let done = before.saturating_add(client.staged_bytes()).get();
-            self.progress.report_transfer(|| self.transfer_state(done, total.max(done), fees));
-            self.report_progress(ByteCount::new(done), Some(ByteCount::new(total)));
+            let done = stored.saturating_add(client.staged_bytes());
+            context
+                .progress
+                .report_transfer(|| self.transfer_state(done.get(), offer.size.max(done).get(), fees));
+            context.report_progress(done, Some(offer.size));
         };
-        Ok(run_client(shared, stream, purchase, &mut on_progress).await)
+        Ok(run_client(state, stream, purchase, &mut on_progress).await)
     }
 
     /// Returns a progress report with the providers and the cost of the running deals. `fees` were paid for them.
     pub(super) fn transfer_state(&self, done: u64, total: u64, fees: AttoFil) -> Progress {
-        let (providers, paid) = self.shared.active_deals.providers_of(&self.request.root);
-        let spent = AttoFil::checked_sum([self.bought.spent, fees, paid]).unwrap_or(paid);
+        let (providers, paid) =
+            self.context.state.shared.active_deals.providers_of(&self.context.request.root);
+        let spent = AttoFil::checked_sum([self.totals.bought.spent, fees, paid]).unwrap_or(paid);
         Progress { done, total: Some(total), providers, spent_atto: Some(spent), ..Progress::default() }
     }
 }
 
 /// Opens a substream to a provider for a deal of this size.
-async fn open_stream(shared: &TradeState, provider: PeerId, size: ByteCount) -> Result<Stream, DealError> {
-    let stream = shared.net.open_transfer(provider, TRANSFER, size).await;
+async fn open_stream(state: &ClientState, provider: PeerId, size: ByteCount) -> Result<Stream, DealError> {
+    let stream = state.shared.net.open_transfer(provider, TRANSFER, size).await;
     stream.map_err(|e| DealError::Unreachable(e.to_string()))
 }

@@ -3,7 +3,7 @@
 //! First, the blocks with links are bought, so that all missing leaves are known. Then [`Division`] decides which provider sends
 //! which of them. Each portion is a deal of its own, so each provider is paid for exactly what it has delivered.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use pop_dag::{Cid, Walk, is_leaf};
-use pop_exchange::deal::{LocalBlockScan, MissingBlocks, survey};
+use pop_exchange::deal::{LocalBlockScan, MissingBlocks};
 use pop_exchange::division::Division;
 use pop_exchange::offer::OfferStrategy;
 use pop_net::PeerId;
@@ -23,11 +23,13 @@ use tokio::time::interval;
 
 use super::RunningRetrieval;
 use super::attempt::AttemptOutcome;
-use super::join::{LEVELS, ScopeLock};
-use super::portion::{Contributor, EndedPortion, Portion, RunningPortion};
+use super::join::ScopeLock;
+use super::levels::LEVELS;
+use super::portion::{Contributor, EndedPortion, Portion};
+use super::retry::Retry;
+use crate::client::error::FetchError;
 use crate::client::local_blocks;
 use crate::client::offer_search::OfferSearch;
-use crate::shared::error::FetchError;
 
 /// Content is divided only if at least this much is missing. Less arrives within seconds, and each further provider takes a
 /// connection and perhaps a payment channel.
@@ -49,21 +51,32 @@ const OFFER_MARGIN: Duration = Duration::from_secs(60);
 impl<'a> RunningRetrieval<'a> {
     /// Returns whether the missing blocks should be divided among several providers.
     pub(super) fn should_divide(&self, offer: &Offer, offers: &mut OfferSearch) -> bool {
-        !self.missing.is_empty()
-            && self.can_divide(offer, self.stored)
+        !self.surveyor.missing.is_empty()
+            && self.can_divide(offer)
             && offers.has_offer(self.max_price_of_others(offer))
     }
 
-    /// Returns whether the content can be divided if `stored` bytes of it are here. The limits must allow to buy all of it.
-    fn can_divide(&self, offer: &Offer, stored: ByteCount) -> bool {
-        let rest = offer.size.saturating_sub(stored);
+    /// Returns how many bytes of an offer are not stored yet.
+    const fn rest_of(&self, offer: &Offer) -> ByteCount {
+        offer.size.saturating_sub(self.buyer.totals.stored)
+    }
+
+    /// Returns whether the content can be divided. The limits must allow to buy all of it.
+    fn can_divide(&self, offer: &Offer) -> bool {
+        let rest = self.rest_of(offer);
         let cost = offer.price.cost_of(rest).and_then(|cost| cost.checked_add(ROUNDING));
         let is_affordable = |cost| {
-            self.remaining_budget(cost).is_ok()
-                && self.shared.reserve_spending(cost, AttoFil::ZERO, Instant::now()).is_ok()
+            self.buyer.budget().remaining(cost).is_ok()
+                && self
+                    .buyer
+                    .context
+                    .state
+                    .payments
+                    .reserve_spending(cost, AttoFil::ZERO, Instant::now())
+                    .is_ok()
         };
         self.is_divisible
-            && self.request.max_providers > 1
+            && self.buyer.context.request.max_providers > 1
             && rest >= MIN_DIVIDED
             && cost.is_ok_and(is_affordable)
     }
@@ -73,14 +86,14 @@ impl<'a> RunningRetrieval<'a> {
     fn max_price_of_others(&self, offer: &Offer) -> PricePerByte {
         let first = offer.price.amount_per_gib().get();
         let raised = PricePerByte::per_gib(AttoFil::new(first.saturating_add(first / 4)));
-        let max = match self.request.strategy {
+        let max = match self.buyer.context.request.strategy {
             OfferStrategy::First => raised,
             OfferStrategy::Cheapest => offer.price,
             OfferStrategy::FirstBelow(max) => raised.min(max),
         };
-        let rest = offer.size.saturating_sub(self.stored);
+        let rest = self.rest_of(offer);
         let cost = max.cost_of(rest).and_then(|cost| cost.checked_add(ROUNDING));
-        let is_affordable = cost.is_ok_and(|cost| self.remaining_budget(cost).is_ok());
+        let is_affordable = cost.is_ok_and(|cost| self.buyer.budget().remaining(cost).is_ok());
         if is_affordable { max } else { offer.price }
     }
 
@@ -88,29 +101,27 @@ impl<'a> RunningRetrieval<'a> {
     /// are still missing.
     pub(super) async fn try_offer_alone(
         &mut self,
-        signed: SignedOffer,
+        signed: &SignedOffer,
         missing: MissingBlocks,
-        (offers, lock): (&mut OfferSearch, &ScopeLock),
+        offers: &mut OfferSearch,
+        lock: &ScopeLock,
     ) -> AttemptOutcome {
-        self.stop = lock.yields().child_token();
-        if !self.can_divide(&signed.offer, self.stored) {
-            return Box::pin(self.try_offer(signed, missing, lock)).await;
-        }
-        let (stop, stored, first) = (self.stop.clone(), self.stored, signed.clone());
-        let max_price = self.max_price_of_others(&signed.offer);
-        let mut attempt = Box::pin(self.try_offer(signed, missing, lock));
+        let (stop, rest) = (lock.yields().child_token(), self.rest_of(&signed.offer));
+        let max_price = self.can_divide(&signed.offer).then(|| self.max_price_of_others(&signed.offer));
+        let mut attempt =
+            Box::pin(self.buyer.try_offer(signed, missing, lock, stop.clone(), self.levels.left()));
+        let Some(max_price) = max_price else { return attempt.await };
         tokio::select! {
             outcome = &mut attempt => return outcome,
             () = offers.wait_for_offer(max_price) => {}
         }
-        let done = stored.saturating_add(lock.received());
-        let is_worthwhile = first.offer.size.saturating_sub(done) >= MIN_DIVIDED;
+        let is_worthwhile = rest.saturating_sub(lock.received()) >= MIN_DIVIDED;
         if is_worthwhile {
             stop.cancel();
         }
         match attempt.await {
             AttemptOutcome::Part if is_worthwhile && !lock.is_yielding() => {
-                AttemptOutcome::Joined(Box::new(first))
+                AttemptOutcome::Failed(Retry::SameOffer)
             }
             outcome => outcome,
         }
@@ -120,30 +131,27 @@ impl<'a> RunningRetrieval<'a> {
     /// from all providers.
     pub(super) async fn try_several_offers(
         &mut self,
-        signed: SignedOffer,
+        signed: &SignedOffer,
         scan: LocalBlockScan,
-        (offers, lock): (&mut OfferSearch, &ScopeLock),
+        offers: &mut OfferSearch,
+        lock: &ScopeLock,
     ) -> Result<AttemptOutcome, FetchError> {
         let (leaves, branches): (Vec<Cid>, Vec<Cid>) = scan.missing_blocks().partition(|cid| is_leaf(cid));
         drop(scan);
-        self.stop = lock.yields().child_token();
         if !branches.is_empty() {
             return self.buy_branches(signed, branches, lock).await;
         }
         let (leaves, sizes) = self.read_sizes(leaves).await?;
         let total = sizes.iter().copied().fold(ByteCount::ZERO, ByteCount::saturating_add);
-        if total > signed.offer.size.saturating_sub(self.stored) {
+        if total > self.rest_of(&signed.offer) {
             // The limits were checked for the size in the offer. A single deal ends when this much has been received. The offer
             // can also be right, because not all links state the size of their block.
             self.is_divisible = false;
-            return Ok(AttemptOutcome::Level(Box::new(signed)));
+            return Ok(AttemptOutcome::Level);
         }
-        let _space = match self.reserve_space(total).await {
+        let _space = match self.buyer.context.reserve_space(total).await {
             Ok(space) => space,
-            Err(error) => {
-                self.last_error = Some((signed.offer.provider, error));
-                return Ok(AttemptOutcome::Failed);
-            }
+            Err(error) => return Ok(self.buyer.fail(&signed.offer, error, ByteCount::ZERO, false)),
         };
         let begun = Instant::now();
         let divided = DividedRetrieval {
@@ -157,8 +165,8 @@ impl<'a> RunningRetrieval<'a> {
             changed: Arc::default(),
             retrieval: self,
         };
-        let result = divided.run(signed, offers, lock).await;
-        self.transfer = self.transfer.saturating_add(begun.elapsed());
+        let result = divided.run(signed.clone(), offers, lock).await;
+        self.buyer.totals.transfer = self.buyer.totals.transfer.saturating_add(begun.elapsed());
         result.map(|()| AttemptOutcome::Part)
     }
 
@@ -166,50 +174,50 @@ impl<'a> RunningRetrieval<'a> {
     /// content is not divided.
     async fn buy_branches(
         &mut self,
-        signed: SignedOffer,
+        signed: &SignedOffer,
         mut branches: Vec<Cid>,
         lock: &ScopeLock,
     ) -> Result<AttemptOutcome, FetchError> {
-        self.levels = self.levels.saturating_add(1);
+        self.levels.count = self.levels.count.saturating_add(1);
         let count = u64::try_from(branches.len()).unwrap_or(u64::MAX);
-        let most = signed.offer.size.saturating_sub(self.stored).get() / BRANCH_PART;
-        let average = self.branch_size.take();
-        if self.levels > LEVELS || average.is_some_and(|average| average.saturating_mul(count).get() > most) {
+        let most = self.rest_of(&signed.offer).get() / BRANCH_PART;
+        let average = self.levels.branch_size.take();
+        if self.levels.count > LEVELS
+            || average.is_some_and(|average| average.saturating_mul(count).get() > most)
+        {
             self.is_divisible = false;
-            return Ok(AttemptOutcome::Level(Box::new(signed)));
+            return Ok(AttemptOutcome::Level);
         }
         let is_probe = average.is_none() && branches.len() > PROBED_BRANCHES;
         if is_probe {
             branches.truncate(PROBED_BRANCHES);
         }
-        let missing = self.select_blocks(branches.into_iter().collect()).await?;
-        let before = self.bought.bytes;
-        let outcome = self.try_offer(signed, missing, lock).await;
+        let missing =
+            self.buyer.context.select_blocks(&self.surveyor.scope, branches.into_iter().collect()).await?;
+        let before = self.buyer.totals.bought.bytes;
+        let outcome = self
+            .buyer
+            .try_offer(signed, missing, lock, lock.yields().child_token(), self.levels.left())
+            .await;
         if is_probe {
-            let bought = self.bought.bytes.saturating_sub(before).as_usize() / PROBED_BRANCHES;
-            self.branch_size = Some(ByteCount::new(u64::try_from(bought).unwrap_or(u64::MAX)));
+            let bought = self.buyer.totals.bought.bytes.saturating_sub(before).as_usize() / PROBED_BRANCHES;
+            self.levels.branch_size = Some(ByteCount::new(u64::try_from(bought).unwrap_or(u64::MAX)));
         }
         Ok(outcome)
     }
 
-    /// Returns the given part of the missing blocks, so that one deal transfers only these.
-    pub(super) async fn select_blocks(&self, selected: HashSet<Cid>) -> Result<MissingBlocks, FetchError> {
-        let (walk, staging) = (Walk::new(self.request.root, &self.scope)?, self.staging.clone());
-        let select = move || {
-            survey::select_blocks(walk, &selected, |cid| Ok::<_, FetchError>(staging.get_checked(cid)?))
-        };
-        self.shared.pool.run(select).await?
-    }
-
     /// Returns the leaves without duplicates, and their sizes according to the blocks that link to them.
     async fn read_sizes(&self, leaves: Vec<Cid>) -> Result<(Vec<Cid>, Vec<ByteCount>), FetchError> {
-        let (walk, staging) = (Walk::new(self.request.root, &self.scope)?, self.staging.clone());
+        let (walk, staging) = (
+            Walk::new(self.buyer.context.request.root, &self.surveyor.scope)?,
+            self.buyer.context.staging.clone(),
+        );
         let read = move || {
             let mut sizes = local_blocks::read_leaf_sizes(&staging, walk, &leaves)?;
             let known = leaves.into_iter().filter_map(|leaf| Some((leaf, sizes.remove(&leaf)?)));
             Ok(known.unzip())
         };
-        self.shared.pool.run(read).await?
+        self.buyer.context.state.shared.pool.run(read).await?
     }
 }
 
@@ -226,7 +234,7 @@ struct DividedRetrieval<'r, 'a> {
     /// When the search for offers has started. They expire after their lifetime.
     started: Instant,
     idle: HashMap<PeerId, Contributor<'a>>,
-    running: HashMap<PeerId, RunningPortion>,
+    running: HashMap<PeerId, Arc<Portion>>,
     /// Notified when blocks have been received.
     changed: Arc<Notify>,
 }
@@ -240,7 +248,7 @@ impl<'a> DividedRetrieval<'_, 'a> {
         offers: &mut OfferSearch,
         lock: &ScopeLock,
     ) -> Result<(), FetchError> {
-        let (before, changed) = (self.retrieval.bought.bytes, Arc::clone(&self.changed));
+        let (before, changed) = (self.retrieval.buyer.totals.bought.bytes, Arc::clone(&self.changed));
         let mut deals: FuturesUnordered<BoxFuture<'_, EndedPortion<'a>>> = FuturesUnordered::new();
         let mut comparison = interval(COMPARISON_INTERVAL);
         self.add_provider(first, 1);
@@ -260,21 +268,21 @@ impl<'a> DividedRetrieval<'_, 'a> {
         }
         if self.division.provider_count() == 0 {
             // If all have failed at once, a single provider may be possible, as it needs only one payment channel.
-            self.retrieval.is_divisible = self.retrieval.bought.bytes != before;
+            self.retrieval.is_divisible = self.retrieval.buyer.totals.bought.bytes != before;
         }
         Ok(())
     }
 
     /// Returns whether another provider may join the retrieval.
     fn needs_providers(&self) -> bool {
-        self.division.provider_count() < usize::from(self.retrieval.request.max_providers)
+        self.division.provider_count() < usize::from(self.retrieval.buyer.context.request.max_providers)
     }
 
     /// Adds a provider to the retrieval. Fees may take up to one `fee_part`-th of the price of its blocks.
     fn add_provider(&mut self, signed: SignedOffer, fee_part: u128) {
         let provider = signed.offer.provider;
         self.division.add_provider(provider);
-        self.idle.insert(provider, Contributor::new(self.retrieval, signed, fee_part));
+        self.idle.insert(provider, Contributor::new(&self.retrieval.buyer.context, signed, fee_part));
     }
 
     /// Prepares a deal with each idle provider for its next blocks, including providers whose offers have just arrived.
@@ -315,11 +323,10 @@ impl<'a> DividedRetrieval<'_, 'a> {
             self.division.remove_provider(&provider);
             return None;
         };
+        let other = contributor.signed.offer.size.saturating_sub(size);
         let portion =
-            Portion::new(&self.leaves, blocks, (size, contributor.signed.offer.size), &self.changed);
-        let stop = lock.yields().child_token();
-        contributor.set_stop(stop.clone());
-        self.running.insert(provider, RunningPortion { portion: Arc::clone(&portion), stop, budget });
+            Portion::new(&self.leaves, blocks, other, lock.yields().child_token(), budget, &self.changed);
+        self.running.insert(provider, Arc::clone(&portion));
         Some((contributor, portion))
     }
 
@@ -335,7 +342,7 @@ impl<'a> DividedRetrieval<'_, 'a> {
         let later_cost = cost(price, ByteCount::new(unassigned.get() / providers));
         let own = cost(price, size);
         let reserved = AttoFil::checked_sum(self.running.values().map(|running| running.budget));
-        let (left, _) = self.retrieval.spending_limit();
+        let (left, _) = self.retrieval.buyer.budget().spending_limit();
         let left = left.saturating_sub(reserved.unwrap_or(MAX));
         if own > left {
             return None;
@@ -354,7 +361,7 @@ impl<'a> DividedRetrieval<'_, 'a> {
         let (provider, received) = (contributor.signed.offer.provider, received?);
         self.running.remove(&provider);
         self.division.end_portion(&provider, |block| received.contains(&block), Instant::now());
-        let can_continue = contributor.add_results_to(self.retrieval);
+        let can_continue = contributor.add_results_to(&mut self.retrieval.buyer);
         tracing::debug!(%provider, blocks = received.len(), can_continue, "portion ended");
         if can_continue {
             self.idle.insert(provider, contributor);
@@ -368,8 +375,8 @@ impl<'a> DividedRetrieval<'_, 'a> {
     /// Ends the slowest deal early if another provider can help to complete its blocks.
     fn interrupt_slowest(&mut self) {
         let now = Instant::now();
-        for (provider, running) in self.running.iter().filter(|(_, running)| running.portion.is_open()) {
-            self.division.record_progress(provider, running.portion.received(), now);
+        for (provider, running) in self.running.iter().filter(|(_, running)| running.is_open()) {
+            self.division.record_progress(provider, running.received(), now);
         }
         let slowest = self.division.interrupt_slowest(now);
         if let Some((provider, running)) = slowest.and_then(|slowest| self.running.get_key_value(&slowest)) {
@@ -380,11 +387,11 @@ impl<'a> DividedRetrieval<'_, 'a> {
 
     /// Reports the progress of the deals with all providers together.
     fn report_progress(&self) {
-        let received = self.running.values().map(|running| running.portion.received());
-        let done = received.fold(self.retrieval.stored, ByteCount::saturating_add);
+        let received = self.running.values().map(|running| running.received());
+        let done = received.fold(self.retrieval.buyer.totals.stored, ByteCount::saturating_add);
         let total = self.total.max(done);
-        let state = || self.retrieval.transfer_state(done.get(), total.get(), AttoFil::ZERO);
-        self.retrieval.progress.report_transfer(state);
-        self.retrieval.report_progress(done, Some(total));
+        let state = || self.retrieval.buyer.transfer_state(done.get(), total.get(), AttoFil::ZERO);
+        self.retrieval.buyer.context.progress.report_transfer(state);
+        self.retrieval.buyer.context.report_progress(done, Some(total));
     }
 }

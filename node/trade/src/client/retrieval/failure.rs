@@ -1,23 +1,49 @@
 //! The error of a retrieval that found no usable offer.
 
+use std::time::Duration;
+
 use pop_exchange::deal::TransferError;
 use pop_net::PeerId;
+use pop_wire::offer::Offer;
 use pop_wire::transfer::RefusalCode;
 
-use super::RunningRetrieval;
+use crate::client::error::FetchError;
 use crate::client::offer_search::OfferSearch;
 use crate::client::quote::Quote;
-use crate::shared::error::{DealError, FetchError};
+use crate::payments::error::DealError;
+use crate::shared::Shared;
 
-impl RunningRetrieval<'_> {
+/// The failures of a retrieval, from which its error is chosen.
+#[derive(Default)]
+pub(super) struct Failures {
+    /// The provider of the last failed deal, and its error.
+    pub(super) last_error: Option<(PeerId, DealError)>,
+    /// The cheapest offer that exceeds the spending limit.
+    cheapest_rejected: Option<Box<Offer>>,
+}
+
+impl Failures {
+    /// Records the error of a deal for an offer.
+    pub(super) fn record(&mut self, offer: &Offer, error: DealError) {
+        if matches!(error, DealError::TooExpensive { .. } | DealError::Fee { .. }) {
+            self.cheapest_rejected =
+                Some(Quote::cheaper_offer(self.cheapest_rejected.take(), Box::new(offer.clone())));
+        }
+        self.last_error = Some((offer.provider, error));
+    }
+
     /// Returns the reason for the failure of a retrieval: the error of the last deal, the reason why offers were
-    /// rejected, or that there were no offers.
-    pub(super) async fn failure(&mut self, search: &mut OfferSearch) -> FetchError {
+    /// rejected, or that there were no offers. None of the offers is older than `age`.
+    pub(super) async fn take_error(
+        &mut self,
+        shared: &Shared,
+        search: &mut OfferSearch,
+        age: Duration,
+    ) -> FetchError {
         let cheapest = match (self.cheapest_rejected.take(), search.take_cheapest_rejected()) {
             (Some(one), Some(other)) => Some(Quote::cheaper_offer(Some(one), other)),
             (one, other) => one.or(other),
         };
-        let age = self.routing.saturating_add(self.transfer);
         let Some((peer, error)) = self.last_error.take() else {
             if let Some((peer, why)) = search.take_unreachable() {
                 return FetchError::Unreachable { peer, why };
@@ -25,7 +51,7 @@ impl RunningRetrieval<'_> {
             return match search.last_rejection() {
                 Some(rejection) => FetchError::Refused {
                     why: rejection.to_string(),
-                    quote: Quote::from_offer(self.shared, cheapest, age).await,
+                    quote: Quote::from_offer(shared, cheapest, age).await,
                 },
                 None if let Some(peer) = search.too_old() => FetchError::TooOld { peer },
                 None if search.queried_peers() == 0 => match search.isolation_reason().await {
@@ -39,7 +65,7 @@ impl RunningRetrieval<'_> {
             DealError::Peer(fault) => convert_deal_error(peer, fault),
             DealError::TooExpensive { .. } | DealError::Fee { .. } => FetchError::Refused {
                 why: error.to_string(),
-                quote: Quote::from_offer(self.shared, cheapest, age).await,
+                quote: Quote::from_offer(shared, cheapest, age).await,
             },
             DealError::OutdatedRecords { .. } | DealError::TooLarge { .. } => {
                 FetchError::Refused { why: error.to_string(), quote: None }

@@ -4,19 +4,17 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use pop_dag::{Cid, Walk};
-use pop_exchange::deal::{LocalBlockScan, MissingBlocks};
+use pop_dag::{Cid, Scope, Walk};
+use pop_exchange::deal::LocalBlockScan;
 use pop_store::BlockHolders;
 use pop_units::ByteCount;
-use pop_wire::offer::Offer;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::RunningRetrieval;
-use crate::client::local_blocks;
+use super::context::RetrievalContext;
+use crate::client::error::FetchError;
 use crate::client::scope_lock::EarlierRetrievals;
-use crate::shared::TradeState;
-use crate::shared::error::FetchError;
+use crate::client::{ClientState, local_blocks};
 
 /// How long a retrieval waits for one with a wider scope before it asks that one to yield. A web page should not have
 /// to wait for a disk image.
@@ -33,29 +31,20 @@ const STALLED: Duration = Duration::from_secs(300);
 /// How long an offer may wait for a lock. After that, the retrieval searches for a new offer.
 const FRESH: Duration = Duration::from_secs(10);
 
-/// Maximum number of DAG levels to buy separately, because each takes a round trip. A file of 1 TiB has four levels,
-/// and a sharded directory eight.
-pub(super) const LEVELS: u32 = 16;
-
-/// If a level has fewer missing blocks than this, the next level is also bought separately. On the path to one changed
-/// file, all directories of a new website version may have changed.
-const SMALL_LEVEL: usize = 16;
-/// Free content below this size is fetched in one deal, because an additional round trip would take longer than it
-/// saves.
-const FREE: ByteCount = ByteCount::MIB.saturating_mul(4);
-
 /// A lock on the scope of a retrieval that buys blocks. Dropping it releases the lock.
 pub(super) struct ScopeLock {
-    shared: Arc<TradeState>,
+    state: Arc<ClientState>,
+    root: Cid,
     lock_id: u64,
     yields: CancellationToken,
 }
 
 impl ScopeLock {
-    fn new(job: &RunningRetrieval<'_>) -> Self {
-        let (shared, yields) = (Arc::clone(job.shared), CancellationToken::new());
-        let lock_id = shared.tables().scopes.lock(job.request.root, job.scope.clone(), yields.clone());
-        Self { shared, lock_id, yields }
+    fn new(context: &RetrievalContext<'_>, scope: Scope) -> Self {
+        let (state, root, yields) =
+            (Arc::clone(context.state), context.request.root, CancellationToken::new());
+        let lock_id = state.scopes.lock().add(root, scope, yields.clone());
+        Self { state, root, lock_id, yields }
     }
 
     /// Returns the token that is cancelled when another retrieval asks this one to yield.
@@ -65,22 +54,31 @@ impl ScopeLock {
 
     /// Records how many path segments have been resolved and how many bytes have been received.
     pub(super) fn on_progress(&self, crossed: usize, received: ByteCount) {
-        let has_moved = self.shared.tables().scopes.record_progress(self.lock_id, crossed, received);
+        let has_moved = self.state.scopes.lock().record_progress(self.lock_id, crossed, received);
         if has_moved {
-            self.shared.freed.notify_waiters();
+            self.state.freed.notify_waiters();
         }
     }
-}
 
-impl ScopeLock {
+    /// Lets the next deal also fetch blocks whose CIDs are not known yet, unless other retrievals of the root are running.
+    pub(super) fn try_open_end(&self) -> bool {
+        // Checked and set under one lock, so that a retrieval that starts later sees that this one is open-ended.
+        let mut scopes = self.state.scopes.lock();
+        let is_alone = !self.state.stagings.has_concurrent_retrievals(&self.root);
+        if is_alone {
+            scopes.set_open_ended(self.lock_id);
+        }
+        is_alone
+    }
+
     /// Returns the number of bytes that the current deal has received.
     pub(super) fn received(&self) -> ByteCount {
-        self.shared.tables().scopes.received(self.lock_id)
+        self.state.scopes.lock().received(self.lock_id)
     }
 
     /// Marks the missing blocks as being bought, unless another retrieval is already buying one of them.
     fn begin_buying(&self, missing: &Arc<HashSet<Cid>>) -> bool {
-        self.shared.tables().scopes.start_buying(self.lock_id, missing)
+        self.state.scopes.lock().start_buying(self.lock_id, missing)
     }
 
     /// Returns whether another retrieval has asked this one to yield.
@@ -91,15 +89,29 @@ impl ScopeLock {
 
 impl Drop for ScopeLock {
     fn drop(&mut self) {
-        self.shared.tables().scopes.unlock(self.lock_id);
-        self.shared.freed.notify_waiters();
+        self.state.scopes.lock().unlock(self.lock_id);
+        self.state.freed.notify_waiters();
     }
 }
 
-impl RunningRetrieval<'_> {
+/// The survey of a retrieval: which blocks are missing, and which of them other retrievals are buying.
+pub(super) struct Surveyor<'a> {
+    context: RetrievalContext<'a>,
+    pub(super) scope: Scope,
+    /// The lock from the last level, unless another retrieval has asked this one to yield.
+    pub(super) lock: Option<ScopeLock>,
+    /// The missing blocks according to the last survey.
+    pub(super) missing: Arc<HashSet<Cid>>,
+}
+
+impl<'a> Surveyor<'a> {
+    pub(super) fn new(context: RetrievalContext<'a>) -> Self {
+        Self { scope: context.request.scope(), context, lock: None, missing: Arc::default() }
+    }
+
     /// Starts a survey of the blocks in scope.
     pub(super) fn survey(&self) -> Result<LocalBlockScan, FetchError> {
-        Ok(LocalBlockScan::new(Walk::new(self.request.root, &self.scope)?))
+        Ok(LocalBlockScan::new(Walk::new(self.context.request.root, &self.scope)?))
     }
 
     /// Returns whether other retrievals are buying blocks that this one needs.
@@ -114,8 +126,8 @@ impl RunningRetrieval<'_> {
 
     /// Returns the state of the retrievals that this one must wait for, if any.
     fn ahead(&self, lock_id: u64) -> Option<EarlierRetrievals> {
-        self.shared.tables().scopes.earlier_retrievals(
-            &self.request.root,
+        self.context.state.scopes.lock().earlier_retrievals(
+            &self.context.request.root,
             &self.scope,
             lock_id,
             &self.missing,
@@ -125,7 +137,7 @@ impl RunningRetrieval<'_> {
     /// Adopts local blocks, and those that retrievals with earlier locks receive, until no more of them are needed or
     /// expected. Waits for retrievals with a wider scope for at most `patience`.
     pub(super) async fn join(
-        &mut self,
+        &self,
         mut survey: LocalBlockScan,
         lock_id: u64,
         patience: Option<Duration>,
@@ -133,14 +145,14 @@ impl RunningRetrieval<'_> {
         let begun = Instant::now();
         let (mut received, mut moved) = (None, begun);
         loop {
-            let freed = self.shared.freed.notified();
+            let freed = self.context.state.freed.notified();
             tokio::pin!(freed);
             freed.as_mut().enable();
             // This must come first, so that `take_over` sees the blocks of a retrieval that has just ended.
             let ahead = self.ahead(lock_id);
             survey = self.take_over(survey).await?;
             let Some(ahead) = ahead.filter(|_| survey.want().is_some()) else { return Ok(survey) };
-            self.progress.report("transfer", self.stored.get(), None);
+            self.context.progress.report("transfer", survey.found_bytes().get(), None);
             if received.replace(ahead.received) != Some(ahead.received) {
                 moved = Instant::now();
             }
@@ -159,15 +171,14 @@ impl RunningRetrieval<'_> {
     }
 
     /// Adds local blocks to the staging area, up to the first missing one.
-    async fn take_over(&mut self, mut survey: LocalBlockScan) -> Result<LocalBlockScan, FetchError> {
-        let staging = self.staging.clone();
-        let taken = self.shared.pool.run(move || {
+    async fn take_over(&self, mut survey: LocalBlockScan) -> Result<LocalBlockScan, FetchError> {
+        let staging = self.context.staging.clone();
+        let taken = self.context.state.shared.pool.run(move || {
             local_blocks::adopt_local_blocks(&staging, &mut survey, BlockHolders::Retrieved)?;
             Ok::<_, FetchError>(survey)
         });
         let survey = taken.await??;
-        self.stored = survey.found_bytes();
-        self.report_progress(self.stored, None);
+        self.context.report_progress(survey.found_bytes(), None);
         Ok(survey)
     }
 
@@ -177,9 +188,9 @@ impl RunningRetrieval<'_> {
         &mut self,
         mut survey: LocalBlockScan,
     ) -> Result<Option<(ScopeLock, LocalBlockScan)>, FetchError> {
-        let lock = self.lock.take().unwrap_or_else(|| ScopeLock::new(self));
+        let lock = self.lock.take().unwrap_or_else(|| ScopeLock::new(&self.context, self.scope.clone()));
         let begun = Instant::now();
-        self.shared.tables().scopes.ask_to_yield(&self.request.root, &self.scope, lock.lock_id);
+        self.context.state.scopes.lock().ask_to_yield(&self.context.request.root, &self.scope, lock.lock_id);
         self.end_open_ended(lock.lock_id).await;
         let survey = loop {
             survey = self.join(survey, lock.lock_id, None).await?;
@@ -194,8 +205,7 @@ impl RunningRetrieval<'_> {
             // Another deal is buying some of these blocks. A new survey finds those that it has already received.
             survey = self.survey()?;
         };
-        self.stored = survey.found_bytes();
-        self.report_progress(self.stored, None);
+        self.context.report_progress(survey.found_bytes(), None);
         lock.on_progress(
             survey.walk().root_path_lengths().last().copied().unwrap_or_default(),
             ByteCount::ZERO,
@@ -203,27 +213,14 @@ impl RunningRetrieval<'_> {
         Ok(Some((lock, survey)))
     }
 
-    /// Returns the blocks to buy in the next deal: the known missing ones, or everything that is missing.
-    pub(super) fn select_missing(
-        &mut self,
-        survey: LocalBlockScan,
-        offer: &Offer,
-        lock: &ScopeLock,
-    ) -> Result<MissingBlocks, FetchError> {
-        match self.should_buy_level(&survey, offer, lock.lock_id) {
-            true => Ok(survey.finish_without_descendants()?),
-            false => Ok(survey.finish()?),
-        }
-    }
-
     /// Ends open-ended deals for the same root, because their unknown blocks may also be in this scope. Those
     /// retrievals then buy level by level, because no deal is open-ended while there is another retrieval of the root.
     async fn end_open_ended(&self, lock_id: u64) {
         loop {
-            let freed = self.shared.freed.notified();
+            let freed = self.context.state.freed.notified();
             tokio::pin!(freed);
             freed.as_mut().enable();
-            if !self.shared.tables().scopes.interrupt_open_ended(&self.request.root, lock_id) {
+            if !self.context.state.scopes.lock().interrupt_open_ended(&self.context.request.root, lock_id) {
                 return;
             }
             freed.await;
@@ -234,36 +231,11 @@ impl RunningRetrieval<'_> {
     async fn complete(&self, mut survey: LocalBlockScan) -> Result<LocalBlockScan, FetchError> {
         // A peer is offering the content, so having its blocks reveals nothing. Uncommitted blocks of the operator can
         // be used too.
-        let staging = self.staging.clone();
-        let surveyed = self.shared.pool.run(move || {
+        let staging = self.context.staging.clone();
+        let surveyed = self.context.state.shared.pool.run(move || {
             local_blocks::complete_scan(&staging, &mut survey, BlockHolders::Any)?;
             Ok::<_, FetchError>(survey)
         });
         surveyed.await?
-    }
-
-    /// Decides whether to buy only the known missing blocks now. Their links then show which of the blocks below them
-    /// are already stored, as in a new version of a website, or are being bought by another retrieval.
-    fn should_buy_level(&mut self, survey: &LocalBlockScan, offer: &Offer, lock_id: u64) -> bool {
-        let (stored_blocks, stored_bytes) = (survey.found_blocks(), survey.found_bytes());
-        let is_worthwhile = !offer.price.is_free() || offer.size.saturating_sub(stored_bytes) >= FREE;
-        if !is_worthwhile || !survey.has_missing_branches() || self.levels >= LEVELS {
-            return false;
-        }
-        // All blocks of the last level are stored now. If there are more, they were found through the links of that
-        // level.
-        let is_related = self.expected.is_none_or(|expected| stored_blocks > expected);
-        let is_small = survey.missing_blocks().len() < SMALL_LEVEL;
-        // Check and update under one lock, so that a retrieval that starts later sees that this one is open-ended.
-        let mut tables = self.shared.tables();
-        if !is_related && !is_small && !self.shared.stagings.has_concurrent_retrievals(&self.request.root) {
-            tables.scopes.set_open_ended(lock_id);
-            return false;
-        }
-        drop(tables);
-        let missing = u64::try_from(survey.missing_blocks().len()).unwrap_or(u64::MAX);
-        self.expected = Some(stored_blocks.saturating_add(missing));
-        self.levels = self.levels.saturating_add(1);
-        true
     }
 }

@@ -1,126 +1,146 @@
-//! The choice between a payment channel and payments through other nodes.
+//! The choice between a payment channel and payments through other nodes, and the money that is reserved for a deal.
 
 use std::sync::Arc;
 use std::time::Instant;
 
+use pop_exchange::deal::{MAX_UNPAID, TransferError};
 use pop_interledger::{ForwardingPrice, UNIT};
 use pop_units::{AttoFil, ByteCount};
 use pop_wire::DealId;
 use pop_wire::offer::{Offer, SignedOffer};
-use pop_wire::transfer::DealPayer;
 
-use super::RunningRetrieval;
-use crate::payments::PaymentError;
+use super::budget::DealBudget;
+use super::context::RetrievalContext;
+use crate::client::deal::DealPayment;
+use crate::payments::PaymentState;
+use crate::payments::error::{DealError, PaymentError};
 use crate::payments::forwarding::{AcceptedPrice, ForwardedPayer, ROUNDING};
 use crate::payments::lane::LaneGuard;
+use crate::payments::own_debts::OwnDebt;
 use crate::payments::spending::SpendingReservation;
-use crate::shared::TradeState;
-use crate::shared::error::DealError;
 
 /// How a deal will be paid, and what it can cost.
 pub(super) struct PaymentPlan {
-    /// The price of the content, with the fees of other nodes if they forward the payments.
+    budget: DealBudget,
+    /// The debt to the provider for earlier deals.
+    debt: Option<OwnDebt>,
+    /// The price of the content, and the debt.
     cost: AttoFil,
-    /// The most that can be paid for deposits into a payment channel.
-    max_fees: AttoFil,
     /// Set if other nodes forward the payments.
     forwarding: Option<AcceptedPrice>,
     /// The error if other nodes would forward the payments, but for too much.
     too_expensive: Option<DealError>,
 }
 
-/// The payment channel lane or the forwarded payments that were reserved for a deal.
-#[derive(Default)]
-pub(super) struct ReservedPayment<'a> {
-    /// The lane of a payment channel.
-    pub(super) lane: Option<LaneGuard<'a>>,
-    /// The payer with its signature for the provider, if there is a lane.
-    pub(super) payer: Option<DealPayer>,
-    /// Set if other nodes forward the payments.
-    pub(super) forwarded: Option<Arc<ForwardedPayer>>,
-}
-
 impl PaymentPlan {
-    /// Reserves the cost and the fees of the deal, so that they count for the spending limit of the day.
-    pub(super) fn reserve_spending(
-        &self,
-        shared: &Arc<TradeState>,
-    ) -> Result<Arc<SpendingReservation>, DealError> {
-        let reserved = shared.reserve_spending(self.cost, self.max_fees, Instant::now());
-        reserved.map_err(|budget| DealError::TooExpensive { cost: self.cost, budget, of: "for today" })
-    }
-}
-
-impl RunningRetrieval<'_> {
-    /// Decides how to pay `cost` for `size` bytes. `owed` is the part of it that is owed for earlier deals.
+    /// Decides how to pay for `size` bytes of an offer, and for the debt to its provider. Fails if the budget is too small.
     ///
     /// A payment channel that has enough money is used first. Then come payments through other nodes, and last a deposit into
     /// a payment channel, which takes time and a fee.
-    pub(super) fn plan_payment(
-        &self,
+    pub(super) fn new(
+        context: &RetrievalContext<'_>,
         offer: &Offer,
-        (size, cost, owed): (ByteCount, AttoFil, AttoFil),
-        budget: AttoFil,
-    ) -> PaymentPlan {
-        let max_fees = self.max_fees(cost).min(budget.saturating_sub(cost));
-        let mut plan = PaymentPlan { cost, max_fees, forwarding: None, too_expensive: None };
+        size: ByteCount,
+        budget: DealBudget,
+    ) -> Result<Self, DealError> {
+        let payee = offer.payee.filter(|_| !offer.price.is_free());
+        let debt = payee.map(|payee| context.state.payments.own_debts.take(payee));
+        let mut plan = Self { budget, debt, cost: AttoFil::ZERO, forwarding: None, too_expensive: None };
+        let cost = offer.price.cost_of(size).and_then(|cost| cost.checked_add(plan.owed()));
+        plan.cost = cost.map_err(TransferError::from)?;
+        budget.remaining(plan.cost)?;
         // Debts of earlier deals are paid with vouchers.
-        let Some(price) = self.forwarding_price(offer, size, cost).filter(|_| owed.is_zero()) else {
-            return plan;
-        };
-        match self.remaining_budget(price.amount) {
-            Ok(_) => {
-                (plan.cost, plan.max_fees) = (price.amount, AttoFil::ZERO);
-                let ForwardingPrice { amount: total, next_hop } = price;
-                plan.forwarding = Some(AcceptedPrice { next_hop, content: cost, total });
+        if let Some(price) =
+            forwarding_price(context, offer, size, plan.cost).filter(|_| plan.owed().is_zero())
+        {
+            let ForwardingPrice { amount: total, next_hop } = price;
+            match budget.remaining(total) {
+                Ok(_) => plan.forwarding = Some(AcceptedPrice { next_hop, content: plan.cost, total }),
+                Err(error) => plan.too_expensive = Some(error),
             }
-            Err(error) => plan.too_expensive = Some(error),
         }
-        plan
+        Ok(plan)
     }
 
-    /// Returns the total price if other nodes forward the payments for an offer. Returns `None` if there is no route below
-    /// the maximum price, if the content is free, or if a payment channel to the provider already has enough money.
-    fn forwarding_price(&self, offer: &Offer, size: ByteCount, cost: AttoFil) -> Option<ForwardingPrice> {
-        let payee = offer.payee.as_ref().filter(|_| !offer.price.is_free())?;
-        let interledger = self.shared.interledger.as_ref()?;
-        let is_allowed = self.shared.tables().advances.is_allowed(&offer.provider, Instant::now());
-        if !is_allowed || self.shared.payments.has_funded_channel(payee, cost) {
-            return None;
-        }
-        let provider = interledger.address_of(offer.provider).ok()?;
-        let price = interledger.price_of_payment(&provider, cost).ok()?;
-        let highest = self.request.max_price.cost_of(size).ok()?.checked_add(UNIT).ok()?;
-        let payments = u128::from(size.get() / ByteCount::MIB.get());
-        let rounding = UNIT.get().checked_mul(payments)?.checked_mul(u128::from(ROUNDING))?;
-        let amount = price.amount.checked_add(AttoFil::new(rounding)).ok()?;
-        (price.amount <= highest).then_some(ForwardingPrice { amount, ..price })
+    /// Returns the part of the cost that is owed for earlier deals.
+    pub(super) fn owed(&self) -> AttoFil {
+        self.debt.as_ref().map(|debt| debt.unpaid().cost).unwrap_or_default()
     }
 
-    /// Reserves a lane of a payment channel that can pay `need`, unless the content is free or other nodes forward the
-    /// payments.
-    pub(super) async fn reserve_payment(
+    /// Reserves the cost and the fees of the deal until it has ended, so that concurrent deals together cannot exceed the limit for a
+    /// day.
+    pub(super) fn reserve_spending(
         &self,
-        signed: &SignedOffer,
-        (deal, need): (DealId, AttoFil),
-        plan: PaymentPlan,
-        spending: &Arc<SpendingReservation>,
-    ) -> Result<ReservedPayment<'_>, DealError> {
-        if let Some((price, interledger)) = plan.forwarding.zip(self.shared.interledger.as_ref()) {
-            let (shared, provider) = (self.shared, signed.offer.provider);
-            self.progress.note("transfer", format!("paying {provider} through {}", price.next_hop));
-            let payer = ForwardedPayer::new(shared, interledger, provider, price, spending);
-            return Ok(ReservedPayment { forwarded: Some(payer), ..ReservedPayment::default() });
-        }
-        match self.reserve_lane(signed, deal, need, spending).await {
-            Ok(reserved) => {
-                let (lane, payer) = reserved.unzip();
-                Ok(ReservedPayment { lane, payer, forwarded: None })
-            }
-            Err(error @ DealError::Payments(PaymentError::CannotPay { .. })) => {
-                Err(plan.too_expensive.unwrap_or(error))
-            }
-            Err(error) => Err(error),
-        }
+        payments: &PaymentState,
+    ) -> Result<Arc<SpendingReservation>, DealError> {
+        let spare = self.budget.remaining(self.cost)?.saturating_sub(self.cost);
+        let (cost, max_fees) = match &self.forwarding {
+            Some(price) => (price.total, AttoFil::ZERO),
+            None => (self.cost, self.budget.max_fees(self.cost).min(spare)),
+        };
+        let reserved = payments.reserve_spending(cost, max_fees, Instant::now());
+        reserved.map_err(|budget| DealError::TooExpensive { cost, budget, of: "for today" })
     }
+
+    /// Reserves a lane of a payment channel, unless the content is free or other nodes forward the payments. The lane covers
+    /// `rounding` in addition to the cost.
+    ///
+    /// After a crash, a provider can count content as unpaid that was paid for, or that never arrived. It then needs a
+    /// deposit that `covers_unpaid` too, but is not paid from it.
+    pub(super) async fn reserve_payment<'a>(
+        self,
+        context: &RetrievalContext<'a>,
+        signed: &SignedOffer,
+        deal: DealId,
+        rounding: AttoFil,
+        covers_unpaid: bool,
+        spending: &Arc<SpendingReservation>,
+    ) -> Result<(DealPayment, Option<LaneGuard<'a>>), DealError> {
+        let (payments, Offer { provider, price, payee, .. }) = (&context.state.payments, &signed.offer);
+        let mut payment =
+            DealPayment { debt: self.debt, spending: Some(Arc::clone(spending)), ..DealPayment::default() };
+        if let Some((price, interledger)) = self.forwarding.zip(payments.interledger.as_ref()) {
+            context.progress.note("transfer", format!("paying {provider} through {}", price.next_hop));
+            payment.forwarded = Some(ForwardedPayer::new(payments, interledger, *provider, price, spending));
+            return Ok((payment, None));
+        }
+        let Some(payee) = payee.filter(|_| !price.is_free()) else { return Ok((payment, None)) };
+        let need = self.cost.checked_add(rounding).unwrap_or(self.cost);
+        let unpaid = if covers_unpaid { price.cost_of(MAX_UNPAID) } else { Ok(AttoFil::ZERO) };
+        let deposit = unpaid.and_then(|unpaid| AttoFil::checked_sum([need, self.budget.later_cost, unpaid]));
+        let lane =
+            LaneGuard::reserve_lane(payments, payee, deal, deposit.map_err(TransferError::from)?, spending);
+        let lane = lane.await.map_err(|error| match error {
+            DealError::Payments(PaymentError::CannotPay { .. }) => self.too_expensive.unwrap_or(error),
+            error => self.budget.add_price_to_error(error, self.cost),
+        })?;
+        // The fee may have been raised while the chain did not execute the deposit, which remains for the next time.
+        self.budget.remaining(need.checked_add(spending.paid_fees()).unwrap_or(need))?;
+        (payment.payer, payment.lane) = (Some(lane.sign_deal(signed).await?), Some(lane.reservation.clone()));
+        Ok((payment, Some(lane)))
+    }
+}
+
+/// Returns the total price if other nodes forward the payments for an offer. Returns `None` if there is no route below
+/// the maximum price, if the content is free, or if a payment channel to the provider already has enough money.
+fn forwarding_price(
+    context: &RetrievalContext<'_>,
+    offer: &Offer,
+    size: ByteCount,
+    cost: AttoFil,
+) -> Option<ForwardingPrice> {
+    let payments = &context.state.payments;
+    let payee = offer.payee.as_ref().filter(|_| !offer.price.is_free())?;
+    let interledger = payments.interledger.as_ref()?;
+    let is_allowed = payments.advances.lock().is_allowed(&offer.provider, Instant::now());
+    if !is_allowed || payments.wallet.has_funded_channel(payee, cost) {
+        return None;
+    }
+    let provider = interledger.address_of(offer.provider).ok()?;
+    let price = interledger.price_of_payment(&provider, cost).ok()?;
+    let highest = context.request.max_price.cost_of(size).ok()?.checked_add(UNIT).ok()?;
+    let count = u128::from(size.get() / ByteCount::MIB.get());
+    let rounding = UNIT.get().checked_mul(count)?.checked_mul(u128::from(ROUNDING))?;
+    let amount = price.amount.checked_add(AttoFil::new(rounding)).ok()?;
+    (price.amount <= highest).then_some(ForwardingPrice { amount, ..price })
 }

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use pop_dag::Cid;
 use pop_exchange::deal::TransferError;
@@ -14,31 +14,14 @@ use pop_wire::offer::SignedOffer;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::RunningRetrieval;
-use super::attempt::AttemptOutcome;
+use super::attempt::{AttemptOutcome, Buyer, PortionTerms};
+use super::context::RetrievalContext;
 use super::join::ScopeLock;
+use super::retry::Retry;
 use crate::client::deal::DealTotals;
-use crate::client::quote::Quote;
+use crate::client::error::FetchError;
+use crate::payments::error::DealError;
 use crate::payments::spending::SpendingReservation;
-use crate::shared::error::{DealError, FetchError};
-
-/// What differs in a deal for a part of the content from a deal for all of it.
-#[derive(Default)]
-pub(super) struct PortionTerms {
-    /// The expected price of the portions that the same provider sends later.
-    pub(super) later_cost: AttoFil,
-    /// Whether this retrieval already had a deal with the provider.
-    pub(super) is_continued: bool,
-    /// What the current deal spends. If the deal is dropped while a deposit is sent, the fee was paid nevertheless.
-    spending: OnceLock<Arc<SpendingReservation>>,
-}
-
-impl PortionTerms {
-    /// Stores the reservation of money for a deal that begins, so that it can be recorded later.
-    pub(super) fn set_spending(&self, spending: &Arc<SpendingReservation>) {
-        self.spending.get_or_init(|| Arc::clone(spending));
-    }
-}
 
 /// A portion of a divided retrieval: consecutive leaf blocks that one provider sends, and how much of them has been
 /// received.
@@ -48,6 +31,10 @@ pub(super) struct Portion {
     blocks: Range<usize>,
     /// The size of the rest of the content, which the deal reports as stored.
     other: ByteCount,
+    /// Cancelled to end the deal early.
+    pub(super) stop: CancellationToken,
+    /// The maximum cost of the deal.
+    pub(super) budget: AttoFil,
     received: AtomicU64,
     /// Whether the provider may have received the request. Before that, the deal can be dropped.
     is_open: AtomicBool,
@@ -56,21 +43,18 @@ pub(super) struct Portion {
 }
 
 impl Portion {
-    /// Creates a portion with these of the `leaves`. `total` is the size of the content, and `size` that of the portion.
+    /// Creates a portion with these of the `leaves`. `other` is the size of the rest of the content.
     pub(super) fn new(
         leaves: &Arc<[Cid]>,
         blocks: Range<usize>,
-        (size, total): (ByteCount, ByteCount),
+        other: ByteCount,
+        stop: CancellationToken,
+        budget: AttoFil,
         changed: &Arc<Notify>,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            leaves: Arc::clone(leaves),
-            blocks,
-            other: total.saturating_sub(size),
-            received: AtomicU64::new(0),
-            is_open: AtomicBool::new(false),
-            changed: Arc::clone(changed),
-        })
+        let (leaves, changed, (received, is_open)) =
+            (Arc::clone(leaves), Arc::clone(changed), Default::default());
+        Arc::new(Self { leaves, blocks, other, stop, budget, received, is_open, changed })
     }
 
     /// Returns how many bytes of the portion have been received.
@@ -105,15 +89,6 @@ impl FetchObserver for Portion {
     }
 }
 
-/// The deal for a portion (consecutive blocks that one provider sends) that is under way.
-pub(super) struct RunningPortion {
-    pub(super) portion: Arc<Portion>,
-    /// Cancelled to end the deal early.
-    pub(super) stop: CancellationToken,
-    /// The maximum cost of the deal.
-    pub(super) budget: AttoFil,
-}
-
 /// The result of the deal for a portion (consecutive blocks that one provider sends).
 pub(super) struct EndedPortion<'a> {
     pub(super) contributor: Contributor<'a>,
@@ -125,7 +100,7 @@ pub(super) struct EndedPortion<'a> {
 pub(super) struct Contributor<'a> {
     pub(super) signed: SignedOffer,
     /// The state of the deals with this provider.
-    retrieval: RunningRetrieval<'a>,
+    buyer: Buyer<'a>,
     /// Fees may take up to this part of the price, as a divisor.
     fee_part: u128,
     can_continue: bool,
@@ -133,12 +108,15 @@ pub(super) struct Contributor<'a> {
 
 impl<'a> Contributor<'a> {
     /// Creates a contributor to the retrieval `whole`.
-    pub(super) fn new(whole: &RunningRetrieval<'a>, signed: SignedOffer, fee_part: u128) -> Self {
-        let stores = (whole.store.clone(), whole.staging.clone());
-        let watchers = (whole.progress.notes_only(), None);
-        let mut retrieval = RunningRetrieval::new(whole.shared, whole.request.clone(), stores, watchers);
-        retrieval.portion = Some(PortionTerms::default());
-        Self { signed, retrieval, fee_part, can_continue: true }
+    pub(super) fn new(whole: &RetrievalContext<'a>, signed: SignedOffer, fee_part: u128) -> Self {
+        let context =
+            RetrievalContext { progress: whole.progress.notes_only(), observer: None, ..whole.clone() };
+        Self {
+            signed,
+            buyer: Buyer::new(context, Some(PortionTerms::default())),
+            fee_part,
+            can_continue: true,
+        }
     }
 
     /// Returns whether this is the provider of the selected offer. The other providers only help it.
@@ -150,23 +128,18 @@ impl<'a> Contributor<'a> {
     /// has a fee, and earlier transfers may be unpaid.
     pub(super) fn max_extra_cost(&self, cost: AttoFil, later_cost: AttoFil) -> AttoFil {
         let payee = self.signed.offer.payee;
-        let unpaid = payee.and_then(|payee| self.retrieval.shared.tables().own_debts.get(&payee).copied());
+        let unpaid = payee.map(|payee| self.buyer.context.state.payments.own_debts.owed_to(&payee));
         let covered = cost.checked_add(later_cost).unwrap_or(cost);
         let max_fee = AttoFil::new(covered.get() / self.fee_part.max(1));
-        max_fee.checked_add(unpaid.unwrap_or_default().cost).unwrap_or(max_fee)
+        max_fee.checked_add(unpaid.unwrap_or_default()).unwrap_or(max_fee)
     }
 
     /// Sets the maximum cost of the next deal, and the expected cost of later ones.
     pub(super) fn set_limits(&mut self, budget: AttoFil, later_cost: AttoFil) {
-        self.retrieval.request.max_spend = Some(budget);
-        if let Some(terms) = &mut self.retrieval.portion {
+        self.buyer.context.request.max_spend = Some(budget);
+        if let Some(terms) = &mut self.buyer.portion {
             terms.later_cost = later_cost;
         }
-    }
-
-    /// Sets the token that ends the next deal early when it is cancelled.
-    pub(super) fn set_stop(&mut self, stop: CancellationToken) {
-        self.retrieval.stop = stop;
     }
 
     /// Buys a portion (consecutive blocks) from this provider.
@@ -182,37 +155,38 @@ impl<'a> Contributor<'a> {
         lock: &ScopeLock,
     ) -> Result<HashSet<usize>, FetchError> {
         let selected = portion.leaves[portion.blocks.clone()].iter().copied().collect();
-        let missing = self.retrieval.select_blocks(selected).await?;
-        self.retrieval.stored = portion.other;
+        let missing = self.buyer.context.select_blocks(&self.buyer.context.request.scope(), selected).await?;
+        self.buyer.totals.stored = portion.other;
         let observer: Arc<dyn FetchObserver> = portion.clone();
-        self.retrieval.observer = Some(observer);
-        let stop = self.retrieval.stop.clone();
+        self.buyer.context.observer = Some(observer);
         let unopened = async {
-            stop.cancelled().await;
+            portion.stop.cancelled().await;
             if portion.is_open() {
                 std::future::pending::<()>().await;
             }
         };
-        self.can_continue = tokio::select! {
-            outcome = self.retrieval.try_offer(self.signed.clone(), missing, lock) => match outcome {
-                AttemptOutcome::Failed => {
-                    self.retrieval.reused_offer.take().is_some() && !self.has_missed_stop_deadline()
-                }
-                AttemptOutcome::Whole(_)
-                | AttemptOutcome::Part
-                | AttemptOutcome::Level(_)
-                | AttemptOutcome::Joined(_) => true,
-            },
+        let outcome = tokio::select! {
+            outcome = self.buyer.try_offer(&self.signed, missing, lock, portion.stop.clone(), 0) => Some(outcome),
+            () = unopened => None,
+        };
+        self.can_continue = match outcome {
+            Some(AttemptOutcome::Whole(_) | AttemptOutcome::Part | AttemptOutcome::Level) => true,
+            // A provider that did not end a stopped deal in time would delay the next portions too.
+            Some(AttemptOutcome::Failed(retry)) => {
+                let error = self.buyer.failures.last_error.as_ref().map(|(_, error)| error);
+                retry == Retry::SameOffer
+                    && !matches!(error, Some(DealError::Peer(TransferError::TooSlow { .. })))
+            }
             // The provider cannot be reached, or the chain has not confirmed a deposit yet. The money remains in the channel.
-            () = unopened => {
+            None => {
                 self.record_fees();
                 false
             }
         };
         // The unused part of the spending limit is available again.
         self.take_spending();
-        let (portion, staging) = (Arc::clone(portion), self.retrieval.staging.clone());
-        Ok(self.retrieval.shared.pool.run(move || portion.find_received(&staging)).await??)
+        let (portion, staging) = (Arc::clone(portion), self.buyer.context.staging.clone());
+        Ok(self.buyer.context.state.shared.pool.run(move || portion.find_received(&staging)).await??)
     }
 
     /// Records the fees that were paid for a deal that was dropped before it began. No further fees can arise for it.
@@ -220,32 +194,22 @@ impl<'a> Contributor<'a> {
         if let Some(spending) = self.take_spending() {
             spending.release_unused_fees();
             let fees = DealTotals::from_fees(spending.paid_fees());
-            self.retrieval.record_purchase(self.signed.offer.provider, &fees);
+            self.buyer.totals.record_purchase(self.signed.offer.provider, &fees);
         }
     }
 
     /// Removes and returns the reservation of money for the last deal, if its cost has not been recorded yet.
     fn take_spending(&mut self) -> Option<Arc<SpendingReservation>> {
-        self.retrieval.portion.as_mut()?.spending.take()
-    }
-
-    /// Returns whether the last deal was stopped but did not end in time.
-    fn has_missed_stop_deadline(&self) -> bool {
-        matches!(&self.retrieval.last_error, Some((_, DealError::Peer(TransferError::TooSlow { .. }))))
+        self.buyer.portion.as_mut()?.spending.take()
     }
 
     /// Adds the results of the last deal to the retrieval `whole`. Returns whether the provider can send another portion.
-    pub(super) fn add_results_to(&mut self, whole: &mut RunningRetrieval<'a>) -> bool {
-        let (provider, part) = (self.signed.offer.provider, &mut self.retrieval);
-        let bought = std::mem::take(&mut part.bought);
-        whole.record_purchase(provider, &bought);
-        if !bought.bytes.is_zero() {
-            (whole.provider, whole.bought.transport) = (Some(provider), bought.transport);
-            whole.stored = whole.stored.saturating_add(bought.bytes);
-        }
-        whole.last_error = part.last_error.take().or(whole.last_error.take());
-        if let Some(rejected) = part.cheapest_rejected.take() {
-            whole.cheapest_rejected = Some(Quote::cheaper_offer(whole.cheapest_rejected.take(), rejected));
+    pub(super) fn add_results_to(&mut self, whole: &mut Buyer<'a>) -> bool {
+        whole
+            .totals
+            .record_purchase(self.signed.offer.provider, &std::mem::take(&mut self.buyer.totals.bought));
+        if let Some((_, error)) = self.buyer.failures.last_error.take() {
+            whole.failures.record(&self.signed.offer, error);
         }
         self.can_continue
     }

@@ -11,25 +11,26 @@ use pop_wire::ReceiverSecret;
 use pop_wire::transfer::{AdvanceTerms, ProviderMessage, RefusalCode};
 
 use super::ServedDeal;
-use crate::provider::admission::DealAborted;
-use crate::routing::queries::measure;
-use crate::shared::TradeState;
+use crate::provider::ProviderState;
+use crate::provider::aborted::DealAborted;
+use crate::provider::offers::measure;
 
 /// Opens a connection on which a client pays in advance, through other nodes, for the blocks of a walk, and returns the
 /// message that tells the client. Does nothing unless the client pays in advance.
 pub(super) async fn expect_payments(
-    shared: &TradeState,
+    state: &ProviderState,
     is_paid_in_advance: bool,
-    (store, walk): (&Store, &Walk),
+    store: &Store,
+    walk: &Walk,
 ) -> Result<Option<(ExpectedPayments, ProviderMessage)>, DealAborted> {
     if !is_paid_in_advance {
         return Ok(None);
     }
     let (store, walk) = (store.clone(), walk.clone());
-    let size = shared.pool.run(move || measure(&store, walk)).await?;
+    let size = state.shared.pool.run(move || measure(&store, walk)).await?;
     let size =
         size.ok_or_else(|| DealAborted::new(RefusalCode::NotHere, "some blocks are not stored here"))?;
-    let payments = shared.interledger.as_ref().and_then(|interledger| interledger.expect_payments().ok());
+    let payments = state.interledger.as_ref().and_then(|interledger| interledger.expect_payments().ok());
     let payments =
         payments.ok_or_else(|| DealAborted::new(RefusalCode::Channel, "a price needs a payment channel"))?;
     let receiver = payments.details();
@@ -47,7 +48,7 @@ impl ServedDeal<'_> {
         loop {
             let changed = self.changed.notified();
             self.check_running()?;
-            if !self.provider().awaits_first_payment(Instant::now()) {
+            if !self.provider.lock().awaits_first_payment(Instant::now()) {
                 return Ok(());
             }
             self.wait_for_change(changed).await?;
@@ -79,10 +80,10 @@ impl ServedDeal<'_> {
         if amount.is_zero() {
             return Ok(());
         }
-        self.provider().on_payment(amount, Instant::now())?;
+        self.provider.lock().on_payment(amount, Instant::now())?;
         self.changed.notify_one();
-        let (payments, pool) = (Arc::clone(&self.shared.payments), self.shared.pool.clone());
-        self.shared.spawn(async move {
+        let (payments, pool) = (Arc::clone(&self.state.payments), self.state.shared.pool.clone());
+        self.state.shared.spawn(async move {
             // Fails only if the node is stopping.
             let _ = pool.run(move || payments.record_forwarded_sale(amount)).await;
         });

@@ -1,6 +1,6 @@
 //! The messages that a client sends during a deal.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 use pop_exchange::deal::TransferError;
@@ -10,21 +10,18 @@ use pop_wire::transfer::{ClientMessage, RefusalCode};
 
 use super::ServedDeal;
 use crate::payments::UnpaidBytes;
-use crate::provider::admission::DealAborted;
+use crate::provider::aborted::DealAborted;
 use crate::provider::earlier_payments::record_earlier_vouchers;
-use crate::shared::frames::{FrameReader, decode_message};
+use crate::shared::frames::{Reader, decode_message};
 
 impl ServedDeal<'_> {
     /// Receives messages from the client and handles them. Returns only if the client has disconnected.
-    pub(super) async fn receive<R: futures::AsyncRead + Unpin>(
-        &self,
-        reader: &mut FrameReader<R>,
-    ) -> DealAborted {
+    pub(super) async fn receive(&self, reader: &mut Reader) -> DealAborted {
         loop {
             let frame = match reader.read_frame().await {
                 Ok(Some(frame)) => frame,
                 // After a finished deal, the client may close the substream before the last flush.
-                Ok(None) | Err(TransferError::Closed) if self.provider().is_finished() => {
+                Ok(None) | Err(TransferError::Closed) if self.provider.lock().is_finished() => {
                     std::future::pending().await
                 }
                 Ok(None) | Err(TransferError::Closed) => return TransferError::Closed.into(),
@@ -44,7 +41,7 @@ impl ServedDeal<'_> {
 
     /// Makes the task that sends blocks end the deal with this error. Never returns.
     async fn abort_with(&self, refused: DealAborted) -> DealAborted {
-        *self.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(refused);
+        *self.error.lock() = Some(refused);
         self.changed.notify_one();
         std::future::pending().await
     }
@@ -55,9 +52,9 @@ impl ServedDeal<'_> {
             ClientMessage::Open(_) => {
                 Err(DealAborted::new(RefusalCode::Protocol, "the deal is open already"))
             }
-            ClientMessage::Credit { bytes } => Ok(self.provider().on_credit(bytes, Instant::now())?),
+            ClientMessage::Credit { bytes } => Ok(self.provider.lock().on_credit(bytes, Instant::now())?),
             ClientMessage::Stop => {
-                self.provider().on_stop();
+                self.provider.lock().on_stop();
                 Ok(())
             }
             ClientMessage::Cancel { why } => Err(TransferError::Cancelled { why }.into()),
@@ -71,11 +68,11 @@ impl ServedDeal<'_> {
         let channel =
             self.channel.ok_or_else(|| DealAborted::new(RefusalCode::Voucher, "nothing is owed"))?;
         let price = {
-            let mut provider = self.provider();
+            let mut provider = self.provider.lock();
             provider.on_voucher()?;
             provider.price()
         };
-        record_earlier_vouchers(self.shared, channel, price, vouchers).await
+        record_earlier_vouchers(self.state, channel, price, vouchers).await
     }
 
     /// Validates a voucher and records it on disk. Only then are more blocks sent.
@@ -83,16 +80,16 @@ impl ServedDeal<'_> {
         let channel =
             self.channel.ok_or_else(|| DealAborted::new(RefusalCode::Voucher, "nothing is owed"))?;
         let unpaid = {
-            let mut provider = self.provider();
+            let mut provider = self.provider.lock();
             provider.on_voucher()?;
             UnpaidBytes { size: provider.unpaid(), price: provider.price() }
         };
-        let payments = Arc::clone(&self.shared.payments);
+        let payments = Arc::clone(&self.state.payments);
         let accepted =
-            self.shared.pool.run(move || payments.accept_voucher(&channel, &voucher, unpaid)).await?;
+            self.state.shared.pool.run(move || payments.accept_voucher(&channel, &voucher, unpaid)).await?;
         let amount = accepted.map_err(|e| DealAborted::new(RefusalCode::Voucher, error_chain(&e)))?;
         {
-            let mut provider = self.provider();
+            let mut provider = self.provider.lock();
             provider.on_payment(amount, Instant::now())?;
             self.active.set_paid(provider.paid());
             self.debt.record_payment(amount)?;

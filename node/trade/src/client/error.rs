@@ -1,4 +1,4 @@
-//! The errors of retrievals, deals and replication.
+//! The errors of retrievals.
 
 use std::fmt;
 
@@ -6,10 +6,9 @@ use pop_api_error::{ApiError, CHAIN_DOWN};
 use pop_exchange::deal::TransferError;
 use pop_net::PeerId;
 use pop_rpc::ErrorCode;
-use pop_units::{AttoFil, ByteCount};
 
-use crate::client::quote::Quote;
-use crate::payments::PaymentError;
+use super::quote::Quote;
+use crate::payments::error::PaymentError;
 
 /// The reason why a retrieval failed.
 #[derive(Debug, thiserror::Error)]
@@ -111,66 +110,6 @@ impl fmt::Display for IsolationReason {
     }
 }
 
-/// The reason why this node could not ask for copies of content. Having too few copies is not an error.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum DispatchError {
-    /// The node is stopping.
-    #[error("the node is stopping")]
-    Stopped,
-}
-
-/// The reason why a deal in which this node is the client ended early.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub(crate) enum DealError {
-    /// The content is larger than the client wants.
-    #[error("{size} exceeds the limit of {max}")]
-    TooLarge {
-        /// The size in the offer.
-        size: ByteCount,
-        /// The limit.
-        max: ByteCount,
-    },
-    /// The peer violated the protocol or ended the deal.
-    #[error(transparent)]
-    Peer(#[from] TransferError),
-    /// The cost exceeds the remaining spending limit.
-    #[error("costs {cost}, but the spending limit {of} leaves {budget}")]
-    TooExpensive { cost: AttoFil, budget: AttoFil, of: &'static str },
-    /// The fee for a deposit into a payment channel is higher than the price of the content.
-    #[error(
-        "costs {cost}, but the fee for a payment channel is {fee}: `pop pay deposit {payee} AMOUNT` opens one for many \
-         purchases"
-    )]
-    Fee { payee: Box<pop_keys::Address>, fee: AttoFil, cost: AttoFil },
-    /// The wallet's records of earlier payments were incomplete. They have been updated, so the same deal can be tried
-    /// again.
-    #[error("local payment records lacked {missing} that the provider has received")]
-    OutdatedRecords { missing: AttoFil },
-    /// Other nodes did not forward a payment.
-    #[error("the payment through {next_hop} failed: {why}")]
-    Forwarding { next_hop: pop_ledger::AccountId, why: String },
-    /// The peer could not be reached.
-    #[error("cannot be reached: {0}")]
-    Unreachable(String),
-    /// The store failed or is full.
-    #[error(transparent)]
-    Store(#[from] pop_store::Error),
-    /// The wallet could not pay.
-    #[error(transparent)]
-    Payments(#[from] PaymentError),
-    /// The node is stopping.
-    #[error("the node is stopping")]
-    Stopped,
-}
-
-impl From<pop_task::PoolClosed> for DealError {
-    fn from(_: pop_task::PoolClosed) -> Self {
-        Self::Stopped
-    }
-}
-
 impl From<pop_task::PoolClosed> for FetchError {
     fn from(_: pop_task::PoolClosed) -> Self {
         Self::Stopped
@@ -235,11 +174,5 @@ impl From<FetchError> for ApiError {
             FetchError::Store(store) => store.into(),
             FetchError::Stopped => Self::of(ErrorCode::Interrupted, &error),
         }
-    }
-}
-
-impl From<DispatchError> for ApiError {
-    fn from(error: DispatchError) -> Self {
-        Self::of(ErrorCode::Interrupted, &error)
     }
 }

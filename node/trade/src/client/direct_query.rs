@@ -1,0 +1,142 @@
+//! Queries to single peers: those that the request names, and those that the distributed hash table finds.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use multiaddr::Protocol;
+use pop_dag::Cid;
+use pop_exchange::deal::TransferError;
+use pop_exchange::offer::check_offer;
+use pop_net::{Multiaddr, PeerId};
+use pop_wire::legacy::LegacyOffer;
+use pop_wire::offer::{OfferMessage, SignedOffer};
+use pop_wire::query::Query;
+use pop_wire::{AccessKey, OFFER, WireError};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::open_searches::OfferReply;
+use crate::shared::Shared;
+use crate::shared::access::direct_query_message;
+use crate::shared::frames::{Reader, split_stream};
+use crate::shared::legacy::{Received, read_either};
+
+/// The time for finding providers and asking them. Gossip is repeated for as long.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
+/// Returns the key of a root in the distributed hash table: its multihash, because the codec does not affect the
+/// content.
+pub(crate) fn dht_key(root: &Cid) -> Vec<u8> {
+    root.hash().to_bytes()
+}
+
+/// Searches the distributed hash table for providers of a query's content, asks them for offers, and sends the replies
+/// to the search. The last one is [`OfferReply::Done`].
+pub(crate) async fn search_dht(shared: Arc<Shared>, query: Query, replies: mpsc::Sender<OfferReply>) {
+    let answers = async {
+        let Ok(mut found) = shared.net.find_providers(dht_key(&query.root)).await else { return };
+        let mut asked = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                Some(peer) = found.recv() => asked.push(query_provider(&shared, peer, &query, None)),
+                // The search may have ended.
+                Some(reply) = asked.next() => if let Some(reply) = reply { let _ = replies.send(reply).await; },
+                else => return,
+            }
+        }
+    };
+    // The other providers are not worth waiting for.
+    let _ = timeout(SEARCH_TIMEOUT, answers).await;
+    let _ = replies.send(OfferReply::Done).await;
+}
+
+/// The reason why a direct query has no usable reply.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum QueryError {
+    #[error("the peer has sent an offer in the form of the first release")]
+    TooOld,
+    #[error(transparent)]
+    Open(#[from] pop_net::OpenError),
+    #[error(transparent)]
+    Reply(#[from] TransferError),
+}
+
+/// Sends a query to a peer and returns its offer, or `None` if the peer does not have the content. `key` is the access
+/// key of private content.
+///
+/// # Errors
+/// The peer is not connected, or its reply is invalid or too late.
+pub(crate) async fn query_peer(
+    shared: &Shared,
+    peer: PeerId,
+    query: &Query,
+    key: Option<&AccessKey>,
+) -> Result<Option<SignedOffer>, QueryError> {
+    let stream = shared.net.open_stream(peer, OFFER).await?;
+    let (mut reader, mut writer) = split_stream(stream);
+    writer.send(&direct_query_message(shared, peer, query, key)).await?;
+    let reply = read_reply(&mut reader, query).await;
+    let _ = writer.close().await;
+    reply
+}
+
+/// Reads the offer with which a peer answers a direct query, with a timeout.
+async fn read_reply(reader: &mut Reader, query: &Query) -> Result<Option<SignedOffer>, QueryError> {
+    let Received::Current(message) = read_either::<_, LegacyOffer>(reader).await? else {
+        return Err(QueryError::TooOld);
+    };
+    match message {
+        OfferMessage::Offer(signed) => Ok(Some(*signed)),
+        OfferMessage::NotHere { req_id } if req_id == query.req_id => Ok(None),
+        OfferMessage::NotHere { .. }
+        | OfferMessage::Ask(_)
+        | OfferMessage::AskPrivate { .. }
+        | OfferMessage::Forward(_) => {
+            Err(TransferError::from(WireError::Invalid("a reply to another query")).into())
+        }
+    }
+}
+
+/// Connects to the peer at an address and sends it a query. Returns its offer, or `None` if it has none.
+pub(super) async fn query_address(
+    shared: &Shared,
+    address: Multiaddr,
+    query: &Query,
+    key: Option<&AccessKey>,
+) -> Option<OfferReply> {
+    let peer = match peer_id_of(&address) {
+        Some(peer) if address.iter().count() == 1 => peer,
+        Some(_) | None => shared.net.dial(address.clone()).await.ok()?,
+    };
+    query_provider(shared, peer, query, key).await
+}
+
+/// Sends a query to a connected peer. Returns its offer, or `None` if it has none. `key` is that of private content.
+pub(crate) async fn query_provider(
+    shared: &Shared,
+    peer: PeerId,
+    query: &Query,
+    key: Option<&AccessKey>,
+) -> Option<OfferReply> {
+    match query_peer(shared, peer, query, key).await {
+        Ok(Some(signed)) => match check_offer(&signed, &peer, query) {
+            Ok(()) => Some(OfferReply::Offer(Box::new(signed))),
+            Err(rejection) => Some(OfferReply::rejected(peer, rejection, signed)),
+        },
+        Ok(None) => None,
+        Err(QueryError::TooOld) => Some(OfferReply::TooOld(peer)),
+        Err(error) => {
+            tracing::debug!(%peer, %error, "peer did not answer a query");
+            None
+        }
+    }
+}
+
+/// Returns the peer ID in a multiaddr, if any.
+fn peer_id_of(address: &Multiaddr) -> Option<PeerId> {
+    address.iter().find_map(|part| match part {
+        Protocol::P2p(peer) => Some(peer),
+        _ => None,
+    })
+}

@@ -1,0 +1,99 @@
+//! What all parts of a retrieval use: the request, the place for its blocks, and the receivers of its progress.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Instant;
+
+use pop_dag::{Cid, Scope, Walk};
+use pop_exchange::deal::{MissingBlocks, survey};
+use pop_retrieval::staging::StagedRetrieval;
+use pop_retrieval::{FetchObserver, FetchRequest};
+use pop_rpc::Reporter;
+use pop_store::{Reservation, Staging, Store};
+use pop_units::ByteCount;
+use pop_wire::AccessKey;
+
+use crate::client::ClientState;
+use crate::client::error::FetchError;
+use crate::client::offer_search::OfferRequest;
+use crate::payments::error::DealError;
+
+/// Maximum disk space to free based on the unverified size in an offer. Further content is evicted only as blocks
+/// arrive.
+const RESERVE_STEP: ByteCount = ByteCount::MIB.saturating_mul(64);
+
+/// The request and the handles of a retrieval.
+#[derive(Clone)]
+pub(super) struct RetrievalContext<'a> {
+    pub(super) state: &'a Arc<ClientState>,
+    pub(super) request: FetchRequest,
+    /// The store for the content.
+    pub(super) store: Store,
+    pub(super) staging: Staging,
+    pub(super) progress: Reporter,
+    pub(super) observer: Option<Arc<dyn FetchObserver>>,
+}
+
+impl<'a> RetrievalContext<'a> {
+    pub(super) fn new(state: &'a Arc<ClientState>, request: FetchRequest, staged: &StagedRetrieval) -> Self {
+        let (store, staging) = (staged.store.clone(), staged.staging.clone());
+        Self {
+            state,
+            request,
+            store,
+            staging,
+            progress: staged.progress.clone(),
+            observer: staged.observer.clone(),
+        }
+    }
+
+    /// Reports the progress to the observer, if there is one.
+    pub(super) fn report_progress(&self, stored: ByteCount, total: Option<ByteCount>) {
+        if let Some(observer) = &self.observer {
+            observer.on_progress(stored, total);
+        }
+    }
+
+    /// Returns the access key if the content is private.
+    pub(super) fn access_key(&self) -> Option<&AccessKey> {
+        self.request.private.as_ref()?.key.as_ref()
+    }
+
+    /// Returns the parameters for the search for offers.
+    pub(super) fn offer_request(&self) -> OfferRequest {
+        OfferRequest {
+            root: self.request.root,
+            scope: self.request.scope(),
+            max_price: self.request.max_price,
+            peers: self.request.peers.clone(),
+            key: self.access_key().copied(),
+            strategy: self.request.strategy,
+            deadline: Instant::now() + self.request.timeout,
+        }
+    }
+
+    /// Returns the given part of the missing blocks, so that one deal transfers only these.
+    pub(super) async fn select_blocks(
+        &self,
+        scope: &Scope,
+        selected: HashSet<Cid>,
+    ) -> Result<MissingBlocks, FetchError> {
+        let (walk, staging) = (Walk::new(self.request.root, scope)?, self.staging.clone());
+        let select = move || {
+            survey::select_blocks(walk, &selected, |cid| Ok::<_, FetchError>(staging.get_checked(cid)?))
+        };
+        self.state.shared.pool.run(select).await?
+    }
+
+    /// Reserves disk space for the missing blocks. The size in the offer may be wrong, so before blocks arrive, only up
+    /// to [`RESERVE_STEP`] of other content is evicted.
+    pub(super) async fn reserve_space(&self, size: ByteCount) -> Result<Reservation, DealError> {
+        let (store, staging, root) = (self.store.clone(), self.staging.clone(), self.request.root);
+        let reserved = self.state.shared.pool.run(move || {
+            let space = store.reserve_in_steps(&root, size, RESERVE_STEP)?;
+            staging.use_reservation(&space);
+            Ok(space)
+        });
+        reserved.await?
+    }
+}

@@ -1,0 +1,50 @@
+//! The other members of the cluster as a source of content.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use async_trait::async_trait;
+use pop_exchange::cluster::Retention;
+use pop_retrieval::SourceFailure;
+use pop_retrieval::{Attempt, ContentSource, Retrieved, SourceKind};
+use pop_task::error_chain;
+
+use super::SharedCache;
+use super::fetch::fetch_from_members;
+
+/// The other members of the cluster.
+pub(crate) struct MemberSource(pub(crate) Arc<SharedCache>);
+
+#[async_trait]
+impl ContentSource for MemberSource {
+    fn name(&self) -> String {
+        "the cluster".to_owned()
+    }
+
+    fn kind(&self) -> SourceKind {
+        SourceKind::Cluster
+    }
+
+    async fn fetch(&self, attempt: &Attempt) -> Result<(), SourceFailure> {
+        fetch_from_members(&self.0, attempt).await
+    }
+
+    /// Counts where the content came from. If another member is responsible for it, it is evicted first.
+    async fn on_commit(&self, retrieved: &Retrieved) {
+        let (cache, shared) = (&self.0, &self.0.client.shared);
+        if retrieved.kind != SourceKind::Cluster {
+            if retrieved.source.is_some() {
+                cache.counters.on_fetched_from_outside(retrieved.fetched.size);
+            }
+            return;
+        }
+        cache.counters.on_fetched_from_member();
+        let (store, root) = (shared.store.clone(), retrieved.root);
+        let retention = cache.members.lock().retention(&root, Instant::now());
+        if let Retention::Copy(keep_after) = retention
+            && let Ok(Err(error)) = shared.pool.run(move || store.mark_copy(&root, keep_after)).await
+        {
+            tracing::warn!(%root, error = %error_chain(&error), "cannot mark content of a member as a copy");
+        }
+    }
+}

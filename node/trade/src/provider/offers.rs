@@ -1,0 +1,169 @@
+//! Signed offers for content that is stored on this node.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::Either;
+use pop_dag::{Cid, Scope, Walk, is_leaf};
+use pop_limiter::RateLimiter;
+use pop_money::price::CurrentPrice;
+use pop_net::PeerId;
+use pop_store::Store;
+use pop_units::ByteCount;
+use pop_wire::limit;
+use pop_wire::offer::{Offer, SignedOffer};
+use pop_wire::query::Query;
+use tokio::time::error::Elapsed;
+use tokio::time::timeout;
+
+use super::ProviderState;
+use crate::shared::fair_semaphore::FairSemaphore;
+use crate::shared::peer_limits::{GossipSource, wait_for_rate};
+
+/// How long an offer is valid, in seconds. The client may first have to open a payment channel on a slow chain.
+pub(crate) const OFFER_LIFE: u32 = 600;
+/// The initial payment interval for clients that have paid before. Each payment takes several disk syncs on both sides.
+const PAYER_INTERVAL: ByteCount = limit::INTERVAL_MIN.saturating_mul(4);
+/// Maximum number of blocks to visit for one query, which is enough for a file of 2 TiB. Each takes an index lookup,
+/// so very large DAGs take seconds. [`ANSWERS`] limits the number of queries that are answered
+/// concurrently.
+const MAX_MEASURED_BLOCKS: u64 = 1 << 21;
+/// How long a query may wait for other queries. The client waits for the reply to a direct one for [`ANSWER_TIMEOUT`].
+pub(crate) const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of direct queries answered concurrently, and the same for gossip. Each may traverse a DAG in the index.
+pub(crate) const ANSWERS: usize = 4;
+/// Maximum number of queries per second from peers that have not paid, while this node serves clients that pay. Further
+/// ones wait.
+const FREE_ANSWER_RATE: NonZeroU32 = NonZeroU32::new(256).expect("not zero");
+
+/// The price and the clock of this node's offers, and the limits on the work for them.
+pub(crate) struct OfferState {
+    pub(super) price: CurrentPrice,
+    /// The time of the offer clock at `started`. Changes of the system clock do not affect it.
+    start: u64,
+    started: Instant,
+    pub(crate) answers: FairSemaphore<PeerId>,
+    gossip_answers: FairSemaphore<GossipSource>,
+    /// For the queries of clients that have paid, so that they do not wait for others.
+    payer_answers: FairSemaphore<PeerId>,
+    free_answer_rate: RateLimiter<()>,
+}
+
+impl OfferState {
+    /// Creates the state with a clock that starts at `start`. If this is a Unix timestamp, offers remain valid after a restart.
+    pub(crate) fn new(price: CurrentPrice, start: u64) -> Self {
+        Self {
+            price,
+            start,
+            started: Instant::now(),
+            answers: FairSemaphore::new(ANSWERS, 1),
+            gossip_answers: FairSemaphore::new(ANSWERS, 1),
+            payer_answers: FairSemaphore::new(ANSWERS, 1),
+            // Without a burst, no more than a part of the processor is used at any time.
+            free_answer_rate: RateLimiter::new(FREE_ANSWER_RATE, Duration::ZERO),
+        }
+    }
+
+    /// Returns the current time of the offer clock in seconds.
+    pub(super) fn seconds(&self) -> u64 {
+        self.start.saturating_add(self.started.elapsed().as_secs())
+    }
+}
+
+/// Waits for a permit and creates the offer for a query of `client`, which has arrived directly or by `gossip`. Clients that have not
+/// paid yet get their offers more slowly while others pay.
+///
+/// # Errors
+/// This node is too busy.
+pub(crate) async fn answer_query(
+    state: &ProviderState,
+    store: &Store,
+    query: &Query,
+    client: PeerId,
+    gossip: Option<GossipSource>,
+) -> Result<Option<SignedOffer>, Elapsed> {
+    let offers = &state.offers;
+    if state.has_paid(&client) {
+        let _permit = offers.payer_answers.acquire(client).await;
+        return Ok(make_offer(state, store, query, PAYER_INTERVAL).await);
+    }
+    let _permit = match gossip {
+        Some(source) => Either::Left(timeout(QUEUE_TIMEOUT, offers.gossip_answers.acquire(source)).await?),
+        None => Either::Right(timeout(QUEUE_TIMEOUT, offers.answers.acquire(client)).await?),
+    };
+    if state.has_paying_clients() {
+        wait_for_rate(&offers.free_answer_rate, ()).await;
+    }
+    Ok(make_offer(state, store, query, limit::INTERVAL_MIN).await)
+}
+
+/// Creates a signed offer for the content of a query. `interval` is the initial payment interval. Returns `None` if the
+/// content is not complete in `store`, or if the traffic cap of this node is reached.
+pub(crate) async fn make_offer(
+    state: &ProviderState,
+    store: &Store,
+    query: &Query,
+    interval: ByteCount,
+) -> Option<SignedOffer> {
+    if state.shared.net.is_traffic_cap_reached() {
+        return None;
+    }
+    let (store, root, scope) = (store.clone(), query.root, query.scope.clone());
+    let size = state.shared.pool.run(move || complete_size(&store, &root, &scope)).await;
+    let size = size.ok().flatten()?;
+    // Nothing is offered while the exchange rate is out of date.
+    let price = state.offers.price.in_fil(Instant::now())?;
+    let payee = if price.is_free() {
+        None
+    } else if !state.payments.is_chain_current() {
+        tracing::debug!(root = %query.root, "no offer: the chain has had no new epoch for hours");
+        return None;
+    } else {
+        let payments = Arc::clone(&state.payments);
+        Some(state.shared.pool.run(move || payments.payee_address()).await.ok()?.ok()?)
+    };
+    let offer = Offer {
+        req_id: query.req_id,
+        root: query.root,
+        scope: query.scope.clone(),
+        size,
+        price,
+        interval,
+        interval_max: limit::INTERVAL_MAX,
+        payee,
+        chain: state.payments.chain_id(),
+        provider: state.shared.net.local_peer_id(),
+        life_s: OFFER_LIFE,
+        made: state.offers.seconds(),
+    };
+    SignedOffer::sign(offer, &state.shared.key).ok()
+}
+
+/// Returns the total size of the blocks in scope, or `None` if any of them is missing. Does not read leaves. Blocks
+/// the thread.
+pub(crate) fn complete_size(store: &Store, root: &Cid, scope: &Scope) -> Option<ByteCount> {
+    let known = store.ref_meta(root).ok().flatten();
+    if let Some(known) = known.filter(|known| known.complete && *scope == Scope::all()) {
+        return Some(known.size);
+    }
+    measure(store, Walk::new(*root, scope).ok()?)
+}
+
+/// Returns the total size of the blocks that a walk visits, or `None` if any of them is missing. Does not read leaves. Blocks
+/// the thread.
+pub(crate) fn measure(store: &Store, mut walk: Walk) -> Option<ByteCount> {
+    let mut sum = ByteCount::ZERO;
+    for _ in 0..MAX_MEASURED_BLOCKS {
+        let Some(cid) = walk.want().copied() else { return Some(sum) };
+        let size = if is_leaf(&cid) && walk.on_leaf_skipped().is_ok() {
+            store.size(&cid).ok().flatten()?
+        } else {
+            let data = store.get(&cid).ok().flatten()?;
+            walk.on_block(&data).ok()?;
+            ByteCount::of(&data)
+        };
+        sum = sum.saturating_add(size);
+    }
+    None
+}

@@ -1,0 +1,68 @@
+//! The errors of requests for copies.
+
+use pop_api_error::ApiError;
+use pop_exchange::deal::TransferError;
+use pop_exchange::replicate::RequestOutcome;
+use pop_net::OpenError;
+use pop_rpc::ErrorCode;
+use pop_task::PoolClosed;
+use pop_wire::Reason;
+
+/// The reason why this node could not ask for copies of content. Having too few copies is not an error.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DispatchError {
+    /// The node is stopping.
+    #[error("the node is stopping")]
+    Stopped,
+}
+
+impl From<DispatchError> for ApiError {
+    fn from(error: DispatchError) -> Self {
+        Self::of(ErrorCode::Interrupted, &error)
+    }
+}
+
+impl From<PoolClosed> for DispatchError {
+    fn from(_: PoolClosed) -> Self {
+        Self::Stopped
+    }
+}
+
+/// The reason why a peer has not proved that it stores a copy.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CopyError {
+    /// The peer cannot be reached.
+    #[error("{0}")]
+    Unreachable(OpenError),
+    /// The peer stores no copy.
+    #[error("{0}")]
+    Refused(Reason),
+    /// The proof is wrong, or the peer violated the protocol.
+    #[error("{0}")]
+    Invalid(&'static str),
+    /// The connection broke, or the peer did not answer in time.
+    #[error("{0}")]
+    Broken(#[from] TransferError),
+    /// The peer could not fetch the content.
+    #[error("{0}")]
+    NotCopied(Reason),
+    /// This node could not send the request, or not check the proof.
+    #[error("{0}")]
+    Local(String),
+}
+
+impl CopyError {
+    /// Converts the error for the state machine, which then decides whether to ask the peer again.
+    pub(super) const fn to_outcome(&self) -> RequestOutcome {
+        match self {
+            // A silent peer would delay the next round as well.
+            Self::Refused(_) | Self::Invalid(_) | Self::Broken(TransferError::Silence { .. }) => {
+                RequestOutcome::Refused
+            }
+            Self::Unreachable(_) | Self::Broken(_) | Self::NotCopied(_) | Self::Local(_) => {
+                RequestOutcome::Failed
+            }
+        }
+    }
+}

@@ -2,7 +2,6 @@
 
 pub(crate) mod block_pipeline;
 pub(crate) mod deal;
-pub(crate) mod deal_times;
 pub(crate) mod direct_query;
 pub(crate) mod error;
 pub(crate) mod local_blocks;

@@ -26,8 +26,7 @@ use crate::client::ClientState;
 use crate::provider::ProviderState;
 use crate::provider::deal_pool::DealPool;
 use crate::router::{InboundProtocol, Router};
-use crate::shared::frames::{ANSWER_TIMEOUT, request, send_last, split_stream};
-use crate::shared::peer_limits::{RemotePeer, StreamLimits};
+use crate::shared::{ANSWER_TIMEOUT, RemotePeer, StreamLimits, request, send_last, split_stream};
 
 /// Maximum number of deals with members that are served concurrently, and the same for those in which this node is the
 /// client. Each has up to two batches of blocks in memory as the provider, and a credit window as the client.
@@ -112,12 +111,6 @@ impl CacheCounters {
     }
 }
 
-impl DealPermits {
-    fn new() -> Self {
-        Self { served: DealPool::new(DEALS), fetched: Semaphore::new(DEALS) }
-    }
-}
-
 impl SharedCache {
     /// Creates the shared cache of a cluster. `allowed` are the IDs of all nodes that can belong to it, by their ordinals.
     pub(crate) fn new(
@@ -126,16 +119,11 @@ impl SharedCache {
         allowed: Vec<PeerId>,
     ) -> Self {
         let local = client.shared.net.local_peer_id();
-        Self {
-            client: Arc::clone(client),
-            provider: Arc::clone(provider),
-            members: Mutex::new(Cluster::new(local, allowed.iter().copied())),
-            allowed,
-            host: OnceLock::new(),
-            stored: DealPermits::new(),
-            retrieved: DealPermits::new(),
-            counters: CacheCounters::default(),
-        }
+        let permits = || DealPermits { served: DealPool::new(DEALS), fetched: Semaphore::new(DEALS) };
+        let (client, provider, (host, counters)) =
+            (Arc::clone(client), Arc::clone(provider), Default::default());
+        let members = Mutex::new(Cluster::new(local, allowed.iter().copied()));
+        Self { client, provider, allowed, members, host, stored: permits(), retrieved: permits(), counters }
     }
 
     /// Registers the protocols that members use. This must come before the provider, which serves the deals of all other peers.

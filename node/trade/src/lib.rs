@@ -41,10 +41,7 @@ use tokio_util::sync::CancellationToken;
 use self::client::source::PeerSource;
 use self::client::{ClientState, retrieval};
 use self::cluster::source::MemberSource;
-use self::payments::PaymentState;
-use self::payments::settlement_budget::SettlementBudget;
-use self::payments::spending::DailySpending;
-use self::payments::wallet::{WalletPayments, this_hour};
+use self::payments::{DailySpending, PaymentState, SettlementBudget, WalletPayments, this_hour};
 use self::provider::offers::OfferState;
 use self::provider::{ProviderState, offers};
 use self::replication::popular::InterestSettings;
@@ -55,14 +52,14 @@ use self::shared::Shared;
 pub use self::client::error::FetchError;
 pub use self::client::quote::Quote;
 pub use self::cluster::{ClusterHost, SharedCache};
-pub use self::payments::error::PaymentError;
+pub use self::payments::PaymentError;
 pub use self::replication::dispatch::{DispatchOptions, RemoteCopy};
 pub use self::replication::error::DispatchError;
 pub use self::replication::recipients::Recipients;
 pub use self::replication::replicas::RootReplicas;
 pub use self::router::{InboundProtocol, Router};
 pub use self::routing::publication::PublicationSchedule;
-pub use self::shared::peer_limits::{RemotePeer, StreamLimits};
+pub use self::shared::{RemotePeer, StreamLimits};
 
 /// The interval at which expired retrievals are discarded. They expire after days.
 const EXPIRY_CHECK: Duration = Duration::from_secs(3600);
@@ -219,11 +216,8 @@ impl Trade {
             max_price: config.replicate_max_price,
         };
         if !settings.interval.is_zero() {
-            self.shared.spawn_background(popular::run_popular_fetches(
-                Arc::clone(&self.replication),
-                retriever,
-                settings,
-            ));
+            let fetches = popular::run_popular_fetches(Arc::clone(&self.replication), retriever, settings);
+            self.shared.spawn_background(fetches);
         }
     }
 

@@ -1,12 +1,14 @@
 //! Payments for content: the interface between deals and the wallet, the spending limit, and the debts of this node.
 
-pub(crate) mod error;
-pub(crate) mod forwarding;
-pub(crate) mod lane;
-pub(crate) mod own_debts;
-pub(crate) mod settlement_budget;
-pub(crate) mod spending;
-pub(crate) mod wallet;
+mod error;
+mod forwarding;
+mod lane;
+mod own_debts;
+mod settlement_budget;
+mod spending;
+mod wallet;
+
+pub use self::error::PaymentError;
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,16 +17,25 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use pop_interledger::Interledger;
 use pop_keys::{Address, Signature};
+use pop_task::PoolClosed;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 use pop_wallet::{ChannelHold, Hour, LaneReservation, Reconciliation};
 use pop_wire::DealId;
 use pop_wire::transfer::DealPayer;
 
-use self::error::PaymentError;
+pub(crate) use self::error::DealError;
 use self::forwarding::AdvanceRecords;
+pub(crate) use self::forwarding::{AcceptedPrice, Delivery, ForwardedPayer, ROUNDING};
+pub(crate) use self::lane::LaneGuard;
+pub(crate) use self::own_debts::OwnDebt;
 use self::own_debts::OwnDebts;
-use self::spending::{DailySpending, SpendingReservation};
+pub(crate) use self::settlement_budget::SettlementBudget;
+pub(crate) use self::spending::{DailySpending, SpendingReservation};
+pub(crate) use self::wallet::{WalletPayments, this_hour};
 use crate::shared::Shared;
+
+/// The result of a payment operation.
+type Result<T, E = PaymentError> = std::result::Result<T, E>;
 
 /// The means of payment of this node, and what it has spent and owes. No change needs two of the locks.
 pub(crate) struct PaymentState {
@@ -47,6 +58,15 @@ impl PaymentState {
     ) -> Arc<Self> {
         let (own_debts, advances) = Default::default();
         Arc::new(Self { shared, wallet, interledger, spending, own_debts, advances })
+    }
+
+    /// Runs blocking work on the wallet in the thread pool.
+    pub(crate) async fn with_wallet<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Payments) -> T + Send + 'static,
+    ) -> Result<T, PoolClosed> {
+        let wallet = Arc::clone(&self.wallet);
+        self.shared.pool.run(move || work(&*wallet)).await
     }
 
     /// Reserves `cost` and up to `max_fees` of the spending limit for 24 hours, so that concurrent deals cannot exceed
@@ -87,7 +107,7 @@ pub(crate) trait Payments: Send + Sync + 'static {
     ///
     /// # Errors
     /// The wallet has no key.
-    fn payee_address(&self) -> Result<Address, PaymentError>;
+    fn payee_address(&self) -> Result<Address>;
 
     /// Reserves a lane of a payment channel for payments of up to `amount` to `payee`. This may create or top up a
     /// channel on-chain, which takes minutes. The fee for this is part of `spending`.
@@ -100,7 +120,7 @@ pub(crate) trait Payments: Send + Sync + 'static {
         deal: DealId,
         amount: AttoFil,
         spending: Arc<SpendingReservation>,
-    ) -> Result<LaneReservation, PaymentError>;
+    ) -> Result<LaneReservation>;
 
     /// Returns the additional fees that the chain has required for pending deposits since the last call, except those
     /// that [`Self::reserve_lane`] has already included.
@@ -110,23 +130,14 @@ pub(crate) trait Payments: Send + Sync + 'static {
     ///
     /// # Errors
     /// The reservation does not cover the amount, or the storage failed.
-    fn sign_voucher(
-        &self,
-        reservation: &LaneReservation,
-        amount: AttoFil,
-        bytes: ByteCount,
-    ) -> Result<Vec<u8>, PaymentError>;
+    fn sign_voucher(&self, lane: &LaneReservation, amount: AttoFil, bytes: ByteCount) -> Result<Vec<u8>>;
 
     /// Compares the records of the lane's channel with the vouchers that the payee has from this wallet. Records those
     /// that are newer, and returns those that the payee lacks. Blocks the thread.
     ///
     /// # Errors
     /// A voucher was not signed by this wallet, or the storage failed.
-    fn reconcile(
-        &self,
-        reservation: &LaneReservation,
-        payee_vouchers: &[Vec<u8>],
-    ) -> Result<Reconciliation, PaymentError>;
+    fn reconcile(&self, lane: &LaneReservation, payee_vouchers: &[Vec<u8>]) -> Result<Reconciliation>;
 
     /// Returns whether a payment channel to `payee` can pay `amount` without a message to the chain.
     fn has_funded_channel(&self, payee: &Address, amount: AttoFil) -> bool;
@@ -135,7 +146,7 @@ pub(crate) trait Payments: Send + Sync + 'static {
     ///
     /// # Errors
     /// The storage failed.
-    fn record_forwarded_spending(&self, amount: AttoFil) -> Result<Hour, PaymentError>;
+    fn record_forwarded_spending(&self, amount: AttoFil) -> Result<Hour>;
 
     /// Removes the part of a recorded payment that was not sent. Blocks the thread.
     fn remove_forwarded_spending(&self, unused: AttoFil, recorded: Hour);
@@ -147,18 +158,14 @@ pub(crate) trait Payments: Send + Sync + 'static {
     fn accepted_vouchers(&self, channel: &Address) -> Vec<Vec<u8>>;
 
     /// Releases a reserved lane of a payment channel.
-    fn release_lane(&self, reservation: &LaneReservation);
+    fn release_lane(&self, lane: &LaneReservation);
 
     /// Signs a message with the key that owns the channel of a reserved lane, and returns the address of this key and the
     /// signature. Blocks the thread.
     ///
     /// # Errors
     /// The key is not available.
-    fn sign_as_payer(
-        &self,
-        lane: &LaneReservation,
-        message: &[u8],
-    ) -> Result<(Address, Signature), PaymentError>;
+    fn sign_as_payer(&self, lane: &LaneReservation, message: &[u8]) -> Result<(Address, Signature)>;
 
     /// Returns the payer of a channel that has paid this node before.
     fn known_payer(&self, channel: &Address) -> Option<Address>;
@@ -172,7 +179,7 @@ pub(crate) trait Payments: Send + Sync + 'static {
     ///
     /// # Errors
     /// One of these conditions is not met, too many channels are in use, or the chain does not respond.
-    async fn check_channel(&self, payer: &DealPayer) -> Result<AttoFil, PaymentError>;
+    async fn check_channel(&self, payer: &DealPayer) -> Result<AttoFil>;
 
     /// Keeps a client's payment channel in the list of known channels until the result is dropped. Without this, that
     /// of a new client could replace it.
@@ -190,10 +197,5 @@ pub(crate) trait Payments: Send + Sync + 'static {
     ///
     /// # Errors
     /// The voucher is not acceptable, or the storage failed.
-    fn accept_voucher(
-        &self,
-        channel: &Address,
-        voucher: &[u8],
-        unpaid: UnpaidBytes,
-    ) -> Result<AttoFil, PaymentError>;
+    fn accept_voucher(&self, channel: &Address, voucher: &[u8], unpaid: UnpaidBytes) -> Result<AttoFil>;
 }

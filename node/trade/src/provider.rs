@@ -17,19 +17,17 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use pop_exchange::replicate::PullTokens;
-use pop_interledger::Interledger;
 use pop_limiter::RateLimiter;
 use pop_net::PeerId;
 use pop_wire::TRANSFER;
 
+use self::aborted::DealAborted;
 use self::deal_pool::DealPool;
 use self::debts::ClientDebts;
 use self::offers::OfferState;
-use crate::payments::{PaymentState, Payments};
+use crate::payments::PaymentState;
 use crate::router::{InboundProtocol, Router};
-use crate::shared::Shared;
-use crate::shared::fair_semaphore::FairSemaphore;
-use crate::shared::peer_limits::{BURST, StreamLimits};
+use crate::shared::{BURST, FairSemaphore, Shared, StreamLimits};
 
 /// Maximum number of concurrent substreams for deals, in total and for each peer.
 const TRANSFERS: StreamLimits = StreamLimits::new(1024, 32);
@@ -48,11 +46,13 @@ const CHANNEL_RATE: NonZeroU32 = NonZeroU32::new(2).expect("not zero");
 /// Maximum number of clients that are known to pay.
 const RECORDS: usize = 4096;
 
+/// The result of a step of a deal.
+type Result<T, E = DealAborted> = std::result::Result<T, E>;
+
 /// The state of this node as a provider.
 pub(crate) struct ProviderState {
     pub(crate) shared: Arc<Shared>,
-    payments: Arc<dyn Payments>,
-    interledger: Option<Interledger>,
+    payments: Arc<PaymentState>,
     pub(crate) offers: OfferState,
     pub(crate) free_deals: Arc<DealPool>,
     pub(crate) paid_deals: Arc<DealPool>,
@@ -67,11 +67,10 @@ pub(crate) struct ProviderState {
 
 impl ProviderState {
     /// Creates the state, with the stored debts of clients. Blocks the thread.
-    pub(crate) fn new(payments: &PaymentState, offers: OfferState) -> Arc<Self> {
+    pub(crate) fn new(payments: &Arc<PaymentState>, offers: OfferState) -> Arc<Self> {
         Arc::new(Self {
             shared: Arc::clone(&payments.shared),
-            payments: Arc::clone(&payments.wallet),
-            interledger: payments.interledger.clone(),
+            payments: Arc::clone(payments),
             offers,
             free_deals: DealPool::new(FREE_DEALS),
             paid_deals: DealPool::new(PAID_DEALS),
@@ -96,7 +95,7 @@ impl ProviderState {
 
     /// Records that a client has paid. If there are too many clients, removes the one whose last payment is the oldest.
     fn record_payer(&self, peer: PeerId) {
-        let payers = &mut self.payers.lock();
+        let mut payers = self.payers.lock();
         if payers.len() >= RECORDS && !payers.contains_key(&peer) {
             let oldest = payers.iter().min_by_key(|(_, time)| **time).map(|(peer, _)| *peer);
             oldest.and_then(|oldest| payers.remove(&oldest));

@@ -28,10 +28,7 @@ use crate::client::ClientState;
 use crate::daily_usage::DailyUsage;
 use crate::provider::ProviderState;
 use crate::router::{InboundProtocol, Router};
-use crate::shared::Shared;
-use crate::shared::background::Background;
-use crate::shared::fair_semaphore::FairSemaphore;
-use crate::shared::peer_limits::StreamLimits;
+use crate::shared::{Background, FairSemaphore, Shared, StreamLimits};
 
 /// Maximum number of concurrent substreams for copies, in total and for each peer.
 const DISPATCHES: StreamLimits = StreamLimits::new(256, 8);

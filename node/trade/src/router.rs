@@ -11,8 +11,7 @@ use pop_limiter::client_network;
 use pop_net::{MessageId, NetEvent, PeerId, Stream};
 use tokio::sync::mpsc;
 
-use crate::shared::Shared;
-use crate::shared::peer_limits::{GossipSource, PeerLimits, RemotePeer, StreamLimiter, StreamLimits};
+use crate::shared::{GossipSource, PeerLimits, RemotePeer, Shared, StreamLimiter, StreamLimits};
 
 /// A function that starts the work for a substream or a gossip message.
 type Handler<T> = Box<dyn Fn(T) -> BoxFuture<'static, ()> + Send + Sync>;

@@ -18,9 +18,7 @@ use pop_wire::OFFER;
 use crate::client::ClientState;
 use crate::provider::ProviderState;
 use crate::router::{InboundProtocol, Router};
-use crate::shared::Shared;
-use crate::shared::fair_semaphore::FairSemaphore;
-use crate::shared::peer_limits::StreamLimits;
+use crate::shared::{FairSemaphore, Shared, StreamLimits};
 
 /// Maximum number of concurrent substreams for queries and offers, in total and for each peer.
 const OFFERS: StreamLimits = StreamLimits::new(1024, 32);

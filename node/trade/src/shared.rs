@@ -1,12 +1,14 @@
 //! What all sides of a transfer use: the handles of the node, frames and limits.
 
-pub(crate) mod access;
-pub(crate) mod active_deals;
-pub(crate) mod background;
-pub(crate) mod fair_semaphore;
-pub(crate) mod frames;
-pub(crate) mod legacy;
-pub(crate) mod peer_limits;
+mod access;
+mod active_deals;
+mod background;
+mod fair_semaphore;
+mod frames;
+mod legacy;
+mod peer_limits;
+
+pub use self::peer_limits::{RemotePeer, StreamLimits};
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,12 +18,22 @@ use parking_lot::Mutex;
 use pop_content::private::PrivateContent;
 use pop_net::{Keypair, NetHandle, PeerId};
 use pop_store::Store;
-use pop_task::Pool;
+use pop_task::{Pool, PoolClosed};
 use pop_units::ByteCount;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub(crate) use self::access::{authorize, direct_query_message, readable_store};
 use self::active_deals::ActiveDeals;
+pub(crate) use self::active_deals::{ActiveDeal, DealLabel};
+pub(crate) use self::background::Background;
+pub(crate) use self::fair_semaphore::FairSemaphore;
+pub(crate) use self::frames::{
+    ANSWER_TIMEOUT, CHUNK, FrameReader, FrameWriter, Reader, Writer, decode_message, request, send_last,
+    split_block_stream, split_stream,
+};
+pub(crate) use self::legacy::{Received, is_legacy, read_either};
+pub(crate) use self::peer_limits::{BURST, GossipSource, PeerLimits, StreamLimiter, wait_for_rate};
 
 /// Maximum number of peers with a record of their deals.
 const RECORDS: usize = 4096;
@@ -105,21 +117,23 @@ impl Shared {
         self.records.lock().get(peer).copied().unwrap_or_default()
     }
 
+    /// Runs blocking work on the store in the thread pool.
+    pub(crate) async fn with_store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Store) -> T + Send + 'static,
+    ) -> Result<T, PoolClosed> {
+        let store = self.store.clone();
+        self.pool.run(move || work(&store)).await
+    }
+
     /// Spawns a task that does not end by itself. It is cancelled when the shutdown begins.
     pub(crate) fn spawn_background(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let draining = self.draining.clone();
-        self.spawn(async move {
-            let _ = draining.run_until_cancelled(task).await;
-        });
+        self.spawn(self.draining.clone().run_until_cancelled_owned(task).map(drop));
     }
 
     /// Spawns a task that is cancelled when the node stops.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let stop = self.stop.clone();
-        let task = async move {
-            // Stopping a task early has the same effect as a crash, from which the next start recovers.
-            let _ = stop.run_until_cancelled(task).await;
-        };
-        self.tasks.spawn(task.boxed());
+        // Stopping a task early has the same effect as a crash, from which the next start recovers.
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task).map(drop).boxed());
     }
 }

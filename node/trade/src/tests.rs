@@ -35,10 +35,8 @@ use tokio_util::sync::CancellationToken;
 use super::*;
 use crate::client::direct_query::query_peer;
 use crate::client::offer_search::{OfferRequest, OfferSearch};
-use crate::payments::error::PaymentError;
-use crate::payments::spending::SpendingReservation;
-use crate::payments::{Payments, UnpaidBytes};
-use crate::shared::frames::{FrameReader, FrameWriter, decode_message, split_stream};
+use crate::payments::{PaymentError, Payments, SpendingReservation, UnpaidBytes};
+use crate::shared::{FrameReader, FrameWriter, decode_message, split_stream};
 
 mod benchmark;
 mod byte_ranges;

@@ -1,7 +1,7 @@
 //! Every way on which content leaves a node or comes back to it, against public, private and removed content.
 //!
 //! The ways that only other nodes can observe are in `no_protocol_reveals_private_or_removed_content` in
-//! `node/src/trade/tests/private.rs`: offers, deals, summaries, and the distributed hash table.
+//! `node/trade/src/tests/private.rs`: offers, deals, summaries, and the distributed hash table.
 
 use std::fs;
 use std::sync::{Arc, Mutex};

@@ -16,8 +16,8 @@ use pop_task::Pool;
 use pop_units::ByteCount;
 use tokio::time::sleep_until;
 
-use crate::payments::error::DealError;
-use crate::shared::background::Background;
+use crate::payments::DealError;
+use crate::shared::Background;
 
 /// Maximum number of bytes to stage at once: enough to keep the disk busy, but few enough to limit memory usage.
 const STAGING_BATCH: ByteCount = ByteCount::new(4 << 20);
@@ -129,7 +129,7 @@ impl BlockPipeline {
     /// # Errors
     /// The store has failed, or a block is invalid. Then all later blocks are discarded, because only its unverified links
     /// refer to them. Blocks before it are staged by further calls.
-    pub(crate) async fn next_staged(&mut self) -> Result<StagedBatch, DealError> {
+    pub(super) async fn next_staged(&mut self) -> Result<StagedBatch, DealError> {
         loop {
             self.start_batches();
             let due = self.due.filter(|_| self.verifying.is_empty() && self.verified.len() < MAX_QUEUED);
@@ -160,14 +160,7 @@ impl BlockPipeline {
             let batch = take_batch(&mut self.verified, STAGING_BATCH, MAX_QUEUED, Block::size);
             let (pool, staging, throttle) = (self.pool.clone(), self.staging.clone(), self.throttle.clone());
             self.staging_batch = Some(Box::pin(async move {
-                let staged = pool.run(move || {
-                    let staged = stage_batch(&staging, &batch)?;
-                    if let Some(background) = throttle {
-                        background.throttle(staged.bytes);
-                    }
-                    Ok(staged)
-                });
-                staged.await?
+                pool.run(move || stage_batch(&staging, &batch, throttle.as_deref())).await?
             }));
         }
     }
@@ -200,7 +193,7 @@ impl ReceivedBlock {
 
 /// Waits for the result of the running operation in `work`, and removes it. If there is none, never returns. Cancel
 /// safe.
-pub(crate) async fn wait_and_clear<T>(work: &mut Option<BoxFuture<'static, T>>) -> T {
+pub(super) async fn wait_and_clear<T>(work: &mut Option<BoxFuture<'static, T>>) -> T {
     match work {
         None => std::future::pending().await,
         Some(running) => {
@@ -247,12 +240,19 @@ fn verify_batch(batch: Vec<ReceivedBlock>) -> VerifiedBatch {
 }
 
 /// Writes blocks to the staging area in order. Blocks the thread.
-fn stage_batch(staging: &Staging, batch: &[Block]) -> Result<StagedBatch, DealError> {
+fn stage_batch(
+    staging: &Staging,
+    batch: &[Block],
+    throttle: Option<&Background>,
+) -> Result<StagedBatch, DealError> {
     let mut staged = StagedBatch::default();
     for block in batch {
         staging.put(block)?;
         staged.blocks = staged.blocks.saturating_add(1);
         staged.bytes = staged.bytes.saturating_add(block.size());
+    }
+    if let Some(background) = throttle {
+        background.throttle(staged.bytes);
     }
     Ok(staged)
 }

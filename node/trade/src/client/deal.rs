@@ -13,7 +13,7 @@ use pop_interledger::UNIT;
 use pop_ledger::AccountId;
 use pop_net::{Stream, TransportKind};
 use pop_store::Staging;
-use pop_task::error_chain;
+use pop_task::{PoolClosed, error_chain};
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 use pop_wallet::{LaneReservation, Reconciliation};
 use pop_wire::transfer::{ClientMessage, DealPayer, Grant, ProviderMessage};
@@ -23,14 +23,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::ClientState;
 use super::block_pipeline::{BlockPipeline, ReceivedBlock, StagedBatch, wait_and_clear};
-use super::deal_times::DealTimes;
-use crate::payments::error::{DealError, PaymentError};
-use crate::payments::forwarding::{Delivery, ForwardedPayer};
-use crate::payments::own_debts::OwnDebt;
-use crate::payments::spending::SpendingReservation;
-use crate::shared::active_deals::{ActiveDeal, DealLabel};
-use crate::shared::background::Background;
-use crate::shared::frames::{Reader, Writer, decode_message, split_block_stream};
+use crate::payments::{
+    DealError, Delivery, ForwardedPayer, OwnDebt, PaymentError, Payments, SpendingReservation,
+};
+use crate::shared::{ActiveDeal, Background, DealLabel, Reader, Writer, decode_message, split_block_stream};
 
 /// The credit window of large deals, which is also the most memory that their blocks need: what 300 MiB/s need with a round-trip
 /// time of 100 ms.
@@ -116,7 +112,7 @@ pub(crate) struct DealTotals {
 
 impl DealTotals {
     /// Returns the totals of a deal that ended after a deposit, before it began.
-    pub(crate) fn from_fees(fees: AttoFil) -> Self {
+    pub(super) fn from_fees(fees: AttoFil) -> Self {
         Self { spent: fees, fees, ..Self::default() }
     }
 }
@@ -150,39 +146,24 @@ pub(crate) async fn run_client(
         blocks,
         staging,
         payment,
-        earlier: AttoFil::ZERO,
         paying: None,
         payment_error: None,
-        vouchers: 0,
-        unrecorded: AttoFil::ZERO,
         paid_for: ByteCount::ZERO,
+        totals: DealTotals { transport: label.transport, ..DealTotals::default() },
         is_closed: false,
         stop,
         progress,
-        times: DealTimes::new(Instant::now()),
         active: state.shared.active_deals.begin(label, Instant::now()),
     };
-    let mut result = buyer.writer.send(&open).await.map_err(DealError::from);
-    if result.is_ok() {
-        result = buyer.run().await;
-    }
+    let result = buyer.run(&open).await;
     let result = buyer.finish(result).await;
-    buyer.times.log(Instant::now());
-    let (spent, fees) = match &buyer.payment.forwarded {
+    let mut bought = std::mem::take(&mut buyer.totals);
+    (bought.bytes, bought.target) = (buyer.client.staged_bytes(), buyer.client.completed_target().copied());
+    (bought.spent, bought.fees) = match &buyer.payment.forwarded {
         Some(payer) => payer.totals(),
-        None => (AttoFil::checked_sum([buyer.client.paid(), fees, buyer.earlier]).unwrap_or(fees), fees),
+        None => (AttoFil::checked_sum([buyer.client.paid(), fees, bought.earlier]).unwrap_or(fees), fees),
     };
-    let bought = DealTotals {
-        bytes: buyer.client.staged_bytes(),
-        spent,
-        fees,
-        paid_through: buyer.payment.forwarded.as_ref().map(|payer| payer.next_hop().clone()),
-        earlier: buyer.earlier,
-        vouchers: buyer.vouchers,
-        unrecorded: buyer.unrecorded,
-        target: buyer.client.completed_target().copied(),
-        transport: buyer.active.transport(),
-    };
+    bought.paid_through = buyer.payment.forwarded.as_ref().map(|payer| payer.next_hop().clone());
     (bought, result)
 }
 
@@ -205,25 +186,23 @@ struct ClientDeal<'a> {
     blocks: BlockPipeline,
     staging: Staging,
     payment: DealPayment,
-    earlier: AttoFil,
+    totals: DealTotals,
     paying: Option<BoxFuture<'static, Result<SentPayment, DealError>>>,
     /// Set if a payment through other nodes has failed. The deal then ends after the blocks that are paid for.
     payment_error: Option<DealError>,
-    vouchers: u64,
-    unrecorded: AttoFil,
     /// The number of staged bytes for which vouchers have been signed.
     paid_for: ByteCount,
     /// Whether the provider has closed its half of the substream.
     is_closed: bool,
     stop: CancellationToken,
     progress: &'a mut (dyn FnMut(&Client) + Send),
-    times: DealTimes,
     active: ActiveDeal,
 }
 
 impl ClientDeal<'_> {
-    /// Receives blocks and pays for them until the deal is complete.
-    async fn run(&mut self) -> Result<(), DealError> {
+    /// Opens the deal, and receives blocks and pays for them until the deal is complete.
+    async fn run(&mut self, open: &ClientMessage) -> Result<(), DealError> {
+        self.writer.send(open).await?;
         let mut check = interval_at((Instant::now() + PROGRESS_CHECK).into(), PROGRESS_CHECK);
         while !self.client.is_done() {
             let deadline = self.client.deadline().into();
@@ -266,7 +245,6 @@ impl ClientDeal<'_> {
             }
             Some(Frame::Block(header, data)) => match self.client.on_block(&header, &data, now) {
                 Ok(cid) => {
-                    self.times.on_block(now);
                     self.active.add(ByteCount::of(&data), now);
                     self.blocks.push(ReceivedBlock { seq: header.seq, cid, data }, now);
                     Vec::new()
@@ -318,8 +296,7 @@ impl ClientDeal<'_> {
     /// Sends a signed voucher to the provider.
     async fn send_voucher(&mut self, voucher: Vec<u8>) -> Result<(), DealError> {
         self.writer.send(&ClientMessage::Voucher { voucher }).await?;
-        self.times.on_paid(Instant::now());
-        self.vouchers = self.vouchers.saturating_add(1);
+        self.totals.vouchers = self.totals.vouchers.saturating_add(1);
         self.active.set_paid(self.client.paid());
         let steps = self.client.on_paid(Instant::now())?;
         self.run_steps(steps).await
@@ -350,8 +327,8 @@ impl ClientDeal<'_> {
     /// lacks. No vouchers are signed in the meantime.
     async fn reconcile_vouchers(&mut self, vouchers: Vec<Vec<u8>>) -> Result<(), DealError> {
         let Some(lane) = self.payment.lane.clone() else { return Ok(()) };
-        let payments = self.state.payments.wallet.clone();
-        let reconciled = self.state.shared.pool.run(move || payments.reconcile(&lane, &vouchers)).await?;
+        let reconciled =
+            self.state.payments.with_wallet(move |wallet| wallet.reconcile(&lane, &vouchers)).await?;
         let Reconciliation { unrecorded, short, missing_at_payee } = match reconciled {
             Err(PaymentError::ForeignVoucher) => return Err(TransferError::ForeignVoucher.into()),
             reconciled => reconciled?,
@@ -360,15 +337,16 @@ impl ClientDeal<'_> {
             let vouchers = missing_at_payee.into_iter().map(Into::into).collect();
             self.writer.send(&ClientMessage::EarlierVouchers { vouchers }).await?;
         }
-        self.unrecorded = unrecorded;
+        self.totals.unrecorded = unrecorded;
         if let Some(spending) = &self.payment.spending {
             spending.record_payment(unrecorded);
         }
         // The channel and the daily limit covered the deal according to the outdated records. The next attempt checks
         // them again.
-        match unrecorded.is_zero() && short.is_zero() {
-            true => self.pay_debt().await,
-            false => Err(DealError::OutdatedRecords { missing: unrecorded }),
+        if unrecorded.is_zero() && short.is_zero() {
+            self.pay_debt().await
+        } else {
+            Err(DealError::OutdatedRecords { missing: unrecorded })
         }
     }
 
@@ -381,20 +359,12 @@ impl ClientDeal<'_> {
         if cost.is_zero() {
             return Ok(());
         }
-        let (payments, spending) = (self.state.payments.wallet.clone(), self.payment.spending.clone());
+
         // The voucher can still be signed after the deal was cancelled. If it is not signed, dropping `paying` puts the debt
         // back.
         let mut paying = debt.split_off();
-        let signing = self.state.shared.pool.run(move || {
-            let voucher = payments.sign_voucher(&lane, cost, size)?;
-            paying.record_paid();
-            if let Some(spending) = spending {
-                spending.record_payment(cost);
-            }
-            Ok::<_, DealError>(voucher)
-        });
-        let voucher = signing.await??;
-        self.earlier = cost;
+        let voucher = self.sign_voucher(lane, cost, size, move || paying.record_paid()).await??;
+        self.totals.earlier = cost;
         let vouchers = vec![voucher.into()];
         Ok(self.writer.send(&ClientMessage::EarlierVouchers { vouchers }).await?)
     }
@@ -406,28 +376,40 @@ impl ClientDeal<'_> {
             return Ok(());
         }
         let lane = self.payment.lane.clone().ok_or(TransferError::Price)?;
-        let (pool, payments) = (self.state.shared.pool.clone(), self.state.payments.wallet.clone());
-        let (staging, spending) = (self.staging.clone(), self.payment.spending.clone());
-        self.times.on_paying(Instant::now());
+        let (pool, staging) = (self.state.shared.pool.clone(), self.staging.clone());
         let staged = self.client.staged_bytes();
         let bytes = staged.saturating_sub(std::mem::replace(&mut self.paid_for, staged));
+        let signed = self.sign_voucher(lane, amount, bytes, || ());
         self.paying = Some(Box::pin(async move {
             // Both sync files. At the same time, that takes little longer than for one of them.
-            let synced = pool.run(move || staging.sync());
-            let signed = pool.run(move || {
-                let voucher = payments.sign_voucher(&lane, amount, bytes)?;
-                if let Some(spending) = spending {
-                    spending.record_payment(amount);
-                }
-                Ok::<_, DealError>(voucher)
-            });
-            let (synced, signed) = tokio::join!(synced, signed);
+            let (synced, signed) = tokio::join!(pool.run(move || staging.sync()), signed);
             match signed? {
                 Ok(voucher) => synced?.map(|()| SentPayment::Voucher(voucher)).map_err(DealError::from),
                 Err(error) => Ok(SentPayment::Failed(error)),
             }
         }));
         Ok(())
+    }
+
+    /// Signs a voucher that pays `amount` for `bytes`, calls `on_signed`, and counts the amount as spent. Once this has begun, it
+    /// continues if the future is dropped.
+    fn sign_voucher(
+        &self,
+        lane: LaneReservation,
+        amount: AttoFil,
+        bytes: ByteCount,
+        on_signed: impl FnOnce() + Send + 'static,
+    ) -> BoxFuture<'static, Result<Result<Vec<u8>, DealError>, PoolClosed>> {
+        let (payments, spending) = (Arc::clone(&self.state.payments), self.payment.spending.clone());
+        let sign = move |wallet: &dyn Payments| {
+            let voucher = wallet.sign_voucher(&lane, amount, bytes)?;
+            on_signed();
+            if let Some(spending) = spending {
+                spending.record_payment(amount);
+            }
+            Ok(voucher)
+        };
+        Box::pin(async move { payments.with_wallet(sign).await })
     }
 
     /// Verifies and stages all blocks that have been received.

@@ -18,10 +18,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::open_searches::OfferReply;
-use crate::shared::Shared;
-use crate::shared::access::direct_query_message;
-use crate::shared::frames::{Reader, split_stream};
-use crate::shared::legacy::{Received, read_either};
+use crate::shared::{Received, Shared, direct_query_message, read_either, split_stream};
 
 /// The time for finding providers and asking them. Gossip is repeated for as long.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -33,7 +30,7 @@ pub(crate) fn dht_key(root: &Cid) -> Vec<u8> {
 
 /// Searches the distributed hash table for providers of a query's content, asks them for offers, and sends the replies
 /// to the search. The last one is [`OfferReply::Done`].
-pub(crate) async fn search_dht(shared: Arc<Shared>, query: Query, replies: mpsc::Sender<OfferReply>) {
+pub(super) async fn search_dht(shared: Arc<Shared>, query: Query, replies: mpsc::Sender<OfferReply>) {
     let answers = async {
         let Ok(mut found) = shared.net.find_providers(dht_key(&query.root)).await else { return };
         let mut asked = FuturesUnordered::new();
@@ -76,25 +73,15 @@ pub(crate) async fn query_peer(
     let stream = shared.net.open_stream(peer, OFFER).await?;
     let (mut reader, mut writer) = split_stream(stream);
     writer.send(&direct_query_message(shared, peer, query, key)).await?;
-    let reply = read_reply(&mut reader, query).await;
+    let reply = read_either::<_, LegacyOffer>(&mut reader).await;
     let _ = writer.close().await;
-    reply
-}
-
-/// Reads the offer with which a peer answers a direct query, with a timeout.
-async fn read_reply(reader: &mut Reader, query: &Query) -> Result<Option<SignedOffer>, QueryError> {
-    let Received::Current(message) = read_either::<_, LegacyOffer>(reader).await? else {
-        return Err(QueryError::TooOld);
-    };
-    match message {
-        OfferMessage::Offer(signed) => Ok(Some(*signed)),
-        OfferMessage::NotHere { req_id } if req_id == query.req_id => Ok(None),
-        OfferMessage::NotHere { .. }
-        | OfferMessage::Ask(_)
-        | OfferMessage::AskPrivate { .. }
-        | OfferMessage::Forward(_) => {
+    match reply? {
+        Received::Current(OfferMessage::Offer(signed)) => Ok(Some(*signed)),
+        Received::Current(OfferMessage::NotHere { req_id }) if req_id == query.req_id => Ok(None),
+        Received::Current(_) => {
             Err(TransferError::from(WireError::Invalid("a reply to another query")).into())
         }
+        Received::Legacy(_) => Err(QueryError::TooOld),
     }
 }
 
@@ -105,15 +92,15 @@ pub(super) async fn query_address(
     query: &Query,
     key: Option<&AccessKey>,
 ) -> Option<OfferReply> {
-    let peer = match peer_id_of(&address) {
-        Some(peer) if address.iter().count() == 1 => peer,
+    let peer = match address.iter().next() {
+        Some(Protocol::P2p(peer)) if address.iter().count() == 1 => peer,
         Some(_) | None => shared.net.dial(address.clone()).await.ok()?,
     };
     query_provider(shared, peer, query, key).await
 }
 
 /// Sends a query to a connected peer. Returns its offer, or `None` if it has none. `key` is that of private content.
-pub(crate) async fn query_provider(
+pub(super) async fn query_provider(
     shared: &Shared,
     peer: PeerId,
     query: &Query,
@@ -131,12 +118,4 @@ pub(crate) async fn query_provider(
             None
         }
     }
-}
-
-/// Returns the peer ID in a multiaddr, if any.
-fn peer_id_of(address: &Multiaddr) -> Option<PeerId> {
-    address.iter().find_map(|part| match part {
-        Protocol::P2p(peer) => Some(peer),
-        _ => None,
-    })
 }

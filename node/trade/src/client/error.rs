@@ -8,7 +8,7 @@ use pop_net::PeerId;
 use pop_rpc::ErrorCode;
 
 use super::quote::Quote;
-use crate::payments::error::PaymentError;
+use crate::payments::PaymentError;
 
 /// The reason why a retrieval failed.
 #[derive(Debug, thiserror::Error)]

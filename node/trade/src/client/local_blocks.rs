@@ -3,22 +3,22 @@
 use std::collections::HashMap;
 
 use pop_dag::codec::pb;
-use pop_dag::{Cid, Codec, MAX_BLOCK, Walk, is_leaf};
-use pop_exchange::deal::LocalBlockScan;
+use pop_dag::{Cid, Codec, MAX_BLOCK, Scope, Walk, is_leaf};
+use pop_exchange::deal::{LocalBlockScan, MissingBlocks};
 use pop_store::{BlockHolders, Staging};
 use pop_units::ByteCount;
 
 use super::error::FetchError;
 
-/// Determines which blocks below a path are missing, and adds the stored ones to the staging area. Blocks the thread.
-pub(crate) fn scan_local_blocks(staging: &Staging, walk: Walk) -> Result<LocalBlockScan, FetchError> {
-    let mut survey = LocalBlockScan::new(walk);
+/// Returns the missing blocks in a scope, and adds the stored ones to the staging area. Blocks the thread.
+pub(crate) fn find_missing(staging: &Staging, root: Cid, scope: &Scope) -> Result<MissingBlocks, FetchError> {
+    let mut survey = LocalBlockScan::new(Walk::new(root, scope)?);
     complete_scan(staging, &mut survey, BlockHolders::Retrieved)?;
-    Ok(survey)
+    Ok(survey.finish()?)
 }
 
 /// Continues a scan to the end of its scope. Blocks the thread.
-pub(crate) fn complete_scan(
+pub(super) fn complete_scan(
     staging: &Staging,
     survey: &mut LocalBlockScan,
     holders: BlockHolders,
@@ -34,7 +34,7 @@ pub(crate) fn complete_scan(
 
 /// Continues a scan to the first missing block, and adds the local blocks before it to the staging area. Does not read
 /// leaves, because their checksums are verified when the content is read. Blocks the thread.
-pub(crate) fn adopt_local_blocks(
+pub(super) fn adopt_local_blocks(
     staging: &Staging,
     survey: &mut LocalBlockScan,
     holders: BlockHolders,
@@ -52,7 +52,7 @@ pub(crate) fn adopt_local_blocks(
 
 /// Returns the sizes of missing leaves according to the blocks that link to them, or the largest possible size if they do not
 /// state it. Blocks the thread.
-pub(crate) fn read_leaf_sizes(
+pub(super) fn read_leaf_sizes(
     staging: &Staging,
     mut walk: Walk,
     leaves: &[Cid],

@@ -20,7 +20,8 @@ use super::ClientState;
 use super::direct_query::{query_address, search_dht};
 use super::error::{FetchError, IsolationReason};
 use super::open_searches::OfferReply;
-use super::quote::Quote;
+use super::quote::cheaper_offer;
+use crate::shared::PeerRecord;
 
 /// The duration of a gossip round. It includes the time that a distant provider needs to connect.
 const ROUND_TIME: Duration = Duration::from_secs(3);
@@ -65,21 +66,22 @@ pub(crate) struct OfferSearch {
     silent_rounds: u32,
     /// The number of consecutive rounds that reached no peer.
     isolated_rounds: u32,
-    started: Instant,
+    /// When the search began. None of the offers is older.
+    pub(super) started: Instant,
     progress: Reporter,
     /// Whether an offer has been returned since the last round started.
     has_used_offer: bool,
-    last_rejection: Option<OfferRejection>,
+    pub(super) last_rejection: Option<OfferRejection>,
     /// The number of running tasks that may still find offers.
     pending: usize,
     /// When to search the distributed hash table; `None` if a search has begun, or if specific peers are asked.
     dht_search_at: Option<Instant>,
     /// The last provider that has made an acceptable offer but cannot be reached, and the reason.
-    unreachable: Option<(PeerId, String)>,
+    pub(super) unreachable: Option<(PeerId, String)>,
     /// The last provider whose offer cannot be used, because it runs the first release.
-    too_old: Option<PeerId>,
+    pub(super) too_old: Option<PeerId>,
     /// The cheapest of the offers that exceed the maximum price.
-    cheapest_rejected: Option<Box<Offer>>,
+    pub(super) cheapest_rejected: Option<Box<Offer>>,
 }
 
 impl Drop for OfferSearch {
@@ -120,39 +122,13 @@ impl OfferSearch {
     }
 
     /// Returns the number of acceptable offers received.
-    pub(crate) fn offer_count(&self) -> u64 {
+    pub(super) fn offer_count(&self) -> u64 {
         u64::try_from(self.queue.offer_count()).unwrap_or(u64::MAX)
     }
 
-    /// Returns when the search began. None of the offers is older.
-    pub(crate) const fn started(&self) -> Instant {
-        self.started
-    }
-
     /// Returns the number of peers to which the query was sent.
-    pub(crate) fn queried_peers(&self) -> usize {
+    pub(super) fn queried_peers(&self) -> usize {
         if self.is_gossip() { self.reached.len() } else { self.request.peers.len() }
-    }
-
-    /// Returns the reason why the last rejected offer was rejected, or `None` if none was rejected.
-    pub(crate) const fn last_rejection(&self) -> Option<&OfferRejection> {
-        self.last_rejection.as_ref()
-    }
-
-    /// Removes and returns the last provider that has made an acceptable offer but could not be reached, with the
-    /// reason.
-    pub(crate) fn take_unreachable(&mut self) -> Option<(PeerId, String)> {
-        self.unreachable.take()
-    }
-
-    /// Returns the last provider that has the content, but runs the first release.
-    pub(crate) const fn too_old(&self) -> Option<PeerId> {
-        self.too_old
-    }
-
-    /// Removes and returns the cheapest offer that was rejected because of its price.
-    pub(crate) fn take_cheapest_rejected(&mut self) -> Option<Box<Offer>> {
-        self.cheapest_rejected.take()
     }
 
     /// Returns the next offer to try, or `None` if there are no more. Cancel safe.
@@ -193,7 +169,7 @@ impl OfferSearch {
     }
 
     /// Returns whether there is an unused offer at or below `max_price`.
-    pub(crate) fn has_offer(&mut self, max_price: PricePerByte) -> bool {
+    pub(super) fn has_offer(&mut self, max_price: PricePerByte) -> bool {
         while let Ok(reply) = self.replies.try_recv() {
             self.handle_reply(reply);
         }
@@ -201,12 +177,12 @@ impl OfferSearch {
     }
 
     /// Removes and returns the best unused offer at or below `max_price`.
-    pub(crate) fn take_offer(&mut self, max_price: PricePerByte) -> Option<SignedOffer> {
+    pub(super) fn take_offer(&mut self, max_price: PricePerByte) -> Option<SignedOffer> {
         self.queue.take_offer(max_price, Instant::now())
     }
 
     /// Waits until there is an unused offer at or below `max_price`, without sending more queries. Cancel safe.
-    pub(crate) async fn wait_for_offer(&mut self, max_price: PricePerByte) {
+    pub(super) async fn wait_for_offer(&mut self, max_price: PricePerByte) {
         while !self.has_offer(max_price) {
             // Cannot return `None`, because this search has a sender too.
             if let Some(reply) = self.replies.recv().await {
@@ -251,9 +227,10 @@ impl OfferSearch {
     fn should_repeat_query(&self) -> bool {
         let is_answered =
             self.queue.offer_count() > 0 || self.last_rejection.is_some() || self.unreachable.is_some();
-        match is_answered {
-            true => self.has_used_offer,
-            false => self.silent_rounds < MAX_SILENT_ROUNDS && self.isolated_rounds < MAX_ISOLATED_ROUNDS,
+        if is_answered {
+            self.has_used_offer
+        } else {
+            self.silent_rounds < MAX_SILENT_ROUNDS && self.isolated_rounds < MAX_ISOLATED_ROUNDS
         }
     }
 
@@ -261,7 +238,11 @@ impl OfferSearch {
     /// expected.
     fn handle_reply(&mut self, reply: OfferReply) {
         match reply {
-            OfferReply::Offer(signed) => self.queue_offer(*signed),
+            OfferReply::Offer(signed) => {
+                let PeerRecord { deals, faults, .. } = self.state.shared.peer_record(&signed.offer.provider);
+                // The queue ignores the offer if it is full.
+                self.queue.add_offer(*signed, ProviderHistory { deals, faults }, Instant::now());
+            }
             OfferReply::Pending => self.pending = self.pending.saturating_add(1),
             OfferReply::Done => self.pending = self.pending.saturating_sub(1),
             OfferReply::Unreachable(provider, why) => {
@@ -272,21 +253,11 @@ impl OfferSearch {
             OfferReply::TooOld(provider) => self.too_old = Some(provider),
             OfferReply::Rejected(peer, rejection, too_expensive) => {
                 tracing::debug!(%peer, reason = %rejection, "offer rejected");
-                if let Some(too_expensive) = too_expensive {
-                    self.cheapest_rejected =
-                        Some(Quote::cheaper_offer(self.cheapest_rejected.take(), too_expensive));
-                }
+                self.cheapest_rejected = cheaper_offer(self.cheapest_rejected.take(), too_expensive);
                 self.last_rejection = Some(rejection);
             }
             OfferReply::AllAnswered => self.queue.set_complete(),
         }
-    }
-
-    /// Adds an offer to the queue, which ignores it if it is full.
-    fn queue_offer(&mut self, signed: SignedOffer) {
-        let record = self.state.shared.peer_record(&signed.offer.provider);
-        let history = ProviderHistory { deals: record.deals, faults: record.faults };
-        self.queue.add_offer(signed, history, Instant::now());
     }
 
     /// Sends the query again with a new ID, which starts a new round of the search.
@@ -345,7 +316,7 @@ impl OfferSearch {
     }
 
     /// Returns the reason why the queries of this node do not reach any peer.
-    pub(crate) async fn isolation_reason(&self) -> Result<IsolationReason, FetchError> {
+    pub(super) async fn isolation_reason(&self) -> Result<IsolationReason, FetchError> {
         let peers = self.state.shared.net.peers().await?;
         let topics = peers.iter().flat_map(|peer| &peer.topics);
         let regions: BTreeSet<_> = topics.filter_map(|topic| region_of(topic)).map(str::to_owned).collect();
@@ -375,25 +346,17 @@ impl OfferSearch {
 
     /// Sends the query to each of the peers that the request names. No more offers are expected once all have answered.
     fn query_named_peers(&self, query: &Query) {
-        let queries: Vec<_> = self
-            .request
-            .peers
-            .iter()
-            .cloned()
-            .map(|address| {
-                let (state, query, sender) = (Arc::clone(&self.state), query.clone(), self.sender.clone());
-                let key = self.request.key;
-                async move {
-                    if let Some(reply) = query_address(&state.shared, address, &query, key.as_ref()).await {
-                        // The search may have ended in the meantime.
-                        let _ = sender.send(reply).await;
-                    }
-                }
-            })
-            .collect();
-        let sender = self.sender.clone();
+        let (shared, sender, query) = (Arc::clone(&self.state.shared), self.sender.clone(), query.clone());
+        let (peers, key) = (self.request.peers.clone(), self.request.key);
         self.state.shared.spawn(async move {
-            futures::future::join_all(queries).await;
+            let (shared, sender, query) = (&shared, &sender, &query);
+            let ask = |address| async move {
+                if let Some(reply) = query_address(shared, address, query, key.as_ref()).await {
+                    // The search may have ended in the meantime.
+                    let _ = sender.send(reply).await;
+                }
+            };
+            futures::future::join_all(peers.into_iter().map(ask)).await;
             let _ = sender.send(OfferReply::AllAnswered).await;
         });
     }

@@ -37,16 +37,8 @@ pub struct Quote {
 }
 
 impl Quote {
-    /// Returns the cheaper of two offers for the same content. The first one can be missing.
-    pub(crate) fn cheaper_offer(first: Option<Box<Offer>>, second: Box<Offer>) -> Box<Offer> {
-        match first {
-            Some(first) if first.price <= second.price => first,
-            Some(_) | None => second,
-        }
-    }
-
     /// Creates a quote from an offer that was received at most `age` ago, and adds the addresses of the provider.
-    pub(crate) async fn from_offer(
+    pub(super) async fn from_offer(
         shared: &Shared,
         offer: Option<Box<Offer>>,
         age: Duration,
@@ -57,13 +49,11 @@ impl Quote {
         let mut providers: Vec<Multiaddr> = known.map(|known| known.addresses).unwrap_or_default();
         providers.truncate(MAX_ADDRESSES);
         let named = Protocol::P2p(offer.provider);
-        for address in &mut providers {
-            if address.iter().last() != Some(named.clone()) {
-                address.push(named.clone());
-            }
-        }
         if providers.is_empty() {
-            providers.push(Multiaddr::empty().with(named));
+            providers.push(Multiaddr::empty());
+        }
+        for address in providers.iter_mut().filter(|address| address.iter().last() != Some(named.clone())) {
+            address.push(named.clone());
         }
         let expiry = unix_seconds().saturating_add(offer.lifetime().saturating_sub(age).as_secs());
         Some(Box::new(Self {
@@ -77,4 +67,9 @@ impl Quote {
             expiry,
         }))
     }
+}
+
+/// Returns the cheaper of two offers for the same content, or the only one.
+pub(super) fn cheaper_offer(first: Option<Box<Offer>>, second: Option<Box<Offer>>) -> Option<Box<Offer>> {
+    first.into_iter().chain(second).min_by_key(|offer| offer.price)
 }

@@ -110,7 +110,7 @@ impl<'a> RunningRetrieval<'a> {
             (totals.routing, totals.offers) =
                 (totals.routing.saturating_add(begun.elapsed()), offers.offer_count());
             let Some(signed) = offer else {
-                if patience.take().is_some() && surveyor.is_joined() {
+                if patience.take().is_some() && surveyor.ahead(surveyor.lock_id()).is_some() {
                     search = None;
                     continue;
                 }

@@ -59,7 +59,7 @@ impl ScopeLocks {
 
     /// Marks these missing blocks as being bought by the retrieval with this lock. If another retrieval is already
     /// buying one of them, changes nothing and returns false.
-    pub(crate) fn start_buying(&mut self, lock_id: u64, missing: &Arc<HashSet<Cid>>) -> bool {
+    pub(super) fn start_buying(&mut self, lock_id: u64, missing: &Arc<HashSet<Cid>>) -> bool {
         if self.locks_buying(lock_id, missing).next().is_some() {
             return false;
         }
@@ -70,14 +70,14 @@ impl ScopeLocks {
     }
 
     /// Records that the retrieval with this lock has a deal that also fetches blocks whose CIDs are not known yet.
-    pub(crate) fn set_open_ended(&mut self, lock_id: u64) {
+    pub(super) fn set_open_ended(&mut self, lock_id: u64) {
         if let Some(lock) = self.locks.get_mut(&lock_id) {
             lock.is_open_ended = true;
         }
     }
 
     /// Asks other retrievals of the root to end their open-ended deals. Returns whether there are any.
-    pub(crate) fn interrupt_open_ended(&self, root: &Cid, lock_id: u64) -> bool {
+    pub(super) fn interrupt_open_ended(&self, root: &Cid, lock_id: u64) -> bool {
         let others = self.locks.iter().filter(|(other, _)| **other != lock_id).map(|(_, lock)| lock);
         let mut open_ended = others.filter(|lock| lock.root == *root && lock.is_open_ended).peekable();
         let is_any = open_ended.peek().is_some();
@@ -86,13 +86,13 @@ impl ScopeLocks {
     }
 
     /// Removes the lock of a retrieval that has ended.
-    pub(crate) fn unlock(&mut self, lock_id: u64) {
+    pub(super) fn unlock(&mut self, lock_id: u64) {
         self.locks.remove(&lock_id);
     }
 
     /// Records the progress of the retrieval with this lock. Returns whether more path segments have been resolved,
     /// which may unblock other retrievals.
-    pub(crate) fn record_progress(&mut self, lock_id: u64, crossed: usize, received: ByteCount) -> bool {
+    pub(super) fn record_progress(&mut self, lock_id: u64, crossed: usize, received: ByteCount) -> bool {
         let Some(lock) = self.locks.get_mut(&lock_id) else { return false };
         lock.received = received;
         std::mem::replace(&mut lock.crossed, crossed) != crossed
@@ -105,7 +105,7 @@ impl ScopeLocks {
 
     /// Returns the state of the retrievals that this one must wait for: those with conflicting earlier locks, and
     /// those that are buying one of the `missing` blocks. Returns `None` if there are none.
-    pub(crate) fn earlier_retrievals(
+    pub(super) fn earlier_retrievals(
         &self,
         root: &Cid,
         scope: &Scope,
@@ -133,7 +133,7 @@ impl ScopeLocks {
     }
 
     /// Asks earlier retrievals with a wider scope to end their deals, so that this one can continue.
-    pub(crate) fn ask_to_yield(&self, root: &Cid, scope: &Scope, lock_id: u64) {
+    pub(super) fn ask_to_yield(&self, root: &Cid, scope: &Scope, lock_id: u64) {
         let wider = self.conflicting_locks(root, scope, lock_id).filter(|lock| is_wider(&lock.scope, scope));
         wider.for_each(|lock| lock.yields.cancel());
     }

@@ -17,7 +17,7 @@ use pop_task::error_chain;
 use super::error::FetchError;
 use super::quote::Quote;
 use super::{ClientState, retrieval};
-use crate::payments::error::PaymentError;
+use crate::payments::PaymentError;
 
 /// The nodes that a request names, or all nodes that a search reaches.
 pub(crate) struct PeerSource(pub(crate) Arc<ClientState>);

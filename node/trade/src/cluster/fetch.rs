@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pop_api_error::ApiError;
-use pop_dag::{Cid, Walk};
+use pop_dag::Cid;
 use pop_exchange::cluster::{Requester, Source};
 use pop_exchange::deal::{Client, MissingBlocks, TransferError};
 use pop_net::{PeerId, Stream, TransportKind};
 use pop_retrieval::{Attempt, FailureKind, FetchRequest, Fetched, Purchase, SourceFailure};
 use pop_rpc::ErrorCode;
-use pop_store::{Staging, Store};
+use pop_store::Staging;
 use pop_task::error_chain;
 use pop_units::{AttoFil, ByteCount};
 use pop_wire::TRANSFER;
@@ -21,9 +21,9 @@ use super::SharedCache;
 use crate::client::ClientState;
 use crate::client::deal::{DealTotals, PurchaseParams, run_client};
 use crate::client::error::FetchError;
-use crate::client::local_blocks::scan_local_blocks;
-use crate::payments::error::DealError;
-use crate::shared::active_deals::DealLabel;
+use crate::client::local_blocks::find_missing;
+use crate::payments::DealError;
+use crate::shared::DealLabel;
 
 /// How long a member may take to answer a ping. Members are close to each other, and this time is lost once if one hangs.
 const PING_TIMEOUT: Duration = Duration::from_millis(400);
@@ -38,7 +38,7 @@ const MAX_DEALS: u32 = 16;
 ///
 /// # Errors
 /// None of them sends the content. The error is final if the responsible member has searched for it in vain.
-pub(crate) async fn fetch_from_members(cache: &SharedCache, attempt: &Attempt) -> Result<(), SourceFailure> {
+pub(super) async fn fetch_from_members(cache: &SharedCache, attempt: &Attempt) -> Result<(), SourceFailure> {
     let (request, begun) = (attempt.request(), Instant::now());
     // Without terms, this node already retrieves the content for another member.
     let requester = if attempt.member_terms().is_some() { Requester::Local } else { Requester::Member };
@@ -101,11 +101,10 @@ impl MemberFetch<'_> {
                     return Err(DealError::Unreachable("the member does not answer".to_owned()));
                 }
             };
-            match &result {
-                Err(DealError::Peer(TransferError::Closed | TransferError::Silence { .. })) => {
-                    self.cache.members.lock().on_silence(&source.peer, Instant::now());
-                }
-                Ok(()) | Err(_) => self.cache.members.lock().on_answer(&source.peer),
+            if let Err(DealError::Peer(TransferError::Closed | TransferError::Silence { .. })) = result {
+                self.cache.members.lock().on_silence(&source.peer, Instant::now());
+            } else {
+                self.cache.members.lock().on_answer(&source.peer);
             }
             result?;
             if totals.target.is_some() {
@@ -117,10 +116,8 @@ impl MemberFetch<'_> {
 
     /// Finds the missing blocks, and adds the local ones to the staging area.
     async fn missing(&self) -> Result<MissingBlocks, DealError> {
-        let (staging, root) = (self.staging.clone(), self.request.root);
-        let scope = self.request.scope();
-        let find =
-            move || Ok::<_, FetchError>(scan_local_blocks(&staging, Walk::new(root, &scope)?)?.finish()?);
+        let (staging, root, scope) = (self.staging.clone(), self.request.root, self.request.scope());
+        let find = move || find_missing(&staging, root, &scope);
         self.state.shared.pool.run(find).await?.map_err(|error| match error {
             FetchError::Store(error) => DealError::Store(error),
             other => DealError::Unreachable(other.to_string()),

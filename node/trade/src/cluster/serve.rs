@@ -17,10 +17,7 @@ use crate::provider::block_reader::{ArrivingContent, BlockReader, walk_missing};
 use crate::provider::deal::{ServedDeal, close_deal, read_request, record_delivery, run_deal};
 use crate::provider::debts::DebtGuard;
 use crate::provider::offers::complete_size;
-use crate::shared::Shared;
-use crate::shared::active_deals::{ActiveDeal, DealLabel};
-use crate::shared::frames::{Reader, Writer, split_stream};
-use crate::shared::peer_limits::RemotePeer;
+use crate::shared::{ActiveDeal, DealLabel, Reader, RemotePeer, Shared, Writer, split_stream};
 
 /// Serves a deal on a substream that a member has opened. A member can also buy content or fetch a copy, like any other peer.
 pub(super) async fn serve_deal(cache: Arc<SharedCache>, peer: RemotePeer, stream: Stream) {

@@ -5,8 +5,7 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use pop_exchange::cluster::Retention;
-use pop_retrieval::SourceFailure;
-use pop_retrieval::{Attempt, ContentSource, Retrieved, SourceKind};
+use pop_retrieval::{Attempt, ContentSource, Retrieved, SourceFailure, SourceKind};
 use pop_task::error_chain;
 
 use super::SharedCache;

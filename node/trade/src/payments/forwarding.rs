@@ -19,9 +19,9 @@ use pop_wire::transfer::{AdvanceTerms, RefusalCode};
 use tokio::sync::oneshot;
 use tokio::time::timeout_at;
 
-use super::PaymentState;
 use super::error::DealError;
 use super::spending::SpendingReservation;
+use super::{PaymentState, Result};
 
 /// How long a deal waits for a payment. Afterwards, it ends without an error for the provider, whose own timeout is
 /// [`SILENCE`](pop_exchange::deal::SILENCE).
@@ -155,14 +155,9 @@ impl ForwardedPayer {
         price: AcceptedPrice,
         spending: &Arc<SpendingReservation>,
     ) -> Arc<Self> {
-        Arc::new(Self {
-            payments: Arc::clone(payments),
-            interledger: interledger.clone(),
-            provider,
-            price,
-            spending: Arc::clone(spending),
-            state: Mutex::default(),
-        })
+        let (payments, interledger, spending) =
+            (Arc::clone(payments), interledger.clone(), Arc::clone(spending));
+        Arc::new(Self { payments, interledger, provider, price, spending, state: Mutex::default() })
     }
 
     /// Sets the receiver of all payments.
@@ -245,11 +240,11 @@ impl ForwardedPayer {
         if is_lost {
             self.payments.advances.lock().on_loss(self.provider, Instant::now());
         }
-        let (payments, unused) = (Arc::clone(&self.payments.wallet), limit.saturating_sub(sent));
+        let unused = limit.saturating_sub(sent);
         if !unused.is_zero() {
             // Fails only if the node is stopping.
             let _ =
-                self.payments.shared.pool.run(move || payments.remove_forwarded_spending(unused, hour)).await;
+                self.payments.with_wallet(move |wallet| wallet.remove_forwarded_spending(unused, hour)).await;
         }
         let why = report.error.map(|error| error.to_string());
         let error = why.map(|why| DealError::Forwarding { next_hop: self.next_hop().clone(), why });
@@ -258,8 +253,7 @@ impl ForwardedPayer {
 
     /// Records `amount` on the disk as spent in the current hour, which is returned.
     async fn record_spending(&self, amount: AttoFil) -> Result<Hour, DealError> {
-        let payments = Arc::clone(&self.payments.wallet);
-        Ok(self.payments.shared.pool.run(move || payments.record_forwarded_spending(amount)).await??)
+        Ok(self.payments.with_wallet(move |wallet| wallet.record_forwarded_spending(amount)).await??)
     }
 
     /// Returns the total amount that has left this node for the deal, and the part of it that other nodes have kept as

@@ -9,9 +9,9 @@ use pop_wire::DealId;
 use pop_wire::offer::SignedOffer;
 use pop_wire::transfer::DealPayer;
 
-use super::PaymentState;
 use super::error::DealError;
 use super::spending::SpendingReservation;
+use super::{PaymentState, Result};
 
 /// A guard for a lane of a payment channel that is reserved for a deal. Dropping it releases the lane.
 pub(crate) struct LaneGuard<'a> {
@@ -38,9 +38,9 @@ impl<'a> LaneGuard<'a> {
     pub(crate) async fn sign_deal(&self, offer: &SignedOffer) -> Result<DealPayer, DealError> {
         let channel = self.reservation.channel;
         let message = DealPayer::signed_bytes(self.deal, channel, offer).map_err(TransferError::from)?;
-        let (payments, lane) = (self.state.wallet.clone(), self.reservation.clone());
+        let lane = self.reservation.clone();
         let (address, signature) =
-            self.state.shared.pool.run(move || payments.sign_as_payer(&lane, &message)).await??;
+            self.state.with_wallet(move |wallet| wallet.sign_as_payer(&lane, &message)).await??;
         Ok(DealPayer { channel, address, signature })
     }
 }

@@ -7,8 +7,8 @@ use pop_settlement::{Budget, ReservedMoney};
 use pop_units::AttoFil;
 use pop_wallet::WalletError;
 
-use super::PaymentState;
 use super::spending::SpendingReservation;
+use super::{PaymentState, Result};
 
 /// The maximum fee for a payment channel, 0.1 FIL, which is also the usual limit of the wallet.
 const MAX_FEE: AttoFil = AttoFil::new(100_000_000_000_000_000);

@@ -9,6 +9,8 @@ use pop_task::unix_seconds;
 use pop_units::AttoFil;
 use pop_wallet::Hour;
 
+use super::Result;
+
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The spending limit for 24 hours, and its use.

@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 
 use super::error::PaymentError;
 use super::spending::SpendingReservation;
-use super::{Payments, UnpaidBytes};
+use super::{Payments, Result, UnpaidBytes};
 
 /// The implementation of [`Payments`] with the node's wallet.
 pub(crate) struct WalletPayments {
@@ -54,7 +54,7 @@ impl Payments for WalletPayments {
         self.wallet.is_chain_current(this_hour())
     }
 
-    fn payee_address(&self) -> Result<Address, PaymentError> {
+    fn payee_address(&self) -> Result<Address> {
         self.wallet.default_address().map_err(PaymentError::from_error)
     }
 
@@ -64,7 +64,7 @@ impl Payments for WalletPayments {
         deal: DealId,
         amount: AttoFil,
         spending: Arc<SpendingReservation>,
-    ) -> Result<LaneReservation, PaymentError> {
+    ) -> Result<LaneReservation> {
         let (wallet, payee, cancel) = (self.wallet.clone(), *payee, Cancel::default());
         let _guard = cancel.cancel_on_drop();
         let result = self.deposit_pool.run(move || {
@@ -74,8 +74,8 @@ impl Payments for WalletPayments {
             };
             let reserving = wallet.reserve_lane(&payee, *deal.as_bytes(), amount, &approve_fee);
             let reserved = Handle::current().block_on(reserving);
-            if let (Ok(reservation), true) = (&reserved, cancel.is_cancelled()) {
-                wallet.release_lane(reservation);
+            if let (Ok(lane), true) = (&reserved, cancel.is_cancelled()) {
+                wallet.release_lane(lane);
             }
             spending.record_raised_fees(wallet.take_raised_fees());
             reserved
@@ -90,26 +90,17 @@ impl Payments for WalletPayments {
         self.wallet.take_raised_fees()
     }
 
-    fn sign_voucher(
-        &self,
-        reservation: &LaneReservation,
-        amount: AttoFil,
-        bytes: ByteCount,
-    ) -> Result<Vec<u8>, PaymentError> {
-        let voucher = self.wallet.sign_voucher(reservation, amount, bytes, this_hour());
+    fn sign_voucher(&self, lane: &LaneReservation, amount: AttoFil, bytes: ByteCount) -> Result<Vec<u8>> {
+        let voucher = self.wallet.sign_voucher(lane, amount, bytes, this_hour());
         voucher.map(|voucher| voucher.encode()).map_err(|error| PaymentError::from_wallet(error, amount))
     }
 
-    fn reconcile(
-        &self,
-        reservation: &LaneReservation,
-        payee_vouchers: &[Vec<u8>],
-    ) -> Result<Reconciliation, PaymentError> {
+    fn reconcile(&self, lane: &LaneReservation, payee_vouchers: &[Vec<u8>]) -> Result<Reconciliation> {
         let payee_vouchers: Result<Vec<Voucher>, _> =
             payee_vouchers.iter().map(|bytes| Voucher::decode(bytes)).collect();
         let payee_vouchers = payee_vouchers.map_err(|_| PaymentError::ForeignVoucher)?;
         self.wallet
-            .reconcile(reservation, &payee_vouchers, this_hour())
+            .reconcile(lane, &payee_vouchers, this_hour())
             .map_err(|error| PaymentError::from_wallet(error, AttoFil::ZERO))
     }
 
@@ -117,7 +108,7 @@ impl Payments for WalletPayments {
         self.wallet.has_funded_channel(payee, amount)
     }
 
-    fn record_forwarded_spending(&self, amount: AttoFil) -> Result<Hour, PaymentError> {
+    fn record_forwarded_spending(&self, amount: AttoFil) -> Result<Hour> {
         let now = this_hour();
         let recorded = self.wallet.record_forwarded_spending(amount, now);
         recorded.map(|()| now).map_err(|error| PaymentError::from_wallet(error, amount))
@@ -139,15 +130,11 @@ impl Payments for WalletPayments {
         self.wallet.accepted_vouchers(channel)
     }
 
-    fn release_lane(&self, reservation: &LaneReservation) {
-        self.wallet.release_lane(reservation);
+    fn release_lane(&self, lane: &LaneReservation) {
+        self.wallet.release_lane(lane);
     }
 
-    fn sign_as_payer(
-        &self,
-        lane: &LaneReservation,
-        message: &[u8],
-    ) -> Result<(Address, Signature), PaymentError> {
+    fn sign_as_payer(&self, lane: &LaneReservation, message: &[u8]) -> Result<(Address, Signature)> {
         self.wallet
             .sign_as_payer(lane, message)
             .map_err(|error| PaymentError::from_wallet(error, AttoFil::ZERO))
@@ -161,7 +148,7 @@ impl Payments for WalletPayments {
         self.wallet.can_pay(channel, amount)
     }
 
-    async fn check_channel(&self, payer: &DealPayer) -> Result<AttoFil, PaymentError> {
+    async fn check_channel(&self, payer: &DealPayer) -> Result<AttoFil> {
         let (wallet, channel, from) = (self.wallet.clone(), payer.channel, payer.address);
         let result = self
             .check_pool
@@ -201,12 +188,7 @@ impl Payments for WalletPayments {
         }
     }
 
-    fn accept_voucher(
-        &self,
-        channel: &Address,
-        voucher: &[u8],
-        unpaid: UnpaidBytes,
-    ) -> Result<AttoFil, PaymentError> {
+    fn accept_voucher(&self, channel: &Address, voucher: &[u8], unpaid: UnpaidBytes) -> Result<AttoFil> {
         let bytes = self.bytes_paid_by(channel, voucher, unpaid);
         // Any amount is accepted here. The deal compares the total to the amount due.
         let expect = VoucherTerms::new(AttoFil::new(1), bytes);

@@ -17,7 +17,7 @@ impl DealAborted {
     }
 
     /// Returns the error for a deal that must end immediately, because another client needs its permit.
-    pub(crate) fn displaced() -> Self {
+    pub(super) fn displaced() -> Self {
         let why = "the client receives nothing and others wait".to_owned();
         Self { code: RefusalCode::Busy, why, is_reported: false }
     }

@@ -18,12 +18,11 @@ use pop_wire::offer::SignedOffer;
 use pop_wire::transfer::{DealPayer, DealRequest, Grant, RefusalCode};
 use tokio::time::timeout;
 
-use super::ProviderState;
 use super::aborted::DealAborted;
 use super::deal_pool::DealPermit;
-use crate::payments::error::PaymentError;
-use crate::shared::access::readable_store;
-use crate::shared::peer_limits::{RemotePeer, wait_for_rate};
+use super::{ProviderState, Result};
+use crate::payments::PaymentError;
+use crate::shared::{RemotePeer, readable_store, wait_for_rate};
 
 /// The time limit for checking a channel on the chain. The client's own time limit is
 /// [`SILENCE`](pop_exchange::deal::SILENCE).
@@ -46,11 +45,11 @@ pub(crate) struct AdmittedDeal {
 }
 
 /// Checks a client's request for a deal, and waits for a permit.
-pub(crate) async fn admit(
+pub(super) async fn admit(
     state: &Arc<ProviderState>,
     peer: RemotePeer,
     open: &DealRequest,
-) -> Result<AdmittedDeal, DealAborted> {
+) -> Result<AdmittedDeal> {
     let (schedule, channel, size, pool) = match &open.grant {
         Grant::Token(token) => {
             if open.scope != Scope::all() {
@@ -75,7 +74,7 @@ pub(crate) async fn admit(
             let schedule = PaymentSchedule::new(offer.price, offer.interval, offer.interval_max);
             if offer.price.is_free() {
                 (schedule, None, offer.size, &state.free_deals)
-            } else if open.payer.is_none() && state.interledger.is_some() {
+            } else if open.payer.is_none() && state.payments.interledger.is_some() {
                 // A client that has never paid must not take the place of one that has.
                 let pool = if state.has_paid(&peer.id) { &state.paid_deals } else { &state.free_deals };
                 (schedule, None, offer.size, pool)
@@ -87,7 +86,7 @@ pub(crate) async fn admit(
             }
         }
     };
-    let hold = channel.and_then(|channel| state.payments.hold_channel(&channel));
+    let hold = channel.and_then(|channel| state.payments.wallet.hold_channel(&channel));
     let store = match &open.grant {
         Grant::Token(_) | Grant::Member { .. } => state.shared.store.clone(),
         Grant::Offer(_) => readable_store(&state.shared, peer.id, open.root, None).await?,
@@ -103,7 +102,7 @@ pub(crate) async fn admit(
 
 /// Checks the offer in a client's request for a deal: that this node signed it, that the offer is still valid, and that
 /// it is for the requested content.
-fn check_offer(state: &ProviderState, signed: &SignedOffer, open: &DealRequest) -> Result<(), DealAborted> {
+fn check_offer(state: &ProviderState, signed: &SignedOffer, open: &DealRequest) -> Result<()> {
     let refuse = |why: &str| Err(DealAborted::new(RefusalCode::Offer, why));
     let offer = &signed.offer;
     if offer.provider != state.shared.net.local_peer_id() {
@@ -115,14 +114,14 @@ fn check_offer(state: &ProviderState, signed: &SignedOffer, open: &DealRequest) 
     if !offer.is_valid_at(state.offers.seconds()) {
         return refuse("offer expired");
     }
-    if !offer.price.is_free() && offer.chain != state.payments.chain_id() {
+    if !offer.price.is_free() && offer.chain != state.payments.wallet.chain_id() {
         return refuse("offer is for another chain");
     }
     signed.verify().map_err(|e| DealAborted::new(RefusalCode::Offer, e))
 }
 
 /// Checks that the payer has signed this deal and this offer.
-fn check_payer<'a>(signed: &SignedOffer, open: &'a DealRequest) -> Result<&'a DealPayer, DealAborted> {
+fn check_payer<'a>(signed: &SignedOffer, open: &'a DealRequest) -> Result<&'a DealPayer> {
     let missing = || DealAborted::new(RefusalCode::Channel, "a price needs a payment channel");
     let payer = open.payer.as_ref().ok_or_else(missing)?;
     payer
@@ -139,20 +138,20 @@ async fn check_channel(
     peer: RemotePeer,
     payer: &DealPayer,
     price: AttoFil,
-) -> Result<(), DealAborted> {
-    let has_paid = state.payments.known_payer(&payer.channel) == Some(payer.address);
+) -> Result<()> {
+    let has_paid = state.payments.wallet.known_payer(&payer.channel) == Some(payer.address);
     let owed = state.debts.table.lock().exposure(&payer.channel).cost;
     let needed = price.checked_add(owed).unwrap_or(price);
-    if has_paid && state.payments.can_pay(&payer.channel, needed) {
+    if has_paid && state.payments.wallet.can_pay(&payer.channel, needed) {
         return Ok(());
     }
     let check = async {
         if has_paid {
-            return state.payments.check_channel(payer).await;
+            return state.payments.wallet.check_channel(payer).await;
         }
         wait_for_rate(&state.channel_rate, peer.network).await;
         let _permit = state.channel_checks.acquire(peer.id).await;
-        state.payments.check_channel(payer).await
+        state.payments.wallet.check_channel(payer).await
     };
     let late = |_| DealAborted::new(RefusalCode::Channel, "the chain does not answer in time");
     let funds = timeout(CHANNEL_TIMEOUT, check).await.map_err(late)?;

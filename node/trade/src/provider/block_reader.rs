@@ -13,6 +13,7 @@ use pop_wire::BlockHeader;
 use pop_wire::transfer::{DealRequest, RefusalCode};
 use tokio::sync::watch;
 
+use super::Result;
 use super::aborted::DealAborted;
 use crate::shared::Shared;
 
@@ -40,7 +41,7 @@ impl ArrivingContent {
     ///
     /// # Errors
     /// The retrieval has failed.
-    pub(crate) fn is_running(&mut self) -> Result<bool, DealAborted> {
+    pub(crate) fn is_running(&mut self) -> Result<bool> {
         // If the sender is gone, the task of the retrieval has ended without a result.
         let is_abandoned = self.progress.has_changed().is_err();
         match &self.progress.borrow_and_update().result {
@@ -61,11 +62,7 @@ impl ArrivingContent {
 }
 
 /// Returns the traversal of the blocks that the client of a deal does not have.
-pub(crate) async fn walk_missing(
-    shared: &Shared,
-    blocks: &SharedBlocks,
-    open: &DealRequest,
-) -> Result<Walk, DealAborted> {
+pub(crate) async fn walk_missing(shared: &Shared, blocks: &SharedBlocks, open: &DealRequest) -> Result<Walk> {
     let blocks = Arc::clone(blocks);
     let (root, scope, held) = (open.root, open.scope.clone(), open.held.clone());
     let walked = shared.pool.run(move || {
@@ -83,7 +80,7 @@ pub(crate) async fn walk_missing(
 }
 
 /// Reads a stored block for a client and verifies its checksum. Blocks the thread.
-fn read_block(blocks: &dyn BlockSource, cid: &Cid) -> Result<Option<Buf>, DealAborted> {
+fn read_block(blocks: &dyn BlockSource, cid: &Cid) -> Result<Option<Buf>> {
     blocks.block(cid).map_err(|error| {
         tracing::error!(%cid, error = %error_chain(&error), "cannot read a block; `pop gc --verify` finds all damaged blocks");
         DealAborted::new(RefusalCode::Internal, "a block cannot be read")
@@ -91,7 +88,7 @@ fn read_block(blocks: &dyn BlockSource, cid: &Cid) -> Result<Option<Buf>, DealAb
 }
 
 /// Like [`read_block`], but fails if the block is missing.
-fn read_stored_block(blocks: &dyn BlockSource, cid: &Cid) -> Result<Buf, DealAborted> {
+fn read_stored_block(blocks: &dyn BlockSource, cid: &Cid) -> Result<Buf> {
     read_block(blocks, cid)?.ok_or_else(|| missing_block(cid))
 }
 
@@ -115,31 +112,31 @@ impl BlockReader {
     }
 
     /// Sets the sequence number of the next block.
-    pub(crate) fn starting_at(self, seq: u64) -> Self {
+    pub(super) fn starting_at(self, seq: u64) -> Self {
         Self { seq, ..self }
     }
 
     /// Returns whether all blocks were read.
-    pub(crate) fn is_at_end(&self) -> bool {
+    pub(super) fn is_at_end(&self) -> bool {
         self.walk.want().is_none()
     }
 
     /// Returns the retrieval that the remaining blocks come from. `None` if there is none, or all blocks were read.
-    pub(crate) fn pending_retrieval(&mut self) -> Option<&mut ArrivingContent> {
+    pub(super) fn pending_retrieval(&mut self) -> Option<&mut ArrivingContent> {
         self.arriving.as_mut().filter(|_| self.walk.want().is_some())
     }
 
     /// Reads the next batch, which is empty at the end, and while the next block has not arrived. Blocks the thread.
-    pub(crate) fn read_batch(mut self) -> Result<(Self, Vec<(BlockHeader, Buf)>), DealAborted> {
+    pub(super) fn read_batch(mut self) -> Result<(Self, Vec<(BlockHeader, Buf)>)> {
         let (mut batch, mut size) = (Vec::new(), ByteCount::ZERO);
         // Checked before the blocks are read, so that none that arrives in between is missed.
         let is_running = self.arriving.as_mut().map_or(Ok(false), ArrivingContent::is_running);
         while let Some(cid) = self.walk.want().copied() {
             let Some(data) = read_block(&*self.blocks, &cid)? else {
-                match is_running? {
-                    true => break,
-                    false => return Err(missing_block(&cid)),
+                if is_running? {
+                    break;
                 }
+                return Err(missing_block(&cid));
             };
             let walked = self.walk.on_block(&data);
             walked.map_err(|e| DealAborted::new(RefusalCode::NotHere, e))?;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes as Buf;
+
 use parking_lot::Mutex;
 use pop_dag::Cid;
 use pop_exchange::deal::provider::{ClosingStep, SendStep};
@@ -23,7 +24,6 @@ use pop_wire::{BlockHeader, Reason, limit};
 use tokio::sync::Notify;
 use tokio::time::{sleep, sleep_until};
 
-use super::ProviderState;
 use super::aborted::DealAborted;
 use super::admission::{AdmittedDeal, admit};
 use super::block_reader::{ArrivingContent, BlockReader, walk_missing};
@@ -31,10 +31,11 @@ use super::deal_pool::DealPermit;
 use super::debts::DebtGuard;
 use super::earlier_payments::wait_for_debt_payment;
 use super::offers::OFFER_LIFE;
-use crate::shared::active_deals::{ActiveDeal, DealLabel};
-use crate::shared::frames::{CHUNK, Reader, Writer, send_last, split_stream};
-use crate::shared::legacy::{Received, read_either};
-use crate::shared::peer_limits::RemotePeer;
+use super::{ProviderState, Result};
+use crate::payments::Payments;
+use crate::shared::{
+    ActiveDeal, CHUNK, DealLabel, Reader, Received, RemotePeer, Writer, read_either, send_last, split_stream,
+};
 
 /// How often a client that waits for content that is being retrieved learns that it follows. Its own timeout is
 /// [`SILENCE`](pop_exchange::deal::SILENCE).
@@ -61,7 +62,7 @@ pub(crate) async fn serve_deal(state: Arc<ProviderState>, peer: RemotePeer, stre
 /// Reports an error to the client, and closes the substream. A complete deal stays in the table of running deals until its blocks
 /// have arrived.
 pub(crate) async fn close_deal(
-    result: Result<ActiveDeal, DealAborted>,
+    result: Result<ActiveDeal>,
     peer: &RemotePeer,
     mut reader: Reader,
     mut writer: Writer,
@@ -90,7 +91,7 @@ pub(crate) async fn run_deal(
     legacy_start: Option<u64>,
     reader: &mut Reader,
     writer: &mut Writer,
-) -> Result<ActiveDeal, DealAborted> {
+) -> Result<ActiveDeal> {
     let AdmittedDeal { schedule, store, channel, hold: _hold, is_paid_in_advance, size, permit } =
         admit(state, *peer, open).await?;
     let mut priority = state.shared.net.prioritize(peer.id);
@@ -102,7 +103,10 @@ pub(crate) async fn run_deal(
     let advance = advance::expect_payments(state, is_paid_in_advance, &store, &walk).await?;
     let (exposure, price) = (schedule.max_unpaid().min(MIN_EXPOSURE).min(size), schedule.price());
     let debt = DebtGuard::reserve_exposure(&state.debts, channel, exposure, price);
-    let vouchers = accepted_vouchers(state, channel).await?.into_iter().map(Into::into).collect();
+    // The client may have been restored from an older backup.
+    let read = move |wallet: &dyn Payments| channel.map(|channel| wallet.accepted_vouchers(&channel));
+    let accepted = if channel.is_some() { state.payments.with_wallet(read).await? } else { None };
+    let vouchers = accepted.into_iter().flatten().take(limit::LANES).map(Into::into).collect();
     match legacy_start {
         Some(_) => writer.send(&LegacyAccept::new(open.deal)).await?,
         None => writer.send(&ProviderMessage::Accept { deal: open.deal, vouchers }).await?,
@@ -136,8 +140,8 @@ pub(crate) async fn run_deal(
     }
     debt.close(&provider).await?;
     if let Some(channel) = channel {
-        let (payments, sent) = (Arc::clone(&state.payments), provider.sent());
-        state.shared.pool.run(move || payments.record_served(&channel, sent)).await?;
+        let sent = provider.sent();
+        state.payments.with_wallet(move |wallet| wallet.record_served(&channel, sent)).await?;
     }
     tracing::debug!(
         peer = %peer.id, root = %open.root, deal = %open.deal, blocks = provider.blocks(),
@@ -152,7 +156,7 @@ pub(crate) async fn run_deal(
 pub(crate) async fn read_request(
     state: &ProviderState,
     reader: &mut Reader,
-) -> Result<(Box<DealRequest>, Option<u64>), DealAborted> {
+) -> Result<(Box<DealRequest>, Option<u64>)> {
     let (legacy_start, first) = match read_either::<_, LegacyOpen>(reader).await? {
         Received::Current(first) => (None, first),
         Received::Legacy(open) => (Some(open.skipped()), translate_open(state, open)?),
@@ -183,7 +187,7 @@ pub(crate) async fn record_delivery(
     peer: PeerId,
     root: Cid,
     provider: &Provider,
-) -> Result<(), DealAborted> {
+) -> Result<()> {
     let (bytes, revenue) = (provider.sent(), provider.paid());
     // The client already had all blocks.
     if bytes.is_zero() {
@@ -197,19 +201,6 @@ pub(crate) async fn record_delivery(
         tracing::warn!(%root, error = %error_chain(&error), "cannot record the use of a root");
     }
     Ok(())
-}
-
-/// Returns the accepted vouchers of the client's payment channel. They are sent to the client, because it may have
-/// been restored from an older backup.
-async fn accepted_vouchers(
-    state: &ProviderState,
-    channel: Option<Address>,
-) -> Result<Vec<Vec<u8>>, DealAborted> {
-    let Some(channel) = channel else { return Ok(Vec::new()) };
-    let payments = Arc::clone(&state.payments);
-    let mut vouchers = state.shared.pool.run(move || payments.accepted_vouchers(&channel)).await?;
-    vouchers.truncate(limit::LANES);
-    Ok(vouchers)
 }
 
 /// The state of a running deal in which this node is the provider. The sending and the receiving half share the state
@@ -252,8 +243,8 @@ impl<'a> ServedDeal<'a> {
     pub(crate) async fn run(
         &self,
         reader: &mut Reader,
-        sending: impl Future<Output = Result<(), DealAborted>>,
-    ) -> Result<(), DealAborted> {
+        sending: impl Future<Output = Result<()>>,
+    ) -> Result<()> {
         tokio::select! {
             sent = sending => sent,
             error = self.receive(reader) => Err(error),
@@ -262,7 +253,7 @@ impl<'a> ServedDeal<'a> {
     }
 
     /// Sends all blocks of the deal as fast as credit and payments allow, and waits for the last payment.
-    pub(crate) async fn send(&self, writer: &mut Writer, blocks: BlockReader) -> Result<(), DealAborted> {
+    pub(crate) async fn send(&self, writer: &mut Writer, blocks: BlockReader) -> Result<()> {
         let pool = &self.state.shared.pool;
         if !blocks.is_at_end() {
             self.wait_for_first_payment().await?;
@@ -292,32 +283,28 @@ impl<'a> ServedDeal<'a> {
         &self,
         writer: &mut Writer,
         arriving: &mut ArrivingContent,
-    ) -> Result<(), DealAborted> {
+    ) -> Result<()> {
         let begun = Instant::now();
         self.write(writer.flush()).await?;
         loop {
             let changed = self.changed.notified();
             self.check_running()?;
             tokio::select! {
-                           () = arriving.changed() => break,
-                           () = changed => {}
-                           () = sleep(KEEP_ALIVE) => {
-                               writer.queue(&self.provider.lock().keep_alive())?;
-            self.write(writer.flush()).await?;
-                               self.permit.on_blocks_awaited(Instant::now());
-                           }
-                       }
+                () = arriving.changed() => break,
+                () = changed => {}
+                () = sleep(KEEP_ALIVE) => {
+                    writer.queue(&self.provider.lock().keep_alive())?;
+                    self.write(writer.flush()).await?;
+                    self.permit.on_blocks_awaited(Instant::now());
+                }
+            }
         }
         self.provider.lock().on_blocks_awaited(begun.elapsed(), Instant::now());
         Ok(())
     }
 
     /// Sends a batch of blocks. Returns false if the client needs no more blocks.
-    async fn send_batch(
-        &self,
-        writer: &mut Writer,
-        batch: Vec<(BlockHeader, Buf)>,
-    ) -> Result<bool, DealAborted> {
+    async fn send_batch(&self, writer: &mut Writer, batch: Vec<(BlockHeader, Buf)>) -> Result<bool> {
         for (header, data) in batch {
             let size = ByteCount::of(&data);
             if !self.wait_to_send(writer, size).await? {
@@ -356,29 +343,27 @@ impl<'a> ServedDeal<'a> {
     }
 
     /// Waits until a block of `size` bytes may be sent. Returns false if the client needs no more blocks.
-    async fn wait_to_send(&self, writer: &mut Writer, size: ByteCount) -> Result<bool, DealAborted> {
+    async fn wait_to_send(&self, writer: &mut Writer, size: ByteCount) -> Result<bool> {
         loop {
             let changed = self.changed.notified();
             self.check_running()?;
             let next = self.provider.lock().next(size, Instant::now())?;
-            match next {
-                SendStep::Send => return Ok(true),
-                SendStep::Close => return Ok(false),
-                SendStep::AwaitPayment(Some(bill)) => writer.queue(&bill)?,
-                SendStep::AwaitPayment(None) | SendStep::AwaitCredit => {}
-                SendStep::AwaitFunds => {
-                    self.write(writer.flush()).await?;
-                    self.wait_for_funds(changed).await?;
-                    continue;
-                }
+            match &next {
+                SendStep::Send | SendStep::Close => return Ok(next == SendStep::Send),
+                SendStep::AwaitPayment(Some(bill)) => writer.queue(bill)?,
+                SendStep::AwaitPayment(None) | SendStep::AwaitCredit | SendStep::AwaitFunds => {}
             }
             self.write(writer.flush()).await?;
-            self.wait_for_change(changed).await?;
+            if next == SendStep::AwaitFunds {
+                self.wait_for_funds(changed).await?;
+            } else {
+                self.wait_for_change(changed).await?;
+            }
         }
     }
 
     /// Waits until other deals of the client release money that this deal needs. Fails if there are none.
-    async fn wait_for_funds(&self, changed: impl Future<Output = ()>) -> Result<(), DealAborted> {
+    async fn wait_for_funds(&self, changed: impl Future<Output = ()>) -> Result<()> {
         let released = self.state.debts.released.notified();
         if self.raise_exposure().await? {
             return Ok(());
@@ -392,7 +377,7 @@ impl<'a> ServedDeal<'a> {
 
     /// Raises the amount of content that the client may receive without having paid for it, as far as its limits allow,
     /// and writes it to disk first. Returns whether it has changed.
-    async fn raise_exposure(&self) -> Result<bool, DealAborted> {
+    async fn raise_exposure(&self) -> Result<bool> {
         let size = self.provider.lock().max_exposure();
         let is_raised = self.debt.raise_exposure(size);
         if is_raised {
@@ -403,20 +388,15 @@ impl<'a> ServedDeal<'a> {
     }
 
     /// Tells the client that all blocks were sent, and waits for the final payment.
-    async fn finish_sending(&self, writer: &mut Writer) -> Result<(), DealAborted> {
+    async fn finish_sending(&self, writer: &mut Writer) -> Result<()> {
         loop {
             let changed = self.changed.notified();
             self.check_running()?;
             let closing = self.provider.lock().next_closing_step(Instant::now())?;
-            let (frames, is_over) = match closing {
-                ClosingStep::Finish(frames) => (frames, true),
-                ClosingStep::AwaitPayment(frames) => (frames, false),
-            };
-            for frame in &frames {
-                writer.queue(frame)?;
-            }
+            let (ClosingStep::Finish(frames) | ClosingStep::AwaitPayment(frames)) = &closing;
+            frames.iter().try_for_each(|frame| writer.queue(frame))?;
             self.write(writer.flush()).await?;
-            if is_over {
+            if matches!(closing, ClosingStep::Finish(_)) {
                 return Ok(());
             }
             self.wait_for_change(changed).await?;
@@ -424,7 +404,7 @@ impl<'a> ServedDeal<'a> {
     }
 
     /// Waits for a change of the state machine. Fails if the client's deadline passes first.
-    async fn wait_for_change(&self, changed: impl Future<Output = ()>) -> Result<(), DealAborted> {
+    async fn wait_for_change(&self, changed: impl Future<Output = ()>) -> Result<()> {
         let deadline = self.provider.lock().deadline();
         tokio::select! {
             () = changed => Ok(()),
@@ -433,14 +413,13 @@ impl<'a> ServedDeal<'a> {
     }
 
     /// Fails if the receiving half has ended the deal.
-    fn check_running(&self) -> Result<(), DealAborted> {
-        let error = self.error.lock().take();
-        error.map_or(Ok(()), Err)
+    fn check_running(&self) -> Result<()> {
+        self.error.lock().take().map_or(Ok(()), Err)
     }
 }
 
 /// Converts the first message of a deal to the present form, or refuses the deal if it has a price.
-fn translate_open(state: &ProviderState, open: LegacyOpen) -> Result<ClientMessage, DealAborted> {
+fn translate_open(state: &ProviderState, open: LegacyOpen) -> Result<ClientMessage> {
     let is_free = state.offers.price.in_fil(Instant::now()).is_some_and(|price| price.is_free());
     if !open.is_free(is_free) {
         let why = "your node is too old to pay for this content: install a newer pop and try again";

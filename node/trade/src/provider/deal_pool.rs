@@ -14,7 +14,8 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::shared::peer_limits::RemotePeer;
+use super::Result;
+use crate::shared::RemotePeer;
 
 /// How long a client waits for a permit. Its own timeout is [`SILENCE`](pop_exchange::deal::SILENCE).
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -112,7 +113,7 @@ impl DealPool {
     }
 
     /// Returns whether a deal has had a permit at `time` or later.
-    pub(crate) fn was_used_since(&self, time: Instant) -> bool {
+    pub(super) fn was_used_since(&self, time: Instant) -> bool {
         let deals = self.deals.lock();
         !deals.running.is_empty() || deals.last_end.is_some_and(|end| end >= time)
     }
@@ -152,13 +153,10 @@ impl DealPool {
         let deal_id = next.map(|(_, deal_id)| deal_id)?;
         let waiting = deals.waiting.remove(&deal_id)?;
         let displaced = CancellationToken::new();
-        let running = RunningDeal {
-            peer: waiting.peer,
-            last_progress: now,
-            sent: ByteCount::ZERO,
-            displaced: displaced.clone(),
-        };
-        deals.running.insert(deal_id, running);
+        let (peer, sent) = (waiting.peer, ByteCount::ZERO);
+        deals
+            .running
+            .insert(deal_id, RunningDeal { peer, last_progress: now, sent, displaced: displaced.clone() });
         Some((deal_id, displaced, waiting))
     }
 
@@ -247,7 +245,7 @@ impl DealTable {
 
 impl DealPermit {
     /// Records that the deal has sent bytes, so that it does not count as stalled.
-    pub(crate) fn record_sent(&self, size: ByteCount, now: Instant) {
+    pub(super) fn record_sent(&self, size: ByteCount, now: Instant) {
         if let Some(deal) = self.pool.deals.lock().running.get_mut(&self.deal_id) {
             deal.sent = deal.sent.saturating_add(size);
             if deal.sent >= PROGRESS {
@@ -257,14 +255,14 @@ impl DealPermit {
     }
 
     /// Records that the deal waits for this node and not for its client, so that it does not count as stalled.
-    pub(crate) fn on_blocks_awaited(&self, now: Instant) {
+    pub(super) fn on_blocks_awaited(&self, now: Instant) {
         if let Some(deal) = self.pool.deals.lock().running.get_mut(&self.deal_id) {
             deal.last_progress = now;
         }
     }
 
     /// Waits until the deal must end, because another client needs its permit. Cancel safe.
-    pub(crate) async fn displaced(&self) {
+    pub(super) async fn displaced(&self) {
         self.displaced.cancelled().await;
     }
 }

@@ -14,6 +14,7 @@ use pop_units::{AttoFil, ByteCount, PricePerByte};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::Result;
 use crate::payments::{PaymentState, Payments};
 use crate::shared::Shared;
 
@@ -83,12 +84,8 @@ impl DebtGuard {
     /// Writes the client's debt to disk, including what it can leave unpaid in this deal, unless the stored debt is
     /// already high enough.
     pub(crate) async fn store(&self) -> Result<(), PoolClosed> {
-        match self.channel {
-            Some(channel) if !self.debts.table.lock().is_stored(&channel) => {
-                store_debt(&self.debts, channel).await
-            }
-            Some(_) | None => Ok(()),
-        }
+        let unstored = self.channel.filter(|channel| !self.debts.table.lock().is_stored(channel));
+        if let Some(channel) = unstored { store_debt(&self.debts, channel).await } else { Ok(()) }
     }
 
     /// Makes the state machine `provider` send no more unpaid bytes than were reserved for the deal.
@@ -108,7 +105,7 @@ impl DebtGuard {
 
     /// Raises the amount that the client can leave unpaid to the price of `size` bytes, as far as the limit for the
     /// client and its payment channel allow. Returns true if it has changed and must be stored.
-    pub(crate) fn raise_exposure(&self, size: ByteCount) -> bool {
+    pub(super) fn raise_exposure(&self, size: ByteCount) -> bool {
         let Some(channel) = &self.channel else { return false };
         let funds = self.debts.funds(channel);
         let mut exposure = self.exposure.lock();
@@ -117,14 +114,15 @@ impl DebtGuard {
     }
 
     /// Returns an error unless another deal of the client can release money that this deal needs.
-    pub(crate) fn check_other_deals(&self) -> Result<(), DebtRefusal> {
+    pub(super) fn check_other_deals(&self) -> Result<(), DebtRefusal> {
         let exposure = self.exposure.lock();
         let (Some(channel), Some(exposure)) = (&self.channel, exposure.as_ref()) else { return Ok(()) };
         let free = self.debts.funds(channel).free;
         let debts = self.debts.table.lock();
-        match debts.other_exposures(channel, exposure).is_zero() {
-            true => Err(DebtRefusal::Funds { free, owed: debts.unpaid(channel).cost }),
-            false => Ok(()),
+        if debts.other_exposures(channel, exposure).is_zero() {
+            Err(DebtRefusal::Funds { free, owed: debts.unpaid(channel).cost })
+        } else {
+            Ok(())
         }
     }
 
@@ -158,7 +156,7 @@ impl Drop for DebtGuard {
 }
 
 /// Writes the current debt of a client to disk. A failed write is only logged.
-pub(crate) async fn store_debt(debts: &Arc<ClientDebts>, channel: Address) -> Result<(), PoolClosed> {
+pub(super) async fn store_debt(debts: &Arc<ClientDebts>, channel: Address) -> Result<(), PoolClosed> {
     // Without the lock, an older value could be written after a newer one.
     let _lock = debts.names.lock(&format!("debt of {channel}")).await;
     let unpaid = {
@@ -170,9 +168,7 @@ pub(crate) async fn store_debt(debts: &Arc<ClientDebts>, channel: Address) -> Re
         }
         unpaid
     };
-    let db = debts.shared.store.state();
-    let stored = debts.shared.pool.run(move || write_row(&db, &channel, unpaid)).await?;
-    match stored {
+    match debts.shared.with_store(move |store| write_row(&store.state(), &channel, unpaid)).await? {
         Ok(()) => debts.table.lock().set_stored(&channel, unpaid),
         Err(error) => {
             tracing::warn!(%channel, error = %error_chain(&error), "cannot store the debt of a client");
@@ -187,10 +183,7 @@ fn store_debt_later(debts: &Arc<ClientDebts>, channel: Address) {
     let Some(lock) = debts.names.try_lock(&format!("lower debt of {channel}")) else { return };
     let later = Arc::clone(debts);
     debts.shared.spawn(async move {
-        tokio::select! {
-            () = sleep(LOWERING_DELAY) => {}
-            () = later.shared.draining.cancelled() => {}
-        }
+        later.shared.draining.run_until_cancelled(sleep(LOWERING_DELAY)).await;
         // A deal that ends from now on starts a task of its own.
         drop(lock);
         // Fails only if the node is stopping. The stored debt is then too high, as after a crash.
@@ -231,9 +224,6 @@ fn parse_row(row: &[u8]) -> Option<(Unpaid, u64)> {
     let row: &[u8; ROW] = row.try_into().ok()?;
     let (size, rest) = row.split_first_chunk::<8>()?;
     let (cost, time) = rest.split_first_chunk::<16>()?;
-    let unpaid = Unpaid {
-        size: ByteCount::new(u64::from_be_bytes(*size)),
-        cost: AttoFil::new(u128::from_be_bytes(*cost)),
-    };
-    Some((unpaid, u64::from_be_bytes(time.try_into().ok()?)))
+    let (size, cost) = (ByteCount::new(u64::from_be_bytes(*size)), AttoFil::new(u128::from_be_bytes(*cost)));
+    Some((Unpaid { size, cost }, u64::from_be_bytes(time.try_into().ok()?)))
 }

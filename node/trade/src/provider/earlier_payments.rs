@@ -11,20 +11,19 @@ use pop_wire::transfer::{ClientMessage, RefusalCode};
 
 use super::aborted::DealAborted;
 use super::debts::DebtGuard;
-use super::{ProviderState, debts};
-use crate::payments::UnpaidBytes;
-use crate::payments::error::PaymentError;
-use crate::shared::frames::{ANSWER_TIMEOUT, Reader};
+use super::{ProviderState, Result, debts};
+use crate::payments::{PaymentError, UnpaidBytes};
+use crate::shared::{ANSWER_TIMEOUT, Reader};
 
 /// Waits until a client that has left too much unpaid pays for its earlier deals, and then accepts its new deal.
-pub(crate) async fn wait_for_debt_payment(
+pub(super) async fn wait_for_debt_payment(
     state: &Arc<ProviderState>,
     channel: Option<Address>,
     size: ByteCount,
     price: PricePerByte,
     reader: &mut Reader,
     refusal: DebtRefusal,
-) -> Result<DebtGuard, DealAborted> {
+) -> Result<DebtGuard> {
     let mut refused = DealAborted::from(refusal);
     let Some(payer) = channel else { return Err(refused) };
     // The client may first send vouchers that this node has lost, and then a payment.
@@ -43,16 +42,19 @@ pub(crate) async fn wait_for_debt_payment(
 
 /// Records vouchers for earlier deals, and reduces the client's debt. Invalid vouchers are ignored, because another deal
 /// with the client may have received a newer one in the meantime.
-pub(crate) async fn record_earlier_vouchers(
+pub(super) async fn record_earlier_vouchers(
     state: &Arc<ProviderState>,
     channel: Address,
     price: PricePerByte,
     vouchers: Vec<ByteBuf>,
-) -> Result<(), DealAborted> {
+) -> Result<()> {
     for voucher in vouchers {
-        let payments = Arc::clone(&state.payments);
         let unpaid = UnpaidBytes { size: state.debts.table.lock().unpaid(&channel).size, price };
-        match state.shared.pool.run(move || payments.accept_voucher(&channel, &voucher, unpaid)).await? {
+        match state
+            .payments
+            .with_wallet(move |wallet| wallet.accept_voucher(&channel, &voucher, unpaid))
+            .await?
+        {
             Ok(amount) => {
                 tracing::info!(%channel, %amount, "recorded a payment for earlier deals");
                 state.debts.table.lock().on_payment(&channel, amount);

@@ -1,7 +1,6 @@
 //! Signed offers for content that is stored on this node.
 
 use std::num::NonZeroU32;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::Either;
@@ -17,12 +16,11 @@ use pop_wire::query::Query;
 use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
-use super::ProviderState;
-use crate::shared::fair_semaphore::FairSemaphore;
-use crate::shared::peer_limits::{GossipSource, wait_for_rate};
+use super::{ProviderState, Result};
+use crate::shared::{FairSemaphore, GossipSource, wait_for_rate};
 
 /// How long an offer is valid, in seconds. The client may first have to open a payment channel on a slow chain.
-pub(crate) const OFFER_LIFE: u32 = 600;
+pub(super) const OFFER_LIFE: u32 = 600;
 /// The initial payment interval for clients that have paid before. Each payment takes several disk syncs on both sides.
 const PAYER_INTERVAL: ByteCount = limit::INTERVAL_MIN.saturating_mul(4);
 /// Maximum number of blocks to visit for one query, which is enough for a file of 2 TiB. Each takes an index lookup,
@@ -116,12 +114,11 @@ pub(crate) async fn make_offer(
     let price = state.offers.price.in_fil(Instant::now())?;
     let payee = if price.is_free() {
         None
-    } else if !state.payments.is_chain_current() {
+    } else if !state.payments.wallet.is_chain_current() {
         tracing::debug!(root = %query.root, "no offer: the chain has had no new epoch for hours");
         return None;
     } else {
-        let payments = Arc::clone(&state.payments);
-        Some(state.shared.pool.run(move || payments.payee_address()).await.ok()?.ok()?)
+        Some(state.payments.with_wallet(move |wallet| wallet.payee_address()).await.ok()?.ok()?)
     };
     let offer = Offer {
         req_id: query.req_id,
@@ -132,7 +129,7 @@ pub(crate) async fn make_offer(
         interval,
         interval_max: limit::INTERVAL_MAX,
         payee,
-        chain: state.payments.chain_id(),
+        chain: state.payments.wallet.chain_id(),
         provider: state.shared.net.local_peer_id(),
         life_s: OFFER_LIFE,
         made: state.offers.seconds(),
@@ -152,7 +149,7 @@ pub(crate) fn complete_size(store: &Store, root: &Cid, scope: &Scope) -> Option<
 
 /// Returns the total size of the blocks that a walk visits, or `None` if any of them is missing. Does not read leaves. Blocks
 /// the thread.
-pub(crate) fn measure(store: &Store, mut walk: Walk) -> Option<ByteCount> {
+pub(super) fn measure(store: &Store, mut walk: Walk) -> Option<ByteCount> {
     let mut sum = ByteCount::ZERO;
     for _ in 0..MAX_MEASURED_BLOCKS {
         let Some(cid) = walk.want().copied() else { return Some(sum) };

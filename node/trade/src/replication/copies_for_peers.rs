@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use pop_content::archive::ref_entries;
 use pop_dag::proof::Proof;
-use pop_dag::{Cid, MAX_BLOCK, Scope, Walk};
+use pop_dag::{Cid, MAX_BLOCK, Scope};
 use pop_exchange::deal::{Client, MIN_SPEED};
 use pop_exchange::replicate::CopyQuotas;
 use pop_net::{PeerId, Stream};
@@ -25,13 +25,11 @@ use super::dispatch::{COPY_BASE, copy_timeout};
 use super::proof::compute_proof;
 use super::summary::COPY_ANNOTATION;
 use crate::client::deal::{PurchaseParams, run_client};
-use crate::client::error::FetchError;
-use crate::client::local_blocks::scan_local_blocks;
+use crate::client::local_blocks::find_missing;
 use crate::daily_usage::DailyUsage;
-use crate::shared::active_deals::DealLabel;
-use crate::shared::frames::{ANSWER_TIMEOUT, Reader, Writer, send_last, split_stream};
-use crate::shared::legacy::is_legacy;
-use crate::shared::peer_limits::RemotePeer;
+use crate::shared::{
+    ANSWER_TIMEOUT, DealLabel, Reader, RemotePeer, Writer, is_legacy, send_last, split_stream,
+};
 
 /// How long a request waits while other copies are being made. This is half the time that the requesting node allows
 /// in addition to the transfer.
@@ -51,19 +49,10 @@ type Refusal = Box<dyn std::error::Error + Send + Sync>;
 pub(crate) async fn on_stream(state: Arc<ReplicationState>, peer: RemotePeer, stream: Stream) {
     let peer = peer.id;
     let (mut reader, mut writer) = split_stream(stream);
-    let request = match reader.read_message::<DispatchMessage>(ANSWER_TIMEOUT).await {
-        Ok(DispatchMessage::Request(request)) if request.check().is_ok() => request,
-        Ok(_) => return,
-        Err(fault) => {
-            tracing::debug!(%peer, %fault, "invalid message on a dispatch stream");
-            return;
-        }
-    };
-    let root = request.root;
-    let reply = match handle_request(&state, peer, &request, &mut reader, &mut writer).await {
-        Ok(reply) => reply,
-        Err(why) => DispatchMessage::Refused { why: Reason::new(why.to_string()) },
-    };
+    let Ok(DispatchMessage::Request(request)) = reader.read_message(ANSWER_TIMEOUT).await else { return };
+    let (Ok(()), root) = (request.check(), request.root) else { return };
+    let reply = handle_request(&state, peer, &request, &mut reader, &mut writer).await;
+    let reply = reply.unwrap_or_else(|why| DispatchMessage::Refused { why: Reason::new(why.to_string()) });
     tracing::debug!(%peer, %root, accepted = !matches!(reply, DispatchMessage::Refused { .. }), "request for a copy answered");
     // If the requesting node has disconnected, it can ask again and then receives the proof immediately.
     send_last(reader, writer, &reply).await;
@@ -119,8 +108,7 @@ async fn reserve_quota<'a>(
         let is_wanted = || !private.is_withheld(&root, &store) && store.should_store(&root, size);
         Ok::<_, pop_store::Error>((is_here, is_here || is_over || is_wanted()))
     });
-    let checked = checked.await?;
-    match checked.map_err(|_| "the store failed")? {
+    match checked.await?.map_err(|_| "the store failed")? {
         (true, _) => return Ok(None),
         (false, true) => {}
         (false, false) => return Err(format!("no space for {size}, or not at the first request").into()),
@@ -231,9 +219,7 @@ async fn pull_copy(
     staging: &Staging,
 ) -> Result<(), Refusal> {
     let (root, peer, here) = (request.root, quota.peer, staging.clone());
-    let find_missing =
-        move || Ok::<_, FetchError>(scan_local_blocks(&here, Walk::new(root, &Scope::all())?)?.finish()?);
-    let missing = state.background.pool.run(find_missing).await??;
+    let missing = state.background.pool.run(move || find_missing(&here, root, &Scope::all())).await??;
     if missing.walk.want().is_some() {
         let stream = state.shared.net.open_transfer(peer, TRANSFER, request.size).await?;
         let expected = missing.held.runs().next().is_none().then_some(request.size);

@@ -27,7 +27,7 @@ use super::proof::compute_proof;
 use super::recipients::allowed_peers;
 use super::replicas::DispatchGuard;
 use super::{ReplicationState, replicas, summary};
-use crate::shared::frames::{ANSWER_TIMEOUT, FrameReader, split_stream};
+use crate::shared::{ANSWER_TIMEOUT, FrameReader, split_stream};
 
 /// The time for a copy in addition to the transfer: for queueing, disk access and the proof.
 pub(super) const COPY_BASE: Duration = Duration::from_secs(120);
@@ -42,7 +42,7 @@ const MIN_PROOF_RATE: u64 = 4 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Returns the time limit for a copy of `size` bytes at [`MIN_COPY_RATE`].
-pub(crate) fn copy_timeout(size: ByteCount) -> Duration {
+pub(super) fn copy_timeout(size: ByteCount) -> Duration {
     COPY_BASE.saturating_add(Duration::from_secs(size.get() / MIN_COPY_RATE))
 }
 
@@ -102,7 +102,7 @@ pub(crate) async fn dispatch_root(
 }
 
 /// Asks peers for copies as the state machine `rounds` decides, and records the copies.
-pub(crate) async fn run_dispatch(
+pub(super) async fn run_dispatch(
     state: &Arc<ReplicationState>,
     root: Cid,
     size: ByteCount,
@@ -110,8 +110,7 @@ pub(crate) async fn run_dispatch(
     progress: Reporter,
 ) -> Result<Vec<RemoteCopy>, DispatchError> {
     // Protects the content from eviction while peers fetch it and this node verifies their proofs.
-    let store = state.shared.store.clone();
-    let _guard = state.shared.pool.run(move || store.protect(&root)).await?;
+    let _guard = state.shared.with_store(move |store| store.protect(&root)).await?;
     let mut allowed = allowed_peers(&state.shared, root).await?;
     let candidates = find_candidates(state, allowed.as_ref()).await?;
     let peers: Vec<PeerId> = candidates.into_iter().map(|known| known.peer).collect();
@@ -124,11 +123,8 @@ pub(crate) async fn run_dispatch(
         match rounds.next(&known, Instant::now()) {
             DispatchStep::Done => return Ok(copies),
             DispatchStep::Ask(peers) => {
-                running.extend(
-                    peers
-                        .into_iter()
-                        .map(|peer| async move { (peer, request_copy(state, peer, root, size).await) }),
-                );
+                let ask = |peer| async move { (peer, request_copy(state, peer, root, size).await) };
+                running.extend(peers.into_iter().map(ask));
             }
             DispatchStep::Wait(until) => {
                 sleep_until(until.into()).await;
@@ -142,7 +138,7 @@ pub(crate) async fn run_dispatch(
                 progress.note("dispatch", format!("cached by {peer}"));
                 replicas::record_copy(state, root, peer, region).await;
                 copies.push(RemoteCopy { peer, proof });
-                progress.report("copies", to_u64(copies.len()), Some(requested));
+                progress.report("copies", copies.len().try_into().unwrap_or(u64::MAX), Some(requested));
                 RequestOutcome::Confirmed
             }
             Err(error) => {
@@ -153,11 +149,6 @@ pub(crate) async fn run_dispatch(
         };
         rounds.record_outcome(&peer, outcome);
     }
-}
-
-/// Converts a length to a number for the progress report.
-fn to_u64(n: usize) -> u64 {
-    u64::try_from(n).unwrap_or(u64::MAX)
 }
 
 /// Returns the connected peers in the regions of this node, which could store a copy: all, or the `allowed` ones.
@@ -188,7 +179,7 @@ fn common_region(regions: &[String], peer: &PeerSummary) -> Option<String> {
 }
 
 /// Returns the network of a peer's operator, unless the peer is connected through a relay.
-pub(crate) fn peer_network(peer: &PeerSummary) -> Option<IpAddr> {
+pub(super) fn peer_network(peer: &PeerSummary) -> Option<IpAddr> {
     let address = peer.addresses.first().filter(|_| !peer.is_relayed)?;
     address.iter().find_map(|part| match part {
         Protocol::Ip4(ip) => Some(operator_network(ip.into())),
@@ -220,7 +211,7 @@ impl Drop for TokenGuard<'_> {
 
 /// Asks a peer to store a copy, unless it has one, and verifies its proof. The proof depends on a key that is new for
 /// each request.
-pub(crate) async fn request_copy(
+pub(super) async fn request_copy(
     state: &Arc<ReplicationState>,
     peer: PeerId,
     root: Cid,
@@ -249,9 +240,10 @@ pub(crate) async fn request_copy(
     let (proof, is_new) = answered?;
     let _ = timeout(ANSWER_TIMEOUT, writer.close()).await;
     let expected = compute_proof(&state.shared.store, &state.shared.pool, root, key, |_| ()).await;
-    match expected.map_err(CopyError::Local)? == proof {
-        true => Ok(ProvenCopy { proof, region, is_new }),
-        false => Err(CopyError::Invalid("invalid proof")),
+    if expected.map_err(CopyError::Local)? == proof {
+        Ok(ProvenCopy { proof, region, is_new })
+    } else {
+        Err(CopyError::Invalid("invalid proof"))
     }
 }
 
@@ -262,19 +254,18 @@ pub(crate) async fn read_proof(
     size: ByteCount,
     sent: impl Fn() -> ByteCount,
 ) -> Result<(Proof, bool), CopyError> {
-    match read_answer(reader, size, &sent).await? {
-        DispatchMessage::Have { proof } => Ok((Proof(proof), false)),
-        DispatchMessage::Refused { why } => Err(CopyError::Refused(why)),
-        DispatchMessage::Accepted => match read_answer(reader, size, &sent).await? {
-            DispatchMessage::Done { proof } => Ok((Proof(proof), true)),
-            DispatchMessage::Refused { why } => Err(CopyError::NotCopied(why)),
-            DispatchMessage::Request(_) | DispatchMessage::Accepted | DispatchMessage::Have { .. } => {
-                Err(CopyError::Invalid("unexpected message"))
-            }
-        },
-        DispatchMessage::Request(_) | DispatchMessage::Done { .. } => {
-            Err(CopyError::Invalid("unexpected message"))
+    let mut answer = read_answer(reader, size, &sent).await?;
+    let is_new = matches!(answer, DispatchMessage::Accepted);
+    if is_new {
+        answer = read_answer(reader, size, &sent).await?;
+    }
+    match (answer, is_new) {
+        (DispatchMessage::Have { proof }, false) | (DispatchMessage::Done { proof }, true) => {
+            Ok((Proof(proof), is_new))
         }
+        (DispatchMessage::Refused { why }, false) => Err(CopyError::Refused(why)),
+        (DispatchMessage::Refused { why }, true) => Err(CopyError::NotCopied(why)),
+        _ => Err(CopyError::Invalid("unexpected message")),
     }
 }
 

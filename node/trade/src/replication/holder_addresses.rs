@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use pop_net::{Multiaddr, PeerId};
+use pop_net::PeerId;
 use pop_store::{Batch, KeyValueError, KeyValueStore};
 use pop_task::error_chain;
 use tokio::time::timeout;
@@ -21,17 +21,18 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Connects to a peer that stores copies for this node, at its stored and other known addresses. Returns whether it is
 /// connected.
-pub(crate) async fn connect_to_holder(shared: &Shared, peer: PeerId) -> bool {
-    let state = shared.store.state();
-    let stored = shared.pool.run(move || load_addresses(&state, &peer)).await;
-    let addresses = stored.unwrap_or_else(|_| Ok(Vec::new())).unwrap_or_default();
+pub(super) async fn connect_to_holder(shared: &Shared, peer: PeerId) -> bool {
+    let row = shared.with_store(move |store| store.state().get(TABLE, &peer.to_bytes()).ok().flatten()).await;
+    let texts: Vec<String> =
+        serde_json::from_slice(&row.ok().flatten().unwrap_or_default()).unwrap_or_default();
+    let addresses = texts.iter().filter_map(|text| text.parse().ok()).collect();
     let connected = timeout(CONNECT_TIMEOUT, shared.net.connect(peer, addresses)).await;
     matches!(connected, Ok(Ok(())))
 }
 
 /// Stores the current addresses of a connected peer that holds copies. After a restart, this node needs them to
 /// connect to the peer and check the copies.
-pub(crate) async fn store_addresses(shared: &Shared, peer: PeerId) {
+pub(super) async fn store_addresses(shared: &Shared, peer: PeerId) {
     let peers = shared.net.peers().await.unwrap_or_default();
     let Some(known) = peers.into_iter().find(|known| known.peer == peer) else { return };
     let texts = known.addresses.iter().map(ToString::to_string).filter(|text| text.len() <= MAX_LENGTH);
@@ -46,19 +47,11 @@ pub(crate) async fn store_addresses(shared: &Shared, peer: PeerId) {
     }
 }
 
-/// Returns the stored addresses of a peer. Blocks the thread.
-fn load_addresses(state: &KeyValueStore, peer: &PeerId) -> Result<Vec<Multiaddr>, KeyValueError> {
-    let row = state.get(TABLE, &peer.to_bytes())?.unwrap_or_default();
-    let texts: Vec<String> = serde_json::from_slice(&row).unwrap_or_default();
-    Ok(texts.iter().filter_map(|text| text.parse().ok()).collect())
-}
-
 /// Deletes the stored addresses of all peers that are not in `holders`, the peers with copies. Blocks the thread.
-pub(crate) fn retain_holders(state: &KeyValueStore, holders: &HashSet<PeerId>) -> Result<(), KeyValueError> {
+pub(super) fn retain_holders(state: &KeyValueStore, holders: &HashSet<PeerId>) -> Result<(), KeyValueError> {
     let mut batch = Batch::new();
     for (key, _) in state.scan(TABLE, &[])? {
-        let is_holder = PeerId::from_bytes(&key).is_ok_and(|peer| holders.contains(&peer));
-        if !is_holder {
+        if !PeerId::from_bytes(&key).is_ok_and(|peer| holders.contains(&peer)) {
             batch = batch.delete(TABLE, key);
         }
     }

@@ -10,7 +10,6 @@ use pop_dag::Cid;
 use pop_exchange::replicate::{Dispatch, DispatchPlan, MonitorStep, ProofResult};
 use pop_net::PeerId;
 use pop_rpc::Reporter;
-use pop_store::RefMeta;
 use pop_units::{ByteCount, ReplicationFactor};
 use tokio::time::sleep;
 
@@ -63,21 +62,15 @@ pub(crate) async fn execute_step(state: &Arc<ReplicationState>, step: MonitorSte
     }
 }
 
-/// Returns the metadata of a root. If it has been deleted, its copies are no longer maintained.
-async fn ref_meta(state: &ReplicationState, root: Cid) -> Option<RefMeta> {
-    let store = state.shared.store.clone();
+/// Returns the size of a root that is stored completely. If it has been deleted, its copies are no longer maintained.
+async fn complete_size(state: &ReplicationState, root: Cid) -> Option<ByteCount> {
     let (found, has_record) =
-        state.shared.pool.run(move || (store.ref_meta(&root), has_record(&store, &root))).await.ok()?;
+        state.shared.with_store(move |store| (store.ref_meta(&root), has_record(store, &root))).await.ok()?;
     let found = found.ok()?;
     if found.is_none() && !has_record {
         state.replicas.lock().remove_root(&root);
     }
-    found
-}
-
-/// Returns the size of a root if it is stored completely.
-async fn complete_size(state: &ReplicationState, root: Cid) -> Option<ByteCount> {
-    ref_meta(state, root).await.filter(|found| found.complete).map(|found| found.size)
+    found.filter(|found| found.complete).map(|found| found.size)
 }
 
 /// Asks a peer for a new proof that it has a copy. If the peer has lost the copy, it may fetch the content again.

@@ -12,6 +12,7 @@ use pop_exchange::offer::OfferStrategy;
 use pop_exchange::replicate::CopyQuotas;
 use pop_net::{Multiaddr, PeerId};
 use pop_retrieval::{FetchRequest, RetrievalJob, Retriever, SourceChoice, SourceFailure};
+use pop_store::Store;
 use pop_task::{error_chain, unix_seconds};
 use pop_units::{ByteCount, PricePerByte};
 use tokio::time::sleep;
@@ -83,13 +84,11 @@ pub(crate) async fn fetch_popular(
         let result = fetch_root(state, retriever, &found, settings.max_price, peers).await;
         let used = result.as_ref().copied().unwrap_or_default();
         budget.release_copy(&own, reserved, used);
-        let db = state.shared.store.state();
+        let record = move |store: &Store| {
+            DailyUsage::POPULAR.record(&store.state(), &own.to_bytes(), used, unix_seconds())
+        };
         // Fails only if the node is stopping.
-        let _ = state
-            .shared
-            .pool
-            .run(move || DailyUsage::POPULAR.record(&db, &own.to_bytes(), used, unix_seconds()))
-            .await;
+        let _ = state.shared.with_store(record).await;
         match result {
             Ok(size) => {
                 fetched += 1;
@@ -127,8 +126,7 @@ async fn collect_reports(state: &ReplicationState) -> (Vec<PopularityReport>, Re
 
 /// Returns how often each root was used that this node stores only in part.
 async fn incomplete_root_uses(state: &ReplicationState) -> HashMap<Cid, u64> {
-    let store = state.shared.store.clone();
-    let refs = state.shared.pool.run(move || store.ref_metas()).await;
+    let refs = state.shared.with_store(move |store| store.ref_metas()).await;
     let refs = refs.unwrap_or_else(|_| Ok(Vec::new())).unwrap_or_default();
     // Retrieving a part is a use that is not counted in the frequency.
     let partial = refs.into_iter().filter(|found| !found.complete);

@@ -1,7 +1,6 @@
 //! Proofs that a node stores a copy.
 
 use pop_dag::proof::{Proof, Prover};
-use pop_dag::walk::LocalWalkError;
 use pop_dag::{Buf, Cid, Scope, SinkError, walk};
 use pop_store::Store;
 use pop_task::{Cancel, Pool, PoolClosed};
@@ -22,30 +21,13 @@ pub(crate) async fn compute_proof(
     let proved = pool.run(move || {
         // Protects the content from eviction while it is being read.
         let _guard = store.protect(&root);
-        read_and_prove(&store, root, &key, &mut |size| {
-            on_read(size);
-            !cancel.is_cancelled()
-        })
+        let mut prover = Prover::new(key.as_bytes());
+        let walked = walk::walk_local(root, &Scope::all(), &store, &mut |cid: &Cid, data: &Buf| {
+            on_read(ByteCount::of(data));
+            prover.add_block(cid, data);
+            if cancel.is_cancelled() { Err(SinkError::new(PoolClosed)) } else { Ok(()) }
+        });
+        walked.map(|_| prover.finish())
     });
-    let proved = proved.await;
-    proved.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
-}
-
-/// Reads a whole DAG and computes its proof of possession. Calls `on_read` with the size of each block, and stops if it
-/// returns false. Blocks the thread.
-fn read_and_prove(
-    store: &Store,
-    root: Cid,
-    key: &ProofKey,
-    on_read: &mut dyn FnMut(ByteCount) -> bool,
-) -> Result<Proof, LocalWalkError> {
-    let mut prover = Prover::new(key.as_bytes());
-    walk::walk_local(root, &Scope::all(), store, &mut |cid: &Cid, data: &Buf| {
-        if !on_read(ByteCount::of(data)) {
-            return Err(SinkError::new(PoolClosed));
-        }
-        prover.add_block(cid, data);
-        Ok(())
-    })?;
-    Ok(prover.finish())
+    proved.await.map_err(|e| e.to_string())?.map_err(|e| e.to_string())
 }

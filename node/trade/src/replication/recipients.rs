@@ -37,12 +37,11 @@ impl Recipients {
 }
 
 /// Returns the connected peers that may get copies of a root, or `None` if all may.
-pub(crate) async fn allowed_peers(
+pub(super) async fn allowed_peers(
     shared: &Shared,
     root: Cid,
 ) -> Result<Option<HashSet<PeerId>>, DispatchError> {
-    let store = shared.store.clone();
-    if let Ok(Ok(Some(_))) = shared.pool.run(move || store.get_annotation(&root, ANY_PEER)).await {
+    if let Ok(Ok(Some(_))) = shared.with_store(move |store| store.get_annotation(&root, ANY_PEER)).await {
         return Ok(None);
     }
     shared.net.named_and_introduced_peers().await.map(Some).map_err(|_| DispatchError::Stopped)

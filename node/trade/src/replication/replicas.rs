@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{ReplicationState, holder_addresses};
 
 /// The name of the annotation with the record of a root.
-pub(crate) const ANNOTATION: &str = "replicas";
+pub(super) const ANNOTATION: &str = "replicas";
 
 /// The copies of a root at other peers, as stored on disk.
 #[derive(Debug, Serialize, Deserialize)]
@@ -70,7 +70,7 @@ fn record_key(root: Cid) -> Cid {
 }
 
 /// Creates the monitor of copies from the stored records. Blocks the thread.
-pub(crate) fn load_monitor(store: &Store) -> Result<ReplicaMonitor, pop_store::Error> {
+pub(super) fn load_monitor(store: &Store) -> Result<ReplicaMonitor, pop_store::Error> {
     let mut monitor = ReplicaMonitor::new(rand::random());
     for (root, row) in store.list_annotations(ANNOTATION)? {
         match serde_json::from_slice::<StoredRootRecord>(&row) {
@@ -91,68 +91,57 @@ pub(super) fn has_record(store: &Store, root: &Cid) -> bool {
 }
 
 /// Returns the number of copies in a stored record of a root.
-pub(crate) fn count_recorded_copies(row: &[u8]) -> u64 {
+pub(super) fn count_recorded_copies(row: &[u8]) -> u64 {
     let stored = serde_json::from_slice::<StoredRootRecord>(row);
     stored.map_or(0, |stored| u64::try_from(stored.replicas.len()).unwrap_or(u64::MAX))
 }
 
 /// Returns the copies of one root or of all roots. Stops maintaining the copies of deleted roots.
 pub(crate) async fn list_replicas(state: &ReplicationState, root: Option<Cid>) -> Vec<RootReplicas> {
-    let (store, recorded) = (state.shared.store.clone(), recorded_replicas(state, root));
-    let read_sizes = move || {
-        let size = |found: &RootReplicas| match store.ref_meta(&found.root) {
+    let roots: Vec<Cid> =
+        root.map_or_else(|| state.replicas.lock().roots().copied().collect(), |root| vec![record_key(root)]);
+    let sizes = state.shared.with_store(move |store| {
+        let size = |root| match store.ref_meta(&root) {
             Ok(Some(meta)) => Some(meta.size),
-            Ok(None) => has_record(&store, &found.root).then_some(ByteCount::ZERO),
+            Ok(None) => has_record(store, &root).then_some(ByteCount::ZERO),
             Err(_) => Some(ByteCount::ZERO),
         };
-        recorded.into_iter().map(|found| (size(&found), found)).collect::<Vec<_>>()
+        roots.into_iter().map(|root| (root, size(root))).collect::<Vec<_>>()
+    });
+    let (sizes, mut monitor) = (sizes.await.unwrap_or_default(), state.replicas.lock());
+    sizes.iter().filter(|(_, size)| size.is_none()).for_each(|(root, _)| monitor.remove_root(root));
+    let describe = |(root, size): (Cid, Option<ByteCount>)| {
+        let (record, missing) = (monitor.root_record(&root)?, monitor.missing_copies(&root, since_epoch()));
+        let replicas =
+            record.replicas.iter().map(|replica| (replica.clone(), monitor.replica_state(replica)));
+        Some(RootReplicas {
+            root,
+            size: size?,
+            requested: record.factor,
+            missing,
+            replicas: replicas.collect(),
+        })
     };
-    let found = state.shared.pool.run(read_sizes).await.unwrap_or_default();
-    let mut monitor = state.replicas.lock();
-    let mut with_size = |(size, found): (Option<ByteCount>, RootReplicas)| {
-        if size.is_none() {
-            monitor.remove_root(&found.root);
-        }
-        Some(RootReplicas { size: size?, ..found })
-    };
-    found.into_iter().filter_map(&mut with_size).collect()
-}
-
-/// Returns the recorded copies of one root or of all roots, which may have been deleted.
-fn recorded_replicas(state: &ReplicationState, root: Option<Cid>) -> Vec<RootReplicas> {
-    let monitor = state.replicas.lock();
-    let roots: Vec<Cid> = match root {
-        Some(root) => vec![record_key(root)],
-        None => monitor.roots().copied().collect(),
-    };
-    let describe = |root: Cid| {
-        let record = monitor.root_record(&root)?;
-        let with_state = |replica: &ReplicaRecord| (replica.clone(), monitor.replica_state(replica));
-        let replicas = record.replicas.iter().map(with_state).collect();
-        let missing = monitor.missing_copies(&root, since_epoch());
-        Some(RootReplicas { root, size: ByteCount::ZERO, requested: record.factor, missing, replicas })
-    };
-    roots.into_iter().filter_map(describe).collect()
+    sizes.into_iter().filter_map(describe).collect()
 }
 
 /// Stops maintaining the copies of a root, and deletes their record.
 pub(crate) async fn remove_root(state: &ReplicationState, root: Cid) -> Result<(), pop_store::Error> {
     let _lock = state.storing.lock().await;
     state.replicas.lock().remove_root(&record_key(root));
-    let store = state.shared.store.clone();
-    let deleted = state.shared.pool.run(move || store.set_annotation(&root, ANNOTATION, None)).await;
+    let deleted = state.shared.with_store(move |store| store.set_annotation(&root, ANNOTATION, None)).await;
     deleted.map_or(Ok(()), |deleted| deleted.map(drop))
 }
 
 /// Records that a peer has proved that it stores a copy of a root.
-pub(crate) async fn record_copy(state: &ReplicationState, root: Cid, peer: PeerId, region: String) {
+pub(super) async fn record_copy(state: &ReplicationState, root: Cid, peer: PeerId, region: String) {
     state.replicas.lock().add_copy(record_key(root), peer, region, since_epoch());
     holder_addresses::store_addresses(&state.shared, peer).await;
     store_changes(state).await;
 }
 
 /// Stores the records of copies that have changed, and removes those of deleted roots.
-pub(crate) async fn store_changes(state: &ReplicationState) {
+pub(super) async fn store_changes(state: &ReplicationState) {
     let _lock = state.storing.lock().await;
     let changed: Vec<(Cid, StoredRootRecord)> = {
         let mut monitor = state.replicas.lock();

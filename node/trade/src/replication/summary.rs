@@ -16,8 +16,7 @@ use tokio::time::timeout;
 
 use super::{ReplicationState, replicas};
 use crate::provider::offers::QUEUE_TIMEOUT;
-use crate::shared::frames::{ANSWER_TIMEOUT, request, send_last, split_stream};
-use crate::shared::peer_limits::RemotePeer;
+use crate::shared::{ANSWER_TIMEOUT, RemotePeer, request, send_last, split_stream};
 
 /// The name of the annotation of roots that this node stores for others. Together with the roots that this node has
 /// published with copies, these are the only ones in its summary: what its owner adds for friends or retrieves is nobody
@@ -61,7 +60,7 @@ impl PeerFreeSpace {
 }
 
 /// Asks peers for their free space, before they are asked to store copies of large content.
-pub(crate) async fn update_free_space(state: &ReplicationState, peers: &[PeerId], size: ByteCount) {
+pub(super) async fn update_free_space(state: &ReplicationState, peers: &[PeerId], size: ByteCount) {
     if size < MIN_ASKED_SIZE {
         return;
     }

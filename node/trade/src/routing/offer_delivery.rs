@@ -15,8 +15,7 @@ use tokio::time::timeout;
 
 use super::RoutingState;
 use crate::client::open_searches::OfferReply;
-use crate::shared::frames::{send_last, split_stream};
-use crate::shared::legacy::is_legacy;
+use crate::shared::{is_legacy, send_last, split_stream};
 
 /// The timeout for connecting to a client and sending it an offer. Clients search for little longer than this.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(8);
@@ -36,7 +35,7 @@ pub(crate) struct ClientRoute {
 /// Sends an offer to the client of a query. If connecting to the client fails or takes longer than [`PATH_DELAY`], also
 /// sends the offer to the neighbour from which the query was received. Returns whether the offer was delivered to
 /// either of them.
-pub(crate) async fn deliver_offer(
+pub(super) async fn deliver_offer(
     state: &Arc<RoutingState>,
     route: ClientRoute,
     signed: SignedOffer,
@@ -46,8 +45,7 @@ pub(crate) async fn deliver_offer(
         return direct.await;
     }
     match timeout(PATH_DELAY, &mut direct).await {
-        Ok(true) => true,
-        Ok(false) => send_to_neighbour(state, &route, signed).await,
+        Ok(is_delivered) => is_delivered || send_to_neighbour(state, &route, signed).await,
         Err(_) => {
             let (is_delivered, is_passed) = tokio::join!(direct, send_to_neighbour(state, &route, signed));
             is_delivered || is_passed
@@ -105,7 +103,7 @@ async fn send_message(state: &RoutingState, peer: PeerId, message: &(impl Serial
 
 /// Handles an offer that a neighbour has forwarded along the path of its query. It is for a query of this node, or for
 /// a query that this node has forwarded.
-pub(crate) async fn handle_forwarded_offer(
+pub(super) async fn handle_forwarded_offer(
     state: &Arc<RoutingState>,
     neighbour: PeerId,
     forwarded: ForwardedOffer,
@@ -115,8 +113,7 @@ pub(crate) async fn handle_forwarded_offer(
         return;
     }
     if forwarded.client == state.shared.net.local_peer_id() {
-        handle_own_offer(state, neighbour, forwarded).await;
-        return;
+        return handle_own_offer(state, neighbour, forwarded).await;
     }
     let (client, now) = (forwarded.client, Instant::now());
     let next = state.received_queries.lock().forward_offer(client, &forwarded.signed, neighbour, now);

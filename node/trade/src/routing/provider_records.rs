@@ -36,8 +36,7 @@ pub(crate) async fn publish_to_dht(shared: Arc<Shared>) {
 /// Publishes the DHT records that are due, one after the other. Stops if no peer stores them, and continues with the
 /// next call.
 pub(crate) async fn publish_due(shared: &Shared, schedule: &mut PublicationSchedule) {
-    let store = shared.store.clone();
-    let Ok(Ok(refs)) = shared.pool.run(move || store.refs()).await else { return };
+    let Ok(Ok(refs)) = shared.with_store(move |store| store.refs()).await else { return };
     let roots = published_roots(refs);
     loop {
         let due = schedule.due_roots(&roots, Instant::now());

@@ -15,13 +15,13 @@ use super::RoutingState;
 use super::offer_delivery::{ClientRoute, deliver_offer, handle_forwarded_offer};
 use crate::provider::offers::answer_query;
 use crate::router::GossipMessage;
-use crate::shared::access::readable_store;
-use crate::shared::frames::{ANSWER_TIMEOUT, Writer, split_stream};
-use crate::shared::legacy::{Received, is_legacy, read_either};
-use crate::shared::peer_limits::{GossipSource, RemotePeer};
+use crate::shared::{
+    ANSWER_TIMEOUT, GossipSource, Received, RemotePeer, Writer, is_legacy, read_either, readable_store,
+    split_stream,
+};
 
 /// Answers a query that was received by gossip with an offer, if all of the content is stored on this node.
-pub(crate) async fn answer_gossip_query(state: Arc<RoutingState>, gossip: GossipMessage) {
+pub(super) async fn answer_gossip_query(state: Arc<RoutingState>, gossip: GossipMessage) {
     let GossipMessage { author, source, topic, data, id } = gossip;
     let Some(region) = region_of(&topic) else { return };
     let received = Query::from_gossip(&data).map(|query| {

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -64,34 +63,36 @@ pub(crate) struct ActiveDeal {
 #[derive(Debug)]
 struct DealMeter {
     label: DealLabel,
-    started: Instant,
-    bytes: AtomicU64,
-    /// The end of the current period, in milliseconds since the start.
-    period_end: AtomicU64,
-    /// What changes seldom: for each payment, and after each period.
-    totals: Mutex<DealProgress>,
+    progress: Mutex<DealProgress>,
 }
 
-/// The payments of a deal, and its number of transferred bytes at the start of the last two periods, from which its
-/// speed is computed.
-#[derive(Debug)]
+/// The bytes and payments of a deal, and its bytes at the start of the last two periods, from which its speed is computed.
+#[derive(Clone, Copy, Debug)]
 struct DealProgress {
+    bytes: ByteCount,
     paid: AttoFil,
-    earlier: (Instant, u64),
-    latest: (Instant, u64),
+    earlier: (Instant, ByteCount),
+    latest: (Instant, ByteCount),
+}
+
+impl DealList {
+    /// Returns the deals for a root in one direction.
+    fn of(&self, root: &Cid, direction: TransferDirection) -> impl Iterator<Item = &Arc<DealMeter>> {
+        self.running
+            .values()
+            .filter(move |meter| meter.label.root == *root && meter.label.direction == direction)
+    }
 }
 
 impl ActiveDeals {
     /// Adds a deal that begins now to the table.
     pub(crate) fn begin(self: &Arc<Self>, label: DealLabel, now: Instant) -> ActiveDeal {
-        let meter = Arc::new(DealMeter::new(label, now));
-        let id = {
-            let mut deals = self.0.lock();
-            let id = deals.next;
-            deals.next = id.saturating_add(1);
-            deals.running.insert(id, Arc::clone(&meter));
-            id
-        };
+        let (bytes, paid) = Default::default();
+        let progress = Mutex::new(DealProgress { bytes, paid, earlier: (now, bytes), latest: (now, bytes) });
+        let (meter, mut deals) = (Arc::new(DealMeter { label, progress }), self.0.lock());
+        let id = deals.next;
+        deals.next = id.saturating_add(1);
+        deals.running.insert(id, Arc::clone(&meter));
         ActiveDeal { table: Arc::clone(self), id, meter }
     }
 
@@ -104,16 +105,13 @@ impl ActiveDeals {
     /// deals.
     pub(crate) fn providers_of(&self, root: &Cid) -> (Vec<String>, AttoFil) {
         let deals = self.0.lock();
-        let is_wanted = |meter: &&Arc<DealMeter>| {
-            meter.label.root == *root && meter.label.direction == TransferDirection::Receive
-        };
         let (mut peers, mut paid) = (Vec::new(), AttoFil::ZERO);
-        for meter in deals.running.values().filter(is_wanted) {
+        for meter in deals.of(root, TransferDirection::Receive) {
             let peer = meter.label.peer.to_string();
             if !peers.contains(&peer) {
                 peers.push(peer);
             }
-            paid = paid.checked_add(meter.totals.lock().paid).unwrap_or(paid);
+            paid = paid.checked_add(meter.progress.lock().paid).unwrap_or(paid);
         }
         (peers, paid)
     }
@@ -121,29 +119,24 @@ impl ActiveDeals {
     /// Returns the number of bytes of `root` that the running deals have sent to `peer`.
     pub(crate) fn sent_to(&self, peer: &PeerId, root: &Cid) -> ByteCount {
         let deals = self.0.lock();
-        let is_wanted = |meter: &&Arc<DealMeter>| {
-            let DealLabel { root: sent, peer: client, direction, .. } = &meter.label;
-            (sent, client, *direction) == (root, peer, TransferDirection::Send)
-        };
-        let sent = deals.running.values().filter(is_wanted).map(|meter| meter.bytes.load(Ordering::Relaxed));
-        ByteCount::new(sent.fold(0, u64::saturating_add))
+        let sending = deals.of(root, TransferDirection::Send).filter(|meter| meter.label.peer == *peer);
+        sending.map(|meter| meter.progress.lock().bytes).fold(ByteCount::ZERO, ByteCount::saturating_add)
     }
 }
 
 impl ActiveDeal {
     /// Counts bytes that the deal has transferred.
     pub(crate) fn add(&self, size: ByteCount, now: Instant) {
-        self.meter.add(size, now);
+        let mut progress = self.meter.progress.lock();
+        progress.bytes = progress.bytes.saturating_add(size);
+        if now >= progress.latest.0 + PERIOD {
+            (progress.earlier, progress.latest) = (progress.latest, (now, progress.bytes));
+        }
     }
 
     /// Records the total of all payments of the deal.
     pub(crate) fn set_paid(&self, paid: AttoFil) {
-        self.meter.totals.lock().paid = paid;
-    }
-
-    /// Returns the transport of the connection to the peer.
-    pub(crate) fn transport(&self) -> Option<TransportKind> {
-        self.meter.label.transport
+        self.meter.progress.lock().paid = paid;
     }
 }
 
@@ -154,57 +147,26 @@ impl Drop for ActiveDeal {
 }
 
 impl DealMeter {
-    fn new(label: DealLabel, now: Instant) -> Self {
-        let totals = DealProgress { paid: AttoFil::ZERO, earlier: (now, 0), latest: (now, 0) };
-        Self {
-            label,
-            started: now,
-            bytes: AtomicU64::new(0),
-            period_end: AtomicU64::new(to_millis(PERIOD)),
-            totals: Mutex::new(totals),
-        }
-    }
-
-    /// Counts bytes that the deal has transferred. Takes the lock only after the end of a period.
-    fn add(&self, size: ByteCount, now: Instant) {
-        let bytes = self.bytes.fetch_add(size.get(), Ordering::Relaxed).saturating_add(size.get());
-        let age = to_millis(now.saturating_duration_since(self.started));
-        if age >= self.period_end.load(Ordering::Relaxed) {
-            self.period_end.store(age.saturating_add(to_millis(PERIOD)), Ordering::Relaxed);
-            let mut totals = self.totals.lock();
-            totals.earlier = totals.latest;
-            totals.latest = (now, bytes);
-        }
-    }
-
     /// Converts the state of the deal to its API type.
     fn to_transfer(&self, now: Instant) -> Transfer {
         let DealLabel { root, peer, transport, direction, total } = self.label;
-        let done = self.bytes.load(Ordering::Relaxed);
-        let (paid, (since, before)) = {
-            let totals = self.totals.lock();
-            (totals.paid, totals.earlier)
-        };
-        let millis = to_millis(now.saturating_duration_since(since)).max(1);
-        let rate = done.saturating_sub(before).saturating_mul(1000) / millis;
-        let left = total.map(|total| total.get().saturating_sub(done));
+        let DealProgress { bytes: done, paid, earlier: (since, before), .. } = *self.progress.lock();
+        let millis = u64::try_from(now.saturating_duration_since(since).as_millis()).unwrap_or(u64::MAX);
+        let rate = done.saturating_sub(before).get().saturating_mul(1000) / millis.max(1);
         Transfer {
             root: root.into(),
             peer_id: peer.to_string(),
             direction,
             transport: transport.map(|transport| transport.as_str().to_owned()),
-            done: ByteCount::new(done),
+            done,
             total,
             rate: ByteCount::new(rate),
-            remaining_s: left.filter(|_| rate > 0).map(|left| left.div_ceil(rate)),
+            remaining_s: total
+                .filter(|_| rate > 0)
+                .map(|total| total.saturating_sub(done).get().div_ceil(rate)),
             paid_atto: paid,
         }
     }
-}
-
-/// Converts a duration to milliseconds.
-fn to_millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -349,7 +349,7 @@ pub(super) async fn open_deal(
     };
     change(&mut open);
     let stream = within(client.shared.net.open_stream(provider.id(), TRANSFER)).await.unwrap();
-    let (reader, mut writer) = crate::shared::frames::split_block_stream(stream);
+    let (reader, mut writer) = crate::shared::split_block_stream(stream);
     writer.send(&ClientMessage::Open(Box::new(open))).await.unwrap();
     (reader, writer)
 }
@@ -435,7 +435,7 @@ async fn an_unpaid_deal_stops_after_two_intervals_and_is_recorded() {
     let (root, _) = seller.add_file(8 * MIB, 24);
     let signed = offer_of(&seller, &buyer, root).await;
     let stream = within(buyer.shared.net.open_stream(seller.id(), TRANSFER)).await.unwrap();
-    let (mut reader, mut writer) = crate::shared::frames::split_block_stream(stream);
+    let (mut reader, mut writer) = crate::shared::split_block_stream(stream);
     let payer = sign_deal(DealId::new([1; 16]), 1000, &signed);
     let first = DealRequest {
         deal: DealId::new([1; 16]),

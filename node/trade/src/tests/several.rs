@@ -3,14 +3,13 @@
 use std::io::Write as _;
 
 use pop_limiter::TrafficLimits;
-
 use pop_retrieval::Purchase;
 use pop_wire::OFFER;
 use pop_wire::offer::OfferMessage;
 
 use super::hostile::{forged, malicious_with};
 use super::*;
-use crate::shared::frames::ANSWER_TIMEOUT;
+use crate::shared::ANSWER_TIMEOUT;
 
 /// The files of the test content and their sizes in MiB, 82 in total.
 const FILES: [(&str, u32); 4] = [("a", 40), ("b/c", 30), ("b/d", 12), ("b/e", 0)];

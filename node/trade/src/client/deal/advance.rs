@@ -8,8 +8,7 @@ use pop_units::AttoFil;
 use pop_wire::transfer::AdvanceTerms;
 
 use super::{ClientDeal, SentPayment};
-use crate::payments::error::DealError;
-use crate::payments::forwarding::{Delivery, ForwardedPayer};
+use crate::payments::{DealError, Delivery, ForwardedPayer};
 
 impl ClientDeal<'_> {
     /// Sets the receiver of all further payments in advance, which the provider has named.
@@ -21,7 +20,6 @@ impl ClientDeal<'_> {
     /// that few paid blocks are lost in a crash.
     pub(super) fn pay_in_advance(&mut self, payer: Arc<ForwardedPayer>, amount: AttoFil) {
         let (pool, staging) = (self.state.shared.pool.clone(), self.staging.clone());
-        self.times.on_paying(Instant::now());
         self.paying = Some(Box::pin(async move {
             let (synced, delivery) = tokio::join!(pool.run(move || staging.sync()), payer.pay(amount));
             synced??;
@@ -32,7 +30,6 @@ impl ClientDeal<'_> {
     /// Handles the result of a payment in advance. If it has failed, the provider still sends what is paid for, and
     /// then the deal ends.
     pub(super) async fn on_delivery(&mut self, delivery: Delivery) -> Result<(), DealError> {
-        self.times.on_paid(Instant::now());
         if delivery.error.is_some() {
             self.payment_error = delivery.error;
             let steps = self.client.stop(Instant::now());

@@ -24,10 +24,8 @@ use super::retry::{Retries, Retry};
 use super::totals::RetrievalTotals;
 use crate::client::ClientState;
 use crate::client::deal::{DealTotals, PurchaseParams, run_client};
-use crate::payments::error::DealError;
-use crate::payments::spending::SpendingReservation;
-use crate::shared::access::authorize;
-use crate::shared::active_deals::DealLabel;
+use crate::payments::{DealError, SpendingReservation};
+use crate::shared::{DealLabel, authorize};
 
 /// How long an idle substream can be used. The provider waits slightly longer for the first message.
 const STREAM_LIFETIME: Duration = Duration::from_secs(5);
@@ -40,7 +38,7 @@ pub(super) enum AttemptOutcome {
     Part,
     /// One level of the DAG has been received. The same offer is used for the next level.
     Level,
-    /// The deal has ended early.
+    /// The deal has failed, or was stopped so that other providers can help.
     Failed(Retry),
 }
 
@@ -146,9 +144,10 @@ impl<'a> Buyer<'a> {
         };
         let is_continued =
             self.portion.as_mut().is_some_and(|portion| std::mem::replace(&mut portion.is_continued, true));
-        match is_continued && !is_peer_at_fault {
-            true => self.context.state.shared.record_received(&provider, received),
-            false => self.context.state.shared.record_deal(provider, received, is_peer_at_fault),
+        if is_continued && !is_peer_at_fault {
+            self.context.state.shared.record_received(&provider, received)
+        } else {
+            self.context.state.shared.record_deal(provider, received, is_peer_at_fault)
         }
     }
 

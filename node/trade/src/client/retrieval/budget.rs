@@ -3,7 +3,7 @@
 use pop_retrieval::DEFAULT_BUDGET;
 use pop_units::AttoFil;
 
-use crate::payments::error::{DealError, PaymentError};
+use crate::payments::{DealError, PaymentError};
 
 /// The spending limit of a retrieval, and what earlier deals have used of it.
 #[derive(Clone, Copy)]

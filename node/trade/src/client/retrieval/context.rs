@@ -16,7 +16,7 @@ use pop_wire::AccessKey;
 use crate::client::ClientState;
 use crate::client::error::FetchError;
 use crate::client::offer_search::OfferRequest;
-use crate::payments::error::DealError;
+use crate::payments::DealError;
 
 /// Maximum disk space to free based on the unverified size in an offer. Further content is evicted only as blocks
 /// arrive.
@@ -79,9 +79,7 @@ impl<'a> RetrievalContext<'a> {
         selected: HashSet<Cid>,
     ) -> Result<MissingBlocks, FetchError> {
         let (walk, staging) = (Walk::new(self.request.root, scope)?, self.staging.clone());
-        let select = move || {
-            survey::select_blocks(walk, &selected, |cid| Ok::<_, FetchError>(staging.get_checked(cid)?))
-        };
+        let select = move || survey::select_blocks(walk, &selected, |cid| Ok(staging.get_checked(cid)?));
         self.state.shared.pool.run(select).await?
     }
 

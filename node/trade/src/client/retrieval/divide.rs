@@ -23,6 +23,7 @@ use tokio::time::interval;
 
 use super::RunningRetrieval;
 use super::attempt::AttemptOutcome;
+use super::context::RetrievalContext;
 use super::join::ScopeLock;
 use super::levels::LEVELS;
 use super::portion::{Contributor, EndedPortion, Portion};
@@ -48,7 +49,7 @@ const COMPARISON_INTERVAL: Duration = Duration::from_millis(500);
 /// No portion begins in the last minute of an offer. A portion takes a few seconds.
 const OFFER_MARGIN: Duration = Duration::from_secs(60);
 
-impl<'a> RunningRetrieval<'a> {
+impl RunningRetrieval<'_> {
     /// Returns whether the missing blocks should be divided among several providers.
     pub(super) fn should_divide(&self, offer: &Offer, offers: &mut OfferSearch) -> bool {
         !self.surveyor.missing.is_empty()
@@ -63,22 +64,11 @@ impl<'a> RunningRetrieval<'a> {
 
     /// Returns whether the content can be divided. The limits must allow to buy all of it.
     fn can_divide(&self, offer: &Offer) -> bool {
-        let rest = self.rest_of(offer);
-        let cost = offer.price.cost_of(rest).and_then(|cost| cost.checked_add(ROUNDING));
-        let is_affordable = |cost| {
-            self.buyer.budget().remaining(cost).is_ok()
-                && self
-                    .buyer
-                    .context
-                    .state
-                    .payments
-                    .reserve_spending(cost, AttoFil::ZERO, Instant::now())
-                    .is_ok()
-        };
-        self.is_divisible
-            && self.buyer.context.request.max_providers > 1
-            && rest >= MIN_DIVIDED
-            && cost.is_ok_and(is_affordable)
+        let RetrievalContext { state, request, .. } = &self.buyer.context;
+        let is_within_day =
+            |cost| state.payments.reserve_spending(cost, AttoFil::ZERO, Instant::now()).is_ok();
+        let is_large = self.is_divisible && request.max_providers > 1 && self.rest_of(offer) >= MIN_DIVIDED;
+        is_large && self.affordable_cost(offer, offer.price).is_some_and(is_within_day)
     }
 
     /// Returns the highest price at which other providers may help. The content may become a quarter more expensive,
@@ -91,10 +81,13 @@ impl<'a> RunningRetrieval<'a> {
             OfferStrategy::Cheapest => offer.price,
             OfferStrategy::FirstBelow(max) => raised.min(max),
         };
-        let rest = self.rest_of(offer);
-        let cost = max.cost_of(rest).and_then(|cost| cost.checked_add(ROUNDING));
-        let is_affordable = cost.is_ok_and(|cost| self.buyer.budget().remaining(cost).is_ok());
-        if is_affordable { max } else { offer.price }
+        if self.affordable_cost(offer, max).is_some() { max } else { offer.price }
+    }
+
+    /// Returns what the rest of an offer costs at `price`, unless that exceeds the spending limit of the retrieval.
+    fn affordable_cost(&self, offer: &Offer, price: PricePerByte) -> Option<AttoFil> {
+        let cost = price.cost_of(self.rest_of(offer)).ok()?.checked_add(ROUNDING).ok()?;
+        self.buyer.budget().remaining(cost).ok().map(|_| cost)
     }
 
     /// Buys the missing blocks from one provider. Ends the deal early if another provider can help while many blocks
@@ -106,7 +99,7 @@ impl<'a> RunningRetrieval<'a> {
         offers: &mut OfferSearch,
         lock: &ScopeLock,
     ) -> AttemptOutcome {
-        let (stop, rest) = (lock.yields().child_token(), self.rest_of(&signed.offer));
+        let (stop, rest) = (lock.stop_token(), self.rest_of(&signed.offer));
         let max_price = self.can_divide(&signed.offer).then(|| self.max_price_of_others(&signed.offer));
         let mut attempt =
             Box::pin(self.buyer.try_offer(signed, missing, lock, stop.clone(), self.levels.left()));
@@ -157,7 +150,7 @@ impl<'a> RunningRetrieval<'a> {
         let divided = DividedRetrieval {
             max_price: self.max_price_of_others(&signed.offer),
             total: signed.offer.size,
-            started: offers.started(),
+            started: offers.started,
             division: Division::new(sizes),
             leaves: leaves.into(),
             idle: HashMap::new(),
@@ -182,9 +175,7 @@ impl<'a> RunningRetrieval<'a> {
         let count = u64::try_from(branches.len()).unwrap_or(u64::MAX);
         let most = self.rest_of(&signed.offer).get() / BRANCH_PART;
         let average = self.levels.branch_size.take();
-        if self.levels.count > LEVELS
-            || average.is_some_and(|average| average.saturating_mul(count).get() > most)
-        {
+        if self.levels.count > LEVELS || average.unwrap_or_default().saturating_mul(count).get() > most {
             self.is_divisible = false;
             return Ok(AttemptOutcome::Level);
         }
@@ -195,10 +186,8 @@ impl<'a> RunningRetrieval<'a> {
         let missing =
             self.buyer.context.select_blocks(&self.surveyor.scope, branches.into_iter().collect()).await?;
         let before = self.buyer.totals.bought.bytes;
-        let outcome = self
-            .buyer
-            .try_offer(signed, missing, lock, lock.yields().child_token(), self.levels.left())
-            .await;
+        let stop = lock.stop_token();
+        let outcome = self.buyer.try_offer(signed, missing, lock, stop, self.levels.left()).await;
         if is_probe {
             let bought = self.buyer.totals.bought.bytes.saturating_sub(before).as_usize() / PROBED_BRANCHES;
             self.levels.branch_size = Some(ByteCount::new(u64::try_from(bought).unwrap_or(u64::MAX)));
@@ -208,16 +197,15 @@ impl<'a> RunningRetrieval<'a> {
 
     /// Returns the leaves without duplicates, and their sizes according to the blocks that link to them.
     async fn read_sizes(&self, leaves: Vec<Cid>) -> Result<(Vec<Cid>, Vec<ByteCount>), FetchError> {
-        let (walk, staging) = (
-            Walk::new(self.buyer.context.request.root, &self.surveyor.scope)?,
-            self.buyer.context.staging.clone(),
-        );
+        let context = &self.buyer.context;
+        let (walk, staging) =
+            (Walk::new(context.request.root, &self.surveyor.scope)?, context.staging.clone());
         let read = move || {
             let mut sizes = local_blocks::read_leaf_sizes(&staging, walk, &leaves)?;
             let known = leaves.into_iter().filter_map(|leaf| Some((leaf, sizes.remove(&leaf)?)));
             Ok(known.unzip())
         };
-        self.buyer.context.state.shared.pool.run(read).await?
+        context.state.shared.pool.run(read).await?
     }
 }
 
@@ -324,8 +312,7 @@ impl<'a> DividedRetrieval<'_, 'a> {
             return None;
         };
         let other = contributor.signed.offer.size.saturating_sub(size);
-        let portion =
-            Portion::new(&self.leaves, blocks, other, lock.yields().child_token(), budget, &self.changed);
+        let portion = Portion::new(&self.leaves, blocks, other, lock.stop_token(), budget, &self.changed);
         self.running.insert(provider, Arc::clone(&portion));
         Some((contributor, portion))
     }

@@ -9,8 +9,8 @@ use pop_wire::transfer::RefusalCode;
 
 use crate::client::error::FetchError;
 use crate::client::offer_search::OfferSearch;
-use crate::client::quote::Quote;
-use crate::payments::error::DealError;
+use crate::client::quote::{Quote, cheaper_offer};
+use crate::payments::DealError;
 use crate::shared::Shared;
 
 /// The failures of a retrieval, from which its error is chosen.
@@ -27,7 +27,7 @@ impl Failures {
     pub(super) fn record(&mut self, offer: &Offer, error: DealError) {
         if matches!(error, DealError::TooExpensive { .. } | DealError::Fee { .. }) {
             self.cheapest_rejected =
-                Some(Quote::cheaper_offer(self.cheapest_rejected.take(), Box::new(offer.clone())));
+                cheaper_offer(self.cheapest_rejected.take(), Some(Box::new(offer.clone())));
         }
         self.last_error = Some((offer.provider, error));
     }
@@ -40,33 +40,26 @@ impl Failures {
         search: &mut OfferSearch,
         age: Duration,
     ) -> FetchError {
-        let cheapest = match (self.cheapest_rejected.take(), search.take_cheapest_rejected()) {
-            (Some(one), Some(other)) => Some(Quote::cheaper_offer(Some(one), other)),
-            (one, other) => one.or(other),
-        };
+        let cheapest = cheaper_offer(self.cheapest_rejected.take(), search.cheapest_rejected.take());
+        let quote = Quote::from_offer(shared, cheapest, age);
         let Some((peer, error)) = self.last_error.take() else {
-            if let Some((peer, why)) = search.take_unreachable() {
+            if let Some((peer, why)) = search.unreachable.take() {
                 return FetchError::Unreachable { peer, why };
             }
-            return match search.last_rejection() {
-                Some(rejection) => FetchError::Refused {
-                    why: rejection.to_string(),
-                    quote: Quote::from_offer(shared, cheapest, age).await,
-                },
-                None if let Some(peer) = search.too_old() => FetchError::TooOld { peer },
-                None if search.queried_peers() == 0 => match search.isolation_reason().await {
-                    Ok(isolation) => FetchError::Isolated(isolation),
-                    Err(stopped) => stopped,
-                },
+            return match &search.last_rejection {
+                Some(rejection) => FetchError::Refused { why: rejection.to_string(), quote: quote.await },
+                None if let Some(peer) = search.too_old => FetchError::TooOld { peer },
+                None if search.queried_peers() == 0 => {
+                    search.isolation_reason().await.map_or_else(|stopped| stopped, FetchError::Isolated)
+                }
                 None => FetchError::NotFound { asked: search.queried_peers() },
             };
         };
         match error {
             DealError::Peer(fault) => convert_deal_error(peer, fault),
-            DealError::TooExpensive { .. } | DealError::Fee { .. } => FetchError::Refused {
-                why: error.to_string(),
-                quote: Quote::from_offer(shared, cheapest, age).await,
-            },
+            DealError::TooExpensive { .. } | DealError::Fee { .. } => {
+                FetchError::Refused { why: error.to_string(), quote: quote.await }
+            }
             DealError::OutdatedRecords { .. } | DealError::TooLarge { .. } => {
                 FetchError::Refused { why: error.to_string(), quote: None }
             }

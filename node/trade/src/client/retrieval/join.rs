@@ -47,15 +47,14 @@ impl ScopeLock {
         Self { state, root, lock_id, yields }
     }
 
-    /// Returns the token that is cancelled when another retrieval asks this one to yield.
-    pub(super) fn yields(&self) -> CancellationToken {
-        self.yields.clone()
+    /// Returns a token that stops one deal. It is also cancelled when another retrieval asks this one to yield.
+    pub(super) fn stop_token(&self) -> CancellationToken {
+        self.yields.child_token()
     }
 
     /// Records how many path segments have been resolved and how many bytes have been received.
     pub(super) fn on_progress(&self, crossed: usize, received: ByteCount) {
-        let has_moved = self.state.scopes.lock().record_progress(self.lock_id, crossed, received);
-        if has_moved {
+        if self.state.scopes.lock().record_progress(self.lock_id, crossed, received) {
             self.state.freed.notify_waiters();
         }
     }
@@ -74,11 +73,6 @@ impl ScopeLock {
     /// Returns the number of bytes that the current deal has received.
     pub(super) fn received(&self) -> ByteCount {
         self.state.scopes.lock().received(self.lock_id)
-    }
-
-    /// Marks the missing blocks as being bought, unless another retrieval is already buying one of them.
-    fn begin_buying(&self, missing: &Arc<HashSet<Cid>>) -> bool {
-        self.state.scopes.lock().start_buying(self.lock_id, missing)
     }
 
     /// Returns whether another retrieval has asked this one to yield.
@@ -114,24 +108,15 @@ impl<'a> Surveyor<'a> {
         Ok(LocalBlockScan::new(Walk::new(self.context.request.root, &self.scope)?))
     }
 
-    /// Returns whether other retrievals are buying blocks that this one needs.
-    pub(super) fn is_joined(&self) -> bool {
-        self.ahead(self.lock_id()).is_some()
-    }
-
     /// Returns the ID of this retrieval's lock. Without a lock, the retrieval comes after all others.
     pub(super) fn lock_id(&self) -> u64 {
         self.lock.as_ref().map_or(u64::MAX, |lock| lock.lock_id)
     }
 
     /// Returns the state of the retrievals that this one must wait for, if any.
-    fn ahead(&self, lock_id: u64) -> Option<EarlierRetrievals> {
-        self.context.state.scopes.lock().earlier_retrievals(
-            &self.context.request.root,
-            &self.scope,
-            lock_id,
-            &self.missing,
-        )
+    pub(super) fn ahead(&self, lock_id: u64) -> Option<EarlierRetrievals> {
+        let RetrievalContext { state, request, .. } = &self.context;
+        state.scopes.lock().earlier_retrievals(&request.root, &self.scope, lock_id, &self.missing)
     }
 
     /// Adopts local blocks, and those that retrievals with earlier locks receive, until no more of them are needed or
@@ -146,8 +131,6 @@ impl<'a> Surveyor<'a> {
         let (mut received, mut moved) = (None, begun);
         loop {
             let freed = self.context.state.freed.notified();
-            tokio::pin!(freed);
-            freed.as_mut().enable();
             // This must come first, so that `take_over` sees the blocks of a retrieval that has just ended.
             let ahead = self.ahead(lock_id);
             survey = self.take_over(survey).await?;
@@ -199,17 +182,15 @@ impl<'a> Surveyor<'a> {
             }
             survey = self.complete(survey).await?;
             self.missing = Arc::new(survey.missing_blocks().copied().collect());
-            if lock.begin_buying(&self.missing) {
+            if self.context.state.scopes.lock().start_buying(lock.lock_id, &self.missing) {
                 break survey;
             }
             // Another deal is buying some of these blocks. A new survey finds those that it has already received.
             survey = self.survey()?;
         };
         self.context.report_progress(survey.found_bytes(), None);
-        lock.on_progress(
-            survey.walk().root_path_lengths().last().copied().unwrap_or_default(),
-            ByteCount::ZERO,
-        );
+        let resolved = survey.walk().root_path_lengths().last().copied().unwrap_or_default();
+        lock.on_progress(resolved, ByteCount::ZERO);
         Ok(Some((lock, survey)))
     }
 
@@ -218,8 +199,6 @@ impl<'a> Surveyor<'a> {
     async fn end_open_ended(&self, lock_id: u64) {
         loop {
             let freed = self.context.state.freed.notified();
-            tokio::pin!(freed);
-            freed.as_mut().enable();
             if !self.context.state.scopes.lock().interrupt_open_ended(&self.context.request.root, lock_id) {
                 return;
             }
@@ -232,10 +211,8 @@ impl<'a> Surveyor<'a> {
         // A peer is offering the content, so having its blocks reveals nothing. Uncommitted blocks of the operator can
         // be used too.
         let staging = self.context.staging.clone();
-        let surveyed = self.context.state.shared.pool.run(move || {
-            local_blocks::complete_scan(&staging, &mut survey, BlockHolders::Any)?;
-            Ok::<_, FetchError>(survey)
-        });
-        surveyed.await?
+        let complete =
+            move || local_blocks::complete_scan(&staging, &mut survey, BlockHolders::Any).map(|()| survey);
+        self.context.state.shared.pool.run(complete).await?
     }
 }

@@ -12,12 +12,10 @@ use pop_wire::offer::{Offer, SignedOffer};
 use super::budget::DealBudget;
 use super::context::RetrievalContext;
 use crate::client::deal::DealPayment;
-use crate::payments::PaymentState;
-use crate::payments::error::{DealError, PaymentError};
-use crate::payments::forwarding::{AcceptedPrice, ForwardedPayer, ROUNDING};
-use crate::payments::lane::LaneGuard;
-use crate::payments::own_debts::OwnDebt;
-use crate::payments::spending::SpendingReservation;
+use crate::payments::{
+    AcceptedPrice, DealError, ForwardedPayer, LaneGuard, OwnDebt, PaymentError, PaymentState, ROUNDING,
+    SpendingReservation,
+};
 
 /// How a deal will be paid, and what it can cost.
 pub(super) struct PaymentPlan {

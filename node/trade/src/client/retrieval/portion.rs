@@ -20,8 +20,7 @@ use super::join::ScopeLock;
 use super::retry::Retry;
 use crate::client::deal::DealTotals;
 use crate::client::error::FetchError;
-use crate::payments::error::DealError;
-use crate::payments::spending::SpendingReservation;
+use crate::payments::{DealError, SpendingReservation};
 
 /// A portion of a divided retrieval: consecutive leaf blocks that one provider sends, and how much of them has been
 /// received.

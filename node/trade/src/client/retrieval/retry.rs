@@ -5,7 +5,7 @@ use pop_net::PeerId;
 use pop_units::ByteCount;
 use pop_wire::transfer::RefusalCode;
 
-use crate::payments::error::DealError;
+use crate::payments::DealError;
 
 /// A retrieval fails after this many offers that do not fit in the store. The size in a single offer may be wrong.
 const FULL_STORE_LIMIT: u32 = 2;

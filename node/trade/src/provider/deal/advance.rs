@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures::FutureExt;
 use pop_dag::Walk;
 use pop_interledger::ExpectedPayments;
 use pop_store::Store;
@@ -11,9 +12,9 @@ use pop_wire::ReceiverSecret;
 use pop_wire::transfer::{AdvanceTerms, ProviderMessage, RefusalCode};
 
 use super::ServedDeal;
-use crate::provider::ProviderState;
 use crate::provider::aborted::DealAborted;
 use crate::provider::offers::measure;
+use crate::provider::{ProviderState, Result};
 
 /// Opens a connection on which a client pays in advance, through other nodes, for the blocks of a walk, and returns the
 /// message that tells the client. Does nothing unless the client pays in advance.
@@ -22,7 +23,7 @@ pub(super) async fn expect_payments(
     is_paid_in_advance: bool,
     store: &Store,
     walk: &Walk,
-) -> Result<Option<(ExpectedPayments, ProviderMessage)>, DealAborted> {
+) -> Result<Option<(ExpectedPayments, ProviderMessage)>> {
     if !is_paid_in_advance {
         return Ok(None);
     }
@@ -30,7 +31,8 @@ pub(super) async fn expect_payments(
     let size = state.shared.pool.run(move || measure(&store, walk)).await?;
     let size =
         size.ok_or_else(|| DealAborted::new(RefusalCode::NotHere, "some blocks are not stored here"))?;
-    let payments = state.interledger.as_ref().and_then(|interledger| interledger.expect_payments().ok());
+    let payments =
+        state.payments.interledger.as_ref().and_then(|interledger| interledger.expect_payments().ok());
     let payments =
         payments.ok_or_else(|| DealAborted::new(RefusalCode::Channel, "a price needs a payment channel"))?;
     let receiver = payments.details();
@@ -44,7 +46,7 @@ pub(super) async fn expect_payments(
 
 impl ServedDeal<'_> {
     /// Waits for the first payment if the client pays in advance. Until then, no blocks are read into memory.
-    pub(super) async fn wait_for_first_payment(&self) -> Result<(), DealAborted> {
+    pub(super) async fn wait_for_first_payment(&self) -> Result<()> {
         loop {
             let changed = self.changed.notified();
             self.check_running()?;
@@ -58,9 +60,9 @@ impl ServedDeal<'_> {
     /// Runs the deal, and records the payments that arrive on the connection for payments in advance.
     pub(super) async fn run_with_payments(
         &self,
-        running: impl Future<Output = Result<(), DealAborted>>,
+        running: impl Future<Output = Result<()>>,
         payments: Option<ExpectedPayments>,
-    ) -> Result<(), DealAborted> {
+    ) -> Result<()> {
         let Some(mut payments) = payments else { return running.await };
         tokio::pin!(running);
         let result = loop {
@@ -76,17 +78,17 @@ impl ServedDeal<'_> {
     }
 
     /// Records that a payment in advance has arrived, so that more blocks can be sent.
-    fn record_payment(&self, amount: AttoFil) -> Result<(), DealAborted> {
+    fn record_payment(&self, amount: AttoFil) -> Result<()> {
         if amount.is_zero() {
             return Ok(());
         }
         self.provider.lock().on_payment(amount, Instant::now())?;
         self.changed.notify_one();
-        let (payments, pool) = (Arc::clone(&self.state.payments), self.state.shared.pool.clone());
-        self.state.shared.spawn(async move {
-            // Fails only if the node is stopping.
-            let _ = pool.run(move || payments.record_forwarded_sale(amount)).await;
-        });
+        let payments = Arc::clone(&self.state.payments);
+        // Fails only if the node is stopping.
+        let record =
+            async move { payments.with_wallet(move |wallet| wallet.record_forwarded_sale(amount)).await };
+        self.state.shared.spawn(record.map(drop));
         Ok(())
     }
 }

@@ -1,18 +1,18 @@
 //! The messages that a client sends during a deal.
 
-use std::sync::Arc;
 use std::time::Instant;
 
 use pop_exchange::deal::TransferError;
+use pop_keys::Address;
 use pop_task::error_chain;
-use pop_wire::ByteBuf;
 use pop_wire::transfer::{ClientMessage, RefusalCode};
 
 use super::ServedDeal;
 use crate::payments::UnpaidBytes;
+use crate::provider::Result;
 use crate::provider::aborted::DealAborted;
 use crate::provider::earlier_payments::record_earlier_vouchers;
-use crate::shared::frames::{Reader, decode_message};
+use crate::shared::{Reader, decode_message};
 
 impl ServedDeal<'_> {
     /// Receives messages from the client and handles them. Returns only if the client has disconnected.
@@ -28,11 +28,9 @@ impl ServedDeal<'_> {
                 Err(fault) => break self.abort_with(fault.into()).await,
             };
             let message = decode_message::<ClientMessage>(&frame);
-            let handled = match message.and_then(|message| message.check().map(|()| message)) {
-                Ok(message) => self.handle_message(message).await,
-                Err(error) => Err(TransferError::from(error).into()),
-            };
-            if let Err(refused) = handled {
+            let message = message.and_then(|message| message.check().map(|()| message));
+            let handled = async { self.handle_message(message.map_err(TransferError::from)?).await };
+            if let Err(refused) = handled.await {
                 break self.abort_with(refused).await;
             }
             self.changed.notify_one();
@@ -47,7 +45,7 @@ impl ServedDeal<'_> {
     }
 
     /// Updates the state of the deal after a message from the client. Vouchers are first validated and written to disk.
-    async fn handle_message(&self, message: ClientMessage) -> Result<(), DealAborted> {
+    async fn handle_message(&self, message: ClientMessage) -> Result<()> {
         match message {
             ClientMessage::Open(_) => {
                 Err(DealAborted::new(RefusalCode::Protocol, "the deal is open already"))
@@ -59,35 +57,29 @@ impl ServedDeal<'_> {
             }
             ClientMessage::Cancel { why } => Err(TransferError::Cancelled { why }.into()),
             ClientMessage::Voucher { voucher } => self.handle_voucher(voucher).await,
-            ClientMessage::EarlierVouchers { vouchers } => self.handle_earlier_vouchers(vouchers).await,
+            // These do not pay for this deal.
+            ClientMessage::EarlierVouchers { vouchers } => {
+                let (channel, unpaid) = self.count_voucher()?;
+                record_earlier_vouchers(self.state, channel, unpaid.price, vouchers).await
+            }
         }
     }
 
-    /// Handles vouchers for earlier deals. They do not pay for this deal.
-    async fn handle_earlier_vouchers(&self, vouchers: Vec<ByteBuf>) -> Result<(), DealAborted> {
+    /// Counts a voucher before it is verified. Returns the channel that pays for the deal, and what is unpaid.
+    fn count_voucher(&self) -> Result<(Address, UnpaidBytes)> {
         let channel =
             self.channel.ok_or_else(|| DealAborted::new(RefusalCode::Voucher, "nothing is owed"))?;
-        let price = {
-            let mut provider = self.provider.lock();
-            provider.on_voucher()?;
-            provider.price()
-        };
-        record_earlier_vouchers(self.state, channel, price, vouchers).await
+        let mut provider = self.provider.lock();
+        provider.on_voucher()?;
+        Ok((channel, UnpaidBytes { size: provider.unpaid(), price: provider.price() }))
     }
 
     /// Validates a voucher and records it on disk. Only then are more blocks sent.
-    async fn handle_voucher(&self, voucher: Vec<u8>) -> Result<(), DealAborted> {
-        let channel =
-            self.channel.ok_or_else(|| DealAborted::new(RefusalCode::Voucher, "nothing is owed"))?;
-        let unpaid = {
-            let mut provider = self.provider.lock();
-            provider.on_voucher()?;
-            UnpaidBytes { size: provider.unpaid(), price: provider.price() }
-        };
-        let payments = Arc::clone(&self.state.payments);
-        let accepted =
-            self.state.shared.pool.run(move || payments.accept_voucher(&channel, &voucher, unpaid)).await?;
-        let amount = accepted.map_err(|e| DealAborted::new(RefusalCode::Voucher, error_chain(&e)))?;
+    async fn handle_voucher(&self, voucher: Vec<u8>) -> Result<()> {
+        let (channel, unpaid) = self.count_voucher()?;
+        let payments = &self.state.payments;
+        let accepted = payments.with_wallet(move |wallet| wallet.accept_voucher(&channel, &voucher, unpaid));
+        let amount = accepted.await?.map_err(|e| DealAborted::new(RefusalCode::Voucher, error_chain(&e)))?;
         {
             let mut provider = self.provider.lock();
             provider.on_payment(amount, Instant::now())?;

@@ -29,7 +29,7 @@ pub(crate) use self::active_deals::{ActiveDeal, DealLabel};
 pub(crate) use self::background::Background;
 pub(crate) use self::fair_semaphore::FairSemaphore;
 pub(crate) use self::frames::{
-    ANSWER_TIMEOUT, CHUNK, FrameReader, FrameWriter, Reader, Writer, decode_message, request, send_last,
+    ANSWER_TIMEOUT, CHUNK, FrameReader, Reader, Writer, decode_message, request, send_last,
     split_block_stream, split_stream,
 };
 pub(crate) use self::legacy::{Received, is_legacy, read_either};

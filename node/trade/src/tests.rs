@@ -36,7 +36,7 @@ use super::*;
 use crate::client::direct_query::query_peer;
 use crate::client::offer_search::{OfferRequest, OfferSearch};
 use crate::payments::{PaymentError, Payments, SpendingReservation, UnpaidBytes};
-use crate::shared::{FrameReader, FrameWriter, decode_message, split_stream};
+use crate::shared::{Reader, Writer, decode_message, split_stream};
 
 mod benchmark;
 mod byte_ranges;
@@ -499,7 +499,12 @@ impl Node {
 
     /// Connects to another node, and waits until both know each other's topics.
     pub(crate) async fn join(&self, other: &Node) {
-        within(self.shared.net.dial(other.address().await)).await.unwrap();
+        self.join_at(other, other.address().await).await;
+    }
+
+    /// Like [`Self::join`], but connects to this address.
+    async fn join_at(&self, other: &Node, address: Multiaddr) {
+        within(self.shared.net.dial(address)).await.unwrap();
         let topics = topics(&self.shared.regions);
         let other_topics = super::topics(&other.shared.regions);
         within(async {

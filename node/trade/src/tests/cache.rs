@@ -84,12 +84,7 @@ async fn a_full_cache_keeps_used_and_pinned_content_within_its_capacity() {
 
 /// Opens a deal for a whole root, skipping the first `skip` blocks, and reads up to the `Accept` message. Reads no
 /// blocks and grants no more credit.
-async fn open_deal(
-    client: &Node,
-    seller: &Node,
-    root: Cid,
-    skip: u64,
-) -> (FrameReader<impl futures::AsyncRead + Unpin>, impl Drop) {
+async fn open_deal(client: &Node, seller: &Node, root: Cid, skip: u64) -> (Reader, impl Drop) {
     within(client.shared.net.dial(seller.address().await)).await.unwrap();
     let query = Query {
         v: VERSION,
@@ -120,9 +115,9 @@ async fn open_deal(
 }
 
 /// A writer that cancels its deal when it is dropped.
-struct Cancelling<W: futures::AsyncWrite + Unpin + Send + 'static>(Option<FrameWriter<W>>);
+struct Cancelling(Option<Writer>);
 
-impl<W: futures::AsyncWrite + Unpin + Send + 'static> Drop for Cancelling<W> {
+impl Drop for Cancelling {
     fn drop(&mut self) {
         let mut writer = self.0.take().unwrap();
         tokio::spawn(async move {

@@ -1,7 +1,6 @@
 //! Tests with clients and providers that violate the protocol.
 
 use super::*;
-use futures::io::{ReadHalf, WriteHalf};
 use futures::{AsyncReadExt, AsyncWriteExt};
 use pop_dag::MemoryBlocks;
 
@@ -328,7 +327,7 @@ pub(super) async fn open_deal(
     client: &Node,
     provider: &Node,
     change: impl FnOnce(&mut DealRequest),
-) -> (FrameReader<ReadHalf<Stream>>, FrameWriter<WriteHalf<Stream>>) {
+) -> (Reader, Writer) {
     let offer_request = OfferRequest {
         root: Cid::default(),
         scope: Scope::all(),
@@ -355,7 +354,7 @@ pub(super) async fn open_deal(
 }
 
 /// Receives blocks until the provider asks for a payment. Returns their size.
-pub(super) async fn receive_until_payment_is_due(reader: &mut FrameReader<ReadHalf<Stream>>) -> ByteCount {
+pub(super) async fn receive_until_payment_is_due(reader: &mut Reader) -> ByteCount {
     let mut received = ByteCount::ZERO;
     loop {
         match within(reader.read_frame()).await.unwrap().unwrap() {

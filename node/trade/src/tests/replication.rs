@@ -1,6 +1,5 @@
 //! Tests of replication to other nodes.
 
-use futures::io::{ReadHalf, WriteHalf};
 use pop_exchange::deal::TransferError;
 use pop_exchange::replicate::QuotaRefusal;
 use pop_wire::{DISPATCH, Reason, RequestId};
@@ -245,12 +244,7 @@ async fn only_peers_that_fetch_the_content_get_time_for_it() {
 }
 
 /// Sends a request for a copy to `keeper` and returns the substream.
-async fn request(
-    client: &Node,
-    keeper: &Node,
-    root: Cid,
-    region: &str,
-) -> (FrameReader<ReadHalf<Stream>>, FrameWriter<WriteHalf<Stream>>) {
+async fn request(client: &Node, keeper: &Node, root: Cid, region: &str) -> (Reader, Writer) {
     let stream = within(client.shared.net.open_stream(keeper.id(), DISPATCH)).await.unwrap();
     let (reader, mut writer) = split_stream(stream);
     let request = wire::DispatchRequest {

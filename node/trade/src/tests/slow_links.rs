@@ -76,8 +76,7 @@ async fn free_and_paid_transfers_complete_on_slow_links() {
 async fn copies_and_transfers_between_members_complete_on_slow_links() {
     let copy = async {
         let (owner, holder) = (Node::start(Setup::default()), Node::start(Setup::default()));
-        within(holder.shared.net.dial(slow_link_to(&owner).await)).await.unwrap();
-        holder.join(&owner).await;
+        holder.join_at(&owner, slow_link_to(&owner).await).await;
         let (root, size) = owner.add_file(MIB, 82);
         let factor = ReplicationFactor::new(1);
         let options =
@@ -89,8 +88,7 @@ async fn copies_and_transfers_between_members_complete_on_slow_links() {
     let between_members = async {
         let [first, second] =
             [0, 1].map(|ordinal| Node::start(Setup::member(ordinal, price(), &Arc::default())));
-        within(second.shared.net.dial(slow_link_to(&first).await)).await.unwrap();
-        second.join(&first).await;
+        second.join_at(&first, slow_link_to(&first).await).await;
         let (root, _) = first.add_file(MIB, 84);
         let job = RetrievalJob::new(request(root), SourceChoice::All);
         let retrieved = within(second.trade.retriever().retrieve(job)).await.unwrap();

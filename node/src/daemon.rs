@@ -273,7 +273,7 @@ impl Running {
                 pool: pool.clone(),
                 keypair: identity,
                 price: price.clone(),
-                interledger: start_interledger((&net, &store), &money, &config, &workers, &mut tasks).await?,
+                interledger: start_interledger(&net, &store, &money, &config, &workers, &mut tasks).await?,
             },
             &config,
             events,
@@ -313,7 +313,7 @@ impl Running {
         });
         start_maintenance(&repo, &node.wallet, &workers, &mut tasks);
         start_publishers(&node, publisher_key, &workers, &mut tasks);
-        let servers = start_servers(&node, &repo, (&calls, &workers), &mut tasks).await?;
+        let servers = start_servers(&node, &repo, &calls, &workers, &mut tasks).await?;
         repo.write_api_file(servers.serving.socket())?;
         let ready = Ready::new(&node, listeners, &servers);
         let Servers { serving, gateway, cluster, .. } = servers;

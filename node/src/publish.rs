@@ -31,7 +31,7 @@ pub(crate) async fn publish_roots(node: NodeState, key: Keypair, stop: Cancellat
             interval.tick().await;
             let Some(roots) = pinned_roots(&node).await else { continue };
             for (index, schedule) in &mut schedules {
-                publish_due(&node, &key, (index, schedule), &roots).await;
+                publish_due(&node, &key, index, schedule, &roots).await;
             }
         }
     };
@@ -50,7 +50,8 @@ async fn pinned_roots(node: &NodeState) -> Option<Vec<Cid>> {
 async fn publish_due(
     node: &NodeState,
     key: &Keypair,
-    (index, schedule): (&BaseUrl, &mut PublicationSchedule),
+    index: &BaseUrl,
+    schedule: &mut PublicationSchedule,
     roots: &[Cid],
 ) {
     loop {

@@ -61,7 +61,7 @@ const RESERVED_FILES_DIVISOR: u64 = 8;
 pub(crate) async fn watch_resources(overload: &Overload, max_memory: Option<ByteCount>) {
     loop {
         let (memory, files) = (resident_memory(), open_file_count());
-        if overload.set(is_overloaded((memory, max_memory), (files, file_limit()))) {
+        if overload.set(is_overloaded(memory, max_memory, files, file_limit())) {
             match overload.check() {
                 Err(_) => tracing::warn!(
                     ?memory,
@@ -78,8 +78,10 @@ pub(crate) async fn watch_resources(overload: &Overload, max_memory: Option<Byte
 /// Returns whether the usage of memory or of file descriptors exceeds its limit. Each argument is a pair of the current
 /// usage and the limit.
 fn is_overloaded(
-    (memory, max_memory): (Option<ByteCount>, Option<ByteCount>),
-    (files, max_files): (Option<u64>, Option<u64>),
+    memory: Option<ByteCount>,
+    max_memory: Option<ByteCount>,
+    files: Option<u64>,
+    max_files: Option<u64>,
 ) -> bool {
     let is_over =
         |used: Option<u64>, limit: Option<u64>| used.zip(limit).is_some_and(|(used, limit)| used > limit);
@@ -101,10 +103,10 @@ mod tests {
     #[test]
     fn connections_are_rejected_above_the_limit_on_memory_or_files() {
         let mib = |count| Some(ByteCount::MIB.saturating_mul(count));
-        assert!(!is_overloaded((mib(100), mib(200)), (Some(800), Some(1000))));
-        assert!(is_overloaded((mib(201), mib(200)), (Some(800), Some(1000))));
-        assert!(is_overloaded((mib(100), mib(200)), (Some(900), Some(1000))));
-        assert!(!is_overloaded((mib(100), None), (Some(900), None)));
-        assert!(!is_overloaded((None, mib(1)), (None, Some(1))));
+        assert!(!is_overloaded(mib(100), mib(200), Some(800), Some(1000)));
+        assert!(is_overloaded(mib(201), mib(200), Some(800), Some(1000)));
+        assert!(is_overloaded(mib(100), mib(200), Some(900), Some(1000)));
+        assert!(!is_overloaded(mib(100), None, Some(900), None));
+        assert!(!is_overloaded(None, mib(1), None, Some(1)));
     }
 }

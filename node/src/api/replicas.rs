@@ -27,12 +27,12 @@ fn replicated_root(found: RootReplicas) -> ReplicatedRoot {
         size: found.size,
         requested: found.requested.get(),
         missing: u64::try_from(found.missing).unwrap_or(u64::MAX),
-        copies: found.replicas.into_iter().map(replica_entry).collect(),
+        copies: found.replicas.into_iter().map(|(replica, state)| replica_entry(replica, state)).collect(),
     }
 }
 
 /// Converts a copy of a root on another node to its API type.
-fn replica_entry((replica, state): (ReplicaRecord, State)) -> ReplicaEntry {
+fn replica_entry(replica: ReplicaRecord, state: State) -> ReplicaEntry {
     ReplicaEntry {
         peer_id: replica.peer.to_string(),
         region: replica.region,

@@ -69,7 +69,8 @@ pub(super) struct Servers {
 pub(super) async fn start_servers(
     node: &NodeState,
     repo: &Repo,
-    (calls, workers): (&CancellationToken, &CancellationToken),
+    calls: &CancellationToken,
+    workers: &CancellationToken,
     tasks: &mut JoinSet<&'static str>,
 ) -> Result<Servers, DaemonError> {
     let config = &node.config;
@@ -320,7 +321,8 @@ fn mdns_mode(choice: SwitchChoice, is_pod: bool) -> pop_net::FeatureMode {
 /// Opens the accounts with other nodes, and starts the task that exchanges routes with them. Returns `None` if the chain has
 /// never responded, because the accounts belong to a chain.
 pub(super) async fn start_interledger(
-    (net, store): (&NetHandle, &Store),
+    net: &NetHandle,
+    store: &Store,
     money: &Money,
     config: &Config,
     stop: &CancellationToken,

@@ -125,10 +125,11 @@ impl UsageWindows {
 fn write_usage(
     store: &Store,
     windows: &mut UsageWindows,
-    (root, client): RootAndClient,
+    key: RootAndClient,
     bytes: ByteCount,
     now: Instant,
 ) -> Result<(), pop_store::Error> {
+    let (root, client) = key;
     let Some(meta) = store.ref_meta(&root)? else { return Ok(()) };
     if !windows.add((root, client), bytes, meta.size, now) {
         return store.record_sent_bytes(&root, bytes).map(drop);

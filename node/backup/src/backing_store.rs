@@ -182,7 +182,7 @@ impl BackedContent {
 #[async_trait]
 impl ContentSource for BackedContent {
     fn name(&self) -> String {
-        format!("the backing store {}", self.0.backing_store.url())
+        "the backing store".to_owned()
     }
 
     fn kind(&self) -> SourceKind {

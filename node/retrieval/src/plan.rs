@@ -176,7 +176,9 @@ impl Plan {
             _ if source.is_interrupted => SourceState::Ready(now + pause),
             FailureKind::NotFound | FailureKind::Unavailable => SourceState::Failed,
         };
-        source.is_interrupted && kind == FailureKind::NotFound
+        source.is_interrupted
+            && last_data.is_none()
+            && matches!(kind, FailureKind::NotFound | FailureKind::Unavailable)
     }
 
     /// Returns the running sources with the times of their start and of their last data.

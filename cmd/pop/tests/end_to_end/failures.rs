@@ -41,9 +41,10 @@ fn killed_seller_keeps_its_vouchers_and_the_get_completes() {
     let get = start_get(&buyer, &path, &buyer.file("copy.bin"), 4 * MIB as u64);
     let held = atto_field(&seller.call(&["pay", "list"]).unwrap()[0], "best_voucher_atto").unwrap();
     seller.kill();
-    let _ = get.wait_for_result();
     seller.start_daemon().unwrap();
     assert!(atto_field(&seller.call(&["pay", "list"]).unwrap()[0], "best_voucher_atto").unwrap() >= held);
+    let got = get.wait_for_result().unwrap();
+    assert!(atto_field(&got, "spent_atto").unwrap() >= PRICE_PER_GIB * 48 / 1024, "both deals count: {got}");
     complete_get(&seller, &buyer, &path, 48 * MIB);
 }
 

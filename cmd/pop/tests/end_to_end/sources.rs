@@ -1,5 +1,7 @@
-//! The order in which `get` and the gateway ask the sources of missing content.
+//! The order in which `get` and the gateway ask the sources of missing content, and sources that fail.
 
+use std::net::TcpListener;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -99,4 +101,91 @@ fn the_gateway_asks_the_same_sources_in_the_same_order() {
         assert!(matches!(status, 200 | 404), "{status}");
         status == 200
     });
+}
+
+#[test]
+fn a_busy_gateway_is_asked_with_pauses_until_the_timeout() {
+    let node = Node::start(&[]).unwrap();
+    for wait in ["0", "Wed, 21 Oct 2015 07:28:00 GMT"] {
+        let requests = Arc::new(AtomicU32::new(0));
+        let counted = Arc::clone(&requests);
+        let busy = HttpServer::start(move |_| {
+            counted.fetch_add(1, Ordering::Relaxed);
+            Reply { headers: format!("retry-after: {wait}\r\n"), ..Reply::status(429) }
+        });
+        let busy = busy.unwrap();
+        let get = ["get", UNKNOWN, "--keep-only", "--timeout", "3s", "--provider", &busy.url()];
+        let message = node.call(&get).unwrap_err().assert_code(5);
+        assert!(message.starts_with(&format!("{} is busy", busy.url())), "{message}");
+        assert!((2..=4).contains(&requests.load(Ordering::Relaxed)), "{requests:?}");
+    }
+}
+
+#[test]
+fn a_frozen_upstream_is_overtaken_and_reported_if_nothing_else_has_the_content() {
+    let origin = Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap();
+    // The kernel accepts its connections, and nothing answers.
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let frozen = format!("http://{}", listener.local_addr().unwrap());
+    let upstreams = format!("{frozen} http://{}", origin.gateway().unwrap());
+    let flags = ["--gateway-listen", "127.0.0.1:0", "--gateway-fetch", "upstream", "--upstream", &upstreams];
+    // Without the second upstream, the request would outlast the test.
+    let cache = Node::start(&[&flags[..], &["--gateway-timeout", "1h"]].concat()).unwrap();
+    let root = origin.publish_bytes("a", b"content").unwrap();
+    let response = send(cache.gateway().unwrap(), &format!("/ipfs/{root}/a"), "").unwrap().read_response();
+    assert_eq!(response.unwrap().expect_ok(), b"content");
+    let message = cache.call(&["get", UNKNOWN, "--keep-only", "--timeout", "3s"]).unwrap_err().assert_code(5);
+    assert!(message.starts_with(&format!("{frozen} sent no data for 3s; ")), "{message}");
+}
+
+#[test]
+fn a_failing_source_beside_peers_without_the_content_is_not_reported_as_not_found() {
+    let (failing, peer) = (HttpServer::start(|_| Reply::status(500)).unwrap(), Node::start(&[]).unwrap());
+    let (url, address) = (failing.url(), peer.address().unwrap());
+    std::thread::scope(|scope| {
+        for flag in ["--upstream", "--index"] {
+            let flags = [
+                flag,
+                &url,
+                "--bootstrap",
+                &address,
+                "--gateway-listen",
+                "127.0.0.1:0",
+                "--gateway-fetch",
+                "free",
+            ];
+            let node = Node::start(&flags).unwrap();
+            node.wait_for_peer(&peer).unwrap();
+            scope.spawn(move || {
+                let request = send(node.gateway().unwrap(), &format!("/ipfs/{UNKNOWN}"), "").unwrap();
+                let message = node.call(&["get", UNKNOWN, "--keep-only"]).unwrap_err().assert_code(5);
+                let response = request.read_response().unwrap();
+                assert_eq!(response.head.status, 504, "{flag}");
+                for text in [message, response.text()] {
+                    assert!(text.contains("answers with status 500"), "{flag}: {text}");
+                }
+            });
+        }
+    });
+}
+
+#[test]
+fn a_ticket_whose_creator_is_offline_asks_other_sources_unless_it_is_private() {
+    let (mut creator, origin) =
+        (Node::start(&[]).unwrap(), Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap());
+    let [public, private] = [("public", &[][..]), ("private", &["--private"])].map(|(name, flags)| {
+        std::fs::write(creator.file(name), name).unwrap();
+        creator.call(&[&["share", name], flags].concat()).unwrap()
+    });
+    let root = origin.publish(&creator.file("public")).unwrap();
+    assert_eq!(public["root"], root);
+    creator.stop().unwrap();
+    let asked = Asked::default();
+    let gateway = start_gateway("upstream", &origin, &root, &asked);
+    let node = Node::start(&["--upstream", &gateway.url()]).unwrap();
+    let get =
+        |shared: &serde_json::Value| node.call(&["get", shared["ticket"].as_str().unwrap(), "--keep-only"]);
+    assert!(get(&private).unwrap_err().assert_code(5).starts_with("cannot reach 12D3"));
+    assert!(asked.lock().unwrap().is_empty());
+    assert_eq!(get(&public).unwrap()["source"], "gateway");
 }

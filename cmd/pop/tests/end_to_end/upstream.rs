@@ -155,7 +155,7 @@ fn a_gateway_that_stops_during_a_transfer_is_a_temporary_error() {
         stream.get_mut().write_all(&car[..car.len() / 2]).unwrap();
     });
     let node = Node::start(&[]).unwrap();
-    let get = |url: &str| node.call(&["get", &root, "--keep-only", "--provider", url]);
+    let get = |url: &str| node.call(&["get", &root, "--keep-only", "--timeout", "3s", "--provider", url]);
     let message = get(&stopping).unwrap_err().assert_code(5);
     assert!(message.starts_with("incomplete after 2") && message.contains("cannot be reached"), "{message}");
     // Another gateway continues.

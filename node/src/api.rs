@@ -6,7 +6,7 @@ mod ls;
 mod money;
 mod peers;
 mod replicas;
-mod retrieve;
+pub(crate) mod retrieve;
 mod share;
 
 use pop_rpc::{
@@ -31,8 +31,8 @@ use pop_interledger::api::webhooks;
 use pop_interledger::{Interledger, api as interledger};
 use pop_store::Store;
 
-use crate::daemon::StopRequest;
 use crate::node::NodeState;
+use crate::node::StopRequest;
 
 // Methods without an implementation would return an error.
 #[deny(clippy::missing_trait_methods)]
@@ -392,7 +392,7 @@ impl Api for NodeState {
         call: Extended<GetParams, OutputOptions>,
         progress: Reporter,
     ) -> Result<GetResult> {
-        Ok(content::get(self, call, progress).await?)
+        Ok(retrieve::get(self, call, progress).await?)
     }
 
     /// Lists a directory. Retrieves only the blocks that the listing requires.

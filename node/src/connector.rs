@@ -10,10 +10,10 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use pop_config::Config;
 use pop_config::repo::{Repo, RepoLock};
-use pop_ilp::{IlpAddress, IlpAddressError};
+use pop_ilp::IlpAddress;
 use pop_interledger::{Identity, Interledger, InterledgerError, Ledger, api};
 use pop_keys::ChainId;
-use pop_postgres::{OpenError, PostgresLedger};
+use pop_postgres::PostgresLedger;
 use pop_rpc::{
     AccountNameParams, AccountsChange, AddAccountsParams, Api, ExchangeRateEntry, ExchangeRateParams,
     LimitParams, NoParams, OffParams, OffResult, PaymentQuote, PaymentRoute, PeerAccount, QuoteParams,
@@ -27,8 +27,10 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use crate::daemon::{DaemonError, StopRequest, watch_signals};
-use crate::signals::Signals;
+use crate::daemon::DaemonError;
+pub use crate::daemon::error::ConnectorError;
+use crate::node::StopRequest;
+use crate::signals::{Signals, watch_signals};
 
 /// The name of the books in the durable state. Those of a daemon have the ID of its chain.
 const BOOKS: [u8; 32] = [0; 32];
@@ -55,21 +57,6 @@ pub struct Ready {
     pub settlement: Option<SocketAddr>,
     /// The path of the control socket.
     pub socket: PathBuf,
-}
-
-/// The reason why the accounts of an Interledger connector cannot be opened.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ConnectorError {
-    /// The durable state cannot be opened.
-    #[error("state")]
-    State(#[from] pop_store::KeyValueError),
-    /// The database cannot be opened.
-    #[error(transparent)]
-    Postgres(#[from] OpenError),
-    /// The configured address is invalid.
-    #[error("invalid Interledger address")]
-    Address(#[from] IlpAddressError),
 }
 
 /// Runs a standalone Interledger connector until a signal or `pop off` stops it. Sends its addresses to `ready` once it

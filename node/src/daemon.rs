@@ -4,7 +4,7 @@
 //! [`Running::stop`] defines the order of a shutdown: no new calls and deals, responses sent, vouchers on disk, network
 //! closed, store synced. A second signal ends the process immediately; the next start then recovers the state.
 
-mod error;
+pub(crate) mod error;
 mod listen;
 mod start;
 
@@ -21,27 +21,29 @@ use pop_config::repo::{Repo, RepoLock};
 use pop_money::Money;
 use pop_money::wallet::WalletHandle;
 use pop_net::{Multiaddr, NetConfig, Reachability, dialable_addresses};
-use pop_retrieval::ContentSource;
 use pop_retrieval::upstream::UpstreamClient;
-use pop_rpc::ErrorCode;
+use pop_retrieval::{ContentSource, ProviderFinder, Retriever};
 use pop_rpc_server::RpcServer;
 use pop_store::Store;
 use pop_task::Pool;
 use pop_trade as trade;
+use pop_trade::Trade;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 pub use self::error::DaemonError;
 use self::start::{
-    Servers, load_keys, open_repo, open_stores, serve_chain, start_interledger, start_maintenance, start_net,
-    start_price, start_publishers, start_servers, start_settlement, start_trade, start_traffic,
+    Servers, load_keys, open_repo, open_stores, serve_chain, start_control_api, start_interledger,
+    start_maintenance, start_net, start_price, start_publishers, start_servers, start_settlement,
+    start_trade, start_traffic,
 };
 
+pub use crate::gateway_urls::GatewayUrls;
 use crate::influx;
-use crate::node::{NodeParts, NodeState};
-use crate::signals::Signals;
-pub use crate::web::GatewayUrls;
+use crate::node::{NodeParts, NodeState, StopRequest};
+use crate::resources;
+use crate::signals::{Signals, watch_signals};
 use crate::web::{self, Gateway, MemberServices};
 
 /// How long a shutdown waits for wallet calls that wait for the chain. The next start resends their messages.
@@ -49,15 +51,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The name of the task that waits until the ID of the chain is known. When the task ends, the daemon restarts,
 /// because keys, payment channels and offers are bound to a chain.
 const CHAIN_FOUND: &str = "chain finder";
-
-/// A request to stop or restart the daemon.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct StopRequest {
-    /// The time for running paid deals to finish.
-    pub(crate) drain: Duration,
-    /// Whether the process should start again.
-    pub(crate) restart: bool,
-}
 
 /// What the process should do after the daemon has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,14 +116,14 @@ impl Ready {
                 .collect(),
             is_public: node.net.reachability() == Reachability::Public,
             listeners,
-            socket: servers.serving.socket().to_owned(),
+            socket: servers.serving.as_ref().map(|serving| serving.socket().to_owned()).unwrap_or_default(),
             chain_id: match &node.money.unknown_chain {
                 Some(endpoint) => format!("{} does not answer yet", endpoint.url()),
                 None => node.money.chain.id().to_string(),
             },
             gateway: node.gateway.get().cloned(),
             admin: servers.admin,
-            pages: servers.serving.browser(),
+            pages: servers.serving.as_ref().and_then(RpcServer::browser),
             interledger: servers.interledger,
             settlement: servers.settlement,
         }
@@ -147,38 +140,69 @@ pub fn run(
     ready: Option<oneshot::Sender<Ready>>,
 ) -> BoxFuture<'static, Result<Stopped, DaemonError>> {
     // Boxed, because the crate that awaits an async function also compiles it, which here would be the whole daemon.
-    run_until_stopped(repo, config, ready).boxed()
+    run_with_signals(repo, config, ready).boxed()
 }
 
-/// Runs the daemon. If the chain has never responded, restarts the daemon once it does.
-async fn run_until_stopped(
+/// Runs the daemon with its control API until a signal or a call stops it.
+async fn run_with_signals(
     repo: PathBuf,
     config: Config,
-    ready: Option<oneshot::Sender<Ready>>,
+    mut ready: Option<oneshot::Sender<Ready>>,
 ) -> Result<Stopped, DaemonError> {
-    let (stop, mut stopping) = watch::channel(None);
+    let stop = watch::Sender::new(None);
     let signals = Signals::new().map_err(DaemonError::Signals)?;
-    let drain = config.drain.as_duration();
-    let signalled = AbortOnDrop(tokio::spawn(watch_signals(signals, stop.clone(), drain).boxed()));
-    let mut ready = ready;
+    let mut signalled = JoinSet::new();
+    signalled.spawn(watch_signals(signals, stop.clone(), config.drain.as_duration()).boxed());
+    if let Err(error) = resources::raise_file_limit(config.max_files()) {
+        tracing::warn!(%error, "cannot change the limit on open files");
+    }
+    let mut on_change = |running: Option<(&NodeState, &Ready)>| {
+        if let Some(((_, addresses), ready)) = running.zip(ready.take()) {
+            // The receiver may have been dropped.
+            let _ = ready.send(addresses.clone());
+        }
+    };
+    let blueprint =
+        Blueprint { repo, config, sources: Vec::new(), finders: Vec::new(), has_control_api: true };
+    supervise(&blueprint, stop, &mut on_change).await
+}
+
+/// What a node is started from.
+pub(crate) struct Blueprint {
+    pub(crate) repo: PathBuf,
+    pub(crate) config: Config,
+    /// Sources and finders in addition to the configured ones.
+    pub(crate) sources: Vec<Arc<dyn ContentSource>>,
+    pub(crate) finders: Vec<Arc<dyn ProviderFinder>>,
+    pub(crate) has_control_api: bool,
+}
+
+/// A function that is called with the node when it has started, and without it before it stops.
+pub(crate) type OnChange<'a> = &'a mut (dyn FnMut(Option<(&NodeState, &Ready)>) + Send);
+
+/// Runs a node until `stop` has a request. If the chain has never responded, restarts the node once it does.
+pub(crate) async fn supervise(
+    blueprint: &Blueprint,
+    stop: watch::Sender<Option<StopRequest>>,
+    on_change: OnChange<'_>,
+) -> Result<Stopped, DaemonError> {
+    let mut stopping = stop.subscribe();
     loop {
         // A shutdown request during the start has the same effect as a crash, from which the next start recovers.
         let mut running = tokio::select! {
-            started = Running::start(&repo, config.clone(), stop.clone()) => started?,
+            started = Running::start(blueprint, stop.clone()) => started?,
             _ = stopping.wait_for(Option::is_some) => return Ok(Stopped::Exit),
         };
-        if let Some(ready) = ready.take() {
-            // The receiver may have been dropped.
-            let _ = ready.send(running.ready.clone());
-        }
+        on_change(Some((&running.node, &running.ready)));
         let ended = tokio::select! {
             biased;
             _ = stopping.wait_for(Option::is_some) => None,
             Some(ended) = running.tasks.join_next() => Some(ended.unwrap_or("crashed")),
         };
+        on_change(None);
         let request = *stopping.borrow();
         let limit = match ended {
-            Some(CHAIN_FOUND) => drain,
+            Some(CHAIN_FOUND) => blueprint.config.drain.as_duration(),
             Some(_) | None => request.map_or(Duration::ZERO, |request| request.drain),
         };
         let stopped = running.stop(limit).await;
@@ -188,7 +212,6 @@ async fn run_until_stopped(
             }
             Some(task) => return Err(DaemonError::TaskEnded(task)),
             None => {
-                drop(signalled);
                 let restart = request.is_some_and(|request| request.restart);
                 return stopped.map(|()| if restart { Stopped::Restart } else { Stopped::Exit });
             }
@@ -196,39 +219,11 @@ async fn run_until_stopped(
     }
 }
 
-/// Requests a graceful shutdown on the first signal, and ends the process on the second.
-pub(crate) async fn watch_signals(
-    mut signals: Signals,
-    stop: watch::Sender<Option<StopRequest>>,
-    drain: Duration,
-) {
-    signals.wait_first().await;
-    // This comes before logging, which may block. A drain time that `pop off` has set stays.
-    stop.send_if_modified(|current| {
-        let is_first = current.is_none();
-        current.get_or_insert(StopRequest { drain, restart: false });
-        is_first
-    });
-    tracing::info!("stopping; a second signal stops at once");
-    signals.wait_for_second().await;
-    crate::log::flush_log();
-    std::process::exit(i32::from(ErrorCode::Interrupted.exit_code()));
-}
-
-/// A task that is aborted when this handle is dropped.
-struct AbortOnDrop(tokio::task::JoinHandle<()>);
-
-impl Drop for AbortOnDrop {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
-
 /// The tasks and servers of a running daemon.
 struct Running {
     repo: Repo,
     node: NodeState,
-    serving: RpcServer,
+    serving: Option<RpcServer>,
     gateway: Option<Gateway>,
     /// Serves other members of the cluster until it is dropped.
     cluster: Option<Arc<MemberServices>>,
@@ -245,11 +240,11 @@ struct Running {
 impl Running {
     /// Opens the repository and starts all tasks and servers of the daemon.
     async fn start(
-        path: &Path,
-        mut config: Config,
+        blueprint: &Blueprint,
         stop: watch::Sender<Option<StopRequest>>,
     ) -> Result<Self, DaemonError> {
-        let (repo, lock) = open_repo(path, &mut config)?;
+        let mut config = blueprint.config.clone();
+        let (repo, lock) = open_repo(&blueprint.repo, &mut config)?;
         let (identity, wallet_key) = load_keys(&repo, &config)?;
         let publisher_key = identity.clone();
         let (store, private) = open_stores(&repo, &config).await?;
@@ -284,11 +279,7 @@ impl Running {
         let listeners = net.listeners().await.map_err(|_| DaemonError::TaskEnded("net"))?;
         let upstream = UpstreamClient::new(net.local_peer_id(), &pool, traffic.shaper());
         let backed = BackedContent::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper())?;
-        let retriever = trade
-            .retriever()
-            .with_sources(backed.clone().map(|backed| -> Arc<dyn ContentSource> { Arc::new(backed) }))
-            .with_sources(config.upstream.iter().map(|url| upstream.gateway(url)))
-            .with_finders(config.index.iter().map(|url| upstream.index(url)));
+        let retriever = build_retriever(blueprint, &trade, &upstream, backed.as_ref());
         trade.start_popular_fetches(retriever.clone(), &config);
         let node = NodeState::new(NodeParts {
             retriever,
@@ -313,8 +304,11 @@ impl Running {
         });
         start_maintenance(&repo, &node.wallet, &workers, &mut tasks);
         start_publishers(&node, publisher_key, &workers, &mut tasks);
-        let servers = start_servers(&node, &repo, &calls, &workers, &mut tasks).await?;
-        repo.write_api_file(servers.serving.socket())?;
+        let mut servers = start_servers(&node, &repo, &calls, &workers, &mut tasks).await?;
+        if blueprint.has_control_api {
+            // Last, so that the other servers are already running for its clients.
+            servers.serving = Some(start_control_api(&node, &repo, &calls).await?);
+        }
         let ready = Ready::new(&node, listeners, &servers);
         let Servers { serving, gateway, cluster, .. } = servers;
         tracing::info!(
@@ -331,7 +325,9 @@ impl Running {
         tracing::info!(drain = %pop_units::HumanDuration::new(drain), "stopping");
         self.repo.remove_api_files();
         self.calls.cancel();
-        self.serving.wait_until_finished().await;
+        if let Some(serving) = self.serving {
+            serving.wait_until_finished().await;
+        }
         let responses = async {
             if let Some(gateway) = &self.gateway {
                 gateway.wait_until_finished(limit).await;
@@ -370,4 +366,21 @@ impl Running {
         tracing::info!("stopped");
         Ok(())
     }
+}
+
+/// Returns the retriever with all sources of a node.
+fn build_retriever(
+    blueprint: &Blueprint,
+    trade: &Trade,
+    upstream: &UpstreamClient,
+    backed: Option<&BackedContent>,
+) -> Retriever {
+    let config = &blueprint.config;
+    trade
+        .retriever()
+        .with_sources(backed.map(|backed| -> Arc<dyn ContentSource> { Arc::new(backed.clone()) }))
+        .with_sources(blueprint.sources.iter().cloned())
+        .with_sources(config.upstream.iter().map(|url| upstream.gateway(url)))
+        .with_finders(blueprint.finders.iter().cloned())
+        .with_finders(config.index.iter().map(|url| upstream.index(url)))
 }

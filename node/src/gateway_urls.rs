@@ -35,14 +35,14 @@ pub struct GatewayUrls {
 
 /// The socket addresses that the gateway's listeners are bound to.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ListenerAddresses {
-    pub(super) http: SocketAddr,
-    pub(super) https: Option<SocketAddr>,
+pub(crate) struct ListenerAddresses {
+    pub(crate) http: SocketAddr,
+    pub(crate) https: Option<SocketAddr>,
 }
 
 impl GatewayUrls {
     /// Creates the URLs of a gateway. `local_ip` is the address of this machine in its local network.
-    pub(super) fn new(
+    pub(crate) fn new(
         listeners: ListenerAddresses,
         settings: &GatewaySettings,
         choice: ServeChoice,
@@ -71,7 +71,7 @@ impl GatewayUrls {
 
     /// Returns the address at which other nodes and web pages can connect over secure WebSocket, or `None` if the gateway
     /// has no certificate for a public host name.
-    pub(super) fn web_socket_address(&self) -> Option<Multiaddr> {
+    pub(crate) fn web_socket_address(&self) -> Option<Multiaddr> {
         let authority = self.https.as_ref()?.strip_prefix("https://")?;
         let (host, port) = match authority.rsplit_once(':') {
             Some((host, port)) => (host, port.parse().ok()?),
@@ -134,7 +134,7 @@ fn https_url(address: SocketAddr, settings: &GatewaySettings) -> String {
 
 /// Returns the IP address of this machine in its local network, which is the source address of its default route.
 /// Sends no packets.
-pub(super) fn local_ip() -> Option<IpAddr> {
+pub(crate) fn local_ip() -> Option<IpAddr> {
     // Only the default route covers these addresses, which are reserved for documentation (RFC 5737 and 3849).
     let routes: [(IpAddr, IpAddr); 2] = [
         (Ipv4Addr::UNSPECIFIED.into(), Ipv4Addr::new(192, 0, 2, 1).into()),

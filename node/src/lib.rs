@@ -1,10 +1,14 @@
-//! The node's daemon: startup and shutdown, the control API, and the node's side of the gateway.
+//! A pop node as a library: [`Node`] runs one in the tokio runtime of another program, and [`daemon`] runs one as a process.
+//!
+//! The crate connects the parts of a node, and implements the control API and the content of the gateway with them.
 
 mod api;
 pub mod connector;
 pub mod daemon;
 mod dns_discovery;
 pub mod doctor;
+mod embedded;
+mod gateway_urls;
 mod influx;
 pub mod log;
 mod node;
@@ -16,6 +20,16 @@ mod web;
 
 pub use pop_config::{identity_seed, repo};
 pub use pop_interledger::{InvalidAccount, check_account};
+pub use pop_rpc::{Error, ErrorCode};
+
+pub use self::embedded::{Node, NodeBuilder};
+
+/// Own sources of content.
+pub mod source {
+    pub use async_trait::async_trait;
+    pub use pop_dag::Cid;
+    pub use pop_retrieval::{Attempt, ContentSource, Provider, ProviderFinder, SourceFailure};
+}
 
 /// Restoring a repository from a backup.
 pub mod backup {

@@ -2,6 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use pop_backup::backing_store::BackedContent;
 use pop_config::Config;
@@ -18,9 +19,8 @@ use pop_task::Pool;
 use pop_trade::Trade;
 use tokio::sync::{Mutex, watch};
 
-use crate::daemon::StopRequest;
+use crate::gateway_urls::GatewayUrls;
 use crate::traffic::Traffic;
-use crate::web::GatewayUrls;
 
 /// A handle to the components of the running daemon, such as its store, network and wallet. Clones share them.
 #[derive(Clone)]
@@ -58,6 +58,15 @@ pub(crate) struct NodeParts {
     pub(crate) stop: watch::Sender<Option<StopRequest>>,
     /// Sends metrics to InfluxDB, if that is configured.
     pub(crate) influx: Option<pop_influx::Writer>,
+}
+
+/// A request to stop or restart the daemon.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct StopRequest {
+    /// The time for running paid deals to finish.
+    pub(crate) drain: Duration,
+    /// Whether the process should start again.
+    pub(crate) restart: bool,
 }
 
 impl NodeState {

@@ -1,8 +1,13 @@
 //! Handling of the signals that stop the process.
 
 use std::io;
+use std::time::Duration;
 
+use pop_rpc::ErrorCode;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::watch;
+
+use crate::node::StopRequest;
 
 /// A receiver for SIGINT, SIGTERM and SIGHUP.
 pub struct Signals {
@@ -61,6 +66,25 @@ fn ignores_hangup(status: &str) -> bool {
     let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
     // SIGHUP has the number 1, which is the lowest bit.
     mask.is_some_and(|mask| mask & 1 == 1)
+}
+
+/// Requests a graceful shutdown on the first signal, and ends the process on the second.
+pub(crate) async fn watch_signals(
+    mut signals: Signals,
+    stop: watch::Sender<Option<StopRequest>>,
+    drain: Duration,
+) {
+    signals.wait_first().await;
+    // This comes before logging, which may block. A drain time that `pop off` has set stays.
+    stop.send_if_modified(|current| {
+        let is_first = current.is_none();
+        current.get_or_insert(StopRequest { drain, restart: false });
+        is_first
+    });
+    tracing::info!("stopping; a second signal stops at once");
+    signals.wait_for_second().await;
+    crate::log::flush_log();
+    std::process::exit(i32::from(ErrorCode::Interrupted.exit_code()));
 }
 
 #[cfg(test)]

@@ -6,7 +6,6 @@
 
 mod cluster_host;
 mod content;
-mod gateway_urls;
 mod monitor;
 mod response_guards;
 mod settings;
@@ -32,10 +31,10 @@ use tracing::Instrument;
 
 pub(crate) use self::cluster_host::MemberServices;
 use self::content::NodeContent;
-pub use self::gateway_urls::GatewayUrls;
-use self::gateway_urls::ListenerAddresses;
 use self::monitor::NodeMonitor;
 use self::uploads::UploadService;
+use crate::gateway_urls;
+use crate::gateway_urls::{GatewayUrls, ListenerAddresses};
 use crate::node::NodeState;
 
 /// Minimum time for running requests to finish during a shutdown, so that short requests are never interrupted.

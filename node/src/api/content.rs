@@ -3,13 +3,12 @@
 use pop_api_error::{ApiError, Result};
 use pop_content::archive::CarVersion;
 use pop_content::commit::CommitOptions;
-use pop_content::output::{OutputRecord, check_writable};
+use pop_content::output::OutputRecord;
 use pop_content::secrets::SecretPaths;
 use pop_content::{
-    CancellableStore, add as adding, archive, commit as committing, find as finding, get as getting,
-    import as importing, listing, put as putting, remove as removing, site,
+    add as adding, archive, commit as committing, find as finding, import as importing, listing,
+    put as putting, remove as removing, site,
 };
-use pop_dag::unixfs::Destination;
 use pop_dag::{Cid, DagScope};
 use pop_rpc::{
     AddParams, AddResult, CommitParams, CommitResult, CopyOptions, DispatchParams, DispatchResult, ErrorCode,
@@ -23,7 +22,6 @@ use pop_trade::{DispatchOptions, Recipients};
 use pop_units::ByteCount;
 
 use super::peers::parse_peer;
-use super::retrieve::{parse_scope, result_from_store, retrieve};
 use crate::node::NodeState;
 
 /// Runs blocking work with the store of public content in the thread pool.
@@ -390,83 +388,4 @@ pub(super) async fn export(
         archive::export(store, order, &cancel, &progress)
     })
     .await
-}
-
-/// Fails if the path already exists.
-fn check_path_unused(path: &std::path::Path) -> Result<()> {
-    match path.symlink_metadata() {
-        Ok(_) => Err(ApiError::new(ErrorCode::Refused, format!("{} already exists", path.display()))
-            .with_hint("choose another path, or allow to replace the file")),
-        // Other errors occur again when the file is written.
-        Err(_) => Ok(()),
-    }
-}
-
-/// Retrieves, verifies and stores content, and optionally writes it to a file.
-pub(super) async fn get(
-    node: &NodeState,
-    call: Extended<GetParams, OutputOptions>,
-    progress: Reporter,
-) -> Result<GetResult> {
-    let params = call.params;
-    let wanted = parse_scope(&params)?;
-    let output = params.output.as_deref().map(|output| node.resolve_path(output)).transpose()?;
-    if let Some(output) = output.clone() {
-        if !params.replace {
-            check_path_unused(&output)?;
-        }
-        node.pool.run(move || check_writable(&output)).await??;
-    }
-    // Protects the content from eviction until it has been written.
-    let root = params.cid.cid;
-    let _eviction_guard = blocking_for(node, &params, move |store| Ok(store.protect(&root))).await?;
-    let (scope, bytes) = (wanted.clone(), wanted.bytes);
-    let stored = blocking_for(node, &params, move |store| getting::stored_size(store, &root, &scope)).await?;
-    let is_local = stored.is_some();
-    if let Some(cluster) = node.trade.cluster() {
-        cluster.counters.on_request(is_local);
-    }
-    // The owner asks for it, so it may be content that was removed.
-    let _permit = node.store.permit_retrieval(&root);
-    let mut got = match is_local {
-        true => get_local(node, &params).await?,
-        false => retrieve(node, &params, wanted.what, &progress).await?,
-    };
-    got.path.clone_from(&output);
-    let (target, replace, tmp) = (params.cid.clone(), params.replace, node.repo.join("tmp"));
-    let cancel = Cancel::default();
-    let _guard = cancel.cancel_on_drop();
-    let (cid, size, left_out) = blocking_for(node, &params, move |store| {
-        let left_out = match &output {
-            Some(output) => {
-                // The path may have been created during the retrieval.
-                if !replace {
-                    check_path_unused(output)?;
-                }
-                let _record = OutputRecord::create(&tmp, output);
-                getting::write_to_disk(
-                    &CancellableStore { store, cancel: &cancel },
-                    &target,
-                    bytes,
-                    Destination::new(output, call.options.umask),
-                    &progress,
-                )?
-            }
-            None => 0,
-        };
-        getting::target_and_size(store, &root, &wanted).map(|(cid, size)| (cid, size, left_out))
-    })
-    .await?;
-    (got.cid, got.size, got.left_out) = (cid.into(), size, left_out);
-    Ok(got)
-}
-
-/// Returns the result of a `get` for content that is stored on this node, and records an access to the root.
-async fn get_local(node: &NodeState, params: &GetParams) -> Result<GetResult> {
-    let root = params.cid.cid;
-    // This fails if the disk is full, but the content can still be read.
-    if let Err(error) = blocking_for(node, params, move |store| getting::record_use(store, &root)).await {
-        tracing::warn!(%root, %error, "cannot record the use of a root");
-    }
-    Ok(result_from_store(params))
 }

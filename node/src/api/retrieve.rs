@@ -1,10 +1,15 @@
-//! Retrieval for `get` and `ls`: from the parameters of a call to a job for the retriever, and back.
+//! `get`: from the parameters of a call to a job for the retriever, and from its result to a file or a stream.
 
 use std::time::SystemTime;
 
+use futures::StreamExt;
+use futures::stream::BoxStream;
 use pop_api_error::{ApiError, Result};
+use pop_content::output::{OutputRecord, check_writable};
+use pop_content::{CancellableStore, get as getting};
+use pop_dag::unixfs::Destination;
 use pop_dag::walk::{ByteRange, ParseByteRangeError};
-use pop_dag::{DagScope, Scope};
+use pop_dag::{Buf, DagScope, Scope, unixfs};
 use pop_exchange::offer::OfferStrategy;
 use pop_limiter::TrafficCapReached;
 use pop_net::{Multiaddr, PeerId};
@@ -12,14 +17,130 @@ use pop_retrieval::{
     DEFAULT_PROVIDERS, FetchRequest, PrivateRetrieval, Purchase, RetrievalJob, Retrieved, SourceChoice,
     SourceKind,
 };
-use pop_rpc::{ErrorCode, GetParams, GetResult, ProviderShare, Reporter, Source, Ticket, TicketAccess};
+use pop_rpc::{
+    ErrorCode, Extended, GetParams, GetResult, OutputOptions, ProviderShare, Reporter, Source, Ticket,
+    TicketAccess,
+};
+use pop_store::Store;
+use pop_task::Cancel;
 use pop_units::{AttoFil, ByteCount};
 use pop_upstream::BaseUrl;
 use pop_wire::AccessKey;
 
+use super::content::blocking_for;
 use super::peers::parse_address;
 use crate::influx::retrieval_point;
 use crate::node::NodeState;
+
+/// The size in bytes of the pieces of a stream, which is that of a leaf.
+const PIECE: u64 = 1 << 20;
+
+/// Fails if the path already exists.
+fn check_path_unused(path: &std::path::Path) -> Result<()> {
+    match path.symlink_metadata() {
+        Ok(_) => Err(ApiError::new(ErrorCode::Refused, format!("{} already exists", path.display()))
+            .with_hint("choose another path, or allow to replace the file")),
+        // Other errors occur again when the file is written.
+        Err(_) => Ok(()),
+    }
+}
+
+/// Retrieves, verifies and stores content, and optionally writes it to a file.
+pub(super) async fn get(
+    node: &NodeState,
+    call: Extended<GetParams, OutputOptions>,
+    progress: Reporter,
+) -> Result<GetResult> {
+    let params = call.params;
+    let wanted = parse_scope(&params)?;
+    let output = params.output.as_deref().map(|output| node.resolve_path(output)).transpose()?;
+    if let Some(output) = output.clone() {
+        if !params.replace {
+            check_path_unused(&output)?;
+        }
+        node.pool.run(move || check_writable(&output)).await??;
+    }
+    // Protects the content from eviction until it has been written.
+    let root = params.cid.cid;
+    let _eviction_guard = blocking_for(node, &params, move |store| Ok(store.protect(&root))).await?;
+    let (scope, bytes) = (wanted.clone(), wanted.bytes);
+    let stored = blocking_for(node, &params, move |store| getting::stored_size(store, &root, &scope)).await?;
+    let is_local = stored.is_some();
+    if let Some(cluster) = node.trade.cluster() {
+        cluster.counters.on_request(is_local);
+    }
+    // The owner asks for it, so it may be content that was removed.
+    let _permit = node.store.permit_retrieval(&root);
+    let mut got = match is_local {
+        true => get_local(node, &params).await?,
+        false => retrieve(node, &params, wanted.what, &progress).await?,
+    };
+    got.path.clone_from(&output);
+    let (target, replace, tmp) = (params.cid.clone(), params.replace, node.repo.join("tmp"));
+    let cancel = Cancel::default();
+    let _guard = cancel.cancel_on_drop();
+    let (cid, size, left_out) = blocking_for(node, &params, move |store| {
+        let left_out = match &output {
+            Some(output) => {
+                // The path may have been created during the retrieval.
+                if !replace {
+                    check_path_unused(output)?;
+                }
+                let _record = OutputRecord::create(&tmp, output);
+                getting::write_to_disk(
+                    &CancellableStore { store, cancel: &cancel },
+                    &target,
+                    bytes,
+                    Destination::new(output, call.options.umask),
+                    &progress,
+                )?
+            }
+            None => 0,
+        };
+        getting::target_and_size(store, &root, &wanted).map(|(cid, size)| (cid, size, left_out))
+    })
+    .await?;
+    (got.cid, got.size, got.left_out) = (cid.into(), size, left_out);
+    Ok(got)
+}
+
+/// Returns the result of a `get` for content that is stored on this node, and records an access to the root.
+async fn get_local(node: &NodeState, params: &GetParams) -> Result<GetResult> {
+    let root = params.cid.cid;
+    // This fails if the disk is full, but the content can still be read.
+    if let Err(error) = blocking_for(node, params, move |store| getting::record_use(store, &root)).await {
+        tracing::warn!(%root, %error, "cannot record the use of a root");
+    }
+    Ok(result_from_store(params))
+}
+
+/// Retrieves a file, and returns its bytes in pieces. The file is not evicted while the stream exists.
+pub(crate) async fn stream(node: NodeState, params: GetParams) -> Result<BoxStream<'static, Result<Buf>>> {
+    let root = params.cid.cid;
+    let protect = move |store: &Store| Ok((store.clone(), store.protect(&root)));
+    let (store, guard) = blocking_for(&node, &params, protect).await?;
+    let file = get(&node, params.into(), Reporter::mute()).await?.cid.0;
+    let pool = node.pool.clone();
+    let pieces = futures::stream::try_unfold((0_u64, guard), move |(offset, guard)| {
+        let (store, pool) = (store.clone(), pool.clone());
+        async move {
+            let read = move || {
+                let mut piece = Vec::new();
+                unixfs::read_range(
+                    &file,
+                    offset..offset.saturating_add(PIECE),
+                    &store,
+                    &mut piece,
+                    &mut |_| (),
+                )
+                .map(|_| piece)
+            };
+            let piece = pool.run(read).await??;
+            Ok((!piece.is_empty()).then(|| (piece.into(), (offset.saturating_add(PIECE), guard))))
+        }
+    });
+    Ok(pieces.boxed())
+}
 
 /// Retrieves content. `what` selects how much of the DAG below the path is retrieved.
 pub(super) async fn retrieve(
@@ -114,7 +235,7 @@ fn build_fetch_request(node: &NodeState, params: &GetParams, what: DagScope) -> 
 ///
 /// # Errors
 /// The caller limits the depth and also needs certain bytes or a file, for which all blocks are needed.
-pub(super) fn parse_scope(params: &GetParams) -> Result<Scope> {
+fn parse_scope(params: &GetParams) -> Result<Scope> {
     let error = |message| Err(ApiError::new(ErrorCode::Usage, message));
     match params.depth {
         Some(_) if params.bytes.is_some() => error("choose either a depth or a range of bytes"),
@@ -178,7 +299,7 @@ fn provider_share(purchase: Purchase) -> ProviderShare {
 }
 
 /// Returns the API result for content that was already stored on this node.
-pub(super) fn result_from_store(params: &GetParams) -> GetResult {
+fn result_from_store(params: &GetParams) -> GetResult {
     GetResult {
         cid: params.cid.cid.into(),
         size: ByteCount::ZERO,

@@ -33,7 +33,6 @@ use super::{CHAIN_FOUND, DaemonError, check, listen};
 use crate::dns_discovery;
 use crate::node::NodeState;
 use crate::publish;
-use crate::resources;
 use crate::traffic::Traffic;
 use crate::web::{self, Gateway, MemberServices};
 
@@ -57,7 +56,7 @@ pub(super) fn open_repo(path: &Path, config: &mut Config) -> Result<(Repo, RepoL
 
 /// The running servers of the daemon, except the peer-to-peer network.
 pub(super) struct Servers {
-    pub(super) serving: RpcServer,
+    pub(super) serving: Option<RpcServer>,
     pub(super) gateway: Option<Gateway>,
     pub(super) cluster: Option<Arc<MemberServices>>,
     pub(super) admin: Option<std::net::SocketAddr>,
@@ -65,7 +64,7 @@ pub(super) struct Servers {
     pub(super) settlement: Option<std::net::SocketAddr>,
 }
 
-/// Starts the configured servers. The control API starts last, so that the others are already running for its clients.
+/// Starts the configured servers, except that of the control API.
 pub(super) async fn start_servers(
     node: &NodeState,
     repo: &Repo,
@@ -89,6 +88,16 @@ pub(super) async fn start_servers(
         }
         None => (None, None),
     };
+    Ok(Servers { serving: None, gateway, cluster, admin, interledger, settlement })
+}
+
+/// Starts the server of the control API, and writes its address to the repository.
+pub(super) async fn start_control_api(
+    node: &NodeState,
+    repo: &Repo,
+    calls: &CancellationToken,
+) -> Result<RpcServer, DaemonError> {
+    let config = &node.config;
     let tcp = config
         .rpc_listen
         .map(|address| Ok::<_, RepoError>((address, repo.read_or_create_token("rpc.token")?)));
@@ -107,7 +116,8 @@ pub(super) async fn start_servers(
     let listen =
         RpcListen { sockets: repo.sockets()?, group, tcp: tcp.transpose()?, browser: browser.transpose()? };
     let serving = rpc_server::serve(listen, pop_rpc::methods(node.clone()), calls.clone()).await?;
-    Ok(Servers { serving, gateway, cluster, admin, interledger, settlement })
+    repo.write_api_file(serving.socket())?;
+    Ok(serving)
 }
 
 /// Grants the members of a system group access to the control API.
@@ -232,7 +242,7 @@ pub(super) fn start_price(
     price
 }
 
-/// Raises the limit on open files, and starts the task that limits the node's traffic.
+/// Starts the task that limits the node's traffic.
 pub(super) fn start_traffic(
     config: &Config,
     store: &Store,
@@ -240,9 +250,6 @@ pub(super) fn start_traffic(
     stop: &CancellationToken,
     tasks: &mut JoinSet<&'static str>,
 ) -> Result<Traffic, DaemonError> {
-    if let Err(error) = resources::raise_file_limit(config.max_files()) {
-        tracing::warn!(%error, "cannot change the limit on open files");
-    }
     let traffic = Traffic::open(config, &store.state(), unix_seconds()).map_err(DaemonError::Traffic)?;
     let run = traffic.clone().run(store.state(), pool.clone(), stop.clone()).map(|()| "traffic");
     tasks.spawn(run.instrument(tracing::info_span!("traffic")).boxed());

@@ -1,6 +1,6 @@
 //! The layers of the workspace's crates, and the check that all dependencies follow them.
 //!
-//! ARCHITECTURE.md contains the same table.
+//! ARCHITECTURE.md lists the same layers.
 
 use crate::finding::Finding;
 

@@ -27,8 +27,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+pub use crate::connector_error::ConnectorError;
 use crate::daemon::DaemonError;
-pub use crate::daemon::error::ConnectorError;
 use crate::node::StopRequest;
 use crate::signals::{Signals, watch_signals};
 

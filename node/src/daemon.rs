@@ -4,7 +4,7 @@
 //! [`Running::stop`] defines the order of a shutdown: no new calls and deals, responses sent, vouchers on disk, network
 //! closed, store synced. A second signal ends the process immediately; the next start then recovers the state.
 
-pub(crate) mod error;
+mod error;
 mod listen;
 mod start;
 

@@ -4,6 +4,7 @@
 
 mod api;
 pub mod connector;
+mod connector_error;
 pub mod daemon;
 mod dns_discovery;
 pub mod doctor;

@@ -13,6 +13,8 @@ use pop_rpc::ErrorCode;
 use pop_rpc_server::RpcServeError;
 use pop_store::OpenError;
 
+use crate::connector_error::ConnectorError;
+
 /// An error that prevented the daemon from starting, or that stopped it.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -89,21 +91,6 @@ pub enum DaemonError {
     /// The signal handlers could not be installed.
     #[error("signals")]
     Signals(#[source] std::io::Error),
-}
-
-/// The reason why the accounts of an Interledger connector cannot be opened.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ConnectorError {
-    /// The durable state cannot be opened.
-    #[error("state")]
-    State(#[from] pop_store::KeyValueError),
-    /// The database cannot be opened.
-    #[error(transparent)]
-    Postgres(#[from] PostgresError),
-    /// The configured address is invalid.
-    #[error("invalid Interledger address")]
-    Address(#[from] pop_ilp::IlpAddressError),
 }
 
 impl DaemonError {

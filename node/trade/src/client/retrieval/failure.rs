@@ -75,14 +75,46 @@ impl Failures {
 /// Converts an error that the peer has caused in a deal to that of the retrieval.
 fn convert_deal_error(peer: PeerId, fault: TransferError) -> FetchError {
     match fault {
-        TransferError::Refused { code: RefusalCode::NotHere | RefusalCode::Internal, .. }
+        TransferError::Refused {
+            code: RefusalCode::NotHere | RefusalCode::Internal | RefusalCode::Silence,
+            ..
+        }
         | TransferError::Closed
         | TransferError::Cancelled { .. }
         | TransferError::Silence { .. } => FetchError::Broken { peer, fault: Box::new(fault) },
+        TransferError::Refused { code: RefusalCode::Busy, why } => {
+            FetchError::TimedOut(format!("{peer} is busy: {why}"))
+        }
         TransferError::Refused { why, .. } => FetchError::Refused { why: why.to_string(), quote: None },
         TransferError::Budget { .. } | TransferError::Price => {
             FetchError::Refused { why: fault.to_string(), quote: None }
         }
         _ => FetchError::BadData { peer, fault: Box::new(fault) },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pop_api_error::ApiError;
+    use pop_rpc::ErrorCode;
+    use pop_wire::Reason;
+
+    use super::*;
+
+    #[test]
+    fn a_provider_that_is_busy_or_stops_is_a_temporary_error() {
+        for (code, expected) in [
+            (RefusalCode::Busy, ErrorCode::TimedOut),
+            (RefusalCode::Silence, ErrorCode::TimedOut),
+            (RefusalCode::Internal, ErrorCode::TimedOut),
+            (RefusalCode::Unpaid, ErrorCode::Refused),
+        ] {
+            let refused = TransferError::Refused { code, why: Reason::new("later") };
+            assert_eq!(
+                ApiError::from(convert_deal_error(PeerId::random(), refused)).0.code,
+                expected,
+                "{code:?}"
+            );
+        }
     }
 }

@@ -12,7 +12,7 @@ use pop_content::{
 use pop_dag::{Cid, DagScope};
 use pop_rpc::{
     AddParams, AddResult, CommitParams, CommitResult, CopyOptions, DispatchParams, DispatchResult, ErrorCode,
-    ExportParams, ExportResult, Extended, FindParams, FindResult, FreedSpace, GcParams, GetParams, GetResult,
+    ExportParams, ExportResult, Extended, FindParams, FindResult, FreedSpace, GcParams, GetParams,
     ImportParams, ImportResult, KeyParams, OutputOptions, PinState, PutParams, PutResult, RefEntry,
     Replication, Reporter, RootParams, Scope, StoreStatistics, Ticket, TxStatus,
 };

@@ -161,7 +161,7 @@ mod tests {
         let mut all = vec![("gateway_listen", http.to_owned())];
         all.extend(flags.iter().map(|(key, value)| (*key, (*value).to_owned())));
         let config = Config::load(dir.path(), &all).unwrap();
-        let settings = super::super::settings::gateway_settings(&config, dir.path()).unwrap();
+        let settings = crate::web::settings::gateway_settings(&config, dir.path()).unwrap();
         let listeners =
             ListenerAddresses { http: http.parse().unwrap(), https: https.map(|at| at.parse().unwrap()) };
         GatewayUrls::new(listeners, &settings, config.gateway_serve, Some([192, 168, 1, 5].into()))

@@ -8,7 +8,7 @@ mod cluster_host;
 mod content;
 mod monitor;
 mod response_guards;
-mod settings;
+pub(crate) mod settings;
 mod uploads;
 mod usage;
 

@@ -14,7 +14,7 @@ const DEFAULT_HTTPS: ([u8; 4], u16) = ([0, 0, 0, 0], 443);
 
 /// Returns the settings of the gateway, or `None` if no gateway listener is configured. Expects a validated
 /// configuration. ACME certificates are cached in `repo`.
-pub(super) fn gateway_settings(config: &Config, repo: &Path) -> Option<GatewaySettings> {
+pub(crate) fn gateway_settings(config: &Config, repo: &Path) -> Option<GatewaySettings> {
     let listen = config.gateway_listen?;
     let tls = tls_settings(config, repo);
     // Both listeners serve the same content, so a single public address makes the whole gateway public.

@@ -128,6 +128,15 @@ impl Ready {
             settlement: servers.settlement,
         }
     }
+
+    /// Writes the addresses to the log.
+    fn log(&self, repo: &Path) {
+        tracing::info!(
+            peer = %self.peer_id, chain = %self.chain_id, repo = %repo.display(),
+            gateway = self.gateway.as_ref().map(tracing::field::display), admin = self.admin.map(tracing::field::display),
+            pages = self.pages.map(tracing::field::display), interledger = self.interledger.map(tracing::field::display), "ready",
+        );
+    }
 }
 
 /// Runs the daemon until a signal or `pop off` stops it. Sends its addresses to `ready` once it has started.
@@ -259,22 +268,17 @@ impl Running {
             NetConfig { peers_file: Some(repo.path().join("peers")), ..NetConfig::new(identity.clone()) };
         let (net, events) = start_net(net_config, &config, &traffic, &network, &mut tasks)?;
         let price = start_price(&config, &workers, &mut tasks);
-        let trade = start_trade(
-            trade::Parts {
-                net: net.clone(),
-                store: store.clone(),
-                private: private.clone(),
-                wallet: money.wallet.clone(),
-                pool: pool.clone(),
-                keypair: identity,
-                price: price.clone(),
-                interledger: start_interledger(&net, &store, &money, &config, &workers, &mut tasks).await?,
-            },
-            &config,
-            events,
-            &workers,
-            &mut tasks,
-        )?;
+        let parts = trade::Parts {
+            net: net.clone(),
+            store: store.clone(),
+            private: private.clone(),
+            wallet: money.wallet.clone(),
+            pool: pool.clone(),
+            keypair: identity,
+            price: price.clone(),
+            interledger: start_interledger(&net, &store, &money, &config, &workers, &mut tasks).await?,
+        };
+        let trade = start_trade(parts, &config, events, &workers, &mut tasks)?;
         start_settlement(&trade, &workers, &mut tasks);
         let listeners = net.listeners().await.map_err(|_| DaemonError::TaskEnded("net"))?;
         let upstream = UpstreamClient::new(net.local_peer_id(), &pool, traffic.shaper());
@@ -311,11 +315,7 @@ impl Running {
         }
         let ready = Ready::new(&node, listeners, &servers);
         let Servers { serving, gateway, cluster, .. } = servers;
-        tracing::info!(
-            peer = %ready.peer_id, chain = %ready.chain_id, repo = %repo.path().display(),
-            gateway = ready.gateway.as_ref().map(tracing::field::display), admin = ready.admin.map(tracing::field::display),
-            pages = ready.pages.map(tracing::field::display), interledger = ready.interledger.map(tracing::field::display), "ready",
-        );
+        ready.log(repo.path());
         Ok(Self { repo, _lock: lock, node, serving, gateway, cluster, tasks, calls, workers, network, ready })
     }
 

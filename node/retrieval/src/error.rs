@@ -30,7 +30,7 @@ pub enum FailureKind {
     Unavailable,
     /// The source wants to be asked again after this time.
     Busy(Duration),
-    /// The source is of no use to this retrieval, because of its price or its invalid data.
+    /// The source is of no use to this retrieval, because of its price, or its invalid or lost data.
     Refused,
     /// No source can help.
     Final,

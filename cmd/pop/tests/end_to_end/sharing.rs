@@ -77,8 +77,8 @@ fn ticket_works_after_its_node_has_stopped() {
     late.call(&["get", &ticket]).unwrap();
     assert!(fs::read(late.file("a.bin")).unwrap() == random_bytes(2 * MIB, 3), "the copy differs");
     let message =
-        Node::start(&[]).unwrap().call(&["get", &ticket, "--timeout", "2s"]).unwrap_err().assert_code(4);
-    assert!(message.contains("the node that created the ticket"), "{message}");
+        Node::start(&[]).unwrap().call(&["get", &ticket, "--timeout", "2s"]).unwrap_err().assert_code(5);
+    assert!(message.starts_with("cannot reach 12D3"), "{message}");
 }
 
 #[test]

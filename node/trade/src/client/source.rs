@@ -8,11 +8,13 @@ use futures::FutureExt;
 use futures::future::select_ok;
 use multiaddr::Protocol;
 use pop_api_error::ApiError;
+use pop_exchange::deal::TransferError;
 use pop_gateway::{ContentOffer, RetrievalError};
 use pop_net::{DialError, Multiaddr};
 use pop_retrieval::{Attempt, ContentSource, FailureKind, FetchRequest, SourceFailure, SourceKind};
 use pop_rpc::ErrorCode;
 use pop_task::error_chain;
+use pop_wire::transfer::RefusalCode;
 
 use super::error::FetchError;
 use super::quote::Quote;
@@ -95,7 +97,7 @@ impl PeerSource {
         let error = ApiError::new(ErrorCode::TimedOut, format!("cannot reach {}: {why}", names.join(" or ")));
         Err(SourceFailure::new(
             FailureKind::Unavailable,
-            error.with_hint("that node must run, and be reachable from this machine"),
+            error.with_hint("the node of a ticket or of --peer must run, and be reachable from this machine"),
         ))
     }
 }
@@ -108,6 +110,15 @@ impl From<FetchError> for SourceFailure {
                 FailureKind::NotFound,
                 Some(RetrievalError::TimedOut { tried: "this node found no peer to ask".to_owned() }),
             ),
+            // The provider is still there, and has lost blocks.
+            FetchError::Broken { fault, .. }
+                if matches!(
+                    **fault,
+                    TransferError::Refused { code: RefusalCode::NotHere | RefusalCode::Internal, .. }
+                ) =>
+            {
+                (FailureKind::Refused, None)
+            }
             FetchError::TimedOut(_) | FetchError::Unreachable { .. } | FetchError::Broken { .. } => {
                 (FailureKind::Unavailable, None)
             }

@@ -80,7 +80,6 @@ impl World {
         self.actor(address).map_or(AttoFil::ZERO, |actor| actor.balance)
     }
 
-    #[expect(clippy::too_many_arguments, reason = "the five fields of a message that tests vary")]
     fn message(&self, by: u8, to: Address, value: u64, method: u64, params: Vec<u8>) -> Message {
         let from = key(by).address();
         let nonce = self.actor(&from).map_or(Nonce::new(0), |actor| actor.nonce);
@@ -92,7 +91,6 @@ impl World {
         self.ledger.snapshot().unwrap().receipt(cid.cid()).unwrap().unwrap()
     }
 
-    #[expect(clippy::too_many_arguments, reason = "the five fields of a message that tests vary")]
     fn send(&self, by: u8, to: Address, value: u64, method: u64, params: Vec<u8>) -> u32 {
         self.receipt(&self.message(by, to, value, method, params).sign(&key(by))).exit.get()
     }

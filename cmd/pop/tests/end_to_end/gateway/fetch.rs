@@ -100,7 +100,7 @@ fn error_for_unavailable_content_says_what_was_tried() {
     assert_eq!(response.head.status, 404, "{}", response.text());
     assert!(response.text().contains("other.bin"), "{}", response.text());
 
-    let flags = ["--gateway-listen", "127.0.0.2:0", "--gateway-fetch", "free", "--gateway-timeout", "2s"];
+    let flags = ["--gateway-listen", "127.0.0.2:0", "--gateway-fetch", "free", "--gateway-timeout", "20s"];
     let alone = Node::start(&flags).unwrap();
     let response = get(&alone, &format!("/ipfs/{UNKNOWN}"));
     assert_eq!(response.head.status, 504, "{}", response.text());

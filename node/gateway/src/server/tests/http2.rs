@@ -120,7 +120,8 @@ async fn a_flood_of_resets_ends_the_connection() {
     };
     with_timeout(flood).await;
     let end = with_timeout(connection).await.unwrap().unwrap_err();
-    assert_eq!(end.reason(), Some(Reason::ENHANCE_YOUR_CALM));
+    // A write to the closed connection can fail before the client has read the reason.
+    assert!(end.is_io() || end.reason() == Some(Reason::ENHANCE_YOUR_CALM), "{end}");
     server.wait_for_metric("pop_gateway_requests_open", 0.0).await;
     server.close().await;
 }

@@ -79,6 +79,41 @@ check_rejected() {
     fi
 }
 
+# Checks that the objects for the values $1 have (+) or lack (-) each of the following texts.
+check_rendered() {
+    local objects text found
+    objects=$(helm template pop "$chart" --set "$1")
+    for text in "${@:2}"; do
+        grep -qF -- "${text:1}" <<<"$objects" && found=+ || found=-
+        if [ $found != "${text:0:1}" ]; then
+            echo "with $1, the objects do not match $text" >&2
+            return 1
+        fi
+    done
+}
+
+check_values() {
+    local type=gateway.service.type loopback=127.0.0.1/32,::1/128
+    check_rendered $type=ClusterIP "+fetch-for=$loopback,10.0.0.0/8" -externalTrafficPolicy
+    check_rendered $type=NodePort "+externalTrafficPolicy: Local" +10.0.0.0/8
+    check_rendered $type=NodePort,gateway.service.externalTrafficPolicy=Cluster "+fetch-for=$loopback" -10.0.0.0/8
+    check_rendered $type=LoadBalancer "+externalTrafficPolicy: Local" "+fetch-for=$loopback" -10.0.0.0/8
+    check_rendered "$type=LoadBalancer,gateway.fetchFor={10.1.0.0/16}" +fetch-for=10.1.0.0/16 -127.0.0.1
+    check_rendered replicas=3 "+admin-listen=[::]:" "+gateway-listen=[::]:" -serviceAccountName
+    check_rendered serviceAccount.name=mine '+serviceAccountName: "mine"' "-kind: ServiceAccount"
+    check_rendered serviceAccount.create=true,serviceAccount.annotations.a=b '+serviceAccountName: "pop"' "+a: b"
+    check_rendered "extraEnv[0].name=A,extraVolumes[0].name=volume,extraVolumeMounts[0].name=mount" "+- name: "{A,volume,mount}
+    check_rendered replicas=3 "+except: [169.254.169.254/32]" '+except: ["fd00:ec2::254/128"]'
+    check_rendered networkPolicy.allowMetadata=true "+kind: NetworkPolicy" -except:
+    check_rendered peers.hostPort=true "+announce=/ip4/\$(HOST_IP)/tcp/41504"
+    check_rendered "peers.hostPort=true,peers.announce={/dns/\$(NODE_NAME)}" "+announce=/dns/\$(NODE_NAME)/udp/41504" \
+        "+fieldPath: spec.nodeName" -/ip4/
+    # `helm upgrade --reuse-values` lacks the values that the installed chart did not have.
+    check_rendered "$type=NodePort,peers.hostPort=true$(printf ',%s=null' serviceAccount extra{Env,Volumes,VolumeMounts} \
+        peers.announce networkPolicy.allowMetadata gateway.service.{externalTrafficPolicy,ipFamilyPolicy})" \
+        "+externalTrafficPolicy: Local" +announce=/ip4/ +except:
+}
+
 install_tools
 if [ "${1:-}" = --install ]; then
     exit
@@ -98,9 +133,11 @@ kubectl kustomize infra/kustomize/base >"$work/kustomize.yaml"
 for file in "$work"/*.yaml; do
     check_flags "$file"
 done
-for value in replicas=many unknown=1 cache.sizeGiB=0 settings.price=1 wallet.chain=https://filecoin.example; do
+for value in replicas=many unknown=1 cache.sizeGiB=0 settings.price=1 wallet.chain=https://filecoin.example \
+    "peers.announce={/dns/a}" "peers.hostPort=true,peers.announce={/dns/a/tcp/1}" serviceAccount.annotations.a=b; do
     check_rejected "$value"
 done
+check_values
 for version in "${versions[@]}"; do
     # An object without a schema, like one of an API that was removed, is only a warning.
     problems=$(kubernetes-validate --quiet --strict -k "$version" "$work"/*.yaml 2>&1) || problems+=" (failed)"

@@ -27,13 +27,20 @@ gateway:
   # Whether missing content is fetched from other nodes, including those of this cluster: off, free (only if it costs
   # nothing) or paid.
   fetch: free
-  # Networks of clients for which missing content is fetched.
-  fetchFor: [10.0.0.0/8, 100.64.0.0/10, 172.16.0.0/12, 192.168.0.0/16, "fc00::/7"]
+  # Networks of clients for which missing content is fetched. When empty: 127.0.0.1 and ::1, for `kubectl port-forward`,
+  # and the private networks, unless the service can make internet clients look private: see README.md.
+  fetchFor: []
   # Networks of reverse proxies, such as an ingress controller, whose X-Forwarded headers are trusted.
   proxies: []
   service:
+    # ClusterIP, NodePort or LoadBalancer.
     type: ClusterIP
     port: 80
+    # For NodePort and LoadBalancer. Local keeps the addresses of clients, and only hosts with a node answer. Cluster
+    # replaces them with addresses of hosts.
+    externalTrafficPolicy: Local
+    # PreferDualStack or RequireDualStack for addresses of both IP versions. The cluster's first version when empty.
+    ipFamilyPolicy: ""
     annotations: {}
 
 backingStore:
@@ -44,9 +51,13 @@ backingStore:
   existingSecret: ""
 
 peers:
-  # Opens the ports of each node on its host, so that nodes outside of the cluster can connect. Needs a host with a
-  # public IPv4 address for each node.
+  # Opens the ports of each node on its host, so that nodes outside of the cluster can connect. Needs a host for each
+  # node.
   hostPort: false
+  # With hostPort, the addresses of a node's host that other nodes are told, without ports, like /ip6/$(HOST_IP) or
+  # /dns/$(NODE_NAME).example.org. They can contain $(HOST_IP), $(NODE_NAME), $(POD_NAME) and variables of extraEnv. When
+  # empty, /ip4/$(HOST_IP): the internal address of the host, which is private in most clouds.
+  announce: []
   # Nodes outside of the cluster to connect to: multiaddrs that end in /p2p/PEER.
   bootstrap: []
 
@@ -59,6 +70,19 @@ wallet:
 
 # Other settings of `pop start` as strings, like price: "0.01 FIL/GiB".
 settings: {}
+
+serviceAccount:
+  # Whether the chart creates the service account of the nodes, to which a cloud can give an identity.
+  create: false
+  # Its name. When empty: that of the StatefulSet if it is created, otherwise `default`.
+  name: ""
+  # Annotations of the created account, like eks.amazonaws.com/role-arn.
+  annotations: {}
+
+# More variables, volumes and mounts of the nodes: lists of EnvVar, Volume and VolumeMount.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
 
 # How long a node that stops still accepts HTTP connections, until the service and load balancers send them to other nodes,
 # in seconds.
@@ -82,6 +106,8 @@ networkPolicy:
   gatewayFrom: []
   # Who can read the metrics: a list of NetworkPolicyPeer. All pods of the cluster when empty.
   metricsFrom: []
+  # Whether the nodes can reach the metadata service of the cloud, which has the credentials of the host or the pod.
+  allowMetadata: false
 
 serviceMonitor:
   # Needs the Prometheus Operator.

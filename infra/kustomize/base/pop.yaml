@@ -161,13 +161,13 @@ spec:
             - --identity-seed-file=/etc/pop/identity/seed
             - --bootstrap=/dns/pop-nodes/tcp/41504
             - --upnp=off
-            - --admin-listen=0.0.0.0:9090
+            - --admin-listen=[::]:9090
             - --shutdown-delay=5s
             - --drain=90s
-            - --gateway-listen=0.0.0.0:8080
+            - --gateway-listen=[::]:8080
             - --gateway-serve=full
             - --gateway-fetch=free
-            - --gateway-fetch-for=10.0.0.0/8,100.64.0.0/10,172.16.0.0/12,192.168.0.0/16,fc00::/7
+            - --gateway-fetch-for=127.0.0.1/32,::1/128,10.0.0.0/8,100.64.0.0/10,172.16.0.0/12,192.168.0.0/16,fc00::/7
             - --log-format=json
           env:
             # A directory in the volume, because the volume itself belongs to root.

@@ -3,14 +3,20 @@ image: {pullSecrets: [{name: registry}]}
 cache: {storageClass: fast}
 gateway:
   proxies: [10.0.0.0/8]
-  service: {type: LoadBalancer, annotations: {example.org/internal: "true"}}
+  service: {type: LoadBalancer, ipFamilyPolicy: PreferDualStack, annotations: {example.org/internal: "true"}}
 backingStore: {url: "s3://bucket/pop", existingSecret: pop-bucket}
 peers:
   hostPort: true
+  announce: [/ip6/$(HOST_IP), /dns/$(NODE_NAME).example.org]
   bootstrap: [/dnsaddr/nodes.example.org]
 wallet: {chain: "https://filecoin.example/rpc/v1", existingSecret: pop-wallet}
 settings: {price: 0.01 FIL/GiB, max_spend_per_day: 1 FIL}
+serviceAccount: {create: true, annotations: {eks.amazonaws.com/role-arn: "arn:aws:iam::111122223333:role/pop"}}
+extraEnv: [{name: GOOGLE_APPLICATION_CREDENTIALS, value: /etc/pop/google/key.json}]
+extraVolumes: [{name: google, secret: {secretName: pop-google}}]
+extraVolumeMounts: [{name: google, mountPath: /etc/pop/google, readOnly: true}]
 networkPolicy:
+  allowMetadata: true
   gatewayFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: ingress}}}]
   metricsFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]
 serviceMonitor: {enabled: true, labels: {release: prometheus}}

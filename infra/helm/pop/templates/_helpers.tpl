@@ -20,6 +20,37 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 {{- .Values.identity.existingSecret | default (printf "%s-identity" (include "pop.name" .)) -}}
 {{- end -}}
 
+{{/* `helm upgrade --reuse-values` has only the values of the installed chart, so newer ones can be missing. */}}
+{{- define "pop.serviceAccount" -}}
+{{- with .Values.serviceAccount -}}
+{{- if .name }}{{ .name }}{{ else if .create }}{{ include "pop.name" $ }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Not empty if clients from the internet can arrive with private addresses: hosts replace addresses under the policy Cluster,
+and load balancers that are proxies do so under any policy.
+*/}}
+{{- define "pop.mayHideClients" -}}
+{{- with .Values.gateway.service -}}
+{{- if or (eq .type "LoadBalancer") (and (eq .type "NodePort") (eq (.externalTrafficPolicy | default "Local") "Cluster")) -}}
+true
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Not all of 127.0.0.0/8, as the proxies of service meshes forward all clients from there. */}}
+{{- define "pop.fetchFor" -}}
+{{- if .Values.gateway.fetchFor -}}
+{{- join "," .Values.gateway.fetchFor -}}
+{{- else -}}
+127.0.0.1/32,::1/128
+{{- if not (include "pop.mayHideClients" .) -}}
+,10.0.0.0/8,100.64.0.0/10,172.16.0.0/12,192.168.0.0/16,fc00::/7
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The flags of `pop start`. Flags, because the node rejects unknown ones but ignores unknown variables. */}}
 {{- define "pop.flags" -}}
 - --capacity={{ int64 .Values.cache.sizeGiB }}GiB
@@ -29,21 +60,23 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 - --bootstrap={{ . }}
 {{- end }}
 - --upnp=off
-- --admin-listen=0.0.0.0:9090
+- --admin-listen=[::]:9090
 - --shutdown-delay={{ int64 .Values.shutdownDelaySeconds }}s
 - --drain={{ int64 .Values.drainSeconds }}s
 {{- if .Values.peers.hostPort }}
-- --announce=/ip4/$(HOST_IP)/tcp/41504
-- --announce=/ip4/$(HOST_IP)/udp/41504/quic-v1
+{{- range .Values.peers.announce | default (list "/ip4/$(HOST_IP)") }}
+- --announce={{ . }}/tcp/41504
+- --announce={{ . }}/udp/41504/quic-v1
+{{- end }}
 {{- end }}
 {{- with .Values.gateway }}
 {{- if .enabled }}
-- --gateway-listen=0.0.0.0:8080
+- --gateway-listen=[::]:8080
 - --gateway-serve={{ .serve }}
 {{- /* YAML reads off as false. */}}
 - --gateway-fetch={{ .fetch | default "off" }}
 {{- if not (has .fetch (list "off" false)) }}
-- --gateway-fetch-for={{ join "," .fetchFor }}
+- --gateway-fetch-for={{ include "pop.fetchFor" $ }}
 {{- end }}
 {{- with .proxies }}
 - --gateway-proxies={{ join "," . }}

@@ -38,9 +38,13 @@ spec:
         - namespaceSelector: {}
         - ipBlock:
             cidr: 0.0.0.0/0
+            {{- if not .Values.networkPolicy.allowMetadata }}
             # The metadata service of cloud providers, which gives out credentials.
             except: [169.254.169.254/32]
+            {{- end }}
         - ipBlock:
             cidr: "::/0"
+            {{- if not .Values.networkPolicy.allowMetadata }}
             except: ["fd00:ec2::254/128"]
+            {{- end }}
 {{- end }}

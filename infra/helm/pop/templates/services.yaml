@@ -29,6 +29,12 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.gateway.service.type }}
+  {{- if ne .Values.gateway.service.type "ClusterIP" }}
+  externalTrafficPolicy: {{ .Values.gateway.service.externalTrafficPolicy | default "Local" }}
+  {{- end }}
+  {{- with .Values.gateway.service.ipFamilyPolicy }}
+  ipFamilyPolicy: {{ . }}
+  {{- end }}
   selector:
     {{- include "pop.selector" . | nindent 4 }}
   ports:

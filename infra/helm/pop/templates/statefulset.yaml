@@ -1,6 +1,12 @@
 {{- if and .Values.wallet.chain (not .Values.wallet.existingSecret) }}
 {{- fail "wallet.chain requires wallet.existingSecret: wallet keys for Filecoin must be encrypted" }}
 {{- end }}
+{{- if and .Values.peers.announce (not .Values.peers.hostPort) }}
+{{- fail "peers.announce requires peers.hostPort: without it, the ports are not open on the host" }}
+{{- end }}
+{{- if and (.Values.serviceAccount).annotations (not .Values.serviceAccount.create) }}
+{{- fail "serviceAccount.annotations requires serviceAccount.create: the chart does not change an existing account" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -29,6 +35,9 @@ spec:
         {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
+      {{- with include "pop.serviceAccount" . }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       # The variables for services begin with POP_ too, as settings of the node do.
       enableServiceLinks: false
@@ -82,14 +91,19 @@ spec:
             - name: POP_REPO
               value: /data/repo
             {{- if .Values.peers.hostPort }}
-            - name: HOST_IP
+            {{- range $name, $field := dict "HOST_IP" "status.hostIP" "NODE_NAME" "spec.nodeName" "POD_NAME" "metadata.name" }}
+            - name: {{ $name }}
               valueFrom:
                 fieldRef:
-                  fieldPath: status.hostIP
+                  fieldPath: {{ $field }}
+            {{- end }}
             {{- end }}
             {{- if .Values.wallet.existingSecret }}
             - name: POP_WALLET_PASSPHRASE_FILE
               value: /etc/pop/wallet/passphrase
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
           {{- with .Values.backingStore.existingSecret }}
           envFrom:
@@ -135,6 +149,9 @@ spec:
             {{- if .Values.wallet.existingSecret }}
             - {name: wallet, mountPath: /etc/pop/wallet, readOnly: true}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         - name: identity
           secret:
@@ -147,6 +164,9 @@ spec:
           secret:
             secretName: {{ . }}
             defaultMode: 0400
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1

@@ -1,11 +1,12 @@
 //! The accept loop: accepts connections within the limits and rejects all others.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
@@ -43,18 +44,39 @@ const TOO_MANY_CONNECTIONS: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\n\
     \r\n\
     too many connections\n";
 
-/// Listens for HTTP connections on an address.
+/// Listens for HTTP connections on an address. `[::]` means all addresses of both IP versions.
 ///
 /// # Errors
 /// The address cannot be bound.
 pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, ServeError> {
     let bind = || {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+        let (socket, address) = open_socket(address, TcpSocket::new_v6)?;
         socket.set_reuseaddr(true)?;
         socket.bind(address)?;
         socket.listen(BACKLOG)
     };
     bind().map_err(|source| ServeError::Listen { address, source })
+}
+
+/// Returns a socket for an address, and the address to bind: `0.0.0.0` instead of `[::]` if the kernel has no IPv6.
+fn open_socket(
+    address: SocketAddr,
+    open_ipv6: fn() -> io::Result<TcpSocket>,
+) -> io::Result<(TcpSocket, SocketAddr)> {
+    if address.is_ipv4() {
+        return Ok((TcpSocket::new_v4()?, address));
+    }
+    match open_ipv6() {
+        Ok(socket) => {
+            SockRef::from(&socket).set_only_v6(false)?;
+            Ok((socket, address))
+        }
+        Err(error) if address.ip().is_unspecified() => {
+            tracing::info!(%address, %error, "IPv6 is not available; listening only on IPv4");
+            Ok((TcpSocket::new_v4()?, (Ipv4Addr::UNSPECIFIED, address.port()).into()))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 /// Accepts connections and serves them until the future is dropped. Uses TLS if there is an acceptor. Connections that
@@ -132,4 +154,19 @@ fn reject(state: &ServerState, mut stream: TcpStream, rejections: &Arc<Semaphore
         let _ = timeout(REJECTION_TIMEOUT, respond).await;
     };
     state.connections.spawn(task.boxed());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_ipv6_only_the_wildcard_address_falls_back_to_ipv4() {
+        let open = |address: &str| {
+            let opened = open_socket(address.parse().unwrap(), || Err(io::ErrorKind::Unsupported.into()));
+            opened.map(|(_, address)| address.to_string()).map_err(|error| error.kind())
+        };
+        assert_eq!(open("[::]:8080").unwrap(), "0.0.0.0:8080");
+        assert_eq!(open("[::1]:8080"), Err(io::ErrorKind::Unsupported));
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::error::Error as StdError;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use pop_dag::{Cid, SourceError, WalkError};
@@ -21,6 +21,9 @@ const FULL_CODES: [&str; 5] =
 const DENIED_CODES: [&str; 5] =
     ["AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "NoSuchBucket"];
 
+/// The folders whose content a service with `ProtectHome` and `PrivateTmp`, like that in `infra/systemd`, does not see.
+const HIDDEN_FROM_SERVICES: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
+
 /// The reason why a request to the backing store failed.
 ///
 /// Messages of providers can contain request signatures and IDs of keys. So only their code and their text are kept.
@@ -36,7 +39,7 @@ pub enum Error {
         reason: String,
     },
     /// The folder does not exist. It may be on a volume that is not mounted yet.
-    #[error("the backing store {url} cannot be used: the folder does not exist; create or mount it")]
+    #[error("the backing store {url} cannot be used: {}", missing_folder(.url, is_system_service()))]
     MissingFolder {
         /// The backing store.
         url: BackingStoreUrl,
@@ -160,7 +163,14 @@ impl Error {
                 Self::Denied { url, reason }
             }
             error => match io_kind(error) {
-                Some(io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem) => {
+                Some(kind @ (io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem)) => {
+                    let reason = match url.folder() {
+                        Some(_) if kind == io::ErrorKind::PermissionDenied => {
+                            format!("{reason}; let the user of the node read and write the folder")
+                        }
+                        Some(folder) => read_only_folder(folder, is_system_service()),
+                        None => reason,
+                    };
                     Self::Denied { url, reason }
                 }
                 Some(
@@ -188,6 +198,34 @@ impl Error {
                 | Self::Damaged { .. }
         )
     }
+}
+
+/// Returns whether this process runs as a service like that in `infra/systemd`, for which systemd sets this variable.
+fn is_system_service() -> bool {
+    std::env::var_os("STATE_DIRECTORY").is_some()
+}
+
+/// Says why a folder is not found, and the next step.
+fn missing_folder(url: &BackingStoreUrl, is_service: bool) -> String {
+    let contains = |hidden: &&str| url.folder().is_some_and(|folder| folder.starts_with(hidden));
+    match HIDDEN_FROM_SERVICES.into_iter().find(contains) {
+        Some(hidden) if is_service => {
+            format!("systemd hides {hidden} from the service; use a folder in /srv or /mnt")
+        }
+        Some(_) | None => "the folder does not exist; create or mount it".to_owned(),
+    }
+}
+
+/// Says that a folder is on a read-only file system, and the next step.
+fn read_only_folder(folder: &Path, is_service: bool) -> String {
+    if !is_service {
+        return "the file system is read-only; mount it for writing".to_owned();
+    }
+    format!(
+        "the file system is read-only for the service; add `ReadWritePaths={:?}` below `[Service]` with \
+         `systemctl edit pop`, and restart the service",
+        format!("-{}", folder.display())
+    )
 }
 
 /// Returns the kind of the I/O error that caused an error, if there is one.
@@ -235,6 +273,28 @@ mod tests {
             <AWSAccessKeyId>AKIA</AWSAccessKeyId><SignatureProvided>secret</SignatureProvided></Error>";
         assert_eq!(reason(&failed(text)), "SignatureDoesNotMatch: check your key");
         assert_eq!(reason(&failed("no\n answer <a>b")), "Generic S3 error: no answer");
+    }
+
+    #[test]
+    fn a_folder_that_cannot_be_written_names_the_next_step() {
+        let url: BackingStoreUrl = "/data/my pop".parse().unwrap();
+        let of_io = |kind: io::ErrorKind| {
+            let source = Box::new(io::Error::from(kind));
+            Error::new(&url, &object_store::Error::Generic { store: "folder", source }).to_string()
+        };
+        assert!(of_io(io::ErrorKind::PermissionDenied).ends_with("read and write the folder"));
+        assert!(of_io(io::ErrorKind::ReadOnlyFilesystem).contains("the file system is read-only"));
+        let folder = url.folder().unwrap();
+        assert!(read_only_folder(folder, true).contains(r#"`ReadWritePaths="-/data/my pop"`"#));
+        assert!(read_only_folder(folder, false).ends_with("mount it for writing"));
+    }
+
+    #[test]
+    fn a_folder_that_systemd_hides_is_not_reported_as_missing() {
+        let reason = |url: &str, is_service| missing_folder(&url.parse().unwrap(), is_service);
+        assert!(reason("/home/me/pop", true).starts_with("systemd hides /home"));
+        assert!(reason("/home/me/pop", false).ends_with("create or mount it"));
+        assert!(reason("/homes/pop", true).ends_with("create or mount it"));
     }
 
     #[test]

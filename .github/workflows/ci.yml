@@ -1,0 +1,45 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  checks:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
+    env:
+      # Incremental builds only fill the disk of a machine that builds once.
+      CARGO_INCREMENTAL: 0
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Install the tools that .ci/run cannot install without root
+        run: |
+          rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt
+          rustup default 1.95
+          sudo apt-get update
+          sudo apt-get install -y --no-install-recommends postgresql python3-venv shellcheck
+          "$CONDA/bin/conda" create -y -q -p "$RUNNER_TEMP/tools" -c conda-forge --override-channels micromamba
+          echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
+      - run: .ci/run
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: cargo test --locked --package pop-platform
+      - run: cargo run --locked --bin pop -- demo --size 64MiB

@@ -1,8 +1,9 @@
-//! The certificate authorities that all HTTP clients trust.
+//! What all HTTP clients share: the certificate authorities that they trust, and how they read `Retry-After`.
 //!
-//! Without any, no client could be created, not even for HTTP without TLS. Minimal systems and containers have none.
+//! Without any authority, no client could be created, not even for HTTP without TLS. Minimal systems and containers have none.
 
 use std::sync::OnceLock;
+use std::time::{Duration, SystemTime};
 
 use reqwest::{Certificate, ClientBuilder};
 
@@ -12,6 +13,15 @@ pub fn builder() -> ClientBuilder {
     static HAS_AUTHORITIES: OnceLock<bool> = OnceLock::new();
     let has_authorities = || !rustls_native_certs::load_native_certs().certs.is_empty();
     builder_for(*HAS_AUTHORITIES.get_or_init(has_authorities))
+}
+
+/// Parses a `Retry-After` header, a number of seconds or a date, and returns how long to wait. The result can be zero or
+/// huge: the caller must bound it.
+pub fn parse_retry_after(value: &str, now: SystemTime) -> Option<Duration> {
+    match value.parse() {
+        Ok(seconds) => Some(Duration::from_secs(seconds)),
+        Err(_) => Some(httpdate::parse_http_date(value).ok()?.duration_since(now).unwrap_or_default()),
+    }
 }
 
 /// Returns the builder for a system with or without certificate authorities.

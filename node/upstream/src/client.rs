@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use pop_dag::{Buf, Cid, MAX_BLOCK, Scope};
+use pop_http_client::parse_retry_after;
 use pop_limiter::{Meter, RemoteEndpoint, Shaper};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{
@@ -404,14 +405,6 @@ fn content_type(headers: &HeaderMap) -> &str {
 /// Returns a content type without its parameters.
 fn media_type(text: &str) -> &str {
     text.split(';').next().unwrap_or_default().trim()
-}
-
-/// Parses a `Retry-After` header: a number of seconds or a date.
-fn parse_retry_after(value: &str, now: SystemTime) -> Option<Duration> {
-    match value.parse() {
-        Ok(seconds) => Some(Duration::from_secs(seconds)),
-        Err(_) => Some(httpdate::parse_http_date(value).ok()?.duration_since(now).unwrap_or_default()),
-    }
 }
 
 #[cfg(test)]

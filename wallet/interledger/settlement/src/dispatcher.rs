@@ -9,7 +9,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use pop_connector::Clock;
 use pop_ilp::Timestamp;
-use pop_ledger::{LedgerDatabase, Transaction};
+use pop_ledger::{LedgerDatabase, PostError, Transaction};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Notify;
@@ -37,6 +37,20 @@ pub trait Delivery: Send + Sync + 'static {
 
     /// Returns the outbox whose requests the client sends.
     fn outbox(&self) -> &'static Outbox<Self::Request>;
+
+    /// Returns for how long the receiver of a queue wants no requests. The dispatcher asks before each attempt, and during a
+    /// pause whenever it is woken. Returns `None` if it is not implemented.
+    ///
+    /// # Errors
+    /// The storage failed.
+    fn pause(
+        &self,
+        _ledger: &Transaction<'_>,
+        _queue: &str,
+        _now: Timestamp,
+    ) -> Result<Option<Duration>, PostError> {
+        Ok(None)
+    }
 
     /// Sends a request once, and completes when the receiver has confirmed it. The future can be dropped.
     ///
@@ -129,22 +143,24 @@ impl<L: LedgerDatabase, D: Delivery, C: Clock> Dispatcher<L, D, C> {
 
     /// Tries to send the first request of a queue. Returns the queue and the result.
     async fn attempt(&self, queue: String) -> (String, SendResult) {
-        let attempt = match self.try_deliver(&queue).await {
-            Ok(true) => SendResult::Confirmed,
-            Ok(false) => SendResult::Empty,
-            Err(error) => {
-                debug!(queue, error = &*error, "a request was not confirmed and will be sent again");
-                SendResult::Failed { jitter: rand::random() }
-            }
-        };
+        let attempt = self.try_deliver(&queue).await.unwrap_or_else(|error| {
+            debug!(queue, error = &*error, "a request was not confirmed and will be sent again");
+            SendResult::Failed { jitter: rand::random() }
+        });
         (queue, attempt)
     }
 
-    /// Sends the first request of a queue, and removes it when it is confirmed. Returns false if there is none.
-    async fn try_deliver(&self, queue: &str) -> Result<bool, DeliveryError> {
-        let (delivery, name) = (Arc::clone(&self.delivery), queue.to_owned());
-        let first = self.ledger.transact(move |ledger| delivery.outbox().first(ledger, &name));
-        let Some(entry) = first.await? else { return Ok(false) };
+    /// Sends the first request of a queue, and removes it when it is confirmed.
+    async fn try_deliver(&self, queue: &str) -> Result<SendResult, DeliveryError> {
+        let (delivery, name, now) = (Arc::clone(&self.delivery), queue.to_owned(), self.clock.now());
+        let read = move |ledger: &mut Transaction<'_>| {
+            Ok::<_, PostError>((delivery.outbox().first(ledger, &name)?, delivery.pause(ledger, &name, now)?))
+        };
+        let entry = match self.ledger.transact(read).await? {
+            (None, _) => return Ok(SendResult::Empty),
+            (Some(_), Some(duration)) => return Ok(SendResult::Paused { duration }),
+            (Some(entry), None) => entry,
+        };
         let attempt = timeout(ATTEMPT_TIMEOUT, self.delivery.deliver(queue, &entry)).await;
         if let Err(error) = attempt.unwrap_or_else(|elapsed| Err(elapsed.into())) {
             self.report_if_overdue(queue, &error).await?;
@@ -152,7 +168,7 @@ impl<L: LedgerDatabase, D: Delivery, C: Clock> Dispatcher<L, D, C> {
         }
         let (delivery, name) = (Arc::clone(&self.delivery), queue.to_owned());
         self.ledger.transact(move |ledger| delivery.outbox().confirm(ledger, &name, entry.number)).await?;
-        Ok(true)
+        Ok(SendResult::Confirmed)
     }
 
     /// Reports the first request of a queue if its deadline has passed.

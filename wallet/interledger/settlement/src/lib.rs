@@ -64,8 +64,8 @@ pub use crate::voucher_engine::{
     unconfirmed_payments,
 };
 pub use crate::webhooks::{
-    InvalidSecret, Webhook, WebhookDelivery, WebhookSecret, WebhookUrl, WebhookUrlError, Webhooks,
-    add_webhook, remove_webhook, waiting_events, webhook, webhooks,
+    InvalidSecret, Webhook, WebhookDelivery, WebhookPause, WebhookSecret, WebhookUrl, WebhookUrlError,
+    Webhooks, add_webhook, remove_webhook, waiting_events, webhook, webhook_pause, webhooks,
 };
 pub use crate::withdrawals::{WithdrawalError, WithdrawalRequests, request_withdrawal};
 

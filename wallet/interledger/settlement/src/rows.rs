@@ -35,6 +35,8 @@ pub(crate) enum RowKind {
     UsedKey,
     /// The configuration of a webhook.
     Webhook,
+    /// The time for which a webhook gets no events.
+    WebhookPause,
     /// The last request for a withdrawal that was reported.
     Withdrawal,
 }
@@ -53,6 +55,7 @@ impl RowKind {
             Self::PeeringRequest => b'r',
             Self::UsedKey => b'k',
             Self::Webhook => b'w',
+            Self::WebhookPause => b'h',
             Self::Withdrawal => b'd',
         };
         let mut key = vec![PREFIX, kind];

@@ -19,8 +19,8 @@ pub(crate) struct Schedule {
 /// Whether the first request of a queue is being sent, or when the next attempt is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum QueueStatus {
-    /// The first request is sent at this time.
-    Waiting { next_at: Instant, failures: u32 },
+    /// The first request is sent at this time. `is_paused` is whether the receiver has asked for the delay.
+    Waiting { next_at: Instant, failures: u32, is_paused: bool },
     /// The first request is being sent. `has_new` is whether others were added in the meantime.
     Running { failures: u32, has_new: bool },
 }
@@ -34,14 +34,19 @@ pub(crate) enum SendResult {
     Empty,
     /// The request must be sent again. `jitter` in `0.0..1.0` varies the delay.
     Failed { jitter: f64 },
+    /// Nothing was sent, because the receiver wants no requests for some time.
+    Paused { duration: Duration },
 }
 
 impl Schedule {
-    /// Adds a queue with new requests. If an earlier request is waiting for its next attempt, they wait as well.
+    /// Adds a queue with new requests. If an earlier request is waiting for its next attempt, they wait as well. A
+    /// paused queue is due at once, because its pause can have ended early.
     pub(crate) fn add(&mut self, queue: String, now: Instant) {
-        let state = self.queues.entry(queue).or_insert(QueueStatus::Waiting { next_at: now, failures: 0 });
-        if let QueueStatus::Running { has_new, .. } = state {
-            *has_new = true;
+        let due = QueueStatus::Waiting { next_at: now, failures: 0, is_paused: false };
+        match self.queues.entry(queue).or_insert(due) {
+            QueueStatus::Running { has_new, .. } => *has_new = true,
+            QueueStatus::Waiting { next_at, is_paused: true, .. } => *next_at = now,
+            QueueStatus::Waiting { .. } => {}
         }
     }
 
@@ -50,7 +55,7 @@ impl Schedule {
         let is_running = |state: &&QueueStatus| matches!(state, QueueStatus::Running { .. });
         let free = MAX_RUNNING.saturating_sub(self.queues.values().filter(is_running).count());
         let due = self.queues.iter_mut().filter_map(|(queue, state)| match *state {
-            QueueStatus::Waiting { next_at, failures } if next_at <= now => {
+            QueueStatus::Waiting { next_at, failures, .. } if next_at <= now => {
                 Some((queue, state, next_at, failures))
             }
             QueueStatus::Waiting { .. } | QueueStatus::Running { .. } => None,
@@ -69,11 +74,18 @@ impl Schedule {
         let Some(QueueStatus::Running { failures, has_new }) = self.queues.remove(&queue) else { return };
         let next = match attempt {
             SendResult::Empty if !has_new => return,
-            SendResult::Empty | SendResult::Confirmed => QueueStatus::Waiting { next_at: now, failures: 0 },
+            SendResult::Empty | SendResult::Confirmed => {
+                QueueStatus::Waiting { next_at: now, failures: 0, is_paused: false }
+            }
             SendResult::Failed { jitter } => QueueStatus::Waiting {
                 next_at: now + delay(failures, jitter),
                 failures: failures.saturating_add(1),
+                is_paused: false,
             },
+            SendResult::Paused { duration } => {
+                let next_at = if has_new { now } else { now + duration.min(MAX_DELAY) };
+                QueueStatus::Waiting { next_at, failures, is_paused: true }
+            }
         };
         self.queues.insert(queue, next);
     }
@@ -141,6 +153,19 @@ mod tests {
         assert_eq!(schedule.start(after(3)), ["bob"]);
         schedule.finish("bob".to_owned(), SendResult::Empty, after(3));
         assert_eq!(schedule.next_at(), None);
+    }
+
+    #[test]
+    fn paused_queue_is_due_at_the_end_of_the_pause_or_when_it_is_added_again() {
+        let (now, mut schedule) = (Instant::now(), Schedule::default());
+        for (duration, wait) in
+            [(Duration::from_secs(90), Duration::from_secs(90)), (Duration::MAX, MAX_DELAY)]
+        {
+            schedule.add("bob".to_owned(), now);
+            assert_eq!(schedule.start(now), ["bob"]);
+            schedule.finish("bob".to_owned(), SendResult::Paused { duration }, now);
+            assert_eq!(schedule.next_at(), Some(now + wait));
+        }
     }
 
     #[test]

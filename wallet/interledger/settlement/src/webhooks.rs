@@ -3,9 +3,10 @@
 //! They follow the [Standard Webhooks](https://www.standardwebhooks.com) specification, whose libraries check the
 //! signature. An event is stored by the transaction that causes it, except for `payment.received`, which is stored after the
 //! payment. It is sent until the receiver responds with a 2xx status, always with the same `webhook-id`, and before all later
-//! events of the same webhook.
+//! events of the same webhook. The status 410 and the header `Retry-After` cause a [`WebhookPause`].
 
 mod delivery;
+mod pause;
 mod secret;
 mod webhook_url;
 
@@ -23,6 +24,7 @@ use crate::outbox::Outbox;
 use crate::rows::{self, RowKind};
 
 pub use self::delivery::WebhookDelivery;
+pub use self::pause::{WebhookPause, webhook_pause};
 pub use self::secret::{InvalidSecret, WebhookSecret};
 pub(crate) use self::webhook_url::is_loopback;
 pub use self::webhook_url::{WebhookUrl, WebhookUrlError};
@@ -70,6 +72,8 @@ pub fn add_webhook(ledger: &mut Transaction<'_>, webhook: &Webhook) -> Result<()
     if known.len() >= MAX_WEBHOOKS {
         return Err(SettlementError::TooManyWebhooks(MAX_WEBHOOKS));
     }
+    // Programs that know no pauses leave one behind when they remove a webhook.
+    pause::end(ledger, &webhook.name);
     Ok(ledger.write(&RowKind::Webhook.key(&[&webhook.name]), webhook)?)
 }
 
@@ -107,6 +111,7 @@ pub fn remove_webhook(ledger: &mut Transaction<'_>, name: &str) -> Result<bool, 
         return Ok(false);
     }
     ledger.delete(&RowKind::Webhook.key(&[name]));
+    pause::end(ledger, name);
     EVENTS.clear(ledger, name)?;
     Ok(true)
 }

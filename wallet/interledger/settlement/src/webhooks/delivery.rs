@@ -5,16 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pop_connector::Clock;
-use pop_ledger::LedgerDatabase;
+use pop_ilp::Timestamp;
+use pop_ledger::{LedgerDatabase, PostError, Transaction};
 use pop_limiter::is_public_address;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::header::CONTENT_TYPE;
+use reqwest::header::{CONTENT_TYPE, RETRY_AFTER};
 use reqwest::redirect::Policy;
 use reqwest::{Client, ClientBuilder};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tracing::warn;
 
+use super::pause::{self, WebhookPause, webhook_pause};
 use super::{EVENTS, Webhook};
 use crate::dispatcher::{Delivery, DeliveryError};
 use crate::event::Event;
@@ -45,14 +47,24 @@ impl<L: LedgerDatabase, C: Clock> WebhookDelivery<L, C> {
         Ok(Self { ledger, public, direct: client().no_proxy().build()?, clock })
     }
 
-    /// Sends the event [`Event::Test`] to a webhook once, before the events that wait.
+    /// Sends the event [`Event::Test`] to a webhook once, before the events that wait. If the webhook confirms it, its
+    /// [`WebhookPause`] ends.
     ///
     /// # Errors
     /// The webhook did not confirm it.
     pub async fn test(&self, webhook: &Webhook) -> Result<(), DeliveryError> {
         let (created_at, key) = (self.clock.now(), IdempotencyKey::random());
-        self.send(webhook, &Entry { number: 0, key, created_at, is_reported: false, request: Event::Test {} })
-            .await
+        self.send(
+            webhook,
+            &Entry { number: 0, key, created_at, is_reported: false, request: Event::Test {} },
+        )
+        .await?;
+        let name = webhook.name.clone();
+        let resume = move |ledger: &mut Transaction<'_>| {
+            pause::end(ledger, &name);
+            Ok::<_, PostError>(())
+        };
+        Ok(self.ledger.transact(resume).await?)
     }
 
     /// Sends a signed event to a webhook, and checks that it has confirmed the event.
@@ -72,8 +84,29 @@ impl<L: LedgerDatabase, C: Clock> WebhookDelivery<L, C> {
             .header("webhook-signature", webhook.secret.sign(entry.key.as_str(), sent_at, &body))
             .body(body);
         // URLs can contain tokens, which must not be logged.
-        let status = request.send().await.map_err(reqwest::Error::without_url)?.status();
+        let response = request.send().await.map_err(reqwest::Error::without_url)?;
+        let status = response.status();
+        let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        if let Some(pause) = WebhookPause::of_response(status, retry_after, self.clock.now()) {
+            self.begin_pause(webhook, pause).await?;
+        }
         status.is_success().then_some(()).ok_or_else(|| format!("the webhook responded with {status}").into())
+    }
+
+    /// Stores the pause for which a webhook has asked, unless it was removed or replaced in the meantime.
+    async fn begin_pause(&self, webhook: &Webhook, pause: WebhookPause) -> Result<(), PostError> {
+        if pause.is_disabled() {
+            warn!(
+                webhook = webhook.name,
+                "the webhook responded with 410 Gone, and is disabled until it confirms a test event"
+            );
+        }
+        let (name, url) = (webhook.name.clone(), webhook.url.url().clone());
+        let begin = move |ledger: &mut Transaction<'_>| {
+            let is_same = super::webhook(ledger, &name)?.is_some_and(|stored| *stored.url.url() == url);
+            if is_same { pause::begin(ledger, &name, pause) } else { Ok(()) }
+        };
+        self.ledger.transact(begin).await
     }
 }
 
@@ -82,6 +115,16 @@ impl<L: LedgerDatabase + 'static, C: Clock + 'static> Delivery for WebhookDelive
 
     fn outbox(&self) -> &'static Outbox<Event> {
         &EVENTS
+    }
+
+    fn pause(
+        &self,
+        ledger: &Transaction<'_>,
+        queue: &str,
+        now: Timestamp,
+    ) -> Result<Option<Duration>, PostError> {
+        let pause = webhook_pause(ledger, queue)?;
+        Ok(if pause.is_disabled() { Some(Duration::MAX) } else { pause.remaining(now) })
     }
 
     async fn deliver(&self, queue: &str, entry: &Entry<Event>) -> Result<(), DeliveryError> {

@@ -49,7 +49,7 @@ pub use crate::http_links::HttpLinks;
 pub use crate::link_client::{LinkClient, LinkError};
 pub use crate::link_url::{LinkUrl, LinkUrlError};
 pub use crate::packet_handler::{Chain, PacketHandler};
-pub use crate::payment_pointer::{PaymentPointer, PaymentPointerError, ReceiverStore};
+pub use crate::payment_pointer::{PaymentPointer, PaymentPointerError, ReceiverStore, ResolvedPointer};
 pub use crate::peer_client::PeerClient;
 pub use crate::server::{LinkListener, LinkServer, TlsRequired};
 pub use crate::static_node::StaticNode;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use data_encoding::BASE64;
 use reqwest::header::{CONNECTION, HeaderMap, HeaderValue, SEC_WEBSOCKET_ACCEPT, UPGRADE};
-use reqwest::{Client, RequestBuilder, StatusCode, Upgraded, redirect};
+use reqwest::{Client, RequestBuilder, Response, StatusCode, Upgraded, redirect};
 use soketto::handshake::http::Server;
 
 use crate::link_url::LinkUrl;
@@ -42,6 +42,9 @@ pub enum LinkError {
     /// The other node does not accept the token.
     #[error("the other node does not accept the token")]
     Token,
+    /// The server redirects too often, or to a URL that is not allowed.
+    #[error("the server redirects too often, or to a URL that has no TLS or is on this machine")]
+    Redirect,
 }
 
 impl From<reqwest::Error> for LinkError {
@@ -103,21 +106,23 @@ pub(crate) async fn send(
     timeout: Duration,
     maximum: usize,
 ) -> Result<Bytes, LinkError> {
-    let response = async {
-        let mut response = request.send().await?;
-        if !response.status().is_success() {
-            return Err(LinkError::Status(response.status().as_u16()));
-        }
-        let mut body = Vec::new();
-        while let Some(part) = response.chunk().await? {
-            if body.len().saturating_add(part.len()) > maximum {
-                return Err(LinkError::TooLong(maximum));
-            }
-            body.extend_from_slice(&part);
-        }
-        Ok(body.into())
-    };
+    let response = async { read_body(request.send().await?, maximum).await };
     tokio::time::timeout(timeout, response).await.unwrap_or(Err(LinkError::Timeout))
+}
+
+/// Returns the body of a successful response, of at most `maximum` bytes.
+pub(crate) async fn read_body(mut response: Response, maximum: usize) -> Result<Bytes, LinkError> {
+    if !response.status().is_success() {
+        return Err(LinkError::Status(response.status().as_u16()));
+    }
+    let mut body = Vec::new();
+    while let Some(part) = response.chunk().await? {
+        if body.len().saturating_add(part.len()) > maximum {
+            return Err(LinkError::TooLong(maximum));
+        }
+        body.extend_from_slice(&part);
+    }
+    Ok(body.into())
 }
 
 /// Returns the headers of a WebSocket handshake.

@@ -33,6 +33,14 @@ impl LinkUrl {
     pub(crate) fn http(&self) -> Url {
         self.0.clone()
     }
+
+    /// Returns the target of a redirect from this URL. Returns `None` if it is invalid, gives up TLS, or leads from another
+    /// machine to this one.
+    pub(crate) fn redirect(&self, location: &str) -> Option<Self> {
+        let url =
+            self.0.join(location).ok().filter(|url| ["https", self.0.scheme()].contains(&url.scheme()))?;
+        url.as_str().parse().ok().filter(|_| is_loopback(&self.0) || !is_loopback(&url))
+    }
 }
 
 impl FromStr for LinkUrl {
@@ -76,6 +84,23 @@ fn is_loopback(url: &Url) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn redirects_keep_tls_and_do_not_lead_to_this_machine() {
+        for (from, location, expected) in [
+            ("https://a.example/x/y", "bob", Some("https://a.example/x/bob")),
+            ("https://a.example", "https://b.example/bob", Some("https://b.example/bob")),
+            ("http://127.0.0.1:1", "//127.0.0.1:2/bob", Some("http://127.0.0.1:2/bob")),
+            ("http://127.0.0.1:1", "http://b.example", None),
+            ("https://localhost", "http://localhost", None),
+            ("https://a.example", "https://127.0.0.1", None),
+            ("https://a.example", "wss://b.example", None),
+            ("https://a.example", "https://user@b.example", None),
+        ] {
+            let found = from.parse::<LinkUrl>().unwrap().redirect(location).map(|url| url.to_string());
+            assert_eq!(found.as_deref(), expected, "{from} {location}");
+        }
+    }
 
     #[test]
     fn other_machines_need_tls() {

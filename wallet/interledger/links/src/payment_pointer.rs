@@ -5,12 +5,14 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use pop_ilp::spsp::{ReceiverDetails, SPSP_CONTENT_TYPE};
-use reqwest::header::ACCEPT;
+use reqwest::header::{ACCEPT, LOCATION};
 
-use crate::link_client::{LinkClient, LinkError, send};
+use crate::link_client::{LinkClient, LinkError, read_body};
 use crate::link_url::LinkUrl;
 
-/// The timeout of a request.
+/// The maximum number of redirects.
+const MAX_REDIRECTS: usize = 5;
+/// The timeout of a request with all its redirects.
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum size of a response in bytes.
 const MAX_RESPONSE: usize = 16 * 1024;
@@ -26,6 +28,16 @@ pub trait ReceiverStore: Send + Sync {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PaymentPointer(LinkUrl);
 
+/// The answer to a [`PaymentPointer`], and where it came from.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct ResolvedPointer {
+    /// The address and the secret of the connection.
+    pub details: ReceiverDetails,
+    /// The URL that has answered, after all redirects.
+    pub url: LinkUrl,
+}
+
 /// The error for a string that is not a [`PaymentPointer`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a payment pointer is a host and a path, like $example.com/bob")]
@@ -33,14 +45,36 @@ pub struct PaymentPointerError;
 
 impl PaymentPointer {
     /// Asks the server of a payment receiver for the address and the secret of a new STREAM connection. Dropping the
-    /// future cancels the request.
+    /// future cancels the request. Redirects are followed as by [`Self::follow`].
     ///
     /// # Errors
     /// The server does not respond, or not with the details of a receiver.
     pub async fn resolve(&self, client: &LinkClient) -> Result<ReceiverDetails, LinkError> {
-        let request = client.get(&self.0).header(ACCEPT, SPSP_CONTENT_TYPE);
-        let response = send(request, TIMEOUT, MAX_RESPONSE).await?;
-        ReceiverDetails::decode(&response).map_err(|_| LinkError::Response)
+        Ok(self.follow(client).await?.details)
+    }
+
+    /// Like [`Self::resolve`], but also returns the URL that has answered, which IL-RFC-26 requires to show to the person who
+    /// pays. Follows up to five redirects, but none that gives up TLS or names this machine in the answer of another one.
+    ///
+    /// # Errors
+    /// The server does not respond, or not with the details of a receiver.
+    pub async fn follow(&self, client: &LinkClient) -> Result<ResolvedPointer, LinkError> {
+        let requests = async {
+            let mut url = self.0.clone();
+            for _ in 0..=MAX_REDIRECTS {
+                let response = client.get(&url).header(ACCEPT, SPSP_CONTENT_TYPE).send().await?;
+                let location =
+                    response.headers().get(LOCATION).filter(|_| response.status().is_redirection());
+                let Some(location) = location else {
+                    let body = read_body(response, MAX_RESPONSE).await?;
+                    let details = ReceiverDetails::decode(&body).map_err(|_| LinkError::Response)?;
+                    return Ok(ResolvedPointer { details, url });
+                };
+                url = location.to_str().ok().and_then(|to| url.redirect(to)).ok_or(LinkError::Redirect)?;
+            }
+            Err(LinkError::Redirect)
+        };
+        tokio::time::timeout(TIMEOUT, requests).await.unwrap_or(Err(LinkError::Timeout))
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod http;
 mod payments;
+mod spsp;
 
 use std::future::pending;
 use std::net::SocketAddr;

@@ -5,7 +5,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::header::{ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST, HeaderValue};
+use http::header::{
+    ACCEPT, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_ORIGIN, AUTHORIZATION, CACHE_CONTROL,
+    CONTENT_TYPE, HOST, HeaderValue,
+};
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
@@ -39,20 +42,27 @@ impl RequestHandler {
     /// Handles an HTTP request and returns the response. An ILP packet is processed to its end even if the future is
     /// dropped.
     pub(super) async fn respond(&self, request: Request<Incoming>) -> HttpResponse {
+        let is_spsp =
+            [Method::GET, Method::OPTIONS].contains(request.method()) && !is_upgrade_request(&request);
         let response = if is_upgrade_request(&request) {
             self.open_web_socket(request)
         } else if request.method() == Method::POST {
             self.answer_packet(request).await
         } else if request.method() == Method::GET {
             self.describe_receiver(&request)
+        } else if request.method() == Method::OPTIONS {
+            Ok(without_body(StatusCode::NO_CONTENT))
         } else {
             Err(StatusCode::METHOD_NOT_ALLOWED)
         };
-        response.unwrap_or_else(|status| {
-            let mut response = Response::new(Full::default());
-            *response.status_mut() = status;
-            response
-        })
+        let mut response = response.unwrap_or_else(without_body);
+        if is_spsp {
+            // Scripts of any website may ask for a receiver (IL-RFC-9). They cannot send a token, and so no packet.
+            let headers = response.headers_mut();
+            headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+            headers.insert(ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("web-monetization-id"));
+        }
+        response
     }
 
     /// Accepts the handshake of a WebSocket and starts the task that serves BTP on it.
@@ -93,7 +103,8 @@ impl RequestHandler {
     /// Responds to an SPSP request with the details of a payment receiver.
     fn describe_receiver(&self, request: &Request<Incoming>) -> Result<HttpResponse, StatusCode> {
         let text = |name| request.headers().get(name).and_then(|value| value.to_str().ok());
-        let is_spsp = text(ACCEPT).is_some_and(|accept| accept.contains(SPSP_CONTENT_TYPE));
+        let is_spsp =
+            text(ACCEPT).is_some_and(|accept| accept.to_ascii_lowercase().contains(SPSP_CONTENT_TYPE));
         let receivers = self.server.receivers.as_ref().filter(|_| is_spsp).ok_or(StatusCode::NOT_FOUND)?;
         let host = text(HOST).unwrap_or_default();
         let details = receivers.receiver(host, request.uri().path()).ok_or(StatusCode::NOT_FOUND)?;
@@ -105,9 +116,16 @@ impl RequestHandler {
 
     /// Returns the account to which the token of a request belongs.
     fn account(&self, request: &Request<Incoming>) -> Option<AccountId> {
-        let token = request.headers().get(AUTHORIZATION)?.to_str().ok()?.strip_prefix("Bearer ")?;
-        self.server.tokens.account(token)
+        let (scheme, token) = request.headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+        scheme.eq_ignore_ascii_case("bearer").then(|| self.server.tokens.account(token.trim())).flatten()
     }
+}
+
+/// Returns an HTTP response that has only a status.
+fn without_body(status: StatusCode) -> HttpResponse {
+    let mut response = Response::new(Full::default());
+    *response.status_mut() = status;
+    response
 }
 
 /// Returns an HTTP response with this body and content type.

@@ -36,6 +36,9 @@ async fn invalid_requests_have_a_status() {
     let token = "authorization: Bearer alice\r\n";
     let table = [
         ("POST", token, "content-length: 100000\r\n", "413"),
+        ("POST", "authorization: bEARER  alice\r\n", "", "200"),
+        ("POST", "authorization: Basic alice\r\n", "", "401"),
+        ("POST", "authorization: Bearer Alice\r\n", "", "401"),
         ("POST", "authorization: Bearer bob\r\n", "", "401"),
         ("POST", "", "content-length: 100000\r\n", "401"),
         ("GET", token, "", "404"),

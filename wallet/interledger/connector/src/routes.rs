@@ -3,7 +3,7 @@
 //! [`Routes`] is a state machine without I/O. It learns routes from the configuration and from neighbours (CCP), selects
 //! one for each packet, and answers questions for prices (ILQP).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
@@ -106,9 +106,15 @@ impl Routes {
         if !prefix.is_empty() {
             self.insert(&AddressPrefix::new(prefix)?, route);
         }
-        let (sender, receiver) = (UpdateSender::default(), UpdateReceiver::default());
-        let payable = PayableShare::default();
-        self.accounts.insert(id, Neighbour { account, payable, sender, receiver });
+        let neighbour = Neighbour {
+            account,
+            limits: DebtLimits::default(),
+            payable: PayableShare::default(),
+            static_routes: BTreeSet::new(),
+            sender: UpdateSender::default(),
+            receiver: UpdateReceiver::default(),
+        };
+        self.accounts.insert(id, neighbour);
         Ok(())
     }
 
@@ -125,13 +131,37 @@ impl Routes {
     /// to which this node owes less.
     pub fn set_balance(&mut self, id: &AccountId, debt: Debt, limits: DebtLimits) {
         if let Some(neighbour) = self.accounts.get_mut(id) {
-            neighbour.payable = PayableShare::new(debt, limits);
+            (neighbour.limits, neighbour.payable) = (limits, PayableShare::new(debt, limits));
         }
     }
 
-    /// Adds a route from the configuration through an account, with an unknown price.
+    /// Returns the limits that [`Self::set_balance`] has set for an account.
+    pub fn debt_limits(&self, id: &AccountId) -> Option<DebtLimits> {
+        self.accounts.get(id).map(|neighbour| neighbour.limits)
+    }
+
+    /// Adds a static route through an account. It lasts until the account is closed or replaced. Its price is known only
+    /// while the other node announces the same route.
     pub fn add_route(&mut self, prefix: &AddressPrefix<'_>, next_hop: AccountId) {
-        self.insert(prefix, Route { next_hop, relation: Relation::Own, path: Vec::new(), curve: None });
+        if let Some(neighbour) = self.accounts.get_mut(&next_hop) {
+            neighbour.static_routes.insert(normalize(prefix).to_owned());
+        }
+        let known =
+            self.table.routes(normalize(prefix)).iter().find(|known| known.route.next_hop == next_hop);
+        let route = known.map_or_else(|| static_route(next_hop), |known| known.route.clone());
+        self.insert(prefix, route);
+    }
+
+    /// Replaces the static routes through an account. If one of them ends, the account is opened again, and its node is asked
+    /// for its routes.
+    pub fn set_static_routes(&mut self, id: &AccountId, prefixes: &[AddressPrefix<'_>]) {
+        let Some(neighbour) = self.accounts.get(id) else { return };
+        let stays = |known: &String| prefixes.iter().any(|prefix| normalize(prefix) == known);
+        if !neighbour.static_routes.iter().all(stays) {
+            // Cannot fail, because the same account was opened before.
+            let _ = self.open_account(id.clone(), neighbour.account.clone());
+        }
+        prefixes.iter().for_each(|prefix| self.add_route(prefix, id.clone()));
     }
 
     /// Returns all routes with their prefixes, in any order.
@@ -273,7 +303,15 @@ impl Routes {
         Ok(())
     }
 
-    fn insert(&mut self, prefix: &AddressPrefix<'_>, route: Route) {
+    /// Returns whether there is a static route to a prefix through an account.
+    fn is_static(&self, prefix: &str, next_hop: &AccountId) -> bool {
+        self.accounts.get(next_hop).is_some_and(|neighbour| neighbour.static_routes.contains(prefix))
+    }
+
+    fn insert(&mut self, prefix: &AddressPrefix<'_>, mut route: Route) {
+        if self.is_static(normalize(prefix), &route.next_hop) {
+            route.relation = Relation::Own;
+        }
         if self.table.insert(prefix, route) {
             self.record_change(normalize(prefix));
         }
@@ -281,7 +319,12 @@ impl Routes {
 
     fn withdraw(&mut self, prefixes: &[String], next_hop: &AccountId) {
         for prefix in prefixes {
-            if self.table.remove(prefix, next_hop) {
+            if self.is_static(prefix, next_hop)
+                && let Ok(prefix) = AddressPrefix::new(prefix.as_str())
+            {
+                // Only its path and its price end.
+                self.insert(&prefix, static_route(next_hop.clone()));
+            } else if self.table.remove(prefix, next_hop) {
                 self.record_change(prefix);
             }
         }
@@ -311,6 +354,11 @@ impl Routes {
         let neighbour = self.accounts.get(account).filter(|known| sends_routes(known.account.relation));
         neighbour.map_or(Duration::MAX, |neighbour| neighbour.receiver.valid_for(now))
     }
+}
+
+/// Returns a static route of which neither the path nor the price is known.
+const fn static_route(next_hop: AccountId) -> Route {
+    Route { next_hop, relation: Relation::Own, path: Vec::new(), curve: None }
 }
 
 /// Returns whether a node sends its routes to this one. Children do not: their address is enough.

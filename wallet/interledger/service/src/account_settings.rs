@@ -1,8 +1,10 @@
 //! The settings of an account, and how they are checked.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use pop_connector::DebtLimits;
+use pop_ilp::{AddressPrefix, IlpAddress};
 use pop_ledger::AccountId;
 use pop_links::{LinkUrl, token_digest};
 use pop_net::PeerId;
@@ -19,7 +21,7 @@ use super::unit::{SCALE, Unit};
 const MAX_NAME: usize = 30;
 /// The shortest token that other nodes can use here. Shorter ones could be guessed.
 const MIN_TOKEN: usize = 16;
-/// The longest token or URL. The row of an account has at most 4 KiB.
+/// The longest token or URL, and the length of all static routes together. The row of an account has at most 4 KiB.
 const MAX_TEXT: usize = 1000;
 
 /// How another node is reached: the URL of its server, and the tokens with which both nodes authenticate. A row of the
@@ -34,6 +36,9 @@ pub(crate) struct LinkSettings {
     pub(crate) token: Option<String>,
     /// The digest of the token with which it connects to this node, in hexadecimal.
     pub(crate) incoming: Option<String>,
+    /// The prefixes of the static routes through it, sorted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) routes: Vec<String>,
 }
 
 /// The checked settings of an account with another node.
@@ -68,7 +73,20 @@ pub fn check_account(params: &AccountParams) -> Result<(), InvalidAccount> {
     AccountSettings::new(params).map(drop)
 }
 
+/// Checks the prefixes of the static routes through an account, as far as that is possible without the node's address.
+///
+/// # Errors
+/// One of them is invalid, they are too long, or the account belongs to a peer.
+pub fn check_routes(params: &AccountParams, routes: &[String]) -> Result<(), InvalidAccount> {
+    AccountSettings::new(params)?.with_routes(routes).map(drop)
+}
+
 impl LinkSettings {
+    /// Returns the prefixes of the static routes.
+    pub(super) fn prefixes(&self) -> Vec<AddressPrefix<'_>> {
+        self.routes.iter().filter_map(|prefix| AddressPrefix::new(prefix.as_str()).ok()).collect()
+    }
+
     /// Returns whether the packets to the URL are sent over BTP, not HTTP.
     pub(super) fn is_btp(&self) -> bool {
         self.url.as_ref().is_some_and(|url| !url.starts_with("http"))
@@ -119,6 +137,47 @@ impl AccountSettings {
             engine.map_err(|error: InvalidEngineUrl| invalid("settlement_engine", &error.to_string()))?;
         Ok(Self { id, link, engine, limits, unit, opening })
     }
+
+    /// Sets the prefixes of the static routes through the account.
+    ///
+    /// # Errors
+    /// One of them is invalid, they are too long, or the account belongs to a peer.
+    pub(crate) fn with_routes(mut self, routes: &[String]) -> Result<Self, InvalidAccount> {
+        if routes.iter().map(String::len).sum::<usize>() > MAX_TEXT {
+            return Err(invalid(
+                "routes",
+                "the prefixes of an account have at most 1000 characters together",
+            ));
+        }
+        let routes = routes.iter().map(|prefix| parse_prefix(prefix)).collect::<Result<BTreeSet<_>, _>>()?;
+        match &mut self.link {
+            Some(link) => link.routes = routes.into_iter().collect(),
+            None if routes.is_empty() => {}
+            None => {
+                return Err(invalid("routes", "peers tell their routes themselves, and need only limits"));
+            }
+        }
+        Ok(self)
+    }
+
+    /// Checks that the node with the address `own` would use the static routes.
+    ///
+    /// # Errors
+    /// A prefix has another scheme, or is the address itself.
+    pub(crate) fn check_routes_of(&self, own: &IlpAddress<'_>) -> Result<(), InvalidAccount> {
+        for prefix in self.link.iter().flat_map(|link| &link.routes) {
+            if prefix == own.as_str() {
+                return Err(invalid("routes", &format!("{prefix} is the address of this node")));
+            }
+            let scheme = own.scheme();
+            if prefix.split('.').next() != Some(scheme) {
+                let reason =
+                    format!("{prefix} does not begin with \"{scheme}.\", as the address of this node does");
+                return Err(invalid("routes", &reason));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Returns whether an account belongs to a libp2p peer. Its ID is then the ID of the peer.
@@ -153,6 +212,14 @@ fn check_name(name: &str) -> Result<(), InvalidAccount> {
         return Err(invalid("name", "this is the account of the node itself; choose another name"));
     }
     Ok(())
+}
+
+/// Checks that addresses can begin with a prefix, and returns it without a point at its end.
+fn parse_prefix(text: &str) -> Result<String, InvalidAccount> {
+    let prefix = text.strip_suffix('.').unwrap_or(text);
+    IlpAddress::new(format!("{prefix}.a")).map(|_| prefix.to_owned()).map_err(|_| {
+        invalid("routes", &format!("invalid prefix {text:?}: write the start of an address, like g.example"))
+    })
 }
 
 /// Checks the parameters for the link of a named account.
@@ -190,6 +257,7 @@ fn link_settings(params: &AccountParams) -> Result<LinkSettings, InvalidAccount>
         url: params.url.clone(),
         token: params.url.as_ref().and(params.token.clone()),
         incoming: Some(hex::encode(token_digest(incoming))),
+        routes: Vec::new(),
     })
 }
 
@@ -204,6 +272,7 @@ impl fmt::Debug for LinkSettings {
         f.debug_struct("LinkSettings")
             .field("relation", &self.relation)
             .field("url", &self.url)
+            .field("routes", &self.routes)
             .finish_non_exhaustive()
     }
 }
@@ -248,6 +317,26 @@ mod tests {
         assert_eq!(peer.incoming, link.incoming);
         assert!(!format!("{peer:?}").contains(TOKEN));
         assert!(peer.is_btp());
+    }
+
+    #[test]
+    fn static_routes_are_prefixes_that_this_node_would_use() {
+        let own = IlpAddress::new("test.pop").unwrap();
+        let check = |params: &AccountParams, routes: &[&str]| {
+            let routes: Vec<String> = routes.iter().map(|&prefix| prefix.to_owned()).collect();
+            let settings = AccountSettings::new(params)?.with_routes(&routes)?;
+            settings.check_routes_of(&own).map(|()| settings.link.unwrap().routes)
+        };
+        let routes = check(&params("bob"), &["test.b.", "test", "test.b", "test.pop.c"]).unwrap();
+        assert_eq!(routes, ["test", "test.b", "test.pop.c"]);
+        let long = format!("test.{}", "a".repeat(MAX_TEXT));
+        for prefix in
+            ["", ".", "bob", "test..a", "test.*", "test.a b", "g.a", "test1.a", "peer.a", "test.pop", &long]
+        {
+            assert_eq!(check(&params("bob"), &[prefix]).unwrap_err().field, "routes", "{prefix}");
+        }
+        let peer = AccountParams { token: None, ..params(PEER) };
+        assert_eq!(check(&peer, &["test.a"]).unwrap_err().field, "routes");
     }
 
     #[test]

@@ -37,6 +37,8 @@ pub struct AccountSummary {
     pub name: String,
     /// The URL of the other node's server.
     pub(crate) url: Option<String>,
+    /// The prefixes of the static routes through it.
+    pub(crate) routes: Vec<String>,
     /// Whether there is a BTP connection. `None` if packets are sent over HTTP or libp2p.
     pub(crate) is_connected: Option<bool>,
     /// The limits of the debts.
@@ -126,9 +128,13 @@ impl Interledger {
             }
         }
         for (id, account) in open {
-            let relation = account.link.map_or(Relation::Peer, |link| relation(link.relation));
+            let relation = account.link.as_ref().map_or(Relation::Peer, |link| relation(link.relation));
             self.open_route_account(id.clone(), relation, &Unit::of(&account.terms));
-            self.0.routes.with(|routes| routes.set_balance(&id, account.debt, account.terms.limits));
+            let prefixes = account.link.as_ref().map(LinkSettings::prefixes).unwrap_or_default();
+            self.0.routes.with(|routes| {
+                routes.set_static_routes(&id, &prefixes);
+                routes.set_balance(&id, account.debt, account.terms.limits);
+            });
         }
         self.0.changed.notify_one();
         // Settlement engines are told about new and closed accounts.
@@ -275,6 +281,7 @@ impl Interledger {
         let is_connected = is_connected.map(|here| here || self.0.processes.is_connected(&account.id));
         AccountSummary {
             name: account.id.as_str().to_owned(),
+            routes: account.link.as_ref().map(|link| link.routes.clone()).unwrap_or_default(),
             url: account.link.and_then(|link| link.url),
             is_connected,
             limits: account.terms.limits,

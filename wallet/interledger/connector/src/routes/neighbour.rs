@@ -1,6 +1,6 @@
 //! The exchange of routes with one neighbour.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use pop_ilp::ccp::{RouteControl, RouteMode, RouteUpdate, RoutingTableId};
@@ -9,6 +9,7 @@ use pop_ilp::{Amount, IlpAddress, Milliseconds};
 use super::exchange_rate::Asset;
 use super::payable_share::PayableShare;
 use super::table::Relation;
+use crate::books::DebtLimits;
 
 /// The time after which all routes are sent again, although nothing has changed.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
@@ -42,7 +43,10 @@ pub struct RouteAccount {
 #[derive(Clone, Debug)]
 pub(super) struct Neighbour {
     pub(super) account: RouteAccount,
+    pub(super) limits: DebtLimits,
     pub(super) payable: PayableShare,
+    /// The prefixes of the static routes through it.
+    pub(super) static_routes: BTreeSet<String>,
     pub(super) sender: UpdateSender,
     pub(super) receiver: UpdateReceiver,
 }
@@ -179,8 +183,10 @@ impl UpdateReceiver {
     }
 
     /// Requests all routes again if the neighbour was restarted. Its request for routes then names no known table.
+    /// A request that it has rejected is due at once, because it may have opened its account only now.
     pub(super) fn notice_restart(&mut self, control: &RouteControl<'_>) {
         const NONE: RoutingTableId = [0; 16];
+        self.delivery.retry_at = None;
         if control.last_known_table == NONE && self.table != NONE {
             self.is_subscribed = false;
         }

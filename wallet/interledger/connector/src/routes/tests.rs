@@ -235,6 +235,41 @@ fn packets_cross_a_line_of_nodes() {
 }
 
 #[test]
+fn routes_are_known_as_soon_as_the_second_node_opens_its_account() {
+    let network = Network::new(&[("a", 0), ("b", 0)], &[]);
+    network.open_account("a", "b", Relation::Peer);
+    network.pass(100);
+    network.open_account("b", "a", Relation::Peer);
+    network.exchange_routes();
+    assert_eq!(network.pay("a", "test.b", 1000), Ok("b".to_owned()));
+}
+
+#[test]
+fn static_route_is_preferred_and_outlasts_the_announced_one() {
+    let network = diamond(0, 0);
+    let set = |prefixes: &[&str]| {
+        let prefixes: Vec<_> = prefixes.iter().map(|prefix| AddressPrefix::new(*prefix).unwrap()).collect();
+        network.routes["a"].with(|routes| routes.set_static_routes(&AccountId::new("e"), &prefixes));
+        network.pass(1);
+    };
+    let quote = || {
+        let (own, destination) = (AccountId::new(OWN), IlpAddress::new("test.d").unwrap());
+        network.routes["a"].with(|routes| routes.quote(&own, &destination, network.clock.instant()).map(drop))
+    };
+    set(&["test.f", "test.d."]);
+    let first_hop =
+        || network.pay("a", "test.d", 1000).map(|_| network.connections.visited.lock()[0].clone());
+    assert_eq!((first_hop().as_deref(), quote()), (Ok("e"), Ok(())));
+
+    network.connections.silent.lock().insert("e");
+    network.pass(200);
+    assert_eq!(quote(), Err(QuoteError::UnknownPrice));
+
+    set(&["test.f"]);
+    assert_eq!((first_hop().as_deref(), quote()), (Ok("b"), Ok(())));
+}
+
+#[test]
 fn shortest_path_wins_then_the_cheapest() {
     assert_eq!(diamond(1000, 2000).pay("a", "test.d", 10_000), Ok("b d".to_owned()));
     assert_eq!(diamond(2000, 1000).pay("a", "test.d", 10_000), Ok("c d".to_owned()));

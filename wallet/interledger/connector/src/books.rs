@@ -47,6 +47,17 @@ pub struct AccountBalance {
 }
 
 impl AccountBalance {
+    /// Returns the largest packets from the account (`receivable`) and to it (`payable`) that its limits allow if the packets
+    /// in progress are rejected.
+    pub fn largest_packets(&self) -> DebtLimits {
+        let parallelism = Debt::from(self.parallelism.map_or(1, NonZeroU32::get));
+        let largest = |left: Debt, unleased| to_amount((left + amount(unleased)) / parallelism);
+        DebtLimits {
+            receivable: largest(amount(self.limits.receivable) - self.debt, self.unleased.receivable),
+            payable: largest(amount(self.limits.payable) + self.debt, self.unleased.payable),
+        }
+    }
+
     /// Returns the debt limits that the packets in progress and `more` need.
     pub(crate) fn reserved_with(&self, more: Amount) -> DebtLimits {
         DebtLimits {

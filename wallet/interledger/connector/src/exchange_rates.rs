@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use pop_ilp::{Amount, AmountTooLarge, Fulfill, IlpErrorCode, Reject, RejectFields};
+use pop_ilp::{Amount, AmountTooLarge, Fulfill, IlpErrorCode, Reject};
 use pop_ledger::AccountId;
 
 use crate::service::{NodeStore, Routed, Service};
@@ -11,7 +11,7 @@ use crate::service::{NodeStore, Routed, Service};
 /// A trait for the exchange rates between accounts, which an [`ExchangeRates`] service uses.
 pub trait RateStore: NodeStore {
     /// Converts an amount from the asset of one account to that of another one, minus the fee, rounded down. Returns
-    /// `None` if there is no rate.
+    /// `None` if there is no rate, or if the result is too large for a packet.
     fn convert(&self, from: &AccountId, to: &AccountId, amount: Amount) -> Option<Amount>;
 
     /// Returns the largest amount of a packet from an account.
@@ -42,10 +42,16 @@ impl<R: RateStore, S: Service<Routed>> Service<Routed> for ExchangeRates<R, S> {
         let received = request.incoming_amount;
         let maximum = self.rates.max_packet_amount(&request.from);
         if received > maximum {
-            return Err(self.reject_too_large(AmountTooLarge { received, maximum }));
+            return Err(self.rates.reject_too_large(AmountTooLarge { received, maximum }));
         }
-        let Some(amount) = self.rates.convert(&request.from, &request.to, received) else {
-            return Err(self.rates.reject(IlpErrorCode::UNREACHABLE, "no exchange rate for this route"));
+        let convert = |amount| self.rates.convert(&request.from, &request.to, amount);
+        let Some(amount) = convert(received) else {
+            // With a rate, the result does not fit into a packet, but that of a smaller amount does.
+            let mut halves = (1..u64::BITS).map(|shift| Amount::new(received.get() >> shift));
+            return Err(match halves.find(|half| *half > Amount::ZERO && convert(*half).is_some()) {
+                Some(maximum) => self.rates.reject_too_large(AmountTooLarge { received, maximum }),
+                None => self.rates.reject(IlpErrorCode::UNREACHABLE, "no exchange rate for this route"),
+            });
         };
         if amount == Amount::ZERO && received != Amount::ZERO {
             let code = IlpErrorCode::INSUFFICIENT_SOURCE_AMOUNT;
@@ -53,18 +59,5 @@ impl<R: RateStore, S: Service<Routed>> Service<Routed> for ExchangeRates<R, S> {
         }
         request.prepare.set_amount(amount);
         self.next.call(request).await
-    }
-}
-
-impl<R: RateStore, S> ExchangeRates<R, S> {
-    /// Returns the response to a packet that is too large, which tells the sender the limit.
-    fn reject_too_large(&self, details: AmountTooLarge) -> Reject {
-        let fields = RejectFields {
-            code: IlpErrorCode::AMOUNT_TOO_LARGE,
-            triggered_by: Some(self.rates.address().clone()),
-            message: "the amount is larger than this node forwards",
-            data: &details.encode(),
-        };
-        Reject::new(&fields).unwrap_or_else(|_| self.rates.reject(fields.code, fields.message))
     }
 }

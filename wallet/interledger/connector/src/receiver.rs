@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pop_ilp::stream::{SharedSecret, StreamFrame, StreamKeys, StreamPacket};
 use pop_ilp::{Amount, Fulfill, IlpAddress, IlpErrorCode, PacketType, Prepare, Reject, RejectFields};
 
+use crate::routes::Asset;
 use crate::service::{Incoming, NodeStore, Service};
 
 /// A trait for the STREAM connections on which this node is paid, which a [`StreamReceiver`] uses.
@@ -14,6 +15,12 @@ pub trait ConnectionStore: NodeStore {
 
     /// Returns a random nonce for a response.
     fn nonce(&self) -> [u8; 12];
+
+    /// Returns the asset in which the amounts of a connection arrive. Senders need it to enforce an exchange rate, and each
+    /// response tells it. Returns `None` if it is not implemented.
+    fn asset(&self, _destination: &IlpAddress<'_>) -> Option<Asset> {
+        None
+    }
 
     /// Decides whether to accept the money that a packet brings, and returns the frames of the response. Accepts all if
     /// it is not implemented.
@@ -85,7 +92,7 @@ impl<C: ConnectionStore> Service<Incoming> for StreamReceiver<C> {
             Err(frames) => return Err(self.reject(&keys, packet.sequence, &prepare, frames)),
         };
         let response = response(PacketType::Fulfill, packet.sequence, received, frames);
-        let data = self.encrypt(&keys, &response);
+        let data = self.encrypt(&keys, &prepare, response);
         Fulfill::new(&fulfillment, &data).map_err(|_| unexpected())
     }
 }
@@ -94,14 +101,22 @@ impl<C: ConnectionStore> StreamReceiver<C> {
     /// Rejects a packet of a STREAM connection, and tells its sender the amount that has arrived.
     fn reject(&self, keys: &StreamKeys, sequence: u64, prepare: &Prepare, frames: Frames) -> Reject {
         let code = IlpErrorCode::FINAL_APPLICATION_ERROR;
-        let data = self.encrypt(keys, &response(PacketType::Reject, sequence, prepare.amount(), frames));
+        let data =
+            self.encrypt(keys, prepare, response(PacketType::Reject, sequence, prepare.amount(), frames));
         let triggered_by = Some(self.connections.address().clone());
         let fields = RejectFields { code, triggered_by, message: "", data: &data };
         Reject::new(&fields).unwrap_or_else(|_| self.connections.reject(code, ""))
     }
 
-    /// Encrypts a response for the sender of the STREAM packet.
-    fn encrypt(&self, keys: &StreamKeys, response: &StreamPacket<'_>) -> Vec<u8> {
+    /// Adds the asset of the connection to the response to a packet, and encrypts it for the sender.
+    fn encrypt(&self, keys: &StreamKeys, prepare: &Prepare, response: StreamPacket<'_>) -> Vec<u8> {
+        let asset = self.connections.asset(&prepare.destination());
+        let details = asset.as_ref().map(|asset| StreamFrame::ConnectionAssetDetails {
+            asset_code: &asset.code,
+            asset_scale: asset.scale,
+        });
+        let mut response = StreamPacket { frames: response.frames, ..response };
+        response.frames.extend(details);
         // Responses have few frames, and so are never too long.
         keys.encrypt(self.connections.nonce(), &response.encode()).unwrap_or_default()
     }

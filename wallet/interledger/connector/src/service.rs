@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-use pop_ilp::{Amount, Fulfill, IlpAddress, IlpErrorCode, Prepare, Reject, Timestamp};
+use pop_ilp::{
+    Amount, AmountTooLarge, Fulfill, IlpAddress, IlpErrorCode, Prepare, Reject, RejectFields, Timestamp,
+};
 use pop_ledger::AccountId;
 
 /// A trait for the services of a connector, each of which answers a packet itself or passes it on to the next service.
@@ -87,5 +89,16 @@ pub trait NodeStore: Send + Sync {
     /// Returns the packet with which this node rejects another one.
     fn reject(&self, code: IlpErrorCode, message: &str) -> Reject {
         Reject::with_message(code, Some(self.address()), message)
+    }
+
+    /// Returns the packet with which this node rejects one that is too large. It tells the sender the maximum.
+    fn reject_too_large(&self, details: AmountTooLarge) -> Reject {
+        let fields = RejectFields {
+            code: IlpErrorCode::AMOUNT_TOO_LARGE,
+            triggered_by: Some(self.address().clone()),
+            message: "the amount is larger than this node forwards",
+            data: &details.encode(),
+        };
+        Reject::new(&fields).unwrap_or_else(|_| self.reject(fields.code, fields.message))
     }
 }

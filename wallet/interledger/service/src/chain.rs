@@ -15,6 +15,7 @@ use pop_settlement::{SettlementMessages, WithdrawalRequests};
 
 use super::client::Client;
 use super::ledger::Ledger;
+use super::packet_sizes::PacketSizes;
 use super::processes::{Processes, RouteMessages};
 use super::receivers::ReceiverAccounts;
 use super::reconciliation::Comparisons;
@@ -53,6 +54,7 @@ pub(super) fn handler(parts: ChainParts<'_>) -> Arc<dyn PacketHandler> {
     let receiver = StreamReceiver::new(Arc::clone(connections));
     let receiver = LocalReceiver::new(is_local, receiver, Arc::clone(client));
     let accounting = Balances::new(Arc::clone(balances), receiver);
+    let accounting = PacketSizes::new(routes(), Arc::clone(balances), accounting);
     let expiry = Expiry::new(Arc::clone(&clock), routes(), accounting);
     let receivers = ReceiverAccounts::new(routes(), Arc::clone(connections), expiry);
     let chain = Router::new(routes(), receivers);

@@ -15,6 +15,7 @@ mod identity;
 mod ledger;
 mod links;
 mod named_links;
+mod packet_sizes;
 mod payments;
 mod processes;
 mod rates;
@@ -53,7 +54,7 @@ use tokio_util::task::TaskTracker;
 
 pub(crate) use self::account_error::AccountError;
 pub(crate) use self::account_settings::AccountSettings;
-pub use self::account_settings::{InvalidAccount, check_account};
+pub use self::account_settings::{InvalidAccount, check_account, check_routes};
 pub(crate) use self::accounts::{AccountChange, AccountSummary};
 use self::chain::ChainParts;
 use self::client::{AccountClient, Client};
@@ -199,7 +200,8 @@ impl Interledger {
         let processes = Arc::new(Processes::new(&ledger));
         let links = Arc::new(AccountClient::new(&routes, net, &named, &processes));
         let settlement = Settlement::open(&ledger, &links, wallet).await?;
-        let connections = StreamConnections::new(address, &receiver_seed);
+        let connections =
+            StreamConnections::new(address, &receiver_seed).with_assets(receivers::assets(&routes));
         let connections = Arc::new(connections.on_payment(settlement.payment_reporter(&routes)));
         let client = Arc::new(Client::new(Arc::new(SystemClock), Arc::clone(&routes), links));
         let comparisons = Comparisons::new(&ledger, &client);

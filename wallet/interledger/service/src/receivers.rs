@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use pop_connector::{ExchangeRates, NodeStore, Routed, Routes, Service};
+use pop_connector::{Asset, ExchangeRates, NodeStore, RateStore, Routed, Service};
 use pop_ilp::spsp::ReceiverDetails;
-use pop_ilp::{Amount, Fulfill, IlpErrorCode, Reject};
+use pop_ilp::{Amount, Fulfill, IlpAddress, IlpErrorCode, Reject};
 use pop_ledger::AccountId;
 use pop_links::ReceiverStore;
 use pop_links::stream::{ReceivedPayment, StreamConnections};
@@ -29,6 +29,15 @@ pub(super) fn log_payment(payment: &ReceivedPayment) {
 /// Returns the account to which the payments to a receiver are credited.
 pub(super) fn account_of(receiver: &str) -> AccountId {
     AccountId::new(receiver.split('+').next().unwrap_or_default())
+}
+
+/// Returns the function that finds the asset of a receiver. An empty name is this node itself.
+pub(super) fn assets(routes: &Arc<SharedRoutes>) -> impl Fn(&str) -> Option<Asset> + Send + Sync + use<> {
+    let routes = Arc::clone(routes);
+    move |receiver| {
+        let account = account_of(if receiver.is_empty() { OWN_ACCOUNT } else { receiver });
+        routes.with(|routes| routes.account(&account).map(|account| account.asset.clone()))
+    }
 }
 
 /// Returns whether a receiver has an open account. The accounts of peers do not count: a peer would learn of the payment only
@@ -61,11 +70,31 @@ impl ReceiverStore for Receivers {
     }
 }
 
+/// The exchange rates of payments that are credited to an account instead of being forwarded.
+struct CreditRates(Arc<SharedRoutes>);
+
+impl NodeStore for CreditRates {
+    fn address(&self) -> &IlpAddress<'static> {
+        self.0.address()
+    }
+}
+
+impl RateStore for CreditRates {
+    fn convert(&self, from: &AccountId, to: &AccountId, amount: Amount) -> Option<Amount> {
+        self.0.with(|routes| routes.credit_rate(from, to))?.convert(amount)
+    }
+
+    fn max_packet_amount(&self, from: &AccountId) -> Amount {
+        self.0.max_packet_amount(from)
+    }
+}
+
 /// A service that credits payments to the accounts of their receivers. It converts the amounts of all packets.
 pub(super) struct ReceiverAccounts<S> {
     routes: Arc<SharedRoutes>,
     connections: Arc<StreamConnections>,
-    next: Arc<S>,
+    /// The next service, for payments to receivers.
+    credited: ExchangeRates<CreditRates, Arc<S>>,
     /// The same service, for all other packets.
     converted: ExchangeRates<SharedRoutes, Arc<S>>,
 }
@@ -76,9 +105,9 @@ impl<S> ReceiverAccounts<S> {
         let next = Arc::new(next);
         Self {
             converted: ExchangeRates::new(Arc::clone(&routes), Arc::clone(&next)),
+            credited: ExchangeRates::new(Arc::new(CreditRates(Arc::clone(&routes))), next),
             routes,
             connections,
-            next,
         }
     }
 
@@ -92,7 +121,7 @@ impl<S> ReceiverAccounts<S> {
 
 impl<S: Service<Routed>> Service<Routed> for ReceiverAccounts<S> {
     fn poll_ready(&self, context: &mut Context<'_>) -> Poll<()> {
-        self.next.poll_ready(context)
+        self.converted.poll_ready(context)
     }
 
     async fn call(&self, mut request: Routed) -> Result<Fulfill, Reject> {
@@ -102,20 +131,8 @@ impl<S: Service<Routed>> Service<Routed> for ReceiverAccounts<S> {
             let message = "the receiver has no account, or would pay itself";
             return Err(self.routes.reject(IlpErrorCode::UNREACHABLE, message));
         }
-        let convert = |routes: &mut Routes| {
-            routes.credit_rate(&request.from, &account)?.convert(request.incoming_amount)
-        };
-        let Some(amount) = self.routes.with(convert) else {
-            let message = "the receiver has no account, or its currency has no exchange rate";
-            return Err(self.routes.reject(IlpErrorCode::UNREACHABLE, message));
-        };
-        if amount == Amount::ZERO && request.incoming_amount != Amount::ZERO {
-            let message = "the amount is smaller than the unit of the receiver's account";
-            return Err(self.routes.reject(IlpErrorCode::INSUFFICIENT_SOURCE_AMOUNT, message));
-        }
-        request.prepare.set_amount(amount);
         request.to = account;
-        self.next.call(request).await
+        self.credited.call(request).await
     }
 }
 
@@ -123,7 +140,7 @@ impl<S: Service<Routed>> Service<Routed> for ReceiverAccounts<S> {
 mod tests {
     use std::sync::Mutex;
 
-    use pop_connector::{Asset, PartsPerMillion, Relation, RouteAccount};
+    use pop_connector::{PartsPerMillion, Relation, RouteAccount, Routes};
     use pop_ilp::{PEER_FULFILLMENT, Prepare, PrepareFields, Timestamp};
     use pop_links::SystemClock;
 
@@ -142,13 +159,14 @@ mod tests {
 
     #[tokio::test]
     async fn packets_that_the_receiver_cannot_record_are_rejected() {
-        let address: pop_ilp::IlpAddress<'static> = "test.pop".parse().unwrap();
+        let address: IlpAddress<'static> = "test.pop".parse().unwrap();
         let mut routes = Routes::new(address.clone(), PartsPerMillion::new(0).unwrap(), rand::random());
         let peer = pop_net::Keypair::generate_ed25519().public().to_peer_id().to_string();
         for (name, relation, scale) in [
             (OWN_ACCOUNT, Relation::Own, 9),
             ("alice", Relation::Child, 9),
             ("bob", Relation::Child, 2),
+            ("carol", Relation::Child, 18),
             (&*peer, Relation::Peer, 9),
         ] {
             let asset = Asset { code: "FIL".to_owned(), scale };
@@ -163,6 +181,8 @@ mod tests {
             ("bob", 0, None),
             ("bob", 9_999_999, Some(IlpErrorCode::INSUFFICIENT_SOURCE_AMOUNT)),
             ("bob", 10_000_000, None),
+            ("carol", 1_000_000_000_000, Some(IlpErrorCode::AMOUNT_TOO_LARGE)),
+            ("dave", 1, Some(IlpErrorCode::UNREACHABLE)),
             (&*peer, 10_000_000, Some(IlpErrorCode::UNREACHABLE)),
         ] {
             let fields = PrepareFields {

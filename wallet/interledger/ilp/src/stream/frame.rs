@@ -194,7 +194,7 @@ impl<'a> StreamFrame<'a> {
         writer.bytes(&[self.frame_type()]).octets(&fields.into_bytes());
     }
 
-    /// Reads a frame. Returns `None` if its type is unknown.
+    /// Reads a frame. Returns `None` if its type is unknown, or if it announces an empty address.
     pub(super) fn read(reader: &mut Reader<'a>) -> Result<Option<Self>, FieldError> {
         let frame_type = reader.u8("frame type")?;
         let mut fields = Reader::new(reader.octets("frame")?);
@@ -207,8 +207,13 @@ impl<'a> StreamFrame<'a> {
                 message: fields.utf8("error message")?,
             },
             0x02 => {
-                let address = IlpAddress::new(fields.ascii("source address")?);
-                let address = address.map_err(|e| Problem::from(e).in_field("source address"))?;
+                let address = fields.ascii("source address")?;
+                // Senders that cannot receive packets ask for the receiver's asset in this way.
+                if address.is_empty() {
+                    return Ok(None);
+                }
+                let address =
+                    IlpAddress::new(address).map_err(|e| Problem::from(e).in_field("source address"))?;
                 Self::ConnectionNewAddress { address }
             }
             0x03 => Self::ConnectionMaxData { max_offset: fields.integer("maximum offset")? },

@@ -126,6 +126,13 @@ fn unknown_frames_and_padding_are_ignored() {
 }
 
 #[test]
+fn empty_source_address_is_ignored() {
+    let bytes = [1, 12, 1, 0, 1, 0, 1, 2, 0x02, 1, 0, 0x03, 2, 1, 0];
+    let frames = StreamPacket::decode(&bytes).unwrap().frames;
+    assert_eq!(frames, [StreamFrame::ConnectionMaxData { max_offset: 0 }]);
+}
+
+#[test]
 fn a_large_number_of_frames_needs_no_memory() {
     let bytes = [1, 12, 1, 0, 1, 0, 8, 0x7f, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
     let error = StreamPacket::decode(&bytes).unwrap_err();

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use aws_lc_rs::hmac::{self, HMAC_SHA256};
 use data_encoding::BASE64URL_NOPAD;
 use parking_lot::Mutex;
-use pop_connector::{ConnectionStore, Frames, NodeStore, StreamPayment};
+use pop_connector::{Asset, ConnectionStore, Frames, NodeStore, StreamPayment};
 use pop_ilp::spsp::ReceiverDetails;
 use pop_ilp::stream::SharedSecret;
 use pop_ilp::{Amount, IlpAddress, IlpAddressError};
@@ -41,7 +41,11 @@ pub struct StreamConnections {
     /// The total that has arrived at each address that is watched, by token.
     watched: Mutex<HashMap<String, watch::Sender<Amount>>>,
     on_payment: Box<dyn Fn(ReceivedPayment) + Send + Sync>,
+    asset_of: Box<AssetLookup>,
 }
+
+/// A function that returns the asset of a payment receiver.
+type AssetLookup = dyn Fn(&str) -> Option<Asset> + Send + Sync;
 
 /// The STREAM connections on which packets have arrived.
 #[derive(Default)]
@@ -102,13 +106,20 @@ impl StreamConnections {
     pub fn new(address: IlpAddress<'static>, seed: &[u8; 32]) -> Self {
         let seed = hmac::Key::new(HMAC_SHA256, seed);
         let (connections, watched) = (Mutex::default(), Mutex::default());
-        Self { address, seed, connections, watched, on_payment: Box::new(drop) }
+        Self { address, seed, connections, watched, on_payment: Box::new(drop), asset_of: Box::new(|_| None) }
     }
 
     /// Calls `observer` with each payment to a receiver that is complete.
     #[must_use]
     pub fn on_payment(self, observer: impl Fn(ReceivedPayment) + Send + Sync + 'static) -> Self {
         Self { on_payment: Box::new(observer), ..self }
+    }
+
+    /// Tells senders the asset that `asset_of` returns for the name of a receiver. The name is empty for connections from
+    /// [`Self::open`].
+    #[must_use]
+    pub fn with_assets(self, asset_of: impl Fn(&str) -> Option<Asset> + Send + Sync + 'static) -> Self {
+        Self { asset_of: Box::new(asset_of), ..self }
     }
 
     /// Returns the address and the secret of a new connection that accepts at most `receive_max` in total.
@@ -262,6 +273,10 @@ impl ConnectionStore for StreamConnections {
 
     fn nonce(&self) -> [u8; 12] {
         rand::random()
+    }
+
+    fn asset(&self, destination: &IlpAddress<'_>) -> Option<Asset> {
+        (self.asset_of)(&self.receiver(destination).unwrap_or_default())
     }
 
     fn accept(&self, payment: &StreamPayment<'_>) -> Result<Frames, Frames> {

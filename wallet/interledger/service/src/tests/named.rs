@@ -5,7 +5,12 @@ use std::sync::Arc;
 
 use pop_config::Config;
 use pop_connector::{Clock as _, Exchange as _, Router, StreamReceiver};
-use pop_ilp::{AddressPrefix, peer_request};
+use pop_ilp::spsp::ReceiverDetails;
+use pop_ilp::stream::{StreamFrame, StreamKeys, StreamPacket};
+use pop_ilp::{
+    AddressPrefix, AmountTooLarge, Condition, IlpErrorCode, Prepare, PrepareFields, Reject, decode_reply,
+    peer_request,
+};
 use pop_links::stream::PaymentReport;
 use pop_links::{
     AccessTokens, BtpPeer, BtpSockets, Chain, HttpLinks, LinkClient, LinkListener, LinkServer, PacketHandler,
@@ -75,7 +80,7 @@ impl Wallet {
         Self { handler, sockets }
     }
 
-    pub(super) async fn pay(&self, receiver: pop_ilp::spsp::ReceiverDetails, amount: u64) -> PaymentReport {
+    pub(super) async fn pay(&self, receiver: ReceiverDetails, amount: u64) -> PaymentReport {
         let goal = PaymentGoal::Send(Amount::new(amount));
         let payment = Payment { receiver, goal, minimum_rate: PathRate::ZERO, source_address: None };
         pay(&self.handler, &AccountId::new("wallet"), payment).await
@@ -196,6 +201,52 @@ async fn payments_between_currencies_need_an_exchange_rate() {
         carol.pay(pointer.resolve(&client).await.unwrap(), 100).await;
         assert_eq!((debt(interledger, "carol").await, debt(interledger, "bob").await), (100, -182));
         stop.cancel();
+    })
+    .await;
+}
+
+/// Sends a test packet from the account `alice` to a receiver, as `@interledger/pay` does, and returns the response.
+async fn probe(interledger: &Interledger, receiver: &ReceiverDetails, amount: u64) -> Reject {
+    // A STREAM packet whose only frame is an empty source address.
+    let plaintext = [1, 12, 1, 0, 1, 0, 1, 1, 0x02, 1, 0];
+    let fields = PrepareFields {
+        amount: Amount::new(amount),
+        expires_at: SystemClock.now().saturating_add(Duration::from_secs(20)),
+        condition: Condition::new(rand::random()),
+        destination: receiver.destination.clone(),
+        data: &StreamKeys::new(&receiver.shared_secret).encrypt(rand::random(), &plaintext).unwrap(),
+    };
+    let packet = Prepare::new(&fields).unwrap().into_bytes();
+    let response = Arc::clone(&interledger.0.handler).answer(AccountId::new("alice"), packet).await;
+    decode_reply(response).unwrap().unwrap_err()
+}
+
+#[tokio::test]
+async fn test_packets_learn_an_amount_that_passes_and_the_asset_of_the_receiver() {
+    within(async {
+        let node = TestNode::start().await;
+        let interledger = &node.interledger;
+        let opening_receivable = "0.9 FIL".parse().ok();
+        add(interledger, &AccountParams { opening_receivable, ..params("alice") }).await;
+        let bob = AccountParams { scale: Some(6), payable: "0.02 FIL".parse().unwrap(), ..params("bob") };
+        add(interledger, &bob).await;
+        // What is left of Alice's limit decides, and for Bob what this node can owe him.
+        for (name, maximums, asset_scale) in
+            [("", &[50_000_000][..], 9), ("bob", &[50_000_000, 10_000_000], 6)]
+        {
+            let receiver = interledger.0.connections.open_for(name, Amount::MAX).unwrap();
+            let mut amount = 1_000_000_000_000;
+            for maximum in maximums {
+                let reject = probe(interledger, &receiver, amount).await;
+                assert_eq!(reject.code(), IlpErrorCode::AMOUNT_TOO_LARGE, "{name} {amount}");
+                amount = AmountTooLarge::decode(reject.data()).unwrap().maximum.get();
+                assert_eq!(amount, *maximum, "{name}");
+            }
+            let reject = probe(interledger, &receiver, amount).await;
+            let response = StreamKeys::new(&receiver.shared_secret).decrypt(reject.data()).unwrap();
+            let asset = StreamFrame::ConnectionAssetDetails { asset_code: "FIL", asset_scale };
+            assert_eq!(StreamPacket::decode(&response).unwrap().frames, [asset], "{name}");
+        }
     })
     .await;
 }

@@ -161,7 +161,7 @@ impl From<FetchError> for ApiError {
             FetchError::TooOld { .. } => Self::of(ErrorCode::Refused, &error)
                 .with_hint("ask its operator to install a newer pop, or name another node with --peer"),
             FetchError::Forwarding { .. } => Self::of(ErrorCode::Refused, &error)
-                .with_hint("received blocks are kept; `pop accounts` shows whether a limit is reached"),
+                .with_hint("received blocks are kept; `pop accounts` shows whether a limit is reached, and `pop route` the routes"),
             FetchError::Payments(PaymentError::CannotPay { .. }) => {
                 Self::of(ErrorCode::Refused, &error).with_hint("`pop wallet list` shows the available money")
             }

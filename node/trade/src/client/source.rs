@@ -128,14 +128,13 @@ impl From<FetchError> for SourceFailure {
                     .as_deref()
                     .map(|quote| RetrievalError::PaymentRequired(Box::new(to_content_offer(quote.clone())))),
             ),
-            FetchError::Payments(PaymentError::CannotPay { .. }) => {
+            FetchError::Payments(PaymentError::CannotPay { .. }) | FetchError::Forwarding { .. } => {
                 let why = "this node's wallet does not cover the price".to_owned();
                 (FailureKind::Refused, Some(RetrievalError::Rejected { why }))
             }
-            FetchError::TooOld { .. }
-            | FetchError::BadData { .. }
-            | FetchError::Forwarding { .. }
-            | FetchError::Payments(_) => (FailureKind::Refused, None),
+            FetchError::TooOld { .. } | FetchError::BadData { .. } | FetchError::Payments(_) => {
+                (FailureKind::Refused, None)
+            }
             FetchError::NoPath(_) => {
                 (FailureKind::Final, Some(RetrievalError::PathNotFound { why: error_chain(&error) }))
             }

@@ -110,6 +110,9 @@ pub(crate) enum DealError {
     /// Other nodes did not forward a payment.
     #[error("the payment through {next_hop} failed: {why}")]
     Forwarding { next_hop: pop_ledger::AccountId, why: String },
+    /// This node has accounts with other nodes, but can pay neither through them nor with a payment channel.
+    #[error("{why}; the wallet cannot pay {amount} into a payment channel instead")]
+    NoWayToPay { why: String, amount: AttoFil },
     /// The peer could not be reached.
     #[error("cannot be reached: {0}")]
     Unreachable(String),

@@ -11,9 +11,9 @@ use pop_ilp::stream::SharedSecret;
 use pop_ilp::{AddressPrefix, IlpAddress};
 use pop_interledger::{Interledger, UNIT, to_atto_fil, to_packet_amount};
 use pop_ledger::AccountId;
-use pop_links::stream::{PathRate, PaymentLimits};
+use pop_links::stream::{PathRate, PaymentError, PaymentLimits};
 use pop_net::PeerId;
-use pop_units::AttoFil;
+use pop_units::{AttoFil, HumanDuration};
 use pop_wallet::Hour;
 use pop_wire::transfer::{AdvanceTerms, RefusalCode};
 use tokio::sync::oneshot;
@@ -43,25 +43,37 @@ const MAX_RECORDS: usize = 4096;
 pub(crate) struct AdvanceRecords(HashMap<PeerId, AdvanceRecord>);
 
 /// The failed payments in advance to one provider.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 struct AdvanceRecord {
     /// The number of deals since `begun` in which a part of the paid blocks did not arrive.
     losses: u32,
     begun: Instant,
     /// Until then, the provider is paid in another way.
     paused_until: Instant,
+    /// The reason for the pause.
+    why: String,
 }
 
 impl AdvanceRecords {
-    /// Returns whether to pay a provider in advance, because no earlier payment has failed recently.
-    pub(crate) fn is_allowed(&self, provider: &PeerId, now: Instant) -> bool {
-        self.0.get(provider).is_none_or(|record| record.paused_until <= now)
+    /// Checks that a provider can be paid in advance, because no earlier payment has failed recently.
+    ///
+    /// # Errors
+    /// A sentence that says for how long the payments are paused, and why.
+    pub(crate) fn check(&self, provider: &PeerId, now: Instant) -> Result<(), String> {
+        let Some(record) = self.0.get(provider).filter(|record| now < record.paused_until) else {
+            return Ok(());
+        };
+        let seconds = record.paused_until.saturating_duration_since(now).as_secs().max(1);
+        let rest = HumanDuration::new(Duration::from_secs(seconds));
+        Err(format!("the route for payments to this provider is paused for {rest}, because {}", record.why))
     }
 
     /// Stops paying a provider in advance for some time. A payment channel is used instead.
-    fn pause(&mut self, provider: PeerId, duration: Duration, now: Instant) {
+    fn pause(&mut self, provider: PeerId, duration: Duration, why: &str, now: Instant) {
         let record = self.record(provider, now);
-        record.paused_until = record.paused_until.max(now + duration);
+        if record.paused_until < now + duration {
+            (record.paused_until, record.why) = (now + duration, why.to_owned());
+        }
     }
 
     /// Counts a deal in which a part of the blocks did not arrive that were paid in advance.
@@ -69,7 +81,8 @@ impl AdvanceRecords {
         let record = self.record(provider, now);
         record.losses = record.losses.saturating_add(1);
         if record.losses >= MAX_LOSSES {
-            self.pause(provider, AFTER_LOSSES, now);
+            let why = format!("{MAX_LOSSES} transfers within an hour did not bring all that was paid for");
+            self.pause(provider, AFTER_LOSSES, &why, now);
         }
     }
 
@@ -80,7 +93,12 @@ impl AdvanceRecords {
             let oldest = self.0.iter().min_by_key(|(_, record)| record.begun).map(|(provider, _)| *provider);
             oldest.and_then(|oldest| self.0.remove(&oldest));
         }
-        self.0.entry(provider).or_insert(AdvanceRecord { losses: 0, begun: now, paused_until: now })
+        self.0.entry(provider).or_insert(AdvanceRecord {
+            losses: 0,
+            begun: now,
+            paused_until: now,
+            why: String::new(),
+        })
     }
 }
 
@@ -210,7 +228,7 @@ impl ForwardedPayer {
             Ok(Err(_)) => Delivery { amount: AttoFil::ZERO, error: Some(DealError::Stopped) },
             Err(_) => {
                 self.state.lock().is_late = true;
-                failed(format!("no answer for {} s", PAYMENT_TIMEOUT.as_secs()))
+                failed(not_forwarded())
             }
         }
     }
@@ -246,7 +264,9 @@ impl ForwardedPayer {
             let _ =
                 self.payments.with_wallet(move |wallet| wallet.remove_forwarded_spending(unused, hour)).await;
         }
-        let why = report.error.map(|error| error.to_string());
+        let why = report
+            .error
+            .map(|error| if error == PaymentError::Timeout { not_forwarded() } else { error.to_string() });
         let error = why.map(|why| DealError::Forwarding { next_hop: self.next_hop().clone(), why });
         Delivery { amount: delivered, error }
     }
@@ -280,16 +300,24 @@ impl ForwardedPayer {
         }
         match result {
             Err(DealError::Peer(TransferError::Refused { code: RefusalCode::Channel, why })) => {
-                records.pause(provider, AFTER_LOSSES, now);
+                records.pause(provider, AFTER_LOSSES, &format!("it refuses payments in advance: {why}"), now);
                 Err(DealError::Forwarding { next_hop: self.next_hop().clone(), why: why.to_string() })
             }
             Err(error @ DealError::Forwarding { .. }) => {
-                records.pause(provider, AFTER_FAILURE, now);
+                records.pause(provider, AFTER_FAILURE, &error.to_string(), now);
                 Err(error)
             }
             result => result,
         }
     }
+}
+
+/// Describes a payment that was not complete after [`PAYMENT_TIMEOUT`].
+fn not_forwarded() -> String {
+    format!(
+        "a debt on the way has reached its limit, or a node did not respond for {} s",
+        PAYMENT_TIMEOUT.as_secs()
+    )
 }
 
 /// Parses the address of a receiver. Returns `None` unless it is `provider` or begins with it: the accepted price is only valid
@@ -346,11 +374,12 @@ mod tests {
     #[test]
     fn pauses_end_and_never_become_shorter() {
         let (mut records, now, provider) = (AdvanceRecords::default(), Instant::now(), PeerId::random());
-        assert!(records.is_allowed(&provider, now));
-        records.pause(provider, AFTER_LOSSES, now);
-        records.pause(provider, AFTER_FAILURE, now);
-        assert!(!records.is_allowed(&provider, now + AFTER_FAILURE));
-        assert!(records.is_allowed(&provider, now + AFTER_LOSSES));
+        assert_eq!(records.check(&provider, now), Ok(()));
+        records.pause(provider, AFTER_LOSSES, "of losses", now);
+        records.pause(provider, AFTER_FAILURE, "of a failure", now);
+        let paused = records.check(&provider, now + AFTER_FAILURE).unwrap_err();
+        assert_eq!(paused, "the route for payments to this provider is paused for 59m, because of losses");
+        assert_eq!(records.check(&provider, now + AFTER_LOSSES), Ok(()));
     }
 
     #[test]
@@ -359,17 +388,17 @@ mod tests {
         for (after, is_allowed) in [(0, true), (1, true), (3600, true), (3601, true), (3602, false)] {
             let now = now + Duration::from_secs(after);
             records.on_loss(provider, now);
-            assert_eq!(records.is_allowed(&provider, now), is_allowed, "after {after} s");
+            assert_eq!(records.check(&provider, now).is_ok(), is_allowed, "after {after} s");
         }
     }
 
     #[test]
     fn number_of_records_is_limited() {
         let (mut records, now, first) = (AdvanceRecords::default(), Instant::now(), PeerId::random());
-        records.pause(first, AFTER_LOSSES, now);
+        records.pause(first, AFTER_LOSSES, "", now);
         let later = now + Duration::from_secs(1);
-        (0..MAX_RECORDS).for_each(|_| records.pause(PeerId::random(), AFTER_LOSSES, later));
+        (0..MAX_RECORDS).for_each(|_| records.pause(PeerId::random(), AFTER_LOSSES, "", later));
         assert_eq!(records.0.len(), MAX_RECORDS);
-        assert!(records.is_allowed(&first, later));
+        assert_eq!(records.check(&first, later), Ok(()));
     }
 }

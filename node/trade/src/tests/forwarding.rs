@@ -172,6 +172,32 @@ async fn payment_channel_is_used_when_the_limit_of_a_debt_is_reached() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn buyer_without_money_is_told_that_the_route_is_paused() {
+    let path = Path::new(AttoFil::ZERO, AttoFil::new(100 * UNIT.get())).await;
+    let (root, _) = path.seller.add_file(3 * MIB, 148);
+    // The first purchase causes the pause, and the second one finds it.
+    for _ in 0..2 {
+        let text = path.buyer.fetch(root, |_| ()).await.unwrap_err().to_string();
+        assert!(text.starts_with("the route for payments to this provider is paused for "), "{text}");
+        assert!(text.contains(&format!("through {} failed: a debt on the way", path.middle.id())), "{text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn buyer_without_money_is_told_that_a_route_is_too_expensive_or_unknown() {
+    let path = Path::new(AttoFil::ZERO, AttoFil::from_fil(1)).await;
+    let (root, _) = path.seller.add_file(MIB, 149);
+    let text = path.buyer.fetch(root, |request| request.max_price = price()).await.unwrap_err().to_string();
+    assert!(text.starts_with("with the fees of ") && text.contains("is above --max-price"), "{text}");
+
+    let stranger = Node::start(Setup::at(price(), &Arc::default()));
+    path.buyer.join(&stranger).await;
+    let (root, _) = stranger.add_file(MIB, 150);
+    let text = path.buyer.fetch(root, |_| ()).await.unwrap_err().to_string();
+    assert!(text.starts_with("other nodes cannot forward payments to this provider: no route"), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn open_payment_channel_is_preferred() {
     let path = Path::new(AttoFil::from_fil(1), AttoFil::from_fil(1)).await;
     *path.banks[0].next.lock().unwrap() = 1;

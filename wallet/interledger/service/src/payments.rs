@@ -29,6 +29,11 @@ pub struct ForwardingPrice {
 }
 
 impl Interledger {
+    /// Returns whether this node has an open account with another one.
+    pub fn has_accounts(&self) -> bool {
+        !self.accounts_of_others().is_empty()
+    }
+
     /// Returns the price of a payment of which at least `amount` arrives.
     ///
     /// # Errors

@@ -63,7 +63,9 @@ impl Failures {
             DealError::OutdatedRecords { .. } | DealError::TooLarge { .. } => {
                 FetchError::Refused { why: error.to_string(), quote: None }
             }
-            DealError::Forwarding { .. } => FetchError::Forwarding { why: error.to_string() },
+            DealError::Forwarding { .. } | DealError::NoWayToPay { .. } => {
+                FetchError::Forwarding { why: error.to_string() }
+            }
             DealError::Unreachable(why) => FetchError::Unreachable { peer, why },
             DealError::Store(error) => FetchError::Store(error),
             DealError::Payments(error) => FetchError::Payments(error),

@@ -1,10 +1,12 @@
 //! The choice between a payment channel and payments through other nodes, and the money that is reserved for a deal.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Instant;
 
 use pop_exchange::deal::{MAX_UNPAID, TransferError};
-use pop_interledger::{ForwardingPrice, UNIT};
+use pop_interledger::{ForwardingPrice, Interledger, UNIT};
+use pop_net::PeerId;
 use pop_units::{AttoFil, ByteCount};
 use pop_wire::DealId;
 use pop_wire::offer::{Offer, SignedOffer};
@@ -28,6 +30,8 @@ pub(super) struct PaymentPlan {
     forwarding: Option<AcceptedPrice>,
     /// The error if other nodes would forward the payments, but for too much.
     too_expensive: Option<DealError>,
+    /// The reason why other nodes do not forward the payments, although this node has accounts with some.
+    not_forwarded: Option<String>,
 }
 
 impl PaymentPlan {
@@ -43,19 +47,31 @@ impl PaymentPlan {
     ) -> Result<Self, DealError> {
         let payee = offer.payee.filter(|_| !offer.price.is_free());
         let debt = payee.map(|payee| context.state.payments.own_debts.take(payee));
-        let mut plan = Self { budget, debt, cost: AttoFil::ZERO, forwarding: None, too_expensive: None };
+        let mut plan = Self {
+            budget,
+            debt,
+            cost: AttoFil::ZERO,
+            forwarding: None,
+            too_expensive: None,
+            not_forwarded: None,
+        };
         let cost = offer.price.cost_of(size).and_then(|cost| cost.checked_add(plan.owed()));
         plan.cost = cost.map_err(TransferError::from)?;
         budget.remaining(plan.cost)?;
+        let payments = &context.state.payments;
         // Debts of earlier deals are paid with vouchers.
-        if let Some(price) =
-            forwarding_price(context, offer, size, plan.cost).filter(|_| plan.owed().is_zero())
-        {
-            let ForwardingPrice { amount: total, next_hop } = price;
-            match budget.remaining(total) {
+        let needs_deposit =
+            |payee| plan.owed().is_zero() && !payments.wallet.has_funded_channel(&payee, plan.cost);
+        let interledger = payments.interledger.as_ref().filter(|interledger| interledger.has_accounts());
+        let Some(interledger) = interledger.filter(|_| payee.is_some_and(needs_deposit)) else {
+            return Ok(plan);
+        };
+        match forwarding_price(context, interledger, offer.provider, size, plan.cost) {
+            Ok(ForwardingPrice { amount: total, next_hop }) => match budget.remaining(total) {
                 Ok(_) => plan.forwarding = Some(AcceptedPrice { next_hop, content: plan.cost, total }),
                 Err(error) => plan.too_expensive = Some(error),
-            }
+            },
+            Err(why) => plan.not_forwarded = Some(why),
         }
         Ok(plan)
     }
@@ -109,7 +125,10 @@ impl PaymentPlan {
         let lane =
             LaneGuard::reserve_lane(payments, payee, deal, deposit.map_err(TransferError::from)?, spending);
         let lane = lane.await.map_err(|error| match error {
-            DealError::Payments(PaymentError::CannotPay { .. }) => self.too_expensive.unwrap_or(error),
+            DealError::Payments(PaymentError::CannotPay { amount, .. }) => {
+                let no_way = self.not_forwarded.map(|why| DealError::NoWayToPay { why, amount });
+                self.too_expensive.or(no_way).unwrap_or(error)
+            }
             error => self.budget.add_price_to_error(error, self.cost),
         })?;
         // The fee may have been raised while the chain did not execute the deposit, which remains for the next time.
@@ -119,26 +138,29 @@ impl PaymentPlan {
     }
 }
 
-/// Returns the total price if other nodes forward the payments for an offer. Returns `None` if there is no route below
-/// the maximum price, if the content is free, or if a payment channel to the provider already has enough money.
+/// Returns the total price if other nodes forward the payments for an offer.
+///
+/// # Errors
+/// A sentence that says why they do not: the route is paused, unknown, or above the maximum price.
 fn forwarding_price(
     context: &RetrievalContext<'_>,
-    offer: &Offer,
+    interledger: &Interledger,
+    provider: PeerId,
     size: ByteCount,
     cost: AttoFil,
-) -> Option<ForwardingPrice> {
-    let payments = &context.state.payments;
-    let payee = offer.payee.as_ref().filter(|_| !offer.price.is_free())?;
-    let interledger = payments.interledger.as_ref()?;
-    let is_allowed = payments.advances.lock().is_allowed(&offer.provider, Instant::now());
-    if !is_allowed || payments.wallet.has_funded_channel(payee, cost) {
-        return None;
+) -> Result<ForwardingPrice, String> {
+    context.state.payments.advances.lock().check(&provider, Instant::now())?;
+    let unusable =
+        |error: &dyn Display| format!("other nodes cannot forward payments to this provider: {error}");
+    let address = interledger.address_of(provider).map_err(|error| unusable(&error))?;
+    let price = interledger.price_of_payment(&address, cost).map_err(|error| unusable(&error))?;
+    let highest = context.request.max_price.cost_of(size).and_then(|highest| highest.checked_add(UNIT));
+    if highest.is_ok_and(|highest| price.amount > highest) {
+        let ForwardingPrice { amount, next_hop } = price;
+        return Err(format!("with the fees of {next_hop} and further nodes, {amount} is above --max-price"));
     }
-    let provider = interledger.address_of(offer.provider).ok()?;
-    let price = interledger.price_of_payment(&provider, cost).ok()?;
-    let highest = context.request.max_price.cost_of(size).ok()?.checked_add(UNIT).ok()?;
     let count = u128::from(size.get() / ByteCount::MIB.get());
-    let rounding = UNIT.get().checked_mul(count)?.checked_mul(u128::from(ROUNDING))?;
-    let amount = price.amount.checked_add(AttoFil::new(rounding)).ok()?;
-    (price.amount <= highest).then_some(ForwardingPrice { amount, ..price })
+    let rounding = UNIT.get().saturating_mul(count).saturating_mul(u128::from(ROUNDING));
+    let amount = price.amount.checked_add(AttoFil::new(rounding)).map_err(|error| unusable(&error))?;
+    Ok(ForwardingPrice { amount, ..price })
 }

@@ -20,6 +20,7 @@ pub(crate) struct ChainTables {
     pub(crate) books: String,
     pub(crate) spent: String,
     pub(crate) sales: String,
+    pub(crate) sale_details: String,
 }
 
 impl ChainTables {
@@ -36,6 +37,7 @@ impl ChainTables {
             books: name("books"),
             spent: name("spent"),
             sales: name("sales"),
+            sale_details: name("details"),
         }
     }
 }
@@ -211,6 +213,32 @@ pub(crate) fn lane_key(channel: u64, lane: Lane) -> [u8; 16] {
 pub(crate) struct ChannelLane {
     pub(crate) channel_id: u64,
     pub(crate) lane: Lane,
+}
+
+/// The number in the row keys of forwarded payments. No channel has it.
+pub(crate) const FORWARDED: u64 = u64::MAX;
+/// The places of their rows in the tables, where others have the number of a lane.
+pub(crate) const BOUGHT: ChannelLane = ChannelLane { channel_id: FORWARDED, lane: Lane::new(0) };
+pub(crate) const SOLD: ChannelLane = ChannelLane { channel_id: FORWARDED, lane: Lane::new(1) };
+
+/// A number of bytes that were sold, and the payment for them. It is the database row for the details of sales.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Sold {
+    pub(crate) bytes: ByteCount,
+    pub(crate) amount: AttoFil,
+}
+
+impl Sold {
+    /// Adds two sales. Fails on overflow.
+    pub(crate) fn checked_add(self, other: Self) -> Result<Self, WalletError> {
+        let amount = self.amount.checked_add(other.amount)?;
+        Ok(Self { bytes: self.bytes.saturating_add(other.bytes), amount })
+    }
+
+    /// Subtracts a part of the sales.
+    pub(crate) const fn saturating_sub(self, part: Self) -> Self {
+        Self { bytes: self.bytes.saturating_sub(part.bytes), amount: self.amount.saturating_sub(part.amount) }
+    }
 }
 
 impl ChannelLane {

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 
 use pop_keys::Address;
+use pop_payments::payer::SETTLEMENT_LANE;
 use pop_store::Batch;
 use pop_units::{AttoFil, ByteCount, Lane};
 use serde::{Deserialize, Serialize};
 
 use crate::error::WalletError;
 use crate::report::ReportedChannel;
-use crate::rows::{ChannelLane, ChannelStage, Direction, decode_row, encode_row, parse_key_number};
+use crate::rows::{
+    BOUGHT, ChannelLane, ChannelStage, Direction, Sold, decode_row, encode_row, parse_key_number,
+};
 use crate::spending::Hour;
 use crate::wallet::Wallet;
 
@@ -39,10 +42,10 @@ pub struct DailySales {
 
 /// The database row with the sales through one lane on one day.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-struct SalesRow {
-    served: ByteCount,
-    paid: ByteCount,
-    vouched: AttoFil,
+pub(crate) struct SalesRow {
+    pub(crate) served: ByteCount,
+    pub(crate) paid: ByteCount,
+    pub(crate) vouched: AttoFil,
 }
 
 impl SalesRow {
@@ -68,10 +71,19 @@ impl Wallet {
             // The channel may have been closed during the deal.
             Ok(_) | Err(_) => return Ok(()),
         };
+        self.add_served(number, served, now)
+    }
+
+    /// Counts bytes that were sent in the sales of the channel with this record ID.
+    pub(crate) fn add_served(
+        &self,
+        channel_id: u64,
+        served: ByteCount,
+        now: Hour,
+    ) -> Result<(), WalletError> {
         let _lock = self.0.shared_rows.lock();
         let row = SalesRow { served, ..SalesRow::default() };
-        let batch =
-            self.add_to_sales(ChannelLane { channel_id: number, lane: SERVED }, row, now, Batch::new())?;
+        let batch = self.add_to_sales(ChannelLane { channel_id, lane: SERVED }, row, now, Batch::new())?;
         Ok(self.0.state.apply_unsynced(batch).map(drop)?)
     }
 
@@ -85,6 +97,12 @@ impl Wallet {
         now: Hour,
         batch: Batch,
     ) -> Result<Batch, WalletError> {
+        let batch = match self.voucher_details(lane) {
+            Some(details) => {
+                self.add_to_details(lane, &details, Sold { bytes: paid, amount: vouched }, now, batch)?
+            }
+            None => batch,
+        };
         self.add_to_sales(lane, SalesRow { served: ByteCount::ZERO, paid, vouched }, now, batch)
     }
 
@@ -130,26 +148,36 @@ impl Wallet {
         })
     }
 
-    /// Returns the sales of all days and channels, oldest first. Blocks the thread.
+    /// Returns the sales by the record ID of their channel and their day, without purchases and without the vouchers that
+    /// settle debts.
+    pub(crate) fn sales_by_channel_and_day(&self) -> Result<BTreeMap<(u64, u64), SalesRow>, WalletError> {
+        let mut days = BTreeMap::<(u64, u64), SalesRow>::new();
+        for (key, value) in self.0.state.scan(&self.0.tables.sales, &[])? {
+            let (number, lane) = (parse_key_number(&key, 0)?, Lane::new(parse_key_number(&key, 1)?));
+            if lane != SETTLEMENT_LANE && (number, lane) != (BOUGHT.channel_id, BOUGHT.lane) {
+                let sum = days.entry((number, parse_key_number(&key, 2)?)).or_default();
+                *sum = sum.checked_add(decode_row(&value, "sales")?)?;
+            }
+        }
+        Ok(days)
+    }
+
+    /// Returns the sales of all days and channels, oldest first. Vouchers that settle debts are not sales. Blocks the thread.
     ///
     /// The chain stores only totals, so the submitted amount of a channel is assigned to its oldest vouchers first.
     ///
     /// # Errors
     /// The rows cannot be read, or an amount overflows.
     pub fn daily_sales(&self) -> Result<Vec<DailySales>, WalletError> {
-        let mut days = BTreeMap::<(u64, u64), SalesRow>::new();
-        for (key, value) in self.0.state.scan(&self.0.tables.sales, &[])? {
-            let (number, day) = (parse_key_number(&key, 0)?, parse_key_number(&key, 2)?);
-            let sum = days.entry((number, day)).or_default();
-            *sum = sum.checked_add(decode_row(&value, "sales")?)?;
-        }
+        let days = self.sales_by_channel_and_day()?;
         let channels = self.reported_channels()?;
         let mut unassigned = BTreeMap::<u64, AttoFil>::new();
         let mut sales = Vec::with_capacity(days.len());
         for ((number, day), SalesRow { served, paid, vouched }) in days {
             let is_inbound = |channel: &&ReportedChannel| channel.row.direction == Direction::Inbound;
             let Some(channel) = channels.get(&number).filter(is_inbound) else { continue };
-            let submitted_total = unassigned.entry(number).or_insert(channel.row.to_send);
+            let for_content = channel.row.to_send.saturating_sub(channel.row.settled_debts);
+            let submitted_total = unassigned.entry(number).or_insert(for_content);
             let submitted = vouched.min(*submitted_total);
             *submitted_total = submitted_total.saturating_sub(submitted);
             let collected = if channel.row.stage == ChannelStage::Closed { submitted } else { AttoFil::ZERO };

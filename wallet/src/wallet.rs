@@ -15,6 +15,7 @@ use tracing::warn;
 use crate::error::WalletError;
 use crate::records::Records;
 use crate::rows::{ChainTables, MessagePurpose};
+use crate::sale_details::DetailIndex;
 
 /// The limits on fees, waits and deposits that apply when the wallet sends on-chain messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,6 +86,8 @@ pub(crate) struct Inner {
     pub(crate) outbox: AsyncMutex<()>,
     /// Locked while a row is updated that all deals share: the fees, or the bytes served through a channel.
     pub(crate) shared_rows: Mutex<()>,
+    /// No other lock is acquired while this one is held.
+    pub(crate) details: Mutex<DetailIndex>,
 }
 
 impl WalletPolicy {
@@ -132,8 +135,18 @@ impl Wallet {
         }
         let tables = ChainTables::for_chain(chain.id());
         let records = Mutex::new(Records::load(&state, &tables)?);
-        let (outbox, shared_rows) = (AsyncMutex::new(()), Mutex::new(()));
-        Ok(Self(Arc::new(Inner { state, tables, keystore, chain, policy, records, outbox, shared_rows })))
+        let (outbox, shared_rows, details) = (AsyncMutex::new(()), Mutex::new(()), Mutex::default());
+        Ok(Self(Arc::new(Inner {
+            state,
+            tables,
+            keystore,
+            chain,
+            policy,
+            records,
+            outbox,
+            shared_rows,
+            details,
+        })))
     }
 
     /// Returns the ID of the wallet's chain.

@@ -19,7 +19,7 @@ use pop_interledger::Interledger;
 use pop_keys::{Address, Signature};
 use pop_task::PoolClosed;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
-use pop_wallet::{ChannelHold, Hour, LaneReservation, Reconciliation};
+use pop_wallet::{ChannelHold, Hour, LaneReservation, Reconciliation, SaleDetails};
 use pop_wire::DealId;
 use pop_wire::transfer::DealPayer;
 
@@ -151,8 +151,8 @@ pub(crate) trait Payments: Send + Sync + 'static {
     /// Removes the part of a recorded payment that was not sent. Blocks the thread.
     fn remove_forwarded_spending(&self, unused: AttoFil, recorded: Hour);
 
-    /// Records a payment that this node has received through others. Blocks the thread.
-    fn record_forwarded_sale(&self, amount: AttoFil);
+    /// Records on disk a payment for `bytes` that this node has received through others. Blocks the thread.
+    fn record_forwarded_sale(&self, details: &SaleDetails, bytes: ByteCount, amount: AttoFil);
 
     /// Returns the best accepted voucher of each lane of a payment channel.
     fn accepted_vouchers(&self, channel: &Address) -> Vec<Vec<u8>>;
@@ -189,13 +189,20 @@ pub(crate) trait Payments: Send + Sync + 'static {
     /// chain.
     fn available_balance(&self, channel: &Address) -> AttoFil;
 
-    /// Adds `size` bytes that were sent to the payer of a payment channel to the sales statistics of the day. Blocks
-    /// the thread.
-    fn record_served(&self, channel: &Address, size: ByteCount);
+    /// Adds `size` bytes that were sent to the sales statistics of the day. Without a channel, other nodes have forwarded the
+    /// payments. Blocks the thread.
+    fn record_served(&self, channel: Option<&Address>, size: ByteCount);
 
-    /// Validates a voucher and records it on disk. Returns the amount that it adds. Blocks the thread.
+    /// Validates a voucher and records it on disk, with the `details` of its deal if they are known. Returns the amount
+    /// that it adds. Blocks the thread.
     ///
     /// # Errors
     /// The voucher is not acceptable, or the storage failed.
-    fn accept_voucher(&self, channel: &Address, voucher: &[u8], unpaid: UnpaidBytes) -> Result<AttoFil>;
+    fn accept_voucher(
+        &self,
+        channel: &Address,
+        voucher: &[u8],
+        unpaid: UnpaidBytes,
+        details: Option<SaleDetails>,
+    ) -> Result<AttoFil>;
 }

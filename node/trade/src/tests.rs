@@ -21,7 +21,7 @@ use pop_rpc::Reporter;
 use pop_store::{Options, Ref, Store};
 use pop_task::unix_seconds;
 use pop_units::{AttoFil, ByteCount, ChainEpoch, Lane, PricePerByte, ReplicationFactor};
-use pop_wallet::{ChannelHold, Hour, LaneReservation, Reconciliation};
+use pop_wallet::{ChannelHold, Hour, LaneReservation, Reconciliation, SaleDetails};
 use pop_wire::offer::SignedOffer;
 use pop_wire::transfer::{
     ClientMessage, DealPayer, DealRequest, Grant, HeldBlocks, ProviderMessage, RefusalCode,
@@ -213,7 +213,7 @@ impl Payments for FakePayments {
         *spent = spent.checked_sub(unused).unwrap();
     }
 
-    fn record_forwarded_sale(&self, amount: AttoFil) {
+    fn record_forwarded_sale(&self, _: &SaleDetails, _: ByteCount, amount: AttoFil) {
         let earned = &mut self.bank.forwarded.lock().unwrap().1;
         *earned = earned.checked_add(amount).unwrap();
     }
@@ -224,7 +224,7 @@ impl Payments for FakePayments {
 
     fn release_lane(&self, _: &LaneReservation) {}
 
-    fn record_served(&self, _: &Address, _: ByteCount) {}
+    fn record_served(&self, _: Option<&Address>, _: ByteCount) {}
 
     fn sign_as_payer(
         &self,
@@ -264,6 +264,7 @@ impl Payments for FakePayments {
         channel: &Address,
         voucher: &[u8],
         _: UnpaidBytes,
+        _: Option<SaleDetails>,
     ) -> Result<AttoFil, PaymentError> {
         let malformed = || PaymentError::Unacceptable("malformed".into());
         let (lane, amount) = voucher.split_at_checked(8).ok_or_else(malformed)?;

@@ -9,7 +9,7 @@ use pop_payments::Voucher;
 use pop_payments::payee::{VoucherRejection, VoucherTerms};
 use pop_task::{Cancel, Pool, unix_seconds};
 use pop_units::{AttoFil, ByteCount};
-use pop_wallet::{ChannelHold, Hour, LaneReservation, Reconciliation, Wallet, WalletError};
+use pop_wallet::{ChannelHold, Hour, LaneReservation, Reconciliation, SaleDetails, Wallet, WalletError};
 use pop_wire::transfer::DealPayer;
 use pop_wire::{DealId, limit};
 use tokio::runtime::Handle;
@@ -120,8 +120,8 @@ impl Payments for WalletPayments {
         }
     }
 
-    fn record_forwarded_sale(&self, amount: AttoFil) {
-        if let Err(error) = self.wallet.record_forwarded_sale(amount, this_hour()) {
+    fn record_forwarded_sale(&self, details: &SaleDetails, bytes: ByteCount, amount: AttoFil) {
+        if let Err(error) = self.wallet.record_forwarded_sale_of(details, bytes, amount, this_hour()) {
             tracing::warn!(%amount, %error, "cannot record a payment that came through other nodes");
         }
     }
@@ -182,17 +182,31 @@ impl Payments for WalletPayments {
         self.wallet.available_balance(channel)
     }
 
-    fn record_served(&self, channel: &Address, size: ByteCount) {
-        if let Err(error) = self.wallet.record_served(channel, size, this_hour()) {
-            tracing::warn!(%channel, %error, "cannot record the bytes served");
+    fn record_served(&self, channel: Option<&Address>, size: ByteCount) {
+        let recorded = match channel {
+            Some(channel) => self.wallet.record_served(channel, size, this_hour()),
+            None => self.wallet.record_forwarded_served(size, this_hour()),
+        };
+        if let Err(error) = recorded {
+            tracing::warn!(channel = channel.map(tracing::field::display), %error, "cannot record the bytes served");
         }
     }
 
-    fn accept_voucher(&self, channel: &Address, voucher: &[u8], unpaid: UnpaidBytes) -> Result<AttoFil> {
+    fn accept_voucher(
+        &self,
+        channel: &Address,
+        voucher: &[u8],
+        unpaid: UnpaidBytes,
+        details: Option<SaleDetails>,
+    ) -> Result<AttoFil> {
         let bytes = self.bytes_paid_by(channel, voucher, unpaid);
         // Any amount is accepted here. The deal compares the total to the amount due.
         let expect = VoucherTerms::new(AttoFil::new(1), bytes);
-        match self.wallet.accept_voucher(voucher, channel, &expect, this_hour()) {
+        let accepted = match details {
+            Some(details) => self.wallet.accept_voucher_for(details, voucher, channel, &expect, this_hour()),
+            None => self.wallet.accept_voucher(voucher, channel, &expect, this_hour()),
+        };
+        match accepted {
             Ok(accepted) => Ok(accepted.delta),
             Err(storage @ VoucherRejection::Storage(_)) => Err(PaymentError::from_error(storage)),
             Err(rejection) => {

@@ -18,6 +18,7 @@ use pop_net::{PeerId, Stream};
 use pop_store::{CompletedTransfer, Store};
 use pop_task::{error_chain, unix_seconds};
 use pop_units::ByteCount;
+use pop_wallet::SaleDetails;
 use pop_wire::legacy::{LegacyAccept, LegacyOpen};
 use pop_wire::transfer::{ClientMessage, DealRequest, Grant, ProviderMessage, RefusalCode, Wanted};
 use pop_wire::{BlockHeader, Reason, limit};
@@ -139,9 +140,9 @@ pub(crate) async fn run_deal(
         priority.keep();
     }
     debt.close(&provider).await?;
-    if let Some(channel) = channel {
+    if channel.is_some() || !provider.paid().is_zero() {
         let sent = provider.sent();
-        state.payments.with_wallet(move |wallet| wallet.record_served(&channel, sent)).await?;
+        state.payments.with_wallet(move |wallet| wallet.record_served(channel.as_ref(), sent)).await?;
     }
     tracing::debug!(
         peer = %peer.id, root = %open.root, deal = %open.deal, blocks = provider.blocks(),
@@ -231,6 +232,12 @@ impl<'a> ServedDeal<'a> {
     ) -> Self {
         let (provider, error) = (Mutex::new(provider), Mutex::new(None));
         Self { state, debt, channel, permit, active, provider, changed: Notify::new(), error }
+    }
+
+    /// Returns the root and the buyer, which the wallet stores with each payment.
+    fn sale_details(&self) -> SaleDetails {
+        let label = self.active.label();
+        SaleDetails::new(&label.root, &label.peer)
     }
 
     /// Returns the final state of the provider's state machine after the deal has ended.

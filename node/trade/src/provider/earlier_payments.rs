@@ -52,7 +52,7 @@ pub(super) async fn record_earlier_vouchers(
         let unpaid = UnpaidBytes { size: state.debts.table.lock().unpaid(&channel).size, price };
         match state
             .payments
-            .with_wallet(move |wallet| wallet.accept_voucher(&channel, &voucher, unpaid))
+            .with_wallet(move |wallet| wallet.accept_voucher(&channel, &voucher, unpaid, None))
             .await?
         {
             Ok(amount) => {

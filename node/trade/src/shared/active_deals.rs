@@ -125,6 +125,11 @@ impl ActiveDeals {
 }
 
 impl ActiveDeal {
+    /// Returns what the deal transfers.
+    pub(crate) fn label(&self) -> &DealLabel {
+        &self.meter.label
+    }
+
     /// Counts bytes that the deal has transferred.
     pub(crate) fn add(&self, size: ByteCount, now: Instant) {
         let mut progress = self.meter.progress.lock();

@@ -3,18 +3,40 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::FutureExt;
 use pop_dag::Walk;
+use pop_exchange::deal::PaymentSchedule;
 use pop_interledger::ExpectedPayments;
 use pop_store::Store;
-use pop_units::AttoFil;
-use pop_wire::ReceiverSecret;
+use pop_task::PoolClosed;
+use pop_units::{AttoFil, ByteCount, PricePerByte};
 use pop_wire::transfer::{AdvanceTerms, ProviderMessage, RefusalCode};
+use pop_wire::{ReceiverSecret, limit};
+use tokio::sync::oneshot;
 
 use super::ServedDeal;
 use crate::provider::aborted::DealAborted;
 use crate::provider::offers::measure;
 use crate::provider::{ProviderState, Result};
+
+/// The payments in advance for one deal.
+pub(super) struct AdvancePayments {
+    connection: ExpectedPayments,
+    /// The size of the blocks that the client wants.
+    size: ByteCount,
+    /// The sum of the payments so far.
+    received: AttoFil,
+}
+
+impl AdvancePayments {
+    /// Counts a payment, and returns the number of further bytes that it pays for. Payments are rounded up, so all of them can be
+    /// worth more than the content.
+    fn count_bytes(&mut self, amount: AttoFil, price: PricePerByte) -> ByteCount {
+        let schedule = PaymentSchedule::new(price, limit::INTERVAL_MIN, limit::INTERVAL_MAX);
+        let before = schedule.bytes_paid_by(self.received);
+        self.received = self.received.checked_add(amount).unwrap_or(self.received);
+        schedule.bytes_paid_by(self.received).min(self.size).saturating_sub(before)
+    }
+}
 
 /// Opens a connection on which a client pays in advance, through other nodes, for the blocks of a walk, and returns the
 /// message that tells the client. Does nothing unless the client pays in advance.
@@ -23,7 +45,7 @@ pub(super) async fn expect_payments(
     is_paid_in_advance: bool,
     store: &Store,
     walk: &Walk,
-) -> Result<Option<(ExpectedPayments, ProviderMessage)>> {
+) -> Result<Option<(AdvancePayments, ProviderMessage)>> {
     if !is_paid_in_advance {
         return Ok(None);
     }
@@ -41,6 +63,7 @@ pub(super) async fn expect_payments(
         address: receiver.destination.as_str().to_owned(),
         secret: ReceiverSecret::new(*receiver.shared_secret.as_bytes()),
     };
+    let payments = AdvancePayments { connection: payments, size, received: AttoFil::ZERO };
     Ok(Some((payments, ProviderMessage::PayInAdvance(Box::new(terms)))))
 }
 
@@ -61,34 +84,45 @@ impl ServedDeal<'_> {
     pub(super) async fn run_with_payments(
         &self,
         running: impl Future<Output = Result<()>>,
-        payments: Option<ExpectedPayments>,
+        payments: Option<AdvancePayments>,
     ) -> Result<()> {
         let Some(mut payments) = payments else { return running.await };
-        tokio::pin!(running);
-        let result = loop {
-            tokio::select! {
-                result = &mut running => break result,
-                amount = payments.next() => self.record_payment(amount)?,
+        let receiving = async {
+            loop {
+                let amount = payments.connection.next().await;
+                if let Err(error) = self.record_payment(&mut payments, amount).await {
+                    break error;
+                }
             }
         };
-        payments.close();
+        let result = tokio::select! {
+            result = running => result,
+            error = receiving => Err(error),
+        };
+        payments.connection.close();
         // A payment can have arrived for blocks that are not sent any more.
-        self.record_payment(payments.take())?;
+        let amount = payments.connection.take();
+        self.record_payment(&mut payments, amount).await?;
         result
     }
 
-    /// Records that a payment in advance has arrived, so that more blocks can be sent.
-    fn record_payment(&self, amount: AttoFil) -> Result<()> {
+    /// Records a payment in advance on disk. Only then are more blocks sent. If the future is dropped, the sale is still recorded.
+    async fn record_payment(&self, advance: &mut AdvancePayments, amount: AttoFil) -> Result<()> {
         if amount.is_zero() {
             return Ok(());
         }
+        let bytes = advance.count_bytes(amount, self.provider.lock().price());
+        let (payments, details) = (Arc::clone(&self.state.payments), self.sale_details());
+        let (recorded, is_recorded) = oneshot::channel();
+        self.state.shared.spawn(async move {
+            let record =
+                payments.with_wallet(move |wallet| wallet.record_forwarded_sale(&details, bytes, amount));
+            // The deal can have ended.
+            let _ = recorded.send(record.await);
+        });
+        is_recorded.await.unwrap_or(Err(PoolClosed))?;
         self.provider.lock().on_payment(amount, Instant::now())?;
         self.changed.notify_one();
-        let payments = Arc::clone(&self.state.payments);
-        // Fails only if the node is stopping.
-        let record =
-            async move { payments.with_wallet(move |wallet| wallet.record_forwarded_sale(amount)).await };
-        self.state.shared.spawn(record.map(drop));
         Ok(())
     }
 }

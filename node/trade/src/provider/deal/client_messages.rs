@@ -77,8 +77,9 @@ impl ServedDeal<'_> {
     /// Validates a voucher and records it on disk. Only then are more blocks sent.
     async fn handle_voucher(&self, voucher: Vec<u8>) -> Result<()> {
         let (channel, unpaid) = self.count_voucher()?;
-        let payments = &self.state.payments;
-        let accepted = payments.with_wallet(move |wallet| wallet.accept_voucher(&channel, &voucher, unpaid));
+        let (payments, details) = (&self.state.payments, Some(self.sale_details()));
+        let accepted =
+            payments.with_wallet(move |wallet| wallet.accept_voucher(&channel, &voucher, unpaid, details));
         let amount = accepted.await?.map_err(|e| DealAborted::new(RefusalCode::Voucher, error_chain(&e)))?;
         {
             let mut provider = self.provider.lock();

@@ -14,6 +14,7 @@
 //! | `t`, `l` | `pop-connector`: terms and leases |
 //! | `p`, `e` | `pop-connector`: large packets, and when they must be checked |
 //! | `f`, `c`, `r` | `pop-connector`: fulfilled packets, and which of them were compared and reconciled |
+//! | `h` | `pop-connector`: fees and payments of each day |
 //! | `o` | `pop-settlement`: settlements that are not complete |
 //! | `k`, `b`, `i` | `pop-node`: how the nodes with named accounts are reached, their opening balances, the identity of a connector |
 //! | `x` | `pop-node`: exchange rates |

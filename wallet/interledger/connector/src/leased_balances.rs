@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use pop_ilp::{Amount, Fulfillment, IlpAddress, IlpErrorCode};
+use pop_ilp::{Amount, Condition, Fulfillment, IlpAddress, IlpErrorCode};
 use pop_ledger::{AccountId, LedgerDatabase};
 
 use crate::balances::{BalanceStore, BalanceStoreError, PacketMoney, ReservationId, ReserveError};
@@ -42,6 +42,8 @@ struct Unwritten {
     group: PacketGroup,
     /// Large packets that were already recorded, maybe by another process.
     repeated: HashMap<u64, PacketState>,
+    /// The packets in progress that are payments to this node.
+    payments: HashSet<Condition>,
     /// Whether other processes consider this one ended, so that they can use its leases.
     has_ended: bool,
     /// The number of processes that use the ledger.
@@ -69,6 +71,7 @@ impl<D: LedgerDatabase> LeasedBalances<D> {
             books: Books::default(),
             group,
             repeated: HashMap::new(),
+            payments: HashSet::new(),
             has_ended: false,
             parallelism: NonZeroU32::MIN,
         };
@@ -85,6 +88,12 @@ impl<D: LedgerDatabase> LeasedBalances<D> {
     /// [larger number](crate::AccountTerms::parallelism).
     pub fn set_parallelism(&self, processes: NonZeroU32) {
         self.memory.lock().parallelism = processes;
+    }
+
+    /// Makes a packet count as a [payment to this node](crate::DailyIncome::payments). Call it when the receiver has fulfilled the
+    /// packet, before the response reaches [`Balances`](crate::Balances).
+    pub fn mark_payment(&self, condition: Condition) {
+        self.memory.lock().payments.insert(condition);
     }
 
     /// Writes all packets to the ledger, and gives back the parts of leases that are larger than usual. Call it each
@@ -286,6 +295,7 @@ impl<D: LedgerDatabase> BalanceStore for LeasedBalances<D> {
             let PacketMoney {
                 from, incoming, incoming_expires_at, to, outgoing, outgoing_expires_at, ..
             } = &packet;
+            let is_payment = memory.payments.remove(&packet.condition);
             let group = &mut memory.group;
             group.fulfilled.push(
                 from,
@@ -299,6 +309,7 @@ impl<D: LedgerDatabase> BalanceStore for LeasedBalances<D> {
             if is_large {
                 group.changes.push(PacketChange::Fulfill(fulfillment));
             }
+            group.flows.add(packet, is_payment);
             group.packets += 1;
             (group.number, is_large || group.packets > MAX_UNWRITTEN)
         };

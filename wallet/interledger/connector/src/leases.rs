@@ -495,7 +495,7 @@ fn recorded_debt(
 
 impl AccountTerms {
     /// Returns the number of attoFIL in one unit of the account.
-    fn unit(&self) -> u128 {
+    pub(crate) fn unit(&self) -> u128 {
         10_u128.pow(u32::from(LEDGER_SCALE.saturating_sub(self.scale)))
     }
 }

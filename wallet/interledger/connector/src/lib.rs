@@ -58,6 +58,7 @@ mod child_nodes;
 mod exchange_rates;
 mod expiry;
 mod fulfilled_packets;
+mod income;
 mod leased_balances;
 mod leases;
 mod links;
@@ -82,6 +83,7 @@ pub use crate::books::{AccountBalance, Books, Debt, DebtLimits, MemoryBalances};
 pub use crate::child_nodes::{ChildNodes, ChildStore};
 pub use crate::exchange_rates::{ExchangeRates, RateStore};
 pub use crate::expiry::{Expiry, Timeout};
+pub use crate::income::{DailyIncome, clean_income, count_income, income};
 pub use crate::leased_balances::LeasedBalances;
 pub use crate::leases::{
     AccountTerms, Recovery, RenewError, Renewal, Renewed, accounts, change_debt, debt, disputed_account,
@@ -92,8 +94,9 @@ pub use crate::local_receiver::LocalReceiver;
 pub use crate::packet_log::{PacketState, end_interrupted_packets};
 pub use crate::receiver::{ConnectionStore, Frames, StreamPayment, StreamReceiver};
 pub use crate::reconciliation::{
-    ReconcileError, Reconciled, Reconciler, ReconciliationRequests, ReconciliationServer, forget_packets,
-    reconcile, release_leases, request_reconciliation,
+    DebtComparison, DebtStatement, ReconcileError, Reconciled, Reconciler, ReconciliationRequests,
+    ReconciliationServer, forget_packets, reconcile, release_leases, request_debt_statement,
+    request_reconciliation,
 };
 pub use crate::router::{RouteId, RouteStore, Router, SelectedRoute};
 pub use crate::routes::{

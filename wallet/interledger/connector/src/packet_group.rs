@@ -9,6 +9,7 @@ use pop_ledger::Transaction;
 use crate::balances::PacketMoney;
 use crate::books::Debt;
 use crate::fulfilled_packets::{PacketDirection, PacketGroups, PacketSeries};
+use crate::income::Flows;
 use crate::leases::{RenewError, Renewal, Renewed, change_debt, disputed_account, renew};
 use crate::packet_log::{self, PacketLogError, PacketState};
 
@@ -20,6 +21,8 @@ pub(crate) struct PacketGroup {
     pub(crate) number: u64,
     pub(crate) renewals: Vec<Renewal>,
     pub(crate) fulfilled: PacketGroups,
+    /// The sums of the same packets, from which the income follows.
+    pub(crate) flows: Flows,
     /// The changes of large packets, in their order.
     pub(crate) changes: Vec<PacketChange>,
     /// The number of packets.
@@ -65,6 +68,7 @@ impl PacketGroup {
             for (series, packets) in &self.fulfilled.0 {
                 self.append(ledger, series, packets)?;
             }
+            self.flows.write(ledger)?;
         }
         let mut repeated = BTreeMap::new();
         for change in &self.changes {

@@ -17,6 +17,7 @@
 //! Thus a node that claims money without reason gets at most the lease of a killed process.
 
 mod comparison;
+mod debts;
 mod on_request;
 mod payer;
 
@@ -36,6 +37,7 @@ use pop_limiter::KeyedLimiter;
 
 use crate::books::Debt;
 use crate::fulfilled_packets::{Completed, PacketDirection, PacketSeries};
+use crate::income::record_found;
 use crate::leases::{
     RenewError, change_debt, disputed_account, earn_from_ended, ended_leases, leasing_processes,
     lower_receivable, mark_ended, release_ended,
@@ -45,6 +47,7 @@ use crate::service::{Clock, Incoming, NodeStore, Routed, Service};
 use crate::write_limits::AccountWriteLimits;
 
 use comparison::{Comparison, ComparisonStep};
+pub use debts::{DebtComparison, DebtStatement, request_debt_statement};
 pub use on_request::{Reconciler, ReconciliationRequests, request_reconciliation};
 
 /// Packets can be compared when they have expired for this time. Until then, both nodes have recorded them.
@@ -226,7 +229,9 @@ async fn add<D: LedgerDatabase>(
     let series = series.clone();
     ledger
         .transact(move |ledger| {
-            let added = sum(&series.add(ledger, &packets)?);
+            let added = series.add(ledger, &packets)?;
+            record_found(ledger, &series, &added)?;
+            let added = sum(&added);
             earn_from_ended(ledger, &series.account, added)?;
             if let Some(compared) = compared {
                 series.set_compared(ledger, compared.unix_ms())?;

@@ -11,6 +11,7 @@ use pop_ilp::{Fulfill, IlpErrorCode, PEER_FULFILLMENT, Reject, peer_request, pee
 use pop_ledger::AccountId;
 use pop_limiter::KeyedLimiter;
 
+use super::debts::{DEBT_DESTINATION, DebtStatement};
 use super::{MAX_ANSWERS, ReconcileError, Reconciled};
 use crate::books::Debt;
 use crate::peer_requests::check_peer_request;
@@ -32,6 +33,17 @@ pub trait Reconciler: Send + Sync {
         &self,
         account: &AccountId,
     ) -> impl Future<Output = Result<Reconciled, ReconcileError>> + Send;
+
+    /// Returns the debt on `account` as this node knows it, or `None` if this node does not state debts, which is the default.
+    ///
+    /// # Errors
+    /// The ledger cannot be read.
+    fn debt_statement(
+        &self,
+        _account: &AccountId,
+    ) -> impl Future<Output = Result<Option<DebtStatement>, ReconcileError>> + Send {
+        std::future::ready(Ok(None))
+    }
 }
 
 /// Asks another node to compare the packets for which it is paid by this one, and returns its result. Together with
@@ -61,7 +73,7 @@ pub async fn request_reconciliation(
     })
 }
 
-/// Compares packets when another node asks for it, and passes all other packets on.
+/// Compares packets or states the debt when another node asks for it, and passes all other packets on.
 #[derive(Debug)]
 pub struct ReconciliationRequests<R, C, N, S> {
     reconciler: Arc<R>,
@@ -87,7 +99,8 @@ impl<R: Reconciler, C: Clock, N: NodeStore, S: Service<Incoming>> Service<Incomi
     }
 
     async fn call(&self, request: Incoming) -> Result<Fulfill, Reject> {
-        if request.prepare.destination().as_str() != COMPARISON_DESTINATION {
+        let is_for_debt = request.prepare.destination().as_str() == DEBT_DESTINATION;
+        if !is_for_debt && request.prepare.destination().as_str() != COMPARISON_DESTINATION {
             return self.next.call(request).await;
         }
         check_peer_request(&*self.node, &request)?;
@@ -95,6 +108,18 @@ impl<R: Reconciler, C: Clock, N: NodeStore, S: Service<Incoming>> Service<Incomi
             let message = "another reconciliation is in progress";
             return Err(self.node.reject(IlpErrorCode::CONNECTOR_BUSY, message));
         };
+        let failed = |message: &str| self.node.reject(IlpErrorCode::INTERNAL_ERROR, message);
+        let respond =
+            |data: &[u8]| Fulfill::new(&PEER_FULFILLMENT, data).map_err(|error| failed(&error.to_string()));
+        if is_for_debt {
+            return match self.reconciler.debt_statement(&request.from).await {
+                Ok(Some(statement)) => respond(&statement.encode()),
+                Ok(None) => {
+                    Err(self.node.reject(IlpErrorCode::UNREACHABLE, "this node does not state debts"))
+                }
+                Err(error) => Err(failed(&error.to_string())),
+            };
+        }
         let latest = self.clock.now().saturating_add(COMPARISON_TIME).min(request.prepare.expires_at());
         let result = pin!(self.reconciler.reconcile(&request.from));
         let late = pin!(self.clock.sleep_until(latest.saturating_sub(RESPONSE_MARGIN)));
@@ -103,7 +128,6 @@ impl<R: Reconciler, C: Clock, N: NodeStore, S: Service<Incoming>> Service<Incomi
             // The other node asks again.
             Either::Right(_) => Ok(Reconciled::default()),
         };
-        let failed = |message: &str| self.node.reject(IlpErrorCode::INTERNAL_ERROR, message);
         let result = result.map_err(|error| failed(&error.to_string()))?;
         let amount = |amount: Debt| amount.max(0).unsigned_abs();
         let report = ReconciliationReport {
@@ -112,7 +136,7 @@ impl<R: Reconciler, C: Clock, N: NodeStore, S: Service<Incoming>> Service<Incomi
             is_complete: result.is_complete,
             has_skipped: result.has_skipped,
         };
-        Fulfill::new(&PEER_FULFILLMENT, &report.encode()).map_err(|error| failed(&error.to_string()))
+        respond(&report.encode())
     }
 }
 

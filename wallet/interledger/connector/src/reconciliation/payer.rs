@@ -10,6 +10,7 @@ use pop_ledger::Transaction;
 use super::comparison::{ALL, PacketRange, slice};
 use super::{complete_series, skip_until, sum};
 use crate::fulfilled_packets::{PacketDirection, PacketSeries};
+use crate::income::record_found;
 use crate::leases::{RenewError, ended_leases, pay_from_ended};
 use crate::packet_log::is_interrupted;
 
@@ -124,6 +125,7 @@ fn decide(
         }
         decisions.push(is_paid);
     }
-    series.add(ledger, &accepted)?;
+    let added = series.add(ledger, &accepted)?;
+    record_found(ledger, series, &added)?;
     Ok(decisions)
 }

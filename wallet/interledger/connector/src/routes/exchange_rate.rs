@@ -20,11 +20,16 @@ pub struct Asset {
 pub struct PartsPerMillion(u32);
 
 impl PartsPerMillion {
-    const WHOLE: u32 = 1_000_000;
+    pub(crate) const WHOLE: u32 = 1_000_000;
 
     /// Creates a share. Returns `None` if it is more than the whole.
     pub const fn new(parts: u32) -> Option<Self> {
         if parts <= Self::WHOLE { Some(Self(parts)) } else { None }
+    }
+
+    /// Returns the number of millionths.
+    pub(crate) const fn parts(self) -> u32 {
+        self.0
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod content;
+mod income;
 mod ls;
 mod money;
 mod peers;
@@ -15,14 +16,14 @@ use pop_rpc::{
     Channel, ChannelParams, ClusterStatus, CommitParams, CommitResult, ConnectParams, ContentBackup,
     CopyOptions, Diagnosis, DispatchParams, DispatchResult, Earnings, EffectiveConfig, ErrorCode,
     ExchangeRateEntry, ExchangeRateParams, ExportParams, ExportResult, ExportedKey, Extended, FindParams,
-    FindResult, FreedSpace, GcParams, GetParams, GetResult, ImportParams, ImportResult, KeyEntry, KeyParams,
-    LimitParams, LsParams, LsResult, NoParams, OffParams, OffResult, OutputOptions, PassphraseChange,
-    PayDepositParams, PaySubmitParams, Payment, PaymentQuote, PaymentRoute, PeerAccount, PeerEntry, PinState,
-    PingParams, Pong, PutParams, PutResult, QuoteParams, ReconcileParams, ReconciledAccount, RefEntry,
-    ReplicasParams, ReplicatedRoot, Reporter, RequestedWithdrawal, Result, RootParams, RouteParams,
-    ShareParams, SharePrivateParams, ShareResult, SignedReceipts, StoreStatistics, Transfer, TransfersParams,
-    TxStatus, WalletCheckParams, WalletImportParams, WalletNewParams, WalletPassphraseParams,
-    WalletPayParams, WalletRmParams, WebhookEntry, WebhookNameParams, WebhookParams,
+    FindResult, FreedSpace, GcParams, GetParams, GetResult, ImportParams, ImportResult, Income, IncomeParams,
+    KeyEntry, KeyParams, LimitParams, LsParams, LsResult, NoParams, OffParams, OffResult, OutputOptions,
+    PassphraseChange, PayDepositParams, PaySubmitParams, Payment, PaymentQuote, PaymentRoute, PeerAccount,
+    PeerEntry, PinState, PingParams, Pong, PutParams, PutResult, QuoteParams, ReconcileParams,
+    ReconciledAccount, RefEntry, ReplicasParams, ReplicatedRoot, Reporter, RequestedWithdrawal, Result,
+    RootParams, RouteParams, ShareParams, SharePrivateParams, ShareResult, SignedReceipts, StoreStatistics,
+    Transfer, TransfersParams, TxStatus, WalletCheckParams, WalletImportParams, WalletNewParams,
+    WalletPassphraseParams, WalletPayParams, WalletRmParams, WebhookEntry, WebhookNameParams, WebhookParams,
 };
 
 use pop_api_error::ApiError;
@@ -232,12 +233,17 @@ impl Api for NodeState {
 
     /// Returns the total amounts that this node has earned and spent.
     async fn pay_earnings(&self, _: NoParams) -> Result<Earnings> {
-        Ok(money::pay_earnings(self).await?)
+        Ok(self.wallet.earnings().await?)
+    }
+
+    /// Returns all sales and fees, summed by day, root or peer.
+    async fn pay_income(&self, params: IncomeParams) -> Result<Income> {
+        Ok(income::pay_income(self, &params).await?)
     }
 
     /// Returns the sales and the best vouchers as a signed document.
     async fn pay_receipts(&self, _: NoParams) -> Result<SignedReceipts> {
-        Ok(pop_money::receipts::export_receipts(&self.wallet, self.money.chain.id().to_string()).await?)
+        Ok(income::pay_receipts(self).await?)
     }
 
     /// Lists the accounts with other nodes.

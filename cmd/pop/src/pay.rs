@@ -1,6 +1,8 @@
 //! `pay`: manages payment channels.
 
 mod earnings;
+mod income;
+mod spreadsheet;
 
 use std::path::PathBuf;
 
@@ -48,10 +50,12 @@ pub(crate) enum PayCommand {
         /// Address of the channel
         channel: String,
     },
-    /// Show the money earned and spent, and the sales of each day
+    /// Show the money earned and spent, and from which sales and fees it came
     Earnings {
+        #[command(flatten)]
+        report: income::IncomeArgs,
         /// Write the sales and the received vouchers to a new file, signed with the default key
-        #[arg(long, value_name = "FILE")]
+        #[arg(long, value_name = "FILE", conflicts_with = "income")]
         export: Option<PathBuf>,
     },
     /// Verify the signatures in a file from `pay earnings --export`
@@ -81,8 +85,11 @@ pub(crate) async fn run(command: PayCommand, context: &Context) -> Result<(), Er
             }
             return Ok(());
         }
-        PayCommand::Earnings { export: None } => return earnings::show_earnings(&client, output).await,
-        PayCommand::Earnings { export: Some(file) } => {
+        PayCommand::Earnings { export: None, report } if report.is_given() => {
+            return income::show_income(report, &client, output).await;
+        }
+        PayCommand::Earnings { export: None, .. } => return earnings::show_earnings(&client, output).await,
+        PayCommand::Earnings { export: Some(file), .. } => {
             return earnings::export_receipts(file, &client, output).await;
         }
         PayCommand::Track { channel } => client.pay_track(ChannelParams { channel }).await?,

@@ -3,7 +3,9 @@
 //! The embedded ledger is created together with its operator's key, which initially owns all money. The key is written
 //! to disk first. After a crash in between, there may be an unused key, but never a ledger without an owner.
 
+mod days;
 mod endpoint;
+pub mod income;
 pub mod price;
 pub mod receipts;
 pub mod wallet;

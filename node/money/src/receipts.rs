@@ -3,24 +3,20 @@
 use pop_api_error::{ApiError, Result};
 use pop_keys::{Address, AddressError, Signature, SignatureError};
 use pop_payments::{Voucher, VoucherError};
-use pop_rpc::{DaySales, ErrorCode, SignedReceipts};
+use pop_rpc::{DaySales, ErrorCode, IncomeRow, SignedReceipts};
 use pop_units::{AttoFil, Overflow};
-use pop_wallet::DailySales;
 use serde::{Deserialize, Serialize};
-use time::Date;
 
 use crate::wallet::WalletHandle;
-
-/// The Julian day of 1970-01-01.
-const UNIX_EPOCH: i64 = 2_440_588;
-/// Maximum number of sales in a document or response, newest first. More would exceed the size limit of responses.
-const MAX_SALES: usize = 100_000;
 
 /// The content of a file with receipts: the sales of this node, and the vouchers that prove them.
 #[derive(Serialize, Deserialize)]
 struct Receipts {
     chain_id: String,
     days: Vec<DaySales>,
+    /// All sales and fees of each day.
+    #[serde(default)]
+    income: Vec<IncomeRow>,
     vouchers: Vec<VoucherReceipt>,
 }
 
@@ -80,31 +76,13 @@ pub enum ReceiptsError {
     Overflow(#[from] Overflow),
 }
 
-/// Converts the newest sales to their API type.
-pub fn to_api_sales(sales: &[DailySales]) -> Vec<DaySales> {
-    let convert = |sales: &DailySales| DaySales {
-        day: format_date(sales.day),
-        payer: sales.payer.to_string(),
-        channel: sales.channel.to_string(),
-        served: sales.served,
-        paid: sales.paid,
-        vouched_atto: sales.vouched,
-        submitted_atto: sales.submitted,
-        collected_atto: sales.collected,
-    };
-    sales.iter().skip(sales.len().saturating_sub(MAX_SALES)).map(convert).collect()
-}
-
-/// Formats a day since 1970 like `2026-12-31`.
-fn format_date(day: u64) -> String {
-    let julian = i64::try_from(day).ok().and_then(|day| day.checked_add(UNIX_EPOCH));
-    let date = julian.and_then(|day| Date::from_julian_day(day.try_into().ok()?).ok());
-    date.map_or_else(|| format!("day {day}"), |date| date.to_string())
-}
-
-/// Creates and signs the receipts of this node.
-pub async fn export_receipts(wallet: &WalletHandle, chain_id: String) -> Result<SignedReceipts> {
-    let (sales, vouchers) = wallet.receipts().await?;
+/// Creates and signs the receipts of this node, with its `income` by day.
+pub async fn export_receipts(
+    wallet: &WalletHandle,
+    chain_id: String,
+    income: Vec<IncomeRow>,
+) -> Result<SignedReceipts> {
+    let (days, vouchers) = wallet.receipts().await?;
     let receipt = |(payer, voucher): &(Address, Voucher)| VoucherReceipt {
         payer: payer.to_string(),
         channel: voucher.channel.to_string(),
@@ -112,8 +90,7 @@ pub async fn export_receipts(wallet: &WalletHandle, chain_id: String) -> Result<
         amount_atto: voucher.amount,
         voucher: voucher.to_string(),
     };
-    let receipts =
-        Receipts { chain_id, days: to_api_sales(&sales), vouchers: vouchers.iter().map(receipt).collect() };
+    let receipts = Receipts { chain_id, days, income, vouchers: vouchers.iter().map(receipt).collect() };
     let receipts = serde_json::to_string(&receipts).map_err(|e| ApiError::of(ErrorCode::Internal, &e))?;
     let (signer, signature) = wallet.sign_text(receipts.clone()).await?;
     let signature = hex::encode(signature.as_compact());
@@ -150,12 +127,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn days_are_formatted_as_dates() {
-        assert_eq!((format_date(0), format_date(20_819)), ("1970-01-01".to_owned(), "2027-01-01".to_owned()));
-        assert_eq!(format_date(u64::MAX), format!("day {}", u64::MAX));
-    }
-
-    #[test]
     fn only_unchanged_receipts_with_signed_vouchers_are_valid() {
         let (seller, payer) = (SecretKey::generate().unwrap(), SecretKey::generate().unwrap());
         let channel = Address::from_actor_seed(b"channel");
@@ -169,7 +140,12 @@ mod tests {
                 amount_atto: AttoFil::new(7),
                 voucher,
             };
-            let receipts = Receipts { chain_id: "local:1".into(), days: Vec::new(), vouchers: vec![receipt] };
+            let receipts = Receipts {
+                chain_id: "local:1".into(),
+                days: Vec::new(),
+                income: Vec::new(),
+                vouchers: vec![receipt],
+            };
             let receipts = serde_json::to_string(&receipts).unwrap();
             let signature = hex::encode(seller.sign(receipts.as_bytes()).as_compact());
             json!({ "receipts": receipts, "signer": seller.address().to_string(), "signature": signature })

@@ -12,17 +12,18 @@ use futures::FutureExt;
 use pop_api_error::{ApiError, Result};
 use pop_keys::{Address, ReencryptedKeys, Signature, Zeroizing};
 use pop_payments::{Chain, Voucher};
-use pop_rpc::ErrorCode;
+use pop_rpc::{DaySales, Earnings, ErrorCode};
 use pop_task::{Pool, PoolClosed, unix_seconds};
 use pop_units::{AttoFil, Lane};
 use pop_wallet::{
-    ChannelPhase, ChannelSummary, DailySales, Earnings, ForwardedPayments, Hour, KeySummary, StoredTransfer,
-    UntrackedChannel, Wallet, WalletError,
+    ChannelPhase, ChannelSummary, Hour, KeySummary, Sale, StoredTransfer, UntrackedChannel, Wallet,
+    WalletError,
 };
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use crate::income::{read_days, read_earnings};
 use crate::{Endpoint, Money};
 
 /// Maximum number of concurrent wallet calls.
@@ -191,17 +192,18 @@ impl WalletHandle {
     }
 
     /// Returns the total amounts earned and spent, those of payments through other nodes, and the sales of each day.
-    pub async fn earnings(&self) -> Result<(Earnings, ForwardedPayments, Vec<DailySales>)> {
-        self.call_wallet(|wallet| async move {
-            Ok((wallet.earnings()?, wallet.forwarded_payments()?, wallet.daily_sales()?))
-        })
-        .await
+    pub async fn earnings(&self) -> Result<Earnings> {
+        self.call_wallet(|wallet| async move { read_earnings(&wallet) }).await
+    }
+
+    /// Returns all sales of content.
+    pub async fn sales(&self) -> Result<Vec<Sale>> {
+        self.call_wallet(|wallet| async move { wallet.sales() }).await
     }
 
     /// Returns the sales of each day, and the best voucher of each lane with its payer.
-    pub(crate) async fn receipts(&self) -> Result<(Vec<DailySales>, Vec<(Address, Voucher)>)> {
-        self.call_wallet(|wallet| async move { Ok((wallet.daily_sales()?, wallet.received_vouchers()?)) })
-            .await
+    pub(crate) async fn receipts(&self) -> Result<(Vec<DaySales>, Vec<(Address, Voucher)>)> {
+        self.call_wallet(|wallet| async move { Ok((read_days(&wallet)?, wallet.received_vouchers()?)) }).await
     }
 
     /// Signs a string with the default key. Returns the address of the key and the signature.

@@ -194,6 +194,8 @@ contract! {
         pay_collect = "pop_payCollect", ChannelParams => Channel;
         /// Returns the total earnings and spending of this node.
         pay_earnings = "pop_payEarnings", NoParams => Earnings;
+        /// Returns all sales and fees of this node, summed by day, root or peer.
+        pay_income = "pop_payIncome", IncomeParams => Income;
         /// Returns the sales and the best vouchers as a signed document.
         pay_receipts = "pop_payReceipts", NoParams => SignedReceipts;
         /// Lists the accounts with other nodes, and the debts on them.

@@ -21,10 +21,12 @@ macro_rules! results {
 
 mod cluster;
 mod content;
+mod income;
 mod money;
 
 pub use cluster::*;
 pub use content::*;
+pub use income::*;
 pub use money::*;
 
 results! {

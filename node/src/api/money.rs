@@ -2,12 +2,11 @@
 
 use pop_api_error::{ApiError, Result};
 use pop_keys::{Address as ChainAddress, Zeroizing};
-use pop_money::receipts::to_api_sales;
 use pop_rpc::{
     Address, AddressParams, BackupPhrase, Balance, ChainAdvanceParams, ChainInfo, Channel, ChannelParams,
-    Direction, Earnings, ErrorCode, ExportedKey, KeyEntry, PassphraseChange, PayDepositParams,
-    PaySubmitParams, Payment, WalletCheckParams, WalletImportParams, WalletNewParams, WalletPassphraseParams,
-    WalletPayParams, WalletRmParams,
+    Direction, ErrorCode, ExportedKey, KeyEntry, PassphraseChange, PayDepositParams, PaySubmitParams,
+    Payment, WalletCheckParams, WalletImportParams, WalletNewParams, WalletPassphraseParams, WalletPayParams,
+    WalletRmParams,
 };
 use pop_units::AttoFil;
 
@@ -206,20 +205,6 @@ pub(super) async fn pay_collect(node: &NodeState, params: ChannelParams) -> Resu
     let address = parse_address(&params.channel)?;
     node.wallet.collect(address).await?;
     find_channel(node, address).await
-}
-
-/// Returns the total amounts that this node has earned and spent.
-pub(super) async fn pay_earnings(node: &NodeState) -> Result<Earnings> {
-    let (earnings, forwarded, sales) = node.wallet.earnings().await?;
-    Ok(Earnings {
-        days: to_api_sales(&sales),
-        earned_atto: earnings.earned,
-        redeemed_atto: earnings.redeemed,
-        collected_atto: earnings.collected,
-        spent_atto: earnings.spent,
-        forwarded_earned_atto: forwarded.earned,
-        forwarded_spent_atto: forwarded.spent,
-    })
 }
 
 /// Returns the state of the chain that the node uses for payments.

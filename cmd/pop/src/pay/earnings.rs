@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use pop_node::receipts;
-use pop_rpc::{Client, DaySales, Earnings, Error, ErrorCode, NoParams};
-use pop_units::ExchangeRate;
+use pop_rpc::{Client, DaySales, Earnings, Error, ErrorCode, IncomeParams, IncomeRow, NoParams};
+use pop_units::{AttoFil, AttoUnits, ExchangeRate};
 use serde::Serialize;
 
 use crate::currency::{exchange_rate, format_amount};
@@ -16,11 +16,26 @@ use crate::wallet::write_private_file;
 /// Maximum size of a file with receipts. The node never creates a larger one.
 const MAX_RECEIPTS: u64 = 128 << 20;
 
+/// The result of `pop pay earnings` without options.
+#[derive(Serialize)]
+struct Summary {
+    #[serde(flatten)]
+    earnings: Earnings,
+    /// The sums of all sales and fees for each currency.
+    totals: Vec<IncomeRow>,
+}
+
 /// Prints the total earnings of this node, and its sales of each day.
 pub(super) async fn show_earnings(client: &Client, output: Output) -> Result<(), Error> {
     let earnings = client.pay_earnings(NoParams {}).await?;
+    let totals = match client.pay_income(IncomeParams::default()).await {
+        Ok(income) => income.totals,
+        // The daemon of an earlier version, which runs until the restart after an update.
+        Err(error) if error.code == ErrorCode::Usage => Vec::new(),
+        Err(error) => return Err(error),
+    };
     let rate = exchange_rate(client, output).await;
-    output.show(&earnings, |earnings| format_earnings(earnings, rate.as_ref()));
+    output.show(&Summary { earnings, totals }, |summary| format_earnings(summary, rate.as_ref()));
     print_play_money_note(client, output).await;
     Ok(())
 }
@@ -61,15 +76,26 @@ pub(super) async fn verify_receipts(file: &Path, output: Output) -> Result<(), E
 }
 
 /// Formats the total earnings and the sales of each day. `rate` adds amounts in another currency.
-fn format_earnings(earnings: &Earnings, rate: Option<&ExchangeRate>) -> String {
-    let totals = fields(&[
+fn format_earnings(Summary { earnings, totals }: &Summary, rate: Option<&ExchangeRate>) -> String {
+    let mut lines = vec![
         ("earned", format_amount(earnings.earned_atto, rate)),
         ("redeemed", format_amount(earnings.redeemed_atto, rate)),
         ("collected", format_amount(earnings.collected_atto, rate)),
         ("spent", format_amount(earnings.spent_atto, rate)),
         ("earned through peers", format_amount(earnings.forwarded_earned_atto, rate)),
         ("spent through peers", format_amount(earnings.forwarded_spent_atto, rate)),
-    ]);
+    ];
+    for total in totals {
+        let format = |amount: AttoUnits| match &total.currency {
+            Some(currency) => amount.of(Some(currency)).to_string(),
+            None => format_amount(AttoFil::new(amount.get()), rate),
+        };
+        let others = [("fees for forwarding", total.fees_atto), ("paid to the pointer", total.payments_atto)];
+        let others = others.into_iter().filter(|(_, amount)| !amount.is_zero());
+        lines.extend(others.map(|(name, amount)| (name, format(amount))));
+        lines.push(("earned in total", format(total.total_atto)));
+    }
+    let totals = fields(&lines);
     if earnings.days.is_empty() {
         return totals;
     }
@@ -84,6 +110,6 @@ fn format_earnings(earnings: &Earnings, rate: Option<&ExchangeRate>) -> String {
             day.collected_atto.to_string(),
         ]
     };
-    let head = ["day", "payer", "served", "paid for", "vouched", "submitted", "collected"];
+    let head = ["day (UTC)", "payer", "served", "paid for", "vouched", "submitted", "collected"];
     format!("{totals}\n{}", table(&head, earnings.days.iter().map(row)))
 }

@@ -103,9 +103,43 @@ params! {
         pub lane: Option<pop_units::Lane>,
     }
 
+    /// Which sales and fees are reported, and how they are summed.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct IncomeParams {
+        /// What a row stands for. By default, a day.
+        #[serde(default)]
+        pub by: IncomeGrouping,
+        /// The first day in UTC: a date like `2026-12-31` or `2026-12`, a time as in RFC 3339, `today`, `yesterday`, or a
+        /// duration like `7d`, `2w`, `3mo` or `1y`. By default, all days count.
+        #[serde(default)]
+        pub since: Option<String>,
+    }
+
+    /// What a row of the income stands for.
+    #[derive(Copy, Default, Eq)]
+    #[serde(rename_all = "snake_case")]
+    #[non_exhaustive]
+    pub enum IncomeGrouping {
+        /// A day in UTC.
+        #[default]
+        Day,
+        /// A root that was sold.
+        Root,
+        /// A node that has paid.
+        Peer,
+    }
+
     /// By how many epochs the embedded chain is advanced.
     pub struct ChainAdvanceParams {
         /// The number of epochs to advance.
         pub epochs: u32,
+    }
+}
+
+impl IncomeParams {
+    /// Creates the parameters.
+    pub const fn new(by: IncomeGrouping, since: Option<String>) -> Self {
+        Self { by, since }
     }
 }

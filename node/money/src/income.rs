@@ -1,0 +1,215 @@
+//! The income of a node: its sales and fees, summed by day, root or peer.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use pop_api_error::Result;
+use pop_rpc::{DaySales, Earnings, Income, IncomeGrouping, IncomeParams, IncomeRow};
+use pop_units::{AssetAmount, AttoFil, AttoUnits, Currency};
+use pop_wallet::{DailySales, ForwardedSales, Sale, Wallet, WalletError};
+
+use crate::days::{format_date, parse_since};
+
+/// Maximum number of days with sales in a document or response, newest first. More would exceed the size limit of responses.
+const MAX_SALES: usize = 100_000;
+/// The payer and the channel of the sales for which other nodes have forwarded the payments.
+const INTERLEDGER: &str = "interledger";
+
+/// The income that is not in the wallet, by its day since 1970. The rows have a peer, a currency, fees and payments.
+pub type ConnectorIncome = BTreeMap<Option<u64>, Vec<IncomeRow>>;
+
+/// A report of the income to which sales and fees are added.
+#[derive(Debug)]
+pub struct IncomeReport {
+    by: IncomeGrouping,
+    /// The first day that counts.
+    since: Option<u64>,
+    omits_undated: bool,
+    /// The rows by their day, root or peer, and their currency.
+    rows: BTreeMap<(Option<String>, Option<String>), IncomeRow>,
+}
+
+impl IncomeReport {
+    /// Begins a report. `now` is in seconds since 1970.
+    ///
+    /// # Errors
+    /// The first day is invalid.
+    pub fn new(params: &IncomeParams, now: u64) -> Result<Self> {
+        let since = params.since.as_deref().map(|text| parse_since(text, now)).transpose()?;
+        Ok(Self { by: params.by, since, omits_undated: false, rows: BTreeMap::new() })
+    }
+
+    /// Returns the report for the sales of a wallet and the income of a connector.
+    pub fn finish(mut self, sales: Vec<Sale>, connector: ConnectorIncome) -> Income {
+        for sale in sales {
+            let mut row = IncomeRow::default();
+            let way =
+                if sale.is_forwarded { &mut row.interledger_sales_atto } else { &mut row.channel_sales_atto };
+            *way = AssetAmount::from(sale.amount).atto;
+            (row.root, row.peer, row.sold) = (sale.root, sale.peer, sale.bytes);
+            self.add(sale.day, row);
+        }
+        for (day, rows) in connector {
+            rows.into_iter().for_each(|row| self.add(day, row));
+        }
+        let mut totals = BTreeMap::from([(None, IncomeRow::default())]);
+        for ((_, currency), row) in &self.rows {
+            add_amounts(totals.entry(currency.clone()).or_default(), row);
+        }
+        let mut income = Income::default();
+        (income.since, income.omits_undated) = (self.since.map(format_date), self.omits_undated);
+        (income.rows, income.totals) = (self.rows.into_values().collect(), totals.into_values().collect());
+        if self.by != IncomeGrouping::Day {
+            income.rows.sort_by_cached_key(|row| (currency_code(row), Reverse(row.total_atto)));
+        }
+        income
+    }
+
+    /// Adds the amounts of a sale or fee to the row of its day, root or peer.
+    fn add(&mut self, day: Option<u64>, more: IncomeRow) {
+        if self.since.is_some() && day < self.since {
+            self.omits_undated |= day.is_none();
+            return;
+        }
+        let mut row = IncomeRow::default();
+        let key = if self.by == IncomeGrouping::Root {
+            row.root.clone_from(&more.root);
+            row.root.clone()
+        } else if self.by == IncomeGrouping::Peer {
+            row.peer.clone_from(&more.peer);
+            row.peer.clone()
+        } else {
+            row.day = day.map(format_date);
+            row.day.clone()
+        };
+        add_amounts(self.rows.entry((key, currency_code(&more))).or_insert(row), &more);
+    }
+}
+
+/// Returns the code of the currency of a row, or `None` for FIL.
+fn currency_code(row: &IncomeRow) -> Option<String> {
+    row.currency.as_ref().map(Currency::as_str).map(str::to_owned)
+}
+
+/// Adds the amounts of a row to a sum in the same currency, and computes its total.
+fn add_amounts(sum: &mut IncomeRow, more: &IncomeRow) {
+    // The amounts are parts of sums in the ledger, which fit.
+    let add = |a: AttoUnits, b: AttoUnits| AttoUnits::new(a.get().saturating_add(b.get()));
+    sum.currency.clone_from(&more.currency);
+    sum.sold = sum.sold.saturating_add(more.sold);
+    sum.channel_sales_atto = add(sum.channel_sales_atto, more.channel_sales_atto);
+    sum.interledger_sales_atto = add(sum.interledger_sales_atto, more.interledger_sales_atto);
+    sum.fees_atto = add(sum.fees_atto, more.fees_atto);
+    sum.payments_atto = add(sum.payments_atto, more.payments_atto);
+    let sales = add(sum.channel_sales_atto, sum.interledger_sales_atto);
+    sum.total_atto = add(sales, add(sum.fees_atto, sum.payments_atto));
+}
+
+/// Returns the total amounts that a wallet has earned and spent with content. Blocks the thread.
+pub(crate) fn read_earnings(wallet: &Wallet) -> Result<Earnings, WalletError> {
+    // The vouchers that settle debts pay for what the forwarded payments already contain.
+    let debts = wallet.debt_vouchers()?;
+    let (vouchers, forwarded) = (wallet.total_earnings()?, wallet.forwarded_payments()?);
+    Ok(Earnings {
+        days: read_days(wallet)?,
+        earned_atto: vouchers.earned.saturating_sub(debts.received),
+        redeemed_atto: vouchers.redeemed,
+        collected_atto: vouchers.collected,
+        spent_atto: vouchers.spent.saturating_sub(debts.sent),
+        forwarded_earned_atto: forwarded.earned,
+        forwarded_spent_atto: forwarded.spent,
+    })
+}
+
+/// Returns the sales of the latest days by either way of payment, oldest first. Blocks the thread.
+pub(crate) fn read_days(wallet: &Wallet) -> Result<Vec<DaySales>, WalletError> {
+    let through_channel = |sales: DailySales| DaySales {
+        day: format_date(sales.day),
+        payer: sales.payer.to_string(),
+        channel: sales.channel.to_string(),
+        served: sales.served,
+        paid: sales.paid,
+        vouched_atto: sales.vouched,
+        submitted_atto: sales.submitted,
+        collected_atto: sales.collected,
+    };
+    let forwarded = |sales: ForwardedSales| DaySales {
+        day: format_date(sales.day),
+        payer: INTERLEDGER.to_owned(),
+        channel: INTERLEDGER.to_owned(),
+        served: sales.served,
+        paid: sales.paid,
+        vouched_atto: sales.amount,
+        submitted_atto: AttoFil::ZERO,
+        collected_atto: AttoFil::ZERO,
+    };
+    let mut days: Vec<_> = wallet.daily_sales()?.into_iter().map(through_channel).collect();
+    days.extend(wallet.forwarded_sales()?.into_iter().map(forwarded));
+    days.sort_by(|a, b| a.day.cmp(&b.day));
+    Ok(days.split_off(days.len().saturating_sub(MAX_SALES)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the rows of a report as `key currency total`, and the totals.
+    fn report(by: IncomeGrouping, since: Option<&str>) -> (Vec<String>, Income) {
+        let sale = |day, root: Option<&str>, peer: &str, is_forwarded, amount| {
+            let mut sale = Sale::default();
+            (sale.day, sale.root, sale.peer) = (day, root.map(str::to_owned), Some(peer.to_owned()));
+            (sale.is_forwarded, sale.amount) = (is_forwarded, AttoFil::new(amount));
+            sale
+        };
+        let sales = vec![
+            sale(Some(1), Some("film"), "ann", false, 1),
+            sale(Some(0), Some("film"), "bob", true, 2),
+            sale(Some(1), Some("song"), "bob", true, 4),
+            sale(None, None, "ann", false, 8),
+        ];
+        let fee = |amount: &str| {
+            let (mut row, amount) = (IncomeRow::default(), amount.parse::<AssetAmount>().unwrap());
+            (row.peer, row.currency, row.fees_atto) = (Some("bob".to_owned()), amount.currency, amount.atto);
+            row
+        };
+        let fees = BTreeMap::from([(Some(1), vec![fee("0.000000000000000032 USD"), fee("16 attoFIL")])]);
+        let params = IncomeParams::new(by, since.map(str::to_owned));
+        let income = IncomeReport::new(&params, 0).unwrap().finish(sales, fees);
+        let line = |row: &IncomeRow| {
+            let key = [&row.day, &row.root, &row.peer].into_iter().flatten().cloned().collect::<String>();
+            format!("{key} {} {}", Currency::code_or_fil(row.currency.as_ref()), row.total_atto.get())
+        };
+        (income.rows.iter().map(line).collect(), income)
+    }
+
+    #[test]
+    fn all_groupings_have_the_same_totals_for_each_currency() {
+        for (by, expected) in [
+            (
+                IncomeGrouping::Day,
+                &[" FIL 8", "1970-01-01 FIL 2", "1970-01-02 FIL 21", "1970-01-02 USD 32"][..],
+            ),
+            (IncomeGrouping::Root, &[" FIL 24", "song FIL 4", "film FIL 3", " USD 32"]),
+            (IncomeGrouping::Peer, &["bob FIL 22", "ann FIL 9", "bob USD 32"]),
+        ] {
+            let (rows, income) = report(by, None);
+            assert_eq!(rows, expected);
+            let amounts = |row: &IncomeRow| {
+                [row.channel_sales_atto, row.interledger_sales_atto, row.fees_atto, row.total_atto]
+                    .map(AttoUnits::get)
+            };
+            assert_eq!(
+                income.totals.iter().map(amounts).collect::<Vec<_>>(),
+                [[9, 6, 16, 31], [0, 0, 32, 32]]
+            );
+            assert!(!income.omits_undated);
+        }
+    }
+
+    #[test]
+    fn a_first_day_counts_itself_and_leaves_out_unknown_days() {
+        let (rows, income) = report(IncomeGrouping::Peer, Some("1970-01-02"));
+        assert_eq!(rows, ["bob FIL 20", "ann FIL 1", "bob USD 32"]);
+        assert_eq!((income.since.as_deref(), income.omits_undated), (Some("1970-01-02"), true));
+    }
+}

@@ -13,15 +13,18 @@ use pop_config::repo::{Repo, RepoLock};
 use pop_ilp::IlpAddress;
 use pop_interledger::{Identity, Interledger, InterledgerError, Ledger, api};
 use pop_keys::ChainId;
+use pop_money::income::IncomeReport;
 use pop_postgres::PostgresLedger;
 use pop_rpc::{
-    AccountNameParams, AccountsChange, AddAccountsParams, Api, ExchangeRateEntry, ExchangeRateParams,
-    LimitParams, NoParams, OffParams, OffResult, PaymentQuote, PaymentRoute, PeerAccount, QuoteParams,
-    ReconcileParams, ReconciledAccount, Reporter, RequestedWithdrawal, RouteParams,
+    AccountNameParams, AccountsChange, AddAccountsParams, Api, Earnings, ExchangeRateEntry,
+    ExchangeRateParams, Income, IncomeParams, LimitParams, NoParams, OffParams, OffResult, PaymentQuote,
+    PaymentRoute, PeerAccount, QuoteParams, ReconcileParams, ReconciledAccount, Reporter,
+    RequestedWithdrawal, RouteParams,
 };
 use pop_rpc_server as rpc_server;
 use pop_rpc_server::{RpcListen, RpcServer};
 use pop_store::KeyValueStore;
+use pop_units::AttoFil;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -188,6 +191,25 @@ impl Api for Connector {
     async fn off(&self, _: OffParams) -> pop_rpc::Result<OffResult> {
         self.stop.send_replace(Some(StopRequest { drain: Duration::ZERO, restart: false }));
         Ok(OffResult { stopped: true, drain: Some(pop_units::HumanDuration::new(STOP_TIMEOUT)) })
+    }
+
+    /// Returns the totals of the sales and purchases of content, which a connector does not have.
+    async fn pay_earnings(&self, _: NoParams) -> pop_rpc::Result<Earnings> {
+        Ok(Earnings {
+            earned_atto: AttoFil::ZERO,
+            redeemed_atto: AttoFil::ZERO,
+            collected_atto: AttoFil::ZERO,
+            spent_atto: AttoFil::ZERO,
+            forwarded_earned_atto: AttoFil::ZERO,
+            forwarded_spent_atto: AttoFil::ZERO,
+            days: Vec::new(),
+        })
+    }
+
+    /// Returns the fees and the payments to the connector, summed by day or peer.
+    async fn pay_income(&self, params: IncomeParams) -> pop_rpc::Result<Income> {
+        let report = IncomeReport::new(&params, pop_task::unix_seconds())?;
+        Ok(report.finish(Vec::new(), self.interledger.income().await?))
     }
 
     /// Lists the accounts with other nodes.

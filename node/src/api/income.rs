@@ -2,7 +2,7 @@
 
 use pop_api_error::Result;
 use pop_dag::Cid;
-use pop_money::income::IncomeReport;
+use pop_money::income::{ConnectorIncome, IncomeReport};
 use pop_rpc::{Income, IncomeParams, SignedReceipts};
 use pop_store::{Ref, Store};
 use pop_task::unix_seconds;
@@ -17,7 +17,10 @@ const MAX_NAMES: usize = 3;
 pub(super) async fn pay_income(node: &NodeState, params: &IncomeParams) -> Result<Income> {
     let report = IncomeReport::new(params, unix_seconds())?;
     let sales = node.wallet.sales().await?;
-    let forwarded = pop_money::income::ConnectorIncome::new();
+    let forwarded = match node.trade.interledger() {
+        Some(interledger) => interledger.income().await?,
+        None => ConnectorIncome::new(),
+    };
     let private = node.private.clone();
     let with_names = move |public: &Store| {
         let mut income = report.finish(sales, forwarded);

@@ -14,6 +14,7 @@ use pop_links::{Chain, PacketHandler, SystemClock};
 use pop_settlement::{SettlementMessages, WithdrawalRequests};
 
 use super::client::Client;
+use super::income::OwnPayments;
 use super::ledger::Ledger;
 use super::packet_sizes::PacketSizes;
 use super::processes::{Processes, RouteMessages};
@@ -52,6 +53,8 @@ pub(super) fn handler(parts: ChainParts<'_>) -> Arc<dyn PacketHandler> {
         request.to.as_str() == OWN_ACCOUNT || own.secret(&request.prepare.destination()).is_some()
     };
     let receiver = StreamReceiver::new(Arc::clone(connections));
+    let receiver =
+        OwnPayments { balances: Arc::clone(balances), connections: Arc::clone(connections), receiver };
     let receiver = LocalReceiver::new(is_local, receiver, Arc::clone(client));
     let accounting = Balances::new(Arc::clone(balances), receiver);
     let accounting = PacketSizes::new(routes(), Arc::clone(balances), accounting);

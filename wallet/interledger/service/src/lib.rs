@@ -12,6 +12,7 @@ mod chain;
 mod client;
 mod engines;
 mod identity;
+mod income;
 mod ledger;
 mod links;
 mod named_links;
@@ -39,7 +40,7 @@ use pop_connector::{
 };
 use pop_ilp::{AddressPrefix, IlpAddress, IlpAddressError, peer_request};
 use pop_keys::ChainId;
-use pop_ledger::{AccountId, PostError};
+use pop_ledger::{AccountId, LedgerDatabase as _, PostError};
 use pop_links::stream::StreamConnections;
 use pop_links::{LinkError, PacketHandler, SystemClock};
 use pop_net::{NetHandle, PeerId, Stream};
@@ -189,6 +190,9 @@ impl Interledger {
         node: Option<(NetHandle, Wallet)>,
     ) -> Result<Self, InterledgerError> {
         let (ledger, Identity { address, receiver_seed }) = (Arc::new(ledger), identity);
+        ledger
+            .transact(move |ledger| pop_connector::count_income(ledger, &AccountId::new(OWN_ACCOUNT), fee))
+            .await?;
         let routes = Routes::new(address.clone(), fee, rand::random());
         let routes = Arc::new(SharedRoutes::new(Arc::new(SystemClock), routes));
         let limits = Unit::PEERS.write_limits();

@@ -8,12 +8,12 @@ use crate::cli::Context;
 use crate::client::{self, finish};
 use crate::output::table;
 
-/// Compares payments with one node, or with all. The exit code is that of a failure if the books still differ.
+/// Compares payments and debts with one node, or with all. The exit code is that of a failure if the books still differ.
 pub(crate) async fn run(account: Option<String>, context: &Context) -> Result<ExitCode, Error> {
     let client = client::connect(&context.repo).await?;
     // Without a name, nodes that cannot compare payments are no failure.
-    let accepted: &[&str] =
-        if account.is_some() { &["equal", "corrected"] } else { &["equal", "corrected", "unsupported"] };
+    let mut accepted = vec!["equal", "corrected", "unverified"];
+    accepted.extend(account.is_none().then_some("unsupported"));
     let accounts = finish(client.reconcile(ReconcileParams { account }).await?, context.output).await?;
     context.output.show(&accounts, |accounts| match accounts.as_slice() {
         [] => "no accounts to compare".to_owned(),
@@ -37,7 +37,15 @@ fn text(accounts: &[ReconciledAccount]) -> String {
     for account in accounts {
         let step = match (account.state.as_str(), &account.error) {
             ("disputed", _) => "ask its operator why only one of the nodes knows these payments".to_owned(),
-            ("pending", _) => "one of the nodes needs more time; try again in a minute".to_owned(),
+            ("different", Some(debts)) => {
+                format!("{debts}; compare backups, opening balances and settlements with its operator")
+            }
+            ("unverified", _) => {
+                "the payments agree, but the other node is too old to state its debt; ask its operator"
+                    .to_owned()
+            }
+            ("pending", Some(reason)) => format!("{reason}; try again in a minute"),
+            ("pending", None) => "one of the nodes needs more time; try again in a minute".to_owned(),
             ("unsupported", _) => {
                 "this node belongs to another system, which cannot compare payments".to_owned()
             }

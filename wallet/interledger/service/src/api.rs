@@ -1,23 +1,23 @@
 //! API methods for accounts with other nodes, and for payments through them.
 
+mod reconcile;
 pub mod webhooks;
 
 use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
-use pop_connector::{DebtLimits, QuoteError, Reconciled, RenewError};
+use pop_connector::{DebtLimits, QuoteError, RenewError};
 use pop_ilp::{AddressPrefix, Amount, IlpAddress};
 use pop_ledger::AccountId;
 use pop_net::PeerId;
 use pop_rpc::{
     AccountNameParams, AccountsChange, AddAccountsParams, ErrorCode, ExchangeRateEntry, ExchangeRateParams,
-    LimitParams, PaymentQuote, PaymentRoute, PeerAccount, QuoteParams, ReconcileParams, ReconciledAccount,
-    RequestedWithdrawal, SettlementParams,
+    LimitParams, PaymentQuote, PaymentRoute, PeerAccount, QuoteParams, RequestedWithdrawal, SettlementParams,
 };
 use pop_settlement::SettlementError;
-use pop_task::error_chain;
 use pop_units::{AssetAmount, AttoFil, HumanDuration};
 
+pub use self::reconcile::reconcile;
 use crate::{
     AccountChange, AccountError, AccountSettings, AccountSummary, Interledger, InvalidAccount, InvalidAmount,
     OWN_ACCOUNT, SettlementChange, Unit, ValidRate, to_atto_fil, to_packet_amount,
@@ -102,52 +102,6 @@ pub async fn exchange_rates(
     }
     let entry = |ValidRate { rate, valid_for }| ExchangeRateEntry { rate, valid_for_s: valid_for.as_secs() };
     Ok(interledger.rates().await?.into_iter().map(entry).collect())
-}
-
-/// Compares the payments between this node and another one, or all others.
-pub async fn reconcile(interledger: &Interledger, params: ReconcileParams) -> Result<Vec<ReconciledAccount>> {
-    let mut accounts = interledger.accounts_of_others();
-    if let Some(name) = params.account {
-        accounts.retain(|account| account.as_str() == name);
-        if accounts.is_empty() {
-            return Err(ApiError::new(ErrorCode::NotFound, format!("no open account {name}"))
-                .with_hint("`pop accounts` lists the accounts"));
-        }
-    }
-    // All at the same time, because each node can be slow.
-    let compare = |account| compare(interledger, account);
-    futures::future::join_all(accounts.into_iter().map(compare)).await.into_iter().collect()
-}
-
-/// Compares the payments in both directions.
-async fn compare(interledger: &Interledger, account: AccountId) -> Result<ReconciledAccount> {
-    let unit = interledger.unit(account.clone()).await?;
-    let (received, sent) = match interledger.reconcile_now(&account).await {
-        Ok(received) => (Ok(received), interledger.request_reconciliation(&account).await),
-        Err(error) => (Err(error), Ok(Reconciled::default())),
-    };
-    let is_unsupported = received.as_ref().is_err_and(|error| interledger.is_unsupported(&account, error));
-    let error = received.as_ref().err().or(sent.as_ref().err()).map(|error| error_chain(error));
-    let (received, sent) = (received.unwrap_or_default(), sent.unwrap_or_default());
-    let state = match (received.disputed.max(sent.disputed), received.found.max(sent.found)) {
-        _ if is_unsupported => "unsupported",
-        _ if error.is_some() => "failed",
-        (1.., _) => "disputed",
-        _ if !(received.is_complete && sent.is_complete) => "pending",
-        (_, 1..) => "corrected",
-        _ => "equal",
-    };
-    let amount = |debt| unit.debt_to_atto(debt);
-    Ok(ReconciledAccount {
-        name: account.as_str().to_owned(),
-        currency: unit.currency.clone(),
-        state: state.to_owned(),
-        found_atto: amount(received.found.saturating_add(sent.found)),
-        disputed_atto: amount(received.disputed),
-        refused_atto: amount(sent.disputed),
-        skipped: received.has_skipped || sent.has_skipped,
-        error: error.filter(|_| !is_unsupported),
-    })
 }
 
 /// Asks another node to pay what it owes to this one.

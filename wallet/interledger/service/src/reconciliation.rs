@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use pop_connector::{
-    Clock as _, ReconcileError, Reconciled, Reconciler, Relation, end_interrupted_packets, forget_packets,
-    reconcile, release_leases, request_reconciliation,
+    Clock as _, DebtStatement, ReconcileError, Reconciled, Reconciler, Relation, RenewError, clean_income,
+    end_interrupted_packets, forget_packets, reconcile, release_leases, request_debt_statement,
+    request_reconciliation,
 };
 use pop_ilp::IlpErrorCode;
-use pop_ledger::AccountId;
+use pop_ledger::{AccountId, LedgerDatabase as _, Transaction};
 use pop_links::SystemClock;
 use pop_net::PeerId;
 use pop_task::{NameLocks, error_chain};
@@ -23,6 +24,8 @@ pub(super) use self::schedule::ReconciliationSchedule;
 use super::account_settings::is_peer;
 use super::client::Client;
 use super::ledger::Ledger;
+use super::settlement::SettlementStatus;
+use super::unit::Unit;
 use super::{Interledger, OWN_ACCOUNT};
 
 /// How often the books are prepared for comparisons, and old packets deleted.
@@ -46,6 +49,17 @@ impl Comparisons {
         let running = NameLocks::default();
         Arc::new(Self { ledger: Arc::clone(ledger), client: Arc::clone(client), running })
     }
+
+    /// Returns the debt on an account according to the ledger.
+    async fn read_statement(&self, account: &AccountId) -> Result<DebtStatement, ReconcileError> {
+        let account = account.clone();
+        let read = move |ledger: &mut Transaction<'_>| {
+            let unit = Unit::of(&pop_connector::terms(ledger, &account)?);
+            let paying = SettlementStatus::read(ledger, &account, &unit)?.unconfirmed;
+            DebtStatement::read(ledger, &account, paying)
+        };
+        Ok(self.ledger.transact::<_, RenewError, _>(read).await?)
+    }
 }
 
 impl Reconciler for Comparisons {
@@ -63,6 +77,10 @@ impl Reconciler for Comparisons {
             tracing::warn!(%account, "old packets are not compared, because one node has lost its records");
         }
         Ok(result)
+    }
+
+    async fn debt_statement(&self, account: &AccountId) -> Result<Option<DebtStatement>, ReconcileError> {
+        self.read_statement(account).await.map(Some)
     }
 }
 
@@ -92,6 +110,18 @@ impl Interledger {
         account: &AccountId,
     ) -> Result<Reconciled, ReconcileError> {
         request_reconciliation(&self.0.client, &SystemClock, account).await
+    }
+
+    /// Returns the debt on an account as this node knows it, and as the other node does.
+    ///
+    /// # Errors
+    /// The node does not respond as expected, or the ledger failed.
+    pub(crate) async fn debt_statements(
+        &self,
+        account: &AccountId,
+    ) -> Result<(DebtStatement, DebtStatement), ReconcileError> {
+        let theirs = request_debt_statement(&self.0.client, &SystemClock, account).await?;
+        Ok((self.0.comparisons.read_statement(account).await?, theirs))
     }
 
     /// Compares packets with a peer soon, because it has connected.
@@ -159,6 +189,9 @@ impl Interledger {
     pub(super) async fn clean_packets(&self) {
         if let Err(error) = end_interrupted_packets(&*self.0.ledger, SystemClock.now()).await {
             tracing::warn!(error = %error_chain(&error), "packets of an earlier process are not ended");
+        }
+        if let Err(error) = self.0.ledger.transact(|ledger| clean_income(ledger, SystemClock.now())).await {
+            tracing::warn!(error = %error_chain(&error), "cannot merge old records of fees");
         }
         let own = AccountId::new(OWN_ACCOUNT);
         self.release_leases(&own).await;

@@ -11,6 +11,7 @@ mod cluster;
 mod connector;
 mod daemon;
 mod doctor;
+mod earnings;
 mod environment;
 mod failures;
 mod filecoin;

@@ -74,6 +74,11 @@ pub enum AddressError {
     /// The string has no network prefix, no protocol digit, or invalid characters.
     #[error("invalid Filecoin address {0:?}")]
     Syntax(String),
+    /// The string is an Ethereum address.
+    #[error(
+        "this is an Ethereum address; use its Filecoin form, which begins with f410 and which block explorers show"
+    )]
+    Ethereum,
     /// The checksum does not match, probably because of a typo.
     #[error("the address {0:?} has a wrong checksum")]
     Checksum(String),
@@ -195,6 +200,9 @@ impl FromStr for Address {
         let fail = || AddressError::Syntax(text.chars().take(MAX_TEXT).collect());
         if text.len() > MAX_TEXT || !text.is_ascii() {
             return Err(fail());
+        }
+        if text.starts_with("0x") {
+            return Err(AddressError::Ethereum);
         }
         let rest = text.strip_prefix(['f', 't']).ok_or_else(fail)?;
         let (digit, body) = rest.split_at_checked(1).ok_or_else(fail)?;

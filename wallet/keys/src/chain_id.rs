@@ -5,6 +5,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::Address;
+
 /// Maximum length of a network name. Real names are much shorter, and every offer contains one.
 const MAX_NAME: usize = 32;
 
@@ -35,6 +37,20 @@ impl ChainId {
     /// Returns whether this is a Filecoin network, including test networks.
     pub fn is_filecoin(&self) -> bool {
         self.0.starts_with("fil:")
+    }
+
+    /// Returns a text in which addresses begin with `t` if this is a test network, as its faucets and explorers expect.
+    pub fn with_address_prefix(&self, text: &str) -> String {
+        // Older nodes report the name in the genesis of the main network.
+        if !self.is_filecoin() || ["fil:mainnet", "fil:testnetnet"].contains(&self.as_str()) {
+            return text.to_owned();
+        }
+        let is_separator = |c: char| !c.is_ascii_alphanumeric();
+        let convert = |word: &str| match word.trim_end_matches(is_separator).parse::<Address>() {
+            Ok(_) if word.starts_with('f') => word.replacen('f', "t", 1),
+            Ok(_) | Err(_) => word.to_owned(),
+        };
+        text.split_inclusive(is_separator).map(convert).collect()
     }
 }
 
@@ -82,6 +98,16 @@ impl<'de> Deserialize<'de> for ChainId {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn addresses_in_text_have_the_prefix_of_their_network() {
+        let text = "f1d2xrzcslx7xlbbylc5c3d5lvandqw4iwl6epxba (f01234), f1 fee\nf1d2xrzcslx7xlbbylc5c3d5lvandqw4iwl6epxbb";
+        let on = |chain: &str| chain.parse::<ChainId>().unwrap().with_address_prefix(text);
+        assert_eq!([on("fil:mainnet"), on("local:0011aabb")], [text; 2]);
+        assert_eq!(on("fil:calibrationnet"), text.replacen("f1", "t1", 1).replace("f0", "t0"));
+        let ethereum = "0x52963EF50e27e06D72D59fcB4F3c2a687BE3cfEf".parse::<Address>();
+        assert_eq!(ethereum, Err(crate::AddressError::Ethereum));
+    }
 
     #[test]
     fn only_well_formed_ids_parse() {

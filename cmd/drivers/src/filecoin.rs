@@ -28,13 +28,14 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
     let address: SocketAddr = flags.parse_value("--listen", "127.0.0.1:1234")?;
     let token = Token::new(flags.value("--token").unwrap_or("simulated")).context("--token is empty")?;
     let epoch = Duration::from_millis(flags.parse_value("--epoch-millis", "1000")?);
-    let kind = match flags.value("--kind").unwrap_or("lotus") {
-        "lotus" => NodeKind::Lotus,
-        "forest" => NodeKind::Forest,
-        kind => bail!("--kind {kind}: expected lotus or forest"),
-    };
     let key = SecretKey::generate()?;
-    let node = Arc::new(SimulatedNode::new(kind, &[(key.address(), AttoFil::from_fil(1_000_000))]));
+    let accounts = [(key.address(), AttoFil::from_fil(1_000_000))];
+    let node = Arc::new(match flags.value("--kind").unwrap_or("lotus") {
+        "lotus" => SimulatedNode::new(NodeKind::Lotus, &accounts),
+        "gateway" => SimulatedNode::gateway(&accounts),
+        "forest" => SimulatedNode::new(NodeKind::Forest, &accounts),
+        kind => bail!("--kind {kind}: expected lotus, gateway or forest"),
+    });
     let router = Router::with_handler(Arc::new(Faucet { node: Arc::clone(&node), key }), token);
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let listener = TcpListener::bind(address).await.with_context(|| address.to_string())?;

@@ -1,29 +1,35 @@
 //! A client for Filecoin's JSON-RPC API, which the embedded ledger also implements.
 
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use cid::Cid;
-use pop_keys::{Address, ChainId, Protocol};
+use parking_lot::Mutex;
+use pop_keys::{Address, ChainId, Protocol, SecretKey};
 use pop_payments::{
-    ActorAddresses, Chain, ChainError, ChannelState, ExitCode, Head, Message, MessageCid, Receipt,
-    SignedMessage,
+    ActorAddresses, Chain, ChainError, ChannelState, ExitCode, Head, HeadDetails, LaneState, Message,
+    MessageCid, Receipt, SignedMessage,
 };
-use pop_units::{AttoFil, ChainEpoch, Nonce};
+use pop_units::{AttoFil, ChainEpoch, Lane, Nonce};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::embedded::LedgerInfo;
 use crate::lanes::LaneTreeReader;
-use crate::response;
 use crate::transport::{CallError, RetryPolicy, Transport};
+use crate::{cids, response};
 
 /// The duration of a Filecoin epoch.
 const FILECOIN_EPOCH: Duration = Duration::from_secs(30);
 /// The number of epochs to search for a message. Public nodes keep about 2000.
-const LOOKBACK: i64 = 2000;
+const LOOKBACK: u64 = 2000;
+/// Maximum number of cached trees of lanes: twice the open channels of a wallet. A full cache is emptied.
+const MAX_CACHED_TREES: usize = 8192;
+/// Maximum number of lanes in a cached tree. A payer can create many more than a wallet uses.
+const MAX_CACHED_LANES: usize = 32;
 const PAYMENT_CHANNEL: &str = "paymentchannel";
 
 /// Maximum length of a network name in a chain ID.
@@ -36,6 +42,8 @@ pub struct FilecoinRpc<T> {
     id: ChainId,
     /// The description of the embedded ledger, or `None` for a Filecoin network.
     ledger: Option<LedgerInfo>,
+    /// The lanes of payment channels by the CID of their tree, so that an unchanged channel takes one call.
+    lanes: Mutex<HashMap<Cid, BTreeMap<Lane, LaneState>>>,
 }
 
 /// A node's description of its chain. It can be stored, so that a wallet can start while the node is down.
@@ -90,12 +98,12 @@ impl<T: Transport> FilecoinRpc<T> {
         if !ledger.as_ref().map_or(id.is_filecoin(), matches) {
             return Err(response::unexpected_response("genesis hash of another chain"));
         }
-        Ok(Self { transport, id, ledger })
+        Ok(Self { transport, id, ledger, lanes: Mutex::default() })
     }
 
     /// Creates a client for a node that has never responded, so that its chain is unknown.
     pub fn for_unknown_chain(transport: T) -> Self {
-        Self { transport, id: ChainId::unknown(), ledger: None }
+        Self { transport, id: ChainId::unknown(), ledger: None, lanes: Mutex::default() }
     }
 
     /// Advances the clock of an embedded ledger by `epochs` and returns the new epoch.
@@ -153,6 +161,26 @@ impl<T: Transport> FilecoinRpc<T> {
         BASE64.decode(response::parse_text(&found)?).map_err(|_| response::unexpected_response("object"))
     }
 
+    /// Reads the lanes of a payment channel from the tree with this root.
+    async fn read_lanes(&self, root: Cid) -> Result<BTreeMap<Lane, LaneState>, ChainError> {
+        if let Some(lanes) = self.lanes.lock().get(&root) {
+            return Ok(lanes.clone());
+        }
+        let mut reader = LaneTreeReader::new(root);
+        while let Some(cid) = reader.next_block() {
+            let block = self.read_object(&cid).await?;
+            reader.add_block(&block).map_err(|e| ChainError::Protocol(e.to_string()))?;
+        }
+        let (lanes, mut cache) = (reader.into_lanes(), self.lanes.lock());
+        if cache.len() >= MAX_CACHED_TREES {
+            cache.clear();
+        }
+        if lanes.len() <= MAX_CACHED_LANES {
+            cache.insert(root, lanes.clone());
+        }
+        Ok(lanes)
+    }
+
     /// Handles an error of `MpoolPush`, the method that sends a message to the chain. Returns the CID if the node has
     /// the message in spite of the error.
     async fn handle_push_error(
@@ -160,7 +188,7 @@ impl<T: Transport> FilecoinRpc<T> {
         message: &SignedMessage,
         error: CallError,
     ) -> Result<MessageCid, ChainError> {
-        let CallError::Rpc(fault) = error else { return Err(error.into()) };
+        let fault = response::pool_error(error)?;
         let (cid, words) = (message.cid(), fault.message.to_lowercase());
         let Message { from, nonce, value, .. } = &message.message;
         let contains = |texts: &[&str]| texts.iter().any(|text| words.contains(text));
@@ -207,6 +235,22 @@ impl<T: Transport> Chain for FilecoinRpc<T> {
         let block_time =
             ledger.map_or(FILECOIN_EPOCH, |ledger| ledger.epoch.unwrap_or(Duration::from_secs(1)));
         response::parse_head(&head, block_time)
+    }
+
+    async fn head_details(&self) -> Result<Option<HeadDetails>, ChainError> {
+        if self.ledger.is_some() {
+            return Ok(None);
+        }
+        response::parse_head_details(&self.read("Filecoin.ChainHead", json!([])).await?).map(Some)
+    }
+
+    async fn check_push(&self) -> Result<(), ChainError> {
+        // Nodes check the permission first. Then they reject this message, which has no gas and an unknown sender.
+        let key = SecretKey::generate().map_err(|error| ChainError::Storage(Box::new(error)))?;
+        let probe = Message::new(key.address(), key.address(), AttoFil::ZERO, 0, Vec::new()).sign(&key);
+        let pushed =
+            self.transport.call("Filecoin.MpoolPush", json!([probe.to_json()]), RetryPolicy::Allowed);
+        pushed.await.map(drop).or_else(|error| response::pool_error(error).map(drop))
     }
 
     async fn balance(&self, address: &Address) -> Result<AttoFil, ChainError> {
@@ -268,17 +312,19 @@ impl<T: Transport> Chain for FilecoinRpc<T> {
         let state = self.read_actor("Filecoin.StateReadState", params).await?;
         let Some(state) = state else { return Ok(None) };
         let (root, mut channel) = response::parse_channel(&state)?;
-        let mut reader = LaneTreeReader::new(root);
-        while let Some(cid) = reader.next_block() {
-            let block = self.read_object(&cid).await?;
-            reader.add_block(&block).map_err(|e| ChainError::Protocol(e.to_string()))?;
-        }
-        channel.lanes = reader.into_lanes();
+        channel.lanes = self.read_lanes(root).await?;
         Ok(Some(channel))
     }
 
     async fn estimate_gas(&self, message: Message, max_fee: AttoFil) -> Result<Message, ChainError> {
-        let spec = json!({ "MaxFee": max_fee.to_atto_string() });
+        // Forest requires all three fields.
+        let spec = json!({
+            "MaxFee": max_fee.to_atto_string(),
+            "MsgUuid": "00000000-0000-0000-0000-000000000000",
+            "MaximizeFeeCap": false,
+        });
+        // Nodes estimate only the fields that are zero.
+        let message = Message { gas_limit: 0, fee_cap: AttoFil::ZERO, premium: AttoFil::ZERO, ..message };
         let params = json!([message.to_json(), spec, null]);
         let found = self.read("Filecoin.GasEstimateMessageGas", params).await?;
         let found = Message::from_json(&found).map_err(|e| ChainError::Protocol(e.to_string()))?;
@@ -304,7 +350,15 @@ impl<T: Transport> Chain for FilecoinRpc<T> {
     }
 
     async fn find_receipt(&self, message: &MessageCid) -> Result<Option<Receipt>, ChainError> {
-        let params = json!([null, { "/": message.to_string() }, LOOKBACK, true]);
+        self.find_recent_receipt(message, LOOKBACK).await
+    }
+
+    async fn find_recent_receipt(
+        &self,
+        message: &MessageCid,
+        epochs: u64,
+    ) -> Result<Option<Receipt>, ChainError> {
+        let params = json!([null, { "/": message.to_string() }, epochs.min(LOOKBACK), true]);
         // If the message was replaced by one with a different fee, this is the receipt of the replacement.
         let found = match self.transport.call("Filecoin.StateSearchMsg", params, RetryPolicy::Allowed).await {
             Ok(Value::Null) => return Ok(None),
@@ -329,11 +383,23 @@ fn to_chain_id_text(name: &str) -> String {
     if name.contains(':') { name.to_owned() } else { format!("fil:{}", name.get(..MAX_NAME).unwrap_or(name)) }
 }
 
-/// Asks a node for its network name and returns the matching chain ID.
+/// Asks a node for its network name and returns the matching chain ID. Fails for version 0 of the API, on which a deposit
+/// would succeed and its result could never be found.
 pub(crate) async fn fetch_chain_id(transport: &impl Transport) -> Result<String, CallError> {
     let name = transport.call("Filecoin.StateNetworkName", json!([]), RetryPolicy::Allowed).await?;
     let name = name.as_str().ok_or_else(|| CallError::Protocol("the network has no name".to_owned()))?;
-    Ok(to_chain_id_text(name))
+    let id = to_chain_id_text(name);
+    if id.starts_with("fil:") {
+        let params = json!([null, { "/": cids::chain_cid(&[]).to_string() }, 1, true]);
+        match transport.call("Filecoin.StateSearchMsg", params, RetryPolicy::Allowed).await {
+            Err(CallError::Rpc(fault)) if fault.message.contains("wrong param count") => {
+                return Err(CallError::OldApi);
+            }
+            Ok(_) | Err(CallError::Rpc(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(id)
 }
 
 /// Calls a JSON-RPC method that does not change the chain. The call may be retried.

@@ -27,7 +27,7 @@ pub use crate::exchange_rate::fetch_number;
 pub use crate::router::{MAX_REQUEST, Router, RouterResponse, RpcHandler};
 pub use crate::server::serve;
 #[cfg(any(test, feature = "simulated"))]
-pub use crate::simulated::{ExecutedMessage, NodeKind, PushFault, SimulatedNode, TestTransport};
+pub use crate::simulated::{ExecutedMessage, NodeFault, NodeKind, PushFault, SimulatedNode, TestTransport};
 pub use crate::store::{ChainStore, Change, MAX_VALUE, MemoryChainStore, Row, StoreError};
 pub use crate::token::Token;
 pub use crate::transport::{CallError, HttpTransport, InProcessTransport, RetryPolicy, Transport};

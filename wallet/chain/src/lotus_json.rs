@@ -25,6 +25,8 @@ pub(crate) fn receipt_json(exit: u32, ret: &[u8], gas: u64) -> Value {
 pub(crate) fn tipset_json(block: &Cid, epoch: ChainEpoch, timestamp: u64, base_fee: AttoFil) -> Value {
     let header = json!({
         "Miner": "f00",
+        "BeaconEntries": null,
+        "WinPoStProof": null,
         "Parents": [],
         "ParentWeight": "0",
         "Height": epoch.get(),

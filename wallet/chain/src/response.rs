@@ -8,13 +8,13 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use cid::Cid;
 use hex::FromHex;
 use pop_keys::Address;
-use pop_payments::{ChainError, ChannelState, ExitCode, Head, Receipt};
+use pop_payments::{ChainError, ChannelState, ExitCode, Head, HeadDetails, Receipt};
 use pop_units::{AttoFil, ChainEpoch, Nonce};
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::embedded::LedgerInfo;
-use crate::transport::CallError;
+use crate::embedded::{LedgerInfo, RpcErrorObject};
+use crate::transport::{BAD_TOKEN, CallError};
 
 /// Returns the error for a response of a chain's node in which `what` is missing or malformed.
 pub(crate) fn unexpected_response(what: &str) -> ChainError {
@@ -27,7 +27,21 @@ impl From<CallError> for ChainError {
             CallError::Unreachable(why) => Self::Unreachable(why),
             CallError::Protocol(why) => Self::Protocol(why),
             CallError::Rpc(fault) => Self::Rejected { reason: fault.to_string() },
+            CallError::OldApi => Self::OldApi,
         }
+    }
+}
+
+/// Returns the error with which the message pool has answered `MpoolPush`. Fails if the call has not reached the pool.
+pub(crate) fn pool_error(error: CallError) -> Result<RpcErrorObject, ChainError> {
+    const UNKNOWN_METHOD: i64 = -32601;
+    match error {
+        CallError::Rpc(fault) if fault.code == UNKNOWN_METHOD || fault.message.contains("permission") => {
+            Err(ChainError::ReadOnly(fault.message))
+        }
+        CallError::Rpc(fault) => Ok(fault),
+        CallError::Protocol(why) if why == BAD_TOKEN => Err(ChainError::ReadOnly(why)),
+        CallError::Unreachable(_) | CallError::Protocol(_) | CallError::OldApi => Err(error.into()),
     }
 }
 
@@ -35,9 +49,9 @@ impl From<CallError> for ChainError {
 /// Forest word it differently.
 pub(crate) fn is_unknown_actor_error(message: &str) -> bool {
     let message = message.to_lowercase();
-    ["actor not found", "failed to find actor", "address not found"]
-        .iter()
-        .any(|words| message.contains(words))
+    let lotus = ["actor not found", "failed to find actor", "address not found"];
+    let forest = ["failed to load actor with addr=", "failed to lookup the id address"];
+    lotus.iter().chain(&forest).any(|words| message.contains(words))
 }
 
 /// Returns whether `StateSearchMsg` failed because the message was not executed. Either the node never received it, or
@@ -92,6 +106,13 @@ pub(crate) fn parse_head(value: &Value, block_time: Duration) -> Result<Head, Ch
     let cids = value.get("Cids").and_then(Value::as_array).ok_or_else(|| unexpected_response("head"))?;
     let tipset = cids.iter().map(|cid| parse_cid(Some(cid))).collect::<Result<_, _>>()?;
     Ok(Head { epoch: parse_epoch(value.get("Height").unwrap_or(&Value::Null))?, tipset, block_time })
+}
+
+/// Parses the time and the base fee of a tipset, which are the same in all its blocks.
+pub(crate) fn parse_head_details(tipset: &Value) -> Result<HeadDetails, ChainError> {
+    let block = tipset.pointer("/Blocks/0").ok_or_else(|| unexpected_response("head without blocks"))?;
+    let time = block.get("Timestamp").and_then(Value::as_u64).ok_or_else(|| unexpected_response("time"))?;
+    Ok(HeadDetails::new(time, parse_amount(block, "ParentBaseFee")?))
 }
 
 /// Parses the result of `StateSearchMsg`. `now` is the epoch of the head.

@@ -102,7 +102,10 @@ async fn respond(request: Request<Incoming>, router: Arc<Router>) -> HttpRespons
         return empty_response(StatusCode::METHOD_NOT_ALLOWED);
     }
     let bearer = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let bearer = bearer.and_then(|value| value.strip_prefix("Bearer ")).map(str::to_owned);
+    let bearer = bearer
+        .and_then(|value| value.split_once(' '))
+        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
+    let bearer = bearer.map(|(_, token)| token.to_owned());
     // Checked before the body is read, so that unauthorized clients cannot fill the memory with request bodies.
     if !router.is_authorized(bearer.as_deref()) {
         return empty_response(StatusCode::UNAUTHORIZED);

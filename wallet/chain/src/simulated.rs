@@ -1,6 +1,6 @@
 //! A simulated Filecoin node for tests, based on the actors of the embedded ledger.
 //!
-//! To its JSON-RPC clients, it behaves like Lotus or Forest:
+//! To its JSON-RPC clients, it behaves like Lotus, the gateway of Lotus, or Forest:
 //!
 //! - A pushed message waits in the message pool. A tipset includes it only if its fee cap is at least the base fee.
 //! - The messages of a tipset are executed together with the next tipset. Until then, they have no receipts and do not
@@ -10,12 +10,17 @@
 //! - In the pool, a message replaces another one with the same nonce only if its premium is more than 10% higher.
 //! - A reorganization returns the messages of the dropped tipsets to the pool.
 //! - Epochs can have no tipset. A lookup by height then returns the one before.
+//! - An estimate fills only the gas fields that are zero.
+//!
+//! If `POP_VECTORS` is set, every call and result is validated against the OpenRPC documents of these programs.
 
+mod openrpc;
 mod rpc;
 mod transport;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use cid::Cid;
 use parking_lot::Mutex;
@@ -32,6 +37,8 @@ use crate::embedded::{EmbeddedChain, GAS, ReceiptRow};
 const MIN_BASE_FEE: AttoFil = AttoFil::new(100);
 /// The lookback limit of public nodes, in epochs.
 const LOOKBACK: i64 = 2000;
+/// The lookback limit of the gateway of Lotus, in epochs.
+const GATEWAY_LOOKBACK: i64 = 20;
 
 /// The Filecoin node implementation whose behavior is simulated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +52,31 @@ pub enum NodeKind {
 /// A Filecoin node with its own chain, to which tests add tipsets.
 pub struct SimulatedNode {
     kind: NodeKind,
+    is_gateway: bool,
     network: Mutex<Network>,
+    api: Mutex<Api>,
+}
+
+/// A way in which a Filecoin node fails its clients, although it answers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NodeFault {
+    /// The client's token lacks the permission to push messages.
+    ReadOnly,
+    /// The node is still syncing, and its newest tipset is this old.
+    Behind(Duration),
+    /// The client uses the path of version 0 of the API.
+    OldApi,
+    /// The rate limit of the gateway refuses this number of calls.
+    Busy(u32),
+}
+
+/// The state of a simulated node's API.
+#[derive(Default)]
+struct Api {
+    fault: Option<NodeFault>,
+    /// The number of calls of each method.
+    calls: BTreeMap<String, u64>,
 }
 
 /// The chain and the message pool of a simulated Filecoin node.
@@ -158,7 +189,29 @@ impl SimulatedNode {
             created: 0,
             empty_epochs: 0,
         };
-        Self { kind, network: Mutex::new(network) }
+        Self { kind, is_gateway: false, network: Mutex::new(network), api: Mutex::default() }
+    }
+
+    /// Like [`Self::new`], but creates the gateway of Lotus, which has fewer methods and finds only recent messages.
+    pub fn gateway(accounts: &[(Address, AttoFil)]) -> Self {
+        let node = Self { is_gateway: true, ..Self::new(NodeKind::Lotus, accounts) };
+        node.set_lookback(GATEWAY_LOOKBACK);
+        node
+    }
+
+    /// Returns Lotus, its gateway and Forest, each with a chain of its own.
+    pub fn all(accounts: &[(Address, AttoFil)]) -> [Self; 3] {
+        [Self::new(NodeKind::Lotus, accounts), Self::gateway(accounts), Self::new(NodeKind::Forest, accounts)]
+    }
+
+    /// Sets the fault of the node, or removes it.
+    pub fn set_fault(&self, fault: Option<NodeFault>) {
+        self.api.lock().fault = fault;
+    }
+
+    /// Returns how often each method was called since the last call of this function.
+    pub fn take_calls(&self) -> BTreeMap<String, u64> {
+        std::mem::take(&mut self.api.lock().calls)
     }
 
     /// Adds `count` tipsets. Each contains all messages from the pool that can be executed.
@@ -240,7 +293,7 @@ impl SimulatedNode {
 
 impl std::fmt::Debug for SimulatedNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "SimulatedNode({:?})", self.kind)
+        write!(f, "SimulatedNode({:?}{})", self.kind, if self.is_gateway { " gateway" } else { "" })
     }
 }
 

@@ -3,11 +3,15 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
+use reqwest::StatusCode;
+use reqwest::header::RETRY_AFTER;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::{EmbeddedChain, RpcErrorObject, RpcHandler, Token};
 
@@ -17,6 +21,14 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_RESPONSE: usize = 4 * 1024 * 1024;
 /// The delays before the retries of a read.
 const RETRIES: [Duration; 2] = [Duration::from_millis(200), Duration::from_millis(800)];
+/// The first pause after a node has answered that it is busy. It doubles with each such answer to a call.
+const MIN_BUSY_PAUSE: Duration = Duration::from_secs(1);
+/// How long a call waits for a busy node. Public nodes count calls by the minute.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(90);
+/// The longest pause that a node can ask for, so that a wrong header cannot make the wallet miss a deadline.
+const MAX_BUSY_PAUSE: Duration = Duration::from_secs(600);
+/// The description of the HTTP status codes 401 and 403.
+pub(crate) const BAD_TOKEN: &str = "the token is missing or wrong";
 
 /// Whether a JSON-RPC call may be sent again after a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,6 +52,9 @@ pub enum CallError {
     /// The node returned an error.
     #[error(transparent)]
     Rpc(#[from] RpcErrorObject),
+    /// The node serves version 0 of the API.
+    #[error("version 0 of the API is not supported")]
+    OldApi,
 }
 
 /// A trait for sending JSON-RPC calls to a chain's node.
@@ -98,12 +113,20 @@ impl Transport for InProcessTransport {
 }
 
 /// A transport for JSON-RPC calls over HTTP to Lotus, Forest, a public gateway, or an embedded ledger in another
-/// process.
+/// process. While the node is busy or limits the rate, all calls wait.
 pub struct HttpTransport {
     url: reqwest::Url,
     token: Option<Token>,
     client: reqwest::Client,
     next_id: AtomicU64,
+    busy_until: Mutex<Instant>,
+}
+
+/// The answer to an HTTP request with a JSON-RPC call.
+enum Answer {
+    Result(Value),
+    /// The node has not executed the call, and asks for this pause.
+    Busy(Duration),
 }
 
 impl HttpTransport {
@@ -120,30 +143,62 @@ impl HttpTransport {
             client = client.no_proxy();
         }
         let client = client.build().map_err(|e| CallError::Unreachable(e.to_string()))?;
-        Ok(Self { url, token, client, next_id: AtomicU64::new(1) })
+        Ok(Self { url, token, client, next_id: AtomicU64::new(1), busy_until: Mutex::new(Instant::now()) })
+    }
+
+    /// Sends a JSON-RPC request over HTTP, and repeats it while the node is busy.
+    async fn send(&self, request_body: &[u8], id: u64) -> Result<Value, CallError> {
+        let (deadline, mut pause) = (Instant::now() + BUSY_TIMEOUT, MIN_BUSY_PAUSE);
+        loop {
+            let until = *self.busy_until.lock();
+            if until > deadline {
+                return Err(CallError::Unreachable("it is busy, or its rate limit is reached".to_owned()));
+            }
+            if until > Instant::now() {
+                tokio::time::sleep_until(until).await;
+            }
+            let asked = match self.send_once(request_body, id).await? {
+                Answer::Result(result) => return Ok(result),
+                Answer::Busy(asked) => asked,
+            };
+            let mut until = self.busy_until.lock();
+            *until = (*until).max(Instant::now() + asked.max(pause).min(MAX_BUSY_PAUSE));
+            pause = pause.saturating_mul(2).min(BUSY_TIMEOUT / 6);
+        }
     }
 
     /// Sends a JSON-RPC request over HTTP and reads the response, without retries.
-    async fn send_once(&self, request_body: &[u8], id: u64) -> Result<Value, CallError> {
+    async fn send_once(&self, request_body: &[u8], id: u64) -> Result<Answer, CallError> {
         let mut request = self.client.post(self.url.clone()).header("content-type", "application/json");
         if let Some(token) = &self.token {
             request = request.bearer_auth(token.expose());
         }
         let response = request.body(request_body.to_vec()).send().await.map_err(request_error)?;
         let status = response.status();
+        let pause = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let pause = pause.and_then(|value| pop_http_client::parse_retry_after(value, SystemTime::now()));
         let body = read_body(response, MAX_RESPONSE).await?;
+        if status == StatusCode::TOO_MANY_REQUESTS
+            || (status == StatusCode::SERVICE_UNAVAILABLE && pause.is_some())
+        {
+            return Ok(Answer::Busy(pause.unwrap_or_default()));
+        }
         match parse_response(&body, id) {
+            // This is how the gateway of Lotus limits the rate.
+            Err(CallError::Rpc(fault)) if fault.message.contains("server busy") => {
+                Ok(Answer::Busy(Duration::ZERO))
+            }
             // For errors of the chain, Lotus returns status 500 and a JSON-RPC error object.
-            Err(CallError::Protocol(_)) if status.is_server_error() || status.as_u16() == 429 => {
+            Err(CallError::Protocol(_)) if status.is_server_error() => {
                 Err(CallError::Unreachable(format!("status {status}")))
             }
-            Err(CallError::Protocol(_)) if status.as_u16() == 401 => {
-                Err(CallError::Protocol("the token is missing or wrong".to_owned()))
+            Err(CallError::Protocol(_)) if matches!(status.as_u16(), 401 | 403) => {
+                Err(CallError::Protocol(BAD_TOKEN.to_owned()))
             }
             Err(CallError::Protocol(_)) if !status.is_success() => {
                 Err(CallError::Protocol(format!("status {status}")))
             }
-            result => result,
+            result => result.map(Answer::Result),
         }
     }
 }
@@ -172,12 +227,14 @@ impl Transport for HttpTransport {
         let body = json!({ "jsonrpc": "2.0", "id": id, "method": method, "params": params }).to_string();
         let retries: &[Duration] = if retry == RetryPolicy::Allowed { &RETRIES } else { &[] };
         for wait in retries {
-            match self.send_once(body.as_bytes(), id).await {
-                Err(CallError::Unreachable(_)) => tokio::time::sleep(*wait).await,
+            match self.send(body.as_bytes(), id).await {
+                Err(CallError::Unreachable(_)) if *self.busy_until.lock() <= Instant::now() => {
+                    tokio::time::sleep(*wait).await;
+                }
                 result => return result,
             }
         }
-        self.send_once(body.as_bytes(), id).await
+        self.send(body.as_bytes(), id).await
     }
 }
 
@@ -270,6 +327,34 @@ mod tests {
         let once = http.call("m", json!([]), RetryPolicy::Never).await;
         assert!(matches!(once, Err(CallError::Unreachable(_))));
         assert_eq!(given.load(Ordering::Relaxed), 1);
+    }
+
+    #[tokio::test]
+    async fn busy_answers_are_waited_out_also_for_writes() {
+        let busy = FAULT.replace("no", "server busy. rate: Wait(n=3) would exceed context deadline");
+        for refusal in [
+            answer("429 Too Many Requests", r#"{"message":"API rate limit exceeded"}"#),
+            answer("503 Busy\r\nretry-after: 0", ""),
+            answer("500 Error", &busy),
+        ] {
+            let (http, given) = scripted(vec![refusal, answer("200 OK", GOOD)]).await;
+            let start = Instant::now();
+            assert_eq!(http.call("m", json!([]), RetryPolicy::Never).await.unwrap(), json!(5));
+            assert!(start.elapsed() >= MIN_BUSY_PAUSE);
+            assert_eq!(given.load(Ordering::Relaxed), 2);
+        }
+    }
+
+    #[tokio::test]
+    async fn no_call_is_sent_during_a_long_pause() {
+        let refusal = answer("429 Too Many Requests\r\nretry-after: 99999999999999", "");
+        let (http, given) = scripted(vec![refusal, answer("200 OK", GOOD)]).await;
+        for _ in 0..2 {
+            let error = http.call("m", json!([]), RetryPolicy::Allowed).await.unwrap_err();
+            assert!(matches!(error, CallError::Unreachable(why) if why.contains("rate limit")));
+        }
+        assert_eq!(given.load(Ordering::Relaxed), 1);
+        assert!(*http.busy_until.lock() <= Instant::now() + MAX_BUSY_PAUSE);
     }
 
     #[tokio::test]

@@ -55,6 +55,23 @@ pub struct Head {
     pub block_time: Duration,
 }
 
+/// What the blocks of a Filecoin network's newest tipset say about time and fees.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HeadDetails {
+    /// The time at which the tipset was due, in seconds since 1970.
+    pub unix_seconds: u64,
+    /// The price of a unit of gas.
+    pub base_fee: AttoFil,
+}
+
+impl HeadDetails {
+    /// Creates the details of a tipset.
+    pub const fn new(unix_seconds: u64, base_fee: AttoFil) -> Self {
+        Self { unix_seconds, base_fee }
+    }
+}
+
 /// The exit code of an executed on-chain message, as in the Filecoin VM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
@@ -151,6 +168,12 @@ pub enum ChainError {
         /// The chain of the node.
         got: String,
     },
+    /// The node serves version 0 of the API, which cannot find the result of a message.
+    #[error("the chain's node serves version 0 of the API, but version 1 is required")]
+    OldApi,
+    /// The node answers reads, but accepts no messages from this client.
+    #[error("the chain's node accepts no messages without a token that has the permission \"write\": {0}")]
+    ReadOnly(String),
     /// No actor has this address.
     #[error("{0} does not exist on the chain")]
     UnknownActor(Address),
@@ -201,6 +224,8 @@ impl ChainError {
             Self::Unreachable(_) | Self::Storage(_) => true,
             Self::Protocol(_)
             | Self::WrongChain { .. }
+            | Self::OldApi
+            | Self::ReadOnly(_)
             | Self::UnknownActor(_)
             | Self::Rejected { .. }
             | Self::Nonce { .. }
@@ -227,6 +252,16 @@ pub trait Chain: Send + Sync {
     /// Returns the head of the chain.
     async fn head(&self) -> Result<Head, ChainError>;
 
+    /// Returns the time and the base fee of the head, or `None` if the chain has neither.
+    async fn head_details(&self) -> Result<Option<HeadDetails>, ChainError> {
+        Ok(None)
+    }
+
+    /// Fails with [`ChainError::ReadOnly`] if [`Self::push`] would. Does not change the chain.
+    async fn check_push(&self) -> Result<(), ChainError> {
+        Ok(())
+    }
+
     /// Returns the balance of `address`, or zero if no actor has this address.
     async fn balance(&self, address: &Address) -> Result<AttoFil, ChainError>;
 
@@ -246,8 +281,8 @@ pub trait Chain: Send + Sync {
     /// Returns the state of a payment channel as of `depth` epochs ago, or `None` if it did not exist at that time.
     async fn channel(&self, channel: &Address, depth: u64) -> Result<Option<ChannelState>, ChainError>;
 
-    /// Returns `message` with the estimated gas limit and fees. Fails with [`ChainError::Fee`] if the fee would exceed
-    /// `max_fee`.
+    /// Returns `message` with the current estimates of its gas limit and fees, whatever it has. Fails with
+    /// [`ChainError::Fee`] if the fee would exceed `max_fee`.
     async fn estimate_gas(&self, message: Message, max_fee: AttoFil) -> Result<Message, ChainError>;
 
     /// Returns the exit code that `message` would have if it were executed now. Does not change the chain.
@@ -258,6 +293,16 @@ pub trait Chain: Send + Sync {
 
     /// Returns the receipt of a message, or `None` if it has not been executed.
     async fn find_receipt(&self, message: &MessageCid) -> Result<Option<Receipt>, ChainError>;
+
+    /// Like [`Self::find_receipt`], for a message that cannot have been executed more than `epochs` ago. This saves the
+    /// node a long search.
+    async fn find_recent_receipt(
+        &self,
+        message: &MessageCid,
+        _epochs: u64,
+    ) -> Result<Option<Receipt>, ChainError> {
+        self.find_receipt(message).await
+    }
 
     /// Sleeps for `time`. This is a method of the chain so that the wallet, which polls it, needs no clock.
     async fn sleep(&self, time: Duration);

@@ -13,7 +13,7 @@ pub mod payer;
 mod voucher;
 
 pub use crate::amount::{NegativeAmount, SignedAttoFil};
-pub use crate::chain::{ActorAddresses, Chain, ChainError, ExitCode, Head, MessageCid, Receipt};
+pub use crate::chain::{ActorAddresses, Chain, ChainError, ExitCode, Head, HeadDetails, MessageCid, Receipt};
 pub use crate::channel::{ChannelState, LaneState, predict_channel_address};
 pub use crate::message::{Message, MessageError, SignedMessage};
 pub use crate::voucher::{MAX_VOUCHER, Voucher, VoucherError};

@@ -1,5 +1,7 @@
 //! The JSON-RPC methods of the simulated node, with the results and error messages of Lotus and Forest.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use cid::Cid;
 use pop_keys::Address;
 use pop_payments::{Message, SignedMessage};
@@ -7,7 +9,8 @@ use pop_units::AttoFil;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::{Network, NodeKind, PoolError, SearchResult, SimulatedNode, Tipset};
+use super::openrpc::OpenRpc;
+use super::{Network, NodeFault, NodeKind, PoolError, SearchResult, SimulatedNode, Tipset};
 use crate::embedded::GAS;
 use crate::lotus_json::{self, Params};
 use crate::{RpcErrorObject, RpcHandler};
@@ -16,6 +19,8 @@ use crate::{RpcErrorObject, RpcHandler};
 const ERROR: i64 = 1;
 /// The error code that Forest uses for most errors.
 const INTERNAL: i64 = -32603;
+/// The error code for invalid parameters.
+const BAD_PARAMS: i64 = -32602;
 /// The premium that nodes recommend when blocks are not full.
 const PREMIUM: AttoFil = AttoFil::new(100_000);
 /// The maximum fee that Lotus assumes for an estimate if the caller sets no limit.
@@ -25,11 +30,45 @@ type RpcResult = Result<Value, RpcErrorObject>;
 
 impl RpcHandler for SimulatedNode {
     fn handle(&self, method: &str, params: Value) -> RpcResult {
+        let result = self.admit(method).and_then(|()| self.execute(method, params.clone()));
+        if let Some(documents) = OpenRpc::from_environment() {
+            let checked = documents.check(method, &params, result.as_ref().ok());
+            assert_eq!(checked, Ok(()), "{method} {params} {result:?}");
+        }
+        result
+    }
+}
+
+impl SimulatedNode {
+    /// Counts a call, and fails if the node's fault prevents it.
+    fn admit(&self, method: &str) -> Result<(), RpcErrorObject> {
+        let mut api = self.api.lock();
+        *api.calls.entry(method.to_owned()).or_default() += 1;
+        match (api.fault, method) {
+            (Some(NodeFault::Busy(calls @ 1..)), _) => {
+                api.fault = Some(NodeFault::Busy(calls - 1));
+                Err(RpcErrorObject::new(ERROR, "server busy. rate: Wait(n=3) would exceed context deadline"))
+            }
+            (Some(NodeFault::ReadOnly), "Filecoin.MpoolPush") => Err(self.error_message(
+                "missing permission to invoke 'MpoolPush' (need 'write')".to_owned(),
+                "missing permission to invoke 'Filecoin.MpoolPush' (need 'write')",
+            )),
+            (Some(NodeFault::OldApi), "Filecoin.StateSearchMsg") => {
+                Err(RpcErrorObject::new(BAD_PARAMS, format!("wrong param count (method '{method}'): 4 != 1")))
+            }
+            (_, _) => Ok(()),
+        }
+    }
+
+    /// Executes a call.
+    fn execute(&self, method: &str, params: Value) -> RpcResult {
         let parsed = Params::parse(params.clone())?;
         let mut network = self.network.lock();
+        let not_found = || RpcErrorObject::new(-32601, format!("method '{method}' not found"));
         match method {
+            "Filecoin.StateLookupRobustAddress" if self.is_gateway => Err(not_found()),
             "Filecoin.StateNetworkName" => Ok(json!("calibrationnet")),
-            "Filecoin.ChainHead" => Ok(network.tipset_json(network.head())),
+            "Filecoin.ChainHead" => Ok(self.tipset_json(&network, network.head())),
             "Filecoin.ChainGetTipSetByHeight" => self.tipset_by_height(&network, parsed.epochs(0)?),
             "Filecoin.MpoolGetNonce" => self.next_nonce(&network, &parsed.address(0)?),
             "Filecoin.MpoolPush" => self.push(&mut network, parsed.signed_message(0)?),
@@ -48,14 +87,27 @@ impl RpcHandler for SimulatedNode {
             | "Filecoin.StateLookupRobustAddress" => {
                 let tipset = self.tipset(&network, parsed.optional(1))?;
                 tipset.state.set_epoch(tipset.epoch);
-                tipset.state.handle(method, params).or_else(|error| self.state_error(method, error))
+                let result =
+                    tipset.state.handle(method, params).or_else(|error| self.state_error(method, error))?;
+                Ok(if method == "Filecoin.StateCall" { with_gas_cost(result) } else { result })
             }
-            unknown => Err(RpcErrorObject::new(-32601, format!("method '{unknown}' not found"))),
+            _ => Err(not_found()),
         }
     }
-}
 
-impl SimulatedNode {
+    /// Returns a tipset as JSON. Tests decide when epochs pass, so times are counted back from the newest tipset.
+    fn tipset_json(&self, network: &Network, tipset: &Tipset) -> Value {
+        let lag = if let Some(NodeFault::Behind(lag)) = self.api.lock().fault { lag } else { Duration::ZERO };
+        let epochs = network.head().epoch.get().abs_diff(tipset.epoch.get());
+        let seconds = UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(lag).as_secs();
+        let mut json =
+            lotus_json::tipset_json(&tipset.block, tipset.epoch, seconds - epochs * 30, network.base_fee);
+        let parent =
+            network.tipsets.iter().rev().find(|parent| parent.epoch < tipset.epoch).unwrap_or(tipset);
+        json["Blocks"][0]["Parents"] = json!([lotus_json::link_json(&parent.block)]);
+        json
+    }
+
     /// Returns an error with the message of the simulated implementation: `lotus` or `forest`.
     fn error_message(&self, lotus: String, forest: &str) -> RpcErrorObject {
         match self.kind {
@@ -67,12 +119,17 @@ impl SimulatedNode {
     /// Converts an error of the embedded ledger into the response that Lotus or Forest would give.
     fn state_error(&self, method: &str, error: RpcErrorObject) -> RpcResult {
         let Some(address) = error.message.strip_prefix("actor not found: ") else { return Err(error) };
-        if self.kind == NodeKind::Forest && method == "Filecoin.StateGetActor" {
-            return Ok(Value::Null);
-        }
+        let forest = match method {
+            "Filecoin.StateGetActor" if self.kind == NodeKind::Forest => return Ok(Value::Null),
+            "Filecoin.StateReadState" => {
+                format!("Failed to load actor with addr={address}, state_cid=bafy2bz")
+            }
+            "Filecoin.StateLookupID" => format!("Failed to lookup the id address {address}"),
+            _ => format!("Actor not found: addr={address}"),
+        };
         let lotus =
             format!("resolution lookup failed ({address}): resolve address {address}: actor not found");
-        Err(self.error_message(lotus, &format!("Actor not found: address: {address}")))
+        Err(self.error_message(lotus, &forest))
     }
 
     /// Returns the tipset of the simulated chain with this key, or the newest one if the key is `null`.
@@ -96,7 +153,7 @@ impl SimulatedNode {
             return Err(self.error_message(message.to_owned(), message));
         }
         let found = network.tipsets.iter().rev().find(|tipset| tipset.epoch.get() <= i64::from(epoch));
-        Ok(network.tipset_json(found.unwrap_or_else(|| network.head())))
+        Ok(self.tipset_json(network, found.unwrap_or_else(|| network.head())))
     }
 
     /// Returns the nonce of an address's next message, including those in the message pool.
@@ -178,6 +235,13 @@ impl SimulatedNode {
 
     /// Returns a message with estimated gas and fees, like `GasEstimateMessageGas`.
     fn estimate(&self, network: &Network, mut message: Message, spec: &Value) -> RpcResult {
+        let lacks = |field: &&str| spec.is_object() && spec.get(field).is_none();
+        if self.kind == NodeKind::Forest
+            && let Some(field) = ["MaxFee", "MsgUuid", "MaximizeFeeCap"].into_iter().find(lacks)
+        {
+            let message = format!("error deserializing parameter: missing field `{field}`");
+            return Err(RpcErrorObject::new(BAD_PARAMS, message));
+        }
         let outcome = network.pending_state(&message).simulate(&message);
         let exit = match outcome {
             Ok(outcome) => outcome.exit,
@@ -189,20 +253,29 @@ impl SimulatedNode {
         }
         let limit = spec.get("MaxFee").and_then(|fee| AttoFil::deserialize(fee).ok());
         let limit = limit.filter(|limit| !limit.is_zero()).unwrap_or(DEFAULT_MAX_FEE);
-        message.gas_limit = GAS * 5 / 4;
+        if message.gas_limit == 0 {
+            message.gas_limit = GAS * 5 / 4;
+        }
+        if message.premium.is_zero() {
+            message.premium = PREMIUM;
+        }
         // The base fee can rise by an eighth with each tipset, so to ten times its value after twenty tipsets.
-        let fee_cap = AttoFil::new(network.base_fee.get() * 10 + PREMIUM.get());
+        if message.fee_cap.is_zero() {
+            message.fee_cap = AttoFil::new(network.base_fee.get() * 10 + message.premium.get());
+        }
         // A fee cap above the limit is lowered, even if no tipset would then include the message.
-        message.fee_cap = fee_cap.min(AttoFil::new(limit.get() / u128::from(message.gas_limit)));
-        message.premium = PREMIUM.min(message.fee_cap);
+        message.fee_cap = message.fee_cap.min(AttoFil::new(limit.get() / u128::from(message.gas_limit)));
+        message.premium = message.premium.min(message.fee_cap);
         Ok(message.to_json())
     }
 }
 
-impl Network {
-    /// Returns a tipset as JSON.
-    fn tipset_json(&self, tipset: &Tipset) -> Value {
-        let seconds = u64::try_from(tipset.epoch.get()).unwrap_or(0) * 30;
-        lotus_json::tipset_json(&tipset.block, tipset.epoch, seconds, self.base_fee)
-    }
+/// Converts the embedded ledger's result of `StateCall` to that of a Filecoin node. Such calls cost nothing.
+fn with_gas_cost(mut result: Value) -> Value {
+    result["MsgCid"] = result.as_object_mut().and_then(|fields| fields.remove("MessageCid")).into();
+    result["GasCost"] = json!({
+        "Message": null, "GasUsed": "0", "BaseFeeBurn": "0", "OverEstimationBurn": "0",
+        "MinerPenalty": "0", "MinerTip": "0", "Refund": "0", "TotalCost": "0",
+    });
+    result
 }

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use pop_payments::paych::{ExecReturn, decode, init_actor, method};
 use pop_payments::{Chain as _, ChainError, MessageCid};
 
+use serde_json::json;
+
 use super::*;
 use crate::client::tests::Hosted;
 use crate::embedded::tests::{atto, exec, key};
@@ -19,8 +21,11 @@ struct World {
 
 impl World {
     async fn new(kind: NodeKind) -> Self {
-        let accounts = [(key(1).address(), AttoFil::from_fil(10)), (key(2).address(), AttoFil::from_fil(1))];
-        let node = Arc::new(SimulatedNode::new(kind, &accounts));
+        Self::serve(SimulatedNode::new(kind, &accounts())).await
+    }
+
+    async fn serve(node: SimulatedNode) -> Self {
+        let node = Arc::new(node);
         let router = Router::with_handler(node.clone(), Token::new(crate::client::tests::TOKEN).unwrap());
         let hosted = Hosted::serve(router).await;
         let chain = FilecoinRpc::connect(hosted.http(), None).await.unwrap();
@@ -44,6 +49,10 @@ impl World {
     async fn confidence(&self, cid: &MessageCid) -> Option<u64> {
         self.chain.find_receipt(cid).await.unwrap().map(|receipt| receipt.confidence)
     }
+}
+
+fn accounts() -> [(Address, AttoFil); 2] {
+    [(key(1).address(), AttoFil::from_fil(10)), (key(2).address(), AttoFil::from_fil(1))]
 }
 
 /// Returns a message with a different gas price.
@@ -206,5 +215,84 @@ async fn message_pool_errors_are_distinguished() {
         assert_eq!(world.chain.balance(&unknown).await.unwrap(), AttoFil::ZERO);
         assert_eq!(world.chain.next_nonce(&unknown).await.unwrap(), Nonce::new(0));
         world.hosted.shutdown().await;
+    }
+}
+
+#[tokio::test]
+async fn an_estimate_has_the_current_price_whatever_the_message_had() {
+    for node in SimulatedNode::all(&accounts()) {
+        let world = World::serve(node).await;
+        let cheap = world.payment(5).await.message;
+        world.node.set_base_fee(atto(10_000_000));
+        let current = world.chain.estimate_gas(cheap.clone(), AttoFil::from_fil(1)).await.unwrap();
+        assert_eq!((cheap.fee_cap, current.fee_cap), (atto(101_000), atto(100_100_000)), "{:?}", world.node);
+    }
+}
+
+#[tokio::test]
+async fn missing_actors_are_recognized_on_all_nodes() {
+    for node in SimulatedNode::all(&accounts()) {
+        let (world, missing) = (World::serve(node).await, Address::from_actor_seed(b"collected"));
+        assert_eq!(world.chain.channel(&missing, 0).await.unwrap(), None);
+        assert!(matches!(world.chain.resolve(&missing).await, Err(ChainError::UnknownActor(_))));
+    }
+}
+
+#[tokio::test]
+async fn a_missing_write_permission_is_found_without_sending_a_message() {
+    for node in SimulatedNode::all(&accounts()) {
+        let world = World::serve(node).await;
+        world.chain.check_push().await.unwrap();
+        world.node.advance(2);
+        assert!(world.node.executed_messages().is_empty());
+        world.node.set_fault(Some(NodeFault::ReadOnly));
+        assert!(matches!(world.chain.check_push().await, Err(ChainError::ReadOnly(_))));
+        assert!(matches!(world.chain.push(&world.payment(5).await).await, Err(ChainError::ReadOnly(_))));
+    }
+}
+
+#[tokio::test]
+async fn version_0_of_the_api_is_refused_also_if_the_node_was_down_at_the_start() {
+    let world = World::new(NodeKind::Lotus).await;
+    let info = crate::ChainInfo::fetch(&world.hosted.http()).await.unwrap();
+    world.node.set_fault(Some(NodeFault::OldApi));
+    assert!(matches!(FilecoinRpc::connect(world.hosted.http(), None).await, Err(ChainError::OldApi)));
+    let late = crate::CheckedTransport::new(world.hosted.http(), world.chain.id().clone(), false);
+    assert!(matches!(FilecoinRpc::from_info(late, &info).unwrap().head().await, Err(ChainError::OldApi)));
+}
+
+/// Calls every method that the client knows. The simulated node validates each call and its result.
+#[tokio::test]
+#[ignore = "needs POP_VECTORS"]
+async fn vectors_of_lotus_and_forest_describe_all_calls_and_results() {
+    let documents = openrpc::OpenRpc::from_environment().expect("POP_VECTORS is not set");
+    for node in SimulatedNode::all(&accounts()) {
+        let world = World::serve(node).await;
+        let (chain, payer, payee) = (&world.chain, key(1).address(), key(2).address());
+        let params = exec(payer, payee, chain.paych_code().await.unwrap());
+        let create = world.message(init_actor(), 100, method::EXEC, params).await;
+        assert!(chain.dry_run(&create.message).await.unwrap().is_ok());
+        chain.check_push().await.unwrap();
+        chain.push(&create).await.unwrap();
+        world.node.advance(4);
+        let receipt = chain.find_receipt(&create.cid()).await.unwrap().unwrap();
+        let channel = decode::<ExecReturn>(&receipt.ret).unwrap().id;
+        let state = chain.channel(&channel, 1).await.unwrap().unwrap();
+        assert_eq!(chain.resolve(&state.to).await.unwrap().key, payee);
+        chain.resolve(&channel).await.unwrap();
+        assert_eq!(chain.balance(&channel).await.unwrap(), atto(100));
+        assert_eq!(world.node.take_calls().len(), 14);
+    }
+    let message = Message::new(key(1).address(), key(2).address(), atto(5), 0, Vec::new()).to_json();
+    let tipset = json!({ "Cids": [], "Blocks": [], "Height": 1 });
+    for (method, params, result, violation) in [
+        ("GasEstimateMessageGas", json!([message, { "MaxFee": "1" }, null]), None, "violates anyOf"),
+        ("GasEstimateMessageGas", json!([message, { "Fee": "1" }, null]), None, "Lotus does not know Fee"),
+        ("StateSearchMsg", json!([{ "/": "bafy" }]), None, "with 1 parameters"),
+        ("MpoolGetNonce", json!([7]), None, "violates type"),
+        ("ChainHead", json!([]), Some(&tipset), "violates minItems"),
+    ] {
+        let error = documents.check(&format!("Filecoin.{method}"), &params, result).unwrap_err();
+        assert!(error.contains(violation), "{error}");
     }
 }

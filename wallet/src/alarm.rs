@@ -1,12 +1,13 @@
-//! Reports of money that will be lost: vouchers of a settling channel that have not been submitted shortly before the
-//! channel can be collected.
+//! Reports of money that is or will be lost: vouchers that are not submitted when their channel can be collected, or shortly
+//! before.
 
 use pop_keys::Address;
-use pop_units::{AttoFil, ChainEpoch};
+use pop_units::{AttoFil, ChainEpoch, Overflow};
 use tracing::error;
 
 use crate::delivery::ALARM;
-use crate::records::Records;
+use crate::records::{ChannelRecord, Records};
+use crate::report::ChannelPhase;
 use crate::rows::{ChannelStage, Direction};
 use crate::wallet::Wallet;
 
@@ -27,9 +28,9 @@ pub struct FundsAtRisk {
 
 impl Records {
     /// Returns the vouchers that would be lost if a settling channel were collected now, if its deadline is near.
-    /// Ignores amounts up to `max_fee`, because submitting them may cost more than it brings.
+    /// Ignores those that are worth less than both `max_fee` and the estimated cost of submitting them.
     pub(crate) fn funds_at_risk(&self, channel_id: u64, max_fee: AttoFil) -> Option<FundsAtRisk> {
-        let row = &self.channels.get(&channel_id)?.row;
+        let ChannelRecord { row, submit_cost, .. } = self.channels.get(&channel_id)?;
         let (channel, deadline) = (row.address?, row.settling_at);
         let left = deadline.get().saturating_sub(self.estimated_epoch().get());
         // Only the chain can tell that the deadline has passed, because the estimate may be too high.
@@ -38,8 +39,9 @@ impl Records {
             return None;
         }
         let amounts = self.unsubmitted_vouchers(channel_id).into_iter().map(|(_, amount)| amount);
+        let amounts = amounts.filter(|amount| *amount > max_fee.min(*submit_cost));
         let amount = AttoFil::checked_sum(amounts).unwrap_or(row.balance);
-        (amount > max_fee).then_some(FundsAtRisk { channel, amount, deadline })
+        (!amount.is_zero()).then_some(FundsAtRisk { channel, amount, deadline })
     }
 
     /// Returns the latest known epoch, plus those that should have followed if the chain has not answered for hours. The
@@ -57,6 +59,22 @@ impl Wallet {
         self.lock_records().epoch
     }
 
+    /// Returns the value of all received vouchers that can no longer be submitted.
+    ///
+    /// # Errors
+    /// An amount overflows.
+    pub fn lost(&self) -> Result<AttoFil, Overflow> {
+        let records = self.lock_records();
+        let closed = records.closed_totals.earned.saturating_sub(records.closed_totals.redeemed);
+        let mut ended = records.recorded_channels().map(|(_, channel)| channel).filter(|channel| {
+            channel.row.direction == Direction::Inbound
+                && channel.phase(records.epoch) == ChannelPhase::Collectable
+        });
+        ended.try_fold(closed, |sum, channel| {
+            sum.checked_add(channel.total_vouchers()?.saturating_sub(channel.row.to_send))
+        })
+    }
+
     /// Returns the vouchers of a channel that are at risk, and logs them as an error.
     pub(crate) fn report_funds_at_risk(&self, channel_id: u64) -> Option<FundsAtRisk> {
         /// Half an hour, in epochs.
@@ -69,7 +87,7 @@ impl Wallet {
             known.last_alarm = now;
             let (channel, amount, deadline, payee) = (risk.channel, risk.amount, risk.deadline, known.row.to);
             error!(%channel, %amount, %deadline, %now, %payee,
-                "vouchers are not on the chain, and are lost at the deadline; check the balance of the payee");
+                "vouchers are not on the chain, and are lost at the deadline; `pop doctor` names the cause");
         }
         Some(risk)
     }
@@ -82,7 +100,6 @@ mod tests {
     use pop_units::{Lane, Nonce};
 
     use super::*;
-    use crate::records::ChannelRecord;
     use crate::rows::ChannelRow;
     use crate::spending::Hour;
 

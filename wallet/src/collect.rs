@@ -2,8 +2,8 @@
 //! afterwards.
 
 use pop_keys::Address;
-use pop_payments::paych::{RawVoucher, SETTLE_DELAY, UpdateParams, encode as cbor, method};
-use pop_payments::{ChannelState, Message, MessageCid, Voucher};
+use pop_payments::paych::{SETTLE_DELAY, method};
+use pop_payments::{ChannelState, MessageCid};
 use pop_store::Batch;
 use pop_units::{AttoFil, ChainEpoch, Lane};
 use tracing::{info, warn};
@@ -12,7 +12,7 @@ use crate::accounting;
 use crate::alarm::FundsAtRisk;
 use crate::closed::close_channel;
 use crate::error::WalletError;
-use crate::records::Records;
+use crate::records::{ChannelRecord, Records, UPDATE_INTERVAL};
 use crate::report::ChannelPhase;
 use crate::rows::{ChannelStage, Direction, MessagePurpose, encode_row, record_key};
 use crate::spending::Hour;
@@ -42,8 +42,9 @@ pub struct MaintenanceReport {
 }
 
 impl Wallet {
-    /// Maintains messages and payment channels: pushes pending messages again, reads every open channel, submits
-    /// vouchers to settling channels, and collects channels that have settled.
+    /// Maintains messages and payment channels: pushes pending messages again, reads open channels, submits
+    /// vouchers to settling channels, and collects channels that have settled. On a Filecoin chain, idle channels take
+    /// turns, so this must be called once in each epoch.
     ///
     /// Fees that are raised from now on are recorded as spent in the hour `now`. An error with one message or channel does not
     /// affect the others. Cancel safe: the next call continues the work.
@@ -64,16 +65,25 @@ impl Wallet {
             warn!(message = purpose.name(), %error, "message delivery failed");
             report.failed.push((self.channel_address(purpose), error));
         }
-        let open = self.lock_records().open_channels();
-        for channel_id in open {
+        let (open, is_filecoin) = (self.lock_records().open_channels(), self.0.chain.id().is_filecoin());
+        let due = if is_filecoin { self.lock_records().due_channels() } else { open.clone() };
+        for channel_id in due {
             let done = self.maintain_channel(channel_id, now, &mut report).await;
+            let is_down =
+                is_filecoin && matches!(&done, Err(WalletError::Chain(error)) if error.is_transient());
+            let channel = self.lock_records().channels.get_mut(&channel_id).and_then(|channel| {
+                channel.last_poll = now;
+                channel.row.address
+            });
             if let Err(error) = done {
-                let channel =
-                    self.lock_records().channels.get(&channel_id).and_then(|channel| channel.row.address);
                 warn!(channel = channel.map(display), %error, "channel maintenance failed");
                 report.failed.push((channel, error));
             }
+            if is_down {
+                break;
+            }
         }
+        report.at_risk = open.into_iter().filter_map(|id| self.report_funds_at_risk(id)).collect();
         report.pending = self.lock_records().pending_messages().count();
         Ok(report)
     }
@@ -284,6 +294,35 @@ impl Wallet {
         Ok(())
     }
 
+    /// Returns whether a Filecoin channel that was not used since the start still has its recorded state. This takes one
+    /// call, while confirming its deposit and its parties takes eight, and can wait until a deal needs it.
+    async fn is_still_idle(&self, channel_id: u64, now: ChainEpoch) -> Result<bool, WalletError> {
+        let is_unused = |channel: &&ChannelRecord| {
+            channel.min_read == 0 && !channel.is_on_chain && !channel.is_settling()
+        };
+        let address = self
+            .lock_records()
+            .channels
+            .get(&channel_id)
+            .filter(is_unused)
+            .and_then(|channel| channel.row.address);
+        let Some(address) = address.filter(|_| self.0.chain.id().is_filecoin()) else { return Ok(false) };
+        let Some(state) = self.0.chain.channel(&address, 0).await? else { return Ok(false) };
+        let mut records = self.lock_records();
+        let Some(ChannelRecord { row, .. }) = records.channels.get_mut(&channel_id) else { return Ok(false) };
+        let is_same =
+            state.settling_at.get() == 0 && state.balance == row.balance && state.to_send == row.to_send;
+        if is_same && now.get().saturating_sub(row.last_seen.get()) >= UPDATE_INTERVAL {
+            row.last_seen = now;
+            self.0.state.apply(Batch::new().put(
+                &self.0.tables.channels,
+                record_key(channel_id),
+                encode_row(row),
+            ))?;
+        }
+        Ok(is_same)
+    }
+
     /// Reads a payment channel. If it is settling, submits its vouchers or collects it.
     async fn maintain_channel(
         &self,
@@ -291,6 +330,9 @@ impl Wallet {
         now: ChainEpoch,
         report: &mut MaintenanceReport,
     ) -> Result<(), WalletError> {
+        if self.is_still_idle(channel_id, now).await? {
+            return Ok(());
+        }
         self.refresh_channel_at(channel_id, now).await?;
         let row = {
             let records = self.lock_records();
@@ -306,10 +348,11 @@ impl Wallet {
             if row.direction == Direction::Inbound {
                 let (submitted, error) = self.submit_profitable_vouchers(channel_id).await;
                 report.submitted += submitted;
-                report.at_risk.extend(self.report_funds_at_risk(channel_id));
                 error.map_or(Ok(()), Err)?;
-                self.deliver_channel_messages(channel_id).await?;
-                self.refresh_channel_at(channel_id, now).await?;
+                if submitted > 0 {
+                    self.deliver_channel_messages(channel_id).await?;
+                    self.refresh_channel_at(channel_id, now).await?;
+                }
             }
             return Ok(());
         }
@@ -329,118 +372,6 @@ impl Wallet {
         report.collected += 1;
         self.deliver_channel_messages(channel_id).await?;
         self.refresh_channel_at(channel_id, now).await
-    }
-
-    /// Submits the best vouchers of one lane or of all lanes to the chain. An error with one lane does not stop the others,
-    /// and the first one is returned at the end.
-    async fn submit_best_vouchers(
-        &self,
-        channel_id: u64,
-        only: Option<Lane>,
-    ) -> Result<Vec<MessageCid>, WalletError> {
-        let (mut sent, mut failed) = (Vec::new(), None);
-        let vouchers = self.lock_records().unsubmitted_vouchers(channel_id);
-        for (voucher, _) in
-            vouchers.iter().filter(|(voucher, _)| only.is_none_or(|lane| lane == voucher.lane))
-        {
-            match self.submit_voucher(channel_id, voucher).await {
-                Ok(message) => sent.extend(message),
-                Err(error) => failed = failed.or(Some(error)),
-            }
-        }
-        failed.map_or(Ok(sent), Err)
-    }
-
-    /// Submits all vouchers whose value exceeds the cost of submitting them. Returns the number of submitted vouchers, and the
-    /// first error. An error with one lane does not stop the others.
-    async fn submit_profitable_vouchers(&self, channel_id: u64) -> (usize, Option<WalletError>) {
-        let (mut sent, mut failed) = (0, None);
-        let vouchers = self.lock_records().unsubmitted_vouchers(channel_id);
-        for (voucher, gain) in &vouchers {
-            match self.submit_if_profitable(channel_id, voucher, *gain).await {
-                Ok(is_sent) => sent += usize::from(is_sent),
-                Err(error) => failed = failed.or(Some(error)),
-            }
-        }
-        (sent, failed)
-    }
-
-    /// Submits a voucher if `gain`, the amount that it would redeem, exceeds the cost. Returns whether it was submitted.
-    async fn submit_if_profitable(
-        &self,
-        channel_id: u64,
-        voucher: &Voucher,
-        gain: AttoFil,
-    ) -> Result<bool, WalletError> {
-        let (message, purpose) = self.submit_message(channel_id, voucher)?;
-        // Nodes estimate a message as if the pending ones had been executed, so they would reject the same voucher.
-        if self.lock_records().has_pending_message(|pending| pending == purpose) {
-            return Ok(false);
-        }
-        let cost = self.0.chain.estimate_gas(message, self.0.policy.max_fee).await?.max_fee();
-        Ok(cost.is_some_and(|cost| cost < gain) && self.submit_voucher(channel_id, voucher).await?.is_some())
-    }
-
-    /// Submits a voucher to the chain, unless the outbox already contains a message for it.
-    async fn submit_voucher(
-        &self,
-        channel_id: u64,
-        voucher: &Voucher,
-    ) -> Result<Option<MessageCid>, WalletError> {
-        let (message, purpose) = self.submit_message(channel_id, voucher)?;
-        if self.lock_records().has_pending_message(|pending| pending == purpose) {
-            return Ok(None);
-        }
-        self.send_checked(message, purpose).await.map(Some)
-    }
-
-    /// Returns the message that submits a voucher to the chain, and its purpose.
-    fn submit_message(
-        &self,
-        channel_id: u64,
-        voucher: &Voucher,
-    ) -> Result<(Message, MessagePurpose), WalletError> {
-        let purpose =
-            MessagePurpose::Submit { channel: channel_id, lane: voucher.lane, nonce: voucher.nonce };
-        let params = cbor(&UpdateParams { voucher: RawVoucher::from(voucher), secret: Vec::new() });
-        Ok((self.message_to(channel_id, method::UPDATE_CHANNEL_STATE, params)?, purpose))
-    }
-
-    /// Sends a message that calls a payment channel's method without parameters.
-    async fn call_method(
-        &self,
-        channel_id: u64,
-        method: u64,
-        purpose: MessagePurpose,
-    ) -> Result<MessageCid, WalletError> {
-        let message = self.message_to(channel_id, method, Vec::new())?;
-        self.send_checked(message, purpose).await
-    }
-
-    /// Creates a message to a payment channel, sent from the address that this wallet has in it as payer or payee.
-    fn message_to(&self, channel_id: u64, method: u64, params: Vec<u8>) -> Result<Message, WalletError> {
-        let records = self.lock_records();
-        let channel = records.channels.get(&channel_id).ok_or(WalletError::Damaged("channel"))?;
-        let own = match channel.row.direction {
-            Direction::Inbound => channel.row.to,
-            Direction::Outbound => channel.row.from,
-        };
-        let address = channel.row.address.ok_or(WalletError::Damaged("channel address"))?;
-        Ok(Message::new(own, address, AttoFil::ZERO, method, params))
-    }
-
-    /// Sends a message to a payment channel if a dry run succeeds.
-    async fn send_checked(
-        &self,
-        message: Message,
-        purpose: MessagePurpose,
-    ) -> Result<MessageCid, WalletError> {
-        let lock = self.0.outbox.lock().await;
-        let exit = self.0.chain.dry_run(&message).await?;
-        if !exit.is_ok() {
-            return Err(WalletError::Failed(exit));
-        }
-        self.send(&lock, message, purpose, None).await
     }
 
     /// Returns the record ID of an open payment channel.

@@ -11,7 +11,7 @@
 //!    epochs. If the nonce is final and there is no receipt, the effect of the message shows whether it was executed:
 //!    a new channel exists at its predicted address, and a deposit is part of the balance of its channel.
 //! 4. **A rejected message stays in the outbox.** A node may return an error after it has added the message to its
-//!    pool. The nonce can be reused, but the message is kept until the nonce is final.
+//!    pool. The nonce can be reused, but a message that moves money is kept until the nonce is final.
 //! 5. **Messages are independent.** An error with one message does not stop the others. A message that the node does
 //!    not know is pushed again.
 //! 6. **The fee of a delayed message is raised**, up to half of the amount at stake for it and for the messages after
@@ -23,7 +23,9 @@ use pop_payments::Message;
 use pop_units::{AttoFil, ChainEpoch, Nonce};
 
 /// The number of epochs after which the fee of a pending message is raised: five minutes.
-const PATIENCE: i64 = 10;
+const RAISE_AFTER: i64 = 10;
+/// The number of epochs between two lookups of a message that has no receipt.
+const LOOKUP_INTERVAL: u64 = 5;
 /// The number of epochs before a deadline in which a fee may exceed the usual limit: eight of the twelve hours of
 /// settling.
 const URGENT: i64 = 960;
@@ -68,10 +70,32 @@ impl DeliveryState {
             Some(_) => NextStep::Wait,
             None if self.final_nonce > self.nonce => NextStep::InferResult,
             None if self.is_abandoned => NextStep::Wait,
-            None if age >= PATIENCE => NextStep::RaiseFee,
+            None if age >= RAISE_AFTER => NextStep::RaiseFee,
             None => NextStep::Push,
         }
     }
+
+    /// Returns the number of epochs after which the next lookup can have a different result. A rejected message is less
+    /// likely to appear the older it is.
+    pub(crate) fn lookup_pause(&self, now: ChainEpoch, confidence: u64) -> u64 {
+        match self.confidence {
+            Some(epochs) => confidence.saturating_sub(epochs),
+            None if self.is_abandoned => (now.get().abs_diff(self.priced_at.get()) / 4).max(LOOKUP_INTERVAL),
+            None => pause_after_push(confidence),
+        }
+    }
+}
+
+/// Returns the number of epochs between a push and the next lookup. A message is executed after two epochs at the earliest.
+pub(crate) fn pause_after_push(confidence: u64) -> u64 {
+    confidence.saturating_add(2).min(LOOKUP_INTERVAL)
+}
+
+/// Returns the amount that a voucher must exceed to be worth the estimated `message`: the probable fee, which is often a tenth
+/// of the highest one. The base fee must also fit within [`fee_limit`].
+pub(crate) fn submit_cost(message: &Message, base_fee: AttoFil) -> AttoFil {
+    let price = base_fee.get().saturating_add(message.premium.max(base_fee).get());
+    AttoFil::new(price.saturating_mul(u128::from(message.gas_limit)))
 }
 
 /// The amount that would be lost if an on-chain message were not executed before a deadline.
@@ -103,7 +127,7 @@ pub(crate) fn fee_limit(usual: AttoFil, stake: Option<AmountAtStake>, now: Chain
 ///
 /// `estimate` is the same message with the fee that a node currently recommends, if available.
 pub(crate) fn raise_fee(current: &Message, estimate: Option<&Message>, limit: AttoFil) -> Option<Message> {
-    // Forest requires an increase of more than a quarter, Lotus of a tenth.
+    // Nodes require an increase of more than a tenth, older versions of Forest of more than a quarter.
     let raised = |price: AttoFil| AttoFil::new(price.get().saturating_add(price.get() / 4).saturating_add(2));
     let estimate = estimate.unwrap_or(current);
     let gas_limit = current.gas_limit.max(estimate.gas_limit);

@@ -8,7 +8,7 @@ use futures::lock::MutexGuard as OutboxLock;
 use pop_keys::Address;
 use pop_payments::{ChainError, ExitCode, Message, MessageCid, Receipt, SignedMessage};
 use pop_store::Batch;
-use pop_units::Nonce;
+use pop_units::{ChainEpoch, Nonce};
 use tracing::warn;
 
 use crate::delivery::{self, DeliveryState, NextStep};
@@ -17,8 +17,12 @@ use crate::records::ChannelRecord;
 use crate::rows::{ChannelRow, MessagePurpose, OutboxRow, encode_row, record_key};
 use crate::wallet::Wallet;
 
-/// The number of polls per epoch while waiting for the chain.
+/// The number of polls per epoch while waiting for an embedded ledger. A Filecoin node is polled once.
 const POLLS_PER_EPOCH: u32 = 6;
+/// The number of epochs that a search for a message goes back beyond its age, for reorganizations.
+const LOOKBACK_MARGIN: u64 = 20;
+/// The duration of an epoch of Filecoin.
+const FILECOIN_EPOCH: Duration = Duration::from_secs(30);
 /// Maximum number of epochs to wait.
 const EPOCHS: u32 = 30;
 
@@ -50,6 +54,10 @@ impl Wallet {
         self.0.keystore.secret_key(&from)?;
         let now = self.0.chain.head().await?.epoch;
         self.lock_records().update_epoch(now);
+        // Otherwise, each attempt would leave another rejected message in the outbox.
+        if self.lock_records().outbox.values().any(|row| row.is_abandoned) {
+            self.0.chain.check_push().await?;
+        }
         // A message is executed only after those with lower nonces.
         self.push_unsent(&from).await?;
         // Checked before the estimate, because nodes execute the message for the estimate and return less helpful
@@ -142,15 +150,26 @@ impl Wallet {
     pub(crate) async fn push(&self, message_id: u64, signed: &SignedMessage) -> Result<(), WalletError> {
         let is_filecoin = self.0.chain.id().is_filecoin();
         let error = match self.0.chain.push(signed).await {
-            Ok(_) => return self.update_row(message_id, |row| row.pushed = true),
+            Ok(_) => {
+                self.postpone_lookup(message_id, delivery::pause_after_push(self.0.policy.confidence));
+                return self.update_row(message_id, |row| row.pushed = true);
+            }
             Err(error) => error,
         };
+        let was_accepted = self
+            .lock_records()
+            .outbox
+            .get(&message_id)
+            .is_some_and(|row| row.pushed || row.previous.is_some());
         match error {
+            // The message is sent again when the token works again.
+            ChainError::ReadOnly(_) if was_accepted => Err(error.into()),
             // The nonce was used, possibly by this message, or the node does not know an earlier message yet.
             ChainError::Nonce { .. } | ChainError::Underpriced(_) if is_filecoin => {
                 self.update_row(message_id, |row| row.pushed = true)
             }
             ChainError::Rejected { .. }
+            | ChainError::ReadOnly(_)
             | ChainError::Nonce { .. }
             | ChainError::Funds { .. }
             | ChainError::Fee { .. }
@@ -163,6 +182,16 @@ impl Wallet {
             }
             // It is unknown whether the node has accepted the message, so it is still marked as unsent.
             error => Err(error.into()),
+        }
+    }
+
+    /// Makes [`Self::deliver_messages`] skip a message on a Filecoin chain for a number of epochs.
+    fn postpone_lookup(&self, message_id: u64, epochs: u64) {
+        let records = &mut *self.lock_records();
+        if self.0.chain.id().is_filecoin() {
+            let next = records.epoch.get().saturating_add_unsigned(epochs);
+            records.next_lookup.insert(message_id, ChainEpoch::new(next));
+            records.next_lookup.retain(|message_id, _| records.outbox.contains_key(message_id));
         }
     }
 
@@ -252,8 +281,26 @@ impl Wallet {
     async fn deliver_message(&self, message_id: u64) -> Result<(), WalletError> {
         let Some(row) = self.lock_records().outbox.get(&message_id).cloned() else { return Ok(()) };
         let (chain, confidence) = (&self.0.chain, self.0.policy.confidence);
+        if row.is_abandoned && !moves_money(row.purpose) {
+            self.0.state.apply(Batch::new().delete(&self.0.tables.outbox, record_key(message_id)))?;
+            self.lock_records().outbox.remove(&message_id);
+            return Ok(());
+        }
+        let now = self.lock_records().epoch;
+        if !row.is_unsent()
+            && self.lock_records().next_lookup.get(&message_id).is_some_and(|next| now < *next)
+        {
+            return Ok(());
+        }
         let signed = row.message()?;
-        let receipt = self.find_receipt(&row, &signed).await?;
+        let receipt = match self.find_receipt(&row, &signed).await {
+            Ok(receipt) => receipt,
+            // A node that cannot search may still deliver the message before its deadline.
+            Err(error) if chain.id().is_filecoin() => {
+                return self.push_again(message_id, false).await.and(Err(error));
+            }
+            Err(error) => return Err(error),
+        };
         let final_nonce = match receipt {
             None if chain.id().is_filecoin() => {
                 chain.executed_nonce(&signed.message.from, confidence).await?
@@ -267,7 +314,7 @@ impl Wallet {
             confidence: receipt.as_ref().map(|receipt| receipt.confidence),
             final_nonce,
         };
-        let now = self.lock_records().epoch;
+        self.postpone_lookup(message_id, view.lookup_pause(now, confidence));
         match (view.next_step(now, confidence), receipt) {
             (NextStep::Finish, Some(receipt)) => self.record_receipt(message_id, &signed, &receipt),
             (NextStep::InferResult, _) => self.infer_result(message_id, &row, &signed).await,
@@ -291,9 +338,12 @@ impl Wallet {
         row: &OutboxRow,
         signed: &SignedMessage,
     ) -> Result<Option<Receipt>, WalletError> {
-        let found = self.0.chain.find_receipt(&signed.cid()).await?;
+        // The fee is only set while there is no receipt.
+        let age =
+            self.lock_records().epoch.get().abs_diff(row.priced_at.get()).saturating_add(LOOKBACK_MARGIN);
+        let found = self.0.chain.find_recent_receipt(&signed.cid(), age).await?;
         match (&found, &row.previous) {
-            (None, Some(previous)) => Ok(self.0.chain.find_receipt(previous).await?),
+            (None, Some(previous)) => Ok(self.0.chain.find_recent_receipt(previous, age).await?),
             (_, _) => Ok(found),
         }
     }
@@ -349,32 +399,46 @@ impl Wallet {
         Ok(())
     }
 
-    /// Sleeps for a fraction of an epoch before the chain is read again, and decrements `polls`. Fails if `polls` is
-    /// zero.
+    /// Sleeps before the chain is read again, and decrements `polls`. Fails if `polls` is zero.
     pub(crate) async fn wait_for_next_poll(&self, polls: &mut u32) -> Result<(), WalletError> {
         *polls = polls.checked_sub(1).ok_or(WalletError::Unconfirmed)?;
-        let head = self.0.chain.head().await?;
+        let chain = &self.0.chain;
+        if chain.id().is_filecoin() {
+            chain.sleep(FILECOIN_EPOCH).await;
+        }
+        let head = chain.head().await?;
         self.lock_records().update_epoch(head.epoch);
-        let pause =
-            (head.block_time / POLLS_PER_EPOCH).clamp(Duration::from_millis(20), Duration::from_secs(5));
-        self.0.chain.sleep(pause).await;
+        if !chain.id().is_filecoin() {
+            let pause = head.block_time / POLLS_PER_EPOCH;
+            chain.sleep(pause.clamp(Duration::from_millis(20), Duration::from_secs(5))).await;
+        }
         Ok(())
     }
 
     /// Returns how often the chain is read before a wait times out.
-    pub(crate) const fn max_polls() -> u32 {
-        POLLS_PER_EPOCH * EPOCHS
+    pub(crate) fn max_polls(&self) -> u32 {
+        if self.0.chain.id().is_filecoin() { EPOCHS } else { POLLS_PER_EPOCH * EPOCHS }
     }
 
     /// Waits until the outbox contains no more messages of a payment channel.
     pub(crate) async fn wait_for_channel(&self, channel_id: u64) -> Result<(), WalletError> {
-        let mut polls = Self::max_polls();
+        let mut polls = self.max_polls();
         loop {
             self.deliver_channel_messages(channel_id).await?;
             if !self.lock_records().has_pending_message(|purpose| purpose.channel() == Some(channel_id)) {
                 return Ok(());
             }
             self.wait_for_next_poll(&mut polls).await?;
+        }
+    }
+}
+
+/// Returns whether the execution of a message is recorded in the ledger. The effect of other ones is read from their channel.
+const fn moves_money(purpose: MessagePurpose) -> bool {
+    match purpose {
+        MessagePurpose::Pay | MessagePurpose::Create { .. } | MessagePurpose::TopUp { .. } => true,
+        MessagePurpose::Submit { .. } | MessagePurpose::Settle { .. } | MessagePurpose::Collect { .. } => {
+            false
         }
     }
 }

@@ -8,6 +8,7 @@ use pop_units::{AttoFil, ByteCount, ChainEpoch, Lane};
 
 use crate::accounting;
 use crate::error::WalletError;
+use crate::polling::RETRY;
 use crate::records::{LaneLock, Records};
 use crate::rows::{
     ChannelLane, ChannelRow, ChannelStage, Direction, LaneRow, MessagePurpose, encode_row, lane_key,
@@ -59,7 +60,7 @@ impl Wallet {
         let from = self.default_address()?;
         // Decrypting a key is slow, so do it before the first voucher is due.
         self.0.keystore.secret_key(&from)?;
-        let mut polls = Self::max_polls();
+        let mut polls = self.max_polls();
         let (mut waited_for, mut funded) = (None, false);
         loop {
             let next = self.next_step(&from, payee, deal, amount)?;
@@ -186,9 +187,12 @@ impl Wallet {
         };
         let funding = |purpose| matches!(purpose, MessagePurpose::TopUp { channel } | MessagePurpose::Create { channel } if channel == channel_id);
         let pending = records.has_pending_message(funding);
+        let now = records.epoch.get();
         let channel = records.channels.get_mut(&channel_id).ok_or(WalletError::Damaged("channel"))?;
+        // The payee may have settled a channel that was idle.
+        let is_stale = self.0.chain.id().is_filecoin() && now.saturating_sub(channel.last_read.get()) > RETRY;
         let (ChannelStage::Open, Some(address), true) =
-            (channel.row.stage, channel.row.address, channel.is_on_chain)
+            (channel.row.stage, channel.row.address, channel.is_on_chain && !is_stale)
         else {
             return Ok(FundingStep::Wait { channel_id });
         };

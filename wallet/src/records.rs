@@ -14,6 +14,7 @@ use pop_store::{Batch, KeyValueStore};
 use pop_units::{AttoFil, ByteCount, ChainEpoch, Lane, Nonce, Overflow};
 
 use crate::closed::{ChannelTotals, close_channel, last_closed};
+use crate::collection_check::CollectionCheck;
 use crate::delivery::{self, AmountAtStake};
 use crate::error::WalletError;
 use crate::replacement::ChannelHold;
@@ -22,13 +23,16 @@ use crate::rows::{
     parse_key_number,
 };
 use crate::spending::Hour;
-use crate::untracked::UntrackedChannel;
+use crate::untracked::ChannelSearch;
 
 /// The row of a lane and its lock. Vouchers of different lanes are written in parallel.
 pub(crate) type LaneLock = Arc<Mutex<LaneRow>>;
 
 /// The number of epochs before the end of settling in which a payee is not expected to redeem vouchers: one hour.
 const MAX_UNREAD: i64 = 120;
+/// The number of epochs after which a channel's `last_seen` is written: half an hour. This is accurate enough, because it is
+/// compared to a settle delay of twelve hours.
+pub(crate) const UPDATE_INTERVAL: i64 = 60;
 /// Maximum number of channels that are only in memory, because no voucher from them has been accepted yet.
 const MAX_UNRECORDED: usize = 256;
 
@@ -54,6 +58,10 @@ pub(crate) struct ChannelRecord {
     pub(crate) is_on_chain: bool,
     /// The epoch of the last read.
     pub(crate) last_read: ChainEpoch,
+    /// The epoch in which [`Wallet::maintain`](crate::Wallet::maintain) last looked at the channel.
+    pub(crate) last_poll: ChainEpoch,
+    /// For the payee: the estimated cost of submitting a voucher, or zero if it is not known.
+    pub(crate) submit_cost: AttoFil,
     /// Results of reads with lower numbers are ignored.
     pub(crate) min_read: u64,
     /// The epoch in which money at risk was last logged.
@@ -69,6 +77,8 @@ impl ChannelRecord {
         let (lanes, last_read) = (PayerLanes::new(row.balance, []), row.last_seen);
         Self {
             last_read,
+            last_poll: last_read,
+            submit_cost: AttoFil::ZERO,
             row,
             lane_locks: BTreeMap::new(),
             lanes,
@@ -132,9 +142,6 @@ impl ChannelRecord {
         confirmed: AttoFil,
         epoch: ChainEpoch,
     ) -> bool {
-        /// Half an hour, in epochs. This is accurate enough, because `last_seen` is compared to a settle delay of
-        /// twelve hours.
-        const UPDATE_INTERVAL: i64 = 60;
         let row = &mut self.row;
         let stale = epoch.get().saturating_sub(row.last_seen.get()) >= UPDATE_INTERVAL;
         let new = (state.balance, state.to_send, state.settling_at);
@@ -210,8 +217,10 @@ pub(crate) struct Records {
     /// The sums over all closed channels.
     pub(crate) closed_totals: ChannelTotals,
     /// On-chain channels without a record, by payer. Contains each address that was searched.
-    pub(crate) untracked: BTreeMap<Address, Vec<UntrackedChannel>>,
+    pub(crate) untracked: BTreeMap<Address, ChannelSearch>,
     pub(crate) outbox: BTreeMap<u64, OutboxRow>,
+    /// The epoch before which a Filecoin node is not asked about a message in the outbox.
+    pub(crate) next_lookup: BTreeMap<u64, ChainEpoch>,
     /// The last message nonce used for each address.
     pub(crate) nonces: BTreeMap<Address, Nonce>,
     /// The latest known epoch.
@@ -222,6 +231,8 @@ pub(crate) struct Records {
     pub(crate) last_progress: Option<Hour>,
     /// The fees that were added to pending deposits, and that [`Wallet::take_raised_fees`](crate::Wallet) has not returned.
     pub(crate) raised_fees: AttoFil,
+    /// The result of the last [`Wallet::check_collection`](crate::Wallet::check_collection) that the chain has answered.
+    pub(crate) collection: Option<CollectionCheck>,
     reads: u64,
     /// Message IDs are not reused while the process is running, because the response for an old message can arrive
     /// late.

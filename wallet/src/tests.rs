@@ -5,6 +5,7 @@ mod chaos;
 mod crash;
 mod filecoin;
 mod lifecycle;
+mod nodes;
 mod replacement;
 mod restart;
 mod restored;

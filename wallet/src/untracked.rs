@@ -3,6 +3,8 @@
 //! Such a channel was created by another program with the same key, or after the backup from which the records were
 //! restored. Its deposit is lost if nobody closes it.
 
+use std::ops::Range;
+
 use pop_keys::Address;
 use pop_payments::predict_channel_address;
 use pop_units::{AttoFil, Nonce};
@@ -13,6 +15,15 @@ use crate::wallet::Wallet;
 
 /// Maximum number of messages to search per key, newest first. Each takes a call to the chain.
 const SEARCHED_MESSAGES: u64 = 64;
+/// Maximum number of messages to search at a time on a Filecoin chain, whose nodes limit the rate of calls.
+const FILECOIN_STEP: u64 = 2;
+
+/// The search for the untracked channels of one key.
+pub(crate) struct ChannelSearch {
+    /// The nonces of the messages that remain to be searched.
+    nonces: Range<u64>,
+    found: Vec<UntrackedChannel>,
+}
 
 /// A payment channel on the chain that this wallet pays from, but that is missing from its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,15 +41,27 @@ pub struct UntrackedChannel {
 }
 
 impl Wallet {
-    /// Searches the chain for untracked channels of keys that were not searched before. Cancel safe.
+    /// Continues the search for untracked channels, which happens once for each key. On a Filecoin chain, it takes several
+    /// calls of this function. Cancel safe.
     ///
     /// # Errors
     /// The chain does not respond, or the keys cannot be read.
     pub async fn search_untracked_channels(&self) -> Result<(), WalletError> {
+        let mut steps = 0..if self.0.chain.id().is_filecoin() { FILECOIN_STEP } else { u64::MAX };
         for from in self.0.keystore.list()? {
             if !self.lock_records().untracked.contains_key(&from) {
-                let found = self.find_untracked_channels(from).await?;
-                self.lock_records().untracked.insert(from, found);
+                let next = self.0.chain.next_nonce(&from).await?.get();
+                let search =
+                    ChannelSearch { nonces: next.saturating_sub(SEARCHED_MESSAGES)..next, found: Vec::new() };
+                self.lock_records().untracked.insert(from, search);
+            }
+            let nonces = self.lock_records().untracked.get(&from).map(|search| search.nonces.clone());
+            for (nonce, _) in nonces.unwrap_or_default().rev().zip(&mut steps) {
+                let found = self.find_untracked_channel(from, Nonce::new(nonce)).await?;
+                if let Some(search) = self.lock_records().untracked.get_mut(&from) {
+                    search.nonces.end = nonce;
+                    search.found.splice(..0, found);
+                }
             }
         }
         Ok(())
@@ -48,26 +71,24 @@ impl Wallet {
     pub fn untracked_channels(&self) -> Vec<UntrackedChannel> {
         let records = self.lock_records();
         let is_untracked = |found: &&UntrackedChannel| !records.by_address.contains_key(&found.channel);
-        records.untracked.values().flatten().filter(is_untracked).cloned().collect()
+        records.untracked.values().flat_map(|search| &search.found).filter(is_untracked).cloned().collect()
     }
 
-    /// Searches the chain for the untracked channels of one payer.
-    async fn find_untracked_channels(&self, from: Address) -> Result<Vec<UntrackedChannel>, WalletError> {
+    /// Returns the channel that the message of `from` with this nonce has created, if it exists and has no record.
+    async fn find_untracked_channel(
+        &self,
+        from: Address,
+        nonce: Nonce,
+    ) -> Result<Option<UntrackedChannel>, WalletError> {
         let chain = &self.0.chain;
-        let mut untracked = Vec::new();
-        let next = chain.next_nonce(&from).await?.get();
-        for nonce in next.saturating_sub(SEARCHED_MESSAGES)..next {
-            let channel = predict_channel_address(chain.channel_salt(), &from, Nonce::new(nonce), 0);
-            if self.lock_records().by_address.contains_key(&channel) {
-                continue;
-            }
-            if let Some(state) = chain.channel(&channel, 0).await? {
-                let to = chain.resolve(&state.to).await?.key;
-                let (deposit, redeemed) = (state.balance, state.to_send);
-                info!(%channel, %deposit, "found a channel without a record; `pop pay track` adds it");
-                untracked.push(UntrackedChannel { channel, from, to, deposit, redeemed });
-            }
+        let channel = predict_channel_address(chain.channel_salt(), &from, nonce, 0);
+        if self.lock_records().by_address.contains_key(&channel) {
+            return Ok(None);
         }
-        Ok(untracked)
+        let Some(state) = chain.channel(&channel, 0).await? else { return Ok(None) };
+        let to = chain.resolve(&state.to).await?.key;
+        let (deposit, redeemed) = (state.balance, state.to_send);
+        info!(%channel, %deposit, "found a channel without a record; `pop pay track` adds it");
+        Ok(Some(UntrackedChannel { channel, from, to, deposit, redeemed }))
     }
 }

@@ -11,10 +11,10 @@ use super::*;
 use crate::{ChannelPhase, MaintenanceReport, WalletError};
 
 /// A payer and a payee that use the same node. Each pause of a wallet adds a tipset.
-struct Filecoin {
-    node: Arc<SimulatedNode>,
-    payer: Side,
-    payee: Side,
+pub(super) struct Filecoin {
+    pub(super) node: Arc<SimulatedNode>,
+    pub(super) payer: Side,
+    pub(super) payee: Side,
     stop: CancellationToken,
 }
 
@@ -25,11 +25,15 @@ impl Drop for Filecoin {
 }
 
 impl Filecoin {
-    async fn new(kind: NodeKind) -> Self {
+    pub(super) async fn new(kind: NodeKind) -> Self {
+        Self::with_node(|accounts| SimulatedNode::new(kind, accounts)).await
+    }
+
+    pub(super) async fn with_node(create: impl FnOnce(&[(Address, AttoFil)]) -> SimulatedNode) -> Self {
         let keys = [SecretKey::generate().unwrap(), SecretKey::generate().unwrap()];
         let accounts =
             [(keys[0].address(), AttoFil::from_fil(1000)), (keys[1].address(), AttoFil::from_fil(10))];
-        let node = Arc::new(SimulatedNode::new(kind, &accounts));
+        let node = Arc::new(create(&accounts));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/rpc/v1", listener.local_addr().unwrap());
         let (token, stop) = (Token::new("test").unwrap(), CancellationToken::new());
@@ -44,13 +48,13 @@ impl Filecoin {
     }
 
     /// Creates a channel with this deposit and reserves a lane.
-    async fn reserve(&self, deposit: u32) -> LaneReservation {
+    pub(super) async fn reserve(&self, deposit: u32) -> LaneReservation {
         let payee = self.payee.address();
         self.payer.wallet().reserve_lane(&payee, [1; 16], AttoFil::from_fil(deposit), &any_fee).await.unwrap()
     }
 
     /// Pays with a voucher. Returns whether the payee accepts it.
-    async fn pay(
+    pub(super) async fn pay(
         &self,
         reservation: &LaneReservation,
         amount: AttoFil,
@@ -74,7 +78,7 @@ impl Filecoin {
     }
 
     /// Returns a message that creates a payment channel from the payer to `payee`.
-    async fn creation(&self, payee: Address) -> SignedMessage {
+    pub(super) async fn creation(&self, payee: Address) -> SignedMessage {
         let code = self.payer.chain.paych_code().await.unwrap();
         let constructor = encode(&ConstructorParams { from: self.payer.address(), to: payee });
         let params = encode(&ExecParams { code, constructor });
@@ -103,7 +107,7 @@ impl Filecoin {
     }
 
     /// Advances the chain, and calls `tick` on both wallets after every `step` epochs. Returns the payee's reports.
-    async fn run(&self, epochs: u32, step: u32) -> Vec<MaintenanceReport> {
+    pub(super) async fn run(&self, epochs: u32, step: u32) -> Vec<MaintenanceReport> {
         let mut reports = Vec::new();
         for _ in 0..epochs / step {
             self.node.advance(step);

@@ -8,6 +8,7 @@ tests:
     input_series:
       - {series: 'up{job="pop",instance="a"}', values: "1x30"}
       - {series: 'pop_at_risk_fil{job="pop",instance="a"}', values: "0x30"}
+      - {series: 'pop_sales_paused{job="pop",instance="a",reason="no_answer"}', values: "1x9 0x20"}
       - {series: 'pop_chain_epoch_age_seconds{job="pop",instance="a"}', values: "3600x30"}
       - {series: 'pop_peers{job="pop",instance="a"}', values: "0x5 3x25"}
       - {series: 'pop_gateway_requests_total{job="pop",instance="a",status="2xx"}', values: "0+600x30"}
@@ -21,6 +22,7 @@ tests:
     alert_rule_test:
       - {eval_time: 30m, alertname: PopDown}
       - {eval_time: 30m, alertname: PopMoneyAtRisk}
+      - {eval_time: 30m, alertname: PopSalesPaused}
       - {eval_time: 30m, alertname: PopChainStopped}
       - {eval_time: 30m, alertname: PopNoPeers}
       - {eval_time: 30m, alertname: PopGatewayErrors}
@@ -33,6 +35,7 @@ tests:
     input_series:
       - {series: 'up{job="pop",instance="a"}', values: "0x30"}
       - {series: 'pop_at_risk_fil{job="pop",instance="a"}', values: "0 0 2.5x30"}
+      - {series: 'pop_sales_paused{job="pop",instance="a",reason="no_gas"}', values: "1x30"}
       - {series: 'pop_chain_epoch_age_seconds{job="pop",instance="a"}', values: "3000+60x30"}
       - {series: 'pop_peers{job="pop",instance="a"}', values: "0x30"}
       - {series: 'pop_gateway_requests_total{job="pop",instance="a",status="2xx"}', values: "0+600x30"}
@@ -52,6 +55,7 @@ tests:
         eval_time: 30m
         exp_samples:
           - {labels: '{alertname="PopMoneyAtRisk"}', value: 1}
+          - {labels: '{alertname="PopSalesPaused"}', value: 1}
           - {labels: '{alertname="PopChainStopped"}', value: 1}
           - {labels: '{alertname="PopDown"}', value: 1}
           - {labels: '{alertname="PopGatewayErrors"}', value: 1}

@@ -10,6 +10,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} will lose {{ $value }} FIL unless the chain accepts its vouchers soon"
           description: "Check the chain endpoint with `pop doctor`, then run `pop pay list` and `pop pay submit CHANNEL`."
+      - alert: PopSalesPaused
+        expr: pop_sales_paused > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} sells nothing, because it could not collect the money: {{ $labels.reason }}"
+          description: "`pop doctor` names the next step."
       - alert: PopChainStopped
         expr: pop_chain_epoch_age_seconds > 3600
         for: 1m

@@ -306,7 +306,7 @@ impl Running {
             repo: repo.path().to_owned(),
             stop,
         });
-        start_maintenance(&repo, &node.wallet, &workers, &mut tasks);
+        start_maintenance(&repo, &node, &workers, &mut tasks);
         start_publishers(&node, publisher_key, &workers, &mut tasks);
         let mut servers = start_servers(&node, &repo, &calls, &workers, &mut tasks).await?;
         if blueprint.has_control_api {

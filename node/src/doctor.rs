@@ -134,9 +134,12 @@ pub fn check_stopped(repo: &Path) -> Diagnosis {
         Ok(config) => daemon::check(repo, config).err().map(|error| Error::of(error.code(), &error)),
         Err(error) => Some(Error::of(ErrorCode::Usage, error)),
     };
-    let mut facts = Facts::new(repo, &loaded.unwrap_or_default());
+    let config = loaded.unwrap_or_default();
+    let mut facts = Facts::new(repo, &config);
     facts.settings_error = error.map(|error| error.message);
-    diagnose(&facts)
+    let mut diagnosis = diagnose(&facts);
+    diagnosis.findings.extend(rules::check_ledger(&config));
+    diagnosis
 }
 
 /// Checks a running node.
@@ -180,7 +183,20 @@ pub(crate) async fn check_running(node: &NodeState) -> Diagnosis {
         chain: ChainFacts { url, error },
         key,
     });
-    diagnose(&facts)
+    let mut diagnosis = diagnose(&facts);
+    diagnosis.findings.extend(rules::check_ledger(&node.config));
+    // This also lets sales continue at once when the operator has removed the obstacle.
+    if node.money.chain.id().is_filecoin()
+        && let Ok(obstacle) = node.wallet.check_collection().await
+    {
+        rules::add_collection(&mut diagnosis, obstacle, node.price.is_free());
+    }
+    for finding in &mut diagnosis.findings {
+        for text in finding.next_step.iter_mut().chain([&mut finding.message]) {
+            *text = node.money.chain.id().with_address_prefix(text);
+        }
+    }
+    diagnosis
 }
 
 impl Reach {

@@ -85,6 +85,14 @@ pub(crate) fn run(command: ConfigCommand, context: &Context) -> Result<(), Error
             if let Some(warning) = setting.and_then(|setting| setting.warning(&value)) {
                 print_warning(&warning, context.output);
             }
+            let is_about_price =
+                setting.is_some_and(|setting| ["price", "chain", "chain_listen"].contains(&setting.key));
+            if is_about_price && load(context).is_ok_and(|config| config.has_unpayable_price()) {
+                print_warning(
+                    &format!("{}; {}", Config::UNPAYABLE_PRICE, Config::UNPAYABLE_PRICE_STEP),
+                    context.output,
+                );
+            }
             show_value(&key, &value, context);
         }
         ConfigCommand::Add { key, value } => {

@@ -48,7 +48,8 @@ const QUESTIONS: [SettingQuestion; 5] = [
     },
     SettingQuestion {
         key: "price",
-        explanation: "Price that other nodes pay for content from this node. 0 FIL/GiB is free.",
+        explanation: "Price that other nodes pay for content from this node. 0 FIL/GiB is free. With a price, only \
+                      nodes on the same chain can get your content.",
         warning: |answer| {
             let usual = PricePerByte::per_gib(USUAL_MAX_PRICE);
             let is_above = answer.parse::<PricePerByte>().is_ok_and(|price| price > usual);

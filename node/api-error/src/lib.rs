@@ -138,6 +138,10 @@ impl From<ChainError> for ApiError {
         let (code, hint) = match &error {
             ChainError::Unreachable(_) => (ErrorCode::Refused, CHAIN_DOWN),
             ChainError::Protocol(_) => (ErrorCode::Internal, "check --chain and --chain-token-file"),
+            ChainError::ReadOnly(_) => {
+                (ErrorCode::Refused, "put such a token into the file of --chain-token-file")
+            }
+            ChainError::OldApi => (ErrorCode::Refused, "use the path /rpc/v1 in --chain"),
             ChainError::Storage(_) => (ErrorCode::Storage, DAMAGED),
             ChainError::UnknownActor(_) => {
                 (ErrorCode::NotFound, "check the address; an account exists after its first payment")

@@ -60,6 +60,12 @@ pub enum ConfigCheckError {
 }
 
 impl Config {
+    /// The consequence of [`Self::has_unpayable_price`].
+    pub const UNPAYABLE_PRICE: &str = "no other node can get this node's content: its price is in the play money of a ledger that only this node uses";
+    /// The next step for [`Self::UNPAYABLE_PRICE`].
+    pub const UNPAYABLE_PRICE_STEP: &str =
+        "set chain to the URL of a Filecoin node, or share the ledger with chain_listen, or set price to 0";
+
     /// Checks that the settings are consistent and that the configured files can be read. Logs a warning for each
     /// setting that has no effect or may be read differently than it was meant.
     ///
@@ -69,12 +75,20 @@ impl Config {
         for warning in self.warnings.iter().cloned().chain(self.idle_settings()) {
             tracing::warn!("{warning}");
         }
+        if self.has_unpayable_price() {
+            tracing::warn!("{}; {}", Self::UNPAYABLE_PRICE, Self::UNPAYABLE_PRICE_STEP);
+        }
         self.check_requirements()?;
         self.check_conflicts()?;
         self.check_price()?;
         self.check_names()?;
         self.check_local_apis()?;
         self.check_files()
+    }
+
+    /// Returns whether content has a price on an embedded ledger that no other node can use.
+    pub fn has_unpayable_price(&self) -> bool {
+        !self.price.is_free() && self.chain == ChainChoice::Local && self.chain_listen.is_none()
     }
 
     /// Returns a warning for each setting that differs from its default, but belongs to a feature that is off.

@@ -55,6 +55,14 @@ pub enum PaymentSetupError {
         #[source]
         source: Box<ChainError>,
     },
+    /// The URL of the chain's node is that of version 0 of the API.
+    #[error(
+        "the chain's node serves version 0 of the API, which cannot confirm a deposit; set chain to {v1}"
+    )]
+    OldApi {
+        /// The URL of version 1.
+        v1: String,
+    },
     /// The wallet could not be opened.
     #[error("wallet")]
     Wallet(#[source] Box<WalletError>),
@@ -252,8 +260,12 @@ impl Money {
         };
         let endpoint = Endpoint::new(add_rpc_path(url), token);
         let opened = endpoint.open(state).await;
-        let (client, is_known) = opened
-            .map_err(|error| PaymentSetupError::Chain { url: url.to_owned(), source: Box::new(error) })?;
+        let (client, is_known) = opened.map_err(|error| match (error, url.rsplit_once("/v0")) {
+            (ChainError::OldApi, Some((start, end))) => {
+                PaymentSetupError::OldApi { v1: format!("{start}/v1{end}") }
+            }
+            (error, _) => PaymentSetupError::Chain { url: url.to_owned(), source: Box::new(error) },
+        })?;
         let client = Arc::new(client);
         let chain: Arc<dyn Chain> = client.clone();
         let keys = open_keys(repo, chain.id().clone())?;

@@ -16,7 +16,7 @@ use pop_rpc::{DaySales, Earnings, ErrorCode};
 use pop_task::{Pool, PoolClosed, unix_seconds};
 use pop_units::{AttoFil, Lane};
 use pop_wallet::{
-    ChannelPhase, ChannelSummary, Hour, KeySummary, Sale, StoredTransfer, UntrackedChannel, Wallet,
+    ChannelPhase, ChannelSummary, Hour, KeySummary, Obstacle, Sale, StoredTransfer, UntrackedChannel, Wallet,
     WalletError,
 };
 use tokio::runtime::Handle;
@@ -24,12 +24,16 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::income::{read_days, read_earnings};
-use crate::{Endpoint, Money};
+use crate::{EPOCH, Endpoint, Money};
 
 /// Maximum number of concurrent wallet calls.
 const MAX_CALLS: usize = 4;
-/// The interval at which the task checks the chain: half an epoch, so that it does not miss one.
+/// The interval at which the task checks an embedded ledger: half an epoch, so that it does not miss one.
 const INTERVAL: Duration = Duration::from_secs(15);
+/// The interval at which a seller checks whether it could collect, while it cannot.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// The number of seconds before the end of a successful check at which it is repeated.
+const CHECK_AHEAD: u64 = 600;
 /// How often to check whether another call has collected a channel, and the delay between two checks.
 const COLLECT_CHECKS: (u32, Duration) = (30, Duration::from_millis(100));
 
@@ -68,28 +72,56 @@ impl WalletHandle {
 
     /// Submits vouchers to the chain and collects payment channels when they are due, until `stop` is cancelled.
     pub async fn run_collector(self, stop: CancellationToken) {
+        let interval = if self.0.chain.id().is_filecoin() { EPOCH } else { INTERVAL };
         loop {
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return,
                 () = self.0.collect_now.notified() => {}
-                () = tokio::time::sleep(INTERVAL) => {}
+                () = tokio::time::sleep(interval) => {}
             }
-            match self
-                .run_in_pool(|wallet| async move {
-                    wallet.maintain(Hour::from_unix_seconds(unix_seconds())).await
-                })
-                .await
-            {
-                Ok(Ok(_)) | Err(PoolClosed) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "cannot collect; trying again later"),
+            // A busy chain must not delay the shutdown.
+            let stop = stop.clone();
+            let _ = self.run_in_pool(|wallet| stop.run_until_cancelled_owned(maintain(wallet))).await;
+        }
+    }
+
+    /// Checks at once, and then from time to time, whether the money of priced offers could be collected, until `stop` is
+    /// cancelled. Logs each change.
+    pub async fn run_collection_checks(self, stop: CancellationToken) {
+        let mut last = None;
+        loop {
+            let cancel = stop.clone();
+            let check = |wallet: Wallet| async move {
+                let (payee, now) = (wallet.default_address().ok()?, unix_seconds());
+                wallet.collection_obstacle(&payee, now.saturating_add(CHECK_AHEAD))?;
+                wallet.check_collection(&payee, now).await
+            };
+            let checked =
+                self.run_in_pool(move |wallet| cancel.run_until_cancelled_owned(check(wallet))).await;
+            let Ok(Some(obstacle)) = checked else { return stop.cancelled().await };
+            let previous = std::mem::replace(&mut last, obstacle.as_ref().map(Obstacle::name));
+            match obstacle {
+                _ if previous == last => {}
+                Some(obstacle) => {
+                    let text = format!("{obstacle}; next step: {}", obstacle.next_step());
+                    let text = self.0.chain.id().with_address_prefix(&text);
+                    tracing::error!("nothing is sold, because the money could not be collected: {text}");
+                }
+                None => tracing::info!("content is sold again"),
             }
-            let searched =
-                self.run_in_pool(|wallet| async move { wallet.search_untracked_channels().await }).await;
-            if let Ok(Err(error)) = searched {
-                tracing::debug!(%error, "cannot search for untracked channels; trying again later");
+            if stop.run_until_cancelled(tokio::time::sleep(CHECK_INTERVAL)).await.is_none() {
+                return;
             }
         }
+    }
+
+    /// Asks the chain why the money of priced offers could not be collected.
+    pub async fn check_collection(&self) -> Result<Option<Obstacle>> {
+        self.call_wallet(|wallet| async move {
+            Ok(wallet.check_collection(&wallet.default_address()?, unix_seconds()).await)
+        })
+        .await
     }
 
     /// Wakes up the task that submits vouchers and collects channels, so that it checks the chain immediately.
@@ -280,6 +312,15 @@ impl WalletHandle {
     async fn run_boxed(&self, call: WalletCall) -> Result<Box<dyn Any + Send>, PoolClosed> {
         let (wallet, runtime) = (self.0.wallet.clone(), Handle::current());
         self.0.pool.run(move || runtime.block_on(call(wallet))).await
+    }
+}
+
+/// Maintains the channels and messages of a wallet once, and logs errors.
+async fn maintain(wallet: Wallet) {
+    if let Err(error) = wallet.maintain(Hour::from_unix_seconds(unix_seconds())).await {
+        tracing::warn!(%error, "cannot collect; trying again later");
+    } else if let Err(error) = wallet.search_untracked_channels().await {
+        tracing::debug!(%error, "cannot search for untracked channels; trying again later");
     }
 }
 

@@ -104,7 +104,7 @@ impl DaemonError {
             Self::BackingStore(pop_backing_store::Error::MissingFolder { .. }) => ErrorCode::Storage,
             Self::Money(PaymentSetupError::Keys(keys)) if requires_passphrase(keys) => ErrorCode::Refused,
             Self::Money(money) if money.is_locked() => ErrorCode::Locked,
-            Self::Money(PaymentSetupError::NotEmbedded(_))
+            Self::Money(PaymentSetupError::NotEmbedded(_) | PaymentSetupError::OldApi { .. })
             | Self::NoRegion
             | Self::Group { .. }
             | Self::IdentitySeed(_)

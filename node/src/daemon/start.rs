@@ -14,7 +14,6 @@ use pop_interledger::Interledger;
 use pop_keys::SecretKey;
 use pop_money as money;
 use pop_money::price::CurrentPrice;
-use pop_money::wallet::WalletHandle;
 use pop_money::{Endpoint, Money, PaymentSetupError};
 use pop_net::{Keypair, Limits, NetConfig, NetEvent, NetHandle, PeerId};
 use pop_rpc_server as rpc_server;
@@ -390,11 +389,16 @@ pub(super) fn start_trade(
 /// Starts the tasks that collect earned money from payment channels, and remove files left behind by killed commands.
 pub(super) fn start_maintenance(
     repo: &Repo,
-    wallet: &WalletHandle,
+    node: &NodeState,
     stop: &CancellationToken,
     tasks: &mut JoinSet<&'static str>,
 ) {
-    let collector = wallet.clone().run_collector(stop.clone()).map(|()| "collector");
+    if !node.price.is_free() {
+        tasks.spawn(
+            node.wallet.clone().run_collection_checks(stop.clone()).map(|()| "collection check").boxed(),
+        );
+    }
+    let collector = node.wallet.clone().run_collector(stop.clone()).map(|()| "collector");
     tasks.spawn(collector.instrument(tracing::info_span!("collector")).boxed());
     tasks.spawn(sweep_tmp(repo.clone(), stop.clone()).boxed());
 }

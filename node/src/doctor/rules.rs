@@ -1,7 +1,9 @@
 //! The checks of `pop doctor`, each with its message and the next step.
 
+use pop_config::Config;
 use pop_rpc::{BackingStoreStatus, CheckStatus, Diagnosis, Finding};
 use pop_units::{AttoFil, ByteCount, PricePerByte};
+use pop_wallet::Obstacle;
 
 use super::{Facts, KeyFacts, NodeFacts, Reach};
 
@@ -236,6 +238,33 @@ fn check_chain(node: &NodeFacts) -> Finding {
             "check that this node of the chain runs, and the settings chain and chain_token_file",
         ),
     }
+}
+
+/// Checks whether other nodes can use the ledger on which the price is due.
+pub(super) fn check_ledger(config: &Config) -> Option<Finding> {
+    let finding = || warning_finding("selling", Config::UNPAYABLE_PRICE, Config::UNPAYABLE_PRICE_STEP);
+    config.has_unpayable_price().then(finding)
+}
+
+/// Adds what the Filecoin node and the wallet lack for collecting money. A fault of the node also prevents purchases.
+pub(super) fn add_collection(diagnosis: &mut Diagnosis, obstacle: Option<Obstacle>, is_free: bool) {
+    let is_chain_fault = matches!(obstacle, Some(Obstacle::Behind { .. } | Obstacle::ReadOnly));
+    if is_chain_fault {
+        diagnosis.findings.retain(|finding| finding.check != "chain");
+    }
+    let check = if is_chain_fault { "chain" } else { "selling" };
+    diagnosis.findings.extend(match (obstacle, is_free) {
+        (None, false) => Some(ok_finding(check, "the money of sales can be collected")),
+        (Some(obstacle), false) => {
+            Some(error_finding(check, format!("nothing is sold, because {obstacle}"), obstacle.next_step()))
+        }
+        (Some(obstacle), true) if is_chain_fault => Some(warning_finding(
+            check,
+            format!("purchases can fail, because {obstacle}"),
+            obstacle.next_step(),
+        )),
+        (Some(_) | None, true) => None,
+    });
 }
 
 /// Checks whether the wallet has money and a backup.

@@ -107,13 +107,18 @@ impl Content for NodeContent {
         }
         let price = self.node.price.in_fil(Instant::now()).ok_or(PriceUnknown)?;
         let Some(size) = self.deal_size(root) else { return Ok(None) };
+        let wallet = &self.node.money.wallet;
+        let payee = wallet.default_address().ok();
+        if payee.is_some_and(|payee| wallet.collection_obstacle(&payee, pop_task::unix_seconds()).is_some()) {
+            return Err(PriceUnknown);
+        }
         Ok(Some(ContentOffer {
             root: *root,
             size,
             price,
             cost: price.cost_of(size).map_err(|_| PriceUnknown)?,
             providers: self.addresses.clone(),
-            payee: self.node.money.wallet.default_address().ok().map(|payee| payee.to_string()),
+            payee: payee.map(|payee| payee.to_string()),
             chain: Some(self.node.money.chain.id().to_string()),
             expires: None,
         }))

@@ -14,6 +14,7 @@ use pop_retrieval::shared::RetrievalManager;
 use pop_rpc::BackingStoreStatus;
 use pop_store::StoreStats;
 use pop_units::{AttoFil, ByteCount, ByteRate, ChainEpoch};
+use pop_wallet::{Obstacle, Wallet, WalletError};
 use tokio_util::sync::CancellationToken;
 
 use crate::node::NodeState;
@@ -122,12 +123,14 @@ impl NodeMonitor {
             samples.extend(backing_store_metrics(&backed.status(), &backed.counts()));
         }
         let (store, wallet) = (node.store.clone(), node.money.wallet.clone());
-        let read = node.pool.run(move || (store.stats(), wallet.latest_epoch(), wallet.total_earnings()));
-        if let Ok((figures, epoch, earnings)) = read.await {
+        let is_free = node.price.is_free();
+        let read =
+            node.pool.run(move || (store.stats(), wallet.latest_epoch(), money_metrics(&wallet, is_free)));
+        if let Ok((figures, epoch, money)) = read.await {
             samples.extend(store_metrics(&figures));
             samples.push(self.chain_metric(epoch));
-            match earnings {
-                Ok(earnings) => samples.extend(money_metrics(&earnings)),
+            match money {
+                Ok(money) => samples.extend(money),
                 Err(error) => tracing::warn!(%error, "cannot compute the earnings for metrics"),
             }
         }
@@ -291,9 +294,23 @@ fn backing_store_metrics(status: &BackingStoreStatus, counts: &RequestCounts) ->
     ]
 }
 
-/// Converts the wallet's earnings to metrics.
-fn money_metrics(earnings: &pop_wallet::Earnings) -> Vec<Sample> {
-    vec![
+/// Returns the wallet's earnings as metrics, and what prevents sales unless the content `is_free`. Blocks the thread.
+fn money_metrics(wallet: &Wallet, is_free: bool) -> Result<Vec<Sample>, WalletError> {
+    let earnings = wallet.total_earnings()?;
+    let obstacle = match wallet.default_address() {
+        _ if is_free => None,
+        Ok(payee) => wallet.collection_obstacle(&payee, pop_task::unix_seconds()),
+        Err(_) => Some(Obstacle::NoAnswer),
+    };
+    let paused = Obstacle::NAMES.map(|name| {
+        let is_cause = obstacle.as_ref().is_some_and(|obstacle| obstacle.name() == name);
+        let help = "Whether nothing is sold, because the money could not be collected";
+        gauge("pop_sales_paused", help, is_cause.into()).with_label("reason", name)
+    });
+    let lost =
+        new_fil_counter("pop_lost_fil", "Value of vouchers that can no longer be collected", wallet.lost()?);
+    let totals = [
+        Sample { is_counter: false, ..lost },
         new_fil_counter("pop_earned_fil_total", "Value of vouchers received", earnings.earned),
         new_fil_counter("pop_collected_fil_total", "Amount collected on the chain", earnings.collected),
         new_fil_counter("pop_spent_fil_total", "Value of vouchers sent", earnings.spent),
@@ -307,7 +324,8 @@ fn money_metrics(earnings: &pop_wallet::Earnings) -> Vec<Sample> {
         },
         counter("pop_sold_bytes_total", "Bytes sent for payment", earnings.bytes_sold.get()),
         counter("pop_bought_bytes_total", "Bytes received for payment", earnings.bytes_bought.get()),
-    ]
+    ];
+    Ok(totals.into_iter().chain(paused).collect())
 }
 
 fn gauge(name: &'static str, help: &'static str, value: u64) -> Sample {

@@ -100,8 +100,8 @@ pub(crate) trait Payments: Send + Sync + 'static {
     /// Returns the ID of the blockchain that the wallet uses.
     fn chain_id(&self) -> String;
 
-    /// Returns whether the state of the chain is recent enough to accept vouchers for new deals.
-    fn is_chain_current(&self) -> bool;
+    /// Returns whether the money of new vouchers to `payee` could be collected.
+    fn can_collect(&self, payee: &Address) -> bool;
 
     /// Returns the address that clients must pay for content from this node. Blocks the thread.
     ///

@@ -135,7 +135,7 @@ impl Payments for FakePayments {
         self.chain.clone()
     }
 
-    fn is_chain_current(&self) -> bool {
+    fn can_collect(&self, _: &Address) -> bool {
         !self.bank.is_chain_stuck.load(Ordering::Relaxed)
     }
 

@@ -349,3 +349,14 @@ results! {
         pub listen: Option<String>,
     }
 }
+
+impl Channel {
+    /// Returns the value of the received vouchers that were not submitted before the channel had settled.
+    pub fn lost(&self) -> AttoFil {
+        let has_settled = ["collectable", "closed"].contains(&self.state.as_str());
+        match self.direction {
+            Direction::Inbound if has_settled => self.best_voucher_atto.saturating_sub(self.redeemed_atto),
+            Direction::Inbound | Direction::Outbound => AttoFil::ZERO,
+        }
+    }
+}

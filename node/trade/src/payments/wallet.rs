@@ -50,8 +50,8 @@ impl Payments for WalletPayments {
         self.wallet.chain_id().to_string()
     }
 
-    fn is_chain_current(&self) -> bool {
-        self.wallet.is_chain_current(this_hour())
+    fn can_collect(&self, payee: &Address) -> bool {
+        self.wallet.collection_obstacle(payee, pop_task::unix_seconds()).is_none()
     }
 
     fn payee_address(&self) -> Result<Address> {

@@ -153,11 +153,11 @@ async fn check_channel(
         let _permit = state.channel_checks.acquire(peer.id).await;
         state.payments.wallet.check_channel(payer).await
     };
-    let late = |_| DealAborted::new(RefusalCode::Channel, "the chain does not answer in time");
+    let late = |_| DealAborted::new(RefusalCode::Busy, "the provider's chain does not answer in time");
     let funds = timeout(CHANNEL_TIMEOUT, check).await.map_err(late)?;
     let funds = funds.map_err(|error| {
         let is_full = matches!(error, PaymentError::TooManyPayers(_));
-        let code = if is_full { RefusalCode::Busy } else { RefusalCode::Channel };
+        let code = if is_full || error.is_chain_down() { RefusalCode::Busy } else { RefusalCode::Channel };
         DealAborted::new(code, error_chain(&error))
     })?;
     // A client that has paid before learns from the vouchers that this node shows why its channel is empty.

@@ -114,12 +114,13 @@ pub(crate) async fn make_offer(
     let price = state.offers.price.in_fil(Instant::now())?;
     let payee = if price.is_free() {
         None
-    } else if !state.payments.wallet.is_chain_current() {
-        tracing::debug!(root = %query.root, "no offer: the chain has had no new epoch for hours");
-        return None;
     } else {
         Some(state.payments.with_wallet(move |wallet| wallet.payee_address()).await.ok()?.ok()?)
     };
+    if payee.is_some_and(|payee| !state.payments.wallet.can_collect(&payee)) {
+        tracing::debug!(root = %query.root, "no offer: the money could not be collected");
+        return None;
+    }
     let offer = Offer {
         req_id: query.req_id,
         root: query.root,

@@ -14,6 +14,7 @@ use crate::cli::Context;
 use crate::client;
 use crate::output::{print_note, table};
 use crate::play_money::print_play_money_note;
+use crate::wallet::AddressOutput;
 
 /// The subcommands of `pop pay`.
 #[derive(Debug, Subcommand)]
@@ -65,6 +66,20 @@ pub(crate) enum PayCommand {
     },
 }
 
+/// A payment channel in the JSON output.
+#[derive(serde::Serialize)]
+struct ListedChannel<'a> {
+    #[serde(flatten)]
+    channel: &'a Channel,
+    lost_atto: AttoFil,
+}
+
+impl<'a> ListedChannel<'a> {
+    fn new(channel: &'a Channel) -> Self {
+        Self { channel, lost_atto: channel.lost() }
+    }
+}
+
 /// Runs `pop pay`.
 pub(crate) async fn run(command: PayCommand, context: &Context) -> Result<(), Error> {
     let output = context.output;
@@ -72,11 +87,13 @@ pub(crate) async fn run(command: PayCommand, context: &Context) -> Result<(), Er
         return earnings::verify_receipts(&file, output).await;
     }
     let client = client::connect(&context.repo).await?;
+    let addresses = AddressOutput::new(&client, output).await;
     let channel = match command {
         PayCommand::Verify { .. } => return Ok(()),
         PayCommand::List => {
             let channels = client.pay_list(NoParams {}).await?;
-            output.show(&channels, |channels| channels_table(channels));
+            let listed: Vec<_> = channels.iter().map(ListedChannel::new).collect();
+            addresses.show(&listed, |_| channels_table(&channels));
             if !channels.is_empty() {
                 print_play_money_note(&client, output).await;
             }
@@ -102,7 +119,7 @@ pub(crate) async fn run(command: PayCommand, context: &Context) -> Result<(), Er
         PayCommand::Settle { channel } => client.pay_settle(ChannelParams { channel }).await?,
         PayCommand::Collect { channel } => client.pay_collect(ChannelParams { channel }).await?,
     };
-    output.show(&channel, |channel| channels_table(std::slice::from_ref(channel)));
+    addresses.show(&ListedChannel::new(&channel), |_| channels_table(std::slice::from_ref(&channel)));
     Ok(())
 }
 
@@ -123,6 +140,7 @@ fn channels_table(channels: &[Channel]) -> String {
             channel.redeemed_atto.to_string(),
             channel.exposure_atto.to_string(),
             match channel.at_risk_atto {
+                _ if !channel.lost().is_zero() => format!("{}, {} lost", channel.state, channel.lost()),
                 AttoFil::ZERO => channel.state.clone(),
                 amount => format!("{}, {amount} at risk", channel.state),
             },

@@ -7,9 +7,10 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use pop_keys::ChainId;
 use pop_rpc::{
-    AddressParams, Client, Error, ErrorCode, NoParams, Payment, WalletCheckParams, WalletImportParams,
-    WalletNewParams, WalletPassphraseParams, WalletPayParams, WalletRmParams,
+    AddressParams, Client, Error, ErrorCode, NoParams, Payment, PingParams, Pong, WalletCheckParams,
+    WalletImportParams, WalletNewParams, WalletPassphraseParams, WalletPayParams, WalletRmParams,
 };
 use pop_text::Passphrase;
 use pop_units::AttoFil;
@@ -97,14 +98,15 @@ pub(crate) enum WalletCommand {
 pub(crate) async fn run(command: WalletCommand, context: &Context) -> Result<(), Error> {
     let output = context.output;
     let client = client::connect(&context.repo).await?;
+    let addresses = AddressOutput::new(&client, output).await;
     match command {
         WalletCommand::New { default } => {
             let created = client.wallet_new(WalletNewParams { default }).await?;
-            output.show(&created, |created| created.address.clone());
+            addresses.show(&created, |created| created.address.clone());
         }
         WalletCommand::List => {
             let keys = client.wallet_list(NoParams {}).await?;
-            output.show(&keys, |keys| {
+            addresses.show(&keys, |keys| {
                 let row = |key: &pop_rpc::KeyEntry| {
                     let default = if key.default { "default" } else { "" };
                     let backup = if key.backed_up { "checked" } else { "none" };
@@ -117,37 +119,59 @@ pub(crate) async fn run(command: WalletCommand, context: &Context) -> Result<(),
         }
         WalletCommand::Default { address } => {
             let default = client.wallet_default(AddressParams { address }).await?;
-            output.show(&default, |default| default.address.clone());
+            addresses.show(&default, |default| default.address.clone());
         }
         WalletCommand::Balance { address } => {
             let balance = client.wallet_balance(AddressParams { address }).await?;
             let rate = exchange_rate(&client, output).await;
-            output.show(&balance, |balance| format_amount(balance.balance_atto, rate.as_ref()));
+            addresses.show(&balance, |balance| format_amount(balance.balance_atto, rate.as_ref()));
             print_play_money_note(&client, output).await;
         }
         WalletCommand::Import { file, default } => {
             let key = read_key(&file).await?;
             let imported = client.wallet_import(WalletImportParams { key, default }).await?;
-            output.show(&imported, |imported| imported.address.clone());
+            addresses.show(&imported, |imported| imported.address.clone());
         }
         WalletCommand::Export { address, file } => export_key(&client, address, file, context).await?,
         WalletCommand::Backup { address } => backup::run(address, &client, context).await?,
         WalletCommand::Check { file } => {
             let backup = read_key(&file).await?;
             let checked = client.wallet_check(WalletCheckParams { backup }).await?;
-            output.show(&checked, |checked| format!("the backup restores {}", checked.address));
+            addresses.show(&checked, |checked| format!("the backup restores {}", checked.address));
         }
         WalletCommand::Passphrase { file } => change_passphrase(&client, &file, output).await?,
         WalletCommand::Rm { address, force } => {
             let removed = client.wallet_rm(WalletRmParams { address, force }).await?;
-            output.show(&removed, |removed| format!("deleted the key of {}", removed.address));
+            addresses.show(&removed, |removed| format!("deleted the key of {}", removed.address));
         }
         WalletCommand::Pay { from, to, amount } => {
             let paid = client.wallet_pay(WalletPayParams { from, to, amount }).await?;
-            output.show(&paid, paid_text);
+            addresses.show(&paid, paid_text);
         }
     }
     Ok(())
+}
+
+/// The output of results with addresses. As text, they have the prefix of the node's network.
+pub(crate) struct AddressOutput {
+    output: Output,
+    chain: ChainId,
+}
+
+impl AddressOutput {
+    /// Asks the daemon for its chain.
+    pub(crate) async fn new(client: &Client, output: Output) -> Self {
+        let chain = match client.ping(PingParams::default()).await {
+            Ok(Pong::Own { chain_id: Some(chain), .. }) => chain.parse().ok(),
+            Ok(Pong::Own { .. } | Pong::Peer { .. }) | Err(_) => None,
+        };
+        Self { output, chain: chain.unwrap_or_else(ChainId::unknown) }
+    }
+
+    /// Prints a result like [`Output::show`].
+    pub(crate) fn show<T: Serialize>(&self, result: &T, to_text: impl FnOnce(&T) -> String) {
+        self.output.show(result, |result| self.chain.with_address_prefix(&to_text(result)));
+    }
 }
 
 /// Describes a transfer of money.
@@ -159,7 +183,7 @@ fn paid_text(paid: &Payment) -> String {
              do not repeat the command"
         );
     }
-    format!("paid {amount} to {to} ({message})")
+    format!("sent {amount} to {to} ({message})")
 }
 
 /// Changes the passphrase of all keys to the one in `file`.

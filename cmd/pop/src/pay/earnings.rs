@@ -11,7 +11,7 @@ use crate::currency::{exchange_rate, format_amount};
 use crate::input::read_text;
 use crate::output::{Output, fields, table};
 use crate::play_money::print_play_money_note;
-use crate::wallet::write_private_file;
+use crate::wallet::{AddressOutput, write_private_file};
 
 /// Maximum size of a file with receipts. The node never creates a larger one.
 const MAX_RECEIPTS: u64 = 128 << 20;
@@ -23,6 +23,8 @@ struct Summary {
     earnings: Earnings,
     /// The sums of all sales and fees for each currency.
     totals: Vec<IncomeRow>,
+    /// The value of the vouchers that can no longer be collected.
+    lost_atto: AttoFil,
 }
 
 /// Prints the total earnings of this node, and its sales of each day.
@@ -35,7 +37,12 @@ pub(super) async fn show_earnings(client: &Client, output: Output) -> Result<(),
         Err(error) => return Err(error),
     };
     let rate = exchange_rate(client, output).await;
-    output.show(&Summary { earnings, totals }, |summary| format_earnings(summary, rate.as_ref()));
+    let lost = AttoFil::checked_sum(client.pay_list(NoParams {}).await?.iter().map(pop_rpc::Channel::lost));
+    let lost_atto = lost.map_err(|error| Error::of(ErrorCode::Internal, &error))?;
+    let summary = Summary { earnings, totals, lost_atto };
+    AddressOutput::new(client, output)
+        .await
+        .show(&summary, |summary| format_earnings(summary, rate.as_ref()));
     print_play_money_note(client, output).await;
     Ok(())
 }
@@ -76,7 +83,7 @@ pub(super) async fn verify_receipts(file: &Path, output: Output) -> Result<(), E
 }
 
 /// Formats the total earnings and the sales of each day. `rate` adds amounts in another currency.
-fn format_earnings(Summary { earnings, totals }: &Summary, rate: Option<&ExchangeRate>) -> String {
+fn format_earnings(Summary { earnings, totals, lost_atto }: &Summary, rate: Option<&ExchangeRate>) -> String {
     let mut lines = vec![
         ("earned", format_amount(earnings.earned_atto, rate)),
         ("redeemed", format_amount(earnings.redeemed_atto, rate)),
@@ -85,6 +92,9 @@ fn format_earnings(Summary { earnings, totals }: &Summary, rate: Option<&Exchang
         ("earned through peers", format_amount(earnings.forwarded_earned_atto, rate)),
         ("spent through peers", format_amount(earnings.forwarded_spent_atto, rate)),
     ];
+    if !lost_atto.is_zero() {
+        lines.insert(3, ("lost", format_amount(*lost_atto, rate)));
+    }
     for total in totals {
         let format = |amount: AttoUnits| match &total.currency {
             Some(currency) => amount.of(Some(currency)).to_string(),

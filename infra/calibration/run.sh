@@ -36,6 +36,9 @@ fund_nodes() {
         until "$POP" --repo "$DIR/$node" wallet balance --json | grep -q '"balance_atto":"[1-9]'; do sleep 5; done
         show wallet balance
     done
+    # The provider sells as soon as it has seen that it can pay fees.
+    node=provider
+    show doctor
 }
 
 buy() {

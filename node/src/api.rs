@@ -11,19 +11,20 @@ pub(crate) mod retrieve;
 mod share;
 
 use pop_rpc::{
-    AccountNameParams, AccountsChange, AddAccountsParams, AddParams, AddResult, Address, AddressParams, Api,
-    BackupContentParams, BackupParams, BackupPhrase, BackupResult, Balance, ChainAdvanceParams, ChainInfo,
-    Channel, ChannelParams, ClusterStatus, CommitParams, CommitResult, ConnectParams, ContentBackup,
-    CopyOptions, Diagnosis, DispatchParams, DispatchResult, Earnings, EffectiveConfig, ErrorCode,
-    ExchangeRateEntry, ExchangeRateParams, ExportParams, ExportResult, ExportedKey, Extended, FindParams,
-    FindResult, FreedSpace, GcParams, GetParams, GetResult, ImportParams, ImportResult, Income, IncomeParams,
-    KeyEntry, KeyParams, LimitParams, LsParams, LsResult, NoParams, OffParams, OffResult, OutputOptions,
-    PassphraseChange, PayDepositParams, PaySubmitParams, Payment, PaymentQuote, PaymentRoute, PeerAccount,
-    PeerEntry, PinState, PingParams, Pong, PutParams, PutResult, QuoteParams, ReconcileParams,
-    ReconciledAccount, RefEntry, ReplicasParams, ReplicatedRoot, Reporter, RequestedWithdrawal, Result,
-    RootParams, RouteParams, ShareParams, SharePrivateParams, ShareResult, SignedReceipts, StoreStatistics,
-    Transfer, TransfersParams, TxStatus, WalletCheckParams, WalletImportParams, WalletNewParams,
-    WalletPassphraseParams, WalletPayParams, WalletRmParams, WebhookEntry, WebhookNameParams, WebhookParams,
+    AccountDetails, AccountNameParams, AccountsChange, AddAccountsParams, AddParams, AddResult, Address,
+    AddressParams, Api, BackupContentParams, BackupParams, BackupPhrase, BackupResult, Balance,
+    ChainAdvanceParams, ChainInfo, Channel, ChannelParams, ClusterStatus, CommitParams, CommitResult,
+    ConnectParams, ContentBackup, CopyOptions, Diagnosis, DispatchParams, DispatchResult, Earnings,
+    EffectiveConfig, ErrorCode, ExchangeRateEntry, ExchangeRateParams, ExportParams, ExportResult,
+    ExportedKey, Extended, FindParams, FindResult, FreedSpace, GcParams, GetParams, GetResult, ImportParams,
+    ImportResult, Income, IncomeParams, KeyEntry, KeyParams, LimitParams, LsParams, LsResult, NoParams,
+    OffParams, OffResult, OutputOptions, PassphraseChange, PayDepositParams, PaySubmitParams, Payment,
+    PaymentQuote, PaymentRoute, PeerAccount, PeerEntry, PinState, PingParams, Pong, PutParams, PutResult,
+    QuoteParams, ReconcileParams, ReconciledAccount, RefEntry, ReplicasParams, ReplicatedRoot, Reporter,
+    RequestedWithdrawal, Result, RootParams, RouteOptions, RouteParams, ShareParams, SharePrivateParams,
+    ShareResult, SignedReceipts, StoreStatistics, Transfer, TransfersParams, TxStatus, WalletCheckParams,
+    WalletImportParams, WalletNewParams, WalletPassphraseParams, WalletPayParams, WalletRmParams,
+    WebhookDetails, WebhookEntry, WebhookNameParams, WebhookParams,
 };
 
 use pop_api_error::ApiError;
@@ -247,12 +248,15 @@ impl Api for NodeState {
     }
 
     /// Lists the accounts with other nodes.
-    async fn accounts(&self, _: NoParams) -> Result<Vec<PeerAccount>> {
+    async fn accounts_with(&self, _: NoParams) -> Result<Vec<Extended<PeerAccount, AccountDetails>>> {
         Ok(interledger::accounts(interledger_of(self)?).await?)
     }
 
     /// Opens accounts with other nodes, or changes them.
-    async fn accounts_add(&self, params: AddAccountsParams) -> Result<AccountsChange> {
+    async fn accounts_add_with(
+        &self,
+        params: Extended<AddAccountsParams, RouteOptions>,
+    ) -> Result<AccountsChange> {
         Ok(interledger::add_accounts(interledger_of(self)?, &params).await?)
     }
 
@@ -292,7 +296,7 @@ impl Api for NodeState {
     }
 
     /// Lists the webhooks.
-    async fn webhook_list(&self, _: NoParams) -> Result<Vec<WebhookEntry>> {
+    async fn webhook_list_with(&self, _: NoParams) -> Result<Vec<Extended<WebhookEntry, WebhookDetails>>> {
         Ok(webhooks::list(interledger_of(self)?).await?)
     }
 

@@ -1,6 +1,6 @@
 //! `pop connector`: the connector of a node alone, without content, libp2p and a wallet.
 //!
-//! It has the same control API as the daemon, with only the methods for accounts and payments.
+//! It has the same control API as the daemon, with only the methods for accounts, payments and webhooks.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -16,10 +16,11 @@ use pop_keys::ChainId;
 use pop_money::income::IncomeReport;
 use pop_postgres::PostgresLedger;
 use pop_rpc::{
-    AccountNameParams, AccountsChange, AddAccountsParams, Api, Earnings, ExchangeRateEntry,
-    ExchangeRateParams, Income, IncomeParams, LimitParams, NoParams, OffParams, OffResult, PaymentQuote,
-    PaymentRoute, PeerAccount, QuoteParams, ReconcileParams, ReconciledAccount, Reporter,
-    RequestedWithdrawal, RouteParams,
+    AccountDetails, AccountNameParams, AccountsChange, AddAccountsParams, Api, Earnings, ExchangeRateEntry,
+    ExchangeRateParams, Extended, Income, IncomeParams, LimitParams, NoParams, OffParams, OffResult,
+    PaymentQuote, PaymentRoute, PeerAccount, QuoteParams, ReconcileParams, ReconciledAccount, Reporter,
+    RequestedWithdrawal, RouteOptions, RouteParams, WebhookDetails, WebhookEntry, WebhookNameParams,
+    WebhookParams,
 };
 use pop_rpc_server as rpc_server;
 use pop_rpc_server::{RpcListen, RpcServer};
@@ -213,12 +214,18 @@ impl Api for Connector {
     }
 
     /// Lists the accounts with other nodes.
-    async fn accounts(&self, _: NoParams) -> pop_rpc::Result<Vec<PeerAccount>> {
+    async fn accounts_with(
+        &self,
+        _: NoParams,
+    ) -> pop_rpc::Result<Vec<Extended<PeerAccount, AccountDetails>>> {
         Ok(api::accounts(&self.interledger).await?)
     }
 
     /// Opens accounts with other nodes, or changes them.
-    async fn accounts_add(&self, params: AddAccountsParams) -> pop_rpc::Result<AccountsChange> {
+    async fn accounts_add_with(
+        &self,
+        params: Extended<AddAccountsParams, RouteOptions>,
+    ) -> pop_rpc::Result<AccountsChange> {
         Ok(api::add_accounts(&self.interledger, &params).await?)
     }
 
@@ -259,5 +266,28 @@ impl Api for Connector {
     /// Lists the routes for payments through other nodes.
     async fn route(&self, params: RouteParams) -> pop_rpc::Result<Vec<PaymentRoute>> {
         Ok(api::routes(&self.interledger, params.destination.as_deref())?)
+    }
+
+    /// Adds a webhook, to which events are posted.
+    async fn webhook_add(&self, params: WebhookParams) -> pop_rpc::Result<WebhookEntry> {
+        Ok(api::webhooks::add(&self.interledger, params).await?)
+    }
+
+    /// Lists the webhooks.
+    async fn webhook_list_with(
+        &self,
+        _: NoParams,
+    ) -> pop_rpc::Result<Vec<Extended<WebhookEntry, WebhookDetails>>> {
+        Ok(api::webhooks::list(&self.interledger).await?)
+    }
+
+    /// Removes a webhook.
+    async fn webhook_remove(&self, params: WebhookNameParams) -> pop_rpc::Result<WebhookEntry> {
+        Ok(api::webhooks::remove(&self.interledger, params.name).await?)
+    }
+
+    /// Sends a test event to a webhook.
+    async fn webhook_test(&self, params: WebhookNameParams) -> pop_rpc::Result<WebhookEntry> {
+        Ok(api::webhooks::test(&self.interledger, &params.name).await?)
     }
 }

@@ -20,7 +20,7 @@ mod traffic;
 mod web;
 
 pub use pop_config::{identity_seed, repo};
-pub use pop_interledger::{InvalidAccount, check_account};
+pub use pop_interledger::{InvalidAccount, check_account, check_routes};
 pub use pop_rpc::{Error, ErrorCode};
 
 pub use self::embedded::{Node, NodeBuilder};

@@ -5,7 +5,8 @@ mod import;
 
 use clap::Subcommand;
 use pop_rpc::{
-    Error, LimitParams, NoParams, PaymentRoute, PeerAccount, QuoteParams, RouteParams, SettlementParams,
+    AccountDetails, Error, Extended, LimitParams, NoParams, PaymentRoute, PeerAccount, QuoteParams,
+    RouteParams, SettlementParams,
 };
 use pop_units::{AssetAmount, AttoFil, HumanDuration};
 
@@ -86,7 +87,7 @@ pub(crate) async fn run(command: AccountsCommand, context: &Context) -> Result<(
             change::run(command, &client, context).await?;
         }
         AccountsCommand::Accounts { change: None } => {
-            let accounts = client.accounts(NoParams {}).await?;
+            let accounts = client.accounts_with(NoParams {}).await?;
             context.output.show(&accounts, |accounts| match accounts.as_slice() {
                 [] => format!("no accounts; open one with: {} limit PEER AMOUNT", command_for(&context.repo)),
                 accounts => accounts_table(accounts),
@@ -97,7 +98,7 @@ pub(crate) async fn run(command: AccountsCommand, context: &Context) -> Result<(
             let payable = own.unwrap_or_else(|| amount.clone());
             let params = LimitParams { peer, receivable: amount, payable, settlement };
             let account = client.limit(params).await?;
-            context.output.show(&account, |account| accounts_table(std::slice::from_ref(account)));
+            context.output.show(&account, |account| accounts_table(&[account.clone().into()]));
         }
         AccountsCommand::Quote { destination, amount } => {
             let quote = client.quote(QuoteParams { destination, amount }).await?;
@@ -118,9 +119,10 @@ pub(crate) async fn run(command: AccountsCommand, context: &Context) -> Result<(
     Ok(())
 }
 
-/// Formats the accounts with other nodes as a table.
-fn accounts_table(accounts: &[PeerAccount]) -> String {
-    let row = |account: &PeerAccount| {
+/// Formats the accounts with other nodes as a table. It has a column for static routes only if there are any.
+fn accounts_table(accounts: &[Extended<PeerAccount, AccountDetails>]) -> String {
+    let has_routes = accounts.iter().any(|account| !account.options.routes.is_empty());
+    let row = |Extended { params: account, options: details }: &Extended<PeerAccount, AccountDetails>| {
         let amounts = [
             account.receivable_atto,
             account.receivable_limit_atto,
@@ -139,9 +141,12 @@ fn accounts_table(accounts: &[PeerAccount]) -> String {
         std::iter::once(account.name.clone())
             .chain(amounts)
             .chain([payments(account), link.to_owned()])
+            .chain(has_routes.then(|| details.routes.join(",")))
             .collect()
     };
-    table(&["account", "owes", "at most", "is owed", "at most", "is paid", "link"], accounts.iter().map(row))
+    let mut header = vec!["account", "owes", "at most", "is owed", "at most", "is paid", "link"];
+    header.extend(has_routes.then_some("routes"));
+    table(&header, accounts.iter().map(row))
 }
 
 /// Describes at which debt this node pays the other one, and the payment that is under way.
@@ -162,7 +167,9 @@ fn payments(account: &PeerAccount) -> String {
 fn routes_table(routes: &[PaymentRoute]) -> String {
     let row = |route: &PaymentRoute| {
         let next_hop = route.next_hop.clone().unwrap_or_else(|| "this node".to_owned());
-        vec![route.prefix.clone(), next_hop, route.path.len().to_string()]
+        let is_static = route.next_hop.is_some() && route.path.is_empty();
+        let nodes = if is_static { "unknown".to_owned() } else { route.path.len().to_string() };
+        vec![route.prefix.clone(), next_hop, nodes]
     };
     table(&["address", "next node", "nodes"], routes.iter().map(row))
 }

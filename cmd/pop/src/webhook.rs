@@ -1,7 +1,10 @@
 //! `webhook`: tells other programs about payments, debts and new peers.
 
+use std::time::Duration;
+
 use clap::Subcommand;
-use pop_rpc::{Error, NoParams, WebhookEntry, WebhookNameParams, WebhookParams};
+use pop_rpc::{Error, Extended, NoParams, WebhookDetails, WebhookEntry, WebhookNameParams, WebhookParams};
+use pop_units::HumanDuration;
 
 use crate::cli::Context;
 use crate::client;
@@ -33,7 +36,7 @@ pub(crate) enum WebhookCommand {
         /// Name of the webhook
         name: String,
     },
-    /// Send a test event to a webhook
+    /// Send a test event to a webhook, and enable it again if it confirms the event
     Test {
         /// Name of the webhook
         name: String,
@@ -53,7 +56,7 @@ pub(crate) async fn run(command: WebhookCommand, context: &Context) -> Result<()
             });
         }
         WebhookCommand::List => {
-            let webhooks = client.webhook_list(NoParams {}).await?;
+            let webhooks = client.webhook_list_with(NoParams {}).await?;
             context.output.show(&webhooks, |webhooks| match webhooks.as_slice() {
                 [] => "no webhooks".to_owned(),
                 webhooks => webhooks_table(webhooks),
@@ -72,11 +75,22 @@ pub(crate) async fn run(command: WebhookCommand, context: &Context) -> Result<()
 }
 
 /// Formats webhooks as a table.
-fn webhooks_table(webhooks: &[WebhookEntry]) -> String {
-    let row = |webhook: &WebhookEntry| {
+fn webhooks_table(webhooks: &[Extended<WebhookEntry, WebhookDetails>]) -> String {
+    let row = |Extended { params: webhook, options: details }: &Extended<WebhookEntry, WebhookDetails>| {
+        let state = match details.paused_for_s {
+            _ if details.disabled => "disabled (410 Gone)".to_owned(),
+            Some(seconds) => format!("paused for {}", HumanDuration::new(Duration::from_secs(seconds))),
+            None => "active".to_owned(),
+        };
         let events = if webhook.events.is_empty() { "all".to_owned() } else { webhook.events.join(",") };
         let receiver = webhook.receiver.clone().unwrap_or_else(|| "this node".to_owned());
-        vec![webhook.name.clone(), webhook.url.clone(), receiver, events, webhook.waiting.to_string()]
+        vec![webhook.name.clone(), webhook.url.clone(), receiver, events, webhook.waiting.to_string(), state]
     };
-    table(&["name", "URL", "about", "events", "unconfirmed"], webhooks.iter().map(row))
+    let table = table(&["name", "URL", "about", "events", "unconfirmed", "state"], webhooks.iter().map(row));
+    if webhooks.iter().any(|webhook| webhook.options.disabled) {
+        return format!(
+            "{table}\n`pop webhook test NAME` enables a webhook again, and `pop webhook remove NAME` removes it"
+        );
+    }
+    table
 }

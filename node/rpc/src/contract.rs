@@ -2,18 +2,28 @@
 //!
 //! Short methods return quickly. Long-running ones report progress and can be cancelled: a plain call only returns the
 //! result, while the subscription `pop_watch {method, params}` also streams progress reports. Extended
-//! ones are long-running methods that have got further options: see [`Extended`].
+//! ones are long-running methods that have got further options: see [`Extended`]. Grown ones are short methods with further
+//! options or results. Their rows end with the conversions to the released parameters and from the released result.
+
+#[cfg(feature = "server")]
+use std::convert::identity;
 
 use schemars::SchemaGenerator;
 
+#[cfg(feature = "server")]
+use crate::extended::{extend_all, released};
 use crate::openrpc::{MethodDescription, describe};
-use crate::{Client, CopyOptions, Diagnosis, Extended, OutputOptions, Watch, params::*, result::*};
+use crate::{
+    AccountDetails, Client, CopyOptions, Diagnosis, Extended, OutputOptions, RouteOptions, Watch,
+    WebhookDetails, params::*, result::*,
+};
 
 macro_rules! contract {
     (
         short { $( $(#[doc = $doc:literal])+ $name:ident = $wire:literal, $params:ty => $result:ty; )* }
         long { $( $(#[doc = $long_doc:literal])+ $long:ident = $long_wire:literal, $long_params:ty => $long_result:ty; )* }
         extended { $( $with:ident = $base:ident $base_wire:literal, $base_params:ty, $options:ty => $base_result:ty; )* }
+        grown { $( $grown:ident = $plain:ident $plain_wire:literal, $grown_params:ty => $grown_result:ty, $narrow:path, $widen:path; )* }
     ) => {
         /// The methods of the control API, which the daemon implements. Methods that an implementation leaves out
         /// return an error.
@@ -41,6 +51,11 @@ macro_rules! contract {
             ) -> impl Future<Output = crate::Result<$base_result>> + Send {
                 self.$base(call.params, progress)
             } )*
+            $( #[doc = concat!("Like [`Self::", stringify!($plain), "`], with further members. By default, they are ignored or empty.")]
+            fn $grown(&self, params: $grown_params) -> impl Future<Output = crate::Result<$grown_result>> + Send {
+                let call = self.$plain($narrow(params));
+                async move { call.await.map($widen) }
+            } )*
         }
 
         /// The names of all methods.
@@ -63,6 +78,9 @@ macro_rules! contract {
                 use crate::server::{run_method, unknown_method_error};
                 $( if method == $base_wire {
                     return run_method(params, |call| self.$with(call, progress));
+                } )*
+                $( if method == $plain_wire {
+                    return run_method(params, |params| self.$grown(params));
                 } )*
                 match method {
                     $( $wire => run_method(params, |params| self.$name(params)), )*
@@ -96,6 +114,13 @@ macro_rules! contract {
             pub fn $with(&self, params: $base_params, options: $options) -> crate::Call<'_, Watch<$base_result>> {
                 Box::pin(async move { self.watch($base_wire, &Extended { params, options }).await })
             } )*
+            $( #[doc = concat!("Like [`Self::", stringify!($plain), "`], with further members.")]
+            ///
+            /// # Errors
+            /// Fails if the daemon returns an error or the connection is closed.
+            pub fn $grown(&self, params: $grown_params) -> crate::Call<'_, $grown_result> {
+                Box::pin(async move { self.call($plain_wire, &params).await })
+            } )*
         }
 
         /// Returns the descriptions of all methods for the `OpenRPC` document, in the order of the table.
@@ -104,10 +129,17 @@ macro_rules! contract {
                 $( if name == $base_wire {
                     return Some(describe::<Extended<$base_params, $options>, $base_result>(schemas, name, summary, true));
                 } )*
+                $( if name == $plain_wire {
+                    return Some(describe::<$grown_params, $grown_result>(schemas, name, summary, false));
+                } )*
                 None
             };
             vec![
-                $( describe::<$params, $result>(schemas, $wire, concat!($($doc),+), false), )*
+                $( {
+                    let summary = concat!($($doc),+);
+                    extended(schemas, $wire, summary)
+                        .unwrap_or_else(|| describe::<$params, $result>(schemas, $wire, summary, false))
+                }, )*
                 $( {
                     let summary = concat!($($long_doc),+);
                     extended(schemas, $long_wire, summary)
@@ -263,5 +295,10 @@ contract! {
         dispatch_with = dispatch "pop_dispatch", DispatchParams, CopyOptions => DispatchResult;
         export_with = export "pop_export", ExportParams, OutputOptions => ExportResult;
         get_with = get "pop_get", GetParams, OutputOptions => GetResult;
+    }
+    grown {
+        accounts_with = accounts "pop_accounts", NoParams => Vec<Extended<PeerAccount, AccountDetails>>, identity, extend_all;
+        accounts_add_with = accounts_add "pop_accountsAdd", Extended<AddAccountsParams, RouteOptions> => AccountsChange, released, identity;
+        webhook_list_with = webhook_list "pop_webhookList", NoParams => Vec<Extended<WebhookEntry, WebhookDetails>>, identity, extend_all;
     }
 }

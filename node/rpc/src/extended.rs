@@ -1,20 +1,23 @@
-//! Parameters that methods have got after their release.
+//! Parameters and results that methods have got after their release.
 //!
 //! Programs build the released parameter structs with literals, which a new field would break. So further parameters are in
-//! a second struct. It is `#[non_exhaustive]`, and can grow. In JSON, both are one object.
+//! a second struct. It is `#[non_exhaustive]`, and can grow. In JSON, both are one object. Results grow in the same way.
+
+use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::de::{DeserializeOwned, Error as _, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
-/// The released parameters of a method, with further options.
+/// The released parameters or result of a method, with further members.
 #[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
+#[schemars(rename = "{P}With{O}")]
 pub struct Extended<P, O> {
-    /// The released parameters.
+    /// The released members.
     #[serde(flatten)]
     pub params: P,
-    /// The further options.
+    /// The further members.
     #[serde(flatten)]
     pub options: O,
 }
@@ -34,6 +37,49 @@ impl<'de, P: DeserializeOwned, O: DeserializeOwned + Serialize> Deserialize<'de>
         members.retain(|name, _| own.get(name).is_none());
         Ok(Self { params: P::deserialize(members).map_err(D::Error::custom)?, options })
     }
+}
+
+/// Returns the released part of parameters.
+#[cfg(feature = "server")]
+pub(crate) fn released<P, O>(call: Extended<P, O>) -> P {
+    call.params
+}
+
+/// Adds the default of the further members to each entry of a released result.
+#[cfg(feature = "server")]
+pub(crate) fn extend_all<P, O: Default>(entries: Vec<P>) -> Vec<Extended<P, O>> {
+    entries.into_iter().map(Extended::from).collect()
+}
+
+/// The static routes of the accounts that are opened or changed.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct RouteOptions {
+    /// For the name of an account, the prefixes of the addresses whose payments are sent to it, such as `g.example`. The other
+    /// accounts of the call have no static routes afterwards.
+    #[serde(default)]
+    pub routes: BTreeMap<String, Vec<String>>,
+}
+
+/// Further members of an account in the list of accounts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct AccountDetails {
+    /// The prefixes of the static routes through the account.
+    #[serde(default)]
+    pub routes: Vec<String>,
+}
+
+/// Further members of a webhook in the list of webhooks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct WebhookDetails {
+    /// Whether it has responded with 410 Gone. Its events then wait until it confirms a test event.
+    #[serde(default)]
+    pub disabled: bool,
+    /// What is left of the time that it has named in `Retry-After`, or null.
+    #[serde(default)]
+    pub paused_for_s: Option<u64>,
 }
 
 /// Options for the files that `get` and `export` write.

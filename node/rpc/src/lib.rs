@@ -30,7 +30,7 @@ pub use client::{Call, Client, Watch};
 pub use contract::Api;
 pub use diagnosis::{CheckStatus, Diagnosis, Finding};
 pub use error::{Error, ErrorCode};
-pub use extended::{CopyOptions, Extended, OutputOptions};
+pub use extended::{AccountDetails, CopyOptions, Extended, OutputOptions, RouteOptions, WebhookDetails};
 pub use openrpc::openrpc;
 pub use params::*;
 pub use progress::{Event, Progress, Reporter};

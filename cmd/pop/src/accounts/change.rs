@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use pop_rpc::{
     AccountNameParams, AccountParams, AccountRelation, AccountsChange, AddAccountsParams, Client, Error,
-    ExchangeRateEntry, ExchangeRateParams, RequestedWithdrawal,
+    ExchangeRateEntry, ExchangeRateParams, Extended, RequestedWithdrawal, RouteOptions,
 };
 use pop_units::{AssetAmount, Currency, ExchangeRate, HumanDuration};
 
@@ -62,6 +62,9 @@ pub(crate) struct AddArgs {
     /// Relation of the other node to this one [default: peer with --url, otherwise child]
     #[arg(long)]
     relation: Option<RelationArg>,
+    /// Send payments for addresses with this prefix, like g.example, to the other node; repeat for more [default: none]
+    #[arg(long = "route", value_name = "PREFIX", value_delimiter = ',')]
+    routes: Vec<String>,
     /// Decimal places of amounts in packets [default: 9]
     #[arg(long, value_name = "NUMBER")]
     scale: Option<u8>,
@@ -74,6 +77,14 @@ pub(crate) struct AddArgs {
     /// Largest debt of this node [default: the same as --limit]
     #[arg(long, value_name = "AMOUNT")]
     own: Option<AssetAmount>,
+}
+
+/// An account to open or change.
+#[derive(Debug)]
+pub(super) struct NewAccount {
+    pub(super) params: AccountParams,
+    /// The prefixes of the static routes through it.
+    pub(super) routes: Vec<String>,
 }
 
 /// What the node of an account is for this one in Interledger: peer, child or parent.
@@ -100,11 +111,11 @@ impl From<RelationArg> for AccountRelation {
 /// Runs a subcommand of `pop accounts`.
 pub(super) async fn run(command: ChangeCommand, client: &Client, context: &Context) -> Result<(), Error> {
     match command {
-        ChangeCommand::Add(args) => add_accounts(vec![args.into_params().await?], client, context).await?,
+        ChangeCommand::Add(args) => add_accounts(vec![args.into_account().await?], client, context).await?,
         ChangeCommand::Import(args) => import::run(args, client, context).await?,
         ChangeCommand::Remove { name } => {
             let account = client.accounts_remove(AccountNameParams { name }).await?;
-            context.output.show(&account, |account| accounts_table(std::slice::from_ref(account)));
+            context.output.show(&account, |account| accounts_table(&[account.clone().into()]));
         }
         ChangeCommand::Rate { rate, valid_for } => {
             let rates = client.accounts_rate(ExchangeRateParams { rate, valid_for }).await?;
@@ -141,13 +152,13 @@ fn withdrawal_text(requested: &RequestedWithdrawal) -> String {
 }
 
 impl AddArgs {
-    /// Returns the API parameters for the account. Reads the secret tokens from their files.
-    async fn into_params(self) -> Result<AccountParams, Error> {
+    /// Returns the account. Reads the secret tokens from their files.
+    async fn into_account(self) -> Result<NewAccount, Error> {
         let incoming_token = match &self.incoming_token_file {
             Some(file) => Some(read_token(file).await?),
             None => None,
         };
-        Ok(AccountParams {
+        let params = AccountParams {
             name: self.name,
             url: self.url,
             token: Some(read_token(&self.token_file).await?),
@@ -159,17 +170,28 @@ impl AddArgs {
             receivable: self.limit,
             opening_receivable: None,
             opening_payable: None,
-        })
+        };
+        Ok(NewAccount { params, routes: self.routes })
     }
 }
 
 /// Opens or changes accounts, and prints the result. Names the currency of new accounts that are not in FIL.
 pub(super) async fn add_accounts(
-    accounts: Vec<AccountParams>,
+    accounts: Vec<NewAccount>,
     client: &Client,
     context: &Context,
 ) -> Result<(), Error> {
-    let change = client.accounts_add(AddAccountsParams { accounts: accounts.clone() }).await?;
+    let mut options = RouteOptions::default();
+    let routed = accounts.iter().filter(|account| !account.routes.is_empty());
+    options.routes = routed.map(|account| (account.params.name.clone(), account.routes.clone())).collect();
+    let accounts: Vec<_> = accounts.into_iter().map(|account| account.params).collect();
+    let params = AddAccountsParams { accounts: accounts.clone() };
+    // A daemon of an earlier version rejects the option, even if it is empty.
+    let change = if options.routes.is_empty() {
+        client.accounts_add(params).await?
+    } else {
+        client.accounts_add_with(Extended { params, options }).await?
+    };
     context.output.show(&change, change_text);
     let opened = accounts.iter().filter(|account| change.opened.contains(&account.name));
     let currencies: BTreeSet<&str> = opened.filter_map(currency_of).map(Currency::as_str).collect();

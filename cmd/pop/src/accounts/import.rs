@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum as _};
-use pop_node::check_account;
+use pop_node::check_routes;
 use pop_rpc::{AccountParams, AccountRelation, Client, Error, ErrorCode, NoParams};
 use pop_units::{AssetAmount, Currency};
 
 use self::table::{may_be_token, read_accounts};
-use super::change::{RelationArg, add_accounts, currency_of};
+use super::change::{NewAccount, RelationArg, add_accounts, currency_of};
 use crate::cli::Context;
 use crate::input::{read_text, read_token};
 
@@ -66,7 +66,7 @@ async fn parse_accounts(
     text: &str,
     folder: &Path,
     currencies: &[Currency],
-) -> Result<Vec<AccountParams>, Error> {
+) -> Result<Vec<NewAccount>, Error> {
     let rows = read_accounts(text)?;
     if rows.is_empty() || rows.len() > MAX_ACCOUNTS {
         let message = format!("the file has {} accounts; expected 1 to {MAX_ACCOUNTS}", rows.len());
@@ -75,18 +75,19 @@ async fn parse_accounts(
     let mut accounts = Vec::with_capacity(rows.len());
     let mut lines = HashMap::new();
     for row in &rows {
-        let account = row.account(folder).await?;
+        let new = row.account(folder).await?;
+        let account = &new.params;
         if let Some(first) = lines.insert(account.name.clone(), row.line) {
             let message = format!("{} is already on line {first}", account.name);
             return Err(row.error("name", &message));
         }
-        if let Some(currency) = currency_of(&account).filter(|currency| !currencies.contains(currency))
+        if let Some(currency) = currency_of(account).filter(|currency| !currencies.contains(currency))
             && let Some(meant) = currency.likely_meaning()
         {
             let column = if account.receivable.currency.is_some() { "limit" } else { "own" };
             return Err(row.error(column, &format!("unknown currency {currency}: did you mean {meant}?")));
         }
-        accounts.push(account);
+        accounts.push(new);
     }
     Ok(accounts)
 }
@@ -133,9 +134,8 @@ impl ImportedAccount {
         }
     }
 
-    /// Checks the values, and returns the API parameters for the account. Relative paths of token files begin at
-    /// `folder`.
-    async fn account(&self, folder: &Path) -> Result<AccountParams, Error> {
+    /// Checks the values, and returns the account. Relative paths of token files begin at `folder`.
+    async fn account(&self, folder: &Path) -> Result<NewAccount, Error> {
         let name = self.get("name").ok_or_else(|| self.error("name", "it is empty"))?;
         let limit = self.parse::<AssetAmount>("limit")?.ok_or_else(|| self.error("limit", "it is empty"))?;
         let relation = self.get("relation").map(|text| RelationArg::from_str(text, true)).transpose();
@@ -150,7 +150,7 @@ impl ImportedAccount {
             Some(Ok(owed)) => (Some(amount(owed)?), None),
             Some(Err(owned)) => (None, Some(amount(owned)?)),
         };
-        let account = AccountParams {
+        let params = AccountParams {
             name: name.to_owned(),
             url: self.get("url").map(str::to_owned),
             token: self.token("token", folder).await?,
@@ -163,7 +163,12 @@ impl ImportedAccount {
             opening_receivable,
             opening_payable,
         };
-        check_account(&account).map_err(|error| {
+        let routes = self
+            .get("routes")
+            .unwrap_or_default()
+            .split(|letter| pop_text::is_blank(letter) || ",;\n".contains(letter));
+        let routes: Vec<String> = routes.filter(|prefix| !prefix.is_empty()).map(str::to_owned).collect();
+        check_routes(&params, &routes).map_err(|error| {
             let column = match error.field {
                 "receivable" => "limit",
                 "payable" => "own",
@@ -172,7 +177,7 @@ impl ImportedAccount {
             };
             self.error(column, &error.reason)
         })?;
-        Ok(account)
+        Ok(NewAccount { params, routes })
     }
 }
 

@@ -12,18 +12,19 @@ use serde_json::json;
 
 use crate::daemon::TIMEOUT;
 use crate::interledger::{
-    SOON, TOKEN, add_account_with_token, btp_url, buy, debts, start_pair, wait_for_debt, wait_for_route,
+    SOON, TOKEN, Wallet, add_account, add_account_with_token, btp_url, buy, debts, start_pair, wait_for_debt,
+    wait_for_route,
 };
 
 /// The process `pop connector`. It is killed on drop.
-struct Connector {
+pub(crate) struct Connector {
     process: Child,
-    address: SocketAddr,
+    pub(crate) address: SocketAddr,
 }
 
 impl Connector {
     /// Starts the connector in the repo of a node, and waits until it is ready.
-    fn start(node: &Node, flags: &[&str]) -> Self {
+    pub(crate) fn start(node: &Node, flags: &[&str]) -> Self {
         let args = [&["connector", "--listen", "127.0.0.1:0"][..], flags].concat();
         let log = fs::File::create(node.file("log")).unwrap();
         let mut process = node.command(&args).stdout(Stdio::piped()).stderr(log).spawn().unwrap();
@@ -69,6 +70,38 @@ fn connector_imports_accounts_once_and_keeps_them() {
         node.call(&["off"]).unwrap();
         assert_eq!(connector.process.wait().unwrap().code(), Some(0));
     }
+}
+
+#[test]
+fn static_route_carries_payments_and_survives_a_restart() {
+    let [near, far] = [Node::new(&[]).unwrap(), Node::new(&[]).unwrap()];
+    let (first, second) = (Connector::start(&near, &[]), Connector::start(&far, &["--address", "test.far"]));
+    add_account(&near, "alice", &[]);
+    add_account(&far, "link", &[]);
+    // The routes of a child are not asked for, so only the static route leads there.
+    let url = format!("http://{}", second.address);
+    let link = ["--url", &url, "--relation", "child"];
+    add_account(&near, "link", &[&link[..], &["--route", "test.far.", "--route", "test.other"]].concat());
+    let other_scheme =
+        ["accounts", "add", "link", "--token-file", "token", "--limit", "1 FIL", "--route", "g.far"];
+    let refused = near.call(&other_scheme).unwrap_err().assert_code(2);
+    assert!(refused.contains("g.far does not begin with \"test.\""), "{refused}");
+    near.call(&["limit", "link", "2 FIL"]).unwrap();
+    drop(first);
+
+    let first = Connector::start(&near, &[]);
+    assert_eq!(near.call(&["accounts"]).unwrap()[1]["routes"], json!(["test.far", "test.other"]));
+    assert_eq!(near.call(&["route", "test.far.bob"]).unwrap()[0]["next_hop"], "link");
+    Wallet::connect("alice", first.address).pay(&format!("{url}/.well-known/pay"), 1000);
+    wait_for_debt((&near, "link"), (&far, "link"), 1_000_000_000_000, SOON);
+
+    fs::write(near.file("accounts.csv"), "name,token_file,limit,routes\nlink,token,1 FIL,test.other\n")
+        .unwrap();
+    assert_eq!(near.call(&["accounts", "import", "accounts.csv"]).unwrap()["changed"], json!(["link"]));
+    assert_eq!(near.call(&["route", "test.far"]).unwrap(), json!([]));
+    assert_eq!(near.call(&["route", "test.other"]).unwrap()[0]["next_hop"], "link");
+    near.call(&["accounts", "remove", "link"]).unwrap();
+    assert_eq!(near.call(&["route", "test.other"]).unwrap(), json!([]));
 }
 
 #[test]

@@ -35,6 +35,11 @@ impl Wallet {
     /// Opens the account `name` at a node, and connects to it.
     pub(crate) fn open(name: &str, node: &Node) -> Self {
         add_account(node, name, &[]);
+        Self::connect(name, node.interledger().unwrap())
+    }
+
+    /// Connects to the account `name` at the server of a node or connector.
+    pub(crate) fn connect(name: &str, server: SocketAddr) -> Self {
         let runtime = Runtime::new().unwrap();
         let context = runtime.enter();
         let (sockets, pop) = (BtpSockets::new(), AccountId::new("pop"));
@@ -44,7 +49,7 @@ impl Wallet {
         let sender = PeerClient::new(&wallet, &HttpLinks::new(client.clone()), &sockets);
         let handler: Arc<dyn PacketHandler> =
             Arc::new(Chain::new(Router::new(Arc::clone(&wallet), sender), wallet));
-        let url = btp_url(node.interledger().unwrap()).parse().unwrap();
+        let url = btp_url(server).parse().unwrap();
         let peer = BtpPeer { account: pop.clone(), url, username: String::new(), token: token(name) };
         sockets.connect(client, peer, Arc::clone(&handler));
         drop(context);
@@ -74,7 +79,7 @@ impl Wallet {
 }
 
 /// Returns the token of an account.
-fn token(name: &str) -> String {
+pub(crate) fn token(name: &str) -> String {
     format!("{name}-{TOKEN}")
 }
 

@@ -7,6 +7,7 @@ use pop_testkit::json::string_field;
 use pop_testkit::{HttpServer, Node, Reply, wait_for};
 use serde_json::{Value, json};
 
+use crate::connector::Connector;
 use crate::interledger::{SOON, Wallet, add_account, buy, debts, wait_for_route};
 use crate::market::start_market;
 
@@ -39,6 +40,11 @@ struct Receiver {
 
 impl Receiver {
     fn start(failures: usize) -> Self {
+        Self::start_with(failures, Reply::status(500))
+    }
+
+    /// Starts a server that answers the first `failures` requests with `failure`.
+    fn start_with(failures: usize, failure: Reply) -> Self {
         let deliveries = Arc::new(Mutex::new(Vec::new()));
         let received = Arc::clone(&deliveries);
         let server = HttpServer::start(move |request| {
@@ -51,7 +57,7 @@ impl Receiver {
                 signature: header("webhook-signature"),
                 body: String::from_utf8(request.body.clone()).unwrap(),
             });
-            Reply::status(if received.len() <= failures { 500 } else { 204 })
+            if received.len() <= failures { failure.clone() } else { Reply::status(204) }
         });
         Self { server: server.unwrap(), deliveries }
     }
@@ -114,6 +120,44 @@ fn shop_is_told_about_each_of_its_payments_once() {
             (&delivery.event()["type"], &delivery.event()["data"]),
             (&"payment.received".into(), &data)
         );
+    }
+}
+
+#[test]
+fn webhooks_of_a_connector_obey_gone_and_retry_after_also_after_a_restart() {
+    let node = Node::new(&[]).unwrap();
+    let connector = Connector::start(&node, &[]);
+    add_account(&node, "alice", &[]);
+    let busy = |seconds| Reply { headers: format!("retry-after: {seconds}\r\n"), ..Reply::status(429) };
+    let [brief, gone, long] =
+        [busy(4), Reply::status(410), busy(3600)].map(|reply| Receiver::start_with(1, reply));
+    for (name, receiver) in [("brief", &brief), ("gone", &gone), ("long", &long)] {
+        add_webhook(&node, name, &receiver.server.url(), &["--receiver", "own"]);
+    }
+    let pay = |server, amount| {
+        Wallet::connect("alice", server).pay(&format!("http://{server}/.well-known/pay"), amount)
+    };
+    pay(connector.address, 1000);
+    let attempts = brief.wait_for(2);
+    assert!(attempts[1].sent_at - attempts[0].sent_at >= 4, "{attempts:?}");
+    let is_confirmed = || Ok((node.call(&["webhook", "list"])?[0]["waiting"] == 0).then_some(()));
+    wait_for("recorded confirmation", SOON, is_confirmed).unwrap();
+    drop(connector);
+
+    let connector = Connector::start(&node, &[]);
+    pay(connector.address, 2000);
+    brief.wait_for(3);
+    let list = node.call(&["webhook", "list"]).unwrap();
+    assert_eq!((&list[1]["disabled"], &list[2]["disabled"]), (&true.into(), &false.into()));
+    assert!((3000..3600).contains(&list[2]["paused_for_s"].as_u64().unwrap()), "{list}");
+    // A confirmed test event ends the pause, and no event is lost.
+    for (name, receiver) in [("gone", &gone), ("long", &long)] {
+        assert_eq!(receiver.events("/").len(), 1, "{name}");
+        node.call(&["webhook", "test", name]).unwrap();
+        let amounts =
+            receiver.wait_for(4).into_iter().map(|sent| sent.event()["data"]["amount"]["amount"].clone());
+        assert_eq!(amounts.collect::<Value>(), json!(["1000", null, "1000", "2000"]), "{name}");
+        node.call(&["webhook", "remove", name]).unwrap();
     }
 }
 

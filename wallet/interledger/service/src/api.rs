@@ -11,8 +11,9 @@ use pop_ilp::{AddressPrefix, Amount, IlpAddress};
 use pop_ledger::AccountId;
 use pop_net::PeerId;
 use pop_rpc::{
-    AccountNameParams, AccountsChange, AddAccountsParams, ErrorCode, ExchangeRateEntry, ExchangeRateParams,
-    LimitParams, PaymentQuote, PaymentRoute, PeerAccount, QuoteParams, RequestedWithdrawal, SettlementParams,
+    AccountDetails, AccountNameParams, AccountsChange, AddAccountsParams, ErrorCode, ExchangeRateEntry,
+    ExchangeRateParams, Extended, LimitParams, PaymentQuote, PaymentRoute, PeerAccount, QuoteParams,
+    RequestedWithdrawal, RouteOptions, SettlementParams,
 };
 use pop_settlement::SettlementError;
 use pop_units::{AssetAmount, AttoFil, HumanDuration};
@@ -27,15 +28,33 @@ use crate::{
 const RATE_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 
 /// Lists the accounts with other nodes.
-pub async fn accounts(interledger: &Interledger) -> Result<Vec<PeerAccount>> {
+pub async fn accounts(interledger: &Interledger) -> Result<Vec<Extended<PeerAccount, AccountDetails>>> {
     let accounts = interledger.accounts().await.map_err(AccountError::from)?;
-    Ok(accounts.into_iter().map(account_entry).collect())
+    let entry = |account: AccountSummary| {
+        let mut options = AccountDetails::default();
+        options.routes.clone_from(&account.routes);
+        Extended { params: account_entry(account), options }
+    };
+    Ok(accounts.into_iter().map(entry).collect())
 }
 
 /// Opens accounts with other nodes, or changes them.
-pub async fn add_accounts(interledger: &Interledger, params: &AddAccountsParams) -> Result<AccountsChange> {
+pub async fn add_accounts(
+    interledger: &Interledger,
+    call: &Extended<AddAccountsParams, RouteOptions>,
+) -> Result<AccountsChange> {
+    let (params, routes) = (&call.params, &call.options.routes);
+    if let Some(name) =
+        routes.keys().find(|name| params.accounts.iter().all(|account| account.name != **name))
+    {
+        let reason = "the account is not in `accounts`".to_owned();
+        return Err(invalid_account(name, &InvalidAccount { field: "routes", reason }));
+    }
     let settings = params.accounts.iter().map(|account| {
-        let settings = AccountSettings::new(account);
+        let routes = routes.get(&account.name).map_or(&[][..], Vec::as_slice);
+        let settings = AccountSettings::new(account).and_then(|settings| settings.with_routes(routes));
+        let settings =
+            settings.and_then(|settings| settings.check_routes_of(interledger.address()).map(|()| settings));
         settings.map_err(|error| invalid_account(&account.name, &error))
     });
     let settings = settings.collect::<Result<Vec<_>>>()?;

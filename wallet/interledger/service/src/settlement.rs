@@ -26,7 +26,7 @@ use super::unit::Unit;
 pub(super) struct Settlement {
     pub(super) accounting: Arc<Books>,
     engines: Arc<Engines>,
-    webhooks: Arc<Webhooks>,
+    pub(super) webhooks: Arc<Webhooks>,
     /// The tasks that write the events of received payments.
     pub(super) reports: TaskTracker,
     /// For the dispatcher of the webhooks.

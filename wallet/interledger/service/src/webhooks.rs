@@ -12,8 +12,8 @@ use pop_ledger::{AccountId, LedgerDatabase as _, Transaction};
 use pop_links::SystemClock;
 use pop_links::stream::ReceivedPayment;
 use pop_settlement::{
-    DeliveryError, Event, Quantity, SettlementError, Webhook, WebhookDelivery, add_webhook, remove_webhook,
-    waiting_events, webhook, webhooks,
+    DeliveryError, Event, Quantity, SettlementError, Webhook, WebhookDelivery, WebhookPause, add_webhook,
+    remove_webhook, waiting_events, webhook, webhook_pause, webhooks,
 };
 use pop_task::error_chain;
 
@@ -35,6 +35,8 @@ pub(crate) struct WebhookStatus {
     pub(crate) webhook: Webhook,
     /// The number of events that it has not confirmed.
     pub(crate) waiting: u64,
+    /// Whether and for how long it gets no events.
+    pub(crate) pause: WebhookPause,
 }
 
 impl Interledger {
@@ -53,7 +55,8 @@ impl Interledger {
     pub(crate) async fn webhooks(&self) -> Result<Vec<WebhookStatus>, SettlementError> {
         let read = |ledger: &mut Transaction<'_>| {
             let status = |webhook: Webhook| {
-                Ok(WebhookStatus { waiting: waiting_events(ledger, &webhook.name)?, webhook })
+                let pause = webhook_pause(ledger, &webhook.name)?;
+                Ok(WebhookStatus { waiting: waiting_events(ledger, &webhook.name)?, pause, webhook })
             };
             webhooks(ledger)?.into_iter().map(status).collect()
         };
@@ -71,17 +74,19 @@ impl Interledger {
         let remove = move |ledger: &mut Transaction<'_>| {
             let (removed, waiting) = (webhook(ledger, &name)?, waiting_events(ledger, &name)?);
             remove_webhook(ledger, &name)?;
-            Ok(removed.map(|webhook| WebhookStatus { webhook, waiting }))
+            Ok(removed.map(|webhook| WebhookStatus { webhook, waiting, pause: WebhookPause::default() }))
         };
         self.0.ledger.transact(remove).await
     }
 
-    /// Sends a test event to a webhook.
+    /// Sends a test event to a webhook. If it is confirmed, the events that wait follow, also to a disabled webhook.
     ///
     /// # Errors
     /// It did not confirm the event.
     pub(crate) async fn test_webhook(&self, webhook: &Webhook) -> Result<(), DeliveryError> {
-        WebhookDelivery::new(Arc::clone(&self.0.ledger), Arc::new(SystemClock))?.test(webhook).await
+        WebhookDelivery::new(Arc::clone(&self.0.ledger), Arc::new(SystemClock))?.test(webhook).await?;
+        self.0.settlement.webhooks.wake();
+        Ok(())
     }
 
     /// Reports to webhooks that a node without an account has sent a packet, because its operator wants to exchange

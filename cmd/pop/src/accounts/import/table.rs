@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 use super::{ImportedAccount, bad_input};
 
 /// The columns of a CSV file and the members of JSON objects.
-const COLUMNS: [&str; 12] = [
+const COLUMNS: [&str; 13] = [
     "name",
     "url",
     "token",
@@ -20,6 +20,7 @@ const COLUMNS: [&str; 12] = [
     "incoming_token",
     "incoming_token_file",
     "relation",
+    "routes",
     "scale",
     "settlement_engine",
     "limit",
@@ -142,6 +143,8 @@ fn line_at(text: &str, position: usize) -> u64 {
 fn find_column(name: &str) -> Option<&'static str> {
     let name = pop_text::trim(name).trim_matches('"').to_lowercase();
     let name = name.replace(|letter| pop_text::is_blank(letter) || letter == '-', "_");
+    // The option is `--route`.
+    let name = if name == "route" { "routes" } else { &name };
     COLUMNS.into_iter().find(|column| *column == name)
 }
 
@@ -171,6 +174,9 @@ fn read_object(text: &str, object: &str) -> Result<ImportedAccount, Error> {
         let value = match value {
             Value::Null => continue,
             Value::String(text) => pop_text::trim(&text).to_owned(),
+            Value::Array(list) if column == "routes" && list.iter().all(Value::is_string) => {
+                list.iter().filter_map(Value::as_str).collect::<Vec<_>>().join(" ")
+            }
             Value::Number(number) => number.to_string(),
             _ => return Err(fail(&format!("{name} is neither a string nor a number"))),
         };

@@ -7,7 +7,27 @@ const TOKEN: &str = "0123456789abcdef";
 /// Reads and checks a file.
 async fn accounts(text: &str) -> Result<Vec<AccountParams>, String> {
     let text = pop_text::decode(text.as_bytes()).unwrap();
-    parse_accounts(&text, Path::new("/nonexistent"), &[]).await.map_err(|error| error.message)
+    let accounts =
+        parse_accounts(&text, Path::new("/nonexistent"), &[]).await.map_err(|error| error.message)?;
+    Ok(accounts.into_iter().map(|account| account.params).collect())
+}
+
+#[tokio::test]
+async fn routes_are_a_list_in_one_cell() {
+    for file in [
+        format!("name,token,limit,routes\nbob,{TOKEN},1 FIL,g.a g.b\n"),
+        format!("name,token,limit,Route\nbob,{TOKEN},1 FIL,\"g.a,\u{a0}g.b\"\n"),
+        format!("name,token,limit,routes\nbob,{TOKEN},1 FIL,\"g.a\ng.b\"\n"),
+        format!(r#"{{"name": "bob", "token": "{TOKEN}", "limit": "1 FIL", "routes": ["g.a", "g.b"]}}"#),
+    ] {
+        assert_eq!(
+            parse_accounts(&file, Path::new("."), &[]).await.unwrap()[0].routes,
+            ["g.a", "g.b"],
+            "{file}"
+        );
+    }
+    let message = accounts(&format!("name,token,limit,routes\nbob,{TOKEN},1 FIL,g.a b\n")).await.unwrap_err();
+    assert!(message.starts_with("line 2, column 4, routes: invalid prefix \"b\""), "{message}");
 }
 
 #[tokio::test]

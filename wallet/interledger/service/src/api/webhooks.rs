@@ -1,8 +1,12 @@
 //! API methods for webhooks.
 
 use pop_api_error::{ApiError, Result};
-use pop_rpc::{ErrorCode, WebhookEntry, WebhookParams};
-use pop_settlement::{EventKind, SettlementError, Webhook, WebhookSecret, WebhookUrl, WebhookUrlError};
+use pop_connector::Clock as _;
+use pop_links::SystemClock;
+use pop_rpc::{ErrorCode, Extended, WebhookDetails, WebhookEntry, WebhookParams};
+use pop_settlement::{
+    EventKind, SettlementError, Webhook, WebhookPause, WebhookSecret, WebhookUrl, WebhookUrlError,
+};
 
 use crate::{Interledger, WebhookStatus};
 
@@ -22,7 +26,10 @@ pub async fn add(interledger: &Interledger, params: WebhookParams) -> Result<Web
     };
     interledger.add_webhook(webhook.clone()).await.map_err(not_changed)?;
     let secret = Some(webhook.secret.expose());
-    Ok(WebhookEntry { secret, ..webhook_entry(WebhookStatus { webhook, waiting: 0 }) })
+    Ok(WebhookEntry {
+        secret,
+        ..webhook_entry(WebhookStatus { webhook, waiting: 0, pause: WebhookPause::default() })
+    })
 }
 
 /// Checks that a webhook can get its events. Otherwise, its owner would wait in vain.
@@ -44,9 +51,15 @@ fn check_events(interledger: &Interledger, receiver: Option<&str>, events: &[Eve
 }
 
 /// Lists the webhooks.
-pub async fn list(interledger: &Interledger) -> Result<Vec<WebhookEntry>> {
+pub async fn list(interledger: &Interledger) -> Result<Vec<Extended<WebhookEntry, WebhookDetails>>> {
     let webhooks = interledger.webhooks().await.map_err(not_changed)?;
-    Ok(webhooks.into_iter().map(webhook_entry).collect())
+    let entry = |status: WebhookStatus| {
+        let mut options = WebhookDetails::default();
+        options.disabled = status.pause.is_disabled();
+        options.paused_for_s = status.pause.remaining(SystemClock.now()).map(|rest| rest.as_secs().max(1));
+        Extended { params: webhook_entry(status), options }
+    };
+    Ok(webhooks.into_iter().map(entry).collect())
 }
 
 /// Removes a webhook.
@@ -68,7 +81,7 @@ pub async fn test(interledger: &Interledger, name: &str) -> Result<WebhookEntry>
 }
 
 /// Converts a webhook and the number of its waiting events to the API type.
-fn webhook_entry(WebhookStatus { webhook, waiting }: WebhookStatus) -> WebhookEntry {
+fn webhook_entry(WebhookStatus { webhook, waiting, .. }: WebhookStatus) -> WebhookEntry {
     WebhookEntry {
         name: webhook.name,
         url: webhook.url.to_string(),

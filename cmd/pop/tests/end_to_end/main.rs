@@ -19,6 +19,8 @@ mod files;
 mod formats;
 mod gateway;
 mod interledger;
+mod interledger_guide;
+mod interledger_pay;
 mod market;
 mod netlab;
 mod output;

@@ -67,7 +67,7 @@ pub struct Ready {
 /// has started.
 ///
 /// # Errors
-/// The connector cannot start, or one of its tasks ended unexpectedly.
+/// The connector cannot start, its database refuses it, or one of its tasks ended unexpectedly.
 pub fn run(
     repo: PathBuf,
     config: Config,
@@ -96,13 +96,12 @@ async fn run_until_stopped(
     let ended = tokio::select! {
         biased;
         _ = stopping.wait_for(Option::is_some) => None,
-        Some(ended) = running.tasks.join_next() => Some(ended.unwrap_or("crashed")),
+        // Before the tasks, which end for the same reason.
+        error = &mut running.refusal => Some(ConnectorError::Postgres(error).into()),
+        Some(ended) = running.tasks.join_next() => Some(DaemonError::TaskEnded(ended.unwrap_or("crashed"))),
     };
     running.stop().await;
-    match ended {
-        Some(task) => Err(DaemonError::TaskEnded(task)),
-        None => Ok(()),
-    }
+    ended.map_or(Ok(()), Err)
 }
 
 /// The tasks and servers of a running connector.
@@ -113,6 +112,8 @@ struct RunningConnector {
     serving: RpcServer,
     /// Each task returns its name when it ends.
     tasks: JoinSet<&'static str>,
+    /// Ends when the database refuses the ledger for good.
+    refusal: BoxFuture<'static, pop_postgres::OpenError>,
     calls: CancellationToken,
     workers: CancellationToken,
 }
@@ -129,6 +130,10 @@ impl RunningConnector {
         let lock = repo.lock()?;
         repo.remove_api_files();
         let ledger = open_ledger(&repo, options.postgres.as_deref()).await?;
+        let refusal = match &ledger {
+            Ledger::Shared(ledger) => ledger.refusal(),
+            Ledger::Embedded { .. } => std::future::pending().boxed(),
+        };
         let address = options.address.map(IlpAddress::new).transpose().map_err(ConnectorError::from)?;
         let identity = Identity::load(&ledger, address).await.map_err(InterledgerError::from)?;
         let interledger = Interledger::open_ledger(ledger, identity, config.payment_fee, None).await?;
@@ -147,7 +152,7 @@ impl RunningConnector {
         let address = interledger.address().to_string();
         let ready = Ready { address, listen, settlement, socket: serving.socket().to_owned() };
         tracing::info!(address = ready.address, listen = listen.map(tracing::field::display), "ready");
-        let running = Self { repo, _lock: lock, interledger, serving, tasks, calls, workers };
+        let running = Self { repo, _lock: lock, interledger, serving, tasks, refusal, calls, workers };
         Ok((running, ready))
     }
 

@@ -60,7 +60,7 @@ const CRATES: &[Crate] = &[
     Crate {
         name: "pop-gateway",
         layer: 5,
-        may_use: &["pop-text", "pop-units", "pop-limiter", "pop-dag", "pop-store"],
+        may_use: &["pop-http-client", "pop-text", "pop-units", "pop-limiter", "pop-dag", "pop-store"],
     },
     Crate { name: "pop-net", layer: 5, may_use: &["pop-units", "pop-limiter"] },
     Crate {
@@ -79,7 +79,7 @@ const CRATES: &[Crate] = &[
         layer: 5,
         may_use: &["pop-http-client", "pop-units", "pop-limiter", "pop-ilp", "pop-ledger", "pop-connector"],
     },
-    Crate { name: "pop-postgres", layer: 5, may_use: &["pop-units", "pop-ledger"] },
+    Crate { name: "pop-postgres", layer: 5, may_use: &["pop-text", "pop-units", "pop-ledger"] },
     Crate { name: "pop-influx", layer: 5, may_use: &["pop-http-client"] },
     Crate {
         name: "pop-settlement",

@@ -114,7 +114,10 @@ impl DaemonError {
             Self::Gateway(GatewayError::List(_) | GatewayError::Tls(_) | GatewayError::Log(_))
             | Self::Links(LinkServeError::Tls(_) | LinkServeError::TlsRequired(_))
             | Self::Connector(
-                ConnectorError::Address(_) | ConnectorError::Postgres(PostgresError::Config(_)),
+                ConnectorError::Address(_)
+                | ConnectorError::Postgres(
+                    PostgresError::Config(_) | PostgresError::Tls(_) | PostgresError::TransactionPooler,
+                ),
             ) => ErrorCode::Usage,
             Self::Connector(_) => ErrorCode::Storage,
             Self::Tx(error) => error.code,
@@ -169,9 +172,7 @@ impl DaemonError {
             Self::Rpc(_) => "check the repository's permissions and --rpc-listen",
             Self::Gateway(_) => "check --gateway-listen and the other settings of the gateway",
             Self::Connector(ConnectorError::Address(_)) => "write --address like test.example.bob",
-            Self::Connector(ConnectorError::Postgres(_)) => {
-                "check --postgres, and that the server of the database runs"
-            }
+            Self::Connector(ConnectorError::Postgres(error)) => postgres_hint(error),
             Self::Connector(_) => "check the directory `state` of the repo",
             Self::Links(LinkServeError::TlsRequired(_)) => {
                 "set --tls-cert-file and --tls-key-file, or listen on 127.0.0.1 behind a proxy with a certificate"
@@ -199,4 +200,15 @@ fn is_ipv6(address: &Multiaddr) -> bool {
 /// Returns whether the error means that keys on this chain require a passphrase.
 fn requires_passphrase(error: &pop_keys::KeystoreError) -> bool {
     matches!(error, pop_keys::KeystoreError::PlainRefused(_))
+}
+
+/// Returns the hint for a ledger in PostgreSQL that cannot be used.
+const fn postgres_hint(error: &PostgresError) -> &'static str {
+    match error {
+        PostgresError::TransactionPooler => "connect to the server itself, or to a pool in session mode",
+        PostgresError::Config(_) | PostgresError::Tls(_) => {
+            "check --postgres, and the variables that begin with PGSSL"
+        }
+        _ => "check --postgres, that the server of the database runs, and that the role may use it",
+    }
 }

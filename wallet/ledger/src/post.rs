@@ -60,6 +60,9 @@ pub enum PostError {
     /// The storage failed.
     #[error("cannot read the payment ledger")]
     Storage(#[source] LedgerStoreError),
+    /// The database has refused a request, and will do so again until an operator acts.
+    #[error("the database refuses the use of the payment ledger")]
+    Refused(#[source] LedgerStoreError),
 }
 
 /// Returns the rows that `transfers` change. Transfers that have already been posted change nothing.

@@ -24,6 +24,7 @@ mod interledger_pay;
 mod market;
 mod netlab;
 mod output;
+mod postgresql;
 mod released_repos;
 mod replication;
 mod secrets;

@@ -96,9 +96,12 @@ pub struct BalanceStoreError(#[source] pub Box<dyn std::error::Error + Send + Sy
 
 impl BalanceStoreError {
     /// Returns whether all further changes will fail, because other processes have treated this one as ended and taken
-    /// over its accounts. Open the ledger again as a new process, or end this one.
+    /// over its accounts, or because the database refuses them. Open the ledger again as a new process, or end this one.
     pub fn is_final(&self) -> bool {
-        matches!(self.0.downcast_ref(), Some(RenewError::Ended(_)))
+        matches!(
+            self.0.downcast_ref(),
+            Some(RenewError::Ended(_) | RenewError::Ledger(pop_ledger::PostError::Refused(_)))
+        )
     }
 }
 

@@ -101,8 +101,8 @@ impl<D: LedgerDatabase> LeasedBalances<D> {
     /// this one has left.
     ///
     /// # Errors
-    /// The ledger cannot be written. If the error [is final](BalanceStoreError::is_final), no more packets are accepted:
-    /// this process has lost its connection to the ledger, and others have ended its leases.
+    /// The ledger cannot be written. If the error [is final](BalanceStoreError::is_final), the process must end: the database
+    /// refuses it, or it has lost its connection and others have ended its leases. Then it also accepts no more packets.
     pub async fn record(&self) -> Result<(), BalanceStoreError> {
         self.renew_all(|account| self.limits.of(account).lease).await
     }

@@ -14,11 +14,12 @@ use pop_ledger::PostError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use tokio_postgres::{AsyncMessage, Client, Config, NoTls};
+use tokio_postgres::{AsyncMessage, Client};
 
-use self::message::{Message, MessageKind, PartialMessage};
-use crate::session::{CONNECT_TIMEOUT, SETTINGS};
-use crate::storage;
+use self::message::{Message, MessageKind, PartialMessage, is_for_ledger};
+use crate::failure::storage;
+use crate::server::DatabaseServer;
+use crate::session::SETTINGS;
 
 /// The number of notifications that wait until they are processed. Further ones are dropped, and their requests get no
 /// response.
@@ -44,7 +45,9 @@ pub trait RequestHandler: Send + Sync {
 ///
 /// A request or its response can be lost, but neither arrives twice.
 pub struct ProcessRequests {
-    config: Config,
+    server: DatabaseServer,
+    /// The object ID of the ledger's table.
+    table: u32,
     process: u64,
     /// `None` while there is no connection.
     client: Mutex<Option<Arc<Client>>>,
@@ -54,9 +57,9 @@ pub struct ProcessRequests {
 }
 
 impl ProcessRequests {
-    pub(crate) fn new(config: Config, process: u64) -> Self {
+    pub(crate) fn new(server: DatabaseServer, table: u32, process: u64) -> Self {
         let (client, last_request, waiting) = (Mutex::default(), AtomicU64::new(0), Mutex::default());
-        Self { config, process, client, last_request, waiting }
+        Self { server, table, process, client, last_request, waiting }
     }
 
     /// Sends a request to another process, and returns its response. Returns `None` if there is no response in time. The
@@ -76,7 +79,7 @@ impl ProcessRequests {
         let _waiting = WaitingRequest { requests: self, number };
         let message = Message { kind: MessageKind::Request, sender: self.process, number, body: request };
         let exchange = async {
-            send(&client, process, &message).await.ok()?;
+            send(&client, process, message.encode(self.table)).await.ok()?;
             response.await.ok()
         };
         timeout(limit, exchange).await.ok().flatten()
@@ -93,15 +96,16 @@ impl ProcessRequests {
     }
 
     async fn run_connection(&self, handler: &Arc<dyn RequestHandler>) -> Result<(), PostError> {
-        let mut config = self.config.clone();
-        config.connect_timeout(CONNECT_TIMEOUT);
-        let (client, mut connection) = config.connect(NoTls).await.map_err(storage)?;
+        let (client, mut connection) = self.server.connect().await.map_err(storage)?;
+        let table = self.table;
         let (sender, mut notifications) = mpsc::channel(MAX_NOTIFICATIONS);
         // Dropped with this future, which aborts the tasks.
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             while let Some(Ok(message)) = poll_fn(|context| connection.poll_message(context)).await {
-                if let AsyncMessage::Notification(notification) = message {
+                if let AsyncMessage::Notification(notification) = message
+                    && is_for_ledger(notification.payload(), table)
+                {
                     let _ = sender.try_send(notification);
                 }
             }
@@ -134,7 +138,8 @@ impl ProcessRequests {
                         let response =
                             Message { kind: MessageKind::Response, sender: process, body, ..message };
                         // If this fails, the other process gets no response.
-                        let _ = timeout(SEND_TIMEOUT, send(&client, message.sender, &response)).await;
+                        let _ = timeout(SEND_TIMEOUT, send(&client, message.sender, response.encode(table)))
+                            .await;
                     });
                 }
                 MessageKind::Request => {}
@@ -165,12 +170,13 @@ impl Drop for OpenConnection<'_> {
     }
 }
 
-/// Sends a message to a process. All parts belong to one statement, so they arrive together and in order.
-async fn send(client: &Client, process: u64, message: &Message) -> Result<(), PostError> {
-    client.execute(NOTIFY, &[&channel(process), &message.encode()]).await.map(drop).map_err(storage)
+/// Sends the parts of a message to a process. They belong to one statement, so they arrive together and in order.
+async fn send(client: &Client, process: u64, parts: Vec<String>) -> Result<(), PostError> {
+    client.execute(NOTIFY, &[&channel(process), &parts]).await.map(drop).map_err(storage)
 }
 
-/// Returns the name under which a process receives messages.
+/// Returns the name under which a process receives messages. It is the same for all ledgers of a database, and for all
+/// releases, so each part names its ledger.
 fn channel(process: u64) -> String {
     format!("pop_process_{process}")
 }

@@ -1,34 +1,19 @@
 //! One connection to the server.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use pop_ledger::{PostError, Row, RowChanges, Transaction};
-use pop_units::FormatVersion;
-use tokio::task::JoinHandle;
-use tokio_postgres::{Client, Config, NoTls, Statement};
+use tokio_postgres::{IsolationLevel, Statement};
 
+use crate::failure::{server_error, storage};
 use crate::read_rows::{MissingRows, ReadRows};
-use crate::{Attempt, OpenError, attempt, storage};
+use crate::server::{DatabaseServer, RunningClient};
+use crate::tables::{self, IfMissing};
+use crate::{Attempt, OpenError, attempt};
 
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest number of rows that are loaded because the previous transaction has read them.
 const MAX_EXPECTED: usize = 256;
 
-/// The format of the tables that this program reads and writes.
-const FORMAT: u32 = 1;
-
-/// Begins to open the tables. The lock makes processes that start at the same time, or that migrate the tables, wait for
-/// each other. `pop_format` has one row, and the same columns in every format.
-const BEGIN_OPEN: &str = "
-    BEGIN;
-    SELECT pg_advisory_xact_lock(hashtext('pop_ledger'));
-    CREATE TABLE IF NOT EXISTS pop_format (format integer NOT NULL, version text NOT NULL);";
-const READ_FORMAT: &str = "SELECT format, version FROM pop_format ORDER BY format DESC LIMIT 1";
-const WRITE_FORMAT: &str = "INSERT INTO pop_format VALUES ($1, $2)";
-const END_OPEN: &str = "
-    CREATE TABLE IF NOT EXISTS pop_ledger (key bytea PRIMARY KEY, value bytea NOT NULL);
-    COMMIT;";
 /// No statement may wait forever, and a process that hangs must not block the others. A machine that is lost
 /// must count as ended before its packets are reconciled, which takes half a minute. Commits are durable,
 /// even if the server is configured otherwise.
@@ -40,9 +25,14 @@ pub(crate) const SETTINGS: &str = "
     SET tcp_keepalives_interval = 5;
     SET tcp_keepalives_count = 3;
     SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off';";
+/// Makes a transaction the only one that changes the ledger. The advisory lock does that; no process has its number 0. The
+/// lock on the table excludes programs that take it in the mode `EXCLUSIVE` instead. Neither blocks reads or autovacuum.
+const LOCK: &str = "
+    LOCK TABLE pop_ledger IN ROW EXCLUSIVE MODE;
+    SELECT pg_advisory_xact_lock('pop_ledger'::regclass::oid::int, 0);";
 const LOAD: &str = "SELECT key, value FROM pop_ledger WHERE key = ANY($1)";
-const LOAD_PREFIX: &str =
-    "SELECT key, value FROM pop_ledger WHERE key >= $1 AND ($2::bytea IS NULL OR key < $2)";
+const LOAD_RANGE: &str = "SELECT key, value FROM pop_ledger WHERE key >= $1 AND key < $2";
+const LOAD_FROM: &str = "SELECT key, value FROM pop_ledger WHERE key >= $1";
 const WRITE: &str = "
     INSERT INTO pop_ledger SELECT * FROM unnest($1::bytea[], $2::bytea[])
     ON CONFLICT (key) DO UPDATE SET value = EXCLUDED.value";
@@ -51,8 +41,9 @@ const DELETE: &str = "DELETE FROM pop_ledger WHERE key = ANY($1)";
 /// An open connection to the PostgreSQL server. When it is dropped, the server ends its transaction and its locks.
 #[derive(Debug)]
 pub(crate) struct Session {
-    client: Client,
-    connection: JoinHandle<()>,
+    connection: RunningClient,
+    /// The object ID of the table, which tells the ledgers in the schemas of a database apart.
+    pub(crate) table: u32,
     statements: Statements,
     /// The keys that the last transaction has read. The next one usually needs the same rows.
     expected: BTreeSet<Vec<u8>>,
@@ -62,40 +53,39 @@ pub(crate) struct Session {
 #[derive(Debug)]
 struct Statements {
     load: Statement,
-    load_prefix: Statement,
+    load_range: Statement,
+    load_from: Statement,
     write: Statement,
     delete: Statement,
 }
 
 impl Session {
     /// Connects to the PostgreSQL server and prepares the statements.
-    pub(crate) async fn connect(config: &Config) -> Result<Self, OpenError> {
-        let mut config = config.clone();
-        config.connect_timeout(CONNECT_TIMEOUT);
-        let (client, connection) = config.connect(NoTls).await.map_err(storage)?;
-        // The error also ends the requests of the client.
-        let connection = tokio::spawn(async move { drop(connection.await) });
-        client.batch_execute(SETTINGS).await.map_err(storage)?;
-        open_tables(&client).await?;
+    pub(crate) async fn connect(server: &DatabaseServer, if_missing: IfMissing) -> Result<Self, OpenError> {
+        let connection = server.connect_session().await?;
+        let client = &connection.client;
+        client.batch_execute(SETTINGS).await.map_err(server_error)?;
+        let table = tables::open(client, if_missing).await?;
         let statements = Statements {
-            load: client.prepare(LOAD).await.map_err(storage)?,
-            load_prefix: client.prepare(LOAD_PREFIX).await.map_err(storage)?,
-            write: client.prepare(WRITE).await.map_err(storage)?,
-            delete: client.prepare(DELETE).await.map_err(storage)?,
+            load: client.prepare(LOAD).await.map_err(server_error)?,
+            load_range: client.prepare(LOAD_RANGE).await.map_err(server_error)?,
+            load_from: client.prepare(LOAD_FROM).await.map_err(server_error)?,
+            write: client.prepare(WRITE).await.map_err(server_error)?,
+            delete: client.prepare(DELETE).await.map_err(server_error)?,
         };
-        Ok(Self { client, connection, statements, expected: BTreeSet::new() })
+        Ok(Self { connection, table, statements, expected: BTreeSet::new() })
     }
 
     /// Returns whether the connection is open.
     pub(crate) fn is_open(&self) -> bool {
-        !self.client.is_closed()
+        !self.connection.client.is_closed()
     }
 
     /// Locks the number of this process on the server until the connection ends, which shows other processes that this
     /// one is running.
     pub(crate) async fn mark_alive(&self, process: u64) -> Result<(), PostError> {
         let lock = "SELECT pg_advisory_lock('pop_ledger'::regclass::oid::int, $1)";
-        self.client.execute(lock, &[&lock_number(process)?]).await.map(drop).map_err(storage)
+        self.connection.client.execute(lock, &[&lock_number(process)?]).await.map(drop).map_err(server_error)
     }
 
     /// Returns those of the processes that have ended, because their numbers are not locked on the server.
@@ -105,21 +95,23 @@ impl Session {
         // Shared locks, so that two processes can ask at the same time. They end with the statement.
         let query = "SELECT number FROM unnest($1::int[]) AS number
             WHERE pg_try_advisory_xact_lock_shared('pop_ledger'::regclass::oid::int, number)";
-        let rows = self.client.query(query, &[&numbers]).await.map_err(storage)?;
+        let rows = self.connection.client.query(query, &[&numbers]).await.map_err(server_error)?;
         let ended: Vec<i32> =
             rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>().map_err(storage)?;
         processes.retain(|process| lock_number(*process).is_ok_and(|number| ended.contains(&number)));
         Ok(processes)
     }
 
-    /// Runs a transaction: loads the rows that `change` reads, and writes its changes.
-    pub(crate) async fn transact<T, E: From<PostError>>(
+    /// Runs a transaction: loads the rows that `change` reads, and writes its changes. The outer error is that of the
+    /// server, the inner one that of `change`.
+    pub(crate) async fn transact<T, E>(
         &mut self,
         change: &(dyn Fn(&mut Transaction<'_>) -> Result<T, E> + Send + Sync),
-    ) -> Result<T, E> {
-        let transaction = self.client.transaction().await.map_err(storage)?;
-        // Reads of other sessions are not blocked.
-        transaction.batch_execute("LOCK TABLE pop_ledger IN EXCLUSIVE MODE").await.map_err(storage)?;
+    ) -> Result<Result<T, E>, PostError> {
+        // At a higher level, reads would see the rows as they were before the wait for the lock.
+        let begin = self.connection.client.build_transaction().isolation_level(IsolationLevel::ReadCommitted);
+        let transaction = begin.start().await.map_err(server_error)?;
+        transaction.batch_execute(LOCK).await.map_err(server_error)?;
         let mut rows = ReadRows::default();
         let mut missing = MissingRows { keys: std::mem::take(&mut self.expected), ..MissingRows::default() };
         let result = loop {
@@ -133,38 +125,15 @@ impl Session {
         let (value, changes) = match result {
             Ok(result) => result,
             Err(error) => {
-                transaction.rollback().await.map_err(storage)?;
-                return Err(error);
+                transaction.rollback().await.map_err(server_error)?;
+                return Ok(Err(error));
             }
         };
         self.statements.write(&transaction, changes).await?;
-        transaction.commit().await.map_err(storage)?;
+        transaction.commit().await.map_err(server_error)?;
         self.expected = rows.into_keys().into_iter().take(MAX_EXPECTED).collect();
-        Ok(value)
+        Ok(Ok(value))
     }
-}
-
-impl Drop for Session {
-    fn drop(&mut self) {
-        self.connection.abort();
-    }
-}
-
-/// Checks the format of the tables, and creates them if they do not exist. After an error, nothing is committed.
-async fn open_tables(client: &Client) -> Result<(), OpenError> {
-    client.batch_execute(BEGIN_OPEN).await.map_err(storage)?;
-    match client.query_opt(READ_FORMAT, &[]).await.map_err(storage)? {
-        Some(row) => {
-            let format: i32 = row.try_get(0).map_err(storage)?;
-            FormatVersion::written_by(format.unsigned_abs(), row.try_get(1).map_err(storage)?)
-                .check(FORMAT)?;
-        }
-        None => {
-            let (format, own) = (FORMAT.cast_signed(), FormatVersion::new(FORMAT));
-            client.execute(WRITE_FORMAT, &[&format, &own.version()]).await.map_err(storage)?;
-        }
-    }
-    Ok(client.batch_execute(END_OPEN).await.map_err(storage)?)
 }
 
 /// Converts the number of a process to the key of a PostgreSQL advisory lock.
@@ -182,11 +151,14 @@ impl Statements {
         let mut rows = Vec::new();
         if !missing.keys.is_empty() {
             let keys: Vec<&[u8]> = missing.keys.iter().map(Vec::as_slice).collect();
-            rows.extend(transaction.query(&self.load, &[&keys]).await.map_err(storage)?);
+            rows.extend(transaction.query(&self.load, &[&keys]).await.map_err(server_error)?);
         }
         for prefix in &missing.prefixes {
-            let end = next_prefix(prefix);
-            rows.extend(transaction.query(&self.load_prefix, &[prefix, &end]).await.map_err(storage)?);
+            let loaded = match next_prefix(prefix) {
+                Some(end) => transaction.query(&self.load_range, &[prefix, &end]).await,
+                None => transaction.query(&self.load_from, &[prefix]).await,
+            };
+            rows.extend(loaded.map_err(server_error)?);
         }
         let row = |row: tokio_postgres::Row| Ok((row.try_get(0)?, row.try_get(1)?));
         rows.into_iter().map(row).collect::<Result<_, tokio_postgres::Error>>().map_err(storage)
@@ -209,10 +181,10 @@ impl Statements {
             }
         }
         if !keys.is_empty() {
-            transaction.execute(&self.write, &[&keys, &values]).await.map_err(storage)?;
+            transaction.execute(&self.write, &[&keys, &values]).await.map_err(server_error)?;
         }
         if !deleted.is_empty() {
-            transaction.execute(&self.delete, &[&deleted]).await.map_err(storage)?;
+            transaction.execute(&self.delete, &[&deleted]).await.map_err(server_error)?;
         }
         Ok(())
     }

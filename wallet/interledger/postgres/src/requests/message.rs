@@ -36,18 +36,23 @@ impl MessageKind {
 }
 
 impl Message {
-    /// Returns the parts, like `request 12 345 0 1 AAECAw==`: the kind, the sender, the number, the index of the part, the
-    /// number of parts, and the content.
-    pub(super) fn encode(&self) -> Vec<String> {
+    /// Returns the parts, like `request 12 345 0 1 AAECAw== 16384`: the kind, the sender, the number, the index of the part, the
+    /// number of parts, the content, and the object ID of the ledger's table.
+    pub(super) fn encode(&self, table: u32) -> Vec<String> {
         let Self { kind, sender, number, body } = self;
         let count = body.len().div_ceil(PART_SIZE).max(1);
         let part = |index: usize| {
             let start = index * PART_SIZE;
             let content = BASE64_STANDARD.encode(body.slice(start..body.len().min(start + PART_SIZE)));
-            format!("{} {sender} {number} {index} {count} {content}", kind.name())
+            format!("{} {sender} {number} {index} {count} {content} {table}", kind.name())
         };
         (0..count).map(part).collect()
     }
+}
+
+/// Returns whether a part belongs to the ledger with this table. Parts of the release `a3b463bf` name no ledger.
+pub(super) fn is_for_ledger(part: &str, table: u32) -> bool {
+    part.split(' ').nth(6).is_none_or(|named| named.parse() == Ok(table))
 }
 
 /// A message whose first parts have arrived. The parts of a message follow each other.
@@ -103,7 +108,7 @@ mod tests {
         for size in [0, 1, PART_SIZE - 1, PART_SIZE, PART_SIZE + 1, 72 * 1024, MAX_PARTS * PART_SIZE] {
             for kind in [MessageKind::Request, MessageKind::Response] {
                 let (sent, mut received) = (message(kind, size), Vec::new());
-                for part in sent.encode() {
+                for part in sent.encode(u32::MAX) {
                     assert!(part.len() < 8000);
                     received.extend(partial.add(&part));
                 }
@@ -113,13 +118,22 @@ mod tests {
     }
 
     #[test]
+    fn parts_for_other_ledgers_are_recognized() {
+        for size in [0, 10] {
+            let part = message(MessageKind::Request, size).encode(7).remove(0);
+            assert!(is_for_ledger(&part, 7) && !is_for_ledger(&part, 8));
+        }
+        assert!(is_for_ledger("request 1 2 0 1 AAAA", 7));
+    }
+
+    #[test]
     fn incomplete_and_invalid_messages_are_ignored() {
         let sent = message(MessageKind::Request, 3 * PART_SIZE);
-        let parts = sent.encode();
+        let parts = sent.encode(u32::MAX);
         let mut partial = PartialMessage::default();
         // The second part is lost.
         assert_eq!([&parts[0], &parts[2], &parts[1]].map(|part| partial.add(part)), [None, None, None]);
-        let large = message(MessageKind::Request, MAX_PARTS * PART_SIZE + 1).encode();
+        let large = message(MessageKind::Request, MAX_PARTS * PART_SIZE + 1).encode(u32::MAX);
         assert!(large.iter().all(|part| partial.add(part).is_none()));
         for invalid in ["", "request", "answer 1 2 0 1 AAAA", "request 1 2 0 0 AAAA", "request 1 2 0 1 A"] {
             assert_eq!(partial.add(invalid), None, "{invalid}");

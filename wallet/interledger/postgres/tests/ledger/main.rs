@@ -1,9 +1,12 @@
-//! The ledger in a temporary PostgreSQL server. The tests need Debian's package `postgresql`, so they are ignored by default.
+//! The ledger in a temporary PostgreSQL server. The tests need Debian's packages `postgresql`, `pgbouncer` and `openssl`, so
+//! they are ignored by default.
 
 #![expect(clippy::unwrap_used, reason = "a test states what must hold; its helpers do too")]
 
+mod operation;
 mod process;
 mod requests;
+mod tls;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -15,6 +18,12 @@ use pop_connector::{BalanceStore as _, LeasedBalances, ReserveError, release_lea
 use pop_ledger::LedgerDatabase as _;
 use pop_postgres::PostgresLedger;
 use pop_testkit::PostgresServer;
+
+/// Returns the message of an error with those of its sources.
+fn error_chain(error: &(dyn std::error::Error + 'static)) -> String {
+    let messages = std::iter::successors(Some(error), |error| error.source()).map(ToString::to_string);
+    messages.collect::<Vec<_>>().join(": ")
+}
 
 /// A database of its own for each check.
 struct Database<'a> {

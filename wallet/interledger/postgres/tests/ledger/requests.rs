@@ -1,6 +1,7 @@
 //! Requests between processes.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -70,4 +71,35 @@ async fn processes_answer_each_other_also_after_a_restart_of_the_server() {
         );
         server.restart().unwrap();
     }
+}
+
+/// Counts the requests that it gets, and answers with their number.
+#[derive(Default)]
+struct Count(AtomicU8);
+
+impl RequestHandler for Count {
+    fn answer(self: Arc<Self>, _request: Bytes) -> BoxFuture<'static, Bytes> {
+        std::future::ready(Bytes::from(vec![self.0.fetch_add(1, Ordering::SeqCst)])).boxed()
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn ledgers_in_two_schemas_do_not_get_the_requests_of_each_other() {
+    let server = PostgresServer::start_installed().unwrap();
+    server.execute("CREATE SCHEMA a; CREATE SCHEMA b").unwrap();
+    let mut tasks = JoinSet::new();
+    let mut start = async |schema: &str, handler: Arc<dyn RequestHandler>| {
+        let connection = format!("{} options=-csearch_path={schema}", server.connection("postgres"));
+        let ledger = PostgresLedger::open(&connection).await.unwrap();
+        let requests = Arc::new(ledger.requests());
+        let running = Arc::clone(&requests);
+        tasks.spawn(async move { running.run(handler).await });
+        requests
+    };
+    let (a, b) = (start("a", Arc::new(Reverse)).await, start("b", Arc::new(Count::default())).await);
+    // Both processes have the number 1. Notifications arrive in order, so `b` would count that of `a` in between.
+    let before = request(&b, 1, &Bytes::new()).await[0];
+    assert_eq!(request(&a, 1, &Bytes::from_static(b"ab")).await, "ba");
+    assert_eq!(b.request(1, Bytes::new(), LIMIT).await.unwrap()[0], before + 1);
 }

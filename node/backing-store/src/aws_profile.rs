@@ -1,80 +1,206 @@
-//! The credentials and the region in the files of the AWS command line, for nodes without environment variables.
+//! The profiles in the files of the AWS command line.
 
-use std::collections::HashMap;
-use std::env;
-use std::io::ErrorKind;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 /// The maximum size of each file, enough for thousands of profiles.
 const MAX_FILE: u64 = 4 << 20;
 
-/// The settings of a profile, by their lower-case names.
-pub(crate) type Profile = HashMap<String, String>;
+/// The names of the settings with the keys.
+pub(crate) const KEY_ID: &str = "aws_access_key_id";
+pub(crate) const SECRET_KEY: &str = "aws_secret_access_key";
+pub(crate) const SESSION_TOKEN: &str = "aws_session_token";
 
-/// Reads the profile that `AWS_PROFILE` names from the files of the AWS command line. Missing files are ignored,
-/// and other faults are logged, because the credentials can also come from elsewhere.
-pub(crate) fn read() -> Profile {
-    let name = env::var("AWS_PROFILE").unwrap_or_else(|_| "default".to_owned());
-    let mut profile = Profile::new();
-    for (variable, file) in [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")] {
-        let path = env::var_os(variable).map(PathBuf::from);
-        let path = path.or_else(|| Some(Path::new(&env::var_os("HOME")?).join(".aws").join(file)));
-        let Some(path) = path else { continue };
-        match pop_text::open(&path, MAX_FILE).and_then(pop_text::read_text) {
-            Ok(text) => profile.extend(parse(&path, &text, &name)),
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            Err(error) => tracing::warn!(file = %path.display(), %error, "cannot read the AWS profiles"),
-        }
-    }
-    if profile.is_empty() && env::var_os("AWS_PROFILE").is_some() {
-        tracing::warn!(name, "the profile that AWS_PROFILE names is missing or empty");
-    }
-    profile
+/// The reason why the AWS settings cannot be used. It never quotes a value that can be a key.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ProfileError {
+    #[error("cannot read the AWS profiles in {}: {reason}", .file.display())]
+    Unreadable { file: PathBuf, reason: io::Error },
+    #[error("the AWS profile {name:?} is not in {files}: correct AWS_PROFILE, or unset it")]
+    Missing { name: String, files: String },
+    #[error("the AWS profile {name:?} {reason}")]
+    Unusable { name: String, reason: String },
+    #[error("{set} is set without {missing}: set both, or neither")]
+    Incomplete { set: &'static str, missing: &'static str },
 }
 
-/// Returns the settings in the section `[name]` or `[profile name]` of the configuration file at `path`.
-fn parse(path: &Path, text: &str, name: &str) -> Profile {
-    let (mut profile, mut is_selected) = (Profile::new(), false);
+/// The name of the selected profile, and the files in which it can be.
+#[derive(Clone, Debug)]
+pub(crate) struct ProfileFiles {
+    /// `None` if no variable selects a profile, so that `default` is used if it exists.
+    selected: Option<String>,
+    /// The file `config`, then `credentials`.
+    files: Vec<PathBuf>,
+}
+
+/// The settings of a profile.
+#[derive(Default)]
+pub(crate) struct Profile {
+    /// The values by their lower-case names. A nested setting has a name like `s3.endpoint_url`.
+    pub(crate) settings: BTreeMap<String, String>,
+    /// The place of the first line that is not a setting.
+    pub(crate) invalid_line: Option<String>,
+}
+
+impl ProfileFiles {
+    /// Finds the profile and the files that the environment selects.
+    pub(crate) fn new(variable: &dyn Fn(&str) -> Option<OsString>) -> Self {
+        let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
+        let selected = variable("AWS_PROFILE").or_else(|| variable("AWS_DEFAULT_PROFILE"));
+        let path = |(name, file): (&str, &str)| {
+            let in_home = || Some(Path::new(&variable("HOME")?).join(".aws").join(file));
+            variable(name).map(PathBuf::from).or_else(in_home)
+        };
+        let files = [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")];
+        Self {
+            selected: selected.map(|name| name.to_string_lossy().into_owned()),
+            files: files.into_iter().filter_map(path).collect(),
+        }
+    }
+
+    /// Returns whether a variable names the profile.
+    pub(crate) const fn is_selected(&self) -> bool {
+        self.selected.is_some()
+    }
+
+    /// Returns the error for a profile with a fault. `reason` continues a sentence about it.
+    pub(crate) fn unusable(&self, reason: String) -> ProfileError {
+        ProfileError::Unusable { name: self.name().to_owned(), reason }
+    }
+
+    /// Reads the profile. It is empty if none is selected and `default` does not exist.
+    pub(crate) fn read(&self) -> Result<Profile, ProfileError> {
+        let (mut profile, mut texts) = (Profile::default(), Vec::new());
+        for file in &self.files {
+            match pop_text::open(file, MAX_FILE).and_then(pop_text::read_text) {
+                Ok(text) => texts.push((file, text)),
+                // A service often may not enter the home folder, and has no profile there.
+                Err(error)
+                    if error.kind() == ErrorKind::NotFound || !(self.is_selected() || file.exists()) => {}
+                Err(reason) => return Err(ProfileError::Unreadable { file: file.clone(), reason }),
+            }
+        }
+        let sections = |kind: &str, name: &str| -> Vec<Profile> {
+            texts.iter().filter_map(|(file, text)| parse(file, text, kind, name)).collect()
+        };
+        let found = sections("profile", self.name());
+        if found.is_empty() && self.is_selected() {
+            let files: Vec<String> = self.files.iter().map(|file| file.display().to_string()).collect();
+            let files = if files.is_empty() {
+                "any file, because HOME is not set".to_owned()
+            } else {
+                files.join(" or ")
+            };
+            return Err(ProfileError::Missing { name: self.name().to_owned(), files });
+        }
+        for section in found {
+            // Keys and their token belong together.
+            if section.get(KEY_ID).is_some() {
+                profile.settings.remove(SESSION_TOKEN);
+            }
+            profile.settings.extend(section.settings);
+            profile.invalid_line = profile.invalid_line.or(section.invalid_line);
+        }
+        if let Some(name) = profile.get("services") {
+            let missing =
+                || self.unusable(format!("names the section [services {name}], which does not exist"));
+            let services = sections("services", name).pop().ok_or_else(missing)?;
+            profile
+                .settings
+                .extend(services.settings.into_iter().filter(|(name, _)| name.starts_with("s3.")));
+        }
+        Ok(profile)
+    }
+
+    fn name(&self) -> &str {
+        self.selected.as_deref().unwrap_or("default")
+    }
+}
+
+impl Profile {
+    /// Returns the value of a setting, unless it is empty.
+    pub(crate) fn get(&self, name: &str) -> Option<&str> {
+        self.settings.get(name).map(String::as_str).filter(|value| !value.is_empty())
+    }
+}
+
+/// Returns the settings in the section `[kind name]` of the file at `path`, or `None` if it has no such section. The kind
+/// `profile` can be left out.
+fn parse(path: &Path, text: &str, kind: &str, name: &str) -> Option<Profile> {
+    let (mut found, mut is_selected) = (None::<Profile>, false);
+    // A setting without a value and its indentation. Lines that are indented further are nested in it.
+    let mut parent: Option<(String, usize)> = None;
     for line in pop_text::lines(text) {
         let content = line.content();
         if let Some(section) = content.strip_prefix('[').and_then(|rest| rest.split(']').next()) {
             let section = pop_text::trim(section);
-            is_selected = section.strip_prefix("profile ").map_or(section, pop_text::trim) == name;
-        } else if is_selected && !content.is_empty() && !content.starts_with(';') {
-            let Some((key, value)) = content.split_once('=') else {
-                tracing::warn!(file = %path.display(), line = line.number(), "a line of the AWS profile is ignored: it has no =");
+            let named = section.strip_prefix(kind).filter(|rest| rest.starts_with(pop_text::is_blank));
+            let named = named.map(pop_text::trim).or((kind == "profile").then_some(section));
+            is_selected = named.is_some_and(|named| named.trim_matches(['"', '\'']) == name);
+            parent = None;
+            if is_selected {
+                found.get_or_insert_default();
+            }
+        } else if let Some(profile) = found.as_mut().filter(|_| is_selected)
+            && !content.is_empty()
+            && !content.starts_with(';')
+        {
+            let setting = content.split_once(['=', ':']).map(|(key, value)| (pop_text::trim(key), value));
+            // A line with only a key in base64 has a sign of equality too, and must not be quoted as a name.
+            let is_name =
+                |key: &str| key.len() < 40 && key.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+            let Some((key, value)) = setting.filter(|(key, _)| is_name(key)) else {
+                profile
+                    .invalid_line
+                    .get_or_insert_with(|| format!("line {} of {}", line.number(), path.display()));
                 continue;
             };
-            let value = value.split(" ;").next().unwrap_or_default();
-            profile.insert(pop_text::trim(key).to_lowercase(), pop_text::trim(value).to_owned());
+            let value = pop_text::trim(value.split(" ;").next().unwrap_or_default());
+            let (key, indentation) =
+                (key.to_lowercase(), line.text().chars().take_while(|c| c.is_whitespace()).count());
+            let key = match &parent {
+                Some((parent, outer)) if indentation > *outer => format!("{parent}.{key}"),
+                _ => {
+                    parent = value.is_empty().then(|| (key.clone(), indentation));
+                    key
+                }
+            };
+            profile.settings.insert(key, value.to_owned());
         }
     }
-    profile
+    found
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parse(text: &str, name: &str) -> Profile {
-        super::parse(Path::new("config"), text, name)
+    fn parse(text: &str, name: &str) -> Option<Vec<String>> {
+        let profile = super::parse(Path::new("config"), text, "profile", name)?;
+        Some(profile.settings.iter().map(|(name, value)| format!("{name}:{value}")).collect())
     }
 
     #[test]
     fn comments_and_stray_spaces_are_not_part_of_values() {
         let text =
             "\u{feff}[default] # mine\n; region = b\nregion\u{a0}= a\u{200b} # near\nkey = c#d ; old\n";
-        let expected =
-            [("region", "a"), ("key", "c#d")].map(|(key, value)| (key.to_owned(), value.to_owned()));
-        assert_eq!(parse(text, "default"), expected.into());
+        assert_eq!(parse(text, "default").unwrap(), ["key:c#d", "region:a"]);
     }
 
     #[test]
     fn only_the_selected_profile_is_read() {
         let text = "[default]\nregion = a\n\n[profile cdn]\n# region = b\nregion=c\naws_access_key_id = d=e\n[x]\nregion=f";
-        assert_eq!(parse(text, "default"), [("region".to_owned(), "a".to_owned())].into());
-        let cdn = parse(text, "cdn");
-        assert_eq!((cdn["region"].as_str(), cdn["aws_access_key_id"].as_str()), ("c", "d=e"));
-        assert!(parse(text, "y").is_empty());
+        assert_eq!(parse(text, "default").unwrap(), ["region:a"]);
+        assert_eq!(parse(text, "cdn").unwrap(), ["aws_access_key_id:d=e", "region:c"]);
+        assert_eq!(parse(text, "y"), None);
+    }
+
+    #[test]
+    fn nested_settings_belong_to_their_service() {
+        let text = "[profile \"my cdn\"]\nsts =\n  endpoint_url = a\ns3 =\n\tendpoint_url = b\nregion: c";
+        let expected = ["region:c", "s3:", "s3.endpoint_url:b", "sts:", "sts.endpoint_url:a"];
+        assert_eq!(parse(text, "my cdn").unwrap(), expected);
     }
 }

@@ -17,7 +17,7 @@ pub(crate) fn connect(url: &BackingStoreUrl) -> Result<Box<dyn ObjectStore>, Err
     let store = match &url.place {
         StoragePlace::Folder(path) => folder(url, path),
         #[cfg(feature = "cloud")]
-        StoragePlace::S3(bucket) => cloud::s3(bucket).map_err(|error| setup(url, &error)),
+        StoragePlace::S3(bucket) => cloud::s3(bucket).map_err(|error| setup(url, &*error)),
         #[cfg(feature = "cloud")]
         StoragePlace::GoogleCloud(bucket) => cloud::google(bucket).map_err(|error| setup(url, &error)),
         #[cfg(feature = "cloud")]
@@ -47,7 +47,7 @@ fn folder(url: &BackingStoreUrl, path: &Path) -> Result<Box<dyn ObjectStore>, Er
 }
 
 /// Returns the error for a storage client that cannot be created.
-fn setup(url: &BackingStoreUrl, error: &object_store::Error) -> Error {
+fn setup(url: &BackingStoreUrl, error: &dyn std::error::Error) -> Error {
     Error::Setup { url: url.clone(), reason: error.to_string() }
 }
 
@@ -60,7 +60,8 @@ mod cloud {
     use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
     use object_store::{BackoffConfig, ClientConfigKey, ObjectStore, Result, RetryConfig};
 
-    use crate::aws_profile::{self, Profile};
+    use crate::aws::with_profile;
+    use crate::aws_profile::ProfileFiles;
 
     /// The settings of the HTTP clients. The timeout covers a whole request. Up to 64 MiB are sent at the same time, as
     /// parts of large roots or as small roots, which takes 18 minutes at 0.5 Mbit/s. Requests other than for writing have
@@ -87,7 +88,7 @@ mod cloud {
     }
 
     /// Creates the client for a bucket of S3 or a compatible server.
-    pub(super) fn s3(bucket: &str) -> Result<Box<dyn ObjectStore>> {
+    pub(super) fn s3(bucket: &str) -> Result<Box<dyn ObjectStore>, Box<dyn std::error::Error>> {
         // Deleting objects one by one works with all compatible servers, and costs nothing.
         let mut builder = AmazonS3Builder::from_env()
             .with_bucket_name(bucket)
@@ -96,34 +97,8 @@ mod cloud {
         for (key, value) in CLIENT {
             builder = builder.with_config(AmazonS3ConfigKey::Client(key), value);
         }
-        Ok(Box::new(with_profile(builder, &aws_profile::read()).build()?))
-    }
-
-    /// Adds the region and the keys of a profile, unless the environment has others.
-    fn with_profile(mut builder: AmazonS3Builder, profile: &Profile) -> AmazonS3Builder {
-        use AmazonS3ConfigKey as Key;
-        let is_set = |builder: &AmazonS3Builder, key: Key| builder.get_config_value(&key).is_some();
-        if let (false, Some(region)) = (is_set(&builder, Key::Region), profile.get("region")) {
-            builder = builder.with_config(Key::Region, region);
-        }
-        let others = [
-            Key::AccessKeyId,
-            Key::WebIdentityTokenFile,
-            Key::ContainerCredentialsRelativeUri,
-            Key::ContainerCredentialsFullUri,
-        ];
-        if others.into_iter().any(|key| is_set(&builder, key)) {
-            return builder;
-        }
-        let keys = [
-            ("aws_access_key_id", Key::AccessKeyId),
-            ("aws_secret_access_key", Key::SecretAccessKey),
-            ("aws_session_token", Key::Token),
-        ];
-        keys.into_iter().fold(builder, |builder, (name, key)| match profile.get(name) {
-            Some(value) => builder.with_config(key, value),
-            None => builder,
-        })
+        let files = ProfileFiles::new(&|name| std::env::var_os(name));
+        Ok(Box::new(with_profile(builder, files)?.build()?))
     }
 
     /// Creates the client for a bucket of Google Cloud Storage.
@@ -142,27 +117,5 @@ mod cloud {
             .into_iter()
             .fold(builder, |builder, (key, value)| builder.with_config(AzureConfigKey::Client(key), value));
         Ok(Box::new(builder.build()?))
-    }
-
-    #[cfg(test)]
-    mod tests {
-        use super::*;
-
-        #[test]
-        fn the_environment_takes_precedence_over_the_profile() {
-            let profile: Profile =
-                [("region", "b"), ("aws_access_key_id", "k"), ("aws_secret_access_key", "s")]
-                    .map(|(name, value)| (name.to_owned(), value.to_owned()))
-                    .into();
-            let key = |builder: &AmazonS3Builder, key| builder.get_config_value(&key).unwrap_or_default();
-            let alone = with_profile(AmazonS3Builder::new(), &profile);
-            assert_eq!(key(&alone, AmazonS3ConfigKey::Region), "b");
-            assert_eq!(key(&alone, AmazonS3ConfigKey::AccessKeyId), "k");
-            let set = AmazonS3Builder::new().with_region("a").with_access_key_id("other");
-            let both = with_profile(set, &profile);
-            assert_eq!(key(&both, AmazonS3ConfigKey::Region), "a");
-            assert_eq!(key(&both, AmazonS3ConfigKey::AccessKeyId), "other");
-            assert_eq!(key(&both, AmazonS3ConfigKey::SecretAccessKey), "");
-        }
     }
 }

@@ -21,6 +21,8 @@
 
 mod archive_reader;
 #[cfg(feature = "cloud")]
+mod aws;
+#[cfg(feature = "cloud")]
 mod aws_profile;
 mod backing_store;
 mod bucket;

@@ -1,10 +1,12 @@
-//! Pinned content in a backing store, which is a folder here.
+//! Pinned content in a backing store, which is a folder or a stand-in for S3 here.
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
+use std::sync::mpsc;
 
 use pop_testkit::http::send;
-use pop_testkit::{Node, random_bytes, wait_for};
+use pop_testkit::{HttpServer, Node, Reply, random_bytes, wait_for};
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -255,4 +257,74 @@ fn doctor_reports_a_lost_car_and_the_node_uploads_it_again() {
     assert!(finding(&node)["message"].as_str().unwrap().contains("has lost data"), "{}", finding(&node));
     wait_for("repair", TIMEOUT, || Ok((finding(&node)["status"] == "ok").then_some(()))).unwrap();
     assert!(fs::read(&car).unwrap() == whole);
+}
+
+/// Stand-ins for a bucket and for everything else that the client of S3 could reach.
+struct Cloud {
+    bucket: HttpServer,
+    /// The session token of each request to the bucket.
+    tokens: mpsc::Receiver<String>,
+    /// The metadata service, and the proxy for all other hosts.
+    others: HttpServer,
+    other_requests: mpsc::Receiver<String>,
+}
+
+impl Cloud {
+    fn start() -> Self {
+        let ((token, tokens), (other, other_requests)) = (mpsc::channel(), mpsc::channel());
+        let bucket = HttpServer::start(move |request| {
+            let _ = token.send(request.head.header("x-amz-security-token").unwrap_or_default().to_owned());
+            Reply::status(403)
+        });
+        let others = HttpServer::start(move |request| {
+            let _ = other.send(request.path().to_owned());
+            Reply::status(403)
+        });
+        Self { bucket: bucket.unwrap(), tokens, others: others.unwrap(), other_requests }
+    }
+
+    fn select_profile<'a>(&self, command: &'a mut Command, profile: &str) -> &'a mut Command {
+        command.env("AWS_METADATA_ENDPOINT", self.others.url()).env("AWS_PROXY_URL", self.others.url());
+        command.env("AWS_PROXY_EXCLUDES", "127.0.0.1").env("AWS_PROFILE", profile)
+    }
+}
+
+#[test]
+fn an_aws_profile_is_followed_or_refused_but_never_replaced_by_the_machine() {
+    let (cloud, mut node) = (Cloud::start(), Node::new(&["--backing-store", "s3://pins"]).unwrap());
+    let file = node.file(".aws/config");
+    fs::create_dir(file.parent().unwrap()).unwrap();
+    let write_profiles = |token: &str| {
+        let keys =
+            format!("aws_access_key_id = id\naws_secret_access_key = dummy\naws_session_token = {token}");
+        let role = "[profile role]\nrole_arn = arn:aws:iam::1:role/pop\nsource_profile = minio";
+        fs::write(&file, format!("{role}\n[profile minio]\nendpoint_url = {}\n{keys}\n", cloud.bucket.url()))
+            .unwrap();
+    };
+    write_profiles("first");
+    for (profile, expected) in [("role", "has the setting role_arn"), ("mino", "is not in")] {
+        let log = fs::File::create(node.file("log")).unwrap();
+        let start = |command: &mut Command| {
+            Ok(cloud.select_profile(command, profile).stdout(log.try_clone()?).stderr(log).spawn()?)
+        };
+        let error = format!("{:#}", node.start_daemon_with(start).unwrap_err());
+        assert!(
+            error.contains("exit status: 2") && error.contains(expected) && error.contains(profile),
+            "{error}"
+        );
+    }
+    let log = fs::File::create(node.file("log")).unwrap();
+    node.start_daemon_with(|command| {
+        Ok(cloud.select_profile(command, "minio").stdout(log.try_clone()?).stderr(log).spawn()?)
+    })
+    .unwrap();
+    assert_eq!(cloud.tokens.recv_timeout(TIMEOUT).unwrap(), "first");
+    write_profiles("second");
+    wait_for("request with the new token", TIMEOUT, || {
+        // It asks the bucket for the root.
+        drop(node.call(&["get", crate::UNKNOWN, "--timeout", "1s"]));
+        Ok(cloud.tokens.try_iter().find(|token| token == "second"))
+    })
+    .unwrap();
+    assert_eq!(cloud.other_requests.try_recv().ok(), None);
 }

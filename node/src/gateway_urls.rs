@@ -121,10 +121,13 @@ fn url_host(ip: IpAddr) -> String {
 fn https_url(address: SocketAddr, settings: &GatewaySettings) -> String {
     let tls = settings.tls.as_ref();
     let certified = tls.and_then(|tls| match &tls.source {
-        CertificateSource::Acme { domains, .. } => domains.first(),
+        CertificateSource::Acme { domains, .. } => {
+            domains.iter().find(|name| name.parse::<IpAddr>().is_err()).or(domains.first())
+        }
         CertificateSource::Files { .. } => settings.hosts.iter().find(|name| *name != LOCALHOST),
     });
-    let host = certified.cloned().unwrap_or_else(|| url_host(address.ip()));
+    let in_url = |name: &String| if name.contains(':') { format!("[{name}]") } else { name.clone() };
+    let host = certified.map_or_else(|| url_host(address.ip()), in_url);
     // If a router forwards the port, clients use the port from the redirect setting.
     match tls.and_then(|tls| tls.redirect).map_or(address.port(), std::num::NonZeroU16::get) {
         HTTPS_PORT => format!("https://{host}"),

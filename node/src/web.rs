@@ -49,7 +49,8 @@ const MAX_CLOSE: Duration = Duration::from_secs(15);
 /// # Errors
 /// A file cannot be read or used.
 pub(crate) fn check_files(config: &Config, repo: &Path) -> Result<(), ServeError> {
-    settings::gateway_settings(config, repo).map_or(Ok(()), |settings| pop_gateway::check(&settings))
+    let Some(settings) = settings::gateway_settings(config, repo) else { return Ok(()) };
+    pop_gateway::check_with_acme(&settings, &settings::acme_options(config))
 }
 
 /// A handle to the running HTTP gateway.
@@ -83,7 +84,8 @@ impl Gateway {
         let listen = settings.listen;
         let node_content = Arc::new(NodeContent::new(node.clone(), announced_addresses(node).await));
         let content: Arc<dyn Content> = node_content.clone();
-        let bound = GatewayServer::bind(settings.clone(), content).await?;
+        let acme = settings::acme_options(&node.config);
+        let bound = GatewayServer::bind_with_acme(settings.clone(), &acme, content).await?;
         let unknown = |source| ServeError::Listen { address: listen, source };
         let listeners = ListenerAddresses {
             http: bound.http_address().map_err(unknown)?,

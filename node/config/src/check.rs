@@ -82,6 +82,7 @@ impl Config {
         self.check_conflicts()?;
         self.check_price()?;
         self.check_names()?;
+        self.check_acme()?;
         self.check_local_apis()?;
         self.check_files()
     }
@@ -97,7 +98,11 @@ impl Config {
         let features: [(&[&str], bool, &str); 6] = [
             (&["gateway_", "upload_"], self.gateway_listen.is_some(), "gateway_listen"),
             (&["access_log_format"], self.access_log.is_some(), "access_log"),
-            (&["acme_directory"], !self.domains.is_empty(), "domains"),
+            (
+                &["acme_directory", "acme_profile", "acme_eab_", "acme_storage"],
+                !self.domains.is_empty(),
+                "domains",
+            ),
             (
                 &["chain_token_file", "chain_confirmations"],
                 self.chain != ChainChoice::Local,
@@ -255,10 +260,29 @@ impl Config {
         Ok(())
     }
 
+    /// Checks that an external account is complete, and warns if the nodes of a cluster would each order a certificate.
+    fn check_acme(&self) -> Result<(), ConfigCheckError> {
+        if self.identity_seed_file.is_some() && !self.domains.is_empty() && self.acme_storage.is_none() {
+            tracing::warn!(
+                "if other nodes of this cluster have the same domains, none may get a certificate: give them one folder as acme_storage"
+            );
+        }
+        match (&self.acme_eab_id, &self.acme_eab_key_file) {
+            (Some(_), None) => {
+                Err(ConfigCheckError::Needs { key: "acme_eab_id", needs: "acme_eab_key_file" })
+            }
+            (None, Some(_)) => {
+                Err(ConfigCheckError::Needs { key: "acme_eab_key_file", needs: "acme_eab_id" })
+            }
+            (Some(_), Some(_)) | (None, None) => Ok(()),
+        }
+    }
+
     /// Checks the syntax of host names and origins.
     fn check_names(&self) -> Result<(), ConfigCheckError> {
         for (key, names) in [("gateway_hosts", &self.gateway_hosts), ("domains", &self.domains)] {
-            if let Some(name) = names.iter().find(|name| !is_host_name(name)) {
+            let is_address = |name: &str| key == "domains" && name.parse::<std::net::IpAddr>().is_ok();
+            if let Some(name) = names.iter().find(|name| !is_host_name(name) && !is_address(name)) {
                 let why = match key == "domains" && name.starts_with("*.") {
                     true => format!(
                         "no automatic certificate for the wildcard {name:?}: use certificate files (tls_cert_file, tls_key_file)"
@@ -300,6 +324,7 @@ impl Config {
             ("gateway_allow_file", &self.gateway_allow_file),
             ("upload_token_file", &self.upload_token_file),
             ("acme_roots_file", &self.acme_roots_file),
+            ("acme_eab_key_file", &self.acme_eab_key_file),
             ("tls_cert_file", &self.tls_cert_file),
             ("tls_key_file", &self.tls_key_file),
         ];

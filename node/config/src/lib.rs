@@ -261,7 +261,7 @@ settings! {
     access_log: Option<PathBuf> = "", "FILE|-";
     /// Format of the access log: combined or json.
     access_log_format: AccessLogFormat = "combined";
-    /// Domain names of this node, for which it obtains TLS certificates automatically.
+    /// Domain names and IP addresses of this node, for which it obtains TLS certificates automatically.
     domains: Vec<String> = "";
     /// ACME directory URL of the certificate authority.
     acme_directory: String = "https://acme-v02.api.letsencrypt.org/directory", "URL";
@@ -269,6 +269,14 @@ settings! {
     acme_contact: Option<String> = "", "URL";
     /// File with root certificates to trust for the certificate authority; the system's when empty.
     acme_roots_file: Option<PathBuf> = "";
+    /// Profile of the certificate, like shortlived; the default of the certificate authority when empty.
+    acme_profile: Option<String> = "", "NAME";
+    /// Key ID for external account binding, which some certificate authorities require.
+    acme_eab_id: Option<String> = "", "ID";
+    /// File with the HMAC key for external account binding, in base64.
+    acme_eab_key_file: Option<PathBuf> = "";
+    /// Folder through which all nodes with the same domains share one certificate; acme in the repo when empty.
+    acme_storage: Option<PathBuf> = "", "FOLDER";
     /// Address for HTTPS; 0.0.0.0:443 when empty and domains or a certificate are set.
     tls_listen: Option<SocketAddr> = "";
     /// Port to which plain HTTP requests are redirected, as clients see it, usually 443; no redirect when empty.

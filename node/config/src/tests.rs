@@ -207,8 +207,10 @@ fn conflict(flags: &[(&str, &str)]) -> Option<String> {
 fn errors_for_conflicting_settings_name_both() {
     let gateway = ("gateway_listen", "127.0.0.1:0");
     let existing_file = concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml");
-    let tables: [(&[(&str, &str)], &str); 20] = [
+    let tables: [(&[(&str, &str)], &str); 22] = [
         (&[("upload_token_file", existing_file)], "upload_token_file requires gateway_listen"),
+        (&[("acme_eab_id", "a")], "acme_eab_id requires acme_eab_key_file"),
+        (&[("acme_eab_key_file", existing_file)], "acme_eab_key_file requires acme_eab_id"),
         (&[("gateway_fetch", "free")], "gateway_fetch requires gateway_listen"),
         (&[gateway, ("gateway_fetch", "upstream")], "gateway_fetch upstream requires upstream"),
         (&[("domains", "pop.example")], "domains requires gateway_listen"),
@@ -277,7 +279,7 @@ fn compatible_gateway_settings_are_accepted() {
         ("gateway_fetch_for", "10.0.0.0/8 ::1"),
         ("upload_token_file", existing_file),
         ("upload_quota", "5GiB"),
-        ("domains", "pop.example, www.pop.example"),
+        ("domains", "pop.example, www.pop.example, 192.0.2.1, 2001:db8::1"),
         ("acme_roots_file", existing_file),
         ("rpc_browser_listen", "[::1]:0"),
         ("rpc_origins", "https://console.example:8443 http://localhost:3000"),

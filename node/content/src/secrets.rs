@@ -48,6 +48,8 @@ impl SecretPaths {
             &config.chain_token_file,
             &config.upload_token_file,
             &config.tls_key_file,
+            &config.acme_eab_key_file,
+            &config.acme_storage,
         ];
         let profile =
             config.backing_store.as_ref().and(std::env::home_dir()).map(|home| home.join(".aws/credentials"));

@@ -38,6 +38,6 @@ pub use crate::content::{
 pub use crate::metrics::GatewayMetrics;
 pub use crate::request::content_lists::ListError;
 pub use crate::response::redirects::check_redirects_file as check_redirects;
-pub use crate::server::{GatewayServer, ServeError, check};
+pub use crate::server::{GatewayServer, ServeError, check, check_with_acme};
 pub use crate::settings::GatewaySettings;
 pub use crate::tls::{TlsError, tls_from_files};

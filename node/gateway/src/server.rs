@@ -44,7 +44,7 @@ use crate::server::access_log::AccessLogger;
 use crate::server::client_limits::ClientLimits;
 use crate::server::request_id::RequestIds;
 use crate::server::request_record::RequestLog;
-use crate::settings::{GatewaySettings, Limits};
+use crate::settings::{AcmeOptions, GatewaySettings, Limits};
 use crate::state::GatewayState;
 use crate::tls::{self, Acceptor, CertificateRenewal, TlsError};
 use crate::upload::UploadTokens;
@@ -120,12 +120,20 @@ struct TlsListener {
 /// # Errors
 /// A list or certificate cannot be read or is invalid.
 pub fn check(settings: &GatewaySettings) -> Result<(), ServeError> {
+    check_with_acme(settings, &AcmeOptions::default())
+}
+
+/// Checks the files like [`check`], and those of further settings for automatic certificates.
+///
+/// # Errors
+/// A list, certificate or key cannot be read or is invalid.
+pub fn check_with_acme(settings: &GatewaySettings, acme: &AcmeOptions) -> Result<(), ServeError> {
     ContentLists::new(&settings.lists).load()?;
     if let Some(path) = settings.uploads.as_ref().and_then(|uploads| uploads.token_file.as_deref()) {
         UploadTokens::new(path).load_uploaders();
     }
     if let Some(tls) = &settings.tls {
-        tls::check(&tls.source)?;
+        tls::check(&tls.source, acme)?;
     }
     Ok(())
 }
@@ -136,12 +144,24 @@ impl GatewayServer {
     /// # Errors
     /// An address cannot be bound, or a file specified in the settings cannot be opened or is invalid.
     pub async fn bind(settings: GatewaySettings, content: Arc<dyn Content>) -> Result<Self, ServeError> {
+        Self::bind_with_acme(settings, &AcmeOptions::default(), content).await
+    }
+
+    /// Binds the addresses like [`Self::bind`], with further settings for automatic certificates.
+    ///
+    /// # Errors
+    /// See [`Self::bind`].
+    pub async fn bind_with_acme(
+        settings: GatewaySettings,
+        acme: &AcmeOptions,
+        content: Arc<dyn Content>,
+    ) -> Result<Self, ServeError> {
         let mut gateway = GatewayState::new(settings, content);
         gateway.lists.load()?;
         let http = accept::listen(gateway.settings.listen)?;
         let https = match &gateway.settings.tls {
             Some(tls) => {
-                let (acceptor, renewal) = Acceptor::new(&tls.source)?;
+                let (acceptor, renewal) = Acceptor::with_acme(&tls.source, acme)?;
                 gateway.https_redirect = tls
                     .redirect
                     .map(|port| request::https_redirect::HttpsRedirect::new(acceptor.clone(), port));

@@ -160,7 +160,7 @@ pub enum CertificateSource {
     },
     /// An ACME authority (RFC 8555), using the TLS-ALPN-01 challenge.
     Acme {
-        /// The host names of the certificate.
+        /// The host names and IP addresses of the certificate.
         domains: Vec<String>,
         /// The URL of the authority's directory.
         directory: String,
@@ -171,4 +171,31 @@ pub enum CertificateSource {
         /// The folder in which the account and the certificate are stored.
         cache: PathBuf,
     },
+}
+
+/// Further settings for [`CertificateSource::Acme`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct AcmeOptions {
+    /// The authority's profile for the certificate. `None` is its default, or `shortlived` for IP addresses if it has that.
+    pub profile: Option<String>,
+    /// The account that the operator has with an authority that requires one.
+    pub external_account: Option<ExternalAccount>,
+    /// An existing folder that replaces the cache, and that all nodes with the same names share. One of them orders the
+    /// certificate, and all answer the challenges and use it.
+    pub shared_storage: Option<PathBuf>,
+}
+
+/// The credentials for external account binding (RFC 8555, section 7.3.4).
+#[derive(Clone, Debug)]
+pub struct ExternalAccount {
+    pub(crate) key_id: String,
+    pub(crate) key_file: PathBuf,
+}
+
+impl ExternalAccount {
+    /// Creates the credentials from the ID of the key and the file with the HMAC key in base64.
+    pub const fn new(key_id: String, key_file: PathBuf) -> Self {
+        Self { key_id, key_file }
+    }
 }

@@ -21,14 +21,14 @@ use futures::future::BoxFuture;
 use pop_units::ByteCount;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
+use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 use tokio_util::sync::CancellationToken;
 
 use self::certificate_store::CertificateStore;
 use self::server_config::ServerConfigs;
 use crate::reloading_file::FileError;
-use crate::settings::CertificateSource;
+use crate::settings::{AcmeOptions, CertificateSource};
 
 /// The maximum size of a file with certificates or keys, enough for thousands of them.
 const MAX_FILE: ByteCount = ByteCount::new(4 << 20);
@@ -88,12 +88,11 @@ impl From<FileError> for TlsError {
 ///
 /// # Errors
 /// A file cannot be read or is invalid, or a name is invalid.
-pub(crate) fn check(source: &CertificateSource) -> Result<(), TlsError> {
+pub(crate) fn check(source: &CertificateSource, options: &AcmeOptions) -> Result<(), TlsError> {
     match source {
         CertificateSource::Files { .. } => Acceptor::new(source).map(drop),
         CertificateSource::Acme { domains, directory, contact, roots, .. } => {
-            acme::AcmeConfig::new(domains, directory, contact.as_deref(), roots.as_deref())?
-                .check_root_certificates()
+            acme::AcmeConfig::new(domains, directory, contact.as_deref(), roots.as_deref(), options).map(drop)
         }
     }
 }
@@ -103,6 +102,8 @@ pub(crate) fn check(source: &CertificateSource) -> Result<(), TlsError> {
 pub(crate) struct Acceptor {
     configs: Arc<ServerConfigs>,
     certificates: Arc<CertificateStore>,
+    /// `None` for a certificate from files.
+    challenges: Option<Arc<acme::Challenges>>,
 }
 
 impl Acceptor {
@@ -113,6 +114,14 @@ impl Acceptor {
     /// # Errors
     /// A file cannot be read or is invalid, or a name is invalid.
     pub(crate) fn new(source: &CertificateSource) -> Result<(Self, CertificateRenewal), TlsError> {
+        Self::with_acme(source, &AcmeOptions::default())
+    }
+
+    /// Creates an acceptor like [`Self::new`], with further settings for ACME.
+    pub(crate) fn with_acme(
+        source: &CertificateSource,
+        options: &AcmeOptions,
+    ) -> Result<(Self, CertificateRenewal), TlsError> {
         let provider = server_config::crypto_provider();
         let certificates = Arc::new(CertificateStore::default());
         let configs = Arc::new(ServerConfigs::new(&provider, &certificates)?);
@@ -122,11 +131,16 @@ impl Acceptor {
                 certificate_files::CertificateFiles::load(chain, key, provider, store)?,
             )),
             CertificateSource::Acme { domains, directory, contact, roots, cache } => {
-                let config = acme::AcmeConfig::new(domains, directory, contact.as_deref(), roots.as_deref())?;
+                let config =
+                    acme::AcmeConfig::new(domains, directory, contact.as_deref(), roots.as_deref(), options)?;
                 CertificateRenewal::Acme(Box::new(acme::AcmeRenewal::new(config, cache, provider, store)?))
             }
         };
-        Ok((Self { configs, certificates }, renewal))
+        let challenges = match &renewal {
+            CertificateRenewal::Files(_) => None,
+            CertificateRenewal::Acme(renewal) => Some(renewal.challenges()),
+        };
+        Ok((Self { configs, certificates, challenges }, renewal))
     }
 
     /// Returns the configuration of a server for HTTP/1.1 that always has the same certificate as this acceptor.
@@ -151,14 +165,26 @@ impl Acceptor {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let handshake = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), io).await?;
-        let (config, is_challenge) = self.configs.select_config(&handshake.client_hello());
-        let mut stream = handshake.into_stream(config).await?;
-        if !is_challenge {
-            return Ok(Some(stream));
-        }
+        let Some(config) = self.configs.select_config(&handshake.client_hello()) else {
+            return self.answer_challenge(handshake).await.map(|()| None);
+        };
+        handshake.into_stream(config).await.map(Some)
+    }
+
+    /// Completes the handshake of an ACME challenge. It fails if no challenge is open for its server name.
+    async fn answer_challenge<S>(&self, handshake: StartHandshake<S>) -> io::Result<()>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let name = handshake.client_hello().server_name().map(str::to_owned);
+        let answer = match (&self.challenges, name) {
+            (Some(challenges), Some(name)) => challenges.answer(&name).await,
+            _ => None,
+        };
+        let mut stream = handshake.into_stream(self.configs.challenge_config(answer)).await?;
         // RFC 8737, section 4: no application data follows. The authority may already have disconnected.
         let _ = tokio::io::AsyncWriteExt::shutdown(&mut stream).await;
-        Ok(None)
+        Ok(())
     }
 }
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use pop_config::{AccessLogFormat, Config, FetchChoice, Network, ServeChoice};
 use pop_gateway::GatewaySettings;
 use pop_gateway::settings::{
-    AccessLogSettings, CertificateSource, Limits, ListSettings, LogLineFormat, ServedFormats, TlsSettings,
-    UploadSettings,
+    AccessLogSettings, AcmeOptions, CertificateSource, ExternalAccount, Limits, ListSettings, LogLineFormat,
+    ServedFormats, TlsSettings, UploadSettings,
 };
 
 /// The HTTPS address if none is configured: port 443 on all IPv4 interfaces.
@@ -102,6 +102,16 @@ fn tls_settings(config: &Config, repo: &Path) -> Option<TlsSettings> {
     };
     let listen = config.tls_listen.unwrap_or_else(|| DEFAULT_HTTPS.into());
     Some(TlsSettings { listen, source, redirect: config.https_redirect })
+}
+
+/// Returns the settings for automatic certificates that are not part of [`GatewaySettings`].
+pub(crate) fn acme_options(config: &Config) -> AcmeOptions {
+    let mut options = AcmeOptions::default();
+    options.profile.clone_from(&config.acme_profile);
+    options.shared_storage.clone_from(&config.acme_storage);
+    let account = config.acme_eab_id.clone().zip(config.acme_eab_key_file.clone());
+    options.external_account = account.map(|(id, file)| ExternalAccount::new(id, file));
+    options
 }
 
 #[cfg(test)]

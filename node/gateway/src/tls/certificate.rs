@@ -1,5 +1,6 @@
 //! Parsing of certificates and their keys.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -21,7 +22,7 @@ pub(super) struct Certificate {
     pub(super) key: Arc<CertifiedKey>,
     pub(super) valid_from: SystemTime,
     pub(super) valid_until: SystemTime,
-    /// The DNS names in lower case.
+    /// The DNS names in lower case, and the IP addresses.
     pub(super) names: Vec<String>,
 }
 
@@ -101,15 +102,15 @@ impl Certificate {
     }
 }
 
-/// The start and the end of the validity, and the DNS names.
+/// The start and the end of the validity, and the names.
 type ValidityAndNames = (SystemTime, SystemTime, Vec<String>);
 
-/// Parses a certificate in DER, and returns its validity and DNS names.
+/// Parses a certificate in DER, and returns its validity and names.
 fn parse_validity_and_names(der: &[u8]) -> Result<ValidityAndNames, String> {
     let (_, parsed) = x509_parser::parse_x509_certificate(der)
         .map_err(|error| format!("the first certificate cannot be parsed: {error}"))?;
     let names = match parsed.subject_alternative_name() {
-        Ok(Some(extension)) => extension.value.general_names.iter().filter_map(dns_name).collect(),
+        Ok(Some(extension)) => extension.value.general_names.iter().filter_map(host_name).collect(),
         Ok(None) => Vec::new(),
         Err(error) => return Err(format!("the names of the first certificate cannot be parsed: {error}")),
     };
@@ -121,10 +122,14 @@ fn parse_validity_and_names(der: &[u8]) -> Result<ValidityAndNames, String> {
     ))
 }
 
-/// Returns a DNS name in lower case; `None` for other types of names.
-fn dns_name(name: &GeneralName<'_>) -> Option<String> {
+/// Returns a DNS name in lower case, or an IP address; `None` for other types of names.
+fn host_name(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+        GeneralName::IPAddress(bytes) => {
+            let short = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            Some(short.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from)).ok()?.to_string())
+        }
         _ => None,
     }
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use rustls::crypto::aws_lc_rs::cipher_suite as suite;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::server::{ClientHello, ResolvesServerCert, ServerConfig};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CipherSuite, SupportedCipherSuite};
 
-use super::certificate_store::{CertificateStore, ChallengeCertificate, CurrentCertificate};
+use super::certificate_store::{CertificateStore, CurrentCertificate};
 
 /// The ALPN protocol of ACME challenges (RFC 8737).
 const CHALLENGE_PROTOCOL: &[u8] = b"acme-tls/1";
@@ -37,8 +38,8 @@ pub(super) struct ServerConfigs {
     by_server_order: Arc<ServerConfig>,
     /// The configuration for clients without AES instructions, which uses the client's cipher order.
     by_client_order: Arc<ServerConfig>,
-    /// The configuration for the challenges of ACME authorities.
-    challenge: Arc<ServerConfig>,
+    /// The configuration for the challenges of ACME authorities, without a certificate.
+    challenge: ServerConfig,
 }
 
 impl ServerConfigs {
@@ -61,27 +62,35 @@ impl ServerConfigs {
             config.ticketer = Arc::clone(&tickets);
             Arc::new(config)
         };
-        let mut challenge =
-            server_config(provider, Arc::new(ChallengeCertificate(Arc::clone(certificates))))?;
+        let mut challenge = server_config(provider, Arc::new(CurrentCertificate(Arc::default())))?;
         challenge.alpn_protocols = vec![CHALLENGE_PROTOCOL.to_vec()];
         challenge.send_tls13_tickets = 0;
         Ok(Self {
             by_server_order: with_http(by_server_order),
             by_client_order: with_http(by_client_order),
-            challenge: Arc::new(challenge),
+            challenge,
         })
     }
 
-    /// Selects the TLS configuration for a handshake. Also returns whether it is an ACME challenge.
-    pub(super) fn select_config(&self, hello: &ClientHello<'_>) -> (Arc<ServerConfig>, bool) {
+    /// Selects the TLS configuration for a handshake. Returns `None` if it is an ACME challenge.
+    pub(super) fn select_config(&self, hello: &ClientHello<'_>) -> Option<Arc<ServerConfig>> {
         // RFC 8737, section 3: a challenge offers only this protocol.
         let mut offered = hello.alpn().into_iter().flatten();
         if offered.next() == Some(CHALLENGE_PROTOCOL) && offered.next().is_none() {
-            return (Arc::clone(&self.challenge), true);
+            return None;
         }
         let selected =
             if prefers_chacha(hello.cipher_suites()) { &self.by_client_order } else { &self.by_server_order };
-        (Arc::clone(selected), false)
+        Some(Arc::clone(selected))
+    }
+
+    /// Returns the configuration for an ACME challenge. Without an answer, the client gets an alert.
+    pub(super) fn challenge_config(&self, answer: Option<CertifiedKey>) -> Arc<ServerConfig> {
+        let mut config = self.challenge.clone();
+        if let Some(answer) = answer {
+            config.cert_resolver = Arc::new(SingleCertAndKey::from(answer));
+        }
+        Arc::new(config)
     }
 }
 

@@ -1,28 +1,89 @@
 //! Storage of the ACME account and certificate on disk. Only the owner can read the files, and each is written
-//! atomically.
+//! atomically. Several nodes can share the files: only the one with the lock for orders writes them.
 
+use std::fs::{File, TryLockError};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use sha2::{Digest as _, Sha256};
+
 use super::super::{MAX_FILE, TlsError};
+use super::config::AcmeConfig;
 use crate::reloading_file::{FileError, read_file};
 
+const CHALLENGES: &str = "open-challenges.json";
+
 /// The folder in which the ACME account and the certificate of one certificate authority are stored.
+#[derive(Clone)]
 pub(super) struct AcmeCache {
     folder: PathBuf,
+    /// The start of the names of the files that belong to one certificate.
+    prefix: String,
 }
 
 impl AcmeCache {
-    /// Opens the cache for the certificate authority with this ACME directory URL. Creates its folder if necessary.
+    /// Opens the folder of the configured authority in the shared storage, or else in `cache`. Creates it if necessary.
     ///
     /// # Errors
     /// The folder cannot be created.
-    pub(super) fn open(cache: &Path, directory: &str) -> Result<Self, TlsError> {
-        let folder = cache.join(folder_name(directory));
+    pub(super) fn open(cache: &Path, config: &AcmeConfig) -> Result<Self, TlsError> {
+        let shared = config.options.shared_storage.as_deref();
+        let folder = shared.unwrap_or(cache).join(folder_name(&config.directory));
         let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
         created.map_err(|source| TlsError::File { path: folder.clone(), source })?;
-        Ok(Self { folder })
+        // Nodes with different names must not replace the certificates of each other.
+        let hash = Sha256::digest(config.sorted_names());
+        let hash = hash.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte));
+        Ok(Self { folder, prefix: shared.map_or_else(String::new, |_| format!("{hash:016x}-")) })
+    }
+
+    /// Takes the lock for orders, which ends with the returned file. Returns `None` if another node has it.
+    pub(super) fn try_lock(&self) -> Result<Option<File>, TlsError> {
+        let path = self.folder.join("order.lock");
+        let lock = || {
+            let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(&path)?;
+            match file.try_lock() {
+                Ok(()) => Ok(Some(file)),
+                Err(TryLockError::WouldBlock) => Ok(None),
+                Err(TryLockError::Error(error)) => Err(error),
+            }
+        };
+        lock().map_err(|source| TlsError::File { path: path.clone(), source })
+    }
+
+    /// Returns the path of the file that says until when no certificate is ordered.
+    pub(super) fn backoff_path(&self) -> PathBuf {
+        self.folder.join(format!("{}backoff.json", self.prefix))
+    }
+
+    /// Reads the stored backoff; `None` if there is none.
+    pub(super) fn read_backoff(&self) -> Result<Option<Vec<u8>>, TlsError> {
+        read_if_exists(&self.backoff_path())
+    }
+
+    /// Stores the backoff.
+    pub(super) fn store_backoff(&self, json: &[u8]) -> Result<(), TlsError> {
+        write_atomically(&self.backoff_path(), json)
+    }
+
+    /// Removes the stored backoff, if there is one.
+    pub(super) fn remove_backoff(&self) -> Result<(), TlsError> {
+        let path = self.backoff_path();
+        match std::fs::remove_file(&path) {
+            Err(source) if source.kind() != ErrorKind::NotFound => Err(TlsError::File { path, source }),
+            _ => Ok(()),
+        }
+    }
+
+    /// Reads the open challenges; `None` if there never were any.
+    pub(super) fn read_challenges(&self) -> Result<Option<Vec<u8>>, TlsError> {
+        read_if_exists(&self.folder.join(CHALLENGES))
+    }
+
+    /// Stores the open challenges.
+    pub(super) fn store_challenges(&self, json: &[u8]) -> Result<(), TlsError> {
+        write_atomically(&self.folder.join(CHALLENGES), json)
     }
 
     /// Returns the path of the file with the ACME account.
@@ -33,7 +94,7 @@ impl AcmeCache {
     /// Returns the path of the file with the certificate. The file also contains its key, so that both are replaced
     /// together.
     pub(super) fn certificate_path(&self) -> PathBuf {
-        self.folder.join("certificate.pem")
+        self.folder.join(format!("{}certificate.pem", self.prefix))
     }
 
     /// Reads the stored ACME account; `None` if there is none.
@@ -109,7 +170,9 @@ mod tests {
     #[test]
     fn files_are_readable_only_by_their_owner() {
         let folder = tempfile::tempdir().unwrap();
-        let cache = AcmeCache::open(&folder.path().join("acme"), "https://ca.example/directory").unwrap();
+        let (names, options) = (["a.example".to_owned()], crate::settings::AcmeOptions::default());
+        let config = AcmeConfig::new(&names, "https://ca.example/directory", None, None, &options).unwrap();
+        let cache = AcmeCache::open(&folder.path().join("acme"), &config).unwrap();
         assert!(cache.read_account().unwrap().is_none());
         cache.store_account(b"{}").unwrap();
         cache.store_certificate("one").unwrap();

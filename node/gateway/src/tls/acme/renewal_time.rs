@@ -1,6 +1,9 @@
 //! The times at which certificates are renewed and failed renewals are retried.
 
+use std::ops::Range;
 use std::time::{Duration, SystemTime};
+
+use serde::{Deserialize, Serialize};
 
 /// The delay after the first failure, which doubles after each further one. Public authorities lock out a name for an
 /// hour after five failed validations, which this delay avoids.
@@ -10,23 +13,69 @@ const MAX_RETRY: Duration = Duration::from_secs(6 * 3600);
 /// The minimum time between two renewals. If the clock is wrong, a new certificate can appear to be expired, and
 /// renewing it immediately would use up the authority's weekly limit. Tests use an authority without limits.
 const MIN_INTERVAL: Duration = Duration::from_secs(if cfg!(test) { 5 } else { 3600 });
+/// The longest pause that an authority can ask for. Those of Let's Encrypt's weekly limits are shorter.
+pub(super) const MAX_PAUSE: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Returns the time to renew a certificate: after two thirds of its validity, or now if there is none.
-pub(super) fn renewal_time(validity: Option<(SystemTime, SystemTime)>, now: SystemTime) -> SystemTime {
-    let Some((begins, ends)) = validity else {
-        return now;
-    };
-    let third = ends.duration_since(begins).unwrap_or_default() / 3;
-    ends.checked_sub(third).unwrap_or(begins)
+/// The time before which no certificate is ordered, and the failures that have led to it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Backoff {
+    /// The order to which it applies.
+    pub(super) request: String,
+    /// The number of consecutive failures.
+    pub(super) failures: u32,
+    pub(super) until: SystemTime,
+    /// The last failure.
+    pub(super) reason: String,
 }
 
-/// Returns the time to renew a certificate that has just been issued.
-pub(super) fn next_renewal(validity: Option<(SystemTime, SystemTime)>, now: SystemTime) -> SystemTime {
-    renewal_time(validity, now).max(now.checked_add(MIN_INTERVAL).unwrap_or(now))
+impl Backoff {
+    /// Returns the state without failures, in which a certificate can be ordered at once.
+    pub(super) const fn none(request: String) -> Self {
+        Self { request, failures: 0, until: SystemTime::UNIX_EPOCH, reason: String::new() }
+    }
+
+    /// Returns the state after a certificate has been issued.
+    pub(super) fn after_success(&self, now: SystemTime) -> Self {
+        Self { until: now + MIN_INTERVAL, ..Self::none(self.request.clone()) }
+    }
+
+    /// Returns the state after one more failure. `pause` is the time for which the authority has asked.
+    pub(super) fn after_failure(&self, reason: String, pause: Option<Duration>, now: SystemTime) -> Self {
+        let delay = retry_delay(self.failures).max(pause.unwrap_or_default().min(MAX_PAUSE));
+        Self {
+            request: self.request.clone(),
+            failures: self.failures.saturating_add(1),
+            until: now + delay,
+            reason,
+        }
+    }
+
+    /// Adopts a stored state if it ends later. Ignores that of another order, and one from a clock that was far ahead.
+    pub(super) fn merge(&mut self, stored: Self, now: SystemTime) -> bool {
+        let is_adopted =
+            stored.request == self.request && stored.until > self.until && stored.until <= now + MAX_PAUSE;
+        if is_adopted {
+            *self = stored;
+        }
+        is_adopted
+    }
+}
+
+/// Returns the time to renew a certificate: in the `window` of the authority, or else after two thirds of its validity.
+/// `position` selects the time in the window. At least a sixth of the validity remains for retries.
+pub(super) fn renewal_time(
+    validity: &Range<SystemTime>,
+    window: Option<&Range<SystemTime>>,
+    position: u16,
+) -> SystemTime {
+    let length = |range: &Range<SystemTime>| range.end.duration_since(range.start).unwrap_or_default();
+    let Some(window) = window else { return validity.end - length(validity) / 3 };
+    let chosen = window.start + length(window) / (1 << u16::BITS) * u32::from(position);
+    chosen.min(validity.end - length(validity) / 6)
 }
 
 /// Returns how long to wait before the next attempt to renew a certificate, given the number of consecutive failures.
-pub(super) fn retry_delay(failures: u32) -> Duration {
+fn retry_delay(failures: u32) -> Duration {
     FIRST_RETRY.saturating_mul(2_u32.saturating_pow(failures)).min(MAX_RETRY)
 }
 
@@ -40,15 +89,43 @@ mod tests {
 
     #[test]
     fn certificate_is_renewed_in_the_last_third_of_its_validity() {
-        assert_eq!(renewal_time(Some((at(0), at(90))), at(10)), at(60));
-        assert_eq!(renewal_time(Some((at(0), at(90))), at(500)), at(60), "an expired certificate is due");
-        assert_eq!(renewal_time(None, at(10)), at(10));
+        assert_eq!(renewal_time(&(at(0)..at(90)), None, 7), at(60));
     }
 
     #[test]
-    fn short_lived_certificate_is_not_renewed_at_once() {
-        assert_eq!(next_renewal(Some((at(0), at(90))), at(1)), at(60));
-        assert_eq!(next_renewal(Some((at(0), at(3))), at(10)), at(15));
+    fn certificate_is_renewed_in_the_window_of_the_authority_but_before_it_expires() {
+        let time =
+            |start, end, position| renewal_time(&(at(0)..at(9000)), Some(&(at(start)..at(end))), position);
+        assert_eq!(time(100, 228, 0), at(100));
+        assert_eq!(time(100, 228, 1 << 15), at(164));
+        assert!(time(7000, 7128, u16::MAX) < at(7128));
+        assert_eq!(time(9500, 9600, 0), at(7500));
+    }
+
+    #[test]
+    fn a_new_certificate_is_not_renewed_at_once() {
+        let failed = Backoff::none("a".to_owned()).after_failure(String::new(), None, at(0));
+        assert_eq!((failed.after_success(at(10)).until, failed.after_success(at(10)).failures), (at(15), 0));
+    }
+
+    #[test]
+    fn the_pause_of_the_authority_only_lengthens_the_delay() {
+        let until =
+            |pause| Backoff::none(String::new()).after_failure(String::new(), Some(pause), at(0)).until;
+        assert_eq!(until(Duration::ZERO), at(120));
+        assert_eq!(until(Duration::from_secs(90_000)), at(90_000));
+        assert_eq!(until(Duration::MAX), at(0) + MAX_PAUSE);
+    }
+
+    #[test]
+    fn only_a_plausible_backoff_of_the_same_order_is_adopted() {
+        let failed =
+            |request: &str, now| Backoff::none(request.to_owned()).after_failure(String::new(), None, now);
+        let mut own = Backoff::none("a".to_owned());
+        assert!(!own.merge(failed("b", at(0)), at(0)));
+        assert!(!own.merge(failed("a", at(0) + MAX_PAUSE), at(0)));
+        assert!(own.merge(failed("a", at(50)), at(0)) && !own.merge(failed("a", at(0)), at(0)));
+        assert_eq!(own, failed("a", at(50)));
     }
 
     #[test]

@@ -1,15 +1,12 @@
 //! Tests of ACME without an authority.
 
-use std::collections::HashMap;
-
-use rustls::sign::CertifiedKey;
 use x509_parser::prelude::FromDer;
 
-use super::super::server_config::{self, ServerConfigs};
 use super::super::tests::{NAME, handshake, test_certificate, trusting_client};
 use super::super::{Acceptor, CertificateRenewal};
+use super::config::{MAX_NAMES, certifiable_names};
 use super::*;
-use crate::settings::CertificateSource;
+use crate::settings::{AcmeOptions, CertificateSource, ExternalAccount};
 
 fn settings(cache: &Path, domains: &[&str]) -> CertificateSource {
     CertificateSource::Acme {
@@ -20,6 +17,12 @@ fn settings(cache: &Path, domains: &[&str]) -> CertificateSource {
         roots: None,
         cache: cache.to_owned(),
     }
+}
+
+fn start(cache: &Path) -> (Acceptor, AcmeRenewal) {
+    let (acceptor, renewal) = Acceptor::new(&settings(cache, &[NAME])).unwrap();
+    let CertificateRenewal::Acme(renewal) = renewal else { panic!("an authority is asked") };
+    (acceptor, *renewal)
 }
 
 fn refused(domains: &[&str]) -> String {
@@ -33,9 +36,12 @@ fn names_that_cannot_be_validated_are_rejected() {
     assert_eq!(certifiable_names(&given).unwrap(), ["gateway.example", "www.gateway.example"]);
     assert!(refused(&[]).contains("at least one domain"));
     assert!(refused(&["*.gateway.example"]).contains("DNS"));
-    for wrong in ["", ".", "127.0.0.1", "::1", "a b", "a..b", "gateway.example:443", "ünder.example"] {
+    for wrong in ["", ".", "127.0.0", "300.0.0.1", "a b", "a..b", "gateway.example:443", "ünder.example"] {
         assert!(refused(&[wrong]).contains("not a DNS name"), "{wrong:?}");
     }
+    let addresses = ["192.0.2.1", "2001:DB8:0::1", "::ffff:192.0.2.1"].map(str::to_owned);
+    assert_eq!(certifiable_names(&addresses).unwrap(), ["192.0.2.1", "2001:db8::1"]);
+    assert!(refused(&["0.0.0.0"]).contains("one machine"));
     let many: Vec<String> = (0..=MAX_NAMES).map(|n| format!("n{n}.example")).collect();
     assert!(certifiable_names(&many).is_err());
 }
@@ -58,6 +64,24 @@ fn invalid_root_certificates_are_reported_at_the_start() {
     assert!(start().is_ok());
 }
 
+#[test]
+fn an_invalid_account_key_and_a_missing_storage_are_reported_at_the_start() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("eab.key");
+    let check = |options: &AcmeOptions| super::super::check(&settings(folder.path(), &[NAME]), options);
+    let external_account = Some(ExternalAccount::new("id".to_owned(), file.clone()));
+    let options = AcmeOptions { external_account, ..AcmeOptions::default() };
+    for (key, is_valid) in [("-_8", true), ("\u{feff}+/8=\r\n", true), ("", false), ("id:secret", false)] {
+        std::fs::write(&file, key).unwrap();
+        let error = check(&options).err().map(|error| error.to_string());
+        assert_eq!(error.is_none(), is_valid, "{key:?}");
+        assert!(error.is_none_or(|error| error.contains("eab.key") && !error.contains("secret")));
+    }
+    let options =
+        AcmeOptions { shared_storage: Some(folder.path().join("volume")), ..AcmeOptions::default() };
+    assert!(check(&options).unwrap_err().to_string().contains("create or mount it"));
+}
+
 #[tokio::test(start_paused = true)]
 async fn without_a_certificate_handshakes_fail_and_orders_are_retried() {
     let folder = tempfile::tempdir().unwrap();
@@ -65,7 +89,7 @@ async fn without_a_certificate_handshakes_fail_and_orders_are_retried() {
     let stop = CancellationToken::new();
     let task = tokio::spawn(renewal.run(stop.clone()));
     // Hours of failures.
-    tokio::time::sleep(Duration::from_secs(24 * 3600)).await;
+    tokio::time::sleep(Duration::from_secs(2 * 3600)).await;
     assert!(!task.is_finished());
     let (client, server) = handshake(&acceptor, trusting_client(&test_certificate(|_| {}).chain)).await;
     let said = client.unwrap_err().to_string();
@@ -79,14 +103,13 @@ async fn without_a_certificate_handshakes_fail_and_orders_are_retried() {
 async fn a_cached_certificate_is_used_only_if_it_covers_all_names() {
     let folder = tempfile::tempdir().unwrap();
     let kept = test_certificate(|_| {});
-    let cache = AcmeCache::open(folder.path(), "https://127.0.0.1:1/directory").unwrap();
+    let cache = start(folder.path()).1.cache;
     cache.store_certificate(&format!("{}{}", kept.key, kept.chain)).unwrap();
     let (acceptor, renewal) = Acceptor::new(&settings(folder.path(), &[NAME])).unwrap();
     let (client, server) = handshake(&acceptor, trusting_client(&kept.chain)).await;
     assert!(client.is_ok() && server.unwrap().is_some());
     let CertificateRenewal::Acme(renewal) = renewal else { panic!("an authority is asked") };
-    let due = renewal_time::renewal_time(renewal.validity(), SystemTime::now());
-    assert!(due > SystemTime::now(), "it is not ordered again");
+    assert!(!renewal.is_due(), "it is not ordered again");
 
     let (acceptor, _) = Acceptor::new(&settings(folder.path(), &[NAME, "other.example"])).unwrap();
     let (client, server) = handshake(&acceptor, trusting_client(&kept.chain)).await;
@@ -98,13 +121,15 @@ async fn a_cached_certificate_is_used_only_if_it_covers_all_names() {
 
 #[tokio::test]
 async fn only_challenges_get_the_challenge_certificate() {
-    let provider = server_config::crypto_provider();
-    let store = Arc::new(CertificateStore::default());
-    let configs = Arc::new(ServerConfigs::new(&provider, &store).unwrap());
-    let acceptor = Acceptor { configs, certificates: Arc::clone(&store) };
+    let folder = tempfile::tempdir().unwrap();
+    let (acceptor, renewal) = start(folder.path());
     let digest = [7; 32];
-    let answer = order::challenge_certificate(NAME, &digest, &provider).unwrap();
+    let open = |name: &str| renewal.challenges.open([(name.to_owned(), digest)].into());
+    let guard = open(NAME);
+    // Another node with the same folder.
+    let answer = start(folder.path()).1.challenges.answer(NAME).await.unwrap();
     let der = answer.cert.first().unwrap().clone();
+    drop(guard);
     let trusted = test_certificate(|_| {}).chain;
     let validation = || {
         let mut client = trusting_client(&trusted);
@@ -120,12 +145,10 @@ async fn only_challenges_get_the_challenge_certificate() {
     assert_eq!(extension.value, [[4, 32].as_slice(), &digest].concat());
 
     assert!(handshake(&acceptor, validation()).await.1.is_err(), "no challenge is open");
-    let other: HashMap<String, Arc<CertifiedKey>> =
-        HashMap::from([("other.example".to_owned(), Arc::new(answer.clone()))]);
-    let guard = store.answer_challenges(other);
+    let guard = open("other.example");
     assert!(handshake(&acceptor, validation()).await.1.is_err(), "the challenge is for another name");
     drop(guard);
-    let guard = store.answer_challenges(HashMap::from([(NAME.to_owned(), Arc::new(answer))]));
+    let guard = open(NAME);
     // The client rejects the certificate, as it must, because it does not know the critical extension.
     let (client, _) = handshake(&acceptor, validation()).await;
     assert!(client.unwrap_err().to_string().contains("UnsupportedCriticalExtension"));

@@ -1,0 +1,155 @@
+//! Failed orders, with an authority that rejects all of them. `pebble` has no rate limits.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use http_body_util::Full;
+use hyper::body::{Bytes, Incoming};
+use hyper_util::rt::TokioIo;
+use serde_json::json;
+use tempfile::TempDir;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+
+use super::super::tests::{NAME, test_certificate};
+use super::super::{Acceptor, CertificateRenewal};
+use super::*;
+use crate::settings::{AcmeOptions, CertificateSource};
+
+/// The answer to each order.
+#[derive(Clone)]
+struct Rejection {
+    status: u16,
+    problem: &'static str,
+    retry_after: String,
+}
+
+/// An authority on loopback that creates accounts and rejects orders.
+struct RejectingAuthority {
+    folder: TempDir,
+    url: String,
+    orders: Arc<AtomicUsize>,
+    _task: JoinSet<()>,
+}
+
+impl RejectingAuthority {
+    async fn start(status: u16, problem: &'static str, retry_after: &str) -> Self {
+        let rejection = Rejection { status, problem, retry_after: retry_after.to_owned() };
+        let folder = tempfile::tempdir().unwrap();
+        let own = test_certificate(|params| {
+            params.subject_alt_names = vec![rcgen::SanType::IpAddress([127, 0, 0, 1].into())]
+        });
+        let file = folder.path().join("authority.pem");
+        std::fs::write(&file, own.chain + &own.key).unwrap();
+        let (acceptor, _) =
+            Acceptor::new(&CertificateSource::Files { chain: file.clone(), key: file }).unwrap();
+        let acceptor = tokio_rustls::TlsAcceptor::from(acceptor.shared_config().unwrap());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (url, orders) =
+            (format!("https://{}", listener.local_addr().unwrap()), Arc::<AtomicUsize>::default());
+        let (base, counter, mut task) = (url.clone(), Arc::clone(&orders), JoinSet::new());
+        let service = hyper::service::service_fn(move |request: http::Request<Incoming>| {
+            counter.fetch_add(usize::from(request.uri().path() == "/order"), Ordering::SeqCst);
+            std::future::ready(respond(&base, request.uri().path(), &rejection))
+        });
+        task.spawn(async move {
+            let mut connections = JoinSet::new();
+            while let Ok((stream, _)) = listener.accept().await {
+                let Ok(stream) = acceptor.accept(stream).await else { continue };
+                let builder = hyper::server::conn::http1::Builder::new();
+                connections.spawn(builder.serve_connection(TokioIo::new(stream), service.clone()));
+            }
+        });
+        Self { folder, url, orders, _task: task }
+    }
+
+    /// Starts a node, and lets it do what is due. Returns it, and the seconds until its next order.
+    async fn start_node(&self, name: &str, options: &AcmeOptions) -> (AcmeRenewal, u64) {
+        let source = CertificateSource::Acme {
+            domains: vec![name.to_owned()],
+            directory: format!("{}/directory", self.url),
+            contact: None,
+            roots: Some(self.folder.path().join("authority.pem")),
+            cache: self.folder.path().join("acme"),
+        };
+        let (_, renewal) = Acceptor::with_acme(&source, options).unwrap();
+        let CertificateRenewal::Acme(mut renewal) = renewal else { panic!("an authority is asked") };
+        renewal.renew_if_due().await;
+        let wait = renewal.backoff.until.duration_since(SystemTime::now()).unwrap_or_default();
+        (*renewal, wait.as_secs())
+    }
+
+    fn orders(&self) -> usize {
+        self.orders.load(Ordering::SeqCst)
+    }
+}
+
+fn respond(base: &str, path: &str, rejection: &Rejection) -> http::Result<http::Response<Full<Bytes>>> {
+    let response =
+        http::Response::builder().header("replay-nonce", "n").header("location", format!("{base}/1"));
+    let url = |name: &str| format!("{base}/{name}");
+    let (response, body) = if path == "/order" {
+        let problem = json!({ "type": format!("urn:ietf:params:acme:error:{}", rejection.problem) });
+        (response.status(rejection.status).header("retry-after", &rejection.retry_after), problem)
+    } else {
+        (
+            response,
+            json!({ "newNonce": url("nonce"), "newAccount": url("account"), "newOrder": url("order") }),
+        )
+    };
+    response.body(body.to_string().into())
+}
+
+#[tokio::test]
+async fn a_failed_order_is_not_repeated_after_a_restart_unless_the_settings_change() {
+    let authority = RejectingAuthority::start(403, "rejectedIdentifier", "").await;
+    let options = AcmeOptions::default();
+    for _ in 0..6 {
+        let (node, wait) = authority.start_node(NAME, &options).await;
+        assert!(
+            (60..=120).contains(&wait) && node.backoff.reason.contains("rejectedIdentifier"),
+            "{:?}",
+            node.backoff
+        );
+    }
+    assert_eq!(authority.orders(), 1);
+    // The delay has passed. The next one is twice as long.
+    let (node, _) = authority.start_node(NAME, &options).await;
+    node.store_backoff(&Backoff { until: SystemTime::now(), ..node.backoff.clone() });
+    assert!((180..=240).contains(&authority.start_node(NAME, &options).await.1));
+    assert_eq!(authority.orders(), 2);
+    authority.start_node("other.example", &options).await;
+    assert_eq!(authority.orders(), 3);
+    std::fs::write(node.cache.backoff_path(), "{\"damaged").unwrap();
+    authority.start_node(NAME, &options).await;
+    assert_eq!(authority.orders(), 4);
+}
+
+#[tokio::test]
+async fn retry_after_is_obeyed_also_after_a_restart() {
+    let date = fmt_http_date(SystemTime::now() + Duration::from_secs(7200));
+    let rows =
+        [(429, "86400", 86_400), (503, &date, 7200), (429, "0", 120), (429, "18446744073709551615", 604_800)];
+    for (status, header, expected) in rows {
+        let authority = RejectingAuthority::start(status, "rateLimited", header).await;
+        for _ in 0..2 {
+            let (_, wait) = authority.start_node(NAME, &AcmeOptions::default()).await;
+            assert!((expected - 60..=expected).contains(&wait), "{header}: {wait}");
+        }
+        assert_eq!(authority.orders(), 1, "{header}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_node_with_the_lock_orders_and_the_others_share_its_backoff() {
+    let authority = RejectingAuthority::start(403, "rejectedIdentifier", "").await;
+    let options =
+        AcmeOptions { shared_storage: Some(authority.folder.path().to_owned()), ..AcmeOptions::default() };
+    let (first, _) = authority.start_node("other.example", &options).await;
+    let lock = first.cache.try_lock().unwrap().unwrap();
+    let (mut second, _) = authority.start_node(NAME, &options).await;
+    assert_eq!(authority.orders(), 1);
+    lock.unlock().unwrap();
+    authority.start_node(NAME, &options).await;
+    second.renew_if_due().await;
+    assert_eq!((authority.orders(), second.backoff.failures), (2, 1));
+}

@@ -1,0 +1,118 @@
+//! The answers to TLS-ALPN-01 challenges (RFC 8737), also to those of other nodes with the same storage.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use rcgen::{CertificateParams, CustomExtension, KeyPair};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::PrivateKeyDer;
+use rustls::sign::CertifiedKey;
+use tokio::sync::Semaphore;
+use tracing::warn;
+
+use super::cache::AcmeCache;
+use crate::error::error_chain;
+
+/// The digests of the key authorizations of open challenges, by DNS name or IP address.
+pub(super) type Digests = BTreeMap<String, [u8; 32]>;
+
+/// The open challenges of an ACME authority.
+pub(crate) struct Challenges {
+    /// Those of this node, which it answers even if it cannot write files.
+    own: ArcSwap<Digests>,
+    cache: AcmeCache,
+    /// Lets one handshake at a time read the file, so that clients cannot occupy the threads for blocking work.
+    reader: Arc<Semaphore>,
+    provider: Arc<CryptoProvider>,
+}
+
+/// A guard that closes the challenges of this node when it is dropped.
+pub(super) struct ChallengeGuard<'a>(&'a Challenges);
+
+impl Challenges {
+    pub(super) fn new(cache: AcmeCache, provider: Arc<CryptoProvider>) -> Self {
+        Self { own: ArcSwap::default(), cache, reader: Arc::new(Semaphore::new(1)), provider }
+    }
+
+    /// Makes all nodes with this storage answer these challenges, until the returned guard is dropped.
+    pub(super) fn open(&self, digests: Digests) -> ChallengeGuard<'_> {
+        self.publish(digests);
+        ChallengeGuard(self)
+    }
+
+    /// Returns the certificate for a handshake with this server name; `None` if no challenge is open for it. Dropping the
+    /// future has no effect.
+    pub(crate) async fn answer(&self, server_name: &str) -> Option<CertifiedKey> {
+        let find = |digests: &Digests| {
+            let is_asked = |domain: &String| challenge_name(domain).eq_ignore_ascii_case(server_name);
+            let (domain, digest) = digests.iter().find(|(domain, _)| is_asked(domain))?;
+            challenge_certificate(domain, digest, &self.provider)
+        };
+        if let Some(answer) = find(&self.own.load_full()) {
+            return Some(answer);
+        }
+        let (permit, cache) = (Arc::clone(&self.reader).acquire_owned().await.ok()?, self.cache.clone());
+        let read = move || {
+            let _permit = permit;
+            serde_json::from_slice::<Digests>(&cache.read_challenges().ok()??).ok()
+        };
+        find(&tokio::task::spawn_blocking(read).await.ok()??)
+    }
+
+    fn publish(&self, digests: Digests) {
+        let json = serde_json::to_vec(&digests).expect("a map with strings as keys is valid JSON");
+        if let Err(error) = self.cache.store_challenges(&json) {
+            warn!(error = error_chain(&error), "cannot share the ACME challenges with other nodes");
+        }
+        self.own.store(Arc::new(digests));
+    }
+}
+
+impl Drop for ChallengeGuard<'_> {
+    fn drop(&mut self) {
+        // The file stays, because clients of network file systems remember for a while that a file was missing.
+        self.0.publish(Digests::new());
+    }
+}
+
+/// Returns the server name in the handshake of a challenge. An IP address has the name of its reverse mapping in the DNS
+/// (RFC 8738, section 6).
+fn challenge_name(domain: &str) -> String {
+    let (labels, zone): (Vec<String>, _) = match domain.parse() {
+        Ok(IpAddr::V4(address)) => (address.octets().iter().rev().map(u8::to_string).collect(), "in-addr"),
+        Ok(IpAddr::V6(address)) => {
+            (format!("{:032x}", address.to_bits()).chars().rev().map(String::from).collect(), "ip6")
+        }
+        Err(_) => return domain.to_owned(),
+    };
+    format!("{}.{zone}.arpa", labels.join("."))
+}
+
+/// Creates the certificate that answers a challenge (RFC 8737, section 3).
+fn challenge_certificate(domain: &str, digest: &[u8; 32], provider: &CryptoProvider) -> Option<CertifiedKey> {
+    let key = KeyPair::generate().ok()?;
+    let mut params = CertificateParams::new(vec![domain.to_owned()]).ok()?;
+    params.custom_extensions = vec![CustomExtension::new_acme_identifier(digest)];
+    let certificate = params.self_signed(&key).ok()?;
+    let der = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+    let private_key = provider.key_provider.load_private_key(der).ok()?;
+    // `CertifiedKey::from_der` would reject the certificate because of its critical extension.
+    Some(CertifiedKey::new(vec![certificate.der().clone()], private_key))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_asked_for_by_their_reverse_names() {
+        assert_eq!(challenge_name("gateway.example"), "gateway.example");
+        assert_eq!(challenge_name("192.0.2.10"), "10.2.0.192.in-addr.arpa");
+        assert_eq!(
+            challenge_name("2001:db8::1a"),
+            format!("a.1.{}8.b.d.0.1.0.0.2.ip6.arpa", "0.".repeat(22))
+        );
+    }
+}

@@ -28,7 +28,7 @@ fail() {
 }
 
 need_postgres() {
-    need '/usr/lib/postgresql/*/bin/initdb=postgresql'
+    need '/usr/lib/postgresql/*/bin/initdb=postgresql' /usr/sbin/pgbouncer=pgbouncer openssl=openssl
 }
 
 can_emulate_networks() {
@@ -54,11 +54,12 @@ install_for_ignored_tests() {
     [ -e /dev/loop-control ] || fail "loop devices, for the disks of the tests with power cuts"
     [ -n "${POP_VECTORS:-}" ] || fail "POP_VECTORS, the folder with the test sets that testdata/README.md lists"
     need_postgres
-    need ip=iproute2 nft=nftables miniupnpd=miniupnpd-nftables mkfs.ext4=e2fsprogs mount=mount pebble=pebble \
+    need ip=iproute2 nft=nftables miniupnpd=miniupnpd-nftables mkfs.ext4=e2fsprogs mount=mount \
         node=nodejs npm=npm go=golang-go shellcheck=shellcheck
     can_emulate_networks || fail "network namespaces and /dev/net/tun, for the tests with NATs"
     (cd "${go_peer:?}" && go build -o /dev/null .) || fail "Go 1.23 or newer, and the modules of $go_peer"
     [ -n "${POP_ILP_MODULES:-}" ] || install_npm_peers
+    [ -n "${POP_PEBBLE:-}" ] || build_pebble
     [ -n "${POP_RELEASED:-}" ] || build_first_release
 }
 
@@ -67,13 +68,21 @@ install_npm_peers() {
     local packages=(
         btp-packet@2.2.1 ilp-connector@23.0.2 ilp-packet@3.1.3 ilp-packet-v1@2.2.0 ilp-plugin-btp@1.5.0 ilp-plugin-http@1.6.1
         ilp-protocol-ccp@1.2.3 ilp-protocol-ildcp@2.2.3 ilp-protocol-stream@2.7.1 ilp-routing@10.1.0 ilp-settlement-core@0.1.1
-        oer-utils@5.1.2
+        oer-utils@5.1.2 @interledger/pay@0.4.0-alpha.12
     )
     export POP_ILP_MODULES=${cache:?}/npm
     [ "$(cat "$POP_ILP_MODULES/installed" 2>/dev/null)" != "${packages[*]}" ] || return 0
     mkdir -p "$POP_ILP_MODULES"
     npm install --prefix "$POP_ILP_MODULES" --ignore-scripts --no-audit --no-fund --loglevel error "${packages[@]}"
     echo "${packages[*]}" >"$POP_ILP_MODULES/installed"
+}
+
+# Builds the ACME authority for tests, once. That of Debian 12 has neither profiles nor ARI.
+build_pebble() {
+    local version=v2.10.3 module=github.com/letsencrypt/pebble/v2
+    export POP_PEBBLE=${cache:?}/pebble-$version
+    [ ! -x "$POP_PEBBLE/pebble" ] || [ ! -x "$POP_PEBBLE/pebble-challtestsrv" ] || return 0
+    GOBIN=$POP_PEBBLE go install "$module/cmd/pebble@$version" "$module/cmd/pebble-challtestsrv@$version"
 }
 
 # Builds the release that does not check the formats of stored data, once.

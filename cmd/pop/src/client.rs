@@ -10,15 +10,33 @@ use serde::de::DeserializeOwned;
 use crate::output::Output;
 use crate::progress::ProgressDisplay;
 use crate::restart::has_ended;
+use crate::start::is_starting;
 
 /// The interval at which the state of another process is polled.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a daemon that was launched together with a command, as in `pop start & pop list`, may take to show that it
+/// is starting.
+pub(crate) const LAUNCH_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a daemon may take to start.
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a process may take to end after its daemon has stopped.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Connects to the daemon of `repo`. If it is not running, the error has a hint on how to start it.
+/// Connects to the daemon of `repo`, and waits for one that is starting. If it is not running, the error has a hint on
+/// how to start it.
 pub(crate) async fn connect(repo: &Path) -> Result<Client, Error> {
-    Client::open(repo).await.map_err(|error| match (error.code, &error.hint) {
+    let began = Instant::now();
+    let opened = loop {
+        // Read first, because the daemon can become ready between the two checks.
+        let timeout = if is_starting(repo) { START_TIMEOUT } else { LAUNCH_TIMEOUT };
+        match Client::open(repo).await {
+            Err(Error { code: ErrorCode::NoDaemon, hint: None, .. }) if began.elapsed() < timeout => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            opened => break opened,
+        }
+    };
+    opened.map_err(|error| match (error.code, &error.hint) {
         (ErrorCode::NoDaemon, None) if is_locked(repo) => {
             let message = format!("the daemon of {} runs, but does not respond", repo.display());
             Error::new(ErrorCode::NoDaemon, message)

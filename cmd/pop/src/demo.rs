@@ -126,7 +126,7 @@ async fn run_steps(
     let target = dir.join("bought");
     let got = demo.buy(root, &target).await?;
     let verified = demo.verify(&source, &target).await?;
-    let earned_atto = demo.settle(got.provider.as_deref()).await?;
+    let earned_atto = demo.settle().await?;
     Ok(DemoResult {
         root: root.to_string(),
         size,

@@ -5,7 +5,7 @@ use pop_rpc::{Client, PingParams, Pong};
 use crate::output::{self, Output};
 
 /// Returns whether the chain is an embedded ledger, whose money has no value elsewhere.
-fn is_play_money(chain_id: &str) -> bool {
+pub(crate) fn is_play_money(chain_id: &str) -> bool {
     chain_id.starts_with("local:")
 }
 

@@ -17,14 +17,12 @@ use pop_units::HumanDuration;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::cli::Context;
-use crate::client::{self, POLL_INTERVAL};
+use crate::client::{self, POLL_INTERVAL, START_TIMEOUT};
 use crate::errors;
 use crate::systemd::Service;
 
 /// How long a daemon may take to close its store after its last transfers, and to start again.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(180);
-/// How long a daemon may take to start after it has ended.
-const START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs `pop restart`.
 pub(crate) async fn run(context: &Context) -> Result<(), Error> {

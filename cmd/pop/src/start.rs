@@ -1,22 +1,27 @@
-//! `start`: runs the daemon in the foreground. Each setting of the node is a flag.
+//! `start`: runs the daemon. Each setting of the node is a flag.
 
+mod detach;
+mod message;
+mod starting;
 mod temp_dir;
 
+use std::io::{self, IsTerminal};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
-use pop_node::config::{self, Config, SETTINGS, SettingInfo};
+use pop_node::config::{self, Config, LogLevel, SETTINGS, SettingInfo};
 use pop_node::daemon::{self, DaemonError, Ready, Stopped};
 use pop_rpc::{Error, ErrorCode};
 use pop_update::Installation;
 use tokio::sync::oneshot;
 
+use self::starting::Starting;
+pub(crate) use self::starting::is_starting;
 pub(crate) use self::temp_dir::TempDir;
-use crate::cli::Context;
+use crate::cli::{Context, until_interrupted};
 use crate::config::{config_error, write_error};
 use crate::paths::{command_for, to_absolute};
-use crate::play_money::chain_text;
 use crate::restart::replace_process;
 use crate::update::roll_back_if_failing;
 use crate::{errors, output};
@@ -24,11 +29,17 @@ use crate::{errors, output};
 /// The arguments of `pop start` and `pop relay`.
 #[derive(Debug, Args)]
 pub(crate) struct StartArgs {
-    #[command(flatten)]
-    settings: SettingFlags,
+    /// Run the node in the background, and return when it is ready; it logs to pop.log in the repo
+    #[arg(long)]
+    detach: bool,
+    /// Run as the background process of --detach
+    #[arg(long, hide = true)]
+    detached: bool,
     /// Use a temporary repo that is deleted when the node stops
     #[arg(long, env = "POP_TEMP_REPO", hide_env = true, value_parser = clap::builder::FalseyValueParser::new(), action = ArgAction::SetTrue)]
     temp_repo: bool,
+    #[command(flatten)]
+    settings: SettingFlags,
     /// Whether the command is `relay`.
     #[arg(skip)]
     is_relay: bool,
@@ -126,9 +137,29 @@ impl SettingFlags {
 
 /// Runs `pop start`.
 pub(crate) async fn run(args: StartArgs, context: &Context) -> Result<(), Error> {
+    if args.detach {
+        if args.temp_repo {
+            return Err(Error::new(ErrorCode::Usage, "--temp-repo and --detach cannot be used together")
+                .with_hint("choose a directory for the node with --repo DIR"));
+        }
+        // Invalid settings must not create a repo.
+        Config::load(&context.repo, &args.settings.into_flags(context)?)
+            .map_err(|error| config_error(&error))?;
+        create_repo(&context.repo, &[])?;
+        return until_interrupted(detach::run(context)).await;
+    }
+    if args.detached {
+        detach::leave_terminal();
+        return run_daemon(args, context).await.inspect_err(|error| detach::report(Err(error)));
+    }
+    run_daemon(args, context).await
+}
+
+/// Runs the daemon in this process.
+async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error> {
     let temporary = args.temp_repo.then(TempDir::new).transpose()?;
     let repo = temporary.as_ref().map_or(context.repo.clone(), |dir| dir.path().to_owned());
-    let flags = args.settings.into_flags(context)?;
+    let flags = std::mem::take(&mut args.settings).into_flags(context)?;
     // After an update, the path of the running program is only known now.
     let installation = Installation::of_this_process().ok();
     if let Some(installation) = &installation
@@ -136,24 +167,25 @@ pub(crate) async fn run(args: StartArgs, context: &Context) -> Result<(), Error>
     {
         return Err(replace_process(installation.program()));
     }
-    let config = Config::load(&repo, &flags).map_err(|error| config_error(&error))?;
+    let mut config = Config::load(&repo, &flags).map_err(|error| config_error(&error))?;
+    // This comes before the first write that waits for the disk.
+    create_repo_dir(&repo)?;
+    let starting = Starting::mark(&repo);
     create_repo(&repo, &[])?;
+    // On a terminal, the events of a normal start would bury the lines that are meant for the user.
+    if io::stderr().is_terminal() && !context.output.json && !config.is_set("log_level") {
+        config.log_level = LogLevel::Warn;
+    }
     pop_node::log::start(&config);
     let (ready, is_ready) = oneshot::channel();
-    let (output, command) = (context.output, command_for(&repo));
-    let updated = installation.clone();
+    let (context, updated) = (Context { repo: repo.clone(), ..context.clone() }, installation.clone());
     let print_when_ready = async move {
         let Ok(ready) = is_ready.await else { return std::future::pending().await };
+        drop(starting);
         // Without permission to write next to the program, there is nothing to confirm.
         let _ = updated.map(|installation| installation.confirm());
-        if !output.json && !output.quiet {
-            // On its own thread, so that a blocked stdout does not block the daemon.
-            tokio::task::spawn_blocking(move || {
-                let next =
-                    if args.is_relay { next_step_for_relay(&ready) } else { next_step_for_node(&command) };
-                output::print(&format!("{}\n{next}", startup_message(&ready)));
-            });
-        }
+        // On its own thread, so that a blocked stdout does not block the daemon.
+        tokio::task::spawn_blocking(move || print_ready(&ready, &args, &context));
         // The command ends when the daemon ends.
         std::future::pending().await
     };
@@ -170,42 +202,21 @@ pub(crate) async fn run(args: StartArgs, context: &Context) -> Result<(), Error>
     }
 }
 
-/// Returns what the user of a ready node can do next. `command` is the prefix of commands for its repo.
-fn next_step_for_node(command: &str) -> String {
-    format!("ready; to share a file or directory, run in another terminal: {command} share PATH")
-}
-
-/// Returns what the user of a ready relay can do next: the command for the nodes that should use the relay.
-fn next_step_for_relay(ready: &Ready) -> String {
-    let address = ready.dialable.first().map(ToString::to_string).unwrap_or_default();
-    let note = if ready.is_public {
-        ""
+/// Tells the user that the node is ready.
+fn print_ready(ready: &Ready, args: &StartArgs, context: &Context) {
+    let is_for_person = context.verbose == 0 && (args.detached || io::stdout().is_terminal());
+    let rows = if is_for_person { message::summary(ready) } else { message::details(ready) };
+    let next = if args.is_relay {
+        message::next_step_for_relay(ready)
     } else {
-        "\nnote: this address works only in the local network; name a public one with --announce"
+        message::next_step_for_node(&command_for(&context.repo), args.detached)
     };
-    format!("ready; on the nodes that should use this relay, run: pop config add bootstrap {address}{note}")
-}
-
-/// Returns the message for a node that is ready: its addresses.
-fn startup_message(ready: &Ready) -> String {
-    let listeners: Vec<_> = ready.listeners.iter().map(ToString::to_string).collect();
-    let mut rows = vec![
-        ("peer id", ready.peer_id.to_string()),
-        ("listening", listeners.join("\n")),
-        ("chain", chain_text(&ready.chain_id)),
-        ("control", ready.socket.display().to_string()),
-    ];
-    if let Some(urls) = &ready.gateway {
-        rows.push(("gateway", urls.http.clone()));
-        rows.extend(urls.network.iter().map(|url| ("network", url.clone())));
-        rows.extend(urls.https.iter().map(|url| ("https", url.clone())));
-        rows.extend(urls.note.iter().map(|note| ("note", note.clone())));
+    let message = format!("{rows}\n{next}");
+    if args.detached {
+        detach::report(Ok(&detach::Started { peer_id: ready.peer_id.to_string(), message }));
+    } else if !context.output.json && !context.output.quiet {
+        output::print(&message);
     }
-    rows.extend(ready.admin.iter().map(|address| ("admin", format!("http://{address}"))));
-    rows.extend(ready.pages.iter().map(|address| ("pages", format!("ws://{address}"))));
-    rows.extend(ready.interledger.iter().map(|address| ("interledger", address.to_string())));
-    rows.extend(ready.settlement.iter().map(|address| ("settlement", format!("http://{address}"))));
-    output::fields(&rows)
 }
 
 /// Converts an error from the daemon, and adds its hint.
@@ -216,11 +227,16 @@ pub(crate) fn daemon_error(error: &DaemonError) -> Error {
 /// Creates the repo directory, accessible only to its owner, and `config.toml` with the `chosen` settings. An existing
 /// directory or file is not changed.
 pub(crate) fn create_repo(repo: &Path, chosen: &[(&str, String)]) -> Result<(), Error> {
-    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(repo);
-    created.map_err(|error| Error::new(ErrorCode::Storage, errors::file_error(repo, &error).message))?;
+    create_repo_dir(repo)?;
     let path = repo.join("config.toml");
     if path.exists() {
         return Ok(());
     }
     config::write_template(&path, chosen).map_err(|error| write_error(&error))
+}
+
+/// Creates the repo directory, accessible only to its owner, unless it exists.
+fn create_repo_dir(repo: &Path) -> Result<(), Error> {
+    let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(repo);
+    created.map_err(|error| Error::new(ErrorCode::Storage, errors::file_error(repo, &error).message))
 }

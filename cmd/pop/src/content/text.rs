@@ -34,10 +34,22 @@ pub(super) fn format_put(put: &PutResult) -> String {
     format_entries(&put.entries) + &fields(&rows)
 }
 
-/// Formats the result of `add`.
+/// Formats the result of `add`. It shows the CID of the root alone, because that is the one that other nodes find.
 pub(super) fn format_added(added: &AddResult, command: &str) -> String {
-    let rows: Vec<_> = skipped_rows(added.excluded, added.skipped).collect();
-    format_entries(&added.entries) + &format_committed(&added.committed, command) + &fields(&rows)
+    let root = added.committed.dispatched.root;
+    let path = |entry: &pop_rpc::Entry| format!("{root}/{}", entry.key);
+    let row = |entry: &pop_rpc::Entry| vec![entry.key.clone(), path(entry), entry.size.to_string()];
+    let mut rows = committed_rows(&added.committed, command);
+    rows.extend(skipped_rows(added.excluded, added.skipped));
+    let target = match &added.entries[..] {
+        [one] => path(one),
+        _ => root.to_string(),
+    };
+    rows.push((
+        "next",
+        format!("to fetch it on a connected node: pop get {}", paths::shell_quote(Path::new(&target))),
+    ));
+    table(&["key", "path", "size"], added.entries.iter().map(row)) + &fields(&rows)
 }
 
 /// Returns rows with the numbers of excluded and skipped files, unless they are zero.
@@ -81,12 +93,17 @@ pub(super) fn format_dispatched(dispatched: &DispatchResult) -> String {
 
 /// Formats the result of `commit`. `command` is the prefix of commands for the repo.
 pub(super) fn format_committed(committed: &CommitResult, command: &str) -> String {
+    fields(&committed_rows(committed, command))
+}
+
+/// Returns table rows with a committed root, its copies, and who can read it.
+fn committed_rows(committed: &CommitResult, command: &str) -> Vec<(&'static str, String)> {
     let mut rows = dispatch_rows(&committed.dispatched);
     rows.extend(committed.website.iter().map(|url| ("website", url.clone())));
     let root = committed.dispatched.root;
     rows.push(("access", format!("{PUBLIC}; to restrict that: {command} share {root} --private")));
     rows.extend(committed.warnings.iter().map(|warning| ("warning", printable(warning))));
-    fields(&rows)
+    rows
 }
 
 /// Formats the result of `import`.

@@ -196,15 +196,16 @@ impl DemoSteps<'_> {
         Ok(())
     }
 
-    /// Retrieves the content with node C, which pays the provider.
+    /// Retrieves the content with node C, which pays the providers.
     pub(super) async fn buy(&self, root: CidText, target: &Path) -> Result<GetResult, Error> {
         let started = Instant::now();
         let params = GetParams { output: Some(target.to_owned()), ..GetParams::new(CidPath::from(root.0)) };
         let got = self.finish(self.nodes.c.client.get(params).await?).await?;
-        let provider = got.provider.as_deref().map(short_peer_id).unwrap_or_default();
+        let providers: Vec<_> = got.providers.iter().map(|share| short_peer_id(&share.peer)).collect();
         let what = format!(
-            "{} by C from {provider}, {} for {}",
+            "{} by C from {}, {} for {}",
             got.size,
+            providers.join(" and "),
             format_speed(got.size, got.transfer_s),
             format_spent(&got)
         );
@@ -226,18 +227,26 @@ impl DemoSteps<'_> {
         Ok(verified)
     }
 
-    /// Settles and collects the payment channel of the node that has sold the content. Returns the amount that it has
-    /// earned.
-    pub(super) async fn settle(&self, provider: Option<&str>) -> Result<AttoFil, Error> {
-        let nodes = [&self.nodes.a, &self.nodes.b];
-        let seller = nodes.into_iter().find(|node| Some(node.peer_id.as_str()) == provider);
-        let seller =
-            seller.ok_or_else(|| Error::new(ErrorCode::Internal, "the provider is none of the nodes"))?;
+    /// Settles and collects the payment channels of all nodes that have sold a part of the content. Returns the amount
+    /// that they have earned together.
+    pub(super) async fn settle(&self) -> Result<AttoFil, Error> {
+        let (started, mut earned) = (Instant::now(), AttoFil::ZERO);
+        for seller in [&self.nodes.a, &self.nodes.b] {
+            let sum = earned.checked_add(self.collect(seller).await?);
+            earned = sum.map_err(|error| Error::of(ErrorCode::Internal, &error))?;
+        }
+        if earned.is_zero() {
+            self.printer.print("settle", started.elapsed(), "nothing to settle");
+        }
+        Ok(earned)
+    }
+
+    /// Settles and collects the payment channel to a node, if there is one. Returns the amount that the node has earned.
+    async fn collect(&self, seller: &DemoNode) -> Result<AttoFil, Error> {
         let started = Instant::now();
         let channels = seller.client.pay_list(NoParams {}).await?;
         let Some(channel) = channels.into_iter().find(|channel| channel.direction == Direction::Inbound)
         else {
-            self.printer.print("settle", started.elapsed(), "nothing to settle");
             return Ok(AttoFil::ZERO);
         };
         let before = seller.client.wallet_balance(AddressParams::default()).await?.balance_atto;

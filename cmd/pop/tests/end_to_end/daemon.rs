@@ -189,8 +189,9 @@ fn demo_verifies_the_content_and_accounts_for_all_money() {
     let node = Node::new(&[]).unwrap();
     let temporary = node.file("temporary");
     fs::create_dir(&temporary).unwrap();
+    // Both nodes that have content of this size sell a part of it.
     let output =
-        node.command(&["--json", "demo", "--size", "5MiB"]).env("TMPDIR", &temporary).output().unwrap();
+        node.command(&["--json", "demo", "--size", "96MiB"]).env("TMPDIR", &temporary).output().unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{errors} {}", String::from_utf8_lossy(&output.stdout));
     let result: Value = serde_json::from_slice(&output.stdout).unwrap();
@@ -212,4 +213,65 @@ fn off_returns_when_the_process_has_closed_all_files() {
         assert!(node.wait().unwrap().success());
         node.start_daemon().unwrap();
     }
+}
+
+#[test]
+fn a_command_waits_for_a_daemon_that_is_starting() {
+    let mut node = Node::new(&[]).unwrap();
+    let (mut early, mut list) = (node.command(&["list"]), None);
+    node.start_daemon_with(|start| {
+        list = Some(early.stdout(Stdio::piped()).spawn()?);
+        Ok(start.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?)
+    })
+    .unwrap();
+    let output = list.unwrap().wait_with_output().unwrap();
+    assert_eq!((output.status.code(), &output.stdout[..]), (Some(0), &b"no stored content\n"[..]));
+}
+
+/// A guard that stops the daemon of a node, which is not a child of this process.
+struct Detached<'a>(&'a Node);
+
+impl Drop for Detached<'_> {
+    fn drop(&mut self) {
+        let _ = self.0.call(&["off"]);
+    }
+}
+
+const DETACH: &[&str] = &["start", "--detach", "--listen", "/ip4/127.0.0.1/tcp/0"];
+
+#[test]
+fn detach_returns_with_a_few_lines_when_the_node_is_ready() {
+    let node = Node::new(&[]).unwrap();
+    let _daemon = Detached(&node);
+    // This also waits until no process has the pipes open.
+    let output = node.command(DETACH).output().unwrap();
+    assert!(output.status.success() && node.repo().join("api").exists(), "{output:?}");
+    let (text, ping) = (String::from_utf8(output.stdout).unwrap(), node.call(&["ping"]).unwrap());
+    assert!(text.lines().count() <= 6 && text.contains(&node.address().unwrap()), "{text}");
+    assert!(text.contains("from this machine only") && text.contains("run: pop share PATH"), "{text}");
+    assert_eq!(node.call(&["restart"]).unwrap()["peer_id"], ping["peer_id"]);
+    node.call(&["off"]).unwrap();
+    assert_eq!(node.call(DETACH).unwrap()["peer_id"], ping["peer_id"]);
+    assert!(fs::read_to_string(node.repo().join("pop.log.old")).unwrap().contains("stopped"));
+}
+
+#[test]
+fn detach_ends_with_the_error_of_the_node() {
+    let node = Node::start(&[]).unwrap();
+    assert!(node.call(DETACH).unwrap_err().assert_code(8).contains("is in use by the daemon"));
+    let other = Node::new(&[]).unwrap();
+    for flag in ["--capacity=much", "--temp-repo"] {
+        other.call(&[DETACH, &[flag]].concat()).unwrap_err().assert_code(2);
+        assert!(!other.repo().exists(), "{flag}");
+    }
+}
+
+#[test]
+fn add_shows_one_cid_and_the_command_that_fetches_it() {
+    let node = Node::start(&[]).unwrap();
+    fs::write(node.file("my notes"), "content").unwrap();
+    let text = String::from_utf8(node.command(&["add", "my notes"]).output().unwrap().stdout).unwrap();
+    let added = node.call(&["add", "my notes"]).unwrap();
+    assert!(text.contains(&format!("pop get '{}/my notes'\n", added["root"].as_str().unwrap())), "{text}");
+    assert!(!text.contains(added["entries"][0]["cid"].as_str().unwrap()), "{text}");
 }

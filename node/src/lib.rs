@@ -16,6 +16,7 @@ mod node;
 mod publish;
 mod resources;
 pub mod signals;
+mod ticket_reach;
 mod traffic;
 mod web;
 
@@ -24,6 +25,7 @@ pub use pop_interledger::{InvalidAccount, check_account, check_routes};
 pub use pop_rpc::{Error, ErrorCode};
 
 pub use self::embedded::{Node, NodeBuilder};
+pub use self::ticket_reach::is_local_ticket;
 
 /// Own sources of content.
 pub mod source {

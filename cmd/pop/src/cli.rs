@@ -172,7 +172,12 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, Error> {
             runtime.block_on(connector::run(args, &context)).map(|()| ExitCode::SUCCESS)
         }
         command => {
-            let result = runtime.block_on(until_interrupted(run_command(command, &context)));
+            let result = match command {
+                Command::Content(command) => {
+                    runtime.block_on(content::run(command, &context)).map(|()| ExitCode::SUCCESS)
+                }
+                command => runtime.block_on(until_interrupted(run_command(command, &context))),
+            };
             result.and_then(|code| match output::stdout_error() {
                 None => Ok(code),
                 Some(error) => Err(errors::stdout_error(error)),
@@ -223,11 +228,14 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         Command::Restart => restart::run(context).await?,
         Command::Service(command) => service::run(command, context).await?,
         Command::Update(args) => update::run(args, context).await?,
-        Command::Start(_) | Command::Relay(_) | Command::Connector(_) | Command::Demo(_) => {}
+        Command::Start(_)
+        | Command::Relay(_)
+        | Command::Connector(_)
+        | Command::Demo(_)
+        | Command::Content(_) => {}
         Command::Peers(command) => peers::run(command, context).await?,
         Command::Transfers(args) => transfers::run(&args, context).await?,
         Command::Cluster => cluster::run(context).await?,
-        Command::Content(command) => content::run(command, context).await?,
         Command::Wallet(command) => wallet::run(command, context).await?,
         Command::Pay(command) => pay::run(command, context).await?,
         Command::Accounts(command) => accounts::run(command, context).await?,

@@ -12,6 +12,7 @@ mod put;
 mod replicas;
 mod resolve;
 mod share;
+mod standalone;
 mod text;
 
 use pop_rpc::{CommitParams, DispatchParams, Error, GcParams, KeyParams, NoParams, RootParams, Target};
@@ -19,12 +20,22 @@ use pop_rpc::{CommitParams, DispatchParams, Error, GcParams, KeyParams, NoParams
 pub(crate) use args::ContentCommand;
 pub(crate) use text::{format_speed, format_spent};
 
-use crate::cli::Context;
+use crate::cli::{Context, until_interrupted};
 use crate::client::{connect, finish};
 use crate::paths::command_for;
 
-/// Runs a command that stores, lists, shares or retrieves content.
+/// Runs a command that stores, lists, shares or retrieves content, until it completes or a signal arrives.
 pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<(), Error> {
+    match command {
+        // These may have to stop a temporary node after a signal.
+        ContentCommand::Share(args) => share::run(args, context).await,
+        ContentCommand::Get(args) => get::run(*args, context).await,
+        command => until_interrupted(call_daemon(command, context)).await,
+    }
+}
+
+/// Runs a command that needs a daemon.
+async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), Error> {
     let output = context.output;
     match command {
         ContentCommand::Put(args) => put::run(args, context).await?,
@@ -34,7 +45,7 @@ pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<()
                     .await?;
             output.show(&added, |added| text::format_added(added, &command_for(&context.repo)));
         }
-        ContentCommand::Share { what, access } => share::run_share(&what, access, context).await?,
+        ContentCommand::Share(_) | ContentCommand::Get(_) => {}
         ContentCommand::Status => {
             let status = connect(&context.repo).await?.status(NoParams {}).await?;
             output.show(&status, text::format_status);
@@ -62,7 +73,6 @@ pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<()
         ContentCommand::Replicas { root } => replicas::show(root, context).await?,
         ContentCommand::Import(args) => import::run(args, context).await?,
         ContentCommand::Export(args) => export::run(args, context).await?,
-        ContentCommand::Get(args) => get::run(*args, context).await?,
         ContentCommand::Ls { target, peer, provider, timeout } => {
             ls::run(target, peer, provider, timeout, context).await?;
         }

@@ -32,6 +32,13 @@ impl Output {
             print(&to_text(result));
         }
     }
+
+    /// Prints text to stderr, unless notes are suppressed or the output is JSON.
+    pub(crate) fn note(self, text: &str) {
+        if !self.json && !self.quiet {
+            print_note(text);
+        }
+    }
 }
 
 /// Prints one JSON document on stdout.

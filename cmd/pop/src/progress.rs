@@ -100,6 +100,7 @@ fn stage_label(stage: &str) -> &str {
         "copies" => "copying",
         "read" => "reading",
         "route" => "searching",
+        "send" => "sending",
         "transfer" => "receiving",
         "verify" => "verifying",
         "write" => "writing",

@@ -28,14 +28,8 @@ pub(crate) enum ContentCommand {
         #[command(flatten)]
         replication: ReplicationArgs,
     },
-    /// Share a file, directory or CID: prints a ticket for `pop get` on another machine
-    Share {
-        /// File or directory to add, or stored content: CID, CID/path or a name that `pop list` shows
-        #[arg(value_name = "PATH|CID")]
-        what: PathBuf,
-        #[command(flatten)]
-        access: ShareAccess,
-    },
+    /// Print a ticket with which another machine can fetch a file or directory
+    Share(ShareArgs),
     /// Show the open transaction
     Status,
     /// Store the open transaction permanently and replicate it to other nodes
@@ -116,16 +110,28 @@ pub(crate) enum ContentCommand {
     Store,
 }
 
-/// The options that determine which nodes can fetch shared content. Without them, all nodes can.
-#[derive(Debug, Default, Args)]
-pub(crate) struct ShareAccess {
-    /// Only those who have the ticket can fetch it
+/// The arguments of `pop share`.
+#[derive(Debug, Args)]
+pub(crate) struct ShareArgs {
+    /// File or directory to add, or stored content: CID, CID/path or a name that `pop list` shows
+    #[arg(value_name = "PATH|CID")]
+    pub(crate) what: PathBuf,
+    /// Share from a temporary node until Ctrl-C [default: on a terminal, if there is no repo]
+    #[arg(long)]
+    pub(crate) standalone: bool,
+    /// Relay through which other networks reach the temporary node; implies --standalone; repeatable
+    #[arg(long, value_name = "MULTIADDR")]
+    pub(crate) relay: Vec<String>,
+    /// Send file modes and modification times too
+    #[arg(long)]
+    pub(crate) preserve: bool,
+    /// Only those who have the ticket can fetch it [default: with a temporary node]
     #[arg(long, conflicts_with_all = ["to", "public"])]
     pub(crate) private: bool,
     /// Only the node with this peer ID can fetch it; repeatable
     #[arg(long, value_name = "PEER", value_delimiter = ',', conflicts_with = "public")]
     pub(crate) to: Vec<String>,
-    /// Make private content public again
+    /// Anyone can fetch it, even if it was private [default: with a daemon, unless it is private]
     #[arg(long)]
     pub(crate) public: bool,
 }
@@ -313,7 +319,7 @@ pub(crate) struct ExportArgs {
 /// The arguments of `pop get`.
 #[derive(Debug, Args)]
 pub(crate) struct GetArgs {
-    /// Content to retrieve: CID, CID/path, ticket, gateway URL, or a name that `pop list` shows
+    /// Content to retrieve: CID, CID/path, ticket, gateway URL, a name that `pop list` shows, or - to read a ticket from standard input
     #[arg(value_name = "CID|TICKET")]
     pub(crate) target: Target,
     /// Output path, where existing files are replaced, or - for standard output [default: the name of the content, in the current directory]
@@ -322,6 +328,9 @@ pub(crate) struct GetArgs {
     /// Replace an existing file in the current directory
     #[arg(long)]
     pub(crate) force: bool,
+    /// Fetch with a temporary node, and keep only the files [default: on a terminal, if there is no repo]
+    #[arg(long, conflicts_with_all = ["keep_only", "depth"])]
+    pub(crate) standalone: bool,
     /// Store the content in this node without writing a file
     #[arg(long, conflicts_with_all = ["output", "force"])]
     pub(crate) keep_only: bool,

@@ -1,14 +1,23 @@
 //! `get` and `cat`: retrieve content and write it to a path or to stdout.
 
+use std::fs::{self, DirBuilder};
+use std::io::{self, IsTerminal};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use pop_rpc::{Error, GetParams, Target};
+use pop_rpc::{CidPath, Error, ErrorCode, GetParams, NoParams, Target};
 
 use super::args::{GetArgs, RetrievalArgs};
 use super::output_target::OutputTarget;
-use super::{file_name, ls, resolve, text};
-use crate::cli::Context;
+use super::standalone::TemporaryNode;
+use super::{file_name, ls, resolve, standalone, text};
+use crate::cli::{Context, until_interrupted};
 use crate::client::{connect, finish};
+use crate::start::TempDir;
+use crate::{blocking, errors, input, paths};
+
+/// Maximum size of the input of `get -` in bytes: many times that of a ticket.
+const MAX_INPUT: u64 = 64 << 10;
 
 /// Runs `pop cat`, which retrieves a file and writes it to stdout.
 pub(super) async fn get_to_stdout(
@@ -17,11 +26,111 @@ pub(super) async fn get_to_stdout(
     context: &Context,
 ) -> Result<(), Error> {
     let output = Some(PathBuf::from("-"));
-    run(GetArgs { target, output, force: false, keep_only: false, depth: None, terms }, context).await
+    let args =
+        GetArgs { target, output, force: false, standalone: false, keep_only: false, depth: None, terms };
+    get(args, context).await
 }
 
 /// Runs `pop get`.
-pub(super) async fn run(args: GetArgs, context: &Context) -> Result<(), Error> {
+pub(super) async fn run(mut args: GetArgs, context: &Context) -> Result<(), Error> {
+    if matches!(&args.target, Target::Name(name) if name == "-") {
+        args.target = read_ticket(context).await?;
+    }
+    let has_source = args.terms.peer.is_some() || !args.terms.provider.is_empty();
+    let content = match &args.target {
+        _ if args.keep_only || args.depth.is_some() => None,
+        Target::Ticket(ticket) => Some(ticket.target().clone()),
+        Target::Content(content) if has_source => Some(content.clone()),
+        Target::Content(_) | Target::Name(_) => None,
+    };
+    match content {
+        Some(content) if args.standalone || standalone::is_implied(context).await => {
+            get_standalone(args, &content, context).await
+        }
+        Some(_) => until_interrupted(get(args, context)).await.map_err(standalone::suggest),
+        None if args.standalone => Err(Error::new(ErrorCode::Usage, "a temporary node knows no other node")
+            .with_hint("use a ticket, or a CID with --peer MULTIADDR or --provider URL")),
+        None => until_interrupted(get(args, context)).await,
+    }
+}
+
+/// Reads a ticket from standard input: one line on a terminal, and otherwise all of it, because mail programs wrap lines.
+async fn read_ticket(context: &Context) -> Result<Target, Error> {
+    let text = if io::stdin().is_terminal() {
+        context.output.note("paste the ticket, and press Enter");
+        let line = blocking::run_blocking(|| io::stdin().lines().next().unwrap_or_else(|| Ok(String::new())));
+        line.await.map_err(|error| errors::file_error(Path::new("standard input"), &error))?
+    } else {
+        input::read_text(Path::new("-"), MAX_INPUT).await?
+    };
+    let ticket = text.parse().map_err(|error| {
+        Error::new(ErrorCode::Usage, format!("standard input: {error}"))
+            .with_hint("`pop share` prints a ticket")
+    })?;
+    Ok(Target::Ticket(Box::new(ticket)))
+}
+
+/// Retrieves content with a temporary node. Its repo is next to the output, and stays after a failure if it has received
+/// something, so that the same command continues.
+async fn get_standalone(args: GetArgs, content: &CidPath, context: &Context) -> Result<(), Error> {
+    let temporary = (args.output.as_deref() == Some(Path::new("-"))).then(TempDir::on_disk).transpose()?;
+    let repo = match &temporary {
+        Some(dir) => dir.path().join("repo"),
+        None => create_download_dir(args.output.as_deref(), content)?,
+    };
+    let context = standalone::context_in(&repo, context);
+    let mut node = TemporaryNode::start(&context, &[]).await.map_err(|error| {
+        if pop_rpc::socket::is_locked(&repo) {
+            return Error::new(
+                ErrorCode::Refused,
+                "another command is fetching this content to the same directory",
+            )
+            .with_hint("wait until it has ended");
+        }
+        // This deletes only an empty directory.
+        let _ = fs::remove_dir(&repo);
+        error
+    })?;
+    let result = node.run(get(args, &context)).await;
+    let is_kept = result.is_err() && temporary.is_none() && has_blocks(&context).await.unwrap_or(true);
+    node.stop().await;
+    let shown = paths::to_display(&repo);
+    if is_kept {
+        let kept = format!("what has arrived is kept in {shown}; run the same command again to continue");
+        return result.map_err(|error| {
+            let hint = error.hint.iter().chain([&kept]).map(String::as_str).collect::<Vec<_>>().join("\n");
+            error.with_hint(hint)
+        });
+    }
+    if let Err(error) = fs::remove_dir_all(&repo) {
+        context.output.note(&format!("cannot delete {shown}: {error}"));
+    }
+    result
+}
+
+/// Returns whether the node has stored any blocks.
+async fn has_blocks(context: &Context) -> Result<bool, Error> {
+    let store = connect(&context.repo).await?.store(NoParams {}).await?;
+    Ok(!store.used.is_zero() || !store.private.is_zero())
+}
+
+/// Creates the directory for the blocks of `content` on the file system of the output, or finds that of an earlier command.
+fn create_download_dir(output: Option<&Path>, content: &CidPath) -> Result<PathBuf, Error> {
+    let output = paths::to_absolute(output.unwrap_or(Path::new(".")))?;
+    let parent = output.parent().filter(|_| !output.is_dir()).unwrap_or(&output);
+    let dir = parent.join(format!(".pop-get-{}", content.cid));
+    let is_own = |found: fs::Metadata| found.is_dir() && found.uid() == rustix::process::geteuid().as_raw();
+    match DirBuilder::new().mode(0o700).create(&dir) {
+        Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(errors::file_error(parent, &error)),
+        // In a directory like /tmp, another user could have created it to read the content.
+        Err(error) if !dir.symlink_metadata().is_ok_and(is_own) => Err(errors::file_error(&dir, &error)),
+        Ok(()) | Err(_) => Ok(dir),
+    }
+    .map_err(|error| error.with_hint("choose another path with -o"))
+}
+
+/// Retrieves content with the node of the repo, and writes it.
+async fn get(args: GetArgs, context: &Context) -> Result<(), Error> {
     // Checked first, so that an invalid output path is reported even if no daemon is running.
     let chosen = args.output.as_deref().map(|path| OutputTarget::new(path, context)).transpose()?;
     let client = connect(&context.repo).await?;
@@ -52,11 +161,13 @@ pub(super) async fn run(args: GetArgs, context: &Context) -> Result<(), Error> {
     if let Some(timeout) = args.terms.timeout {
         params.timeout = timeout;
     }
+    let is_local = params.peer.is_none() && params.ticket.as_ref().is_some_and(pop_node::is_local_ticket);
+    let explain = |error| if is_local { explain_local_ticket(error) } else { error };
     if target.as_ref().is_some_and(OutputTarget::is_stdout) {
-        ls::check_not_directory(&client, &params, context).await?;
+        ls::check_not_directory(&client, &params, context).await.map_err(explain)?;
     }
     let options = target.as_ref().map(OutputTarget::options).unwrap_or_default();
-    let mut got = finish(client.get_with(params, options).await?, context.output).await?;
+    let mut got = finish(client.get_with(params, options).await?, context.output).await.map_err(explain)?;
     got.path = target.as_ref().map(|target| target.path().to_owned());
     let is_on_stdout = match target {
         Some(target) => target.copy_output().await?,
@@ -66,4 +177,16 @@ pub(super) async fn run(args: GetArgs, context: &Context) -> Result<(), Error> {
         context.output.show(&got, text::format_get);
     }
     Ok(())
+}
+
+/// Adds the likely reason to the error for a sender that cannot be reached at its private addresses.
+fn explain_local_ticket(error: Error) -> Error {
+    if error.code != ErrorCode::TimedOut || !error.message.contains("cannot reach ") {
+        return error;
+    }
+    error.with_hint(
+        "the ticket works only in the sender's network, and only while the sender shares it\n\
+         for other networks, the sender needs a relay: \"pop relay\" on a machine with a public address prints ADDR for \
+         \"pop share --relay ADDR PATH\"",
+    )
 }

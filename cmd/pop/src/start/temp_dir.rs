@@ -1,4 +1,4 @@
-//! Temporary directories for the repos of `start --temp-repo` and `demo`.
+//! Temporary directories for the repos of `start --temp-repo`, `demo` and temporary nodes.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -23,6 +23,14 @@ pub(crate) struct TempDir {
 impl TempDir {
     pub(crate) fn new() -> Result<Self, Error> {
         Self::create_in(&std::env::temp_dir())
+    }
+
+    /// Creates a directory for large files. Unless `TMPDIR` is set, it is in `/var/tmp`, because `/tmp` is often in memory.
+    pub(crate) fn on_disk() -> Result<Self, Error> {
+        if std::env::var_os("TMPDIR").is_some() {
+            return Self::new();
+        }
+        Self::create_in(Path::new("/var/tmp")).or_else(|_| Self::new())
     }
 
     /// Creates a directory in `parent`, and deletes those of killed processes.

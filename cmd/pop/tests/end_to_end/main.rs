@@ -31,6 +31,7 @@ mod secrets;
 mod several_providers;
 mod sharing;
 mod sources;
+mod standalone;
 mod store;
 mod transfers;
 mod updates;

@@ -1,0 +1,204 @@
+//! `share` and `get` with temporary nodes, and what they tell the user.
+
+use std::fs::{self, File, Permissions};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::process::{Child, Command, Output};
+
+use pop_testkit::{Node, random_bytes, wait_for};
+use serde_json::Value;
+
+use crate::daemon::{TIMEOUT, signal};
+use crate::{MIB, UNKNOWN};
+
+/// Returns a command in the home folder of `user`, whose temporary node stays on loopback and in this folder.
+fn pop(user: &Node, args: &[&str]) -> Command {
+    let mut command = user.command(args);
+    command.env("POP_LISTEN", "/ip4/127.0.0.1/tcp/0").env("TMPDIR", user.file(""));
+    command
+}
+
+/// Returns the names in the home folder of `user`.
+fn files(user: &Node) -> Vec<String> {
+    let entries = fs::read_dir(user.file("")).unwrap();
+    let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    names.sort();
+    names
+}
+
+/// Returns the exit code and stderr of a command.
+fn outcome(command: &mut Command) -> (i32, String) {
+    let Output { status, stderr, .. } = command.output().unwrap();
+    (status.code().unwrap(), String::from_utf8(stderr).unwrap())
+}
+
+/// A running command whose stdout and stderr go to one file. It is killed on drop.
+struct Running {
+    process: Child,
+    output: tempfile::NamedTempFile,
+}
+
+impl Running {
+    fn start(command: &mut Command) -> Self {
+        let output = tempfile::NamedTempFile::new().unwrap();
+        let file = || output.as_file().try_clone().unwrap();
+        Self { process: command.stdout(file()).stderr(file()).spawn().unwrap(), output }
+    }
+
+    fn text(&self) -> String {
+        fs::read_to_string(self.output.path()).unwrap()
+    }
+
+    /// Waits for a complete line that `is_wanted` accepts.
+    fn line(&self, is_wanted: impl Fn(&str) -> bool) -> String {
+        let find = || {
+            let text = self.text();
+            let mut lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n')).map(str::trim);
+            Ok(lines.find(|line| is_wanted(line)).map(str::to_owned))
+        };
+        wait_for("line", TIMEOUT, find).unwrap_or_else(|error| panic!("{error}: {}", self.text()))
+    }
+
+    fn ticket(&self) -> String {
+        self.line(|line| line.starts_with("popticket"))
+    }
+
+    /// Sends a signal, and returns the exit code.
+    fn end(&mut self, name: &str) -> Option<i32> {
+        signal(self.process.id(), name);
+        wait_for("end of the command", TIMEOUT, || Ok(self.process.try_wait()?)).unwrap().code()
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[test]
+fn one_command_on_each_side_copies_a_directory_and_leaves_nothing_else() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    fs::create_dir(sender.file("tools")).unwrap();
+    fs::write(sender.file("tools/run"), random_bytes(3 * MIB, 1)).unwrap();
+    fs::set_permissions(sender.file("tools/run"), Permissions::from_mode(0o700)).unwrap();
+    // These are meant for the user's own node.
+    let variables = [("POP_CAPACITY", "1MiB"), ("POP_PRICE", "1 FIL/GiB"), ("POP_GATEWAY_FETCH", "free")];
+    let mut share =
+        Running::start(pop(&sender, &["share", "--standalone", "--preserve", "tools"]).envs(variables));
+    let (ticket, text) = (share.ticket(), share.text());
+    assert!(text.starts_with("private: ") && ticket.starts_with("popticket2"), "{text}");
+    assert!(text.contains("works in this network only") && text.contains("--relay ADDR"), "{text}");
+
+    let (start, end) = ticket.split_at(70);
+    fs::write(sender.file("mail"), format!("{start}\r\n{end}\r\n")).unwrap();
+    let mut get = pop(&receiver, &["get", "--standalone", "-"]);
+    let (code, errors) = outcome(get.envs(variables).stdin(File::open(sender.file("mail")).unwrap()));
+    assert_eq!(code, 0, "{errors}");
+    assert_eq!(files(&receiver), ["tools"]);
+    assert!(fs::read(receiver.file("tools/run")).unwrap() == random_bytes(3 * MIB, 1));
+    assert_eq!(receiver.file("tools/run").metadata().unwrap().mode() & 0o777, 0o700);
+
+    share.line(|line| line.starts_with("sent 3"));
+    assert_eq!(share.end("-INT"), Some(0));
+    assert_eq!(files(&sender), ["mail", "tools"]);
+    let (code, errors) = outcome(&mut pop(&receiver, &["get", "--standalone", &ticket, "-o", "late"]));
+    assert!(
+        code == 5 && errors.contains("only in the sender's network") && errors.contains("relay"),
+        "{errors}"
+    );
+    assert_eq!(files(&receiver), ["tools"]);
+}
+
+#[test]
+fn an_interrupted_get_continues_with_a_new_ticket() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    let content = random_bytes(32 * MIB, 2);
+    fs::write(sender.file("film"), &content).unwrap();
+    let args = ["share", "--standalone", "film"];
+    let slow = Running::start(pop(&sender, &args).env("POP_UP_LIMIT", "2MiB/s"));
+    let mut get = Running::start(&mut pop(&receiver, &["--json", "get", "--standalone", &slow.ticket()]));
+    get.line(|line| serde_json::from_str::<Value>(line).unwrap()["done"].as_u64() > Some(8 * MIB as u64));
+    slow.line(|line| line == "sending");
+    assert_eq!(get.end("-INT"), Some(130));
+    assert!(get.text().contains("run the same command again to continue"), "{}", get.text());
+    drop(slow);
+
+    let share = Running::start(&mut pop(&sender, &args));
+    let (code, errors) = outcome(&mut pop(&receiver, &["get", "--standalone", &share.ticket()]));
+    assert!(code == 0 && fs::read(receiver.file("film")).unwrap() == content, "{errors}");
+    assert_eq!(files(&receiver), ["film"]);
+    let sent = share.line(|line| line.starts_with("sent "));
+    assert!(sent.split(' ').nth(1).unwrap().parse::<f64>().unwrap() < 28.0, "{sent}");
+    assert_eq!(files(&sender).len(), 2, "the directory of the killed share is deleted");
+}
+
+#[test]
+fn temporary_nodes_exchange_content_with_daemons() {
+    let (daemon, user) =
+        (Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap(), Node::new(&[]).unwrap());
+    let path = format!("{}/a", daemon.publish_bytes("a", b"content").unwrap());
+    let gateway = format!("http://{}", daemon.gateway().unwrap());
+    for source in [["--peer", &daemon.address().unwrap()], ["--provider", &gateway]] {
+        let output = pop(&user, &["get", "--standalone", &path, "-o", "-"]).args(source).output().unwrap();
+        assert_eq!(output.stdout, b"content", "{output:?}");
+        assert!(files(&user).is_empty());
+    }
+    fs::write(user.file("b"), "other").unwrap();
+    let share = Running::start(&mut pop(&user, &["share", "--standalone", "--public", "b"]));
+    daemon.call(&["get", &share.ticket()]).unwrap();
+    assert!(share.text().starts_with("public: ") && share.ticket().starts_with("popticket1"));
+    assert_eq!(fs::read(daemon.file("b")).unwrap(), b"other");
+}
+
+#[test]
+fn the_first_line_of_a_share_with_a_daemon_states_the_access() {
+    let node = Node::start(&[]).unwrap();
+    for (name, flag, access) in [("a", "--preserve", "public: "), ("b", "--private", "private: ")] {
+        fs::write(node.file(name), name).unwrap();
+        let (code, notes) = outcome(&mut node.command(&["share", name, flag]));
+        assert!(code == 0 && notes.starts_with(access) && notes.contains("config add bootstrap"), "{notes}");
+    }
+}
+
+#[test]
+fn scripts_and_wrong_arguments_get_no_temporary_node() {
+    let user = Node::new(&[]).unwrap();
+    fs::write(user.file("a"), "content").unwrap();
+    let peer = ["--peer", "/ip4/127.0.0.1/tcp/0"];
+    for (args, code, text) in [
+        (&["share", "a"][..], 3, "--standalone"),
+        (&["get", UNKNOWN, peer[0], peer[1]], 3, "--standalone"),
+        (&["share", "--standalone", "missing"], 7, "missing"),
+        (&["share", "--relay", "nonsense", "a"], 2, "nonsense"),
+        (&["get", "--standalone", UNKNOWN], 2, "use a ticket"),
+        (&["get", "--standalone", UNKNOWN, peer[0], peer[1], "-o", "missing/a"], 7, "missing"),
+        (&["get", "--standalone", "-"], 2, "standard input"),
+    ] {
+        let (found, errors) = outcome(&mut pop(&user, args));
+        assert!(found == code && errors.contains(text), "{args:?}: {found} {errors}");
+        assert_eq!(files(&user), ["a"], "{args:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs the program script"]
+fn a_terminal_without_a_repo_needs_no_flag() {
+    let on_terminal = |user: &Node, line: &str| {
+        let (inner, mut script) = (pop(user, &[]), Command::new("script"));
+        script.args(["-qefc", &format!("exec \"$PROGRAM\" {line}"), "/dev/null"]).current_dir(user.file(""));
+        script.env_clear().envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        script.env("PROGRAM", inner.get_program()).stdin(std::process::Stdio::null());
+        script
+    };
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    fs::write(sender.file("a"), "content").unwrap();
+    let share = Running::start(&mut on_terminal(&sender, "share a"));
+    let get = format!("get {}", share.ticket());
+    assert!(share.text().starts_with("private: "), "{}", share.text());
+    assert_eq!(outcome(&mut on_terminal(&receiver, &get)).0, 0);
+    assert_eq!(files(&receiver), ["a"]);
+    // With a repo, the user expects its node.
+    receiver.call(&["init"]).unwrap();
+    assert_eq!(outcome(&mut on_terminal(&receiver, &get)).0, 3);
+}

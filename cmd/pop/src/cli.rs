@@ -11,8 +11,9 @@ use pop_rpc::{Error, ErrorCode};
 
 use crate::output::Output;
 use crate::{
-    accounts, backup, chain, cluster, config, connector, content, demo, doctor, errors, init, output, paths,
-    pay, peers, reconcile, restart, service, sim, start, transfers, unit_flags, update, wallet, webhook,
+    accounts, backup, chain, cluster, config, connector, content, demo, doctor, errors, help, init, output,
+    paths, pay, peers, reconcile, restart, service, sim, start, transfers, unit_flags, update, wallet,
+    webhook,
 };
 
 /// The help heading of the global options.
@@ -46,7 +47,7 @@ pub(crate) struct Cli {
 enum Command {
     /// Create a repo and choose its settings
     Init(init::InitArgs),
-    /// Run the node in the foreground
+    /// Run the node
     Start(Box<start::StartArgs>),
     /// Run the node as a relay, through which nodes behind NATs find and reach each other
     Relay(Box<start::StartArgs>),
@@ -56,11 +57,11 @@ enum Command {
     Peers(peers::PeersCommand),
     /// List the running transfers with other nodes
     Transfers(transfers::TransfersArgs),
-    /// Stop the daemon gracefully and start it again, for example after a change of its settings
+    /// Restart the daemon gracefully, for example to apply changed settings
     Restart,
     /// Show the nodes that share one cache, with their hits, traffic and earnings
     Cluster,
-    /// Check the node and how others can reach it; ends with code 1 if something does not work
+    /// Check the node and its reachability; ends with code 1 after an error
     Doctor,
     #[command(flatten)]
     Content(content::ContentCommand),
@@ -123,7 +124,8 @@ pub(crate) struct Context {
 
 /// Parses the arguments, runs the command, prints its error and returns the exit code.
 pub(crate) fn run() -> ExitCode {
-    let parsed = unit_flags::allow_missing_units(Cli::command()).try_get_matches().and_then(|matches| {
+    let program = help::organize(unit_flags::allow_missing_units(Cli::command()));
+    let parsed = program.try_get_matches().and_then(|matches| {
         let has_repo_flag = matches.value_source("repo") == Some(ValueSource::CommandLine);
         Ok((Cli::from_arg_matches(&matches)?, has_repo_flag, unit_flags::warnings(&matches)))
     });

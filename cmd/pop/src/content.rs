@@ -7,6 +7,7 @@ mod file_name;
 mod get;
 mod import;
 mod ls;
+mod names;
 mod output_target;
 mod put;
 mod replicas;
@@ -18,6 +19,7 @@ mod text;
 use pop_rpc::{CommitParams, DispatchParams, Error, GcParams, KeyParams, NoParams, RootParams, Target};
 
 pub(crate) use args::ContentCommand;
+pub(crate) use names::RootNames;
 pub(crate) use text::{format_speed, format_spent};
 
 use crate::cli::{Context, until_interrupted};
@@ -59,8 +61,10 @@ async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), E
             let committed =
                 finish(client.commit_with(CommitParams::new(args.params(2)), args.options()).await?, output)
                     .await?;
-            output
-                .show(&committed, |committed| text::format_committed(committed, &command_for(&context.repo)));
+            let names = RootNames::load(&client, output).await;
+            output.show(&committed, |committed| {
+                text::format_committed(committed, &names, &command_for(&context.repo))
+            });
         }
         ContentCommand::Dispatch { root, replication } => {
             let client = connect(&context.repo).await?;
@@ -68,7 +72,8 @@ async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), E
             let params = DispatchParams::new(root, replication.params(2));
             let dispatched =
                 finish(client.dispatch_with(params, replication.options()).await?, output).await?;
-            output.show(&dispatched, text::format_dispatched);
+            let names = RootNames::load(&client, output).await;
+            output.show(&dispatched, |dispatched| text::format_dispatched(dispatched, &names));
         }
         ContentCommand::Replicas { root } => replicas::show(root, context).await?,
         ContentCommand::Import(args) => import::run(args, context).await?,
@@ -103,7 +108,8 @@ async fn set_pinned(root: Target, is_pinned: bool, context: &Context) -> Result<
     let params = RootParams { root: resolve::resolve_root(&client, root).await? };
     let pinned = if is_pinned { client.pin(params).await? } else { client.unpin(params).await? };
     let verb = if is_pinned { "pinned" } else { "unpinned" };
-    context.output.show(&pinned, |pinned| format!("{verb} {}", pinned.root));
+    let names = RootNames::load(&client, context.output).await.of(&pinned.root);
+    context.output.show(&pinned, |pinned| format!("{verb} {}  {names}", pinned.root).trim_end().to_owned());
     Ok(())
 }
 

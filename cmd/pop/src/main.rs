@@ -14,6 +14,7 @@ mod currency;
 mod demo;
 mod doctor;
 mod errors;
+mod help;
 mod init;
 mod input;
 mod output;

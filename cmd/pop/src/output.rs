@@ -10,6 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use pop_units::name::to_printable_json;
 pub(crate) use pop_units::name::{is_unprintable, to_printable as printable};
 use serde::Serialize;
+use unicode_width::UnicodeWidthStr;
 
 /// The first error of a write to stdout.
 static STDOUT_ERROR: OnceLock<io::Error> = OnceLock::new();
@@ -119,10 +120,10 @@ pub(crate) fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) 
     table_within(width.map(|(terminal_size::Width(columns), _)| usize::from(columns)), head, &rows)
 }
 
-/// Formats rows as columns, or as blocks if the columns are wider than `width` characters.
+/// Formats rows as columns, or as blocks if the columns are wider than `width` cells of the terminal.
 fn table_within(width: Option<usize>, head: &[&str], rows: &[Vec<String>]) -> String {
     let text = format_columns(head, rows);
-    let widest = text.lines().map(|line| line.chars().count()).max().unwrap_or(0);
+    let widest = text.lines().map(UnicodeWidthStr::width).max().unwrap_or(0);
     if rows.is_empty() || width.is_none_or(|width| widest <= width) {
         return text;
     }
@@ -138,12 +139,12 @@ fn format_columns(head: &[&str], rows: &[Vec<String>]) -> String {
     let head: Vec<String> = head.iter().map(|cell| (*cell).to_owned()).collect();
     let lines: Vec<&Vec<String>> = std::iter::once(&head).chain(rows).collect();
     let width =
-        |column: usize| lines.iter().filter_map(|line| line.get(column)).map(|c| c.chars().count()).max();
+        |column: usize| lines.iter().filter_map(|line| line.get(column)).map(|cell| cell.width()).max();
     let widths: Vec<usize> = (0..head.len()).map(|column| width(column).unwrap_or(0)).collect();
+    let pad = |(cell, width): (&String, &usize)| format!("{cell}{}", " ".repeat(width - cell.width()));
     let mut text = String::new();
     for line in lines {
-        let cells: Vec<String> =
-            line.iter().zip(&widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        let cells: Vec<String> = line.iter().zip(&widths).map(pad).collect();
         text.push_str(cells.join("  ").trim_end());
         text.push('\n');
     }
@@ -179,6 +180,12 @@ mod tests {
         let rows = [vec!["a".to_owned(), "1".to_owned()], vec!["long".to_owned(), "2".to_owned()]];
         assert_eq!(table(&["key", "size"], rows), "key   size\na     1\nlong  2\n");
         assert_eq!(fields(&[("a", "x".to_owned()), ("bc", "y".to_owned())]), "a   x\nbc  y\n");
+    }
+
+    #[test]
+    fn wide_and_combining_characters_keep_columns_aligned() {
+        let rows = ["写真", "e\u{301}"].map(|key| vec![key.to_owned(), "1".to_owned()]);
+        assert_eq!(table_within(None, &["key", "n"], &rows), "key   n\n写真  1\ne\u{301}     1\n");
     }
 
     #[test]

@@ -23,17 +23,17 @@ pub(crate) enum PeersCommand {
     /// Stop the daemon gracefully
     #[command(visible_alias = "stop")]
     Off {
-        /// How long paid transfers and HTTP responses can take to finish; the setting `drain` by default
+        /// How long paid transfers and HTTP responses can take to finish [default: the setting drain]
         #[arg(long, value_name = "TIME")]
         drain: Option<HumanDuration>,
         /// Return when the daemon has begun to stop
         #[arg(long)]
         no_wait: bool,
     },
-    /// Show the peer ID and the addresses of this node, or measure the latency to another one
+    /// Show the ID and addresses of this node, or the latency to a peer
     #[command(visible_alias = "id")]
     Ping {
-        /// Peer ID or multiaddr of another node
+        /// Peer ID or multiaddr of another node [default: this node]
         #[arg(value_name = "PEER")]
         target: Option<String>,
     },

@@ -8,6 +8,7 @@ use pop_units::HumanDuration;
 
 use crate::cli::Context;
 use crate::client;
+use crate::content::RootNames;
 use crate::output::{self, table};
 
 /// The interval between two lists with `--watch`.
@@ -24,6 +25,7 @@ pub(crate) struct TransfersArgs {
 /// Runs `pop transfers`.
 pub(crate) async fn run(args: &TransfersArgs, context: &Context) -> Result<(), Error> {
     let client = client::connect(&context.repo).await?;
+    let names = RootNames::load(&client, context.output).await;
     let mut lists = client.transfers(TransfersParams { interval: args.watch.then_some(INTERVAL) }).await?;
     loop {
         match lists.next().await? {
@@ -31,14 +33,14 @@ pub(crate) async fn run(args: &TransfersArgs, context: &Context) -> Result<(), E
                 let listed = report.transfers.unwrap_or_default();
                 context.output.show(&listed, |listed| {
                     output::clear_screen();
-                    format_transfers(listed)
+                    format_transfers(listed, &names)
                 });
                 if output::stdout_error().is_some() {
                     return Ok(());
                 }
             }
             Event::Done(listed) => {
-                context.output.show(&listed, |listed| format_transfers(listed));
+                context.output.show(&listed, |listed| format_transfers(listed, &names));
                 return Ok(());
             }
             Event::Failed(error) => return Err(error),
@@ -47,7 +49,7 @@ pub(crate) async fn run(args: &TransfersArgs, context: &Context) -> Result<(), E
 }
 
 /// Formats the running transfers with other nodes as a table.
-fn format_transfers(transfers: &[Transfer]) -> String {
+fn format_transfers(transfers: &[Transfer], names: &RootNames) -> String {
     let row = |transfer: &Transfer| {
         let direction = match transfer.direction {
             TransferDirection::Receive => "receive",
@@ -63,12 +65,14 @@ fn format_transfers(transfers: &[Transfer]) -> String {
             format!("{}/s", transfer.rate),
             transfer.remaining_s.map(format_seconds).unwrap_or_default(),
             transfer.paid_atto.to_string(),
+            names.of(&transfer.root),
         ]
     };
     if transfers.is_empty() {
         return "no running transfers\n".to_owned();
     }
-    let head = ["direction", "peer", "content", "transport", "done", "total", "rate", "remaining", "paid"];
+    let head =
+        ["direction", "peer", "content", "transport", "done", "total", "rate", "remaining", "paid", "name"];
     table(&head, transfers.iter().map(row))
 }
 
@@ -107,12 +111,12 @@ mod tests {
             remaining_s: None,
             ..transfer.clone()
         };
-        let text = format_transfers(&[transfer, unknown]);
+        let text = format_transfers(&[transfer, unknown], &RootNames::default());
         let lines: Vec<Vec<&str>> = text.lines().map(|line| line.split("  ").collect()).collect();
         assert_eq!(lines.len(), 3, "{text}");
         assert!(text.contains("1 GiB  1 MiB/s  17 min 3 s"), "{text}");
         assert!(lines[2].contains(&"send"), "{text}");
-        assert_eq!(format_transfers(&[]), "no running transfers\n");
+        assert_eq!(format_transfers(&[], &RootNames::default()), "no running transfers\n");
     }
 
     #[test]

@@ -49,8 +49,7 @@ fn compare(name: &str, text: &str) {
 
 /// Returns the commands that a help text lists.
 fn commands_in(help: &str) -> Vec<String> {
-    let listed =
-        help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let listed = help.split("\n\n").filter(|section| section.starts_with("Commands")).flat_map(str::lines);
     // Only names are indented by two spaces.
     let names = listed.filter_map(|line| line.strip_prefix("  ").filter(|line| !line.starts_with(' ')));
     names
@@ -78,6 +77,23 @@ fn help_of_every_command_matches_the_golden_file() {
     let mut text = String::new();
     collect_help(repo.path(), &[], &mut text);
     compare("help.txt", &text);
+}
+
+#[test]
+fn short_help_of_every_command_fits_60_lines_of_80_columns() {
+    let repo = tempfile::tempdir().unwrap();
+    let mut commands = vec![Vec::new()];
+    while let Some(command) = commands.pop() {
+        let help = |flag| {
+            let mut pop = Command::new(env!("CARGO_BIN_EXE_pop"));
+            let output = pop.env("HOME", repo.path()).env("COLUMNS", "80").args(&command).arg(flag).output();
+            String::from_utf8(output.unwrap().stdout).unwrap()
+        };
+        let short = help("-h");
+        assert!((3..=60).contains(&short.lines().count()), "{command:?}: {short}");
+        commands
+            .extend(commands_in(&help("--help")).into_iter().map(|name| [&command[..], &[name]].concat()));
+    }
 }
 
 #[test]

@@ -10,6 +10,13 @@ use pop_units::{AttoFil, HumanDuration, PricePerByte, ReplicationFactor, name};
 
 use super::byte_range::parse_byte_range;
 
+/// The help heading of the options that change CIDs.
+const BLOCKS: &str = "How files become blocks";
+/// The help heading of the options that choose providers.
+const SOURCES: &str = "Sources";
+/// The help heading of the options that limit costs.
+const PRICES: &str = "Prices";
+
 /// The commands that store, list, share and retrieve content.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContentCommand {
@@ -21,7 +28,7 @@ pub(crate) enum ContentCommand {
         #[arg(value_parser = key_parser())]
         key: String,
     },
-    /// Add files and directories as a new root: put and commit in one step
+    /// Publish files and directories as a new root
     Add {
         #[command(flatten)]
         put: PutArgs,
@@ -44,7 +51,7 @@ pub(crate) enum ContentCommand {
     },
     /// Show which nodes keep copies of a root, or a summary of all roots
     Replicas {
-        /// CID of the root, or its name if it has only one
+        /// CID of the root, or its name if it has only one [default: all roots]
         #[arg(value_parser = parse_root)]
         root: Option<Target>,
     },
@@ -54,7 +61,7 @@ pub(crate) enum ContentCommand {
     Export(ExportArgs),
     /// Retrieve a file or directory and write it to disk
     Get(Box<GetArgs>),
-    /// List a directory; fetches it if it is not stored here
+    /// List a directory; fetches it if necessary
     Ls {
         /// Directory to list: CID, CID/path, ticket, gateway URL, or a name that `pop list` shows
         #[arg(value_name = "CID|TICKET")]
@@ -69,7 +76,7 @@ pub(crate) enum ContentCommand {
         #[arg(long, value_name = "TIME")]
         timeout: Option<HumanDuration>,
     },
-    /// Write a file to standard output; fetches it if it is not stored here
+    /// Write a file to standard output; fetches it if necessary
     Cat {
         /// File to write: CID, CID/path, ticket, gateway URL, or a name that `pop list` shows
         #[arg(value_name = "CID|TICKET")]
@@ -215,24 +222,25 @@ pub(crate) struct PutArgs {
     #[arg(long, value_name = "PATTERN")]
     pub(crate) exclude: Vec<String>,
     /// Encoding of the root [default: dag-pb]
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, help_heading = BLOCKS, hide_short_help = true)]
     pub(crate) codec: Option<CodecArg>,
     /// Import profile: unixfs-v1-2025 or unixfs-v0-2015 [default: unixfs-v1-2025]
-    #[arg(long)]
+    #[arg(long, help_heading = BLOCKS, hide_short_help = true)]
     pub(crate) profile: Option<String>,
     /// How to split files into blocks: profile, size-N, buzhash, or auto (by file type) [default: profile]
-    #[arg(long)]
+    #[arg(long, help_heading = BLOCKS, hide_short_help = true)]
     pub(crate) chunker: Option<String>,
     /// Shape of the DAG of a file [default: auto]
-    #[arg(long, value_enum)]
+    #[arg(long, value_enum, help_heading = BLOCKS, hide_short_help = true)]
     pub(crate) layout: Option<LayoutArg>,
     /// Store file modes and modification times, which changes the CIDs
-    #[arg(long)]
+    #[arg(long, help_heading = BLOCKS)]
     pub(crate) preserve: bool,
 }
 
 /// The options for the number of copies on other nodes.
 #[derive(Debug, Args)]
+#[command(next_help_heading = "Copies")]
 pub(crate) struct ReplicationArgs {
     /// Number of copies at any connected nodes [default: 2, only at nodes that you have named or that those know; import: 0]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8))]
@@ -247,7 +255,7 @@ pub(crate) struct ReplicationArgs {
     #[arg(long, value_name = "TIME", default_value = "3m")]
     backoff: HumanDuration,
     /// Allow the root to be evicted when space is needed
-    #[arg(long)]
+    #[arg(long, help_heading = None)]
     no_pin: bool,
 }
 
@@ -335,7 +343,7 @@ pub(crate) struct GetArgs {
     #[arg(long, conflicts_with_all = ["output", "force"])]
     pub(crate) keep_only: bool,
     /// Store only blocks at most N links below the content in this node, without writing a file. A later get without this option completes the content, and pays only for the rest
-    #[arg(long, value_name = "N", conflicts_with_all = ["output", "force", "range"])]
+    #[arg(long, value_name = "N", conflicts_with_all = ["output", "force", "range"], hide_short_help = true)]
     pub(crate) depth: Option<u32>,
     #[command(flatten)]
     pub(crate) terms: RetrievalArgs,
@@ -345,27 +353,27 @@ pub(crate) struct GetArgs {
 #[derive(Debug, Args)]
 pub(crate) struct RetrievalArgs {
     /// Retrieve and write only these bytes of a file: FROM-TO (both included), FROM- or -LAST, like 0-499, 1GiB- or -1MiB
-    #[arg(long, value_name = "RANGE", allow_hyphen_values = true, value_parser = parse_byte_range)]
+    #[arg(long, value_name = "RANGE", allow_hyphen_values = true, value_parser = parse_byte_range, hide_short_help = true)]
     pub(crate) range: Option<String>,
-    /// Which offer to accept
-    #[arg(long, value_enum)]
+    /// Which offer to accept [default: first]
+    #[arg(long, value_enum, help_heading = SOURCES, hide_short_help = true)]
     pub(crate) strategy: Option<StrategyArg>,
     /// Highest price to pay, like "0.01 FIL/GiB" [default: max_price of the node's settings]
-    #[arg(long, value_name = "PRICE")]
+    #[arg(long, value_name = "PRICE", help_heading = PRICES)]
     pub(crate) max_price: Option<PricePerByte>,
     /// Highest total cost, like "0.5 FIL" [default: 10 FIL]
-    #[arg(long, value_name = "AMOUNT")]
+    #[arg(long, value_name = "AMOUNT", help_heading = PRICES)]
     pub(crate) max_spend: Option<AttoFil>,
     /// Most providers that send large content at the same time [default: 4]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16), help_heading = SOURCES, hide_short_help = true)]
     pub(crate) max_providers: Option<u8>,
     /// Provider to ask directly
-    #[arg(long, value_name = "MULTIADDR")]
+    #[arg(long, value_name = "MULTIADDR", help_heading = SOURCES)]
     pub(crate) peer: Option<String>,
     /// Trustless HTTP gateway to ask instead of other nodes, like https://gateway.example; repeatable
-    #[arg(long, value_name = "URL", conflicts_with = "peer")]
+    #[arg(long, value_name = "URL", conflicts_with = "peer", help_heading = SOURCES)]
     pub(crate) provider: Vec<String>,
     /// Give up when no data arrives for this long [default: 60s]
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", help_heading = SOURCES)]
     pub(crate) timeout: Option<HumanDuration>,
 }

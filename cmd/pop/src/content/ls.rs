@@ -50,7 +50,9 @@ pub(super) async fn check_not_directory(
 fn format_listing(listed: &LsResult) -> String {
     let row = |entry: &DirectoryEntry| {
         let kind = entry.kind.map_or("", kind_name);
-        vec![printable(&entry.name), kind.to_owned(), entry.size.to_string(), entry.cid.to_string()]
+        // A directory states only the size of the blocks below an entry, which is a little more than that of its files.
+        let about = if matches!(entry.kind, None | Some(Kind::Directory)) { "~" } else { "" };
+        vec![printable(&entry.name), kind.to_owned(), format!("{about}{}", entry.size), entry.cid.to_string()]
     };
     match (listed.kind, listed.entries.is_empty()) {
         (Kind::Directory, true) => "the directory is empty".to_owned(),

@@ -2,6 +2,7 @@
 
 use pop_rpc::{Error, ReplicaState, ReplicasParams, ReplicatedRoot, Target};
 
+use super::names::RootNames;
 use super::resolve;
 use super::text::format_age;
 use crate::cli::Context;
@@ -17,9 +18,10 @@ pub(super) async fn show(root: Option<Target>, context: &Context) -> Result<(), 
         None => None,
     };
     let roots = client.replicas(ReplicasParams { root }).await?;
+    let names = RootNames::load(&client, context.output).await;
     context.output.show(&roots, |roots| match &roots[..] {
-        [one] if has_root => format_root(one, unix_seconds()),
-        all => format_summary(all, unix_seconds()),
+        [one] if has_root => format_root(one, &names, unix_seconds()),
+        all => format_summary(all, &names, unix_seconds()),
     });
     Ok(())
 }
@@ -31,13 +33,15 @@ fn format_copy_count(root: &ReplicatedRoot) -> String {
 }
 
 /// Formats the copies of a root. `now` is in seconds since 1970.
-fn format_root(root: &ReplicatedRoot, now: u64) -> String {
+fn format_root(root: &ReplicatedRoot, names: &RootNames, now: u64) -> String {
     let mut copies = format_copy_count(root);
     if root.missing > 0 {
         copies.push_str("; this node keeps asking others for the missing ones");
     }
-    let head =
-        fields(&[("root", root.root.to_string()), ("size", root.size.to_string()), ("copies", copies)]);
+    let mut head = vec![("root", root.root.to_string())];
+    head.extend(names.row(&root.root));
+    head.extend([("stored", root.size.to_string()), ("copies", copies)]);
+    let head = fields(&head);
     if root.copies.is_empty() {
         return head;
     }
@@ -53,7 +57,7 @@ fn format_root(root: &ReplicatedRoot, now: u64) -> String {
 }
 
 /// Formats a summary of all roots, with the oldest of the last proofs of each. `now` is in seconds since 1970.
-fn format_summary(roots: &[ReplicatedRoot], now: u64) -> String {
+fn format_summary(roots: &[ReplicatedRoot], names: &RootNames, now: u64) -> String {
     if roots.is_empty() {
         return "no content is published with copies; `pop add PATH` and `pop dispatch ROOT` ask other nodes for them"
             .to_owned();
@@ -61,9 +65,15 @@ fn format_summary(roots: &[ReplicatedRoot], now: u64) -> String {
     let rows = roots.iter().map(|root| {
         let oldest = root.copies.iter().map(|copy| copy.last_proof_s).min();
         let proof = oldest.map(|proof| format_age(proof, now)).unwrap_or_default();
-        vec![root.root.to_string(), root.size.to_string(), format_copy_count(root), proof]
+        vec![
+            root.root.to_string(),
+            root.size.to_string(),
+            format_copy_count(root),
+            proof,
+            names.of(&root.root),
+        ]
     });
-    table(&["root", "size", "copies", "last proofs"], rows)
+    table(&["root", "stored", "copies", "last proofs", "name"], rows)
 }
 
 #[cfg(test)]
@@ -107,12 +117,13 @@ mod tests {
                 copy(three, 700_000, ReplicaState::Unreachable),
             ],
         );
+        let names = RootNames::default();
         let text = [
-            format_root(&complete, now),
-            format_root(&partial, now),
-            format_root(&root(2, 2, Vec::new()), now),
-            format_summary(&[partial, complete], now),
-            format_summary(&[], now),
+            format_root(&complete, &names, now),
+            format_root(&partial, &names, now),
+            format_root(&root(2, 2, Vec::new()), &names, now),
+            format_summary(&[partial, complete], &names, now),
+            format_summary(&[], &names, now),
         ]
         .join("\n");
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testdata/cli/replicas.txt");

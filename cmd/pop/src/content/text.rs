@@ -1,4 +1,6 @@
 //! Formats the results of content commands for the terminal.
+//!
+//! `size` always means the bytes of files, and `stored` those of the unique blocks.
 
 use std::path::Path;
 use std::time::Duration;
@@ -10,6 +12,7 @@ use pop_rpc::{
 };
 use pop_units::ByteCount;
 
+use super::names::{RootNames, join_names};
 use crate::output::{fields, percent, printable, table, unix_seconds};
 use crate::paths;
 
@@ -17,8 +20,6 @@ use crate::paths;
 pub(super) const PUBLIC: &str = "public: anyone who can reach this node can find and read it";
 /// Maximum number of roots that `import` shows.
 const MAX_ROOTS: usize = 16;
-/// Maximum number of names that `list` shows for a root.
-const MAX_NAMES: usize = 5;
 
 /// Formats the entries of a transaction as a table.
 fn format_entries(entries: &[pop_rpc::Entry]) -> String {
@@ -39,7 +40,7 @@ pub(super) fn format_added(added: &AddResult, command: &str) -> String {
     let root = added.committed.dispatched.root;
     let path = |entry: &pop_rpc::Entry| format!("{root}/{}", entry.key);
     let row = |entry: &pop_rpc::Entry| vec![entry.key.clone(), path(entry), entry.size.to_string()];
-    let mut rows = committed_rows(&added.committed, command);
+    let mut rows = committed_rows(&added.committed, &RootNames::default(), command);
     rows.extend(skipped_rows(added.excluded, added.skipped));
     let target = match &added.entries[..] {
         [one] => path(one),
@@ -75,8 +76,10 @@ fn format_peers(caches: &[pop_rpc::Replica]) -> String {
 }
 
 /// Returns table rows with a root, its size and its copies on other nodes.
-fn dispatch_rows(dispatched: &DispatchResult) -> Vec<(&'static str, String)> {
-    let mut rows = vec![("root", dispatched.root.to_string()), ("size", dispatched.size.to_string())];
+fn dispatch_rows(dispatched: &DispatchResult, names: &RootNames) -> Vec<(&'static str, String)> {
+    let mut rows = vec![("root", dispatched.root.to_string())];
+    rows.extend(names.row(&dispatched.root));
+    rows.push(("stored", dispatched.size.to_string()));
     if dispatched.requested > 0 {
         rows.push(("copies", format!("{} of {}", dispatched.caches.len(), dispatched.requested)));
     }
@@ -87,18 +90,18 @@ fn dispatch_rows(dispatched: &DispatchResult) -> Vec<(&'static str, String)> {
 }
 
 /// Formats the result of `dispatch`.
-pub(super) fn format_dispatched(dispatched: &DispatchResult) -> String {
-    fields(&dispatch_rows(dispatched))
+pub(super) fn format_dispatched(dispatched: &DispatchResult, names: &RootNames) -> String {
+    fields(&dispatch_rows(dispatched, names))
 }
 
 /// Formats the result of `commit`. `command` is the prefix of commands for the repo.
-pub(super) fn format_committed(committed: &CommitResult, command: &str) -> String {
-    fields(&committed_rows(committed, command))
+pub(super) fn format_committed(committed: &CommitResult, names: &RootNames, command: &str) -> String {
+    fields(&committed_rows(committed, names, command))
 }
 
 /// Returns table rows with a committed root, its copies, and who can read it.
-fn committed_rows(committed: &CommitResult, command: &str) -> Vec<(&'static str, String)> {
-    let mut rows = dispatch_rows(&committed.dispatched);
+fn committed_rows(committed: &CommitResult, names: &RootNames, command: &str) -> Vec<(&'static str, String)> {
+    let mut rows = dispatch_rows(&committed.dispatched, names);
     rows.extend(committed.website.iter().map(|url| ("website", url.clone())));
     let root = committed.dispatched.root;
     rows.push(("access", format!("{PUBLIC}; to restrict that: {command} share {root} --private")));
@@ -114,7 +117,7 @@ pub(super) fn format_imported(imported: &ImportResult) -> String {
     let mut rows = vec![
         ("roots", roots.join("\n")),
         ("blocks", imported.blocks.to_string()),
-        ("size", imported.size.to_string()),
+        ("stored", imported.size.to_string()),
     ];
     rows.extend(missing_row(imported.missing, &imported.missing_first));
     rows.extend((!imported.caches.is_empty()).then(|| ("caches", format_peers(&imported.caches))));
@@ -127,7 +130,7 @@ pub(super) fn format_exported(exported: &ExportResult, file: &Path) -> String {
         ("file", file.display().to_string()),
         ("root", exported.root.to_string()),
         ("blocks", exported.blocks.to_string()),
-        ("size", exported.size.to_string()),
+        ("file size", exported.size.to_string()),
     ];
     rows.extend(missing_row(exported.missing, &exported.missing_first));
     fields(&rows)
@@ -211,16 +214,8 @@ fn format_count(number: u64, noun: &str) -> String {
 
 /// Formats the names of the first entries of a root, and the number of further ones.
 fn format_names(entries: &[StoredEntry]) -> String {
-    let name = |entry: &StoredEntry| {
-        let state = if entry.held { "" } else { ", not here" };
-        format!("{} ({}{state})", printable(&entry.key), entry.size)
-    };
-    let mut names: Vec<_> = entries.iter().take(MAX_NAMES).map(name).collect();
-    let more = entries.len().saturating_sub(MAX_NAMES);
-    if more > 0 {
-        names.push(format!("and {more} more"));
-    }
-    names.join(" ")
+    let state = |entry: &StoredEntry| if entry.held { "" } else { " (not here)" };
+    join_names(entries.iter().map(|entry| format!("{}{}", printable(&entry.key), state(entry))))
 }
 
 /// Formats the time that has passed since `then`. Both times are in seconds since 1970.
@@ -253,7 +248,7 @@ pub(super) fn format_refs(refs: &[RefEntry]) -> String {
             format_names(&entry.entries),
         ]
     };
-    let head = ["root", "size", "added", "uses", "served", "earned", "state", "content"];
+    let head = ["root", "stored", "added", "uses", "served", "earned", "state", "name"];
     table(&head, refs.iter().map(row))
 }
 
@@ -307,19 +302,5 @@ mod tests {
             assert_eq!(format_age(10_000_000 - seconds, 10_000_000), text);
         }
         assert_eq!(format_age(20, 10), "now");
-    }
-
-    #[test]
-    fn names_beyond_the_limit_are_counted() {
-        let entry = |key: usize| StoredEntry {
-            key: key.to_string(),
-            cid: "bafkqaaa".parse().unwrap(),
-            size: ByteCount::new(1),
-            held: true,
-        };
-        let text = |count: usize| format_names(&(0..count).map(entry).collect::<Vec<_>>());
-        assert_eq!(text(0), "");
-        assert_eq!(text(5), "0 (1 B) 1 (1 B) 2 (1 B) 3 (1 B) 4 (1 B)");
-        assert_eq!(text(1000), "0 (1 B) 1 (1 B) 2 (1 B) 3 (1 B) 4 (1 B) and 995 more");
     }
 }

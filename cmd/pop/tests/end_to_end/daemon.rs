@@ -275,3 +275,25 @@ fn add_shows_one_cid_and_the_command_that_fetches_it() {
     assert!(text.contains(&format!("pop get '{}/my notes'\n", added["root"].as_str().unwrap())), "{text}");
     assert!(!text.contains(added["entries"][0]["cid"].as_str().unwrap()), "{text}");
 }
+
+#[test]
+fn commands_agree_on_the_name_and_the_sizes_of_content() {
+    let node = Node::start(&[]).unwrap();
+    fs::create_dir(node.file("twins")).unwrap();
+    for name in ["twins/a", "twins/b"] {
+        fs::write(node.file(name), vec![7; crate::MIB]).unwrap();
+    }
+    // The files have 2 MiB, and their one block half of that.
+    for (args, expected) in [
+        (&["add", "twins"][..], "/twins 2 MiB root"),
+        (&["get", "twins", "-o", "copy"], "size 2 MiB"),
+        (&["dispatch", "twins"], "name twins stored 1 MiB"),
+        (&["replicas", "twins"], "name twins stored 1 MiB"),
+        (&["replicas"], "1 MiB 0 of 2 twins"),
+        (&["list"], "pinned twins"),
+        (&["pin", "twins"], " twins"),
+    ] {
+        let text = String::from_utf8(node.command(args).output().unwrap().stdout).unwrap();
+        assert!(text.split_whitespace().collect::<Vec<_>>().join(" ").contains(expected), "{args:?}: {text}");
+    }
+}

@@ -49,10 +49,12 @@ pub(crate) fn observe(program: &Path, folder: &Path, released: &Surface, surface
 
 /// Returns the names and aliases of the commands that a help text lists.
 fn subcommands(help: &str) -> impl Iterator<Item = &str> {
-    let list =
-        help.split("Commands:\n").nth(1).and_then(|rest| rest.split("\n\n").next()).unwrap_or_default();
-    let names = list.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
-    names.chain(bracketed(list, "[alias:")).filter(|name| !["", "help"].contains(name))
+    let lists = help.split("\n\n").filter(|section| section.starts_with("Commands"));
+    let names = lists.flat_map(|list| {
+        let names = list.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+        names.chain(bracketed(list, "[alias:"))
+    });
+    names.filter(|name| !["", "help"].contains(name))
 }
 
 /// Returns the words between each `start` and the next `]`.

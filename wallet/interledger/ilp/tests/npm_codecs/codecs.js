@@ -130,8 +130,10 @@ const CODECS = {
   stream: {
     decode (packet) {
       const { sequence, ilpPacketType, prepareAmount, frames } = stream.Packet._deserializeUnencrypted(packet)
+      // An empty address only asks for the asset, and the crate skips it.
+      const kept = frames.filter((frame) => frame.sourceAccount !== '')
       // `toJSON` of some frames leaves out the data.
-      const list = frames.map((frame) => ({ type: frame.type, ...frame, name: undefined }))
+      const list = kept.map((frame) => ({ type: frame.type, ...frame, name: undefined }))
       return { sequence, ilpPacketType, prepareAmount, frames: list }
     },
     encode ({ sequence, ilpPacketType, prepareAmount, frames }) {

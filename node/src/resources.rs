@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use pop_limiter::Overload;
+pub(crate) use pop_platform::process::open_file_count;
 use pop_units::ByteCount;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -29,17 +30,9 @@ pub(crate) fn file_limit() -> Option<u64> {
     getrlimit(Resource::Nofile).current
 }
 
-/// Returns the number of open files and sockets of this process, or `None` if the system does not provide it.
-pub(crate) fn open_file_count() -> Option<u64> {
-    let count = std::fs::read_dir("/proc/self/fd").ok()?.count();
-    u64::try_from(count).ok()
-}
-
 /// Returns the memory of this process that is not swapped out, or `None` if the system does not provide it.
 pub(crate) fn resident_memory() -> Option<ByteCount> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
-    Some(ByteCount::new(kib?.parse::<u64>().ok()?.saturating_mul(1 << 10)))
+    pop_platform::process::resident_bytes().map(ByteCount::new)
 }
 
 /// Returns the free disk space for a directory.

@@ -23,11 +23,12 @@ impl Signals {
     /// # Errors
     /// The handlers could not be installed.
     pub fn new() -> io::Result<Self> {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
         Ok(Self {
             interrupt: signal(SignalKind::interrupt())?,
             terminate: signal(SignalKind::terminate())?,
-            hangup: (!ignores_hangup(&status)).then(|| signal(SignalKind::hangup())).transpose()?,
+            hangup: (!pop_platform::process::ignores_hangup())
+                .then(|| signal(SignalKind::hangup()))
+                .transpose()?,
         })
     }
 
@@ -60,14 +61,6 @@ async fn recv_optional(hangup: Option<&mut Signal>) {
     }
 }
 
-/// Returns whether SIGHUP is ignored according to the content of `/proc/self/status`; false if there is no such file.
-fn ignores_hangup(status: &str) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    // SIGHUP has the number 1, which is the lowest bit.
-    mask.is_some_and(|mask| mask & 1 == 1)
-}
-
 /// Requests a graceful shutdown on the first signal, and ends the process on the second.
 pub(crate) async fn watch_signals(
     mut signals: Signals,
@@ -85,16 +78,4 @@ pub(crate) async fn watch_signals(
     signals.wait_for_second().await;
     crate::log::flush_log();
     std::process::exit(i32::from(ErrorCode::Interrupted.exit_code()));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn nohup_is_detected_from_the_ignored_signals() {
-        assert!(ignores_hangup("SigBlk:\t0000000000000000\nSigIgn:\t0000000000001001\n"));
-        assert!(!ignores_hangup("SigBlk:\t0000000000000001\nSigIgn:\t0000000000001000\n"));
-        assert!(!ignores_hangup(""));
-    }
 }

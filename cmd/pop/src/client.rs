@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use pop_platform::process::{has_ended, has_same_mounts};
 use pop_rpc::socket::is_locked;
 use pop_rpc::{Client, Error, ErrorCode, Watch};
 use serde::de::DeserializeOwned;
 
 use crate::output::Output;
 use crate::progress::ProgressDisplay;
-use crate::restart::has_ended;
 use crate::start::is_starting;
 
 /// The interval at which the state of another process is polled.
@@ -80,7 +80,5 @@ pub(crate) fn daemon_sees_files(client: &Client) -> bool {
     if daemon.uid() != rustix::process::geteuid().as_raw() {
         return false;
     }
-    let Ok(own) = std::fs::read_link("/proc/self/ns/mnt") else { return true };
-    let pid = daemon.pid().unwrap_or_default();
-    std::fs::read_link(format!("/proc/{pid}/ns/mnt")).is_ok_and(|other| other == own)
+    has_same_mounts(daemon.pid().unwrap_or_default())
 }

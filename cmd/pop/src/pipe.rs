@@ -9,9 +9,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
+use pop_platform::create_fifo;
 use pop_rpc::Error;
 use pop_units::name;
-use rustix::fs::{CWD, Mode, mkfifoat};
 
 use crate::paths::{self, ExchangeDir};
 use crate::{blocking, errors};
@@ -80,7 +80,7 @@ impl DaemonPipe {
         let dir = ExchangeDir::new(repo)?;
         let path = dir.path.join(NAME);
         let create = || {
-            mkfifoat(CWD, &path, Mode::RUSR | Mode::WUSR)?;
+            create_fifo(&path)?;
             let file = OpenOptions::new().read(true).write(true).open(&path)?;
             paths::grant_daemon_access(repo, &path)?;
             Ok(file)
@@ -133,7 +133,7 @@ mod tests {
     fn stdin_pipes_and_descriptors_are_input_streams() {
         let dir = tempfile::tempdir().unwrap();
         let (pipe, link) = (dir.path().join("pipe"), dir.path().join("link"));
-        mkfifoat(CWD, &pipe, Mode::RWXU).unwrap();
+        create_fifo(&pipe).unwrap();
         std::os::unix::fs::symlink(&pipe, &link).unwrap();
         for (path, name) in
             [(Path::new("-"), "stdin"), (Path::new("/dev/fd/63"), "63"), (pipe.as_path(), "pipe")]

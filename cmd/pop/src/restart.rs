@@ -3,15 +3,12 @@
 //! The daemon replaces its own process by the program that is then installed. So it stays in its terminal, service or
 //! container.
 
-use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io;
-use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
+use pop_platform::process::{SavedCommand, has_ended};
 use pop_rpc::{Client, Error, ErrorCode, OffParams, PingParams, Pong};
 use pop_units::HumanDuration;
 use rustix::process::{Pid, Signal, kill_process};
@@ -117,79 +114,5 @@ async fn wait_until_ready(repo: &Path, pid: Option<i32>) -> Result<Pong, Error> 
             return Err(Error::new(ErrorCode::NoDaemon, "the node has ended instead of starting again"));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-    }
-}
-
-/// Returns whether a process has ended, or `None` if the system does not tell.
-pub(crate) fn has_ended(pid: i32) -> Option<bool> {
-    match fs::read_to_string(format!("/proc/{pid}/stat")) {
-        // The state comes after the name, which is in parentheses and can contain any character.
-        // The last of its threads, whose number is the 18th value, closes its files.
-        Ok(stat) => {
-            let values = stat.rsplit_once(") ")?.1;
-            Some(values.starts_with(['Z', 'X']) && matches!(values.split(' ').nth(17), Some("0" | "1")))
-        }
-        Err(_) => Path::new("/proc/self/stat").exists().then_some(true),
-    }
-}
-
-/// The command line, environment, directory and log of a process.
-struct SavedCommand {
-    args: Vec<OsString>,
-    environment: Vec<(OsString, OsString)>,
-    directory: PathBuf,
-    log: Option<File>,
-}
-
-impl SavedCommand {
-    /// Reads how the running process `pid` was started.
-    fn of_process(pid: i32) -> io::Result<Self> {
-        let strings = |name: &str| -> io::Result<Vec<Vec<u8>>> {
-            let text = fs::read(format!("/proc/{pid}/{name}"))?;
-            let text = text.strip_suffix(b"\0").unwrap_or(&text);
-            Ok(text.split(|byte| *byte == 0).map(<[u8]>::to_vec).collect())
-        };
-        let variable = |text: Vec<u8>| {
-            let middle = text.iter().position(|byte| *byte == b'=')?;
-            let (name, value) = text.split_at(middle);
-            Some((OsString::from_vec(name.to_vec()), OsString::from_vec(value.get(1..)?.to_vec())))
-        };
-        Ok(Self {
-            args: strings("cmdline")?.into_iter().skip(1).map(OsString::from_vec).collect(),
-            environment: strings("environ")?.into_iter().filter_map(variable).collect(),
-            directory: fs::read_link(format!("/proc/{pid}/cwd"))?,
-            // This works for files and terminals, but not for sockets.
-            log: File::options().append(true).open(format!("/proc/{pid}/fd/2")).ok(),
-        })
-    }
-
-    /// Starts `program` in the background with the saved arguments, environment and directory.
-    fn spawn(&self, program: &Path) -> io::Result<()> {
-        let log = || match &self.log {
-            Some(log) => log.try_clone().map(Stdio::from),
-            None => Ok(Stdio::null()),
-        };
-        let mut command = Command::new(program);
-        command.args(&self.args).env_clear().envs(self.environment.iter().cloned());
-        command.current_dir(&self.directory).stdin(Stdio::null()).stdout(log()?).stderr(log()?);
-        command.process_group(0).spawn().map(drop)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_ended_process_is_recognized_before_its_parent_has_waited_for_it() {
-        let mut child = Command::new("sleep").arg("1000").spawn().unwrap();
-        let pid = child.id().try_into().unwrap();
-        assert_eq!(has_ended(pid), Some(false));
-        child.kill().unwrap();
-        while has_ended(pid) == Some(false) {
-            std::thread::yield_now();
-        }
-        child.wait().unwrap();
-        assert_eq!(has_ended(pid), Some(true));
     }
 }

@@ -23,14 +23,15 @@ const CRATES: &[Crate] = &[
     // Only for tests and drivers. It is in the lowest layer, so that the tests of every crate can use it.
     Crate { name: "pop-testkit", layer: 0, may_use: &[] },
     Crate { name: "pop-http-client", layer: 0, may_use: &[] },
+    Crate { name: "pop-platform", layer: 0, may_use: &[] },
     Crate { name: "pop-text", layer: 0, may_use: &[] },
     Crate { name: "pop-limiter", layer: 1, may_use: &["pop-units"] },
-    Crate { name: "pop-dag", layer: 1, may_use: &["pop-text", "pop-units"] },
+    Crate { name: "pop-dag", layer: 1, may_use: &["pop-platform", "pop-text", "pop-units"] },
     Crate { name: "pop-evict", layer: 1, may_use: &["pop-units"] },
     Crate { name: "pop-keys", layer: 1, may_use: &["pop-units"] },
     Crate { name: "pop-rpc", layer: 1, may_use: &["pop-units"] },
     Crate { name: "pop-ilp", layer: 1, may_use: &[] },
-    Crate { name: "pop-store", layer: 2, may_use: &["pop-units", "pop-dag", "pop-evict"] },
+    Crate { name: "pop-store", layer: 2, may_use: &["pop-platform", "pop-units", "pop-dag", "pop-evict"] },
     Crate { name: "pop-ledger", layer: 2, may_use: &["pop-units"] },
     // An exception, as both crates are in the same layer: every voucher is recorded in the ledger.
     Crate { name: "pop-payments", layer: 2, may_use: &["pop-units", "pop-keys", "pop-ledger"] },
@@ -114,6 +115,7 @@ const CRATES: &[Crate] = &[
         name: "pop",
         layer: 11,
         may_use: &[
+            "pop-platform",
             "pop-text",
             "pop-units",
             "pop-rpc",

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 
 use rustix::buffer::spare_capacity;
-use rustix::fs::Advice;
 
 use crate::bytes_at::{len_u64, to_usize};
 use crate::record::PUT;
@@ -194,21 +193,6 @@ impl Segment {
         Ok(())
     }
 
-    /// Reads `len` bytes at `offset` from the page cache. Fails if some are not there, or if the system cannot tell.
-    fn read_cached(&self, offset: u64, len: u64) -> io::Result<Vec<u8>> {
-        #[cfg(target_os = "linux")]
-        {
-            let mut bytes = vec![0; to_usize(len)];
-            let slices = &mut [io::IoSliceMut::new(&mut bytes)];
-            if rustix::io::preadv2(&self.file, slices, offset, rustix::io::ReadWriteFlags::NOWAIT)?
-                == bytes.len()
-            {
-                return Ok(bytes);
-            }
-        }
-        Err(io::ErrorKind::WouldBlock.into())
-    }
-
     /// Reads a range of a segment that another thread may truncate at the same time. Returns `None` if the range is not
     /// completely inside the segment, or if the bytes may be from both before and after a truncation.
     pub(crate) fn read_stable(&self, offset: u64, len: u64) -> io::Result<Option<Vec<u8>>> {
@@ -227,7 +211,7 @@ impl Segment {
     ) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
         let read = |offset, len| match mode {
             ReadMode::Blocking => self.read(offset, len),
-            ReadMode::CachedOnly => self.read_cached(offset, len),
+            ReadMode::CachedOnly => pop_platform::read_cached(&self.file, offset, to_usize(len)),
         };
         self.read_consistent(offset, len, || {
             let head = read(offset, head.min(len))?;
@@ -297,15 +281,14 @@ impl Segment {
     /// kernel would start only after gigabytes of data or half a minute, and the final sync would have to wait for all
     /// of it.
     ///
-    /// This advice starts the write-back of dirty pages without waiting for it. It also drops clean pages from the
+    /// This starts the write-back of dirty pages without waiting for it. It also drops clean pages from the
     /// cache, so only full pages are passed, and each only once: at that time, nearly all of them are dirty and stay
     /// cached.
     fn start_write_back(&self, end: u64) {
         let (begun, whole) = (self.write_back_begun.load(Ordering::Relaxed), end / PAGE * PAGE);
         if let Some(len) = whole.checked_sub(begun).filter(|len| *len >= WRITE_BACK).and_then(NonZeroU64::new)
         {
-            // Errors are ignored, as the final sync reports them.
-            let _ = rustix::fs::fadvise(&self.file, begun, Some(len), Advice::DontNeed);
+            pop_platform::start_write_back(&self.file, begun, len);
             self.write_back_begun.store(whole, Ordering::Relaxed);
         }
     }

@@ -16,8 +16,6 @@ use crate::Config;
 const SEED_SIZE: usize = 32;
 /// The number of ordinals whose peer IDs the other nodes know. A cluster rarely has more nodes.
 const MAX_MEMBERS: u32 = 256;
-/// The file with the host name on Linux.
-const HOST_NAME_FILE: &str = "/proc/sys/kernel/hostname";
 
 /// The reason why the keys of a node cannot be derived from a seed.
 #[derive(Debug, thiserror::Error)]
@@ -61,7 +59,7 @@ impl DerivedKeys {
         let ordinal = match config.identity_ordinal {
             Some(ordinal) => ordinal,
             None => {
-                let host = std::fs::read_to_string(HOST_NAME_FILE).unwrap_or_default().trim().to_owned();
+                let host = pop_platform::host_name().unwrap_or_default();
                 parse_ordinal(&host).ok_or(IdentitySeedError::NoOrdinal { host })?
             }
         };

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use multiaddr::Protocol;
 use pop_net::Multiaddr;
-use rustix::net::{AddressFamily, SocketFlags, SocketType, bind, listen, socket_with, sockopt};
+use rustix::net::{AddressFamily, SocketType, bind, listen, sockopt};
 
 use super::DaemonError;
 
@@ -43,7 +43,7 @@ pub(super) fn usable_addresses(
 pub(super) fn check_unused(address: &Multiaddr) -> io::Result<()> {
     let Some((address, kind)) = socket_address(address) else { return Ok(()) };
     let family = if address.is_ipv6() { AddressFamily::INET6 } else { AddressFamily::INET };
-    let socket = socket_with(family, kind, SocketFlags::CLOEXEC, None)?;
+    let socket = pop_platform::open_socket(family, kind)?;
     if address.is_ipv6() {
         sockopt::set_ipv6_v6only(&socket, true)?;
     }

@@ -80,7 +80,7 @@ impl OutputTarget {
         // This process must be able to read what it copies. Other users cannot enter that directory.
         let is_copied = self.spool.is_some() || self.shared_dir.is_some();
         let mut options = OutputOptions::default();
-        options.umask = Some(if is_copied { 0 } else { own.as_raw_mode() });
+        options.umask = Some(if is_copied { 0 } else { pop_platform::mode_bits(own) });
         options
     }
 

@@ -266,7 +266,7 @@ impl DiskWriter<'_> {
         let access = self.destination.file_access(attributes, replaced.as_ref());
         self.create_entry(path, REPLACEABLE, &mut |writer, parent, name| {
             let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-            let mode = Mode::from_raw_mode(access.creation_mode());
+            let mode = Mode::from_raw_mode(pop_platform::to_raw_mode(access.creation_mode()));
             let fd =
                 rustix::fs::openat(parent, name, flags, mode).map_err(|errno| create_error(path, errno))?;
             let mut file = File::from(fd);
@@ -335,7 +335,9 @@ impl TemporaryEntry {
         } else {
             match rustix::fs::renameat_with(parent, &from, parent, to, RenameFlags::NOREPLACE) {
                 // Not every file system supports the flag. The caller has just checked that nothing exists at `path`.
-                Err(Errno::INVAL | Errno::NOSYS) => rustix::fs::renameat(parent, &from, parent, to),
+                Err(Errno::INVAL | Errno::NOSYS | Errno::NOTSUP) => {
+                    rustix::fs::renameat(parent, &from, parent, to)
+                }
                 moved => moved,
             }
         };

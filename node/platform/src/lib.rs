@@ -1,0 +1,75 @@
+//! The system calls and the files in `/proc` that only Linux has, with what replaces them on macOS.
+//!
+//! Syncs are not here: on macOS, [`File::sync_all`] and [`File::sync_data`] already use `F_FULLFSYNC`, which unlike `fsync`
+//! also empties the cache of the drive. So durable writes use these methods, and never `fsync` itself.
+
+pub mod process;
+
+use std::fs::File;
+use std::io;
+use std::num::NonZeroU64;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use rustix::fs::{Mode, RawMode};
+use rustix::net::{AddressFamily, SocketType};
+
+#[cfg(target_os = "linux")]
+mod linux;
+// Also on Linux, so that its tests run there.
+#[cfg(any(test, not(target_os = "linux")))]
+mod portable;
+
+#[cfg(target_os = "linux")]
+use self::linux as system;
+#[cfg(not(target_os = "linux"))]
+use self::portable as system;
+
+/// Starts to write a range of a file to disk, without waiting. Pages that are already written leave the page cache. Does
+/// nothing on macOS. Errors are ignored, as the next sync reports them.
+pub fn start_write_back(file: &File, offset: u64, len: NonZeroU64) {
+    system::start_write_back(file, offset, len);
+}
+
+/// Reads bytes that are in the page cache, without waiting for the disk.
+///
+/// # Errors
+/// Some are not there, or the system cannot tell, as on macOS.
+pub fn read_cached(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    system::read_cached(file, offset, len)
+}
+
+/// Creates a named pipe that only its owner can use.
+///
+/// # Errors
+/// The path exists, or its folder cannot be written.
+pub fn create_fifo(path: &Path) -> io::Result<()> {
+    system::create_fifo(path)
+}
+
+/// Opens a socket that child processes do not inherit.
+///
+/// # Errors
+/// The system does not have this kind of socket, or no free descriptor.
+pub fn open_socket(family: AddressFamily, kind: SocketType) -> io::Result<OwnedFd> {
+    system::open_socket(family, kind)
+}
+
+/// Returns the host name of this machine, or `None` if the system does not provide it.
+pub fn host_name() -> Option<String> {
+    system::host_name()
+}
+
+/// Converts the type and permissions of a file, which are 16 bits, to the system's `mode_t`, whose width differs.
+pub fn to_raw_mode(mode: u32) -> RawMode {
+    RawMode::from(u16::try_from(mode & u32::from(u16::MAX)).unwrap_or_default())
+}
+
+/// Returns permissions as the number that the standard library uses for them.
+#[cfg_attr(target_os = "linux", expect(clippy::useless_conversion, reason = "`mode_t` has 16 bits on macOS"))]
+pub fn mode_bits(mode: Mode) -> u32 {
+    mode.as_raw_mode().into()
+}
+
+#[cfg(test)]
+mod tests;

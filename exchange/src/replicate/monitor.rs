@@ -3,6 +3,8 @@
 //! All times are durations since a fixed point, such as the Unix epoch, so that records survive restarts and simulations
 //! can start at zero.
 
+mod events;
+
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{Hash, Hasher};
@@ -105,7 +107,11 @@ struct MonitoredRoot {
     replacement: Option<Duration>,
     /// The number of consecutive attempts that have not found enough peers.
     attempts: u32,
+    /// When the last attempt has ended.
+    last_attempt: Duration,
     is_dispatching: bool,
+    /// Whether a peer has appeared during the current attempt, which may have missed it.
+    has_new_peer: bool,
 }
 
 /// A peer that stores copies of monitored roots, and whether it is reachable.
@@ -115,6 +121,10 @@ struct ReplicaPeer {
     next_probe: Duration,
     absent_since: Option<Duration>,
     failed_probes: u32,
+    /// Whether it did not accept the last connection, also if that does not count as an absence.
+    is_silent: bool,
+    /// The roots whose copies are replaced without waiting for its return.
+    given_up: BTreeSet<Cid>,
     /// Whether it is computing a proof. Peers compute only one at a time for each other peer.
     is_proving: bool,
 }
@@ -214,6 +224,8 @@ impl ReplicaMonitor {
         if let Some(known) = self.roots.get_mut(&root) {
             known.is_dispatching = false;
             known.attempts = if is_missing { known.attempts.saturating_add(1) } else { 0 };
+            known.last_attempt = now;
+            known.has_new_peer &= is_missing;
         }
         self.schedule_replacement(root, now);
     }
@@ -322,7 +334,8 @@ impl ReplicaMonitor {
 
     /// Returns the state of a copy.
     pub fn replica_state(&self, replica: &ReplicaRecord) -> ReplicaState {
-        let is_absent = self.holders.get(&replica.peer).is_some_and(|holder| holder.absent_since.is_some());
+        let holder = self.holders.get(&replica.peer);
+        let is_absent = holder.is_some_and(|holder| holder.is_silent || holder.absent_since.is_some());
         match (is_absent, replica.failures) {
             (true, _) => ReplicaState::Unreachable,
             (false, 0) => ReplicaState::Proven,
@@ -335,7 +348,8 @@ impl ReplicaMonitor {
     pub fn missing_copies(&self, root: &Cid, now: Duration) -> usize {
         let Some(known) = self.roots.get(root) else { return 0 };
         let has_left = |replica: &&ReplicaRecord| {
-            self.holders.get(&replica.peer).is_some_and(|holder| holder.has_left(replica, now))
+            let holder = self.holders.get(&replica.peer);
+            holder.is_some_and(|holder| holder.given_up.contains(root) || holder.has_left(replica, now))
         };
         let left = known.record.replicas.iter().filter(has_left).count();
         known.record.target_copies().saturating_sub(known.record.replicas.len().saturating_sub(left))
@@ -346,8 +360,15 @@ impl ReplicaMonitor {
         if self.roots.len() >= MAX_ROOTS {
             return false;
         }
-        let proofs = HashMap::new();
-        let known = MonitoredRoot { record, proofs, replacement: None, attempts: 0, is_dispatching: false };
+        let known = MonitoredRoot {
+            record,
+            proofs: HashMap::new(),
+            replacement: None,
+            attempts: 0,
+            last_attempt: Duration::ZERO,
+            is_dispatching: false,
+            has_new_peer: false,
+        };
         self.roots.insert(root, known);
         true
     }
@@ -410,7 +431,11 @@ impl ReplicaMonitor {
             None => Duration::ZERO,
             Some(doublings) => REPLACEMENT_PAUSE.saturating_mul(1 << doublings.min(16)),
         };
-        let at = now.saturating_add(pause.min(MAX_REPLACEMENT_PAUSE)).saturating_add(jitter);
+        let at = if std::mem::take(&mut known.has_new_peer) {
+            known.early_replacement(0, now)
+        } else {
+            now.saturating_add(pause.min(MAX_REPLACEMENT_PAUSE)).saturating_add(jitter)
+        };
         known.replacement = Some(at);
         self.schedule.insert((at, MonitorTask::Replicate(root)));
     }
@@ -443,6 +468,7 @@ impl ReplicaMonitor {
     fn remove_replica_peer(&mut self, root: &Cid, peer: &PeerId) {
         let Some(holder) = self.holders.get_mut(peer) else { return };
         holder.roots.remove(root);
+        holder.given_up.remove(root);
         if holder.roots.is_empty() {
             self.schedule.remove(&(holder.next_probe, MonitorTask::Probe(*peer)));
             self.holders.remove(peer);
@@ -464,7 +490,8 @@ impl ReplicaMonitor {
     /// Records that a peer that stores copies is reachable.
     fn set_reachable(&mut self, peer: &PeerId) {
         if let Some(holder) = self.holders.get_mut(peer) {
-            (holder.absent_since, holder.failed_probes) = (None, 0);
+            (holder.absent_since, holder.failed_probes, holder.is_silent) = (None, 0, false);
+            holder.given_up.clear();
         }
     }
 

@@ -27,6 +27,7 @@ pub(super) async fn ping(node: &NodeState, params: PingParams) -> Result<Pong> {
 pub(super) async fn connect(node: &NodeState, target: &str) -> Result<Pong> {
     let (peer, pong) = ping_peer(node, target).await?;
     node.net.name_peer(peer);
+    node.trade.on_peer_named();
     Ok(pong)
 }
 

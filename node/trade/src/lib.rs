@@ -45,7 +45,7 @@ use self::payments::{DailySpending, PaymentState, SettlementBudget, WalletPaymen
 use self::provider::offers::OfferState;
 use self::provider::{ProviderState, offers};
 use self::replication::popular::InterestSettings;
-use self::replication::{ReplicationState, dispatch, maintenance, popular, replicas};
+use self::replication::{ReplicationState, check, dispatch, maintenance, popular, replicas};
 use self::routing::{provider_records, region_peers};
 use self::shared::Shared;
 
@@ -279,9 +279,20 @@ impl Trade {
         dispatch::dispatch_root(&self.replication, root, size, options, progress).await
     }
 
-    /// Returns the recorded copies of one root or of all roots.
+    /// Returns the recorded copies of one root or of all roots. Waits up to two seconds for holders that are not connected.
     pub async fn replicas(&self, root: Option<Cid>) -> Vec<RootReplicas> {
-        replicas::list_replicas(&self.replication, root).await
+        check::list_current(&self.replication, root).await
+    }
+
+    /// Asks the holders of one root or of all roots for new proofs, and other peers for the copies that are not proved. In the
+    /// result, all other copies count as missing. If the future is dropped, the results so far stay.
+    pub async fn check_replicas(&self, root: Option<Cid>, progress: &Reporter) -> Vec<RootReplicas> {
+        check::check_replicas(&self.replication, root, progress).await
+    }
+
+    /// Asks for missing copies soon, because the operator has named a peer that may get them.
+    pub fn on_peer_named(&self) {
+        self.replication.new_peer.notify_one();
     }
 
     /// Stops maintaining the copies of a root at other peers.

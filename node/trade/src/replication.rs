@@ -1,5 +1,6 @@
 //! Copies of content: those of this node at other peers, those for other peers, and those of popular content.
 
+pub(crate) mod check;
 pub(crate) mod copies_for_peers;
 pub(crate) mod dispatch;
 pub(crate) mod error;
@@ -16,12 +17,12 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use pop_exchange::replicate::{CopyQuotas, ReplicaMonitor};
-use pop_net::PeerId;
+use pop_net::{NetEvent, PeerId};
 use pop_task::{NameLocks, error_chain, unix_seconds};
 use pop_units::ByteCount;
 use pop_wire::summary::SignedSummary;
-use pop_wire::{DISPATCH, SUMMARY};
-use tokio::sync::Semaphore;
+use pop_wire::{DISPATCH, SUMMARY, query_topic};
+use tokio::sync::{Notify, Semaphore};
 
 use self::summary::PeerFreeSpace;
 use crate::client::ClientState;
@@ -52,6 +53,10 @@ pub(crate) struct ReplicationState {
     pub(crate) replicas: Mutex<ReplicaMonitor>,
     /// Held while records of `replicas` are written, so that an older one is not written after a newer one.
     storing: tokio::sync::Mutex<()>,
+    /// Locks on the roots whose missing copies are being replaced.
+    repairs: NameLocks,
+    /// Notified when a peer appears that could store copies.
+    pub(crate) new_peer: Notify,
     /// What other peers have said about their free space.
     pub(crate) free_space: Mutex<PeerFreeSpace>,
     /// The last summary with roots that this node has signed. Only one task creates it; the others wait and reuse it.
@@ -89,6 +94,8 @@ impl ReplicationState {
             provider: Arc::clone(provider),
             replicas: Mutex::new(replicas),
             storing: tokio::sync::Mutex::default(),
+            repairs: NameLocks::default(),
+            new_peer: Notify::new(),
             free_space: Mutex::default(),
             own_summary: tokio::sync::Mutex::default(),
             quota,
@@ -106,5 +113,17 @@ impl ReplicationState {
     pub(crate) fn register(self: &Arc<Self>, router: &mut Router) {
         router.serve(InboundProtocol::new(DISPATCH, DISPATCHES), self, copies_for_peers::on_stream);
         router.serve(InboundProtocol::new(SUMMARY, SUMMARIES), self, summary::on_stream);
+        let state = Arc::clone(self);
+        router.observe(move |event| match event {
+            NetEvent::Connected { peer } => {
+                state.replicas.lock().record_reachability(peer, true, replicas::since_epoch());
+            }
+            NetEvent::Subscribed { topic, .. }
+                if state.shared.regions.iter().any(|region| query_topic(region) == *topic) =>
+            {
+                state.new_peer.notify_one();
+            }
+            _ => {}
+        });
     }
 }

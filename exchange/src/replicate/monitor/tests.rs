@@ -294,3 +294,51 @@ fn all_copies_are_replaced_after_a_third_of_the_peers_has_left() {
     );
     assert!(now - left_at < MAX_ABSENCE + 4 * HOUR);
 }
+
+/// Returns after how many seconds the monitor asks for copies, if a new peer appears each second. No peer takes a copy.
+fn attempts_with_new_peers(monitor: &mut ReplicaMonitor, seconds: std::ops::Range<u64>) -> Vec<u64> {
+    let mut attempts = Vec::new();
+    for second in seconds {
+        let now = START + Duration::from_secs(second);
+        monitor.record_new_peer(now);
+        while let MonitorStep::Replicate { root, .. } = monitor.next(now) {
+            attempts.push(second);
+            monitor.end_dispatch(root, now);
+        }
+    }
+    attempts
+}
+
+#[test]
+fn new_peers_are_asked_soon_but_cannot_cause_a_flood_of_attempts() {
+    assert_eq!(attempts_with_new_peers(&mut monitor(1, &[]), 100..300), [102, 110, 126, 158, 218, 278]);
+    assert_eq!(attempts_with_new_peers(&mut monitor(1, &[1]), 100..300), [0; 0]);
+    let mut many = ReplicaMonitor::new(7);
+    (0..200).for_each(|n| many.restore_root(root(n), RootRecord::new(ReplicationFactor::new(1)), START));
+    let attempts = attempts_with_new_peers(&mut many, 0..1000).len();
+    assert!((200..=1000).contains(&attempts), "{attempts}");
+}
+
+#[test]
+fn peer_that_appears_during_an_attempt_causes_another_one() {
+    let mut monitor = ReplicaMonitor::new(7);
+    monitor.begin_dispatch(root(1), ReplicationFactor::new(1));
+    monitor.record_new_peer(START);
+    monitor.end_dispatch(root(1), START);
+    assert_eq!(monitor.next(START), MonitorStep::Wait(Some(START + Duration::from_secs(4))));
+}
+
+#[test]
+fn copy_at_a_silent_peer_is_unreachable_and_missing_only_when_it_is_given_up() {
+    let mut monitor = monitor(1, &[1]);
+    let look = |monitor: &ReplicaMonitor| {
+        let replica = &monitor.root_record(&root(1)).unwrap().replicas[0];
+        (monitor.replica_state(replica), monitor.missing_copies(&root(1), START + DAY))
+    };
+    monitor.record_no_answer(&peer(1));
+    assert_eq!(look(&monitor), (ReplicaState::Unreachable, 0));
+    monitor.give_up_copy(root(1), &peer(1), START);
+    assert_eq!(look(&monitor), (ReplicaState::Unreachable, 1));
+    monitor.record_reachability(&peer(1), true, START);
+    assert_eq!(look(&monitor), (ReplicaState::Proven, 0));
+}

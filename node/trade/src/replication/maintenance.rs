@@ -22,6 +22,9 @@ use super::{ReplicationState, holder_addresses};
 const MAX_STEPS: usize = 4;
 /// The longest pause between two looks at the schedule, which other tasks change.
 const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// The shortest time between two reactions to new peers, each of which looks at all roots.
+const NEW_PEER_INTERVAL: Duration = Duration::from_millis(500);
+
 /// Checks the copies at other peers and replaces lost ones, until the node stops.
 pub(crate) async fn run_maintenance(state: Arc<ReplicationState>) {
     let mut running: FuturesUnordered<BoxFuture<'_, ()>> = FuturesUnordered::new();
@@ -40,6 +43,9 @@ pub(crate) async fn run_maintenance(state: Arc<ReplicationState>) {
         tokio::select! {
             Some(()) = running.next() => {}
             () = sleep(pause) => {}
+            () = sleep(NEW_PEER_INTERVAL).then(|()| state.new_peer.notified()) => {
+                state.replicas.lock().record_new_peer(since_epoch());
+            }
         }
     }
 }
@@ -74,7 +80,7 @@ async fn complete_size(state: &ReplicationState, root: Cid) -> Option<ByteCount>
 }
 
 /// Asks a peer for a new proof that it has a copy. If the peer has lost the copy, it may fetch the content again.
-async fn request_proof(state: &Arc<ReplicationState>, root: Cid, peer: PeerId) -> ProofResult {
+pub(super) async fn request_proof(state: &Arc<ReplicationState>, root: Cid, peer: PeerId) -> ProofResult {
     let Some(size) = complete_size(state, root).await else { return ProofResult::Unchecked };
     if !holder_addresses::connect_to_holder(&state.shared, peer).await {
         return ProofResult::Unreachable;
@@ -107,10 +113,29 @@ async fn replace_copies(
     holders: &[PeerId],
 ) {
     let _record = DispatchGuard { state: Arc::clone(state), root };
-    let Some(size) = complete_size(state, root).await else { return };
+    let _lock = state.repairs.lock(&root.to_string()).await;
+    // A check on request can have made copies meanwhile.
+    let current = state.replicas.lock().missing_copies(&root, since_epoch());
+    let missing = ReplicationFactor::new(missing.get().min(u8::try_from(current).unwrap_or(u8::MAX)));
+    if missing.get() > 0 {
+        ask_others(state, root, missing, holders, Reporter::mute()).await;
+    }
+}
+
+/// Asks each peer that is not one of the `holders` at most once, until `missing` copies are made. Returns the number of new copies.
+pub(super) async fn ask_others(
+    state: &Arc<ReplicationState>,
+    root: Cid,
+    missing: ReplicationFactor,
+    holders: &[PeerId],
+    progress: Reporter,
+) -> usize {
+    let Some(size) = complete_size(state, root).await else { return 0 };
     let plan = DispatchPlan { rf: missing, attempts: 0, backoff: Duration::ZERO };
     let rounds = Dispatch::new(plan, Vec::new()).exclude_peers(holders);
-    if let Ok(copies) = run_dispatch(state, root, size, rounds, Reporter::mute()).await {
-        tracing::info!(%root, %missing, new = copies.len(), "missing copies replaced");
+    let new = run_dispatch(state, root, size, rounds, progress).await.map_or(0, |copies| copies.len());
+    if new > 0 {
+        tracing::info!(%root, %missing, new, "missing copies replaced");
     }
+    new
 }

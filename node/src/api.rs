@@ -122,6 +122,15 @@ impl Api for NodeState {
         Ok(replicas::replicas(self, params).await?)
     }
 
+    /// Asks for new proofs of the copies at other nodes, and replaces those that fail.
+    async fn check_replicas(
+        &self,
+        params: ReplicasParams,
+        progress: Reporter,
+    ) -> Result<Vec<ReplicatedRoot>> {
+        Ok(replicas::check_replicas(self, params, progress).await?)
+    }
+
     /// Lists the connected peers.
     async fn peers(&self, _: NoParams) -> Result<Vec<PeerEntry>> {
         Ok(peers::peers(self).await?)

@@ -175,9 +175,7 @@ fn dispatch(cli: Cli, output: Output) -> Result<ExitCode, Error> {
         }
         command => {
             let result = match command {
-                Command::Content(command) => {
-                    runtime.block_on(content::run(command, &context)).map(|()| ExitCode::SUCCESS)
-                }
+                Command::Content(command) => runtime.block_on(content::run(command, &context)),
                 command => runtime.block_on(until_interrupted(run_command(command, &context))),
             };
             result.and_then(|code| match output::stdout_error() {

@@ -16,6 +16,8 @@ mod share;
 mod standalone;
 mod text;
 
+use std::process::ExitCode;
+
 use pop_rpc::{CommitParams, DispatchParams, Error, GcParams, KeyParams, NoParams, RootParams, Target};
 
 pub(crate) use args::ContentCommand;
@@ -27,13 +29,17 @@ use crate::client::{connect, finish};
 use crate::paths::command_for;
 
 /// Runs a command that stores, lists, shares or retrieves content, until it completes or a signal arrives.
-pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<(), Error> {
+pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<ExitCode, Error> {
     match command {
         // These may have to stop a temporary node after a signal.
-        ContentCommand::Share(args) => share::run(args, context).await,
-        ContentCommand::Get(args) => get::run(*args, context).await,
-        command => until_interrupted(call_daemon(command, context)).await,
+        ContentCommand::Share(args) => share::run(args, context).await?,
+        ContentCommand::Get(args) => get::run(*args, context).await?,
+        ContentCommand::Replicas { root, check } => {
+            return until_interrupted(replicas::show(root, check, context)).await;
+        }
+        command => until_interrupted(call_daemon(command, context)).await?,
     }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Runs a command that needs a daemon.
@@ -47,7 +53,7 @@ async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), E
                     .await?;
             output.show(&added, |added| text::format_added(added, &command_for(&context.repo)));
         }
-        ContentCommand::Share(_) | ContentCommand::Get(_) => {}
+        ContentCommand::Share(_) | ContentCommand::Get(_) | ContentCommand::Replicas { .. } => {}
         ContentCommand::Status => {
             let status = connect(&context.repo).await?.status(NoParams {}).await?;
             output.show(&status, text::format_status);
@@ -75,7 +81,6 @@ async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), E
             let names = RootNames::load(&client, output).await;
             output.show(&dispatched, |dispatched| text::format_dispatched(dispatched, &names));
         }
-        ContentCommand::Replicas { root } => replicas::show(root, context).await?,
         ContentCommand::Import(args) => import::run(args, context).await?,
         ContentCommand::Export(args) => export::run(args, context).await?,
         ContentCommand::Ls { target, peer, provider, timeout } => {

@@ -95,7 +95,7 @@ impl Drop for ProgressDisplay {
 /// Returns the label that is displayed for a stage.
 fn stage_label(stage: &str) -> &str {
     match stage {
-        "check" => "checking",
+        "check" | "roots" => "checking",
         "connect" => "connecting",
         "copies" => "copying",
         "read" => "reading",
@@ -122,8 +122,10 @@ fn draw(bar: &ProgressBar, reset: bool, report: &Progress) {
     }
     if reset {
         let template = match report.total {
-            // The only stage that does not count bytes.
-            Some(_) if report.stage == "copies" => "{msg:10} [{bar:30}] {pos}/{len}",
+            // The only stages that do not count bytes.
+            Some(_) if ["copies", "roots"].contains(&report.stage.as_str()) => {
+                "{msg:10} [{bar:30}] {pos}/{len}"
+            }
             Some(_) => {
                 "{msg:10} [{wide_bar}] {percent}%  {binary_bytes}/{binary_total_bytes}  {binary_bytes_per_sec}  {eta}{prefix}"
             }

@@ -271,6 +271,9 @@ contract! {
         commit = "pop_commit", CommitParams => CommitResult;
         /// Replicates a local root.
         dispatch = "pop_dispatch", DispatchParams => DispatchResult;
+        /// Asks the holders of copies for new proofs, and other nodes for the copies that are not proved. In the result, `missing`
+        /// counts all copies that are not proved now.
+        check_replicas = "pop_checkReplicas", ReplicasParams => Vec<ReplicatedRoot>;
         /// Imports a CAR.
         import = "pop_import", ImportParams => ImportResult;
         /// Exports a CAR.

@@ -2,14 +2,27 @@
 
 use pop_api_error::{ApiError, Result};
 use pop_exchange::replicate::{ReplicaRecord, ReplicaState as State};
-use pop_rpc::{ErrorCode, ReplicaEntry, ReplicaState, ReplicasParams, ReplicatedRoot};
+use pop_rpc::{ErrorCode, ReplicaEntry, ReplicaState, ReplicasParams, ReplicatedRoot, Reporter};
 use pop_trade::RootReplicas;
 
 use crate::node::NodeState;
 
 /// Lists the copies of one root or of all roots, those with missing copies first.
 pub(super) async fn replicas(node: &NodeState, params: ReplicasParams) -> Result<Vec<ReplicatedRoot>> {
-    let found = node.trade.replicas(params.root.map(|root| root.0)).await;
+    to_api_roots(&params, node.trade.replicas(params.root.map(|root| root.0)).await)
+}
+
+/// Asks for new proofs and for the missing copies, and then lists the copies.
+pub(super) async fn check_replicas(
+    node: &NodeState,
+    params: ReplicasParams,
+    progress: Reporter,
+) -> Result<Vec<ReplicatedRoot>> {
+    to_api_roots(&params, node.trade.check_replicas(params.root.map(|root| root.0), &progress).await)
+}
+
+/// Converts the copies of the requested roots to their API type, those with missing copies first.
+fn to_api_roots(params: &ReplicasParams, found: Vec<RootReplicas>) -> Result<Vec<ReplicatedRoot>> {
     if let (Some(root), true) = (params.root, found.is_empty()) {
         let message = format!("no copies of {root} are recorded");
         let hint = "`pop dispatch ROOT` asks other nodes to keep copies of a stored root";

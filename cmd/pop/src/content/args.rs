@@ -54,6 +54,9 @@ pub(crate) enum ContentCommand {
         /// CID of the root, or its name if it has only one [default: all roots]
         #[arg(value_parser = parse_root)]
         root: Option<Target>,
+        /// Ask for new proofs now, and replace the copies that fail. The exit code is 1 if some are still missing
+        #[arg(long)]
+        check: bool,
     },
     /// Import a CAR file
     Import(ImportArgs),

@@ -1,35 +1,47 @@
 //! `replicas`: shows which nodes keep copies, and when they last proved it.
 
-use pop_rpc::{Error, ReplicaState, ReplicasParams, ReplicatedRoot, Target};
+use std::process::ExitCode;
+
+use pop_rpc::{Error, ErrorCode, ReplicaState, ReplicasParams, ReplicatedRoot, Target};
 
 use super::names::RootNames;
 use super::resolve;
 use super::text::format_age;
 use crate::cli::Context;
-use crate::client::connect;
+use crate::client::{connect, finish};
 use crate::output::{fields, table, unix_seconds};
 
-/// Runs `pop replicas`, which shows the copies of one root, or a summary of all roots.
-pub(super) async fn show(root: Option<Target>, context: &Context) -> Result<(), Error> {
+/// Runs `pop replicas`, which shows the copies of one root, or a summary of all roots. With `check`, they are proved and repaired
+/// first, and the exit code is that of a failure if some are still missing.
+pub(super) async fn show(root: Option<Target>, check: bool, context: &Context) -> Result<ExitCode, Error> {
     let client = connect(&context.repo).await?;
     let has_root = root.is_some();
     let root = match root {
         Some(root) => Some(resolve::resolve_root(&client, root).await?),
         None => None,
     };
-    let roots = client.replicas(ReplicasParams { root }).await?;
+    let roots = if check {
+        finish(client.check_replicas(ReplicasParams { root }).await?, context.output).await?
+    } else {
+        client.replicas(ReplicasParams { root }).await?
+    };
     let names = RootNames::load(&client, context.output).await;
     context.output.show(&roots, |roots| match &roots[..] {
         [one] if has_root => format_root(one, &names, unix_seconds()),
         all => format_summary(all, &names, unix_seconds()),
     });
-    Ok(())
+    let has_failed = check && roots.iter().any(|root| root.missing > 0);
+    Ok(if has_failed { ExitCode::from(ErrorCode::Internal.exit_code()) } else { ExitCode::SUCCESS })
 }
 
-/// Formats the number of copies of a root.
+/// Returns the number of proven copies of a root.
+fn count_proven(root: &ReplicatedRoot) -> usize {
+    root.copies.iter().filter(|copy| copy.state == ReplicaState::Proven).count()
+}
+
+/// Formats the number of proven copies of a root.
 fn format_copy_count(root: &ReplicatedRoot) -> String {
-    let requested = u64::from(root.requested);
-    format!("{} of {requested}", requested.saturating_sub(root.missing))
+    format!("{} of {}", count_proven(root), root.requested)
 }
 
 /// Formats the copies of a root. `now` is in seconds since 1970.
@@ -37,6 +49,8 @@ fn format_root(root: &ReplicatedRoot, names: &RootNames, now: u64) -> String {
     let mut copies = format_copy_count(root);
     if root.missing > 0 {
         copies.push_str("; this node keeps asking others for the missing ones");
+    } else if count_proven(root) < usize::from(root.requested) {
+        copies.push_str("; `pop replicas --check` replaces the others now");
     }
     let mut head = vec![("root", root.root.to_string())];
     head.extend(names.row(&root.root));

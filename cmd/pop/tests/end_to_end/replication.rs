@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use pop_testkit::{Node, random_bytes, wait_for};
+use serde_json::Value;
 
 use crate::{MIB, UNKNOWN};
 
@@ -97,4 +98,81 @@ fn copies_go_to_named_nodes_and_to_those_that_they_know() {
     assert_eq!(holders(&owner, "first", &[]), ids(&[&named, &known]));
     drop(known);
     assert_eq!(holders(&owner, "second", &[]), ids(&[&named]));
+}
+
+/// Returns the state of the copy of the first root at each of these nodes, or `-` if it has none.
+fn states(listed: &Value, nodes: &[String]) -> Vec<String> {
+    let copies = listed[0]["copies"].as_array().unwrap();
+    let state = |id: &String| copies.iter().find(|copy| copy["peer_id"] == **id).map(|copy| &copy["state"]);
+    nodes.iter().map(|id| state(id).and_then(Value::as_str).unwrap_or("-").to_owned()).collect()
+}
+
+/// Returns the exit code and the result of `pop replicas --check`.
+fn check(node: &Node) -> (Option<i32>, Value) {
+    let output = node.command(&["--json", "replicas", "--check"]).output().unwrap();
+    (output.status.code(), serde_json::from_slice(&output.stdout).unwrap())
+}
+
+/// Waits until the first root has this state at each of the nodes.
+fn wait_for_states(owner: &Node, nodes: &[String], expected: &[&str]) {
+    let has_states = || Ok((states(&owner.call(&["replicas"])?, nodes) == expected).then_some(()));
+    wait_for("states of the copies", Duration::from_secs(60), has_states).unwrap();
+}
+
+#[test]
+fn a_holder_that_is_off_is_not_proven_until_it_returns() {
+    let mut owner = Node::start(&[]).unwrap();
+    let mut keeper = Node::start(&["--bootstrap", &owner.address().unwrap()]).unwrap();
+    owner.wait_for_peer(&keeper).unwrap();
+    let id = holders(&owner, "content", &["--cache-rf", "1"]);
+    keeper.kill();
+    wait_for_states(&owner, &id, &["unreachable"]);
+    owner.stop().unwrap();
+    owner.start_daemon().unwrap();
+    assert_eq!(states(&owner.call(&["replicas"]).unwrap(), &id), ["unreachable"]);
+    let (code, checked) = check(&owner);
+    assert_eq!((code, &checked[0]["missing"]), (Some(1), &1.into()), "{checked}");
+    keeper.start_daemon().unwrap();
+    wait_for_states(&owner, &id, &["proven"]);
+    assert_eq!(owner.call(&["replicas"]).unwrap()[0]["missing"], 0);
+}
+
+#[test]
+fn a_check_replaces_an_unreachable_copy_and_reports_a_removed_one() {
+    let owner = Node::start(&[]).unwrap();
+    let flags = ["--bootstrap", &owner.address().unwrap()];
+    let mut keeper = Node::start(&flags).unwrap();
+    owner.wait_for_peer(&keeper).unwrap();
+    let mut nodes = holders(&owner, "content", &["--cache-rf", "1"]);
+    let spare = Node::start(&flags).unwrap();
+    owner.wait_for_peer(&spare).unwrap();
+    nodes.extend(ids(&[&spare]));
+    let (code, checked) = check(&owner);
+    assert_eq!((code, states(&checked, &nodes)), (Some(0), vec!["proven".to_owned(), "-".to_owned()]));
+    keeper.kill();
+    let (code, checked) = check(&owner);
+    assert_eq!((code, &checked[0]["missing"]), (Some(0), &0.into()), "{checked}");
+    assert_eq!(states(&checked, &nodes), ["unreachable", "proven"]);
+
+    // The operator of the new holder removes the copy, so its node refuses to fetch it again.
+    spare.call(&["rm", checked[0]["root"].as_str().unwrap()]).unwrap();
+    let (code, checked) = check(&owner);
+    assert_eq!((code, &checked[0]["missing"]), (Some(1), &1.into()), "{checked}");
+    assert_eq!(states(&checked, &nodes), ["unreachable", "unproven"]);
+    owner.call(&["replicas", UNKNOWN, "--check"]).unwrap_err().assert_code(4);
+}
+
+#[test]
+fn missing_copies_are_made_soon_after_a_suitable_peer_appears() {
+    let owner = Node::start(&[]).unwrap();
+    assert_eq!(holders(&owner, "for any node", &["--cache-rf", "1"]), [""; 0]);
+    assert_eq!(holders(&owner, "for named nodes", &[]), [""; 0]);
+    let keeper = Node::start(&["--bootstrap", &owner.address().unwrap()]).unwrap();
+    let wait_for_roots = |count: usize| {
+        let has_roots = || Ok((keeper.call(&["list"])?.as_array().unwrap().len() == count).then_some(()));
+        wait_for("copies", Duration::from_secs(60), has_roots).unwrap();
+    };
+    wait_for_roots(1);
+    owner.call(&["connect", &ids(&[&keeper])[0]]).unwrap();
+    wait_for_roots(2);
 }

@@ -199,6 +199,11 @@ impl Api for Connector {
         Ok(OffResult { stopped: true, drain: Some(pop_units::HumanDuration::new(STOP_TIMEOUT)) })
     }
 
+    /// Lists the payment channels, which a connector does not have. `pop pay earnings` reads their lost money.
+    async fn pay_list(&self, _: NoParams) -> pop_rpc::Result<Vec<pop_rpc::Channel>> {
+        Ok(Vec::new())
+    }
+
     /// Returns the totals of the sales and purchases of content, which a connector does not have.
     async fn pay_earnings(&self, _: NoParams) -> pop_rpc::Result<Earnings> {
         Ok(Earnings {

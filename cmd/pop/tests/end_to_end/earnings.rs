@@ -7,7 +7,11 @@ use pop_testkit::{Node, random_bytes, wait_for};
 use serde_json::{Value, json};
 
 use crate::MIB;
-use crate::interledger::{SOON, Wallet, buy, debts, start_pair, wait_for_debt, wait_for_route};
+use crate::connector::Connector;
+use crate::interledger::{
+    SOON, TOKEN, Wallet, add_account_with_token, btp_url, buy, debts, start_pair, wait_for_debt,
+    wait_for_route,
+};
 
 /// The fields of a row with the sales through channels, those through Interledger, the fees and the payments.
 const AMOUNTS: [&str; 4] = ["channel_sales_atto", "interledger_sales_atto", "fees_atto", "payments_atto"];
@@ -209,4 +213,23 @@ fn reconcile_reports_debts_that_differ() {
         let (code, result) = reconcile(node);
         assert_eq!((code, &result["state"]), (Some(0), &json!("equal")), "{result}");
     }
+}
+
+#[test]
+fn connector_without_a_node_reports_its_fees() {
+    let (seller, buyer) = start_pair(&[]);
+    let repo = Node::new(&[]).unwrap();
+    let connector = Connector::start(&repo, &["--payment-fee", "10%"]);
+    for (name, node) in [("buyer", &buyer), ("seller", &seller)] {
+        let token = format!("{name}-{TOKEN}");
+        add_account_with_token(&repo, name, &token, &["--relation", "peer"]);
+        add_account_with_token(node, "connector", &token, &["--url", &btp_url(connector.address)]);
+    }
+    wait_for_route(&buyer, &seller);
+    let fee = atto_field(&buy(&seller, &buyer, 1), "fees_atto").unwrap();
+    assert_income(&repo, [0, 0, fee, 0]);
+    assert_eq!(debts(&repo, "buyer").1 - debts(&repo, "seller").0, fee);
+    drop(connector);
+    let _connector = Connector::start(&repo, &[]);
+    assert_eq!(rows(&repo, "peer"), [("buyer".to_owned(), fee)]);
 }

@@ -129,6 +129,14 @@ impl CacheState {
         Ok(Self { policy_kind, policy, shadows, block_capacity, counted_uses, revenue_totals, totals })
     }
 
+    /// Sets the space for all blocks, and tells the policies how much of it the pinned refs leave.
+    pub(crate) fn set_block_capacity(&mut self, block_capacity: ByteCount) {
+        self.block_capacity = block_capacity;
+        let capacity = block_capacity.saturating_sub(self.totals.pinned);
+        self.policy.set_capacity(capacity);
+        self.shadows.set_capacity(capacity);
+    }
+
     /// Updates the policy and the totals after a ref has changed from `old` to `new`. `None` means that the ref did not
     /// exist before, or was deleted.
     fn update_ref(&mut self, old: Option<&RefMeta>, new: Option<&RefMeta>) {
@@ -140,9 +148,7 @@ impl CacheState {
             self.revenue_totals.add(new);
             self.totals.add(new);
         }
-        let capacity = self.block_capacity.saturating_sub(self.totals.pinned);
-        self.policy.set_capacity(capacity);
-        self.shadows.set_capacity(capacity);
+        self.set_block_capacity(self.block_capacity);
         match (old, new) {
             (_, Some(new)) if new.pinned => self.remove_ref(&ref_id(new)),
             (old, Some(new)) => {

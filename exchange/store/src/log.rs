@@ -45,7 +45,7 @@ pub(crate) struct LogWriter {
 /// The append-only log of a store, which consists of segment files.
 pub(crate) struct SegmentLog {
     dir: PathBuf,
-    sizes: SizeLimits,
+    sizes: ArcSwap<SizeLimits>,
     table: ArcSwap<SegmentTable>,
     active: ArcSwapOption<Segment>,
     /// The segment to which compactions move records. They are kept apart from new records, which are more likely to be
@@ -78,7 +78,7 @@ impl SegmentLog {
         let used = table.values().map(|segment| segment.len()).sum();
         Self {
             dir: dir.to_owned(),
-            sizes,
+            sizes: ArcSwap::from_pointee(sizes),
             table: ArcSwap::from_pointee(table),
             active: ArcSwapOption::empty(),
             cold: ArcSwapOption::empty(),
@@ -122,7 +122,12 @@ impl SegmentLog {
 
     /// Returns the limits of the store.
     pub(crate) fn sizes(&self) -> SizeLimits {
-        self.sizes
+        **self.sizes.load()
+    }
+
+    /// Replaces the limits on disk usage.
+    pub(crate) fn set_sizes(&self, sizes: SizeLimits) {
+        self.sizes.store(Arc::new(sizes));
     }
 
     /// Returns the size of all live records with their headers.
@@ -133,7 +138,7 @@ impl SegmentLog {
     /// Returns how many bytes can be written without a reservation.
     pub(crate) fn available(&self) -> u64 {
         let taken = self.used.load(Ordering::Relaxed).saturating_add(self.reserved().get());
-        self.sizes.block_capacity.saturating_sub(taken)
+        self.sizes().block_capacity.saturating_sub(taken)
     }
 
     /// Returns the total size of all reservations.
@@ -200,7 +205,7 @@ impl SegmentLog {
     ) -> Result<BlockLocation, Error> {
         let span = record.record_len();
         // Tombstones may use the reserved part of the capacity, but blocks may not.
-        let hard = self.sizes.capacity.saturating_sub(self.used().get());
+        let hard = self.sizes().capacity.saturating_sub(self.used().get());
         let free = if record.is_block() { self.available() } else { hard };
         if span > free {
             let (required, free) = (ByteCount::new(span), ByteCount::new(free));
@@ -231,9 +236,10 @@ impl SegmentLog {
     fn segment_for(&self, writer: &mut LogWriter, record: &NewRecord<'_>) -> Result<Arc<Segment>, Error> {
         let active = self.active.load_full();
         if let Some(segment) = active {
-            if segment.len() == 0 || segment.len().saturating_add(record.record_len()) <= self.sizes.segment {
+            if segment.len() == 0 || segment.len().saturating_add(record.record_len()) <= self.sizes().segment
+            {
                 if record.is_block() && writer.unchecked >= CHECK_EVERY {
-                    self.check_disk(self.sizes.segment)?;
+                    self.check_disk(self.sizes().segment)?;
                     writer.unchecked = 0;
                 }
                 return Ok(segment);
@@ -271,11 +277,11 @@ impl SegmentLog {
         bytes: &[u8],
     ) -> Result<(Arc<Segment>, u64), Error> {
         let span = record.span();
-        let fits = |cold: &Arc<Segment>| cold.len().saturating_add(span) <= self.sizes.segment;
+        let fits = |cold: &Arc<Segment>| cold.len().saturating_add(span) <= self.sizes().segment;
         let cold = match self.cold.load_full() {
             Some(cold) if cold.len() == 0 || fits(&cold) => cold,
             full => {
-                self.check_disk(self.sizes.segment)?;
+                self.check_disk(self.sizes().segment)?;
                 if let Some(full) = full {
                     full.sync().map_err(Error::io_error("syncing a segment"))?;
                     self.write_hint(&full);
@@ -345,7 +351,7 @@ impl SegmentLog {
 
     /// Returns an error if the disk has no space for a new segment and the one after it. Tombstones are always allowed.
     fn check_disk_for(&self, record: &NewRecord<'_>) -> Result<(), Error> {
-        if record.is_block() { self.check_disk(self.sizes.segment.saturating_mul(2)) } else { Ok(()) }
+        if record.is_block() { self.check_disk(self.sizes().segment.saturating_mul(2)) } else { Ok(()) }
     }
 
     /// Returns an error if the disk has less than `required` bytes free.

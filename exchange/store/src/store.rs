@@ -266,6 +266,14 @@ impl Store {
         ByteCount::new(self.inner.log.sizes().capacity)
     }
 
+    /// Applies the capacity, segment size and low watermark of `options`. A smaller capacity causes evictions at the next
+    /// write.
+    pub fn resize(&self, options: &Options) {
+        let sizes = crate::reservation::SizeLimits::new(options);
+        self.inner.log.set_sizes(sizes);
+        self.inner.cache.lock().set_block_capacity(ByteCount::new(sizes.block_capacity));
+    }
+
     /// Returns the durable key-value store of the node.
     pub fn state(&self) -> KeyValueStore {
         self.inner.state.clone()

@@ -36,7 +36,7 @@ pub struct PrivateContent(Arc<PrivateStore>);
 /// The directory and the store of the private content.
 struct PrivateStore {
     path: PathBuf,
-    options: Options,
+    options: Mutex<Options>,
     /// Created with the first private content.
     store: OnceLock<Store>,
     /// Locked while the store is created and while a row is changed.
@@ -59,8 +59,12 @@ impl PrivateContent {
     /// # Errors
     /// The store cannot be opened.
     pub fn open(path: PathBuf, options: Options) -> Result<Self, OpenError> {
-        let private =
-            Self(Arc::new(PrivateStore { path, options, store: OnceLock::new(), changes: Mutex::default() }));
+        let private = Self(Arc::new(PrivateStore {
+            path,
+            options: Mutex::new(options),
+            store: OnceLock::new(),
+            changes: Mutex::default(),
+        }));
         if private.0.path.exists() {
             content::discard_interrupted_stagings(&private.create_store()?);
         }
@@ -83,8 +87,16 @@ impl PrivateContent {
         }
         let io = |source| OpenError::Io { path: self.0.path.clone(), source };
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0.path).map_err(io)?;
-        let store = Store::open(&self.0.path, self.0.options.clone())?;
+        let options = self.0.options.lock().unwrap_or_else(PoisonError::into_inner);
+        let store = Store::open(&self.0.path, options.clone())?;
         Ok(self.0.store.get_or_init(|| store).clone())
+    }
+
+    /// Applies new sizes like [`Store::resize`], also if the store is created later. Blocks the thread.
+    pub fn resize(&self, new: &Options) {
+        let mut options = self.0.options.lock().unwrap_or_else(PoisonError::into_inner);
+        options.clone_from(new);
+        self.store().inspect(|store| store.resize(new));
     }
 
     /// Returns whether a root is private. Blocks the thread.

@@ -81,7 +81,7 @@ pub enum AccessDenied {
 ///
 /// The block list takes precedence. If there is an allow list, all other peers are refused, except bootstrap peers.
 #[derive(Debug, Clone, Default)]
-pub(super) struct AccessLists(Arc<AccessListState>);
+pub(super) struct AccessLists(Arc<Mutex<AccessListState>>);
 
 /// The rules of the allow and block lists, and the IDs of the bootstrap peers.
 #[derive(Debug, Default)]
@@ -89,26 +89,33 @@ struct AccessListState {
     allowed: Vec<PeerRule>,
     blocked: Vec<PeerRule>,
     /// The bootstrap peers that are known so far: at most one for each bootstrap address.
-    bootstrap: Mutex<Vec<PeerId>>,
+    bootstrap: Vec<PeerId>,
 }
 
 impl AccessLists {
     pub(super) fn new(allowed: Vec<PeerRule>, blocked: Vec<PeerRule>, bootstrap: &[Multiaddr]) -> Self {
-        let bootstrap = Mutex::new(bootstrap.iter().filter_map(peer_id_of).collect());
-        Self(Arc::new(AccessListState { allowed, blocked, bootstrap }))
+        let bootstrap = bootstrap.iter().filter_map(peer_id_of).collect();
+        Self(Arc::new(Mutex::new(AccessListState { allowed, blocked, bootstrap })))
+    }
+
+    /// Replaces the allow and block lists.
+    pub(super) fn set_rules(&self, allowed: Vec<PeerRule>, blocked: Vec<PeerRule>) {
+        let mut state = self.lock();
+        (state.allowed, state.blocked) = (allowed, blocked);
     }
 
     /// Replaces the IDs of the bootstrap peers. The ID of a bootstrap peer may be unknown until the first connection.
     pub(super) fn set_bootstrap_peers(&self, peers: Vec<PeerId>) {
-        *self.lock_bootstrap_peers() = peers;
+        self.lock().bootstrap = peers;
     }
 
     /// Returns an error if the lists reject a peer. `address` is `None` if the peer is connected through a relay.
     pub(super) fn check_peer(&self, peer: &PeerId, address: Option<IpAddr>) -> Result<(), AccessDenied> {
         self.check_blocked(Some(peer), address)?;
-        let is_allowed = self.0.allowed.is_empty()
-            || self.0.allowed.iter().any(|rule| rule.matches(Some(peer), address))
-            || self.lock_bootstrap_peers().contains(peer);
+        let state = self.lock();
+        let is_allowed = state.allowed.is_empty()
+            || state.allowed.iter().any(|rule| rule.matches(Some(peer), address))
+            || state.bootstrap.contains(peer);
         if is_allowed { Ok(()) } else { Err(AccessDenied::NotAllowed) }
     }
 
@@ -140,23 +147,23 @@ impl AccessLists {
 
     /// Returns whether the allow list has networks (ranges of IP addresses).
     fn has_allowed_networks(&self) -> bool {
-        self.0.allowed.iter().any(|rule| matches!(rule, PeerRule::Network(_)))
+        self.lock().allowed.iter().any(|rule| matches!(rule, PeerRule::Network(_)))
     }
 
     /// Returns an error if the block list contains a peer or its address.
     fn check_blocked(&self, peer: Option<&PeerId>, address: Option<IpAddr>) -> Result<(), AccessDenied> {
-        let is_blocked = self.0.blocked.iter().any(|rule| rule.matches(peer, address));
+        let is_blocked = self.lock().blocked.iter().any(|rule| rule.matches(peer, address));
         if is_blocked { Err(AccessDenied::Blocked) } else { Ok(()) }
     }
 
-    /// Locks the IDs of the bootstrap peers.
-    fn lock_bootstrap_peers(&self) -> MutexGuard<'_, Vec<PeerId>> {
-        self.0.bootstrap.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Locks the lists.
+    fn lock(&self) -> MutexGuard<'_, AccessListState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Returns the IP address of a peer, or `None` for a DNS name and for an address through a relay.
-fn direct_ip(address: &Multiaddr) -> Option<IpAddr> {
+pub(super) fn direct_ip(address: &Multiaddr) -> Option<IpAddr> {
     ip_address(address).filter(|_| !is_relayed(address)).map(|ip| ip.to_canonical())
 }
 

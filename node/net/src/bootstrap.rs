@@ -61,6 +61,15 @@ impl BootstrapList {
         Self { entries }
     }
 
+    /// Replaces the addresses, which changes their indexes. Those that stay keep the IDs that their peers had.
+    pub(super) fn replace(&mut self, addresses: &[Multiaddr], local: PeerId, now: Instant) {
+        let before = std::mem::replace(self, Self::new(addresses, local, now));
+        for entry in &mut self.entries {
+            let known = before.entries.iter().find(|known| known.address == entry.address);
+            entry.peer = entry.peer.or(known.and_then(|known| known.peer));
+        }
+    }
+
     /// Returns the addresses that are due to be dialled, and marks them as being dialled. Delays are short if
     /// `is_isolated` is true.
     pub(super) fn take_due_dials(&mut self, now: Instant, is_isolated: bool) -> Vec<(Index, Multiaddr)> {

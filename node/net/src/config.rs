@@ -55,6 +55,32 @@ pub struct NetConfig {
     pub overload: Overload,
 }
 
+/// The fields of a [`NetConfig`] that can change while the network runs.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct PeerSettings {
+    /// See [`NetConfig::bootstrap`].
+    pub bootstrap: Vec<Multiaddr>,
+    /// See [`NetConfig::allow`].
+    pub allow: Vec<PeerRule>,
+    /// See [`NetConfig::block`].
+    pub block: Vec<PeerRule>,
+    /// See [`NetConfig::relay`]. The limits of the relay stay those of the start.
+    pub relay: FeatureMode,
+}
+
+impl PeerSettings {
+    /// Creates the settings.
+    pub const fn new(
+        bootstrap: Vec<Multiaddr>,
+        allow: Vec<PeerRule>,
+        block: Vec<PeerRule>,
+        relay: FeatureMode,
+    ) -> Self {
+        Self { bootstrap, allow, block, relay }
+    }
+}
+
 impl NetConfig {
     /// Returns a configuration without listen addresses, topics or protocols.
     pub fn new(keypair: Keypair) -> Self {

@@ -8,6 +8,7 @@ mod discovery;
 mod nat;
 mod network_change;
 mod providers;
+mod settings;
 mod swarm_event;
 
 use std::collections::HashMap;
@@ -256,6 +257,10 @@ impl Driver {
             NetCommand::Subscribers { topic, reply } => {
                 self.dial_bootstrap_if_alone();
                 let _ = reply.send(self.subscribers(&topic));
+            }
+            NetCommand::Apply { settings, reply } => {
+                self.apply_settings(settings, Instant::now());
+                let _ = reply.send(());
             }
             NetCommand::Announce { address } => {
                 self.swarm.add_external_address(address.clone());

@@ -134,6 +134,7 @@ pub struct Counters {
     streams_refused: AtomicU64,
     events_dropped: AtomicU64,
     foreign_peers: AtomicU64,
+    relayed: AtomicU64,
 }
 
 impl Counters {
@@ -155,6 +156,16 @@ impl Counters {
     /// Returns the number of peers that were disconnected because they are not pop nodes.
     pub fn foreign_peers(&self) -> u64 {
         self.foreign_peers.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of connections that this node has relayed for others.
+    pub fn relayed(&self) -> u64 {
+        self.relayed.load(Ordering::Relaxed)
+    }
+
+    /// Counts a connection that this node relays.
+    pub(super) fn count_relayed(&self) {
+        self.relayed.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts a gossip message that was dropped because the event channel was full.

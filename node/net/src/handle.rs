@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::access::{AccessDenied, AccessLists};
 use super::address::is_relayed;
 use super::bootstrap::peer_id_of;
+use super::config::PeerSettings;
 use super::driver::EARLIER_CHECK_TIMEOUT;
 use super::error::{DialError, NetStopped, OpenError, PingError, PublishError};
 use super::event::{Counters, MessageId, PeerIdentity, PeerSummary, ValidationResult};
@@ -62,22 +63,75 @@ impl From<Multiaddr> for PingTarget {
 
 /// A command from a [`NetHandle`] to the network loop, with the channel for its reply.
 pub(super) enum NetCommand {
-    Check { peer: PeerId, reply: oneshot::Sender<()> },
-    Dial { address: Multiaddr, reply: oneshot::Sender<Result<PeerId, DialError>> },
-    Connect { peer: PeerId, addresses: Vec<Multiaddr>, reply: oneshot::Sender<Result<PeerId, DialError>> },
-    DialTcp { peer: PeerId, reply: oneshot::Sender<Result<PeerId, DialError>> },
-    Disconnect { peer: PeerId, reply: oneshot::Sender<()> },
-    Publish { topic: String, data: Vec<u8>, reply: oneshot::Sender<Result<usize, PublishError>> },
-    Report { id: MessageId, source: PeerId, acceptance: ValidationResult },
-    Open { peer: PeerId, protocol: String, reply: OpenReply },
-    Peers { reply: oneshot::Sender<Vec<PeerSummary>> },
-    Origins { reply: oneshot::Sender<PeerOrigins> },
-    Identity { peer: PeerId, reply: oneshot::Sender<Option<watch::Receiver<Option<PeerIdentity>>>> },
-    PublishProvider { key: Vec<u8>, reply: oneshot::Sender<bool> },
-    FindProviders { key: Vec<u8>, sender: mpsc::Sender<PeerId> },
-    AwaitReachable { reply: oneshot::Sender<()> },
-    Subscribers { topic: String, reply: oneshot::Sender<Vec<PeerId>> },
-    Announce { address: Multiaddr },
+    Check {
+        peer: PeerId,
+        reply: oneshot::Sender<()>,
+    },
+    Dial {
+        address: Multiaddr,
+        reply: oneshot::Sender<Result<PeerId, DialError>>,
+    },
+    Connect {
+        peer: PeerId,
+        addresses: Vec<Multiaddr>,
+        reply: oneshot::Sender<Result<PeerId, DialError>>,
+    },
+    DialTcp {
+        peer: PeerId,
+        reply: oneshot::Sender<Result<PeerId, DialError>>,
+    },
+    Disconnect {
+        peer: PeerId,
+        reply: oneshot::Sender<()>,
+    },
+    Publish {
+        topic: String,
+        data: Vec<u8>,
+        reply: oneshot::Sender<Result<usize, PublishError>>,
+    },
+    Report {
+        id: MessageId,
+        source: PeerId,
+        acceptance: ValidationResult,
+    },
+    Open {
+        peer: PeerId,
+        protocol: String,
+        reply: OpenReply,
+    },
+    Peers {
+        reply: oneshot::Sender<Vec<PeerSummary>>,
+    },
+    Origins {
+        reply: oneshot::Sender<PeerOrigins>,
+    },
+    Identity {
+        peer: PeerId,
+        reply: oneshot::Sender<Option<watch::Receiver<Option<PeerIdentity>>>>,
+    },
+    PublishProvider {
+        key: Vec<u8>,
+        reply: oneshot::Sender<bool>,
+    },
+    FindProviders {
+        key: Vec<u8>,
+        sender: mpsc::Sender<PeerId>,
+    },
+    AwaitReachable {
+        reply: oneshot::Sender<()>,
+    },
+    Subscribers {
+        topic: String,
+        reply: oneshot::Sender<Vec<PeerId>>,
+    },
+    Announce {
+        address: Multiaddr,
+    },
+    /// Applies new settings.
+    Apply {
+        settings: PeerSettings,
+        reply: oneshot::Sender<()>,
+    },
 }
 
 /// The current addresses of the node.
@@ -179,6 +233,11 @@ impl NetHandle {
     /// Closes all connections to a peer.
     pub async fn disconnect(&self, peer: PeerId) -> Result<(), NetStopped> {
         self.send_command(|reply| NetCommand::Disconnect { peer, reply }).await
+    }
+
+    /// Applies new settings, and disconnects the peers that they do not permit. Cancel safe.
+    pub async fn apply_settings(&self, settings: PeerSettings) -> Result<(), NetStopped> {
+        self.send_command(|reply| NetCommand::Apply { settings, reply }).await
     }
 
     /// Publishes a message on a topic, and returns the number of connected subscribers.

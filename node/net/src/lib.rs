@@ -45,7 +45,7 @@ mod web_socket;
 
 pub use access::{AccessDenied, ParsePeerRuleError, PeerRule};
 pub use address::TransportKind;
-pub use config::{Encryption, FeatureMode, Limits, MAX_GOSSIP, NetConfig};
+pub use config::{Encryption, FeatureMode, Limits, MAX_GOSSIP, NetConfig, PeerSettings};
 pub use error::{DialError, NetStopped, OpenError, PingError, PublishError, StartError};
 pub use event::{Counters, MessageId, NetEvent, PeerIdentity, PeerSummary, ValidationResult};
 pub use handle::{NetHandle, PingTarget};

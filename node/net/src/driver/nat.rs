@@ -185,6 +185,12 @@ impl Driver {
         self.update_reachability();
     }
 
+    /// Sets when this node relays connections. Circuits that exist continue.
+    pub(super) fn set_relay_mode(&mut self, mode: FeatureMode) {
+        self.nat.relay = mode;
+        self.update_reachability();
+    }
+
     /// Publishes the current reachability, and starts or stops to relay connections. Addresses through relays are announced
     /// only while peers need them.
     pub(super) fn update_reachability(&mut self) {
@@ -251,6 +257,9 @@ impl Driver {
     /// Logs an event of the relay server, and refunds requests for nodes that are offline.
     pub(super) fn on_relay_event(&mut self, event: &relay::Event) {
         tracing::debug!(?event, "relay server");
+        if matches!(event, relay::Event::CircuitReqAccepted { .. }) {
+            self.counters.count_relayed();
+        }
         if let relay::Event::CircuitReqDenied {
             src_peer_id, status: relay::StatusCode::NoReservation, ..
         } = event

@@ -5,6 +5,7 @@ mod content;
 mod income;
 mod ls;
 mod money;
+mod overview;
 mod peers;
 mod replicas;
 pub(crate) mod retrieve;
@@ -331,7 +332,17 @@ impl Api for NodeState {
 
     /// Returns the configuration of the daemon.
     async fn config_show(&self, _: NoParams) -> Result<EffectiveConfig> {
-        Ok(self.config.show())
+        Ok(self.settings.borrow().show())
+    }
+
+    /// Applies the changes of the configuration file.
+    async fn reload(&self, _: NoParams) -> Result<pop_rpc::ReloadResult> {
+        crate::daemon::reload::reload(self).await
+    }
+
+    /// Returns the state of the node at a glance.
+    async fn overview(&self, _: NoParams) -> Result<pop_rpc::Overview> {
+        Ok(overview::overview(self).await?)
     }
 
     /// Adds files and directories to the open transaction.

@@ -6,6 +6,7 @@
 
 mod error;
 mod listen;
+pub(crate) mod reload;
 mod start;
 
 use std::path::{Path, PathBuf};
@@ -173,7 +174,7 @@ async fn run_with_signals(
     };
     let blueprint =
         Blueprint { repo, config, sources: Vec::new(), finders: Vec::new(), has_control_api: true };
-    supervise(&blueprint, stop, &mut on_change).await
+    supervise(blueprint, stop, &mut on_change).await
 }
 
 /// What a node is started from.
@@ -191,7 +192,7 @@ pub(crate) type OnChange<'a> = &'a mut (dyn FnMut(Option<(&NodeState, &Ready)>) 
 
 /// Runs a node until `stop` has a request. If the chain has never responded, restarts the node once it does.
 pub(crate) async fn supervise(
-    blueprint: &Blueprint,
+    mut blueprint: Blueprint,
     stop: watch::Sender<Option<StopRequest>>,
     on_change: OnChange<'_>,
 ) -> Result<Stopped, DaemonError> {
@@ -199,7 +200,7 @@ pub(crate) async fn supervise(
     loop {
         // A shutdown request during the start has the same effect as a crash, from which the next start recovers.
         let mut running = tokio::select! {
-            started = Running::start(blueprint, stop.clone()) => started?,
+            started = Running::start(&blueprint, stop.clone()) => started?,
             _ = stopping.wait_for(Option::is_some) => return Ok(Stopped::Exit),
         };
         on_change(Some((&running.node, &running.ready)));
@@ -209,6 +210,8 @@ pub(crate) async fn supervise(
             Some(ended) = running.tasks.join_next() => Some(ended.unwrap_or("crashed")),
         };
         on_change(None);
+        // A restart for the chain keeps the settings that were applied in the meantime.
+        blueprint.config = running.node.settings.borrow().clone();
         let request = *stopping.borrow();
         let limit = match ended {
             Some(CHAIN_FOUND) => blueprint.config.drain.as_duration(),
@@ -263,7 +266,8 @@ impl Running {
         let mut tasks = JoinSet::new();
         let chain_url = serve_chain(&mut money, &workers, &mut tasks)?;
         let pool = Pool::new();
-        let traffic = start_traffic(&config, &store, &pool, &workers, &mut tasks)?;
+        let settings = watch::Sender::new(config.clone());
+        let traffic = start_traffic(settings.subscribe(), &store, &pool, &workers, &mut tasks)?;
         let net_config =
             NetConfig { peers_file: Some(repo.path().join("peers")), ..NetConfig::new(identity.clone()) };
         let (net, events) = start_net(net_config, &config, &traffic, &network, &mut tasks)?;
@@ -290,6 +294,8 @@ impl Running {
             wallet: WalletHandle::new(&money),
             influx: influx::start(&workers, &mut tasks),
             config,
+            settings,
+            reloading: tokio::sync::Mutex::default(),
             store,
             private,
             pool,
@@ -375,12 +381,11 @@ fn build_retriever(
     upstream: &UpstreamClient,
     backed: Option<&BackedContent>,
 ) -> Retriever {
-    let config = &blueprint.config;
-    trade
+    let retriever = trade
         .retriever()
         .with_sources(backed.map(|backed| -> Arc<dyn ContentSource> { Arc::new(backed.clone()) }))
         .with_sources(blueprint.sources.iter().cloned())
-        .with_sources(config.upstream.iter().map(|url| upstream.gateway(url)))
-        .with_finders(blueprint.finders.iter().cloned())
-        .with_finders(config.index.iter().map(|url| upstream.index(url)))
+        .with_finders(blueprint.finders.iter().cloned());
+    reload::set_sources(&retriever, upstream, &blueprint.config);
+    retriever
 }

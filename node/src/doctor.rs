@@ -144,11 +144,12 @@ pub fn check_stopped(repo: &Path) -> Diagnosis {
 
 /// Checks a running node.
 pub(crate) async fn check_running(node: &NodeState) -> Diagnosis {
-    let mut facts = Facts::new(&node.repo, &node.config);
+    let config = node.settings.borrow().clone();
+    let mut facts = Facts::new(&node.repo, &config);
     facts.price = node.price.in_fil(Instant::now());
     let store = node.store.clone();
     if let Ok(used) = node.pool.run(move || store.used()).await {
-        facts.unused_capacity = node.config.capacity.saturating_sub(used);
+        facts.unused_capacity = config.capacity.saturating_sub(used);
     }
     let addresses = node.net.listeners().await.unwrap_or_default();
     let peers = node.net.peers().await.unwrap_or_default();
@@ -184,7 +185,7 @@ pub(crate) async fn check_running(node: &NodeState) -> Diagnosis {
         key,
     });
     let mut diagnosis = diagnose(&facts);
-    diagnosis.findings.extend(rules::check_ledger(&node.config));
+    diagnosis.findings.extend(rules::check_ledger(&config));
     // This also lets sales continue at once when the operator has removed the obstacle.
     if node.money.chain.id().is_filecoin()
         && let Ok(obstacle) = node.wallet.check_collection().await

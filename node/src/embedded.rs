@@ -84,7 +84,7 @@ impl NodeBuilder {
             let mut on_change = |running: Option<(&NodeState, &Ready)>| {
                 sender.send_replace(running.map(|(node, ready)| (node.clone(), ready.clone())));
             };
-            supervise(&blueprint, stopping, &mut on_change).await
+            supervise(blueprint, stopping, &mut on_change).await
         };
         let node = Node { running, stop, drain, task: tokio::spawn(run.boxed()) };
         match node.current().await {

@@ -15,6 +15,7 @@ use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::{Writer, debug_fn};
 use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 
 /// The crates whose messages `log_level` selects, without their prefix.
@@ -28,19 +29,14 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The log queue of this process, once logging has started.
 static QUEUE: OnceLock<LogQueue> = OnceLock::new();
+/// The function that replaces the filter of this process, once logging has started.
+static SET_TARGETS: OnceLock<Box<dyn Fn(Targets) + Send + Sync>> = OnceLock::new();
 
 /// Starts logging with the configured level and format. Further calls in the same process have no effect.
 ///
 /// Libraries log only warnings, or debug messages if the level is `trace`. Kademlia logs only errors, because it warns
 /// about every bootstrap without peers, which is normal for the first node of a network.
 pub fn start(config: &Config) {
-    let level = config.log_level.as_str();
-    let quiet = match level {
-        "trace" => "debug",
-        _ => "warn",
-    };
-    let own: String = LOGGED_CRATES.split_whitespace().map(|name| format!(",pop_{name}={level}")).collect();
-    let filter: Targets = format!("{quiet},libp2p_kad=error{own}").parse().unwrap_or_default();
     let colour = io::stderr().is_terminal();
     let queue = QUEUE.get_or_init(|| LogQueue::start(io::stderr())).clone();
     let lines = tracing_subscriber::fmt()
@@ -51,19 +47,45 @@ pub fn start(config: &Config) {
     let started = match config.log_format {
         LogFormat::Text => {
             let lines = lines.fmt_fields(debug_fn(write_field).delimited(" "));
-            lines.with_writer(move || queue.clone()).with_target(false).finish().with(filter).try_init()
+            lines
+                .with_writer(move || queue.clone())
+                .with_target(false)
+                .finish()
+                .with(new_filter(config))
+                .try_init()
         }
         LogFormat::Json => lines
             .json()
             .with_writer(move || JsonLines(queue.clone()))
             .flatten_event(true)
             .finish()
-            .with(filter)
+            .with(new_filter(config))
             .try_init(),
     };
     if let Err(error) = started {
         tracing::trace!(%error, "logging was already started");
     }
+}
+
+/// Returns the filter for the configured level, which [`set_level`] can replace.
+fn new_filter<S: 'static>(config: &Config) -> reload::Layer<Targets, S> {
+    let (filter, handle) = reload::Layer::new(targets(config));
+    // If the program has a subscriber of its own, the handle has no effect.
+    let _ = SET_TARGETS.set(Box::new(move |targets| drop(handle.reload(targets))));
+    filter
+}
+
+/// Changes the level of the log that [`start`] has started.
+pub(crate) fn set_level(config: &Config) {
+    SET_TARGETS.get().inspect(|set| set(targets(config)));
+}
+
+/// Returns the level of each crate.
+fn targets(config: &Config) -> Targets {
+    let level = config.log_level.as_str();
+    let quiet = if level == "trace" { "debug" } else { "warn" };
+    let own: String = LOGGED_CRATES.split_whitespace().map(|name| format!(",pop_{name}={level}")).collect();
+    format!("{quiet},libp2p_kad=error{own}").parse().unwrap_or_default()
 }
 
 /// Writes the message or another field of an event as text.

@@ -28,7 +28,12 @@ pub(crate) struct NodeState(Arc<NodeParts>);
 
 /// The components of a [`NodeState`].
 pub(crate) struct NodeParts {
+    /// The settings at the start.
     pub(crate) config: Config,
+    /// The settings with the changes that were applied since then.
+    pub(crate) settings: watch::Sender<Config>,
+    /// Locked while changed settings are applied.
+    pub(crate) reloading: Mutex<()>,
     /// The repository directory.
     pub(crate) repo: PathBuf,
     /// The content that all nodes may fetch.

@@ -8,10 +8,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use pop_config::Config;
-use pop_limiter::{HourRange, Month, MonthlyUsage, Overload, Shaper, TrafficLimits};
+use pop_limiter::{Month, MonthlyUsage, Overload, Shaper, TrafficLimits};
 use pop_store::{Batch, KeyValueError, KeyValueStore};
 use pop_task::{Pool, unix_seconds};
 use pop_units::ByteCount;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tz::{DateTime, TimeZone};
 
@@ -35,10 +36,7 @@ pub(crate) struct Traffic(Arc<TrafficState>);
 /// The state that all clones of a [`Traffic`] share.
 struct TrafficState {
     shaper: Shaper,
-    limits: TrafficLimits,
-    /// The hours at which `limits` apply; empty for always.
-    hours: Vec<HourRange>,
-    cap: Option<ByteCount>,
+    settings: watch::Receiver<Config>,
     time_zone: TimeZone,
     usage: Mutex<CountedUsage>,
     overload: Overload,
@@ -65,29 +63,32 @@ impl Traffic {
     ///
     /// # Errors
     /// The traffic of this month cannot be read.
-    pub(crate) fn open(config: &Config, state: &KeyValueStore, now: u64) -> Result<Self, KeyValueError> {
+    pub(crate) fn open(
+        settings: watch::Receiver<Config>,
+        state: &KeyValueStore,
+        now: u64,
+    ) -> Result<Self, KeyValueError> {
         let stored = state.get(TABLE, KEY)?;
         let month = stored.and_then(|row| {
             let month = serde_json::from_slice(&row);
             month.inspect_err(|error| tracing::warn!(%error, "the traffic of this month is unknown")).ok()
         });
-        let share = config.peer_share.get();
+        let max_memory = settings.borrow().max_memory;
         let traffic = Self(Arc::new(TrafficState {
             shaper: Shaper::default(),
-            limits: TrafficLimits {
-                upload: config.up_limit,
-                download: config.down_limit,
-                share: (share < 100).then_some(share),
-            },
-            hours: config.limit_hours.clone(),
-            cap: config.monthly_cap,
+            settings,
             time_zone: local_time_zone(),
             usage: Mutex::new(CountedUsage { month: month.unwrap_or_default(), counted: ByteCount::ZERO }),
             overload: Overload::default(),
-            max_memory: config.max_memory,
+            max_memory,
         }));
         traffic.update(traffic.0.local_time(now));
         Ok(traffic)
+    }
+
+    /// Applies the limits of the current settings.
+    pub(crate) fn apply_settings(&self) {
+        self.update(self.0.local_time(unix_seconds()));
     }
 
     /// Returns the shaper for all transfers of this node.
@@ -102,7 +103,7 @@ impl Traffic {
 
     /// Returns the traffic limits that apply now, and the monthly cap.
     pub(crate) fn limits(&self) -> (TrafficLimits, Option<ByteCount>) {
-        (self.0.limits_at(self.0.local_time(unix_seconds()).hour), self.0.cap)
+        (self.0.limits_at(self.0.local_time(unix_seconds()).hour), self.0.cap())
     }
 
     /// Returns the traffic of this month, sent and received together.
@@ -119,8 +120,8 @@ impl Traffic {
             let mut stored = self.monthly_usage();
             for check in 1u32.. {
                 let _ = tokio::time::timeout(CHECK_INTERVAL, self.wait_for_part_of_cap()).await;
-                self.update(self.0.local_time(unix_seconds()));
-                if (self.0.cap.is_some() || check.is_multiple_of(CHECKS_PER_WRITE))
+                self.apply_settings();
+                if (self.0.cap().is_some() || check.is_multiple_of(CHECKS_PER_WRITE))
                     && stored != self.monthly_usage()
                 {
                     stored = self.monthly_usage();
@@ -128,15 +129,15 @@ impl Traffic {
                 }
             }
         };
-        let watch = resources::watch_resources(&self.0.overload, self.0.max_memory);
-        let _ = stop.run_until_cancelled(futures::future::join3(shaping, checks, watch)).await;
-        self.update(self.0.local_time(unix_seconds()));
+        let watcher = resources::watch_resources(&self.0.overload, self.0.max_memory);
+        let _ = stop.run_until_cancelled(futures::future::join3(shaping, checks, watcher)).await;
+        self.apply_settings();
         self.store_usage(&state, &pool).await;
     }
 
     /// Waits until a part of the cap has been used since the last update; forever without a cap.
     async fn wait_for_part_of_cap(&self) {
-        let Some(cap) = self.0.cap else { return std::future::pending().await };
+        let Some(cap) = self.0.cap() else { return std::future::pending().await };
         let counted = self.0.usage.lock().unwrap_or_else(PoisonError::into_inner).counted;
         self.0
             .shaper
@@ -157,7 +158,7 @@ impl Traffic {
         };
         shaper.set_limits(self.0.limits_at(now.hour));
         let was_reached = shaper.is_cap_reached();
-        shaper.set_remaining_traffic(self.0.cap.map(|cap| cap.saturating_sub(used)));
+        shaper.set_remaining_traffic(self.0.cap().map(|cap| cap.saturating_sub(used)));
         match (was_reached, shaper.is_cap_reached()) {
             (false, true) => {
                 tracing::warn!(%used, "the monthly traffic cap is reached; transfers stop until next month")
@@ -186,8 +187,21 @@ impl Traffic {
 impl TrafficState {
     /// Returns the traffic limits that apply at an hour of the day.
     fn limits_at(&self, hour: u8) -> TrafficLimits {
-        let applies = self.hours.is_empty() || self.hours.iter().any(|hours| hours.contains(hour));
-        if applies { self.limits } else { TrafficLimits::default() }
+        let config = self.settings.borrow();
+        if !config.limit_hours.is_empty() && !config.limit_hours.iter().any(|hours| hours.contains(hour)) {
+            return TrafficLimits::default();
+        }
+        let share = config.peer_share.get();
+        TrafficLimits {
+            upload: config.up_limit,
+            download: config.down_limit,
+            share: (share < 100).then_some(share),
+        }
+    }
+
+    /// Returns the monthly cap.
+    fn cap(&self) -> Option<ByteCount> {
+        self.settings.borrow().monthly_cap
     }
 
     /// Converts Unix time to local time.

@@ -16,6 +16,7 @@ pub mod identity_seed;
 mod layer;
 mod network;
 mod origin;
+mod reload;
 pub mod repo;
 mod setting;
 mod units;
@@ -45,6 +46,8 @@ pub use setting::{
     AccessLogFormat, ChainChoice, EncryptionChoice, FetchChoice, LogFormat, LogLevel, Percent, SellChoice,
     ServeChoice, SwitchChoice,
 };
+
+pub use reload::SettingsChange;
 
 use layer::Layers;
 use setting::Setting;
@@ -99,6 +102,12 @@ macro_rules! settings {
                     origins: layers.origins(),
                     warnings: layers.warnings(),
                 })
+            }
+
+            /// Sets a setting to the value and the source that it has in `other`.
+            pub(crate) fn copy_setting(&mut self, other: &Self, key: &'static str) {
+                $( if key == stringify!($name) { self.$name.clone_from(&other.$name); } )*
+                self.origins.insert(key, other.origins.get(key).copied().unwrap_or(Origin::Default));
             }
 
             /// Resolves all relative paths against `folder`.

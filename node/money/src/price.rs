@@ -1,10 +1,10 @@
 //! The price of content from this node, which can depend on an exchange rate.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use pop_config::Config;
 use pop_units::{ConfiguredPrice, Currency, ExchangeRate, PricePerByte};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// The delay after a failed download.
@@ -14,7 +14,7 @@ const MIN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A handle for the current price at which this node sells content. Clones share the same exchange rate.
 #[derive(Clone, Debug)]
-pub struct CurrentPrice(Arc<Inner>);
+pub struct CurrentPrice(watch::Sender<Inner>);
 
 /// The price setting, and the exchange rate that all clones of a [`CurrentPrice`] share.
 #[derive(Debug)]
@@ -22,11 +22,11 @@ struct Inner {
     price: ConfiguredPrice,
     /// The service that provides the exchange rate, or `None` if the rate is fixed.
     service: Option<RateService>,
-    rate: Mutex<Option<DatedRate>>,
+    rate: Option<DatedRate>,
 }
 
 /// A web service with exchange rates.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 struct RateService {
     url: String,
     pointer: String,
@@ -41,9 +41,8 @@ struct DatedRate {
     at: Option<Instant>,
 }
 
-impl CurrentPrice {
-    /// Creates the handle from the configuration.
-    pub fn new(config: &Config) -> Self {
+impl Inner {
+    fn new(config: &Config) -> Self {
         let service = match (&config.price, &config.price_rate_url) {
             (ConfiguredPrice::Currency(price), Some(url)) => Some(RateService {
                 url: url.clone(),
@@ -54,64 +53,97 @@ impl CurrentPrice {
             (ConfiguredPrice::Fil(_), _) | (ConfiguredPrice::Currency(_), None) => None,
         };
         let fixed = config.price_rate.clone().filter(|_| service.is_none());
-        let rate = Mutex::new(fixed.map(|rate| DatedRate { rate, at: None }));
-        Self(Arc::new(Inner { price: config.price.clone(), service, rate }))
+        Self { price: config.price.clone(), service, rate: fixed.map(|rate| DatedRate { rate, at: None }) }
+    }
+
+    /// Returns the exchange rate, unless it is out of date.
+    fn rate(&self, now: Instant) -> Option<&ExchangeRate> {
+        let is_current = |dated: &&DatedRate| match (dated.at, &self.service) {
+            (Some(at), Some(service)) => now.saturating_duration_since(at) < service.max_age,
+            (None, _) | (_, None) => true,
+        };
+        self.rate.as_ref().filter(is_current).map(|dated| &dated.rate)
+    }
+}
+
+impl CurrentPrice {
+    /// Creates the handle from the configuration.
+    pub fn new(config: &Config) -> Self {
+        Self(watch::Sender::new(Inner::new(config)))
+    }
+
+    /// Applies new settings. A downloaded exchange rate stays if its service does.
+    pub fn apply(&self, config: &Config) {
+        let new = Inner::new(config);
+        self.0.send_modify(|inner| match new.service.is_some() && new.service == inner.service {
+            true => inner.price = new.price,
+            false => *inner = new,
+        });
     }
 
     /// Returns whether the configured price is zero.
     pub fn is_free(&self) -> bool {
-        self.0.price.is_free()
+        self.0.borrow().price.is_free()
+    }
+
+    /// Waits until the configured price is not zero. Cancel safe.
+    pub(crate) async fn wait_for_price(&self) {
+        // Cannot fail, because this is a sender.
+        let _ = self.0.subscribe().wait_for(|inner| !inner.price.is_free()).await;
     }
 
     /// Returns the price in FIL, or `None` if the exchange rate is unknown or out of date. Nothing must be sold then.
     pub fn in_fil(&self, now: Instant) -> Option<PricePerByte> {
-        match &self.0.price {
+        let inner = self.0.borrow();
+        match &inner.price {
             ConfiguredPrice::Fil(price) => Some(*price),
-            ConfiguredPrice::Currency(_) if self.is_free() => Some(PricePerByte::FREE),
-            ConfiguredPrice::Currency(price) => price.to_fil(&self.rate(now)?).ok().flatten(),
+            ConfiguredPrice::Currency(_) if inner.price.is_free() => Some(PricePerByte::FREE),
+            ConfiguredPrice::Currency(price) => price.to_fil(inner.rate(now)?).ok().flatten(),
         }
     }
 
     /// Returns the exchange rate, unless it is out of date.
     pub fn rate(&self, now: Instant) -> Option<ExchangeRate> {
-        let max_age = self.0.service.as_ref().map(|service| service.max_age);
-        let is_current = |dated: &DatedRate| match (dated.at, max_age) {
-            (Some(at), Some(max_age)) => now.saturating_duration_since(at) < max_age,
-            (None, _) | (_, None) => true,
-        };
-        self.dated_rate().clone().filter(is_current).map(|dated| dated.rate)
+        self.0.borrow().rate(now).cloned()
     }
 
     /// Downloads the exchange rate regularly, unless it is fixed, until `stop` is cancelled.
     pub async fn follow(self, stop: CancellationToken) {
-        let Some(service) = self.0.service.clone() else { return stop.cancelled().await };
-        let interval = (service.max_age / 4).max(MIN_INTERVAL);
+        let mut changes = self.0.subscribe();
         loop {
-            let pause = match stop.run_until_cancelled(service.fetch()).await {
-                None => return,
-                Some(Ok(rate)) => {
+            let service = self.0.borrow().service.clone();
+            let replaced = async { changes.wait_for(|inner| inner.service != service).await.is_ok() };
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => return,
+                _ = replaced => {}
+                () = self.download(service.as_ref()) => {}
+            }
+        }
+    }
+
+    /// Downloads the exchange rate regularly, if there is a service. Never returns.
+    async fn download(&self, service: Option<&RateService>) {
+        let Some(service) = service else { return std::future::pending().await };
+        loop {
+            let pause = match service.fetch().await {
+                Ok(rate) => {
                     self.set_rate(rate, Instant::now());
-                    interval
+                    (service.max_age / 4).max(MIN_INTERVAL)
                 }
-                Some(Err(error)) => {
+                Err(error) => {
                     let is_selling = self.in_fil(Instant::now()).is_some();
                     // The URL is not logged, because it can contain a key.
                     tracing::warn!(error, is_selling, "cannot download the exchange rate");
                     RETRY
                 }
             };
-            if stop.run_until_cancelled(tokio::time::sleep(pause)).await.is_none() {
-                return;
-            }
+            tokio::time::sleep(pause).await;
         }
     }
 
     fn set_rate(&self, rate: ExchangeRate, now: Instant) {
-        *self.dated_rate() = Some(DatedRate { rate, at: Some(now) });
-    }
-
-    fn dated_rate(&self) -> MutexGuard<'_, Option<DatedRate>> {
-        self.0.rate.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.send_modify(|inner| inner.rate = Some(DatedRate { rate, at: Some(now) }));
     }
 }
 
@@ -143,6 +175,17 @@ mod tests {
         let in_fil = CurrentPrice::new(&config("0.01 FIL/GiB", "4 USD/FIL", ""));
         assert_eq!(in_fil.in_fil(later), Some("0.01 FIL/GiB".parse().unwrap()));
         assert!(in_fil.rate(later).is_some(), "for display");
+    }
+
+    #[test]
+    fn a_downloaded_rate_stays_only_with_its_service() {
+        let (price, now) =
+            (CurrentPrice::new(&config("4.096 USD/TiB", "", "https://a.example")), Instant::now());
+        price.set_rate("4 USD/FIL".parse().unwrap(), now);
+        price.apply(&config("8.192 USD/TiB", "", "https://a.example"));
+        assert_eq!(price.in_fil(now), Some("0.002 FIL/GiB".parse().unwrap()));
+        price.apply(&config("8.192 USD/TiB", "", "https://b.example"));
+        assert_eq!(price.in_fil(now), None);
     }
 
     #[test]

@@ -24,6 +24,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::income::{read_days, read_earnings};
+use crate::price::CurrentPrice;
 use crate::{EPOCH, Endpoint, Money};
 
 /// Maximum number of concurrent wallet calls.
@@ -86,11 +87,14 @@ impl WalletHandle {
         }
     }
 
-    /// Checks at once, and then from time to time, whether the money of priced offers could be collected, until `stop` is
+    /// Checks from time to time, while there is a price, whether the money of priced offers could be collected, until `stop` is
     /// cancelled. Logs each change.
-    pub async fn run_collection_checks(self, stop: CancellationToken) {
+    pub async fn run_collection_checks(self, price: CurrentPrice, stop: CancellationToken) {
         let mut last = None;
         loop {
+            if stop.run_until_cancelled(price.wait_for_price()).await.is_none() {
+                return;
+            }
             let cancel = stop.clone();
             let check = |wallet: Wallet| async move {
                 let (payee, now) = (wallet.default_address().ok()?, unix_seconds());

@@ -30,12 +30,19 @@ const CREATOR_HEAD_START: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct Retriever {
     stagings: Stagings,
-    /// Sorted by kind.
     sources: Vec<Arc<dyn ContentSource>>,
     finders: Vec<Arc<dyn ProviderFinder>>,
+    configured: Arc<Mutex<ConfiguredSources>>,
     health: Arc<Mutex<HealthRecords>>,
     /// Locked while free sources are asked, so that they do not send the same content twice at the same time.
     turns: NameLocks,
+}
+
+/// The sources and finders that come from the settings, and can change while the node runs.
+#[derive(Default)]
+struct ConfiguredSources {
+    sources: Vec<Arc<dyn ContentSource>>,
+    finders: Vec<Arc<dyn ProviderFinder>>,
 }
 
 /// A request with the sources that it may use, and the receivers of its progress.
@@ -89,6 +96,7 @@ impl Retriever {
             stagings,
             sources: Vec::new(),
             finders: Vec::new(),
+            configured: Arc::default(),
             health: Arc::default(),
             turns: NameLocks::default(),
         }
@@ -98,7 +106,6 @@ impl Retriever {
     #[must_use]
     pub fn with_sources(mut self, sources: impl IntoIterator<Item = Arc<dyn ContentSource>>) -> Self {
         self.sources.extend(sources);
-        self.sources.sort_by_key(|source| source.kind());
         self
     }
 
@@ -107,6 +114,27 @@ impl Retriever {
     pub fn with_finders(mut self, finders: impl IntoIterator<Item = Arc<dyn ProviderFinder>>) -> Self {
         self.finders.extend(finders);
         self
+    }
+
+    /// Replaces the sources and finders that come from the settings, in all clones. They follow the others of their kind.
+    pub fn set_configured(
+        &self,
+        sources: Vec<Arc<dyn ContentSource>>,
+        finders: Vec<Arc<dyn ProviderFinder>>,
+    ) {
+        *lock(&self.configured) = ConfiguredSources { sources, finders };
+    }
+
+    /// Returns all sources, sorted by kind.
+    fn all_sources(&self) -> Vec<Arc<dyn ContentSource>> {
+        let mut sources = [&self.sources[..], &lock(&self.configured).sources].concat();
+        sources.sort_by_key(|source| source.kind());
+        sources
+    }
+
+    /// Returns all finders.
+    fn all_finders(&self) -> Vec<Arc<dyn ProviderFinder>> {
+        [&self.finders[..], &lock(&self.configured).finders].concat()
     }
 
     /// Retrieves the missing blocks and commits the content. If the future is dropped or fails, verified blocks stay staged,
@@ -130,14 +158,11 @@ impl Retriever {
         if request.private.is_some() || (named.is_some() && !is_ticket) {
             return named.into_iter().collect();
         }
+        let all = self.all_sources();
         let (sources, kinds) = match &job.choice {
-            SourceChoice::All | SourceChoice::Ticket => {
-                (&self.sources, SourceKind::Cluster..=SourceKind::Peers)
-            }
-            SourceChoice::WithoutPeers => (&self.sources, SourceKind::Cluster..=SourceKind::Upstream),
-            SourceChoice::BackingStore => {
-                (&self.sources, SourceKind::BackingStore..=SourceKind::BackingStore)
-            }
+            SourceChoice::All | SourceChoice::Ticket => (&all, SourceKind::Cluster..=SourceKind::Peers),
+            SourceChoice::WithoutPeers => (&all, SourceKind::Cluster..=SourceKind::Upstream),
+            SourceChoice::BackingStore => (&all, SourceKind::BackingStore..=SourceKind::BackingStore),
             SourceChoice::Only(sources) => (sources, SourceKind::Cluster..=SourceKind::Peers),
         };
         let sources = sources.iter().filter(|source| kinds.contains(&source.kind()));

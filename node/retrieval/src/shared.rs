@@ -113,7 +113,7 @@ pub struct RetrievalManager {
     retriever: Retriever,
     store: Store,
     pool: Pool,
-    policy: FetchPolicy,
+    config: watch::Receiver<Config>,
     permits: Arc<Semaphore>,
     running: Mutex<HashMap<RetrievalKey, Weak<SharedRetrieval>>>,
     tasks: TaskTracker,
@@ -136,13 +136,13 @@ impl SharedRetrieval {
 
 impl RetrievalManager {
     /// Creates a manager without retrievals.
-    pub fn new(retriever: Retriever, config: &Config) -> Self {
+    pub fn new(retriever: Retriever, config: watch::Receiver<Config>) -> Self {
         let Stagings { store, pool, .. } = retriever.stagings().clone();
         Self {
             retriever,
             store,
             pool,
-            policy: FetchPolicy::from_config(config),
+            config,
             permits: Arc::new(Semaphore::new(MAX_RETRIEVALS)),
             running: Mutex::default(),
             tasks: TaskTracker::new(),
@@ -155,7 +155,7 @@ impl RetrievalManager {
     /// # Errors
     /// The policy forbids retrievals, the node is stopping, or too many retrievals are running.
     pub fn start_or_join(self: &Arc<Self>, wanted: RetrievalRequest) -> Result<Retrieval, RetrievalError> {
-        if !wanted.only_backing_store && !self.policy.allows_fetching() {
+        if !wanted.only_backing_store && !FetchPolicy::from_config(&self.config.borrow()).allows_fetching() {
             return Err(RetrievalError::NotAllowed);
         }
         self.start(wanted, None)
@@ -314,7 +314,10 @@ impl RetrievalManager {
         what: DagScope,
         spent: AttoFil,
     ) -> Result<AttoFil, RetrievalError> {
-        let policy = key.member_terms.as_ref().map_or_else(|| self.policy.clone(), FetchPolicy::for_member);
+        let policy = key
+            .member_terms
+            .as_ref()
+            .map_or_else(|| FetchPolicy::from_config(&self.config.borrow()), FetchPolicy::for_member);
         let request = FetchRequest {
             path: key.path.clone(),
             what,

@@ -261,6 +261,10 @@ contract! {
         chain_advance = "pop_chainAdvance", ChainAdvanceParams => ChainInfo;
         /// Returns the configuration of the daemon.
         config_show = "pop_configShow", NoParams => EffectiveConfig;
+        /// Reads the configuration file again, and applies the changes that need no restart. An invalid file changes nothing.
+        reload = "pop_reload", NoParams => ReloadResult;
+        /// Returns the state of the node at a glance.
+        overview = "pop_overview", NoParams => Overview;
     }
     long {
         /// Adds files and directories to the open transaction.

@@ -23,11 +23,13 @@ mod cluster;
 mod content;
 mod income;
 mod money;
+mod node;
 
 pub use cluster::*;
 pub use content::*;
 pub use income::*;
 pub use money::*;
+pub use node::*;
 
 results! {
     /// Information about this node, or the response of another node to a ping.

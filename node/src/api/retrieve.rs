@@ -207,7 +207,7 @@ async fn private_access(node: &NodeState, ticket: &Ticket) -> Result<Option<Priv
 
 /// Converts the parameters of an API call to the request for a retrieval.
 fn build_fetch_request(node: &NodeState, params: &GetParams, what: DagScope) -> Result<FetchRequest> {
-    let max_price = params.max_price.unwrap_or(node.config.max_price);
+    let max_price = params.max_price.unwrap_or_else(|| node.settings.borrow().max_price);
     let strategy = match params.strategy {
         None | Some(pop_rpc::Strategy::First) => OfferStrategy::First,
         Some(pop_rpc::Strategy::Cheapest) => OfferStrategy::Cheapest,

@@ -127,11 +127,15 @@ pub(super) fn allow_group(repo: &Repo, name: &str) -> Result<SystemGroup, Daemon
     Ok(group)
 }
 
-/// Returns the size of the files in which a store keeps its blocks, for a store of this capacity. Small stores have
-/// smaller segments, so that space can be reclaimed in small steps.
-pub(super) fn segment_size(capacity: ByteCount) -> ByteCount {
-    let portion = ByteCount::new(capacity.get() / 16);
-    portion.clamp(ByteCount::MIB.saturating_mul(4), Options::default().segment_size)
+/// Returns the options of the stores. Small stores have smaller segments, so that space can be reclaimed in small steps.
+pub(super) fn store_options(config: &Config) -> Options {
+    let portion = ByteCount::new(config.capacity.get() / 16);
+    Options {
+        segment_size: portion.clamp(ByteCount::MIB.saturating_mul(4), Options::default().segment_size),
+        capacity: config.capacity,
+        low_watermark: config.low_watermark.get(),
+        policy: config.eviction,
+    }
 }
 
 /// Starts the tasks that publish the pinned roots to HTTP indexes, and upload them to the backing store, if these are
@@ -182,12 +186,7 @@ pub(super) async fn open_stores(
     config: &Config,
 ) -> Result<(Store, PrivateContent), DaemonError> {
     let path = repo.path().to_owned();
-    let options = Options {
-        segment_size: segment_size(config.capacity),
-        capacity: config.capacity,
-        low_watermark: config.low_watermark.get(),
-        policy: config.eviction,
-    };
+    let options = store_options(config);
     let opened = tokio::task::spawn_blocking(move || {
         let store = Store::open(&path, options.clone())?;
         pop_content::commit::clean_up_interrupted_commit(&store)
@@ -243,13 +242,13 @@ pub(super) fn start_price(
 
 /// Starts the task that limits the node's traffic.
 pub(super) fn start_traffic(
-    config: &Config,
+    settings: tokio::sync::watch::Receiver<Config>,
     store: &Store,
     pool: &Pool,
     stop: &CancellationToken,
     tasks: &mut JoinSet<&'static str>,
 ) -> Result<Traffic, DaemonError> {
-    let traffic = Traffic::open(config, &store.state(), unix_seconds()).map_err(DaemonError::Traffic)?;
+    let traffic = Traffic::open(settings, &store.state(), unix_seconds()).map_err(DaemonError::Traffic)?;
     let run = traffic.clone().run(store.state(), pool.clone(), stop.clone()).map(|()| "traffic");
     tasks.spawn(run.instrument(tracing::info_span!("traffic")).boxed());
     Ok(traffic)
@@ -310,7 +309,7 @@ pub(super) const fn network_mode(choice: SwitchChoice) -> pop_net::FeatureMode {
 
 /// Returns whether to relay connections of other nodes. Relayed bytes are neither limited nor counted, so a node with limits
 /// relays only if that is configured.
-fn relay_mode(config: &Config) -> pop_net::FeatureMode {
+pub(super) fn relay_mode(config: &Config) -> pop_net::FeatureMode {
     let is_limited = config.up_limit.is_some() || config.down_limit.is_some() || config.monthly_cap.is_some();
     match config.relay {
         SwitchChoice::Auto if is_limited => pop_net::FeatureMode::Off,
@@ -393,11 +392,8 @@ pub(super) fn start_maintenance(
     stop: &CancellationToken,
     tasks: &mut JoinSet<&'static str>,
 ) {
-    if !node.price.is_free() {
-        tasks.spawn(
-            node.wallet.clone().run_collection_checks(stop.clone()).map(|()| "collection check").boxed(),
-        );
-    }
+    let checks = node.wallet.clone().run_collection_checks(node.price.clone(), stop.clone());
+    tasks.spawn(checks.map(|()| "collection check").boxed());
     let collector = node.wallet.clone().run_collector(stop.clone()).map(|()| "collector");
     tasks.spawn(collector.instrument(tracing::info_span!("collector")).boxed());
     tasks.spawn(sweep_tmp(repo.clone(), stop.clone()).boxed());

@@ -139,7 +139,7 @@ fn check_traffic(node: &NodeFacts) -> Finding {
         true => error_finding(
             "traffic",
             "the monthly cap is reached, and transfers stop until next month",
-            "raise it with `pop config set monthly_cap SIZE`, and start the node again",
+            "raise it with `pop config set monthly_cap SIZE`",
         ),
     }
 }

@@ -10,7 +10,7 @@ const APRIL: Month = Month { year: 2027, month: 4 };
 fn open(state: &KeyValueStore, flags: &[(&'static str, &str)]) -> Traffic {
     let flags: Vec<_> = flags.iter().map(|(key, value)| (*key, (*value).to_owned())).collect();
     let config = Config::load(std::path::Path::new("/nowhere"), &flags).unwrap();
-    Traffic::open(&config, state, JANUARY).unwrap()
+    Traffic::open(watch::channel(config).1, state, JANUARY).unwrap()
 }
 
 fn state() -> (tempfile::TempDir, KeyValueStore) {

@@ -25,7 +25,7 @@ impl MemberServices {
     /// Starts to serve other members, if the node belongs to a cluster. Ends when the returned value is dropped.
     pub(crate) fn start(node: &NodeState, gateway: Option<&Gateway>) -> Option<Arc<Self>> {
         let cluster = node.trade.cluster()?;
-        let retrievals = RetrievalManager::new(node.retriever.clone(), &node.config);
+        let retrievals = RetrievalManager::new(node.retriever.clone(), node.settings.subscribe());
         let gateway = gateway.map(|gateway| gateway.figures.clone());
         let services = Arc::new(Self { node: node.clone(), retrievals: Arc::new(retrievals), gateway });
         let host: Arc<dyn ClusterHost> = services.clone();
@@ -50,7 +50,7 @@ impl ClusterHost for MemberServices {
         if self.node.upstream.is_loop(&wanted.cdn_loop) {
             return Err(RetrievalError::Loop);
         }
-        if self.node.config.max_spend_per_day.is_none() {
+        if self.node.settings.borrow().max_spend_per_day.is_none() {
             (terms.max_price, terms.max_spend) = (PricePerByte::FREE, AttoFil::ZERO);
         }
         self.retrievals.start_for_member(wanted, terms)

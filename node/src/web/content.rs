@@ -36,7 +36,7 @@ pub(super) struct NodeContent {
 impl NodeContent {
     pub(super) fn new(node: NodeState, addresses: Vec<String>) -> Self {
         let guards = ResponseGuards::new(node.store.clone());
-        let retrievals = RetrievalManager::new(node.retriever.clone(), &node.config);
+        let retrievals = RetrievalManager::new(node.retriever.clone(), node.settings.subscribe());
         let uploads = UploadService::new(&node);
         Self {
             node,

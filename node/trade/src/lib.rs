@@ -146,6 +146,11 @@ impl Trade {
         Self { shared: Arc::clone(&payments.shared), payments, client, provider, replication, cluster }
     }
 
+    /// Changes the spending limit for 24 hours. Running deals keep what they have reserved.
+    pub fn set_spending_limit(&self, limit: Option<pop_units::AttoFil>) {
+        *self.payments.spending.limit.lock() = limit;
+    }
+
     /// Returns a router with the protocols for content. The caller can register others, and then passes it to [`Self::run`].
     pub fn router(&self) -> Router {
         let mut router = Router::new(&self.shared);

@@ -213,7 +213,7 @@ impl Run<'_> {
         let is_other = |slot: &Slot| {
             slot.candidate.terms.kind == SourceKind::Upstream || !slot.candidate.peers.is_empty()
         };
-        let has_alternatives = !self.retriever.finders.is_empty() || self.slots.iter().any(is_other);
+        let has_alternatives = !self.retriever.all_finders().is_empty() || self.slots.iter().any(is_other);
         let terms = AttemptTerms { request, member_terms, has_alternatives };
         let attempt = Attempt::new(Arc::clone(&self.staged), terms, Arc::clone(&self.wake));
         let own = attempt.clone();
@@ -232,8 +232,8 @@ impl Run<'_> {
     /// Starts the finders, unless they have been started.
     fn start_finders(&mut self, limit: Duration) {
         let Some(found) = self.found.take() else { return };
-        for finder in &self.retriever.finders {
-            let (finder, found, root) = (Arc::clone(finder), found.clone(), self.job.request.root);
+        for finder in self.retriever.all_finders() {
+            let (found, root) = (found.clone(), self.job.request.root);
             let find = async move {
                 // The channel has space for all providers that count.
                 let found = move |provider| drop(found.try_send(provider));

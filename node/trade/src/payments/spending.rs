@@ -15,7 +15,7 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The spending limit for 24 hours, and its use.
 pub(crate) struct DailySpending {
-    limit: Option<AttoFil>,
+    pub(crate) limit: Mutex<Option<AttoFil>>,
     usage: Mutex<SpendingUsage>,
 }
 
@@ -29,7 +29,10 @@ impl DailySpending {
     /// Creates the state from the limit, and the amounts that were spent in each hour before the start.
     pub(crate) fn new(limit: Option<AttoFil>, spent: BTreeMap<Hour, AttoFil>) -> Arc<Self> {
         let spent = spent.into_iter().map(|(hour, amount)| (end_of_hour(hour), amount)).collect();
-        Arc::new(Self { limit, usage: Mutex::new(SpendingUsage { spent, reserved: AttoFil::ZERO }) })
+        Arc::new(Self {
+            limit: Mutex::new(limit),
+            usage: Mutex::new(SpendingUsage { spent, reserved: AttoFil::ZERO }),
+        })
     }
 
     /// Reserves `cost` and up to `max_fees`, or returns the unused part of the limit if it is less than `cost`.
@@ -40,7 +43,7 @@ impl DailySpending {
         now: Instant,
     ) -> Result<Arc<SpendingReservation>, AttoFil> {
         let mut reserved = AttoFil::ZERO;
-        if let Some(limit) = self.limit {
+        if let Some(limit) = *self.limit.lock() {
             let mut usage = self.usage.lock();
             let left = usage.remaining(limit, now);
             max_fees = max_fees.min(left.checked_sub(cost).map_err(|_| left)?);
@@ -55,18 +58,25 @@ impl DailySpending {
     pub(super) fn end_reservation(&self, reserved: AttoFil, paid: AttoFil, now: Instant) {
         let mut usage = self.usage.lock();
         usage.reserved = usage.reserved.saturating_sub(reserved);
-        if self.limit.is_some() && !paid.is_zero() {
+        // Also without a limit, because one can be set later.
+        if !paid.is_zero() {
+            usage.expire(now);
             usage.spent.push_back((now, paid));
         }
     }
 }
 
 impl SpendingUsage {
-    /// Returns how much of the daily spending `limit` is left.
-    fn remaining(&mut self, limit: AttoFil, now: Instant) -> AttoFil {
+    /// Forgets the payments that are older than a day.
+    fn expire(&mut self, now: Instant) {
         while self.spent.front().is_some_and(|(at, _)| now.saturating_duration_since(*at) >= DAY) {
             self.spent.pop_front();
         }
+    }
+
+    /// Returns how much of the daily spending `limit` is left.
+    fn remaining(&mut self, limit: AttoFil, now: Instant) -> AttoFil {
+        self.expire(now);
         let spent = AttoFil::checked_sum(self.spent.iter().map(|(_, amount)| *amount));
         let used = spent.and_then(|spent| spent.checked_add(self.reserved));
         used.map_or(AttoFil::ZERO, |used| limit.saturating_sub(used))

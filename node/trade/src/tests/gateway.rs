@@ -20,7 +20,7 @@ fn retrievals_of(node: &Node, flags: &[(&str, &str)]) -> Arc<RetrievalManager> {
     let mut all = vec![("gateway_fetch", "free".to_owned())];
     all.extend(flags.iter().map(|(key, value)| (*key, (*value).to_owned())));
     let config = Config::load(std::path::Path::new("/nowhere"), &all).unwrap();
-    Arc::new(RetrievalManager::new(node.trade.retriever(), &config))
+    Arc::new(RetrievalManager::new(node.trade.retriever(), tokio::sync::watch::channel(config).1))
 }
 
 fn wanted(root: Cid, path: &[&str]) -> RetrievalRequest {

@@ -184,8 +184,10 @@ async fn others_search_too_if_a_source_of_the_owner_fails() {
     let node = &members[0].node;
     let upstream =
         UpstreamClient::new(node.id(), &node.shared.pool, &Shaper::default()).gateway(&url.parse().unwrap());
-    let retrievals =
-        Arc::new(RetrievalManager::new(node.trade.retriever().with_sources([upstream]), &config));
+    let retrievals = Arc::new(RetrievalManager::new(
+        node.trade.retriever().with_sources([upstream]),
+        tokio::sync::watch::channel(config).1,
+    ));
     let terms = RetrievalTerms {
         from_peers: true,
         max_price: price(),

@@ -1,0 +1,48 @@
+//! API method for the state of the node at a glance.
+
+use pop_api_error::Result;
+use pop_rpc::{CheckStatus, Overview, Reporter, TransfersParams};
+use pop_units::AttoFil;
+
+use super::{content, income, peers, replicas};
+use crate::node::NodeState;
+
+/// Collects the overview. It has no money while the chain has never answered.
+pub(super) async fn overview(node: &NodeState) -> Result<Overview> {
+    let mut overview = Overview::default();
+    let diagnosis = crate::doctor::check_running(node).await;
+    let first = |status| diagnosis.findings.iter().find(|finding| finding.status == status).cloned();
+    overview.finding = first(CheckStatus::Error).or_else(|| first(CheckStatus::Warning));
+    overview.reach = diagnosis.reach;
+    overview.peers = count(&node.net.peers().await.unwrap_or_default());
+
+    let store = content::store(node).await?;
+    (overview.used, overview.pinned, overview.capacity) = (store.used, store.pinned, store.capacity);
+    overview.hit_ratio = (store.sampled.requests > 0).then_some(store.sampled.hit_ratio);
+
+    let (traffic, (limits, cap)) = (node.traffic.shaper().traffic(), node.traffic.limits());
+    (overview.sent, overview.received) = (traffic.sent, traffic.received);
+    (overview.month, overview.monthly_cap) = (node.traffic.used_this_month(), cap);
+    overview.up_limit = limits.upload.map(|rate| rate.bytes_per_second());
+    overview.down_limit = limits.download.map(|rate| rate.bytes_per_second());
+    overview.transfers = count(&peers::transfers(node, &TransfersParams::default(), &Reporter::mute()).await);
+    overview.relayed = node.net.counters().relayed();
+
+    let roots = replicas::replicas(node, pop_rpc::ReplicasParams::default()).await?;
+    overview.copies = roots.iter().map(|root| count(&root.copies)).sum();
+    overview.missing_copies = roots.iter().map(|root| root.missing).sum();
+
+    overview.balance_atto = node.wallet.balance(None).await.ok().map(|(_, balance)| balance);
+    if let Ok(earnings) = node.wallet.earnings().await {
+        let spent = earnings.spent_atto.get().saturating_add(earnings.forwarded_spent_atto.get());
+        let totals = income::pay_income(node, &pop_rpc::IncomeParams::default()).await?.totals;
+        overview.spent_atto = AttoFil::new(spent);
+        overview.earned_atto = AttoFil::new(totals.first().map_or(0, |fil| fil.total_atto.get()));
+    }
+    Ok(overview)
+}
+
+/// Returns the length of a list.
+fn count<T>(list: &[T]) -> u64 {
+    u64::try_from(list.len()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,112 @@
+//! Applies changes of the configuration file to the running node.
+
+use pop_config::{Config, Origin};
+use pop_net::PeerSettings;
+use pop_retrieval::Retriever;
+use pop_retrieval::upstream::UpstreamClient;
+use pop_rpc::{Error, ErrorCode, ReloadResult};
+
+use super::start::{relay_mode, store_options};
+use crate::dns_discovery::split_bootstrap;
+use crate::node::NodeState;
+
+/// The settings that take effect without a restart.
+const LIVE_SETTINGS: &[&str] = &[
+    "bootstrap",
+    "allow_peer",
+    "block_peer",
+    "capacity",
+    "low_watermark",
+    "up_limit",
+    "down_limit",
+    "peer_share",
+    "limit_hours",
+    "monthly_cap",
+    "price",
+    "price_rate",
+    "price_rate_url",
+    "price_rate_path",
+    "price_rate_max_age",
+    "max_price",
+    "max_spend_per_day",
+    "upstream",
+    "index",
+    "gateway_fetch_spend",
+    "log_level",
+];
+
+/// Reads the configuration file, and applies its changes as far as possible. An error changes nothing.
+pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
+    // In a task, so that a cancelled call does not apply half of the changes.
+    let node = node.clone();
+    let task = tokio::spawn(async move {
+        let _reloading = node.reloading.lock().await;
+        let (reader, before) = (node.clone(), node.settings.borrow().clone());
+        let change = node.pool.run(move || read_change(&reader, &before)).await;
+        let change = change.map_err(|error| Error::of(ErrorCode::Interrupted, &error))??;
+        let config = change.running;
+        if !change.applied.is_empty() {
+            apply(&node, &config).await?;
+            tracing::info!(settings = change.applied.join(" "), "settings applied");
+        }
+        let mut result = ReloadResult::default();
+        let is_fixed = |origin| matches!(origin, Origin::Flag | Origin::Environment);
+        result.overridden.extend(
+            config.entries().iter().filter(|entry| is_fixed(entry.origin)).map(|entry| entry.key.to_owned()),
+        );
+        result.applied.extend(change.applied.into_iter().map(str::to_owned));
+        result.needs_restart.extend(change.needs_restart.into_iter().map(str::to_owned));
+        Ok(result)
+    });
+    task.await.map_err(|error| Error::of(ErrorCode::Internal, &error))?
+}
+
+/// Compares the configuration file with the settings `before`, and checks the result. Blocks the thread.
+fn read_change(node: &NodeState, before: &Config) -> Result<pop_config::SettingsChange, Error> {
+    // The DNS names of several nodes have tasks of their own, and decide whether the node belongs to a cluster.
+    let is_live = |key: &str, next: &Config| match key {
+        "bootstrap" => split_bootstrap(&next.bootstrap).0 == split_bootstrap(&before.bootstrap).0,
+        key => LIVE_SETTINGS.contains(&key),
+    };
+    let invalid = |error: &dyn std::error::Error| {
+        Error::of(ErrorCode::Usage, error)
+            .with_hint("the node keeps its settings; correct config.toml, then run `pop reload`")
+    };
+    let change = before.reload(&node.repo, is_live).map_err(|error| invalid(&error))?;
+    super::check(&node.repo, &change.next).map_err(|error| invalid(&error))?;
+    if !change.applied.is_empty() && !change.needs_restart.is_empty() {
+        // For example, a node that pays for missing content until its restart must not lose its spending limit.
+        change.running.check_consistency().map_err(|error| invalid(&error).with_hint("run `pop restart`"))?;
+    }
+    Ok(change)
+}
+
+/// Passes new settings to the parts of the node.
+async fn apply(node: &NodeState, config: &Config) -> Result<(), Error> {
+    node.settings.send_replace(config.clone());
+    node.traffic.apply_settings();
+    node.price.apply(config);
+    node.trade.set_spending_limit(config.max_spend_per_day);
+    set_sources(&node.retriever, &node.upstream, config);
+    crate::log::set_level(config);
+    let (stores, options) = (node.clone(), store_options(config));
+    let resized = node.pool.run(move || {
+        stores.store.resize(&options);
+        stores.private.resize(&options);
+    });
+    resized.await.map_err(|error| Error::of(ErrorCode::Interrupted, &error))?;
+    let bootstrap = split_bootstrap(&config.bootstrap).1;
+    let peers = PeerSettings::new(
+        bootstrap,
+        config.allow_peer.clone(),
+        config.block_peer.clone(),
+        relay_mode(config),
+    );
+    node.net.apply_settings(peers).await.map_err(|error| Error::of(ErrorCode::Interrupted, &error))
+}
+
+/// Gives the configured HTTP gateways and indexes to the retriever.
+pub(super) fn set_sources(retriever: &Retriever, client: &UpstreamClient, config: &Config) {
+    let gateways = config.upstream.iter().map(|url| client.gateway(url));
+    retriever.set_configured(gateways.collect(), config.index.iter().map(|url| client.index(url)).collect());
+}

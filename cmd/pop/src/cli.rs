@@ -59,6 +59,10 @@ enum Command {
     Transfers(transfers::TransfersArgs),
     /// Restart the daemon gracefully, for example to apply changed settings
     Restart,
+    /// Apply the changes of config.toml to the running node
+    Reload,
+    /// Show the state of the node at a glance
+    Overview,
     /// Show the nodes that share one cache, with their hits, traffic and earnings
     Cluster,
     /// Check the node and its reachability; ends with code 1 after an error
@@ -226,6 +230,8 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         Command::Reconcile { account } => return reconcile::run(account, context).await,
         Command::Init(args) => init::run(args, context).await?,
         Command::Restart => restart::run(context).await?,
+        Command::Reload => crate::reload::run(context).await?,
+        Command::Overview => crate::overview::run(context).await?,
         Command::Service(command) => service::run(command, context).await?,
         Command::Update(args) => update::run(args, context).await?,
         Command::Start(_)
@@ -241,7 +247,7 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         Command::Accounts(command) => accounts::run(command, context).await?,
         Command::Webhook(command) => webhook::run(command, context).await?,
         Command::Chain(command) => chain::run(command, context).await?,
-        Command::Config(command) => config::run(command, context)?,
+        Command::Config(command) => config::run(command, context).await?,
         Command::Sim(command) => sim::run(command, context).await?,
         Command::Backup(args) => backup::run_backup(args, context).await?,
         Command::Restore(args) => backup::run_restore(args, context).await?,

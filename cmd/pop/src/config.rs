@@ -1,4 +1,4 @@
-//! `config`: shows, checks and changes settings. It accesses `config.toml` directly and needs no daemon.
+//! `config`: shows, checks and changes settings. It accesses `config.toml` directly and needs no daemon, but tells a running one about changes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::cli::Context;
 use crate::output::{self, Output, table};
-use crate::start;
+use crate::{reload, start};
 
 /// The subcommands of `pop config`.
 #[derive(Debug, Subcommand)]
@@ -26,21 +26,21 @@ pub(crate) enum ConfigCommand {
     },
     /// Check the settings without starting the node
     Check,
-    /// Change a setting in config.toml; takes effect at the next start
+    /// Change a setting in config.toml, and apply it to the running node
     Set {
         /// The name of the setting, like capacity
         key: String,
         /// The new value, with its unit, like 20GiB
         value: String,
     },
-    /// Add to a setting that is a list, like bootstrap; takes effect at the next start
+    /// Add to a setting that is a list, like bootstrap
     Add {
         /// The name of the setting
         key: String,
         /// What to add
         value: String,
     },
-    /// Remove from a setting that is a list, like block_peer; takes effect at the next start
+    /// Remove from a setting that is a list, like block_peer
     Remove {
         /// The name of the setting
         key: String,
@@ -50,7 +50,7 @@ pub(crate) enum ConfigCommand {
 }
 
 /// Runs `pop config`.
-pub(crate) fn run(command: ConfigCommand, context: &Context) -> Result<(), Error> {
+pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(), Error> {
     match command {
         ConfigCommand::Show { key, origin } => {
             let mut shown = load(context)?.show();
@@ -93,17 +93,17 @@ pub(crate) fn run(command: ConfigCommand, context: &Context) -> Result<(), Error
                     context.output,
                 );
             }
-            show_value(&key, &value, context);
+            show_value(&key, &value, context).await;
         }
         ConfigCommand::Add { key, value } => {
             let list = config::add_in_file(&config_path(context)?, &key, &value)
                 .map_err(|error| write_error(&error))?;
-            show_value(&key, &list, context);
+            show_value(&key, &list, context).await;
         }
         ConfigCommand::Remove { key, value } => {
             let list = config::remove_in_file(&config_path(context)?, &key, &value)
                 .map_err(|error| write_error(&error))?;
-            show_value(&key, &list, context);
+            show_value(&key, &list, context).await;
         }
     }
     Ok(())
@@ -136,9 +136,14 @@ fn config_path(context: &Context) -> Result<PathBuf, Error> {
     Ok(context.repo.join("config.toml"))
 }
 
-/// Prints a setting with its new value.
-fn show_value(key: &str, value: &str, context: &Context) {
-    context.output.show(&json!({ "key": key, "value": value }), |_| format!("{key} = {value}"));
+/// Applies a changed setting to the running node, if there is one, and prints it with its new value.
+async fn show_value(key: &str, value: &str, context: &Context) {
+    let reloaded = reload::after_change(&[&key.replace('-', "_")], context).await;
+    let mut shown = json!({ "key": key, "value": value });
+    if let (Some(fields), Some(reloaded)) = (shown.as_object_mut(), reloaded) {
+        fields.insert("reload".to_owned(), json!(reloaded));
+    }
+    context.output.show(&shown, |_| format!("{key} = {value}"));
 }
 
 /// Loads the settings of the repo.

@@ -1,4 +1,4 @@
-//! `init`: creates a repo. It asks for settings on a terminal, and uses the defaults otherwise.
+//! `init`: creates a repo. On a terminal, it asks for settings, also for those of an existing repo.
 //!
 //! It runs the daemon once, without peers, because only the daemon creates wallets and chains.
 
@@ -6,7 +6,7 @@ use std::io::{BufRead, IsTerminal, Write};
 use std::path::Path;
 
 use clap::Args;
-use pop_node::config::{Config, SETTINGS};
+use pop_node::config::{Config, SETTINGS, set_in_file};
 use pop_node::daemon;
 use pop_rpc::{AddressParams, Client, Error, ErrorCode, OffParams, PingParams, Pong, WalletImportParams};
 use pop_units::{AttoFil, PricePerByte};
@@ -14,10 +14,10 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 
 use crate::cli::Context;
-use crate::config::config_error;
+use crate::config::{config_error, print_warning, write_error};
 use crate::output::fields;
 use crate::paths::command_for;
-use crate::{blocking, input, start};
+use crate::{blocking, input, reload, service, start};
 
 /// A question that `pop init` asks about a setting.
 struct SettingQuestion {
@@ -28,10 +28,20 @@ struct SettingQuestion {
     warning: fn(&str) -> Option<&'static str>,
 }
 
-const QUESTIONS: [SettingQuestion; 5] = [
+const QUESTIONS: [SettingQuestion; 7] = [
     SettingQuestion {
         key: "capacity",
         explanation: "Disk space for your content and for copies of other nodes' content.",
+        warning: |_| None,
+    },
+    SettingQuestion {
+        key: "up_limit",
+        explanation: "The highest upload speed, like 10Mbit/s. Half of what your line can send keeps it usable for others.",
+        warning: |_| None,
+    },
+    SettingQuestion {
+        key: "monthly_cap",
+        explanation: "The most traffic in a month, like 500GB, if your contract limits it.",
         warning: |_| None,
     },
     SettingQuestion {
@@ -92,18 +102,54 @@ struct NewRepo {
     address: String,
 }
 
+/// The answers to the questions of `pop init`.
+#[derive(Default)]
+struct Answers {
+    /// The settings that were changed.
+    settings: Vec<(&'static str, String)>,
+    /// The wallet key to import.
+    key: Option<String>,
+    starts_at_boot: bool,
+}
+
 /// Runs `pop init`.
 pub(crate) async fn run(args: InitArgs, context: &Context) -> Result<(), Error> {
     let repo = &context.repo;
-    if repo.join("identity.key").exists() {
+    let is_interactive = !args.yes && !context.output.json && std::io::stdin().is_terminal();
+    let exists = repo.join("identity.key").exists();
+    if exists && !is_interactive {
         let hint = "change its settings with `pop config set KEY VALUE`, or choose another --repo";
         return Err(
             Error::new(ErrorCode::Refused, format!("{} is already a repo", repo.display())).with_hint(hint)
         );
     }
-    let is_interactive = !args.yes && !context.output.json && std::io::stdin().is_terminal();
-    let (settings, key) = if is_interactive { ask_settings().await? } else { (Vec::new(), None) };
-    start::create_repo(repo, &settings)?;
+    let answers = if is_interactive { ask(repo, exists).await? } else { Answers::default() };
+    start::create_repo(repo, &[])?;
+    for (key, value) in &answers.settings {
+        set_in_file(&repo.join("config.toml"), key, value).map_err(|error| write_error(&error))?;
+    }
+    if exists {
+        let keys: Vec<_> = answers.settings.iter().map(|(key, _)| *key).collect();
+        crate::output::print(&format!("changed {} settings of {}", keys.len(), repo.display()));
+        reload::after_change(&keys, context).await;
+    } else {
+        create_node(answers.key, !answers.starts_at_boot, context).await?;
+    }
+    if answers.starts_at_boot
+        && let Err(error) = service::start_at_boot(context).await
+    {
+        let command = command_for(repo);
+        print_warning(
+            &format!("{}; to start the node at boot later: {command} service install", error.message),
+            context.output,
+        );
+    }
+    Ok(())
+}
+
+/// Creates the keys of a new repo and prints its details, and how to start it if it is `is_manual`.
+async fn create_node(key: Option<String>, is_manual: bool, context: &Context) -> Result<(), Error> {
+    let repo = &context.repo;
     let created = run_daemon_once(repo, key).await?;
     context.output.show(&created, |created| {
         let rows = [
@@ -111,7 +157,8 @@ pub(crate) async fn run(args: InitArgs, context: &Context) -> Result<(), Error> 
             ("peer id", created.peer_id.clone()),
             ("address", created.address.clone()),
         ];
-        format!("{}start it with: {} start", fields(&rows), command_for(repo))
+        fields(&rows)
+            + &if is_manual { format!("start it with: {} start", command_for(repo)) } else { String::new() }
     });
     Ok(())
 }
@@ -164,43 +211,52 @@ async fn finish_setup(client: &Client, repo: &Path, key: Option<String>) -> Resu
     Ok(NewRepo { repo: repo.to_string_lossy().into_owned(), peer_id, address })
 }
 
-/// Asks for settings and a wallet key on the terminal. Returns the settings that differ from the defaults.
-async fn ask_settings() -> Result<(Vec<(&'static str, String)>, Option<String>), Error> {
-    let answers = blocking::run_blocking(|| {
-        let mut settings = Vec::new();
+/// Asks the questions on the terminal. The current settings are the defaults. A repo that `exists` keeps its wallet key.
+async fn ask(repo: &Path, exists: bool) -> Result<Answers, Error> {
+    let current = Config::load(repo, &[]).map_err(|error| config_error(&error))?.entries();
+    let can_install = service::can_install().await;
+    let answers = blocking::run_blocking(move || {
+        let mut answers = Answers::default();
         for question in &QUESTIONS {
-            let Some(row) = SETTINGS.iter().find(|row| row.key == question.key) else { continue };
+            let mut rows = SETTINGS.iter().zip(&current);
+            let Some((row, current)) = rows.find(|(row, _)| row.key == question.key) else { continue };
             let text = format!("\n{}\n{}", question.explanation, row.key.replace('_', " "));
-            let answer = loop {
-                let answer = prompt(&text, row.default, |text| row.check(text))?;
-                let Some(warning) = (question.warning)(&answer) else { break answer };
-                let yes_or_no = |text: &str| match text {
-                    "y" | "n" => Ok(()),
-                    _ => Err("answer y or n".to_owned()),
-                };
-                if prompt(&format!("{warning}\nKeep {answer}? y or n"), "n", yes_or_no)? == "y" {
-                    break answer;
+            loop {
+                let answer = prompt(&text, &current.value, |text| row.check(text))?;
+                if answer == current.value {
+                    break;
                 }
-            };
-            if answer != row.default {
-                settings.push((row.key, answer));
+                let warning = (question.warning)(&answer);
+                if warning.map_or(Ok(true), |warning| confirm(&format!("{warning}\nKeep {answer}?")))? {
+                    answers.settings.push((row.key, answer));
+                    break;
+                }
             }
         }
-        let file =
-            prompt("File with a wallet key to import; leave it empty to create a new key.", "", |_| Ok(()))?;
-        Ok((settings, file))
+        let key_question = "\nFile with a wallet key to import, instead of a new key";
+        let file = if exists { String::new() } else { prompt(key_question, "", |_| Ok(()))? };
+        answers.starts_at_boot =
+            can_install && confirm("\nStart the node now, and whenever this machine starts?")?;
+        Ok((answers, file))
     });
-    let (settings, file) = answers.await.map_err(|error| Error::of(ErrorCode::Internal, &error))?;
+    let (answers, file) = answers.await.map_err(|error| Error::of(ErrorCode::Internal, &error))?;
     let key = if file.is_empty() { None } else { Some(input::read_key(Path::new(&file)).await?) };
-    Ok((settings, key))
+    Ok(Answers { key, ..answers })
+}
+
+/// Asks a question whose default answer is no.
+fn confirm(question: &str) -> std::io::Result<bool> {
+    let check =
+        |text: &str| ["y", "n"].contains(&text).then_some(()).ok_or_else(|| "answer y or n".to_owned());
+    Ok(prompt(&format!("{question} y or n"), "n", check)? == "y")
 }
 
 /// Asks the user for a value on the terminal until `check` accepts the answer. An empty answer or the end of the input
-/// selects the default.
+/// selects the default, and "none" an empty value.
 fn prompt(text: &str, default: &str, check: impl Fn(&str) -> Result<(), String>) -> std::io::Result<String> {
     let mut to = std::io::stderr().lock();
     loop {
-        write!(to, "{text} [{default}] ")?;
+        write!(to, "{text} [{}] ", if default.is_empty() { "none" } else { default })?;
         to.flush()?;
         let mut answer = String::new();
         if std::io::stdin().lock().read_line(&mut answer)? == 0 {
@@ -208,6 +264,7 @@ fn prompt(text: &str, default: &str, check: impl Fn(&str) -> Result<(), String>)
         }
         let answer = match answer.trim() {
             "" => default,
+            "none" => "",
             answer => answer,
         };
         match check(answer) {

@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::cli::Context;
 use crate::errors;
 use crate::output::fields;
-use crate::systemd::{Service, is_lingering, user_systemctl};
+use crate::systemd::{Service, enable_lingering, is_lingering, user_systemctl};
 
 /// The service that runs the node.
 const NODE: &str = "pop.service";
@@ -57,6 +57,20 @@ pub(crate) async fn run(command: ServiceCommand, context: &Context) -> Result<()
         ServiceCommand::Uninstall => uninstall(&folder).await?,
         ServiceCommand::Status => {}
     }
+    context.output.show(&status(&folder).await?, text);
+    Ok(())
+}
+
+/// Returns whether systemd could run the node for this user, and does not yet.
+pub(crate) async fn can_install() -> bool {
+    check_systemd().await.is_ok() && unit_folder().is_ok_and(|folder| !folder.join(NODE).exists())
+}
+
+/// Installs the service, and lets it run without a login if the system allows that. Prints its state.
+pub(crate) async fn start_at_boot(context: &Context) -> Result<(), Error> {
+    let folder = unit_folder()?;
+    install(&folder, false, context).await?;
+    enable_lingering().await;
     context.output.show(&status(&folder).await?, text);
     Ok(())
 }

@@ -65,6 +65,12 @@ pub(crate) async fn is_lingering() -> Option<bool> {
     Some(state == "yes")
 }
 
+/// Lets the services of this user run without a login, if the system allows that without a password.
+pub(crate) async fn enable_lingering() {
+    // [`is_lingering`] shows the result.
+    let _ = run("loginctl", ["--no-ask-password", "enable-linger"]).await;
+}
+
 /// Runs a command and returns its output.
 async fn run(program: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<String, Error> {
     let mut command = Command::new(program);

@@ -63,7 +63,7 @@ fn skipped_rows(excluded: u64, skipped: u64) -> impl Iterator<Item = (&'static s
 /// Formats the open transaction.
 pub(super) fn format_status(status: &TxStatus) -> String {
     let (Some(tx), Some(listed)) = (&status.tx, &status.entries) else {
-        return "no open transaction".to_owned();
+        return "no open transaction; `pop overview` shows the state of the node".to_owned();
     };
     let root = status.root.map(|root| root.to_string()).unwrap_or_default();
     let total = status.total_size.unwrap_or(ByteCount::ZERO).to_string();

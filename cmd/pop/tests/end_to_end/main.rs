@@ -26,6 +26,7 @@ mod netlab;
 mod output;
 mod postgresql;
 mod released_repos;
+mod reload;
 mod replication;
 mod secrets;
 mod several_providers;

@@ -257,6 +257,14 @@ impl Api for NodeState {
         Ok(income::pay_receipts(self).await?)
     }
 
+    async fn accounts(&self, params: NoParams) -> Result<Vec<PeerAccount>> {
+        Ok(self.accounts_with(params).await?.into_iter().map(|account| account.params).collect())
+    }
+
+    async fn accounts_add(&self, params: AddAccountsParams) -> Result<AccountsChange> {
+        self.accounts_add_with(params.into()).await
+    }
+
     /// Lists the accounts with other nodes.
     async fn accounts_with(&self, _: NoParams) -> Result<Vec<Extended<PeerAccount, AccountDetails>>> {
         Ok(interledger::accounts(interledger_of(self)?).await?)
@@ -303,6 +311,10 @@ impl Api for NodeState {
     /// Adds a webhook, to which events are posted.
     async fn webhook_add(&self, params: WebhookParams) -> Result<WebhookEntry> {
         Ok(webhooks::add(interledger_of(self)?, params).await?)
+    }
+
+    async fn webhook_list(&self, params: NoParams) -> Result<Vec<WebhookEntry>> {
+        Ok(self.webhook_list_with(params).await?.into_iter().map(|webhook| webhook.params).collect())
     }
 
     /// Lists the webhooks.

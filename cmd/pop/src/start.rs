@@ -137,6 +137,18 @@ impl SettingFlags {
 
 /// Runs `pop start`.
 pub(crate) async fn run(args: StartArgs, context: &Context) -> Result<(), Error> {
+    if !args.temp_repo
+        && !args.is_relay
+        && !context.repo.join("config.toml").exists()
+        && io::stderr().is_terminal()
+        && !context.output.json
+        && !context.output.quiet
+    {
+        let command = command_for(&context.repo);
+        output::print_note(&format!(
+            "this is a new node; to limit its disk space and traffic, or to start it at boot, run: {command} init"
+        ));
+    }
     if args.detach {
         if args.temp_repo {
             return Err(Error::new(ErrorCode::Usage, "--temp-repo and --detach cannot be used together")

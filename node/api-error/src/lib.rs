@@ -110,10 +110,8 @@ impl From<pop_net::NetStopped> for ApiError {
 impl From<AccessDenied> for ApiError {
     fn from(error: AccessDenied) -> Self {
         let hint = match error {
-            AccessDenied::Blocked => {
-                "remove it with `pop config remove block_peer PEER`, and restart the node"
-            }
-            AccessDenied::NotAllowed => "add it with `pop config add allow_peer PEER`, and restart the node",
+            AccessDenied::Blocked => "remove it with `pop config remove block_peer PEER`",
+            AccessDenied::NotAllowed => "add it with `pop config add allow_peer PEER`",
         };
         Self::of(ErrorCode::Refused, &error).with_hint(hint)
     }

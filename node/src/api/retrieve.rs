@@ -151,7 +151,7 @@ pub(super) async fn retrieve(
 ) -> Result<GetResult> {
     if node.traffic.shaper().is_cap_reached() {
         return Err(ApiError::new(ErrorCode::Refused, TrafficCapReached.to_string())
-            .with_hint("raise it with `pop config set monthly_cap SIZE`, and start the node again"));
+            .with_hint("raise it with `pop config set monthly_cap SIZE`"));
     }
     let mut job = RetrievalJob {
         progress: progress.clone(),

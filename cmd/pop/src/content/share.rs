@@ -148,7 +148,7 @@ fn print_ticket(shared: &Shared, is_standalone: bool, context: &Context) {
         let step = if is_standalone {
             "share again with --relay ADDR".to_owned()
         } else {
-            format!("run `{command} config add bootstrap ADDR` and `{command} restart`, and share again")
+            format!("run `{command} config add bootstrap ADDR`, and share again")
         };
         context.output.note(&format!(
             "note: the ticket works in this network only; for other networks, {step}\n      \

@@ -8,10 +8,10 @@ use pop_node::config::SETTINGS;
 /// The purposes and the names of the commands, everyday ones first. The last group also gets all that are not named.
 const GROUPS: &[(&str, &str)] = &[
     ("to send files", "share get"),
-    ("to run a node", "start off restart ping doctor config"),
+    ("to run a node", "start off overview doctor config"),
     ("to publish content", "add list ls cat rm"),
-    ("to set up a node", "init service update backup restore"),
-    ("for the network", "connect peers transfers relay cluster"),
+    ("to set up a node", "init restart reload service update backup restore"),
+    ("for the network", "ping connect peers transfers relay cluster"),
     ("for the store", "store pin unpin gc import export"),
     ("for transactions and copies", "put unput status commit dispatch replicas"),
     ("for money", "wallet pay chain"),
@@ -135,6 +135,9 @@ fn with_examples(command: Command) -> Command {
     let end = command.get_after_help().map(|end| format!("\n\n{end}")).unwrap_or_default();
     command.after_help(format!("Examples:{lines}{end}"))
 }
+
+#[cfg(test)]
+mod reference;
 
 #[cfg(test)]
 mod tests {

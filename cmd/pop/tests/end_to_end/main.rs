@@ -25,6 +25,7 @@ mod market;
 mod netlab;
 mod output;
 mod postgresql;
+mod readme;
 mod released_repos;
 mod reload;
 mod replication;

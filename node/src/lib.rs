@@ -50,6 +50,7 @@ pub mod config {
 
 /// The wallet of a node, and its chain.
 pub mod money {
+    pub use pop_keys::ChainId;
     pub use pop_money::{ChainControl, Endpoint, LedgerServer, Money, PaymentSetupError, ledger_url};
 }
 

@@ -7,7 +7,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use pop_keys::ChainId;
+use pop_node::money::ChainId;
 use pop_rpc::{
     AddressParams, Client, Error, ErrorCode, NoParams, Payment, PingParams, Pong, WalletCheckParams,
     WalletImportParams, WalletNewParams, WalletPassphraseParams, WalletPayParams, WalletRmParams,

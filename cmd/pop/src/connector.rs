@@ -31,7 +31,7 @@ pub(crate) struct ConnectorArgs {
     /// Interledger address, like test.example.bob [default: the last one, or a random one at first]
     #[arg(long)]
     address: Option<String>,
-    /// Part of each payment that this connector keeps as its fee, like 0.1%
+    /// Part of each payment that this connector keeps as its fee, like 0.1% [default: 0%]
     #[arg(long, value_name = "PERCENT")]
     payment_fee: Option<String>,
     /// File with a TLS certificate chain

@@ -292,8 +292,8 @@ mod tests {
     #[test]
     fn a_folder_that_systemd_hides_is_not_reported_as_missing() {
         let reason = |url: &str, is_service| missing_folder(&url.parse().unwrap(), is_service);
-        assert!(reason("/home/me/pop", true).starts_with("systemd hides /home"));
-        assert!(reason("/home/me/pop", false).ends_with("create or mount it"));
+        assert!(reason("/home", true).starts_with("systemd hides /home"));
+        assert!(reason("/home", false).ends_with("create or mount it"));
         assert!(reason("/homes/pop", true).ends_with("create or mount it"));
     }
 

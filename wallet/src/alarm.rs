@@ -94,7 +94,7 @@ impl Wallet {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use pop_payments::Voucher;
     use pop_payments::payee::BestVoucher;
     use pop_units::{Lane, Nonce};
@@ -104,7 +104,7 @@ mod tests {
     use crate::spending::Hour;
 
     /// Returns the records of a payee with a voucher of 3 FIL, whose channel can be collected 12 hours after epoch 1000.
-    fn settling_channel() -> Records {
+    pub(crate) fn settling_channel() -> Records {
         let (address, amount) = (Address::new_id(1).unwrap(), AttoFil::from_fil(3));
         let mut channel = ChannelRecord::new(ChannelRow {
             direction: Direction::Inbound,

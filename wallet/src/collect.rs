@@ -72,7 +72,7 @@ impl Wallet {
             let is_down =
                 is_filecoin && matches!(&done, Err(WalletError::Chain(error)) if error.is_transient());
             let channel = self.lock_records().channels.get_mut(&channel_id).and_then(|channel| {
-                channel.last_poll = now;
+                (channel.last_poll, channel.has_poll_failed) = (now, done.is_err());
                 channel.row.address
             });
             if let Err(error) = done {

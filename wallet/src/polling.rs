@@ -14,7 +14,7 @@ const ROUND: usize = 250;
 const MIN_TURNS: usize = 2;
 /// The number of epochs after which a channel is read out of turn, as after a downtime: three hours.
 const MAX_IDLE: i64 = 360;
-/// The number of epochs between two attempts to submit vouchers or to collect: five minutes.
+/// The number of epochs between two attempts to read a channel, to submit vouchers or to collect: five minutes.
 pub(crate) const RETRY: i64 = 10;
 /// The number of epochs before the end of settling at which a payer reads what the payee has redeemed.
 const LAST_READ: i64 = 60;
@@ -38,6 +38,8 @@ impl Records {
         let (end, is_inbound) = (row.settling_at.get(), row.direction == Direction::Inbound);
         let pause = if channel.hold.is_held() || (channel.is_on_chain && channel.confirmed < row.balance) {
             1
+        } else if channel.has_poll_failed {
+            RETRY
         } else if !channel.is_settling() {
             MAX_IDLE
         } else if last >= end {
@@ -49,5 +51,52 @@ impl Records {
         };
         let marks = [end.saturating_sub(LAST_READ), end].into_iter().filter(|mark| *mark > last);
         ChainEpoch::new(marks.fold(last.saturating_add(pause), i64::min))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pop_units::AttoFil;
+
+    use super::*;
+    use crate::alarm::tests::settling_channel;
+
+    /// Changes a channel that has a voucher, was read in epoch 1000, and can be collected from epoch 2440.
+    type Change = fn(&mut ChannelRecord);
+
+    #[test]
+    fn a_channel_is_read_as_soon_as_there_is_something_to_do() {
+        let table: [(&str, bool, Change, i64); 9] = [
+            ("idle", false, |_| {}, 1360),
+            ("the last read has failed", false, |channel| channel.has_poll_failed = true, 1010),
+            ("unconfirmed deposit", false, |channel| channel.is_on_chain = true, 1001),
+            ("a voucher to submit", true, |_| {}, 1010),
+            ("nothing to submit", true, |channel| channel.best.clear(), 1360),
+            ("just before the end", true, |channel| channel.last_poll = ChainEpoch::new(2435), 2440),
+            ("nothing to collect", true, |channel| channel.last_poll = ChainEpoch::new(2440), 2800),
+            (
+                "money to collect",
+                true,
+                |channel| (channel.last_poll, channel.row.to_send) = (ChainEpoch::new(2440), AttoFil::new(1)),
+                2450,
+            ),
+            (
+                "the last read of a payer",
+                true,
+                |channel| {
+                    (channel.last_poll, channel.row.direction) = (ChainEpoch::new(2300), Direction::Outbound)
+                },
+                2380,
+            ),
+        ];
+        for (name, is_settling, change, expected) in table {
+            let mut records = settling_channel();
+            let channel = records.channels.get_mut(&0).unwrap();
+            if !is_settling {
+                channel.row.settling_at = ChainEpoch::new(0);
+            }
+            change(channel);
+            assert_eq!(records.next_poll(0, &records.channels[&0]).get(), expected, "{name}");
+        }
     }
 }

@@ -60,6 +60,8 @@ pub(crate) struct ChannelRecord {
     pub(crate) last_read: ChainEpoch,
     /// The epoch in which [`Wallet::maintain`](crate::Wallet::maintain) last looked at the channel.
     pub(crate) last_poll: ChainEpoch,
+    /// Whether that has failed.
+    pub(crate) has_poll_failed: bool,
     /// For the payee: the estimated cost of submitting a voucher, or zero if it is not known.
     pub(crate) submit_cost: AttoFil,
     /// Results of reads with lower numbers are ignored.
@@ -78,6 +80,7 @@ impl ChannelRecord {
         Self {
             last_read,
             last_poll: last_read,
+            has_poll_failed: false,
             submit_cost: AttoFil::ZERO,
             row,
             lane_locks: BTreeMap::new(),

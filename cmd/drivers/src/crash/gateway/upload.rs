@@ -115,7 +115,7 @@ impl UploadTest {
 
     /// Kills the node during an upload. Returns `None` if the upload ended before the kill.
     fn run_round(&mut self, encoding: UploadEncoding) -> Result<Option<GatewayKill>> {
-        let before = StoreContents::collect_garbage(&self.node)?;
+        let (before, roots_before) = (StoreContents::collect_garbage(&self.node)?, roots(&self.node)?);
         let file = self.folder.join("upload.bin");
         files::write_random(&file, self.size)?;
         let stream = connect(self.address, Ipv4Addr::LOCALHOST)?;
@@ -134,6 +134,11 @@ impl UploadTest {
         ensure!(response.status() == 0, "the client received {}", response.first_head());
         let used_at_start = ByteCount::new(u64_field(&self.node.call(&["store"])?, "used")?);
         let after = StoreContents::collect_garbage(&self.node)?;
+        // The kill can come between the commit and the response. Then the content must be complete.
+        if let Some((root, _)) = roots(&self.node)?.iter().find(|root| !roots_before.contains(root)) {
+            self.check_kept(encoding, root, &file)?;
+            return Ok(None);
+        }
         ensure!(after == before, "the store contains {after:?}, before the upload {before:?}");
         let store = self.node.call(&["store"])?;
         let (used, live) = (u64_field(&store, "used")?, u64_field(&store, "live")?);

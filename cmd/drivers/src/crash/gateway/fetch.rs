@@ -213,7 +213,8 @@ impl FetchTest {
         let unavailable = get_and_compare(self.address, UNAVAILABLE, "1.1", None)?;
         ensure!(matches!(unavailable.status, 404 | 502 | 504), "unavailable content: {unavailable:?}");
         let without_provider = get_and_compare(self.address, &content.path, "1.1", Some(&content.file))?;
-        if !is_fetched {
+        // If the provider was killed before it sent the first block, the response cannot begin.
+        if !is_fetched && !matches!(without_provider.status, 404 | 502 | 504) {
             without_provider.check_interrupted().context("without the provider")?;
         }
         self.provider.start_daemon()?;

@@ -71,7 +71,7 @@ impl ConnectorArgs {
 pub(crate) async fn run(args: ConnectorArgs, context: &Context) -> Result<(), Error> {
     let repo = context.repo.clone();
     let config = Config::load(&repo, &args.settings(context)?).map_err(|error| config_error(&error))?;
-    create_repo(&repo, &[])?;
+    create_repo(&repo)?;
     pop_node::log::start(&config);
     let options = ConnectorOptions { address: args.address, postgres: args.postgres };
     let (ready, is_ready) = oneshot::channel();

@@ -124,7 +124,7 @@ pub(crate) async fn run(args: InitArgs, context: &Context) -> Result<(), Error> 
         );
     }
     let answers = if is_interactive { ask(repo, exists).await? } else { Answers::default() };
-    start::create_repo(repo, &[])?;
+    start::create_repo(repo)?;
     for (key, value) in &answers.settings {
         set_in_file(&repo.join("config.toml"), key, value).map_err(|error| write_error(&error))?;
     }

@@ -157,7 +157,7 @@ pub(crate) async fn run(args: StartArgs, context: &Context) -> Result<(), Error>
         // Invalid settings must not create a repo.
         Config::load(&context.repo, &args.settings.into_flags(context)?)
             .map_err(|error| config_error(&error))?;
-        create_repo(&context.repo, &[])?;
+        create_repo(&context.repo)?;
         return until_interrupted(detach::run(context)).await;
     }
     if args.detached {
@@ -183,7 +183,7 @@ async fn run_daemon(mut args: StartArgs, context: &Context) -> Result<(), Error>
     // This comes before the first write that waits for the disk.
     create_repo_dir(&repo)?;
     let starting = Starting::mark(&repo);
-    create_repo(&repo, &[])?;
+    create_repo(&repo)?;
     // On a terminal, the events of a normal start would bury the lines that are meant for the user.
     if io::stderr().is_terminal() && !context.output.json && !config.is_set("log_level") {
         config.log_level = LogLevel::Warn;
@@ -236,15 +236,15 @@ pub(crate) fn daemon_error(error: &DaemonError) -> Error {
     Error::of(error.code(), error).with_hint(error.hint())
 }
 
-/// Creates the repo directory, accessible only to its owner, and `config.toml` with the `chosen` settings. An existing
+/// Creates the repo directory, accessible only to its owner, and `config.toml` with the defaults. An existing
 /// directory or file is not changed.
-pub(crate) fn create_repo(repo: &Path, chosen: &[(&str, String)]) -> Result<(), Error> {
+pub(crate) fn create_repo(repo: &Path) -> Result<(), Error> {
     create_repo_dir(repo)?;
     let path = repo.join("config.toml");
     if path.exists() {
         return Ok(());
     }
-    config::write_template(&path, chosen).map_err(|error| write_error(&error))
+    config::write_template(&path, &[]).map_err(|error| write_error(&error))
 }
 
 /// Creates the repo directory, accessible only to its owner, unless it exists.

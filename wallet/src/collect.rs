@@ -90,7 +90,7 @@ impl Wallet {
 
     /// Returns whether a Filecoin chain has had a new epoch within the last [`MAX_PAUSE`] hours. Otherwise, a payer may have
     /// settled its channel unnoticed, and new vouchers could be too late. Always true for an embedded ledger, and before the
-    /// first [`Self::maintain`].
+    /// first [`Self::maintain`]. [`Self::check_collection`] also notices a node that is still syncing.
     pub fn is_chain_current(&self, now: Hour) -> bool {
         let last_progress = self.lock_records().last_progress;
         !self.0.chain.id().is_filecoin() || last_progress.is_none_or(|last| now.hours_since(last) < MAX_PAUSE)

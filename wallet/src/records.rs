@@ -60,7 +60,7 @@ pub(crate) struct ChannelRecord {
     pub(crate) last_read: ChainEpoch,
     /// The epoch in which [`Wallet::maintain`](crate::Wallet::maintain) last looked at the channel.
     pub(crate) last_poll: ChainEpoch,
-    /// Whether that has failed.
+    /// Whether the poll at `last_poll` has failed.
     pub(crate) has_poll_failed: bool,
     /// For the payee: the estimated cost of submitting a voucher, or zero if it is not known.
     pub(crate) submit_cost: AttoFil,

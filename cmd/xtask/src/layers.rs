@@ -102,18 +102,24 @@ const CRATES: &[Crate] = &[
     // The parts of the daemon.
     Crate { name: "pop-config", layer: 6, may_use: &[ANY_LOWER] },
     Crate { name: "pop-api-error", layer: 6, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-records", layer: 6, may_use: &[ANY_LOWER] },
     Crate { name: "pop-content", layer: 7, may_use: &[ANY_LOWER] },
     Crate { name: "pop-money", layer: 7, may_use: &[ANY_LOWER] },
     Crate { name: "pop-interledger", layer: 7, may_use: &[ANY_LOWER] },
     Crate { name: "pop-rpc-server", layer: 7, may_use: &[ANY_LOWER] },
     Crate { name: "pop-retrieval", layer: 8, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-names", layer: 8, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-zones", layer: 8, may_use: &[ANY_LOWER] },
     Crate { name: "pop-backup", layer: 9, may_use: &[ANY_LOWER] },
     Crate { name: "pop-trade", layer: 9, may_use: &[ANY_LOWER] },
-    Crate { name: "pop-node", layer: 10, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-sites", layer: 10, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-bitswap", layer: 10, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-dht", layer: 10, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-node", layer: 11, may_use: &[ANY_LOWER] },
     // Tests use the simulated Filecoin node of `pop-chain`, and a wallet for Interledger.
     Crate {
         name: "pop",
-        layer: 11,
+        layer: 12,
         may_use: &[
             "pop-platform",
             "pop-text",
@@ -132,7 +138,7 @@ const CRATES: &[Crate] = &[
     },
     Crate {
         name: "pop-drivers",
-        layer: 11,
+        layer: 12,
         may_use: &[
             "pop-units",
             "pop-dag",
@@ -152,7 +158,7 @@ const CRATES: &[Crate] = &[
             "pop-testkit",
         ],
     },
-    Crate { name: "xtask", layer: 11, may_use: &[] },
+    Crate { name: "xtask", layer: 12, may_use: &[] },
 ];
 
 /// Stands for the crates that may read clocks and start tasks.
@@ -169,7 +175,7 @@ const RESTRICTED: &[RestrictedCrate] = &[
     RestrictedCrate { name: "libp2p", only: &["pop-net"], reason: "one loop owns the swarm" },
     RestrictedCrate {
         name: "libp2p-identity",
-        only: &["pop-wire", "pop-exchange", "pop-sim", "pop-upstream", "pop-node"],
+        only: &["pop-wire", "pop-exchange", "pop-sim", "pop-upstream", "pop-names", "pop-node"],
         reason: "they need its types, not network access",
     },
     RestrictedCrate {

@@ -1,0 +1,1 @@
+//! Bitswap 1.2: the exchange of blocks with IPFS nodes.

@@ -1,0 +1,1 @@
+//! IPNS and DNSLink: from a name to a path, with a lifetime.

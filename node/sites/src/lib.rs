@@ -1,0 +1,1 @@
+//! Sites: host names with a history of deployed roots.

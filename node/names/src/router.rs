@@ -1,0 +1,33 @@
+//! The interface to the systems that store IPNS records.
+
+use async_trait::async_trait;
+use futures::stream::BoxStream;
+use libp2p_identity::PeerId;
+
+/// The size limit of an encoded IPNS record, from the specification.
+pub const MAX_RECORD_BYTES: usize = 10 * 1024;
+
+/// A system that stores IPNS records: a DHT, or a Routing v1 server.
+///
+/// A router only transports records. The caller verifies and compares them, and sets the deadlines.
+#[async_trait]
+pub trait RecordRouter: Send + Sync + 'static {
+    /// Returns the name of this router for messages, such as `the IPFS DHT` or a URL.
+    fn label(&self) -> String;
+
+    /// Returns the encoded records of `name` as they arrive, unverified and each at most [`MAX_RECORD_BYTES`] long.
+    ///
+    /// The stream ends with the lookup. An empty stream means that the router has no record, and an error that it
+    /// could not find out. Dropping the stream cancels the lookup.
+    fn get(&self, name: PeerId) -> BoxStream<'static, Result<Vec<u8>, RouterError>>;
+
+    /// Stores an encoded record of `name`. Succeeds if at least one server has accepted it.
+    ///
+    /// If the future is dropped, some servers may have the record.
+    async fn put(&self, name: PeerId, record: Vec<u8>) -> Result<(), RouterError>;
+}
+
+/// The reason why a router has failed, as a message for the operator.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct RouterError(pub String);

@@ -19,6 +19,8 @@ use pop_dag::{BlockSource, Buf, Cid, DagScope};
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 use tokio::sync::watch;
 
+use crate::hosts::{DeployBody, DeployOptions, HostError, HostNames, Hosted, PurgeScope};
+
 /// A shared source of verified blocks. Its methods block, so they must not run on the runtime's threads.
 pub type SharedBlocks = Arc<dyn BlockSource + Send + Sync>;
 
@@ -105,6 +107,49 @@ pub trait Content: Send + Sync + 'static {
     /// Handles a WebSocket on which another node uses the network protocols. Its handshake is complete, and the limits
     /// of the gateway no longer apply to it.
     fn accept_web_socket(&self, _socket: UpgradedStream, _client: SocketAddr) {}
+
+    /// Returns the site or zone for a request, or `None` if the gateway's own paths apply. `host` is in lower case, without
+    /// port and trailing dot; `path` is as the client sent it, without the query. Called once for each request, so it must
+    /// not block.
+    fn hosted(&self, _host: &str, _path: &str) -> Option<Hosted> {
+        None
+    }
+
+    /// Returns the names of the sites and zones, if the node can have any.
+    fn host_names(&self) -> Option<HostNames> {
+        None
+    }
+
+    /// Starts or joins the retrieval of missing blocks of a site, like [`Self::retrieve`]. Any client can cause it,
+    /// whatever the policy for other content is.
+    ///
+    /// # Errors
+    /// See [`Self::retrieve`].
+    async fn retrieve_site(&self, request: RetrievalRequest) -> Result<Retrieval, RetrievalError> {
+        self.retrieve(request).await
+    }
+
+    /// Deploys the archive in `body` for a client whose token was granted for the site. `site` is in lower case. Returns
+    /// the JSON for the client. The future is dropped if the client disconnects or exceeds a limit.
+    ///
+    /// # Errors
+    /// The archive is invalid or cannot be stored.
+    async fn deploy(
+        &self,
+        site: &str,
+        _options: DeployOptions,
+        _body: DeployBody,
+    ) -> Result<serde_json::Value, HostError> {
+        Err(HostError::NotFound { name: site.to_owned() })
+    }
+
+    /// Purges responses for a client whose token was granted for the zone. Returns the JSON for the client.
+    ///
+    /// # Errors
+    /// The zone does not exist, or the purge could not be recorded.
+    async fn purge(&self, zone: &str, _scope: PurgeScope) -> Result<serde_json::Value, HostError> {
+        Err(HostError::NotFound { name: zone.to_owned() })
+    }
 }
 
 /// The content to retrieve for an HTTP request, because it is not stored locally.

@@ -16,6 +16,7 @@ mod conformance;
 mod content;
 mod error;
 mod handler;
+pub mod hosts;
 mod memory;
 mod metrics;
 mod pages;

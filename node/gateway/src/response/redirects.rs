@@ -59,25 +59,29 @@ pub(crate) fn is_path_not_found(error: &HttpError) -> bool {
 /// that never applies, or a single message if the file is invalid. Of a file larger than 64 KiB, the caller needs to pass
 /// only the first 64 KiB and one more byte.
 pub fn check_redirects_file(file: &[u8]) -> Vec<String> {
-    let invalid = |why: &str| {
-        vec![format!("requests for missing paths will get status 500: could not parse {NAME}: {why}")]
-    };
+    validate_redirects(file)
+        .unwrap_or_else(|why| vec![format!("requests for missing paths will get status 500: {why}")])
+}
+
+/// Validates a `_redirects` file. Returns a warning for each rule that is not supported or never applies. Of a file larger
+/// than 64 KiB, the caller needs to pass only the first 64 KiB and one more byte.
+///
+/// # Errors
+/// The file is invalid. The message names the file and the line.
+pub fn validate_redirects(file: &[u8]) -> Result<Vec<String>, String> {
+    let invalid = |why: String| format!("could not parse {NAME}: {why}");
     if ByteCount::of(file) > MAX_SIZE {
-        return invalid(&too_large_message());
+        return Err(invalid(too_large_message()));
     }
-    match RedirectRule::parse_all(file) {
-        Ok(rules) => {
-            let fault = |(at, rule): (usize, &RedirectRule)| match rule.unsupported_reason() {
-                Some((line, why)) => Some(format!("line {line} of {NAME} is not supported: {why}")),
-                None => {
-                    let (line, why) = rule.unreachable_reason(rules.get(..at)?)?;
-                    Some(format!("line {line} of {NAME} has no effect: {why}"))
-                }
-            };
-            rules.iter().enumerate().filter_map(fault).collect()
+    let rules = RedirectRule::parse_all(file).map_err(invalid)?;
+    let fault = |(at, rule): (usize, &RedirectRule)| match rule.unsupported_reason() {
+        Some((line, why)) => Some(format!("line {line} of {NAME} is not supported: {why}")),
+        None => {
+            let (line, why) = rule.unreachable_reason(rules.get(..at)?)?;
+            Some(format!("line {line} of {NAME} has no effect: {why}"))
         }
-        Err(why) => invalid(&why),
-    }
+    };
+    Ok(rules.iter().enumerate().filter_map(fault).collect())
 }
 
 /// Applies the first rule of the `_redirects` file that matches a missing path; `None` if no rule matches.

@@ -1,0 +1,204 @@
+//! Host names with content of their own: sites, which the gateway serves from a root, and zones, which the node answers.
+//!
+//! The node provides them through [`Content::hosted`](crate::Content::hosted) and the methods after it.
+
+mod header_rules;
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+/// The body of a request or a response. `Body::new` wraps any `http_body::Body`.
+pub use axum::body::Body;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use http::{Request, Response};
+use pop_dag::{Buf, Cid};
+use pop_units::ByteCount;
+use rustls::pki_types::DnsName;
+use tokio::sync::watch;
+
+pub use self::header_rules::{HeaderRules, HeaderRulesError};
+use crate::content::UploadError;
+pub use crate::response::redirects::validate_redirects;
+
+/// The names of all sites and zones, in lower case. The gateway orders a certificate for each.
+pub type HostNames = watch::Receiver<BTreeSet<String>>;
+
+/// What a host name serves instead of the gateway's own paths.
+#[derive(Clone)]
+pub enum Hosted {
+    /// The current version of a site.
+    Site(Arc<SiteVersion>),
+    /// A zone.
+    Zone(Arc<dyn ZoneHandler>),
+}
+
+/// One deploy of a site. A request uses one version from its start to its end.
+#[derive(Clone, Debug)]
+pub struct SiteVersion {
+    /// The UnixFS directory with the files.
+    pub root: Cid,
+    /// A directory with compressed copies of files: the same paths, with `.br` or `.gz` appended.
+    pub variants: Option<Cid>,
+    /// Other deploys, usually the previous one, in the order in which they are tried.
+    pub fallbacks: Vec<FallbackRoot>,
+    /// The rules of the `_headers` file. With `None`, the gateway reads the file from `root`.
+    pub headers: Option<Arc<HeaderRules>>,
+}
+
+/// Another deploy, in which scripts and styles are looked up that the current one lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FallbackRoot {
+    /// Its root.
+    pub root: Cid,
+    /// The time from which it is no longer used.
+    pub until: SystemTime,
+}
+
+/// A handler for the requests of a zone.
+pub trait ZoneHandler: Send + Sync + 'static {
+    /// Returns the response to a request. The future is dropped if the client disconnects.
+    ///
+    /// The request has the client's method, path, query and headers. It is never `CONNECT` or an upgrade. The handler
+    /// must take the host from `context`, and not from the URI or the headers. It may drop the body unread.
+    ///
+    /// The gateway adds only `X-Request-Id` and a missing `Date` to the response, and drops its body for `HEAD`, 204 and
+    /// 304. A body that fails or differs from `Content-Length` resets the connection or the HTTP/2 stream. Only a client
+    /// that stops reading is timed out, so the handler needs its own deadlines, also for reading the request's body.
+    fn respond(
+        self: Arc<Self>,
+        request: Request<Body>,
+        context: ZoneContext,
+    ) -> BoxFuture<'static, Response<Body>>;
+}
+
+/// What the gateway knows about a request for a zone, and its access to stored files.
+#[derive(Clone)]
+pub struct ZoneContext {
+    /// The host that selected the zone: in lower case, without port and trailing dot.
+    pub host: String,
+    /// The port in the client's URL, if it has one.
+    pub port: Option<u16>,
+    /// Whether the client's URL begins with `https`.
+    pub is_https: bool,
+    /// The client's address: that of the peer, or the one reported by trusted proxies.
+    pub client: IpAddr,
+    /// Whether the client is in [`fetch_for`](crate::GatewaySettings::fetch_for).
+    pub is_trusted: bool,
+    /// Whether the peer is a trusted proxy. If not, `Forwarded` and `X-Forwarded-` headers may be forged.
+    pub is_from_proxy: bool,
+    /// The source of bodies for cache hits.
+    pub files: Arc<dyn StoredFiles>,
+}
+
+/// A range of the bytes of a stored UnixFS file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredRange {
+    /// The root of the file.
+    pub root: Cid,
+    /// The size of the whole file.
+    pub size: ByteCount,
+    /// The offsets in this file.
+    pub range: Range<u64>,
+}
+
+/// A source of response bodies from stored files, with the gateway's caches, deny list, eviction guard and memory limit.
+pub trait StoredFiles: Send + Sync + 'static {
+    /// Returns a body with the bytes of `parts`, one after the other, once its first bytes are read. Nothing is retrieved.
+    /// Each part is protected from eviction while it is sent; if a later one is missing, the body fails. Cancel safe.
+    ///
+    /// # Errors
+    /// The first bytes cannot be read, or a root is on the deny list.
+    fn read(self: Arc<Self>, parts: Vec<StoredRange>) -> BoxFuture<'static, Result<Body, StoredFileError>>;
+}
+
+/// The reason why a stored file cannot be sent.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StoredFileError {
+    /// A block is not stored, for example because it was evicted.
+    #[error("the file is not stored")]
+    Missing,
+    /// The file is on the deny list, and must not be sent from another source either.
+    #[error("{why}")]
+    Denied {
+        /// The status that the list specifies, 410 or 451.
+        status: http::StatusCode,
+        /// The message for the client.
+        why: String,
+    },
+    /// The store failed, or the file is malformed.
+    #[error("{why}")]
+    Failed {
+        /// The cause.
+        why: String,
+    },
+}
+
+/// The options of a deploy over HTTP.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DeployOptions {
+    /// Whether the scripts and styles of the previous deploy are withdrawn at once.
+    pub no_fallback: bool,
+}
+
+/// The body of a deploy over HTTP, within the limits for uploads. It ends with an error if it is incomplete.
+pub type DeployBody = BoxStream<'static, std::io::Result<Buf>>;
+
+/// The responses of a zone that a purge over HTTP removes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PurgeScope {
+    /// Those for a path with its query, as clients send it.
+    Path(String),
+    /// Those whose path begins with this text.
+    Prefix(String),
+    /// Those with this name in `Cache-Groups`.
+    Group(String),
+    /// All.
+    All,
+}
+
+/// The reason why a deploy or a purge over HTTP has failed. The client sees the message.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum HostError {
+    /// The node has no such zone, or no sites (404).
+    #[error("this node has no site or zone {name:?}")]
+    NotFound {
+        /// The name.
+        name: String,
+    },
+    /// The request or the files have a mistake (400).
+    #[error("{why}")]
+    Invalid {
+        /// The mistake.
+        why: String,
+    },
+    /// The node has failed (500).
+    #[error("{why}")]
+    Failed {
+        /// The cause, without paths of this machine.
+        why: String,
+    },
+    /// The files could not be stored.
+    #[error(transparent)]
+    Upload(#[from] UploadError),
+}
+
+/// Returns the name of a site or a zone in lower case and without a trailing dot.
+///
+/// # Errors
+/// The text is not a DNS name.
+pub fn parse_name(text: &str) -> Result<String, HostError> {
+    let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
+    if name.ends_with('.') || DnsName::try_from(name.as_str()).is_err() {
+        let why =
+            format!("invalid host name {text:?}: write it like www.example.org, in ASCII and without a port");
+        return Err(HostError::Invalid { why });
+    }
+    Ok(name)
+}

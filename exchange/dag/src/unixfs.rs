@@ -37,7 +37,7 @@ pub use self::destination::{Destination, NewFileAccess, is_partial_name, partial
 pub use self::directory::{MAX_NAME, write_directory};
 pub use self::exclude::{ExcludePatterns, PatternError};
 pub use self::export::{OutsideSymlinks, TreeOptions, TreeStats};
-pub use self::file::{FileInput, add_content, add_file};
+pub use self::file::{FileInput, add_content, add_file, link_file_parts};
 pub use self::file_node::{ByteLocation, FileNode};
 pub use self::listing::{DirectorySummary, Listing, ListingCursor, MAX_LIST, list, lookup};
 pub use self::node::UnixFsKind;

@@ -7,7 +7,7 @@ use crate::refs;
 use crate::state::{Batch, KeyValueStore};
 use crate::store::Store;
 
-const TABLE: &str = "store/annotation";
+pub(crate) const TABLE: &str = "store/annotation";
 
 impl Store {
     /// Durably sets the annotation `name` of the ref `root` to `value`, or deletes it if `value` is `None`. Returns
@@ -67,6 +67,6 @@ pub(crate) fn delete_annotations(
 }
 
 /// Returns the key of an annotation.
-fn annotation_key(root: &Cid, name: &str) -> Vec<u8> {
+pub(crate) fn annotation_key(root: &Cid, name: &str) -> Vec<u8> {
     [refs::ref_id(root).as_slice(), name.as_bytes()].concat()
 }

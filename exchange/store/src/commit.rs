@@ -14,6 +14,7 @@ use crate::refs::{self, NamedEntry, PreviousRef, Ref, RefMeta};
 use crate::staging::{self, StagingState};
 use crate::state::Batch;
 use crate::store::StoreInner;
+use crate::unlisted::{self, Visibility};
 
 /// A ref that is being committed, with its previous state and its stored blocks.
 struct PendingRef {
@@ -43,7 +44,12 @@ impl AlreadyCounted {
 
 impl StoreInner {
     /// Records refs to blocks of a staging area and ends the staging area, in one durable step.
-    pub(crate) fn commit(&self, staged: &StagingState, refs: Vec<Ref>) -> Result<(), Error> {
+    pub(crate) fn commit(
+        &self,
+        staged: &StagingState,
+        refs: Vec<Ref>,
+        visibility: Visibility,
+    ) -> Result<(), Error> {
         let _ops = self.ops.lock();
         self.check_open()?;
         staged.check_open()?;
@@ -62,12 +68,12 @@ impl StoreInner {
                 None => drop(united.insert(refs::ref_id(&meta.root), (meta, names))),
             }
         }
-        let pending = united.into_values().map(|(meta, names)| self.prepare_ref(meta, names));
+        let pending = united.into_values().map(|(meta, names)| self.prepare_ref(meta, names, visibility));
         let mut pending = pending.collect::<Result<Vec<_>, _>>()?;
         self.log.sync()?;
         let before = |found: &PendingRef| (refs::ref_id(&found.meta.root), found.before.clone());
         *self.committing.lock() = pending.iter().map(before).collect();
-        let recorded = self.write_refs(staged, &mut pending);
+        let recorded = self.write_refs(staged, &mut pending, visibility);
         let outcome =
             recorded.and_then(|()| pending.iter().try_for_each(|found| self.increment_counts(found)));
         self.committing.lock().clear();
@@ -88,12 +94,13 @@ impl StoreInner {
         &self,
         mut meta: RefMeta,
         mut names: BTreeMap<String, NamedEntry>,
+        visibility: Visibility,
     ) -> Result<PendingRef, Error> {
         let reachable = ReachableBlocks::find(&[meta.root], self)?;
         if let (true, Some(missing)) = (meta.complete, reachable.missing) {
             return Err(Error::Incomplete { missing });
         }
-        meta.complete |= reachable.is_complete();
+        meta.complete = visibility == Visibility::Listed && (meta.complete || reachable.is_complete());
         meta.size = reachable.size();
         let old = refs::load_meta(&self.state, &meta.root)?;
         let counted = match &old {
@@ -118,7 +125,12 @@ impl StoreInner {
 
     /// Writes refs to the database, merged with their existing rows, and deletes the rows of the staging area. After
     /// this, the commit is final.
-    fn write_refs(&self, staged: &StagingState, pending: &mut [PendingRef]) -> Result<(), Error> {
+    fn write_refs(
+        &self,
+        staged: &StagingState,
+        pending: &mut [PendingRef],
+        visibility: Visibility,
+    ) -> Result<(), Error> {
         let _rows = self.rows.lock();
         let (mut batch, mut rows) = (Batch::new(), Vec::with_capacity(pending.len()));
         for found in &mut *pending {
@@ -128,6 +140,7 @@ impl StoreInner {
                 found.meta.merge_with(old);
                 found.meta.names = old.names;
             }
+            unlisted::update_mark(&mut batch, &found.meta.root, old.is_none(), visibility);
             rows.push(old);
             let added = found.before.names.values().filter(|old| old.is_none()).count();
             found.meta.names = found.meta.names.saturating_add(u64::try_from(added).unwrap_or(0));

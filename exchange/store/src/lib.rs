@@ -52,6 +52,7 @@ mod staging;
 mod state;
 mod stats;
 mod store;
+mod unlisted;
 mod usage;
 mod verify;
 mod withheld;

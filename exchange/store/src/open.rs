@@ -233,7 +233,8 @@ impl StoreOpener<'_> {
                 }
             }
             let was_complete = found.complete;
-            found.complete = (was_complete && reachable.missing.is_none()) || reachable.is_complete();
+            found.complete = (was_complete && reachable.missing.is_none())
+                || (reachable.is_complete() && !crate::unlisted::is_marked(&self.state, &found.root)?);
             if was_complete && !found.complete {
                 self.report.damaged.push(found.root);
             }

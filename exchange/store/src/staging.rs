@@ -20,6 +20,7 @@ use crate::refs::Ref;
 use crate::reservation::{MAX_TRIES, Reservation, ReservationBalance};
 use crate::state::{Batch, KeyValueStore};
 use crate::store::StoreInner;
+use crate::unlisted::Visibility;
 
 const NAMES: &str = "store/staging";
 const ROOTS: &str = "store/staging-root";
@@ -401,7 +402,7 @@ impl Staging {
     /// # Errors
     /// The ref is marked as complete but a block is missing, the staging area is closed, or an I/O error occurs.
     pub fn commit(self, new_ref: Ref) -> Result<(), Error> {
-        self.inner.commit(&self.staged, vec![new_ref])
+        self.inner.commit(&self.staged, vec![new_ref], Visibility::Listed)
     }
 
     /// Like [`Self::commit`], but commits several refs in one durable step. Refs of the same root are merged.
@@ -409,7 +410,7 @@ impl Staging {
     /// # Errors
     /// As [`Self::commit`].
     pub fn commit_all(self, refs: Vec<Ref>) -> Result<(), Error> {
-        self.inner.commit(&self.staged, refs)
+        self.inner.commit(&self.staged, refs, Visibility::Listed)
     }
 
     /// Moves all blocks of `other` into this staging area and ends `other`, including its roots. Every block stays

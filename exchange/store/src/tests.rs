@@ -9,6 +9,7 @@ mod idle;
 mod model;
 mod refs;
 mod tail;
+mod unlisted;
 mod verify;
 mod visible;
 mod withheld;

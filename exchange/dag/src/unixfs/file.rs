@@ -254,26 +254,44 @@ impl FileWriter<'_, '_> {
         is_root: bool,
     ) -> Result<ImportedRoot, ImportError> {
         let attributes = if is_root { self.attributes } else { Attributes::NONE };
-        let (mut size, mut tsize) = (ByteCount::ZERO, ByteCount::ZERO);
-        for child in children {
-            size = size.checked_add(child.size)?;
-            tsize = tsize.checked_add(child.tsize)?;
-        }
-        let blocksizes = children.iter().map(|child| child.size.get()).collect();
-        let fs =
-            FsNode { filesize: Some(size.get()), blocksizes, attributes, ..FsNode::new(UnixFsKind::File) };
-        let link = |child: &ImportedRoot| pb::Link {
-            cid: child.cid,
-            name: Some("".into()),
-            tsize: Some(child.tsize.get()),
-        };
-        let data = fs.encode();
-        let node = pb::Node { links: children.iter().map(link).collect(), data: Some(&data) };
-        let block = self.profile.new_block(node.encode());
-        let added = ImportedRoot { cid: *block.cid(), size, tsize: tsize.checked_add(block.size())? };
+        let (block, added) = encode_node(children, attributes, self.profile)?;
         self.queue.write(block)?;
         Ok(added)
     }
+}
+
+/// Returns the node of the default profile that joins consecutive parts of a file, such as leaves that were stored one by
+/// one. For two to [`Profile::max_links`] leaves, it is the root that [`add_file`] returns.
+///
+/// # Errors
+/// The total size does not fit in 64 bits.
+pub fn link_file_parts(parts: &[ImportedRoot]) -> Result<Block, ImportError> {
+    Ok(encode_node(parts, Attributes::NONE, &Profile::default())?.0)
+}
+
+/// Returns a node that links to `children`, and its sizes.
+fn encode_node(
+    children: &[ImportedRoot],
+    attributes: Attributes,
+    profile: &Profile,
+) -> Result<(Block, ImportedRoot), ImportError> {
+    let (mut size, mut tsize) = (ByteCount::ZERO, ByteCount::ZERO);
+    for child in children {
+        size = size.checked_add(child.size)?;
+        tsize = tsize.checked_add(child.tsize)?;
+    }
+    let blocksizes = children.iter().map(|child| child.size.get()).collect();
+    let fs = FsNode { filesize: Some(size.get()), blocksizes, attributes, ..FsNode::new(UnixFsKind::File) };
+    let link = |child: &ImportedRoot| pb::Link {
+        cid: child.cid,
+        name: Some("".into()),
+        tsize: Some(child.tsize.get()),
+    };
+    let data = fs.encode();
+    let node = pb::Node { links: children.iter().map(link).collect(), data: Some(&data) };
+    let block = profile.new_block(node.encode());
+    let added = ImportedRoot { cid: *block.cid(), size, tsize: tsize.checked_add(block.size())? };
+    Ok((block, added))
 }
 
 /// Writes a file with all leaves at the same depth. Keeps one unfinished node in memory for each level.

@@ -97,7 +97,7 @@ pub(crate) async fn answer_query(
 }
 
 /// Creates a signed offer for the content of a query. `interval` is the initial payment interval. Returns `None` if the
-/// content is not complete in `store`, or if the traffic cap of this node is reached.
+/// content is unlisted or not complete in `store`, or if the traffic cap of this node is reached.
 pub(crate) async fn make_offer(
     state: &ProviderState,
     store: &Store,
@@ -108,7 +108,9 @@ pub(crate) async fn make_offer(
         return None;
     }
     let (store, root, scope) = (store.clone(), query.root, query.scope.clone());
-    let size = state.shared.pool.run(move || complete_size(&store, &root, &scope)).await;
+    let measure =
+        move || if store.is_unlisted(&root).ok()? { None } else { complete_size(&store, &root, &scope) };
+    let size = state.shared.pool.run(measure).await;
     let size = size.ok().flatten()?;
     // Nothing is offered while the exchange rate is out of date.
     let price = state.offers.price.in_fil(Instant::now())?;

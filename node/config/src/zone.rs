@@ -1,0 +1,177 @@
+//! A zone: the requests that a node answers from its cache, and the HTTP server behind them.
+
+use std::fmt;
+use std::str::FromStr;
+
+use pop_upstream::BaseUrl;
+
+/// The maximum length of a DNS name.
+const MAX_NAME: usize = 253;
+
+/// A zone, written as `NAME ORIGIN [path=/PREFIX/] [share]`.
+///
+/// The name is the host that clients ask for. A zone with a path and a name without a dot applies to every host. The path
+/// of the origin replaces that of the zone.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Zone {
+    name: String,
+    origin: String,
+    path: Option<String>,
+    share: bool,
+}
+
+/// The reason why a zone is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ParseZoneError {
+    /// The line has too few or unknown words.
+    #[error(
+        "a zone is written as NAME ORIGIN [path=/PREFIX/] [share], such as \"assets.example https://origin.example\""
+    )]
+    Syntax,
+    /// The name is not a host name.
+    #[error(
+        "invalid zone name {0:?}: write a host name such as assets.example, in ASCII and without scheme or port"
+    )]
+    Name(String),
+    /// The origin is not a plain HTTP URL. The message leaves it out, because it may contain a password.
+    #[error(
+        "invalid origin: write a URL such as https://origin.example, without user name, password or query"
+    )]
+    Origin,
+    /// The path is not a plain prefix.
+    #[error(
+        "invalid zone path {0:?}: write a prefix such as /debian/, with letters, digits and -._~+ between the slashes"
+    )]
+    Path(String),
+    /// The path would hide the gateway's own paths.
+    #[error("the path {0:?} belongs to the gateway: choose another one, or name the zone after a host")]
+    Reserved(String),
+}
+
+impl Zone {
+    /// Creates a zone. The path `/` is the same as none.
+    ///
+    /// # Errors
+    /// The name, the origin or the path is invalid.
+    pub fn new(name: &str, origin: &str, path: Option<&str>, share: bool) -> Result<Self, ParseZoneError> {
+        let host = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
+        if host.len() > MAX_NAME || !host.split('.').all(|label| is_word(label, "-_")) {
+            return Err(ParseZoneError::Name(name.to_owned()));
+        }
+        let origin = origin.parse::<BaseUrl>().map_err(|_| ParseZoneError::Origin)?.to_string();
+        let path = path.filter(|path| *path != "/").map(parse_path).transpose()?;
+        let zone = Self { name: host, origin, path, share };
+        if zone.host().is_none()
+            && ["/ipfs/", "/ipns/", "/.pop/"].iter().any(|own| zone.path().starts_with(own))
+        {
+            return Err(ParseZoneError::Reserved(zone.path().to_owned()));
+        }
+        Ok(zone)
+    }
+
+    /// Returns the name, in lower case.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Returns the host that selects the zone, or `None` if its path selects it on every host.
+    pub fn host(&self) -> Option<&str> {
+        (self.path.is_none() || self.name.contains('.')).then_some(&self.name)
+    }
+
+    /// Returns the prefix of the zone's paths. It starts and ends with a slash.
+    pub fn path(&self) -> &str {
+        self.path.as_deref().unwrap_or("/")
+    }
+
+    /// Returns the URL of the origin, without a slash at its end.
+    pub fn origin(&self) -> &str {
+        &self.origin
+    }
+
+    /// Returns whether bodies are offered to other nodes.
+    pub const fn is_shared(&self) -> bool {
+        self.share
+    }
+}
+
+impl FromStr for Zone {
+    type Err = ParseZoneError;
+
+    fn from_str(line: &str) -> Result<Self, Self::Err> {
+        let mut words = line.split_whitespace();
+        let (name, origin) = words.next().zip(words.next()).ok_or(ParseZoneError::Syntax)?;
+        let (mut path, mut share) = (None, false);
+        for word in words {
+            match word.strip_prefix("path=") {
+                Some(prefix) if path.is_none() => path = Some(prefix),
+                None if word == "share" && !share => share = true,
+                _ => return Err(ParseZoneError::Syntax),
+            }
+        }
+        Self::new(name, origin, path, share)
+    }
+}
+
+impl fmt::Display for Zone {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.name, self.origin)?;
+        if let Some(path) = &self.path {
+            write!(f, " path={path}")?;
+        }
+        f.write_str(if self.share { " share" } else { "" })
+    }
+}
+
+/// Returns a prefix with a slash at its end.
+fn parse_path(path: &str) -> Result<String, ParseZoneError> {
+    let is_segment = |segment: &str| is_word(segment, "-._~+") && !matches!(segment, "." | "..");
+    let inner = path.strip_prefix('/').map(|rest| rest.strip_suffix('/').unwrap_or(rest));
+    let inner = inner.filter(|inner| inner.split('/').all(is_segment));
+    inner.map(|inner| format!("/{inner}/")).ok_or_else(|| ParseZoneError::Path(path.to_owned()))
+}
+
+/// Returns whether a text is not empty, and has only ASCII letters, digits and the characters of `others`.
+fn is_word(text: &str, others: &str) -> bool {
+    !text.is_empty() && text.chars().all(|found| found.is_ascii_alphanumeric() || others.contains(found))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_are_normalized_and_read_back() {
+        for (line, normal, host) in [
+            ("A.Example.  https://o.example/", "a.example https://o.example", Some("a.example")),
+            ("localhost http://[::1]:81 path=/ share", "localhost http://[::1]:81 share", Some("localhost")),
+            ("debian http://o/d/ share path=/debian", "debian http://o/d path=/debian/ share", None),
+            ("a.example http://o path=/ipfs/x/", "a.example http://o path=/ipfs/x/", Some("a.example")),
+        ] {
+            let zone: Zone = line.parse().unwrap();
+            assert_eq!((zone.to_string().as_str(), zone.host()), (normal, host));
+            assert_eq!(normal.parse(), Ok(zone));
+        }
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (line, message) in [
+            ("a.example", "a zone is written"),
+            ("a.example http://o shared", "a zone is written"),
+            ("a http://o path=/a/ path=/b/", "a zone is written"),
+            ("https://a.example http://o", "invalid zone name"),
+            ("a..example http://o", "invalid zone name"),
+            ("a.example origin.example", "invalid origin"),
+            ("a.example http://me:secret@o", "invalid origin"),
+            ("a http://o path=debian", "invalid zone path"),
+            ("a http://o path=/a/../", "invalid zone path"),
+            ("a http://o path=//", "invalid zone path"),
+            ("a http://o path=/ipfs", "the path \"/ipfs/\" belongs"),
+        ] {
+            let error = line.parse::<Zone>().unwrap_err().to_string();
+            assert!(error.starts_with(message) && !error.contains("secret"), "{line}: {error}");
+        }
+    }
+}

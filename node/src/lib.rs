@@ -43,8 +43,9 @@ pub mod backup {
 pub mod config {
     pub use pop_config::{
         AccessLogFormat, ChainChoice, Config, ConfigCheckError, ConfigEntry, ConfigError, EncryptionChoice,
-        FetchChoice, LogFormat, LogLevel, Network, Origin, Percent, SETTINGS, SellChoice, ServeChoice,
-        SettingInfo, SwitchChoice, WriteError, add_in_file, remove_in_file, set_in_file, write_template,
+        FetchChoice, IpfsMode, LogFormat, LogLevel, Network, Origin, Percent, SETTINGS, SellChoice,
+        ServeChoice, SettingInfo, SwitchChoice, WriteError, add_in_file, remove_in_file, set_in_file,
+        write_template,
     };
 }
 

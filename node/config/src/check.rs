@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use pop_units::ConfiguredPrice;
 
-use super::{ChainChoice, Config, ConfigEntry, FetchChoice, SwitchChoice};
+use super::{ChainChoice, Config, ConfigEntry, FetchChoice, IpfsMode, SwitchChoice};
 use crate::repo::SystemGroup;
 
 /// An error for invalid or conflicting settings, or for a configured file that cannot be read.
@@ -82,6 +82,7 @@ impl Config {
         self.check_conflicts()?;
         self.check_price()?;
         self.check_names()?;
+        self.check_ipfs()?;
         self.check_acme()?;
         self.check_local_apis()?;
         self.check_files()
@@ -95,7 +96,8 @@ impl Config {
     /// Returns a warning for each setting that differs from its default, but belongs to a feature that is off.
     pub(super) fn idle_settings(&self) -> Vec<String> {
         let has_rate = self.up_limit.is_some() || self.down_limit.is_some();
-        let features: [(&[&str], bool, &str); 6] = [
+        let features: [(&[&str], bool, &str); 7] = [
+            (&["ipfs_bootstrap"], self.ipfs != IpfsMode::Off, "ipfs fetch or share"),
             (&["gateway_", "upload_"], self.gateway_listen.is_some(), "gateway_listen"),
             (&["access_log_format"], self.access_log.is_some(), "access_log"),
             (
@@ -113,6 +115,8 @@ impl Config {
         ];
         let entries = self.entries().into_iter().zip(Self::default().entries());
         let changed = entries.filter(|(entry, default)| entry.value != default.value);
+        let changed =
+            changed.filter(|(entry, _)| entry.key != "gateway_deny_file" || self.ipfs != IpfsMode::Share);
         let warning = |ConfigEntry { key, origin, .. }| {
             let is_part = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
             let (.., needs) = features.iter().find(|(prefixes, is_on, _)| !is_on && is_part(prefixes))?;
@@ -156,7 +160,12 @@ impl Config {
                 "domains or tls_cert_file",
             ),
             (self.access_log.is_some(), "access_log", gateway, "gateway_listen"),
-            (self.gateway_deny_file.is_some(), "gateway_deny_file", gateway, "gateway_listen"),
+            (
+                self.gateway_deny_file.is_some(),
+                "gateway_deny_file",
+                gateway || self.ipfs == IpfsMode::Share,
+                "gateway_listen",
+            ),
             (self.gateway_allow_file.is_some(), "gateway_allow_file", gateway, "gateway_listen"),
             (fetches, "gateway_fetch", gateway, "gateway_listen"),
             (needs_upstream, "gateway_fetch upstream", !self.upstream.is_empty(), "upstream"),
@@ -258,6 +267,18 @@ impl Config {
             used.push((key, address));
         }
         Ok(())
+    }
+
+    /// Checks that each entry point to the IPFS network names its peer.
+    fn check_ipfs(&self) -> Result<(), ConfigCheckError> {
+        let has_id = |address: &&multiaddr::Multiaddr| {
+            matches!(address.iter().last(), Some(multiaddr::Protocol::P2p(_)))
+        };
+        self.ipfs_bootstrap.iter().find(|address| !has_id(address)).map_or(Ok(()), |address| {
+            let why =
+                format!("{address} does not end in /p2p/PEER; `ipfs id` shows the addresses of a kubo node");
+            Err(ConfigCheckError::Wrong { key: "ipfs_bootstrap", why })
+        })
     }
 
     /// Checks that an external account is complete, and warns if the nodes of a cluster would each order a certificate.

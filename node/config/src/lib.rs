@@ -43,8 +43,8 @@ pub use layer::ConfigEntry;
 pub use network::Network;
 pub use origin::Origin;
 pub use setting::{
-    AccessLogFormat, ChainChoice, EncryptionChoice, FetchChoice, LogFormat, LogLevel, Percent, SellChoice,
-    ServeChoice, SwitchChoice,
+    AccessLogFormat, ChainChoice, EncryptionChoice, FetchChoice, IpfsMode, LogFormat, LogLevel, Percent,
+    SellChoice, ServeChoice, SwitchChoice,
 };
 
 pub use reload::SettingsChange;
@@ -204,6 +204,11 @@ settings! {
     index: Vec<BaseUrl> = "";
     /// HTTP indexes to which the pinned roots and the addresses of this node are published.
     index_publish: Vec<BaseUrl> = "";
+    /// Use of the IPFS network: off, fetch (look for missing content there, which shows its CID to strangers) or share (also
+    /// give pinned content to everyone, if it is free).
+    ipfs: IpfsMode = "off";
+    /// Entry points to the IPFS network, such as any kubo node: multiaddrs that end in /p2p/PEER.
+    ipfs_bootstrap: Vec<Multiaddr> = "";
     /// Bucket or folder that also keeps the pinned content, like s3://BUCKET/PREFIX, gs://BUCKET/PREFIX,
     /// az://CONTAINER/PREFIX or /FOLDER; off when empty. Credentials come from the environment variables of the provider.
     backing_store: Option<BackingStoreUrl> = "";
@@ -248,7 +253,7 @@ settings! {
     /// Price of content over HTTP: free, or node for the price setting. HTTP clients are told the price, but cannot
     /// pay.
     gateway_sell: SellChoice = "free";
-    /// File with CIDs and paths that the gateway never serves.
+    /// File with CIDs and paths that the gateway never serves, and that are not shared with IPFS.
     gateway_deny_file: Option<PathBuf> = "";
     /// File with the only CIDs and paths that the gateway serves; no restriction when empty.
     gateway_allow_file: Option<PathBuf> = "";

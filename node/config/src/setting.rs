@@ -152,7 +152,7 @@ plain! {
     "FORMAT": AccessLogFormat, LogFormat;
     "LEVEL": LogLevel;
     "local|URL": ChainChoice;
-    "MODE": FetchChoice, SellChoice, ServeChoice, SwitchChoice;
+    "MODE": FetchChoice, IpfsMode, SellChoice, ServeChoice, SwitchChoice;
     "NUMBER": NonZeroUsize, u32;
     "PERCENT": PartsPerMillion, Percent<1>, Percent<50>;
     "POLICY": PolicyKind;
@@ -351,6 +351,18 @@ words! {
         Free = "free",
         /// Free and paid content, within the spending limits.
         Paid = "paid",
+    }
+}
+
+words! {
+    /// How a node uses the IPFS network.
+    IpfsMode {
+        /// Not at all.
+        Off = "off",
+        /// It fetches content.
+        Fetch = "fetch",
+        /// It also gives away its pinned content.
+        Share = "share",
     }
 }
 

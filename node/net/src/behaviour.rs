@@ -16,11 +16,14 @@ use super::error::StartError;
 use super::process_start::ProcessStart;
 use super::provider_records::{self, ProviderRecords};
 use super::public_only::PublicAddressFilter;
-use super::relay_limits::{CircuitRefunds, relay_limits};
+use super::relay_limits::{CircuitRefunds, ExcludedPeers, exclude_peers, relay_limits};
 use super::streams;
 
 /// The Kademlia protocol ID. A private one keeps nodes of other networks out of the routing table.
 pub(super) const KAD: StreamProtocol = StreamProtocol::new("/pop/kad/1.0.0");
+
+/// The protocols for which this node opens streams without offering them as its own.
+pub(super) const OUTBOUND_ONLY: [StreamProtocol; 2] = [KAD, StreamProtocol::new(crate::ipfs::IPFS_KAD)];
 
 /// Maximum overhead of a signed gossip message in bytes: topic, author, sequence number, signature and key. The size
 /// limit of gossipsub includes it.
@@ -60,6 +63,7 @@ impl Behaviour {
         streams: streams::StreamsBehaviour,
         relay_client: relay::client::Behaviour,
         refunds: CircuitRefunds,
+        excluded: &ExcludedPeers,
     ) -> Result<Self, StartError> {
         let public = config.keypair.public();
         let local = public.to_peer_id();
@@ -94,7 +98,10 @@ impl Behaviour {
             gossip: new_gossipsub(config)?,
             streams,
             relay_client,
-            relay_server: relay::Behaviour::new(local, relay_limits(config.relay, refunds)),
+            relay_server: relay::Behaviour::new(
+                local,
+                exclude_peers(relay_limits(config.relay, refunds), excluded),
+            ),
             autonat_client: PublicAddressFilter::new(autonat::client::Behaviour::default()),
             autonat_server: PublicAddressFilter::new(autonat::server::Behaviour::default()),
             dcutr: Toggle::from(

@@ -5,6 +5,7 @@
 
 mod dial;
 mod discovery;
+mod ipfs;
 mod nat;
 mod network_change;
 mod providers;
@@ -36,9 +37,10 @@ use super::error::{PublishError, StartError};
 use super::event::{Counters, NetEvent, PeerSummary};
 use super::event_sender::EventSender;
 use super::handle::{ListenAddresses, NetCommand, NetHandle, PING, PING_SIZE};
+use super::ipfs::IpfsConfig;
 use super::peers::{ConnectedPeer, Peers};
 use super::priority::{ConnectionTask, PeerPriorities};
-use super::relay_limits::CircuitRefunds;
+use super::relay_limits::{CircuitRefunds, ExcludedPeers};
 use super::streams::{self, InboundStream, OpenTimeouts};
 use super::transport;
 use super::wake::SleepDetector;
@@ -94,7 +96,9 @@ pub(super) struct Driver {
     /// Connection attempts in progress, bounded by the limit on pending connections.
     dials: HashMap<ConnectionId, DialPurpose>,
     bootstrap: BootstrapList,
+    /// The connected peers, except those in `ipfs`.
     peers: Peers,
+    ipfs: ipfs::IpfsPeers,
     discovery: discovery::DiscoveryTimer,
     providers: providers::ProviderQueries,
     nat: nat::NatState,
@@ -113,6 +117,7 @@ pub(super) struct Driver {
 impl Driver {
     pub(super) fn new(
         config: NetConfig,
+        ipfs: Option<IpfsConfig>,
         stop: CancellationToken,
     ) -> Result<(Self, NetHandle, mpsc::Receiver<NetEvent>), StartError> {
         let tasks = TaskTracker::new();
@@ -122,17 +127,10 @@ impl Driver {
         let priorities = PeerPriorities::default();
         let executor = TrackedExecutor { tasks: tasks.clone(), priorities: priorities.clone() };
         let refunds = CircuitRefunds::default();
-        let mut swarm = build_swarm(&config, executor, &counters, accepted, refunds.clone())?;
-        let mut pending_listeners = Vec::new();
-        for address in &config.listen {
-            let listener = swarm
-                .listen_on(address.clone())
-                .map_err(|source| StartError::Listen { address: address.clone(), source })?;
-            pending_listeners.push(listener);
-        }
-        for address in &config.announce {
-            swarm.add_external_address(address.clone());
-        }
+        let ipfs = ipfs::IpfsPeers::new(ipfs);
+        let mut swarm =
+            build_swarm(&config, executor, &counters, accepted, refunds.clone(), &ipfs.identified)?;
+        let pending_listeners = listen(&mut swarm, &config)?;
         let local = *swarm.local_peer_id();
         let (command_sender, commands) = mpsc::channel(config.limits.commands.max(1));
         let (sender, events) = mpsc::channel(config.limits.events.max(4));
@@ -152,6 +150,7 @@ impl Driver {
             dials: HashMap::new(),
             bootstrap: BootstrapList::new(&config.bootstrap, local, Instant::now()),
             peers: Peers::new(),
+            ipfs,
             discovery: discovery::DiscoveryTimer::default(),
             providers: providers::ProviderQueries::default(),
             nat: nat::NatState::new(&config, refunds),
@@ -176,6 +175,7 @@ impl Driver {
             shaper,
             priorities,
             named: Arc::default(),
+            ipfs_bootstrap: driver.ipfs.config.as_ref().map(IpfsConfig::bootstrap_peers),
         };
         Ok((driver, handle, events))
     }
@@ -243,13 +243,22 @@ impl Driver {
                 self.swarm.behaviour_mut().streams.start_open(peer, &protocol, reply, Instant::now());
             }
             NetCommand::Peers { reply } => {
-                let _ = reply.send(self.summaries());
+                let _ = reply.send(self.summaries(&self.peers));
+            }
+            NetCommand::IpfsPeers { reply } => {
+                let _ = reply.send(self.summaries(&self.ipfs.peers));
+            }
+            NetCommand::DialIpfs { peer, addresses, reply } => {
+                self.dial_ipfs(peer, addresses, reply, Instant::now())
+            }
+            NetCommand::OpenIpfs { peer, protocol, reply } => {
+                self.open_ipfs(peer, &protocol, reply, Instant::now())
             }
             NetCommand::Origins { reply } => {
                 let _ = reply.send(self.peer_origins());
             }
             NetCommand::Identity { peer, reply } => {
-                let _ = reply.send(self.peers.get(&peer).map(|peer| peer.identity.subscribe()));
+                let _ = reply.send(self.any_peer(&peer).map(|peer| peer.identity.subscribe()));
             }
             NetCommand::PublishProvider { key, reply } => self.publish_provider(key, reply),
             NetCommand::FindProviders { key, sender } => self.find_providers(key, sender),
@@ -297,6 +306,7 @@ impl Driver {
         self.request_reservation(now);
         self.answer_reachability_waiters(now);
         self.close_redundant_connections(now);
+        self.trim_ipfs_peers(now);
         if !self.pending_listeners.is_empty() && self.listen_by <= now {
             tracing::warn!("no network interface for a listen address");
             self.pending_listeners.clear();
@@ -339,8 +349,8 @@ impl Driver {
         all.filter(|(_, topics)| joined(topics.clone())).map(|(peer, _)| *peer).collect()
     }
 
-    /// Returns a summary of each connected peer.
-    fn summaries(&self) -> Vec<PeerSummary> {
+    /// Returns a summary of each of these peers.
+    fn summaries(&self, peers: &Peers) -> Vec<PeerSummary> {
         let mut topics: HashMap<&PeerId, Vec<String>> = HashMap::new();
         for (peer, hashes) in self.swarm.behaviour().gossip.all_peers() {
             topics.insert(peer, hashes.iter().map(ToString::to_string).collect());
@@ -354,7 +364,7 @@ impl Driver {
             topics: topics.get(id).cloned().unwrap_or_default(),
             since: peer.since,
         };
-        self.peers.iter().map(summary).collect()
+        peers.iter().map(summary).collect()
     }
 
     /// Answers a ping, or passes any other stream that a peer has opened to the receiver of [`NetEvent`]s.
@@ -368,7 +378,7 @@ impl Driver {
             }
             return;
         }
-        let connection = self.peers.get(&peer).and_then(ConnectedPeer::direct_connection);
+        let connection = self.any_peer(&peer).and_then(|known| known.direct_connection());
         let address = connection.and_then(|connection| ip_address(&connection.remote));
         self.events.send_stream(NetEvent::Inbound { peer, address, protocol: protocol.to_string(), stream });
     }
@@ -382,6 +392,19 @@ async fn answer_ping(mut stream: super::Stream) -> std::io::Result<()> {
     stream.close().await
 }
 
+/// Starts the listeners and returns them, and announces the configured addresses.
+fn listen(swarm: &mut Swarm<Behaviour>, config: &NetConfig) -> Result<Vec<ListenerId>, StartError> {
+    let mut listeners = Vec::new();
+    for address in &config.listen {
+        let listener = swarm.listen_on(address.clone());
+        listeners.push(listener.map_err(|source| StartError::Listen { address: address.clone(), source })?);
+    }
+    for address in &config.announce {
+        swarm.add_external_address(address.clone());
+    }
+    Ok(listeners)
+}
+
 /// Builds the libp2p swarm with its transports and protocols.
 fn build_swarm(
     config: &NetConfig,
@@ -389,6 +412,7 @@ fn build_swarm(
     counters: &Arc<Counters>,
     accepted: AcceptedWebSockets,
     refunds: CircuitRefunds,
+    excluded: &ExcludedPeers,
 ) -> Result<Swarm<Behaviour>, StartError> {
     let mut protocols = vec![PING];
     for name in &config.protocols {
@@ -402,7 +426,7 @@ fn build_swarm(
     let (counters, shaper) = (Arc::clone(counters), config.shaper.clone());
     let streams = streams::StreamsBehaviour::new(protocols.into(), timeouts, counters, shaper);
     let (relayed, relay_client) = relay::client::new(config.keypair.public().to_peer_id());
-    let behaviour = Behaviour::new(config, streams, relay_client, refunds)?;
+    let behaviour = Behaviour::new(config, streams, relay_client, refunds, excluded)?;
     let transport = transport::build_transport(config, relayed, accepted)?;
     let settings = swarm::Config::with_executor(executor)
         .with_idle_connection_timeout(config.limits.idle)

@@ -17,6 +17,7 @@ use super::config::PeerSettings;
 use super::driver::EARLIER_CHECK_TIMEOUT;
 use super::error::{DialError, NetStopped, OpenError, PingError, PublishError};
 use super::event::{Counters, MessageId, PeerIdentity, PeerSummary, ValidationResult};
+use super::ipfs::IpfsPeer;
 use super::named_peers::{NamedPeers, PeerOrigins};
 use super::priority::{PeerPriorities, PriorityGuard};
 use super::reachability::Reachability;
@@ -102,6 +103,19 @@ pub(super) enum NetCommand {
     Peers {
         reply: oneshot::Sender<Vec<PeerSummary>>,
     },
+    IpfsPeers {
+        reply: oneshot::Sender<Vec<PeerSummary>>,
+    },
+    DialIpfs {
+        peer: PeerId,
+        addresses: Vec<Multiaddr>,
+        reply: oneshot::Sender<Result<PeerId, DialError>>,
+    },
+    OpenIpfs {
+        peer: PeerId,
+        protocol: String,
+        reply: OpenReply,
+    },
     Origins {
         reply: oneshot::Sender<PeerOrigins>,
     },
@@ -160,6 +174,8 @@ pub struct NetHandle {
     pub(super) shaper: Shaper,
     pub(super) priorities: PeerPriorities,
     pub(super) named: NamedPeers,
+    /// `None` if this node does not use IPFS.
+    pub(super) ipfs_bootstrap: Option<Arc<[IpfsPeer]>>,
 }
 
 impl NetHandle {
@@ -210,6 +226,11 @@ impl NetHandle {
     /// it.
     pub fn prioritize(&self, peer: PeerId) -> PriorityGuard {
         self.priorities.prioritize(peer)
+    }
+
+    /// Returns whether a guard of [`Self::prioritize`] exists, so that other work should wait.
+    pub fn has_deals(&self) -> bool {
+        self.priorities.has_deals()
     }
 
     /// Connects to the peer at an address and returns its ID. If the address ends with a peer ID, uses an existing connection

@@ -21,6 +21,7 @@ mod error;
 mod event;
 mod event_sender;
 mod handle;
+mod ipfs;
 mod muxer;
 mod named_peers;
 mod peers;
@@ -49,6 +50,7 @@ pub use config::{Encryption, FeatureMode, Limits, MAX_GOSSIP, NetConfig, PeerSet
 pub use error::{DialError, NetStopped, OpenError, PingError, PublishError, StartError};
 pub use event::{Counters, MessageId, NetEvent, PeerIdentity, PeerSummary, ValidationResult};
 pub use handle::{NetHandle, PingTarget};
+pub use ipfs::{BITSWAP, IPFS_KAD, IpfsConfig, IpfsPeer};
 pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};
 pub use priority::PriorityGuard;
@@ -74,7 +76,22 @@ pub fn start(
     config: NetConfig,
     stop: CancellationToken,
 ) -> Result<(NetHandle, mpsc::Receiver<NetEvent>, BoxFuture<'static, ()>), StartError> {
-    let (driver, handle, events) = driver::Driver::new(config, stop)?;
+    let (driver, handle, events) = driver::Driver::new(config, None, stop)?;
     // Boxed, so that the loop is compiled in this crate and not in the crate that spawns it.
+    Ok((handle, events, driver.run().boxed()))
+}
+
+/// Starts like [`start`], but also accepts connections from IPFS peers and their Bitswap streams, and allows
+/// [`NetHandle::open_ipfs_stream`].
+///
+/// # Errors
+/// As for [`start`].
+pub fn start_with_ipfs(
+    mut config: NetConfig,
+    ipfs: IpfsConfig,
+    stop: CancellationToken,
+) -> Result<(NetHandle, mpsc::Receiver<NetEvent>, BoxFuture<'static, ()>), StartError> {
+    config.protocols.push(BITSWAP.to_owned());
+    let (driver, handle, events) = driver::Driver::new(config, Some(ipfs), stop)?;
     Ok((handle, events, driver.run().boxed()))
 }

@@ -17,6 +17,7 @@ use super::address::{TransportKind, ip_address, is_link_local, is_loopback, is_u
 use super::bootstrap::peer_id_of;
 use super::driver::EARLIER_CHECK_TIMEOUT;
 use super::event::PeerIdentity;
+use super::ipfs::{BITSWAP, IPFS_KAD};
 use super::process_start::ProcessStart;
 
 /// Maximum number of stored addresses of a peer: several interfaces with two transports each.
@@ -249,17 +250,24 @@ pub(super) enum PeerRole {
     Node,
     /// It is a bootstrap peer that relays connections or tests addresses, but no pop node.
     Helper,
+    /// It belongs to the IPFS network, and is no pop node.
+    Ipfs,
 }
 
 impl PeerRole {
     /// Returns the role of a peer with these protocols, or `None` if this node has no use for it. Relays without the
     /// protocols of pop are used only if they are bootstrap peers, because other networks have many relays.
-    pub(super) fn from_protocols(protocols: &[StreamProtocol], is_bootstrap: bool) -> Option<Self> {
+    pub(super) fn from_protocols(
+        protocols: &[StreamProtocol],
+        is_bootstrap: bool,
+        uses_ipfs: bool,
+    ) -> Option<Self> {
         if protocols.iter().any(|protocol| protocol.as_ref().starts_with("/pop/")) {
             return Some(Self::Node);
         }
         let helps = protocols.iter().any(|protocol| HELPER_PROTOCOLS.contains(protocol));
-        (is_bootstrap && helps).then_some(Self::Helper)
+        let is_ipfs = protocols.iter().any(|protocol| [BITSWAP, IPFS_KAD].contains(&protocol.as_ref()));
+        (is_bootstrap && helps).then_some(Self::Helper).or((uses_ipfs && is_ipfs).then_some(Self::Ipfs))
     }
 }
 
@@ -363,7 +371,7 @@ mod tests {
         for (protocols, is_bootstrap, expected) in cases {
             let all: Vec<_> = protocols.iter().copied().map(StreamProtocol::new).collect();
             assert_eq!(
-                PeerRole::from_protocols(&all, is_bootstrap),
+                PeerRole::from_protocols(&all, is_bootstrap, false),
                 expected,
                 "{protocols:?}, {is_bootstrap}"
             );

@@ -110,6 +110,11 @@ impl PeerPriorities {
         PriorityGuard { priorities: self.clone(), peer, is_kept: false }
     }
 
+    /// Returns whether a deal is running.
+    pub(super) fn has_deals(&self) -> bool {
+        self.table().running > 0
+    }
+
     /// Records that the connection to a peer has used a processor for `used`. Returns how long it must pause.
     fn pause(&self, peer: &PeerId, used: Duration, now: Instant) -> Duration {
         if self.table().has_priority(peer, now) {

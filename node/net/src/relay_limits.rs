@@ -1,6 +1,6 @@
 //! The limits for the connections that this node relays.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,6 +54,18 @@ pub(super) fn relay_limits(mode: FeatureMode, refunds: CircuitRefunds) -> relay:
         circuit_src_rate_limiters: vec![Box::new(is_allowed)],
         ..relay::Config::default()
     }
+}
+
+/// The connected peers that may not use this node as a relay. Clones share the set.
+pub(super) type ExcludedPeers = Arc<Mutex<HashSet<PeerId>>>;
+
+/// Makes a relay refuse reservations and connections of the excluded peers.
+pub(super) fn exclude_peers(mut config: relay::Config, excluded: &ExcludedPeers) -> relay::Config {
+    for limiters in [&mut config.reservation_rate_limiters, &mut config.circuit_src_rate_limiters] {
+        let excluded = Arc::clone(excluded);
+        limiters.insert(0, Box::new(move |peer: PeerId, _: &Multiaddr, _| !excluded.lock().contains(&peer)));
+    }
+    config
 }
 
 #[cfg(test)]

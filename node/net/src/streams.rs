@@ -126,7 +126,7 @@ impl StreamsBehaviour {
     /// Starts opening a stream to a peer, dialling it first if necessary. The result is sent to `reply`.
     pub(super) fn start_open(&mut self, peer: PeerId, protocol: &str, reply: OpenReply, now: Instant) {
         // Inbound streams of Kademlia belong to its own behaviour.
-        let mut known = self.protocols.iter().cloned().chain([crate::behaviour::KAD]);
+        let mut known = self.protocols.iter().cloned().chain(crate::behaviour::OUTBOUND_ONLY);
         let Some(protocol) = known.find(|known| known.as_ref() == protocol) else {
             let protocol = protocol.to_owned();
             let _ = reply.send(Err(OpenError::Unsupported { peer, protocol }));
@@ -196,6 +196,11 @@ impl StreamsBehaviour {
     /// Returns whether a connection has open streams.
     pub(super) fn has_open_streams(&self, connection: ConnectionId) -> bool {
         self.open_streams.get(&connection).is_some_and(OpenStreams::has_open_streams)
+    }
+
+    /// Returns whether this node has opened streams on a connection that are still open.
+    pub(super) fn has_outbound_streams(&self, connection: ConnectionId) -> bool {
+        self.open_streams.get(&connection).is_some_and(OpenStreams::has_outbound_streams)
     }
 
     /// Returns the time at which the streams of a connection last made progress.
@@ -309,7 +314,12 @@ impl StreamsBehaviour {
             return;
         }
         self.fail_requests(peer, Some(closed), |peer| OpenError::Disconnected { peer });
-        // Requests that waited for hole punching dial the peer again.
+        // Requests that waited for hole punching dial the peer again, except those for IPFS, whose addresses must be checked.
+        let is_for_ipfs = |pending: &PendingStream| pending.protocol.as_ref().starts_with("/ipfs/");
+        for (_, pending) in self.pending.extract_if(|_, pending| pending.peer == peer && is_for_ipfs(pending))
+        {
+            let _ = pending.reply.send(Err(OpenError::Disconnected { peer }));
+        }
         if self.pending.values().any(|pending| pending.peer == peer && pending.connection.is_none()) {
             self.dial(peer);
         }

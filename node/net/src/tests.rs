@@ -13,6 +13,7 @@ use super::*;
 
 mod access;
 mod gossip;
+mod ipfs;
 mod muxers;
 mod reconnection;
 mod relays;

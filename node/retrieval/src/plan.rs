@@ -12,6 +12,8 @@ use crate::source::SourceKind;
 const STALL: Duration = Duration::from_secs(5);
 /// A source that may cost money waits this many times longer for one that does not.
 const PAID_FACTOR: u32 = 10;
+/// How long other nodes may take to begin a deal before IPFS is asked too.
+const IPFS_DELAY: Duration = Duration::from_millis(500);
 /// The pause before a source is asked again. It doubles from the first to the second value while no blocks arrive.
 const PAUSE: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(5)];
 /// Longer timeouts count as this one, so that no time overflows.
@@ -220,8 +222,17 @@ impl Plan {
             {
                 return None;
             }
+            // A search in IPFS takes seconds, and is the last resort, so no source waits for it.
+            if self.sources[other].terms.kind == SourceKind::Ipfs && last_data.is_none() {
+                continue;
+            }
             let factor = if source.terms.is_paid && !is_peers { PAID_FACTOR } else { 1 };
-            at = at.max(self.silent_at(other, since, last_data, factor));
+            let is_ipfs_next = is_peers && source.terms.kind == SourceKind::Ipfs;
+            at = at.max(if is_ipfs_next {
+                since + IPFS_DELAY
+            } else {
+                self.silent_at(other, since, last_data, factor)
+            });
         }
         // A free source that pauses is worth the same wait as a silent one.
         let pausing = self.sources.iter().enumerate().filter(|(_, other)| {

@@ -155,20 +155,31 @@ impl Retriever {
         let request = &job.request;
         let named = self.named_peers(request, request.peers.clone()).filter(|named| !named.peers.is_empty());
         let is_ticket = matches!(job.choice, SourceChoice::Ticket);
-        if request.private.is_some() || (named.is_some() && !is_ticket) {
+        if request.private.is_some() {
             return named.into_iter().collect();
         }
         let all = self.all_sources();
+        if named.is_some() && !is_ticket {
+            // A named peer may be an IPFS node.
+            let ipfs = all.into_iter().filter(|source| source.kind() == SourceKind::Ipfs);
+            let ipfs = ipfs.map(|source| Candidate {
+                peers: request.peers.clone(),
+                ..self.candidate(request, source, now).0
+            });
+            return named.into_iter().chain(ipfs).collect();
+        }
         let (sources, kinds) = match &job.choice {
-            SourceChoice::All | SourceChoice::Ticket => (&all, SourceKind::Cluster..=SourceKind::Peers),
+            SourceChoice::All | SourceChoice::Ticket => (&all, SourceKind::Cluster..=SourceKind::Ipfs),
             SourceChoice::WithoutPeers => (&all, SourceKind::Cluster..=SourceKind::Upstream),
             SourceChoice::BackingStore => (&all, SourceKind::BackingStore..=SourceKind::BackingStore),
-            SourceChoice::Only(sources) => (sources, SourceKind::Cluster..=SourceKind::Peers),
+            SourceChoice::Only(sources) => (sources, SourceKind::Cluster..=SourceKind::Ipfs),
         };
         let sources = sources.iter().filter(|source| kinds.contains(&source.kind()));
         let mut sources: Vec<_> =
             sources.map(|source| self.candidate(request, Arc::clone(source), now)).collect();
-        sources.sort_by_key(|(candidate, health)| (candidate.terms.is_paid, *health == Health::Suspended));
+        sources.sort_by_key(|(candidate, health)| {
+            (candidate.terms.kind == SourceKind::Ipfs, candidate.terms.is_paid, *health == Health::Suspended)
+        });
         let creator = named.map(|named| Candidate {
             terms: SourceTerms { head_start: CREATOR_HEAD_START, ..named.terms },
             ..named

@@ -45,13 +45,15 @@ pub enum SourceKind {
     Upstream,
     /// Other nodes, which may have a price.
     Peers,
+    /// Peers of the IPFS network. A search among them shows the CID to strangers.
+    Ipfs,
 }
 
 impl SourceKind {
     /// Returns whether the retriever keeps a health record for such a source, and ends it when it is silent. Other nodes
     /// have timeouts of their own, because a deal can wait for the chain.
     pub(crate) const fn is_supervised(self) -> bool {
-        matches!(self, Self::BackingStore | Self::Upstream)
+        matches!(self, Self::BackingStore | Self::Upstream | Self::Ipfs)
     }
 }
 

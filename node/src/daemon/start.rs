@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use pop_config::identity_seed::{DerivedKeys, member_ids};
 use pop_config::repo::{Repo, RepoError, RepoLock, SystemGroup};
-use pop_config::{Config, EncryptionChoice, SwitchChoice};
+use pop_config::{Config, EncryptionChoice, IpfsMode, SwitchChoice};
 use pop_content::private::PrivateContent;
 use pop_interledger as interledger;
 use pop_interledger::Interledger;
@@ -15,7 +15,7 @@ use pop_keys::SecretKey;
 use pop_money as money;
 use pop_money::price::CurrentPrice;
 use pop_money::{Endpoint, Money, PaymentSetupError};
-use pop_net::{Keypair, Limits, NetConfig, NetEvent, NetHandle, PeerId};
+use pop_net::{IpfsConfig, Keypair, Limits, NetConfig, NetEvent, NetHandle, PeerId};
 use pop_rpc_server as rpc_server;
 use pop_rpc_server::{BrowserListenOptions, RpcListen, RpcServer};
 use pop_store::{Options, Store};
@@ -286,7 +286,12 @@ pub(super) fn start_net(
         overload: traffic.overload().clone(),
         ..base
     };
-    let (net, events, driver) = pop_net::start(settings, stop.clone())?;
+    let (net, events, driver) = match config.ipfs {
+        IpfsMode::Off => pop_net::start(settings, stop.clone())?,
+        IpfsMode::Fetch | IpfsMode::Share => {
+            pop_net::start_with_ipfs(settings, IpfsConfig::new(config.ipfs_bootstrap.clone()), stop.clone())?
+        }
+    };
     let task = async move {
         driver.await;
         "net"

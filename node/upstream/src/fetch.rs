@@ -192,6 +192,20 @@ impl Upstreams {
         routing::stream_providers(&self.client, index, root, timeout, on_found).await
     }
 
+    /// Queries an HTTP index like [`Self::stream_providers`], but for at most 16 peers that speak Bitswap.
+    ///
+    /// # Errors
+    /// As for [`Self::stream_providers`].
+    pub async fn stream_bitswap_providers(
+        &self,
+        index: &BaseUrl,
+        root: &Cid,
+        timeout: Duration,
+        on_found: &(dyn Fn(libp2p_identity::PeerId, Vec<multiaddr::Multiaddr>) + Send + Sync),
+    ) -> Result<(), GatewayError> {
+        routing::stream_bitswap_providers(&self.client, index, root, timeout, on_found).await
+    }
+
     /// Publishes to an HTTP index which roots a node provides. Returns how long the index keeps them, if its response
     /// contains this.
     ///

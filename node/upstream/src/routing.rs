@@ -1,6 +1,7 @@
 //! A client for HTTP indexes of providers: Delegated Routing V1 (<https://specs.ipfs.tech/routing/http-routing-v1/>).
 
 mod announcement;
+mod bitswap;
 mod http_address;
 
 use std::collections::HashMap;
@@ -13,6 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 pub use self::announcement::{Announcement, AnnouncementError, SignedAnnouncement};
+pub(crate) use self::bitswap::stream_bitswap_providers;
 
 use self::http_address::parse_gateway_address;
 use crate::client::HttpClient;
@@ -90,24 +92,41 @@ pub(crate) async fn stream_providers(
     timeout: Duration,
     on_found: &mut (dyn FnMut(Providers) + Send),
 ) -> Result<(), GatewayError> {
-    let filter = [("filter-protocols", format!("{HTTP_GATEWAY},{POP_TRANSFER}"))];
-    let url = index.api_url(&format!("routing/v1/providers/{root}"), &filter);
     let mut query =
         ProviderQuery { index, root, found: Providers::default(), sequences: HashMap::new(), on_found };
+    let protocols = format!("{HTTP_GATEWAY},{POP_TRANSFER}");
+    match query_records(client, index, root, &protocols, timeout, |records| query.add(records)).await {
+        // An index may search for longer than this node waits.
+        Err(GatewayError::Stalled(_)) if query.found != Providers::default() => Ok(()),
+        result => result,
+    }
+}
+
+/// Requests the records of providers with one of `protocols`, and passes on those that arrive together.
+async fn query_records(
+    client: &HttpClient,
+    index: &BaseUrl,
+    root: &Cid,
+    protocols: &str,
+    timeout: Duration,
+    mut on_records: impl FnMut(Vec<Value>) + Send,
+) -> Result<(), GatewayError> {
+    let url =
+        index.api_url(&format!("routing/v1/providers/{root}"), &[("filter-protocols", protocols.to_owned())]);
     let response = client.get_records(url, timeout, |lines| {
-        query.add(lines.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok()));
+        on_records(
+            lines.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok()).collect(),
+        );
     });
     match tokio::time::timeout(timeout, response).await.unwrap_or(Err(GatewayError::Stalled(timeout))) {
         Ok(Some(body)) => {
             let response: QueryResponse =
                 serde_json::from_slice(&body).map_err(|error| GatewayError::Rejected(error.to_string()))?;
-            query.add(response.providers.unwrap_or_default());
+            on_records(response.providers.unwrap_or_default());
             Ok(())
         }
         // Older servers answer with 404 if there are no providers.
         Ok(None) | Err(GatewayError::NotFound { .. }) => Ok(()),
-        // An index may search for longer than this node waits.
-        Err(GatewayError::Stalled(_)) if query.found != Providers::default() => Ok(()),
         Err(error) => Err(error),
     }
 }

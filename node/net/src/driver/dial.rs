@@ -24,6 +24,11 @@ pub(super) enum DialPurpose {
         reply: oneshot::Sender<Result<PeerId, DialError>>,
     },
     Bootstrap(Index),
+    /// A connection within the budget of IPFS peers.
+    Ipfs {
+        peer: PeerId,
+        reply: oneshot::Sender<Result<PeerId, DialError>>,
+    },
     /// A search for providers, which receives the peer if it is connected.
     Provider(mpsc::Sender<PeerId>),
 }
@@ -174,7 +179,7 @@ impl Driver {
                 }
                 let _ = reply.send(Err(error));
             }
-            DialPurpose::Command(reply) => {
+            DialPurpose::Command(reply) | DialPurpose::Ipfs { reply, .. } => {
                 let _ = reply.send(Err(error));
             }
             DialPurpose::Provider(_) => tracing::debug!(%error, "cannot connect to a provider"),

@@ -67,7 +67,7 @@ impl Driver {
         connection: ConnectionId,
         observed: &Multiaddr,
     ) {
-        let Some(peer) = self.peers.get(&peer) else { return };
+        let Some(peer) = self.any_peer(&peer) else { return };
         let mut connections = peer.connections.iter();
         let is_listen_port = connections.any(|known| known.id == connection && known.is_from_listen_port);
         let found = address_candidates(observed, is_listen_port, &self.listening.borrow().addresses);

@@ -95,7 +95,9 @@ impl Driver {
     /// Checks the connections to a peer that have made no recent progress, unless the peer cannot answer pings.
     fn check_idle_connections(&mut self, peer: PeerId, now: Instant) {
         let identity = self.peers.get(&peer).and_then(|known| known.identity.borrow().clone());
-        if identity.is_some_and(|identity| identity.protocols.iter().all(|name| name != PING.as_ref())) {
+        if self.ipfs.peers.contains_key(&peer)
+            || identity.is_some_and(|identity| !identity.supports(PING.as_ref()))
+        {
             return;
         }
         let streams = &self.swarm.behaviour().streams;

@@ -18,7 +18,7 @@ impl Driver {
         access.set_rules(settings.allow, settings.block);
         access.set_bootstrap_peers(self.bootstrap.known_peers().collect());
         let mut refused: Vec<PeerId> = Vec::new();
-        for (id, peer) in self.peers.iter() {
+        for (id, peer) in self.peers.iter().chain(&self.ipfs.peers) {
             self.bootstrap.on_connected(*id);
             if access.check_peer(id, peer.addresses().first().and_then(direct_ip)).is_err() {
                 refused.push(*id);

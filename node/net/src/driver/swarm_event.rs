@@ -102,8 +102,14 @@ impl Driver {
         connection: ConnectionId,
         endpoint: &ConnectedPoint,
     ) {
-        match self.dials.remove(&connection) {
-            Some(DialPurpose::Command(reply) | DialPurpose::Connect { reply, .. }) => {
+        let purpose = self.dials.remove(&connection);
+        let is_for_ipfs = matches!(purpose, Some(DialPurpose::Ipfs { .. }));
+        match purpose {
+            Some(
+                DialPurpose::Command(reply)
+                | DialPurpose::Connect { reply, .. }
+                | DialPurpose::Ipfs { reply, .. },
+            ) => {
                 let _ = reply.send(Ok(peer));
             }
             Some(DialPurpose::Bootstrap(index)) => {
@@ -119,12 +125,18 @@ impl Driver {
         let now = Instant::now();
         let new = PeerConnection::new(connection, endpoint, now);
         self.check_earlier_connections(peer, new.is_relayed, now);
-        if let Some(known) = self.peers.get_mut(&peer) {
+        if let Some(known) = self.any_peer(&peer) {
             known.add_connection(new);
-            return;
+        } else {
+            let mut connected = ConnectedPeer::new(now + self.limits.identify);
+            connected.add_connection(new);
+            if is_for_ipfs { self.ipfs.insert(peer, connected, now) } else { self.add_peer(peer, connected) }
         }
-        let mut connected = ConnectedPeer::new(now + self.limits.identify);
-        connected.add_connection(new);
+        self.trim_ipfs_peers(now);
+    }
+
+    /// Adds a peer to the table of peers, and sends [`NetEvent::Connected`].
+    pub(super) fn add_peer(&mut self, peer: PeerId, connected: ConnectedPeer) {
         self.peers.insert(peer, connected);
         self.bootstrap.on_connected(peer);
         self.events.send_connection(NetEvent::Connected { peer });
@@ -134,15 +146,18 @@ impl Driver {
     /// the peer.
     fn on_connection_closed(&mut self, peer: PeerId, connection: ConnectionId, remaining: u32) {
         if remaining > 0 {
-            if let Some(peer) = self.peers.get_mut(&peer) {
+            if let Some(peer) = self.any_peer(&peer) {
                 peer.remove_connection(connection);
             }
             return;
         }
+        let was_ipfs = self.ipfs.remove(&peer).is_some();
         self.peers.remove(&peer);
         self.on_relay_disconnected(peer);
         self.bootstrap.on_disconnected(peer, Instant::now(), rand::random());
-        self.events.send_connection(NetEvent::Disconnected { peer });
+        if !was_ipfs {
+            self.events.send_connection(NetEvent::Disconnected { peer });
+        }
     }
 
     /// Adds a new listen address, unless it belongs to a relay reservation.
@@ -186,14 +201,15 @@ impl Driver {
 
     /// Records the round-trip time of a ping. Closes the connection after several timeouts in a row.
     fn on_ping_result(&mut self, event: ping::Event) {
-        let Some(peer) = self.peers.get_mut(&event.peer) else { return };
+        let received = received_from(&self.swarm.behaviour().streams.shaper, event.peer);
+        let Some(peer) = self.any_peer(&event.peer) else { return };
         let latency = match event.result {
             Ok(latency) => Some(latency),
             Err(ping::Failure::Timeout) => None,
             // Other errors do not indicate whether the connection works.
             Err(ping::Failure::Unsupported | ping::Failure::Other { .. }) => return,
         };
-        peer.record_traffic(received_from(&self.swarm.behaviour().streams.shaper, event.peer));
+        peer.record_traffic(received);
         if peer.record_ping(event.connection, latency) {
             tracing::debug!(peer = %event.peer, "closing a connection that does not answer pings");
             self.swarm.close_connection(event.connection);
@@ -255,11 +271,13 @@ impl Driver {
     /// Stores the agent string and addresses of a peer, or disconnects it if it has no protocol for this node.
     fn on_peer_identified(&mut self, id: PeerId, info: identify::Info) {
         let is_bootstrap = self.bootstrap.known_peers().any(|peer| peer == id);
-        let Some(role) = PeerRole::from_protocols(&info.protocols, is_bootstrap) else {
+        let Some(role) = PeerRole::from_protocols(&info.protocols, is_bootstrap, self.ipfs.config.is_some())
+        else {
             self.disconnect_foreign(id, &sanitize_agent(&info.agent_version));
             return;
         };
-        let Some(peer) = self.peers.get_mut(&id) else { return };
+        self.assign_role(id, role, Instant::now());
+        let Some(peer) = self.any_peer(&id) else { return };
         let is_local = peer.connections.iter().any(|connection| is_loopback(&connection.remote));
         let addresses = dialable_addresses(id, is_local, &info.listen_addrs);
         peer.identify_by = None;
@@ -270,6 +288,9 @@ impl Driver {
             .send_replace(Some(PeerIdentity { agent: agent.clone(), protocols: protocols[..].into() }));
         peer.listen_addresses.clone_from(&addresses);
         self.bootstrap.on_identified(id);
+        if role == PeerRole::Ipfs {
+            return;
+        }
         if let Some(kad) = self.swarm.behaviour_mut().kad.as_mut()
             && role == PeerRole::Node
         {
@@ -308,6 +329,7 @@ impl Driver {
                 self.on_gossip_message(propagation_source, message_id, message);
             }
             gossipsub::Event::Subscribed { peer_id, topic } => {
+                self.keep_out_of_gossip(peer_id);
                 self.events.send_optional(NetEvent::Subscribed { peer: peer_id, topic: topic.into_string() });
             }
             gossipsub::Event::SlowPeer { peer_id, .. } => {
@@ -324,6 +346,7 @@ impl Driver {
         let access = self.swarm.behaviour().access.list();
         let result = match author {
             None => Some(ValidationResult::Reject),
+            Some(_) if self.ipfs.identified.lock().contains(&source) => Some(ValidationResult::Ignore),
             // The neighbour may have other lists, so it is not at fault.
             Some(author) if access.check_author(&author).is_err() => Some(ValidationResult::Ignore),
             Some(author) => {

@@ -84,7 +84,12 @@ impl OpenStreams {
 
     /// Returns whether any stream is open. The behaviour and the handler hold a reference too.
     pub(super) fn has_open_streams(&self) -> bool {
-        Arc::strong_count(&self.inbound) > 2 || Arc::strong_count(&self.outbound) > 2
+        Arc::strong_count(&self.inbound) > 2 || self.has_outbound_streams()
+    }
+
+    /// Returns whether a stream that this node has opened is open.
+    pub(super) fn has_outbound_streams(&self) -> bool {
+        Arc::strong_count(&self.outbound) > 2
     }
 }
 
@@ -165,7 +170,7 @@ impl StreamsHandler {
         match change {
             ProtocolsChange::Added(added) => {
                 let is_used = |protocol: &&StreamProtocol| {
-                    self.protocols.contains(protocol) || **protocol == crate::behaviour::KAD
+                    self.protocols.contains(protocol) || crate::behaviour::OUTBOUND_ONLY.contains(protocol)
                 };
                 supported.extend(added.filter(is_used).cloned());
             }

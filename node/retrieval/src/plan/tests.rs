@@ -110,6 +110,14 @@ fn a_silent_source_is_overtaken() {
 }
 
 #[test]
+fn ipfs_is_asked_half_a_second_after_other_nodes_and_delays_no_source() {
+    let (ipfs, good): (_, &[Act]) = (SourceTerms { kind: SourceKind::Ipfs, ..CLUSTER }, &[Delivers(10, 20)]);
+    assert_eq!(run(60, &[(PAID, &[Frozen]), (ipfs, good)]), "0@0 1@500 cancel 0 done 1@520");
+    assert_eq!(run(60, &[(PAID, &[Delivers(400, 9000)]), (ipfs, good)]), "0@0 done 0@9000");
+    assert_eq!(run(60, &[(ipfs, &[Frozen]), (PAID, good)]), "0@0 1@0 cancel 0 done 1@20");
+}
+
+#[test]
 fn a_source_that_sends_data_continues_alone_beyond_the_timeout() {
     let good: &[Act] = &[Delivers(500, 600)];
     assert_eq!(run(6, &[(FREE, &[Delivers(900, 90_000)]), (FREE, good)]), "0@0 done 0@90000");

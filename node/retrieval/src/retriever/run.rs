@@ -211,7 +211,8 @@ impl Run<'_> {
         let member_terms =
             (!job.is_for_member).then(|| RetrievalTerms { from_peers, ..request.terms_for_member() });
         let is_other = |slot: &Slot| {
-            slot.candidate.terms.kind == SourceKind::Upstream || !slot.candidate.peers.is_empty()
+            matches!(slot.candidate.terms.kind, SourceKind::Upstream | SourceKind::Ipfs)
+                || !slot.candidate.peers.is_empty()
         };
         let has_alternatives = !self.retriever.all_finders().is_empty() || self.slots.iter().any(is_other);
         let terms = AttemptTerms { request, member_terms, has_alternatives };

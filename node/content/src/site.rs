@@ -1,7 +1,17 @@
-//! Detection of websites in committed content, to show their URL and warnings about them.
+//! Websites: their import for a deploy, and their detection in committed content, to show their URL and warnings.
 
-use pop_dag::unixfs::{EntryKind, ListingCursor, read_range, resolve};
+use std::path::Path;
+
+use pop_api_error::{ApiError, Result, file_error};
+use pop_dag::unixfs::{EntryKind, ImportedRoot, ListingCursor, read_range, resolve};
 use pop_dag::{BlockSource, Cid};
+use pop_rpc::{ErrorCode, PutParams, Reporter};
+use pop_store::{Ref, Staging, Store};
+use pop_task::{Cancel, unix_seconds};
+
+use crate::put::{PUT, PutJob};
+use crate::secrets::SecretPaths;
+use crate::space::FreeSpace;
 
 /// The name of the file that a gateway serves for a directory.
 const INDEX: &str = "index.html";
@@ -11,6 +21,60 @@ const REDIRECTS: &str = "_redirects";
 const MAX_READ: u64 = (64 << 10) + 1;
 /// Maximum number of warnings to list; the rest are only counted.
 const MAX_WARNINGS: usize = 5;
+
+/// The only hidden entry that belongs to a website (RFC 8615).
+pub const WELL_KNOWN: &str = ".well-known";
+
+/// The staged or stored files of a website.
+#[derive(Debug)]
+pub struct SiteFiles {
+    /// The directory with the files.
+    pub root: ImportedRoot,
+    /// What the owner should know about the files.
+    pub warnings: Vec<String>,
+}
+
+/// Commits the ref that `produce` stages and returns; on failure or after a crash, nothing is stored. Blocks the thread.
+///
+/// # Errors
+/// `produce` or the store fails.
+pub fn commit_new<T>(store: &Store, produce: impl FnOnce(&mut Staging) -> Result<(Ref, T)>) -> Result<T> {
+    let mut staging = store.stage(&format!("{PUT}{}", crate::random_name()))?;
+    let committed = produce(&mut staging).and_then(|(new_ref, value)| {
+        staging.clone().commit(Ref { complete: true, last_used: unix_seconds(), ..new_ref })?;
+        Ok(value)
+    });
+    if committed.is_err() {
+        crate::discard_staging(staging);
+    }
+    committed
+}
+
+/// Stages a directory without its hidden files and the secrets of the node. Blocks the thread.
+///
+/// # Errors
+/// `path` is not a directory, a file cannot be read, or the files do not fit into the store.
+pub fn stage_directory(
+    store: &Store,
+    staging: &Staging,
+    path: &Path,
+    secrets: SecretPaths,
+    cancel: &Cancel,
+    progress: &Reporter,
+) -> Result<SiteFiles> {
+    let resolved = path.canonicalize().map_err(|io| file_error(path, "read", &io))?;
+    if !resolved.is_dir() {
+        let error = ApiError::new(ErrorCode::BadInput, format!("{} is not a directory", path.display()));
+        return Err(error.with_hint("name the directory that contains index.html"));
+    }
+    let exclude = vec![".*".to_owned(), format!("!{WELL_KNOWN}")];
+    let job = PutJob::from_params(PutParams { paths: vec![resolved], exclude, ..PutParams::default() })?;
+    let space = FreeSpace { store, transaction: None, cancel };
+    let mut read = job.without(secrets).add_to_staging(staging, space, progress)?;
+    let added = read.added.pop().expect("each path becomes an entry");
+    let root = ImportedRoot { cid: added.cid, size: added.size, tsize: added.tsize };
+    Ok(SiteFiles { root, warnings: read.warnings })
+}
 
 /// Returns the directory of a website: the root or, if that has no index page, its only entry. Returns `None` if
 /// neither has one. Blocks the thread.
@@ -47,7 +111,7 @@ fn has_index(source: &dyn BlockSource, dir: &Cid) -> bool {
 }
 
 /// Returns the CID of a file in a directory, or `None` if there is no such file.
-fn find_file(source: &dyn BlockSource, dir: &Cid, name: &str) -> Option<Cid> {
+pub fn find_file(source: &dyn BlockSource, dir: &Cid, name: &str) -> Option<Cid> {
     let found = resolve(dir, &[name.to_owned()], source).ok()?;
     matches!(found.kind, EntryKind::File | EntryKind::Raw).then_some(found.cid)
 }

@@ -19,9 +19,8 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-pub use self::tree::NameError;
+pub use self::tree::{NameError, UploadTree};
 
-use self::tree::UploadTree;
 use super::staging_writer::{self, StagingError};
 
 /// The name prefix of staging areas for uploads.

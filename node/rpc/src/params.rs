@@ -19,9 +19,11 @@ macro_rules! params {
 }
 
 mod accounts;
+mod sites;
 mod wallet;
 
 pub use accounts::*;
+pub use sites::*;
 pub use wallet::*;
 
 /// Declares parameter objects that also have the members of [`Replication`]. `#[serde(flatten)]` is not used, because

@@ -24,12 +24,14 @@ mod content;
 mod income;
 mod money;
 mod node;
+mod sites;
 
 pub use cluster::*;
 pub use content::*;
 pub use income::*;
 pub use money::*;
 pub use node::*;
+pub use sites::*;
 
 results! {
     /// Information about this node, or the response of another node to a ping.

@@ -6,10 +6,12 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::{FutureExt, StreamExt, stream};
+use pop_api_error::ApiError;
 use pop_backing_store::{Error, Listing, SizedBlocks, UploadError};
 use pop_content::private::PrivateContent;
 use pop_dag::{BlockSource, Buf, Cid, SourceError};
 use pop_retrieval::{FetchRequest, RetrievalJob, Retriever, SourceChoice, SourceFailure};
+use pop_rpc::ErrorCode;
 use pop_store::Store;
 use pop_task::{PoolClosed, error_chain, unix_seconds};
 use pop_units::ByteCount;
@@ -125,6 +127,22 @@ impl BackedContent {
         };
         let _: Option<()> = stop.run_until_cancelled(sync).await;
         "backing store"
+    }
+
+    /// Uploads a pinned root now, unless the backing store has it. If the future is dropped, [`Self::run`] continues.
+    ///
+    /// # Errors
+    /// A block is missing, or the backing store fails.
+    pub async fn upload(&self, root: Cid, retriever: &Retriever) -> Result<(), ApiError> {
+        let upload = async {
+            self.0.backing_store.check_folder().await?;
+            if !self.has(&root) {
+                self.take(root, SyncStep::Upload, retriever).await?;
+                self.on_success(&root, SyncStep::Upload);
+            }
+            Ok(())
+        };
+        upload.await.map_err(|error: SyncError| ApiError::of(ErrorCode::Storage, &error))
     }
 
     /// Compares this node with the backing store once, and takes the necessary steps. Returns how long the search for changes

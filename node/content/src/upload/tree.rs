@@ -36,7 +36,7 @@ pub enum NameError {
 
 /// The directory tree of the files in an upload.
 #[derive(Debug, Default)]
-pub(super) struct UploadTree {
+pub struct UploadTree {
     top: BTreeMap<String, TreeNode>,
     nodes: usize,
 }
@@ -71,7 +71,10 @@ impl UploadTree {
     }
 
     /// Adds a file to the tree, and its parent directories if they do not exist.
-    pub(super) fn insert(&mut self, name: &str, added: ImportedRoot) -> Result<(), NameError> {
+    ///
+    /// # Errors
+    /// The path is invalid or already used, or the tree is full.
+    pub fn insert(&mut self, name: &str, added: ImportedRoot) -> Result<(), NameError> {
         self.check_new_path(name)?;
         let mut here = &mut self.top;
         let mut rest = name;
@@ -99,6 +102,18 @@ impl UploadTree {
         sink: &mut dyn BlockSink,
     ) -> Result<Vec<NamedRoot>, ImportError> {
         write_entries(self.top, profile, sink)
+    }
+
+    /// Writes the blocks of all directories, and returns the root.
+    ///
+    /// # Errors
+    /// The sink fails.
+    pub fn write_root(
+        self,
+        profile: &Profile,
+        sink: &mut dyn BlockSink,
+    ) -> Result<ImportedRoot, ImportError> {
+        write_subdirectory(self.write_directories(profile, sink)?, profile, sink)
     }
 }
 

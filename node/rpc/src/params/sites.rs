@@ -1,0 +1,39 @@
+//! The parameters of the methods for sites.
+
+use std::path::PathBuf;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+params! {
+    /// The name of a site.
+    pub struct SiteParams {
+        /// The host name of the site.
+        pub site: String,
+    }
+
+    /// The files for a new version of a site.
+    pub struct SiteDeployParams {
+        /// The host name of the site.
+        pub site: String,
+        /// The absolute path of the directory with the files.
+        #[serde(with = "crate::path")]
+        #[schemars(with = "PathBuf")]
+        pub path: PathBuf,
+        /// Whether the scripts and styles of the previous version are withdrawn at once.
+        #[serde(default)]
+        pub no_fallback: bool,
+    }
+
+    /// An earlier version of a site.
+    pub struct SiteRollbackParams {
+        /// The host name of the site.
+        pub site: String,
+        /// The number of the version. By default, the one before the current files.
+        #[serde(default)]
+        pub version: Option<u64>,
+        /// Whether the scripts and styles of the current version are withdrawn at once.
+        #[serde(default)]
+        pub no_fallback: bool,
+    }
+}

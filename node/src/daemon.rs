@@ -43,7 +43,7 @@ use self::start::{
 pub use crate::gateway_urls::GatewayUrls;
 use crate::influx;
 use crate::node::{NodeParts, NodeState, StopRequest};
-use crate::resources;
+pub use crate::resources::raise_file_limit;
 use crate::signals::{Signals, watch_signals};
 use crate::web::{self, Gateway, MemberServices};
 
@@ -163,7 +163,7 @@ async fn run_with_signals(
     let signals = Signals::new().map_err(DaemonError::Signals)?;
     let mut signalled = JoinSet::new();
     signalled.spawn(watch_signals(signals, stop.clone(), config.drain.as_duration()).boxed());
-    if let Err(error) = resources::raise_file_limit(config.max_files()) {
+    if let Err(error) = raise_file_limit(config.max_files()) {
         tracing::warn!(%error, "cannot change the limit on open files");
     }
     let mut on_change = |running: Option<(&NodeState, &Ready)>| {

@@ -14,7 +14,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 ///
 /// # Errors
 /// The system refuses the change.
-pub(crate) fn raise_file_limit(wanted: Option<u64>) -> io::Result<()> {
+pub fn raise_file_limit(wanted: Option<u64>) -> io::Result<()> {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     Ok(setrlimit(Resource::Nofile, Rlimit { current: attainable_file_limit(wanted), maximum })?)
 }

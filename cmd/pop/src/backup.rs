@@ -184,7 +184,7 @@ fn restored_text(restoration: &Restoration, repo: &Path) -> String {
     }
     let mut text = fields(&rows);
     text.push_str(
-        "\nstop the old node for ever before you start this one: both have the same identity and keys",
+        "\nstop the old node permanently before you start this one: both have the same identity and keys",
     );
     let config = Config::load(repo, &[]).ok();
     if let Some(url) = config.and_then(|config| config.backing_store) {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use pop_node::config::{self, Config, ConfigError, LogLevel, SETTINGS, WriteError};
-use pop_rpc::{EffectiveConfig, Error, ErrorCode};
+use pop_rpc::{Client, EffectiveConfig, Error, ErrorCode, NoParams};
 use serde_json::{Value, json};
 
 use crate::cli::Context;
@@ -87,7 +87,10 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
             }
             let is_about_price =
                 setting.is_some_and(|setting| ["price", "chain", "chain_listen"].contains(&setting.key));
-            if is_about_price && load(context).is_ok_and(|config| config.has_unpayable_price()) {
+            if is_about_price
+                && load(context).is_ok_and(|config| config.has_unpayable_price())
+                && !has_chain_override(context).await
+            {
                 print_warning(
                     &format!("{}; {}", Config::UNPAYABLE_PRICE, Config::UNPAYABLE_PRICE_STEP),
                     context.output,
@@ -144,6 +147,15 @@ async fn show_value(key: &str, value: &str, context: &Context) {
         fields.insert("reload".to_owned(), json!(reloaded));
     }
     context.output.show(&shown, |_| format!("{key} = {value}"));
+}
+
+/// Returns whether an option or a variable of the running node selects or shares its chain, which the file does not show.
+async fn has_chain_override(context: &Context) -> bool {
+    let running = async { Client::open(&context.repo).await?.config_show(NoParams {}).await };
+    running.await.is_ok_and(|config| {
+        let mut values = ["chain", "chain_listen"].into_iter().filter_map(|key| config.0.get(key));
+        values.any(|value| ["flag", "environment"].contains(&value.origin.as_str()))
+    })
 }
 
 /// Loads the settings of the repo.

@@ -18,8 +18,19 @@ use super::{BackupContent, RestoreError};
 const INCLUDED: [&str; 8] =
     ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 9] =
-    ["blocks", "state", "private", "tmp", "run", "lock", "api", "api.sock", FORMAT_FILE];
+const EXCLUDED: [&str; 11] = [
+    "blocks",
+    "state",
+    "private",
+    "tmp",
+    "run",
+    "lock",
+    "api",
+    "api.sock",
+    "pop.log",
+    "pop.log.old",
+    FORMAT_FILE,
+];
 /// The folder of a restored repo for the files that the settings named outside of the repo.
 const RESTORED: &str = "restored";
 /// The maximum total size of the files that the settings name, so that the backup fits into a response.

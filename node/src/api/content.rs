@@ -116,7 +116,8 @@ pub(super) async fn rm(node: &NodeState, params: RootParams) -> Result<FreedSpac
 /// Frees the disk space of unused blocks and, if requested, verifies every block.
 pub(super) async fn gc(node: &NodeState, params: GcParams, progress: Reporter) -> Result<FreedSpace> {
     if params.verify && params.dry_run {
-        let message = "a check changes the store where it finds damage, a dry run nothing";
+        let message =
+            "--verify and --dry-run cannot be used together, because verifying removes damaged blocks";
         return Err(ApiError::new(ErrorCode::Usage, message).with_hint("choose one of them"));
     }
     let cancel = Cancel::default();

@@ -10,7 +10,6 @@ use pop_node::config::{Config, SETTINGS};
 use pop_node::signals::Signals;
 use pop_rpc::{Error, ErrorCode, Event, NoParams, Progress, TransfersParams};
 use pop_units::{ByteCount, HumanDuration};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::cli::Context;
 use crate::client::{LAUNCH_TIMEOUT, POLL_INTERVAL, connect};
@@ -71,8 +70,7 @@ impl TemporaryNode {
             );
         }
         // The store has a file for each segment. Without the higher limit, only very large content fails.
-        let maximum = getrlimit(Resource::Nofile).maximum;
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+        let _ = pop_node::daemon::raise_file_limit(None);
         let builder = Node::builder(&context.repo).with_control_api();
         let node =
             settings.into_iter().fold(builder, |builder, (key, value)| builder.set(key, value)).start();

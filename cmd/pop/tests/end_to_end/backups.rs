@@ -123,6 +123,9 @@ fn a_restored_node_has_its_tokens_named_files_and_records_of_copies() {
     fs::write(node.repo().join("acme/authority/account"), "account").unwrap();
     fs::write(node.repo().join("tokens"), format!("{}\n", "t".repeat(32))).unwrap();
     fs::write(node.repo().join("notes.txt"), "unknown").unwrap();
+    for log in ["pop.log", "pop.log.old"] {
+        fs::write(node.repo().join(log), "written by start --detach").unwrap();
+    }
     for setting in [
         ["identity_seed_file", seed.to_str().unwrap()],
         ["identity_ordinal", "3"],

@@ -154,6 +154,10 @@ fn a_price_on_a_ledger_that_nobody_shares_causes_warnings() {
     }
     let seller = Node::start(&["--price", "0.01 FIL/GiB"]).unwrap();
     assert!(seller.log().contains(WARNING) && problems(&seller)[0].contains(WARNING));
+    let set_price = |node: &Node| stderr(&mut node.command(&["config", "set", "price", "0.02 FIL/GiB"]));
+    assert!(set_price(&seller).contains(WARNING));
+    let sharing = Node::start(&["--chain-listen", "127.0.0.1:0"]).unwrap();
+    assert!(!set_price(&sharing).contains(WARNING));
 }
 
 #[test]

@@ -118,6 +118,11 @@ impl Cluster {
         }
     }
 
+    /// Returns whether a member is not asked, because it did not answer.
+    pub fn is_paused(&self, peer: &PeerId, now: Instant) -> bool {
+        self.connected.get(peer).and_then(|member| member.paused_until).is_some_and(|until| until > now)
+    }
+
     /// Returns the members to ask for missing content, in this order. This node then retrieves what none of them sends.
     pub fn sources(&self, root: &Cid, requester: Requester, now: Instant) -> Vec<Source> {
         let mut may_retrieve = requester == Requester::Local;
@@ -145,11 +150,10 @@ impl Cluster {
     }
 
     /// Returns this node and the members that can be asked, in the order in which they keep a root.
-    fn ranked(&self, root: &Cid, now: Instant) -> Vec<PeerId> {
-        let is_paused = |member: &Member| member.paused_until.is_some_and(|until| until > now);
-        let available = self.connected.iter().filter(|(_, member)| !is_paused(member));
-        let mut ranked: Vec<_> = available
-            .map(|(peer, _)| *peer)
+    pub fn ranked(&self, root: &Cid, now: Instant) -> Vec<PeerId> {
+        let mut ranked: Vec<_> = self
+            .connected()
+            .filter(|peer| !self.is_paused(peer, now))
             .chain([self.local])
             .map(|peer| (rank_key(root, &peer), peer))
             .collect();

@@ -44,6 +44,11 @@ pub const SUMMARY: &str = "/pop/summary/1.0.0";
 /// The protocol ID for statistics of a cluster, with one request per substream and [`cluster::ClusterMessage`] in both
 /// directions. Only members of the same cluster get an answer.
 pub const CLUSTER: &str = "/pop/cluster/1.0.0";
+/// The protocol ID for the records that the members of a cluster share. The opener sends control frames with the updates of
+/// `pop-records`, and the other side answers each with `null` once it is durable.
+pub const RECORDS: &str = "/pop/records/1.0.0";
+/// The protocol ID for requests between the members of a cluster. A substream carries one connection of HTTP/2.
+pub const MEMBER_HTTP: &str = "/pop/member-http/1.0.0";
 /// The protocol ID for Interledger packets, with one packet and its response per substream. Only peers with an account get a
 /// response.
 pub const INTERLEDGER: &str = "/pop/ilp/1";

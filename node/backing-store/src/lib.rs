@@ -15,6 +15,7 @@
 //! | `roots/ROOT/pinned-by/NODE` | empty; exists while the node has pinned the root |
 //! | `roots/ROOT/released` | empty; written when the last node has unpinned the root |
 //! | `cars/ROOT/NUMBER-HASH.car` | blocks in depth-first order, and the index of CAR version 2 |
+//! | `records/NODE` | the records of the node, such as the versions of its sites, in DAG-CBOR |
 //! | `private/NAME/NUMBER` | an encrypted CAR of a private root in a backup (format: module `private`) |
 //!
 //! Blocks are read by range requests with read-ahead in the same order, and verified against their CIDs.
@@ -35,6 +36,7 @@ mod format;
 mod index;
 mod index_cache;
 mod listing;
+mod node_records;
 mod private;
 mod removal;
 mod upload;

@@ -5,6 +5,7 @@
 
 pub mod content_backup;
 mod records;
+mod shared_records;
 mod sync;
 mod sync_plan;
 

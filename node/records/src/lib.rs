@@ -1,1 +1,35 @@
 //! Small named records that all members of a cluster share, such as the versions of sites and the purges of zones.
+//!
+//! Each member has all records in memory and on disk, and may write at any time. Members that have seen the same
+//! writes have the same records, in whatever order the writes arrived:
+//!
+//! - Of two records with the same key, the one with the greater [`Stamp`] stays. A write gets a greater stamp than all
+//!   records that its node has, so a slow clock cannot make it lose against them.
+//! - A key that ends with `/` is a folder. Its record replaces all older records below it. So one record deletes a
+//!   site with its history, or folds all purges of a zone into one.
+//! - A deletion is a record too, and never expires, so a member that returns cannot bring anything back.
+//!
+//! For a history, [`Records::append`] gives each write a key of its own, so that simultaneous ones are all kept, and
+//! [`Records::trim`] bounds it. For frequent writes, hash their subjects into a fixed number of keys.
+//!
+//! ```no_run
+//! # async fn deploy(records: pop_records::Records) -> Result<(), pop_records::RecordError> {
+//! records.append("site/www.example/", b"a root".to_vec()).await?;
+//! records.trim("site/www.example/", 100).await?;
+//! let missing = records.replicated().await.missing;
+//! let current = records.last("site/www.example/");
+//! # Ok(()) }
+//! ```
+
+mod feed;
+mod members;
+mod record;
+mod records;
+mod table;
+#[cfg(test)]
+mod tests;
+
+pub use self::feed::{Feed, MAX_UPDATE};
+pub use self::members::{BACKING_STORE, Confirmations};
+pub use self::record::{CACHE_FOLDER, MAX_KEY, MAX_VALUE, Record, RecordError, Stamp, Update};
+pub use self::records::{MAX_RECORDS, Records};

@@ -4,6 +4,9 @@
 //! while it arrives. A peer belongs to the cluster if its ID is derived from the common seed.
 
 mod fetch;
+pub(crate) mod links;
+pub(crate) mod message;
+mod record_sync;
 mod serve;
 pub(crate) mod source;
 

@@ -26,6 +26,7 @@ use pop_interledger::Interledger;
 use pop_keys::Address;
 use pop_money::price::CurrentPrice;
 use pop_net::{Keypair, NetEvent, NetHandle, PeerId};
+use pop_records::Records;
 use pop_retrieval::{ContentSource, FetchObserver, FetchRequest, Fetched, Retriever, staging};
 use pop_rpc::{Reporter, Transfer};
 use pop_settlement::Budget;
@@ -34,7 +35,7 @@ use pop_task::{Pool, error_chain, unix_seconds};
 use pop_units::{AttoFil, ByteCount};
 use pop_wallet::{Wallet, WalletError};
 use pop_wire::cluster::MemberStats;
-use pop_wire::{CLUSTER, DISPATCH, INTERLEDGER, OFFER, SUMMARY, TRANSFER, query_topic};
+use pop_wire::{CLUSTER, DISPATCH, INTERLEDGER, MEMBER_HTTP, OFFER, RECORDS, SUMMARY, TRANSFER, query_topic};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -51,6 +52,8 @@ use self::shared::Shared;
 
 pub use self::client::error::FetchError;
 pub use self::client::quote::Quote;
+pub use self::cluster::links::MemberLinks;
+pub use self::cluster::message::MemberBody;
 pub use self::cluster::{ClusterHost, SharedCache};
 pub use self::payments::PaymentError;
 pub use self::replication::dispatch::{DispatchOptions, RemoteCopy};
@@ -91,7 +94,9 @@ pub fn topics(regions: &[impl AsRef<str>]) -> Vec<String> {
 
 /// Returns the protocols that a node serves.
 pub fn protocols() -> Vec<String> {
-    [TRANSFER, OFFER, DISPATCH, SUMMARY, CLUSTER, INTERLEDGER].map(str::to_owned).to_vec()
+    [TRANSFER, OFFER, DISPATCH, SUMMARY, CLUSTER, RECORDS, MEMBER_HTTP, INTERLEDGER]
+        .map(str::to_owned)
+        .to_vec()
 }
 
 /// A handle for retrieving, serving and replicating content.
@@ -162,6 +167,11 @@ impl Trade {
         self.replication.register(&mut router);
         routing::register(&self.client, &self.provider, &mut router);
         router
+    }
+
+    /// Registers the protocols for records and requests between members, if this node belongs to a cluster.
+    pub fn link_members(&self, records: &Records, router: &mut Router) -> Option<MemberLinks> {
+        Some(MemberLinks::register(self.cluster.as_ref()?, records.clone(), router))
     }
 
     /// Returns the task that serves peers until the node stops or `events` ends, and then waits for the end of all others.

@@ -1,0 +1,142 @@
+//! A record, its place in the order of writes, and its limits.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use pop_store::KeyValueError;
+use pop_task::PoolClosed;
+use serde::{Deserialize, Serialize};
+
+/// The maximum size of a key in bytes.
+pub const MAX_KEY: usize = 900;
+/// The maximum size of a value in bytes. With key and stamp, it fits into a row of the key-value store.
+pub const MAX_VALUE: usize = 3000;
+/// The folder for records about cached content. They are useless without the volumes, so no backing store gets them.
+pub const CACHE_FOLDER: &str = "cache/";
+
+/// The position of a write in an order on which all members agree: a hybrid logical clock.
+///
+/// Its text sorts in the same order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Stamp {
+    /// Microseconds since 1970, or more if the writer knew a later stamp.
+    pub(crate) time: u64,
+    /// A random number of the writing process, which orders simultaneous writes.
+    pub(crate) writer: u32,
+}
+
+/// A value with its key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// The name of the record.
+    pub key: String,
+    /// The position of the write among all writes.
+    pub stamp: Stamp,
+    /// The content, which only the writer interprets.
+    #[serde(with = "serde_bytes")]
+    pub value: Vec<u8>,
+    #[serde(rename = "deleted")]
+    pub(crate) is_deleted: bool,
+    /// When this node learned of the write, by its own clock. It survives restarts, and differs between members.
+    /// Compare local times with this, not with the stamp, because the clocks of members differ.
+    #[serde(skip, default = "SystemTime::now")]
+    pub received: SystemTime,
+}
+
+/// Records on their way to another member, or to the backing store.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Update {
+    /// The records, including deletions.
+    pub records: Vec<Arc<Record>>,
+    /// Whether the sender has now sent all that it has.
+    #[serde(rename = "complete")]
+    pub is_complete: bool,
+    /// Whether the sender has learned what was written while it was away.
+    #[serde(rename = "current")]
+    pub is_current: bool,
+}
+
+/// The reason why records cannot be read or written.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RecordError {
+    /// A key or a value exceeds its limit.
+    #[error("the {what} of a record has {size} bytes, but at most {limit} are allowed")]
+    TooLarge {
+        /// `key` or `value`.
+        what: &'static str,
+        /// Its size in bytes.
+        size: usize,
+        /// The limit in bytes.
+        limit: usize,
+    },
+    /// The node has the maximum number of records.
+    #[error("the node has {0} records of sites and purges, and cannot store more")]
+    Full(usize),
+    /// A stored record cannot be decoded.
+    #[error("the stored record {0:?} is damaged, or a newer version of pop has written it")]
+    Unreadable(String),
+    /// The key-value store has failed.
+    #[error(transparent)]
+    State(#[from] KeyValueError),
+    /// The node is stopping.
+    #[error(transparent)]
+    Stopping(#[from] PoolClosed),
+}
+
+impl Stamp {
+    /// Returns the time of the write by the fastest clock that its writer knew of.
+    pub fn time(self) -> SystemTime {
+        from_micros(self.time)
+    }
+}
+
+impl fmt::Display for Stamp {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}{:08x}", self.time, self.writer)
+    }
+}
+
+impl Record {
+    /// Creates a record, or a deletion if there is no value.
+    pub(crate) fn new(key: String, stamp: Stamp, value: Option<Vec<u8>>) -> Self {
+        let is_deleted = value.is_none();
+        Self { key, stamp, value: value.unwrap_or_default(), is_deleted, received: SystemTime::now() }
+    }
+
+    /// Checks the sizes of key and value.
+    pub(crate) fn check(&self) -> Result<(), RecordError> {
+        for (what, size, limit) in [("key", self.key.len(), MAX_KEY), ("value", self.value.len(), MAX_VALUE)]
+        {
+            if size > limit {
+                return Err(RecordError::TooLarge { what, size, limit });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the value of the row that stores this record: the time of its arrival, then the record as DAG-CBOR.
+    pub(crate) fn to_row(&self) -> Vec<u8> {
+        let mut row = to_micros(self.received).to_be_bytes().to_vec();
+        serde_ipld_dagcbor::to_writer(&mut row, self).expect("a record has only strings and integers");
+        row
+    }
+
+    /// Reverses [`Self::to_row`].
+    pub(crate) fn from_row(row: &[u8]) -> Option<Self> {
+        let (received, record) = row.split_first_chunk()?;
+        let received = from_micros(u64::from_be_bytes(*received));
+        Some(Self { received, ..serde_ipld_dagcbor::from_slice(record).ok()? })
+    }
+}
+
+/// Returns the microseconds since 1970.
+pub(crate) fn to_micros(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_micros().try_into().unwrap_or(u64::MAX))
+}
+
+/// Reverses [`to_micros`].
+pub(crate) fn from_micros(micros: u64) -> SystemTime {
+    UNIX_EPOCH + Duration::from_micros(micros)
+}

@@ -1,0 +1,97 @@
+//! The exchange of records between members: each sends its own on a substream that it keeps open.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use pop_exchange::deal::TransferError;
+use pop_net::{NetHandle, OpenError, PeerId, Stream};
+use pop_records::{Feed, Records, Update};
+use pop_task::error_chain;
+use pop_wire::RECORDS;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::shared::split_stream;
+
+/// The interval of empty updates, by which both sides notice a dead substream.
+const HEARTBEAT: Duration = Duration::from_secs(2);
+/// How long a member may take to accept the substream, or to store an update. Then writers no longer wait for it.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a receiver waits for the next update.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The pause after a failure. A new connection ends it.
+const RETRY: Duration = Duration::from_secs(1);
+/// The same for a member that runs a release without records.
+const RETRY_UNSUPPORTED: Duration = Duration::from_secs(60);
+
+/// The task that sends records to one member.
+pub(super) struct RecordLink {
+    pub(super) net: NetHandle,
+    pub(super) records: Records,
+    pub(super) peer: PeerId,
+    pub(super) name: String,
+}
+
+/// The reason why a substream with records has ended.
+#[derive(Debug, thiserror::Error)]
+enum RecordSyncError {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Transfer(#[from] TransferError),
+    #[error("the member does not answer")]
+    Silent(#[from] tokio::time::error::Elapsed),
+}
+
+impl RecordLink {
+    /// Sends records whenever the member is connected.
+    pub(super) async fn run(self, mut is_connected: watch::Receiver<Option<bool>>) {
+        loop {
+            // Also without a connection: the end of a feed tells writers not to wait for the member.
+            let feed = Feed::new(&self.records, &self.name);
+            let failure = tokio::select! {
+                biased;
+                _ = is_connected.wait_for(|state| *state != Some(true)) => None,
+                Err(error) = self.send(feed) => Some(error),
+            };
+            let pause = match &failure {
+                None => Duration::MAX,
+                Some(RecordSyncError::Open(OpenError::Unsupported { .. })) => RETRY_UNSUPPORTED,
+                Some(_) => RETRY,
+            };
+            if let Some(error) = failure {
+                tracing::debug!(member = self.name, error = %error_chain(&error), "cannot send records");
+            }
+            if let Ok(Err(_)) = timeout(pause, is_connected.changed()).await {
+                return;
+            }
+        }
+    }
+
+    /// Sends all records and then each change, until that fails.
+    async fn send(&self, mut feed: Feed) -> Result<Infallible, RecordSyncError> {
+        let stream = timeout(CONFIRM_TIMEOUT, self.net.open_stream(self.peer, RECORDS)).await??;
+        let (mut reader, mut writer) = split_stream(stream);
+        loop {
+            timeout(CONFIRM_TIMEOUT, writer.send(&feed.next_update())).await??;
+            reader.read_message::<()>(CONFIRM_TIMEOUT).await?;
+            feed.on_confirmed();
+            // After the timeout, the update is empty.
+            let _ = timeout(HEARTBEAT, feed.changed()).await;
+        }
+    }
+}
+
+/// Stores the updates of a member, and confirms each when it is durable.
+pub(super) async fn receive_records(records: Records, name: String, stream: Stream) {
+    let (mut reader, mut writer) = split_stream(stream);
+    while let Ok(update) = reader.read_message::<Update>(IDLE_TIMEOUT).await {
+        if let Err(error) = records.receive(&name, update).await {
+            tracing::warn!(member = name, error = %error_chain(&error), "cannot store the records of a member");
+            return;
+        }
+        if writer.send(&()).await.is_err() {
+            return;
+        }
+    }
+}

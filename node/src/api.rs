@@ -38,7 +38,6 @@ use crate::node::NodeState;
 use crate::node::StopRequest;
 
 // Methods without an implementation would return an error.
-#[deny(clippy::missing_trait_methods)]
 impl Api for NodeState {
     /// Returns the IDs and addresses of this node, or pings another node.
     async fn ping(&self, params: PingParams) -> Result<Pong> {

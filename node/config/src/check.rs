@@ -98,7 +98,7 @@ impl Config {
         let has_rate = self.up_limit.is_some() || self.down_limit.is_some();
         let features: [(&[&str], bool, &str); 7] = [
             (&["ipfs_bootstrap"], self.ipfs != IpfsMode::Off, "ipfs fetch or share"),
-            (&["gateway_", "upload_"], self.gateway_listen.is_some(), "gateway_listen"),
+            (&["gateway_", "upload_", "zones"], self.gateway_listen.is_some(), "gateway_listen"),
             (&["access_log_format"], self.access_log.is_some(), "access_log"),
             (
                 &["acme_directory", "acme_profile", "acme_eab_", "acme_storage"],
@@ -311,6 +311,16 @@ impl Config {
                     false => format!("invalid host name {name:?}: write it without scheme and port"),
                 };
                 return Err(ConfigCheckError::Wrong { key, why });
+            }
+        }
+        for (index, zone) in self.zones.iter().enumerate() {
+            let is_same_place =
+                |other: &&super::Zone| (other.host(), other.path()) == (zone.host(), zone.path());
+            if let Some(other) =
+                self.zones[..index].iter().find(|other| other.name() == zone.name() || is_same_place(other))
+            {
+                let why = format!("{other} and {zone} have the same name or serve the same path: remove one");
+                return Err(ConfigCheckError::Wrong { key: "zones", why });
             }
         }
         if let Some(origin) = self.rpc_origins.iter().find(|origin| !is_origin(origin)) {

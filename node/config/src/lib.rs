@@ -20,6 +20,7 @@ mod reload;
 pub mod repo;
 mod setting;
 mod units;
+mod zone;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -48,6 +49,7 @@ pub use setting::{
 };
 
 pub use reload::SettingsChange;
+pub use zone::{ParseZoneError, Zone};
 
 use layer::Layers;
 use setting::Setting;
@@ -257,6 +259,8 @@ settings! {
     gateway_deny_file: Option<PathBuf> = "";
     /// File with the only CIDs and paths that the gateway serves; no restriction when empty.
     gateway_allow_file: Option<PathBuf> = "";
+    /// HTTP servers that the gateway caches, each as NAME=ORIGIN[;path=/PREFIX/][;share]; `pop zone add` writes them.
+    zones: Vec<Zone> = "";
     /// Maximum number of concurrent connections to the gateway.
     gateway_connections: NonZeroUsize = "4096";
     /// Maximum number of concurrent requests to the gateway.

@@ -63,6 +63,7 @@ elements! {
     "PORT": NonZeroU16;
     "RATE": ExchangeRate;
     "URL": BackingStoreUrl, BaseUrl;
+    "ZONE": super::Zone;
 }
 
 impl Element for ByteRate {

@@ -8,7 +8,7 @@ use pop_upstream::BaseUrl;
 /// The maximum length of a DNS name.
 const MAX_NAME: usize = 253;
 
-/// A zone, written as `NAME ORIGIN [path=/PREFIX/] [share]`.
+/// A zone, written as `NAME=ORIGIN[;path=/PREFIX/][;share]`.
 ///
 /// The name is the host that clients ask for. A zone with a path and a name without a dot applies to every host. The path
 /// of the origin replaces that of the zone.
@@ -24,9 +24,9 @@ pub struct Zone {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ParseZoneError {
-    /// The line has too few or unknown words.
+    /// The text has too few or unknown parts.
     #[error(
-        "a zone is written as NAME ORIGIN [path=/PREFIX/] [share], such as \"assets.example https://origin.example\""
+        "a zone is written as NAME=ORIGIN[;path=/PREFIX/][;share], such as \"assets.example=https://origin.example\""
     )]
     Syntax,
     /// The name is not a host name.
@@ -36,7 +36,7 @@ pub enum ParseZoneError {
     Name(String),
     /// The origin is not a plain HTTP URL. The message leaves it out, because it may contain a password.
     #[error(
-        "invalid origin: write a URL such as https://origin.example, without user name, password or query"
+        "invalid origin: write a URL such as https://origin.example, without user name, password, query, comma or semicolon"
     )]
     Origin,
     /// The path is not a plain prefix.
@@ -60,6 +60,9 @@ impl Zone {
             return Err(ParseZoneError::Name(name.to_owned()));
         }
         let origin = origin.parse::<BaseUrl>().map_err(|_| ParseZoneError::Origin)?.to_string();
+        if origin.contains([',', ';']) {
+            return Err(ParseZoneError::Origin);
+        }
         let path = path.filter(|path| *path != "/").map(parse_path).transpose()?;
         let zone = Self { name: host, origin, path, share };
         if zone.host().is_none()
@@ -100,8 +103,9 @@ impl FromStr for Zone {
     type Err = ParseZoneError;
 
     fn from_str(line: &str) -> Result<Self, Self::Err> {
-        let mut words = line.split_whitespace();
-        let (name, origin) = words.next().zip(words.next()).ok_or(ParseZoneError::Syntax)?;
+        let mut words = line.split(';');
+        let (name, origin) =
+            words.next().and_then(|first| first.split_once('=')).ok_or(ParseZoneError::Syntax)?;
         let (mut path, mut share) = (None, false);
         for word in words {
             match word.strip_prefix("path=") {
@@ -116,11 +120,11 @@ impl FromStr for Zone {
 
 impl fmt::Display for Zone {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}", self.name, self.origin)?;
+        write!(f, "{}={}", self.name, self.origin)?;
         if let Some(path) = &self.path {
-            write!(f, " path={path}")?;
+            write!(f, ";path={path}")?;
         }
-        f.write_str(if self.share { " share" } else { "" })
+        f.write_str(if self.share { ";share" } else { "" })
     }
 }
 
@@ -144,10 +148,10 @@ mod tests {
     #[test]
     fn lines_are_normalized_and_read_back() {
         for (line, normal, host) in [
-            ("A.Example.  https://o.example/", "a.example https://o.example", Some("a.example")),
-            ("localhost http://[::1]:81 path=/ share", "localhost http://[::1]:81 share", Some("localhost")),
-            ("debian http://o/d/ share path=/debian", "debian http://o/d path=/debian/ share", None),
-            ("a.example http://o path=/ipfs/x/", "a.example http://o path=/ipfs/x/", Some("a.example")),
+            ("A.Example.=https://o.example/", "a.example=https://o.example", Some("a.example")),
+            ("localhost=http://[::1]:81;path=/;share", "localhost=http://[::1]:81;share", Some("localhost")),
+            ("debian=http://o/d/;share;path=/debian", "debian=http://o/d;path=/debian/;share", None),
+            ("a.example=http://o;path=/ipfs/x/", "a.example=http://o;path=/ipfs/x/", Some("a.example")),
         ] {
             let zone: Zone = line.parse().unwrap();
             assert_eq!((zone.to_string().as_str(), zone.host()), (normal, host));
@@ -159,16 +163,17 @@ mod tests {
     fn mistakes_are_named() {
         for (line, message) in [
             ("a.example", "a zone is written"),
-            ("a.example http://o shared", "a zone is written"),
-            ("a http://o path=/a/ path=/b/", "a zone is written"),
-            ("https://a.example http://o", "invalid zone name"),
-            ("a..example http://o", "invalid zone name"),
-            ("a.example origin.example", "invalid origin"),
-            ("a.example http://me:secret@o", "invalid origin"),
-            ("a http://o path=debian", "invalid zone path"),
-            ("a http://o path=/a/../", "invalid zone path"),
-            ("a http://o path=//", "invalid zone path"),
-            ("a http://o path=/ipfs", "the path \"/ipfs/\" belongs"),
+            ("a.example=http://o;shared", "a zone is written"),
+            ("a=http://o;path=/a/;path=/b/", "a zone is written"),
+            ("https://a.example=http://o", "invalid zone name"),
+            ("a..example=http://o", "invalid zone name"),
+            ("a.example=http://o/a,b", "invalid origin"),
+            ("a.example=origin.example", "invalid origin"),
+            ("a.example=http://me:secret@o", "invalid origin"),
+            ("a=http://o;path=debian", "invalid zone path"),
+            ("a=http://o;path=/a/../", "invalid zone path"),
+            ("a=http://o;path=//", "invalid zone path"),
+            ("a=http://o;path=/ipfs", "the path \"/ipfs/\" belongs"),
         ] {
             let error = line.parse::<Zone>().unwrap_err().to_string();
             assert!(error.starts_with(message) && !error.contains("secret"), "{line}: {error}");

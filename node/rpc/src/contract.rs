@@ -265,6 +265,18 @@ contract! {
         reload = "pop_reload", NoParams => ReloadResult;
         /// Returns the state of the node at a glance.
         overview = "pop_overview", NoParams => Overview;
+        /// Lists the sites with their current versions.
+        site_list = "pop_siteList", NoParams => Vec<SiteEntry>;
+        /// Lists the versions of a site, the newest first.
+        site_history = "pop_siteHistory", SiteParams => Vec<SiteEntry>;
+        /// Removes a site with all its versions.
+        site_rm = "pop_siteRm", SiteParams => SiteRemoval;
+        /// Lists the zones with their counters.
+        zone_list = "pop_zoneList", NoParams => Vec<ZoneEntry>;
+        /// Removes responses from the cache of a zone, on all members of the cluster.
+        zone_purge = "pop_zonePurge", ZonePurgeParams => ZonePurge;
+        /// Returns what the cache has stored for a URL, or why it has nothing.
+        zone_explain = "pop_zoneExplain", ZoneExplainParams => ZoneExplanation;
     }
     long {
         /// Adds files and directories to the open transaction.
@@ -295,6 +307,10 @@ contract! {
         reconcile = "pop_reconcile", ReconcileParams => Vec<ReconciledAccount>;
         /// Copies the pinned content to a bucket or folder. Content that is there already is not copied again.
         backup_content = "pop_backupContent", BackupContentParams => ContentBackup;
+        /// Makes a directory the current version of a site.
+        site_deploy = "pop_siteDeploy", SiteDeployParams => SiteChange;
+        /// Makes an earlier version of a site the current one.
+        site_rollback = "pop_siteRollback", SiteRollbackParams => SiteChange;
     }
     extended {
         add_with = add "pop_add", AddParams, CopyOptions => AddResult;

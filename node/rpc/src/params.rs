@@ -21,10 +21,12 @@ macro_rules! params {
 mod accounts;
 mod sites;
 mod wallet;
+mod zones;
 
 pub use accounts::*;
 pub use sites::*;
 pub use wallet::*;
+pub use zones::*;
 
 /// Declares parameter objects that also have the members of [`Replication`]. `#[serde(flatten)]` is not used, because
 /// it does not reject unknown members.

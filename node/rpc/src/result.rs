@@ -25,6 +25,7 @@ mod income;
 mod money;
 mod node;
 mod sites;
+mod zones;
 
 pub use cluster::*;
 pub use content::*;
@@ -32,6 +33,7 @@ pub use income::*;
 pub use money::*;
 pub use node::*;
 pub use sites::*;
+pub use zones::*;
 
 results! {
     /// Information about this node, or the response of another node to a ping.

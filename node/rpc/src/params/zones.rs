@@ -1,0 +1,33 @@
+//! The parameters of the methods for zones.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+params! {
+    /// The parameters of `pop_zonePurge`.
+    pub struct ZonePurgeParams {
+        /// The name of the zone.
+        pub zone: String,
+        /// The responses to remove.
+        pub what: PurgeTarget,
+    }
+
+    /// The responses of a zone that a purge removes.
+    #[serde(rename_all = "snake_case")]
+    pub enum PurgeTarget {
+        /// Those for a path with its query, as clients send it.
+        Path(String),
+        /// Those whose path begins with this text.
+        Prefix(String),
+        /// Those with this name in `Cache-Groups`.
+        Group(String),
+        /// All.
+        All,
+    }
+
+    /// The parameters of `pop_zoneExplain`.
+    pub struct ZoneExplainParams {
+        /// The URL, as a client requests it.
+        pub url: String,
+    }
+}

@@ -1,0 +1,84 @@
+//! The results of the methods for zones.
+
+use pop_units::ByteCount;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+results! {
+    /// A zone, with the counters of this node since its start.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct ZoneEntry {
+        /// The name, which is usually the host that clients ask for.
+        pub zone: String,
+        /// The URL of the origin server.
+        pub origin: String,
+        /// The prefix of the zone's paths.
+        pub path: String,
+        /// Whether bodies are offered to other nodes.
+        pub share: bool,
+        /// The number of requests of clients.
+        pub requests: u64,
+        /// The number of them that were answered from the cache of this node, or from the fetch for another request.
+        pub hits: u64,
+        /// The size of the bodies that were sent without being fetched for their request.
+        #[schemars(with = "u64")]
+        pub saved: ByteCount,
+        /// The number of requests to the origin.
+        pub origin_requests: u64,
+        /// The number of them that failed, were cut off or had a status from 500.
+        pub origin_errors: u64,
+        /// The sum of the times until the origin's responses began, in seconds.
+        pub origin_time_s: f64,
+    }
+
+    /// The result of a purge.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct ZonePurge {
+        /// The name of the zone.
+        pub zone: String,
+        /// The other members of the cluster that have applied the purge.
+        pub confirmed: Vec<String>,
+        /// The members that have not. They apply it when they connect again.
+        pub missing: Vec<String>,
+    }
+
+    /// What the cache of this node does with a request for a URL.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct ZoneExplanation {
+        /// The name of the zone.
+        pub zone: String,
+        /// The URL at the origin.
+        pub origin_url: String,
+        /// The member of the cluster that fetches the URL for all, unless that is this node.
+        pub owner: Option<String>,
+        /// The responses that this node has stored, one for each variant.
+        pub stored: Vec<StoredResponse>,
+        /// Why no response is stored, if there is none.
+        pub reason: Option<String>,
+    }
+
+    /// A response in the cache of a zone.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct StoredResponse {
+        /// The HTTP status.
+        pub status: u16,
+        /// The size of the whole body.
+        #[schemars(with = "u64")]
+        pub size: ByteCount,
+        /// The part of the body that is stored, which is less for a large file that was requested only in parts.
+        #[schemars(with = "u64")]
+        pub stored_size: ByteCount,
+        /// The seconds since the origin has sent or validated it.
+        pub age_s: u64,
+        /// The seconds for which it is still used without asking the origin.
+        pub fresh_for_s: u64,
+        /// The request headers that select this variant, each as `name: value`.
+        pub variant: Vec<String>,
+        /// The names in `Cache-Groups`.
+        pub groups: Vec<String>,
+    }
+}

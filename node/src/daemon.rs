@@ -6,6 +6,7 @@
 
 mod error;
 mod listen;
+mod records;
 pub(crate) mod reload;
 mod start;
 
@@ -36,8 +37,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::error::DaemonError;
 use self::start::{
     Servers, load_keys, open_repo, open_stores, serve_chain, start_control_api, start_interledger,
-    start_maintenance, start_net, start_price, start_publishers, start_servers, start_settlement,
-    start_trade, start_traffic,
+    start_maintenance, start_net, start_price, start_publishers, start_servers, start_trade, start_traffic,
 };
 
 pub use crate::gateway_urls::GatewayUrls;
@@ -258,7 +258,6 @@ impl Running {
         let mut config = blueprint.config.clone();
         let (repo, lock) = open_repo(&blueprint.repo, &mut config)?;
         let (identity, wallet_key) = load_keys(&repo, &config)?;
-        let publisher_key = identity.clone();
         let (store, private) = open_stores(&repo, &config).await?;
         repo.restrict_state();
         let mut money = Money::open(&repo, &config, wallet_key, &store.state()).await?;
@@ -278,12 +277,11 @@ impl Running {
             private: private.clone(),
             wallet: money.wallet.clone(),
             pool: pool.clone(),
-            keypair: identity,
+            keypair: identity.clone(),
             price: price.clone(),
             interledger: start_interledger(&net, &store, &money, &config, &workers, &mut tasks).await?,
         };
-        let trade = start_trade(parts, &config, events, &workers, &mut tasks)?;
-        start_settlement(&trade, &workers, &mut tasks);
+        let (trade, records, members) = start_trade(parts, &config, events, &workers, &mut tasks)?;
         let listeners = net.listeners().await.map_err(|_| DaemonError::TaskEnded("net"))?;
         let upstream = UpstreamClient::new(net.local_peer_id(), &pool, traffic.shaper());
         let backed = BackedContent::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper())?;
@@ -305,6 +303,8 @@ impl Running {
             gateway: std::sync::OnceLock::new(),
             net,
             trade,
+            records,
+            members,
             traffic,
             upstream,
             backed,
@@ -313,7 +313,7 @@ impl Running {
             stop,
         });
         start_maintenance(&repo, &node, &workers, &mut tasks);
-        start_publishers(&node, publisher_key, &workers, &mut tasks);
+        start_publishers(&node, identity, &workers, &mut tasks);
         let mut servers = start_servers(&node, &repo, &calls, &workers, &mut tasks).await?;
         if blueprint.has_control_api {
             // Last, so that the other servers are already running for its clients.

@@ -11,12 +11,13 @@ use pop_money::Money;
 use pop_money::price::CurrentPrice;
 use pop_money::wallet::WalletHandle;
 use pop_net::NetHandle;
+use pop_records::Records;
 use pop_retrieval::Retriever;
 use pop_retrieval::upstream::UpstreamClient;
 use pop_rpc::{Error, ErrorCode, Result};
 use pop_store::Store;
 use pop_task::Pool;
-use pop_trade::Trade;
+use pop_trade::{MemberLinks, Trade};
 use tokio::sync::{Mutex, watch};
 
 use crate::gateway_urls::GatewayUrls;
@@ -50,6 +51,10 @@ pub(crate) struct NodeParts {
     pub(crate) gateway: OnceLock<GatewayUrls>,
     pub(crate) net: NetHandle,
     pub(crate) trade: Trade,
+    /// The versions of sites and the purges of zones.
+    pub(crate) records: Records,
+    /// The links to the other members, if the node belongs to a cluster.
+    pub(crate) members: Option<MemberLinks>,
     pub(crate) traffic: Traffic,
     pub(crate) upstream: UpstreamClient,
     pub(crate) retriever: Retriever,

@@ -31,6 +31,9 @@ pub enum DaemonError {
     /// The traffic of the month could not be read.
     #[error("traffic of this month")]
     Traffic(#[source] pop_store::KeyValueError),
+    /// The records of sites and purges could not be read.
+    #[error("records")]
+    Records(#[from] pop_records::RecordError),
     /// The wallet or its chain could not be opened.
     #[error("money")]
     Money(#[from] PaymentSetupError),
@@ -97,9 +100,12 @@ impl DaemonError {
     /// Returns the error code, which determines the exit code.
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::Repo(_) | Self::Store(_) | Self::Close(_) | Self::Traffic(_) | Self::Interledger(_) => {
-                ErrorCode::Storage
-            }
+            Self::Repo(_)
+            | Self::Store(_)
+            | Self::Close(_)
+            | Self::Traffic(_)
+            | Self::Records(_)
+            | Self::Interledger(_) => ErrorCode::Storage,
             // Services try again after this code, and the folder may be mounted by then.
             Self::BackingStore(pop_backing_store::Error::MissingFolder { .. }) => ErrorCode::Storage,
             Self::Money(PaymentSetupError::Keys(keys)) if requires_passphrase(keys) => ErrorCode::Refused,
@@ -147,9 +153,12 @@ impl DaemonError {
             }
             Self::Repo(_) => "check the directory and its permissions",
             Self::Store(OpenError::InUse { .. }) => "stop the other process that uses the store",
-            Self::Store(_) | Self::Close(_) | Self::Traffic(_) | Self::Interledger(_) | Self::Tx(_) => {
-                "check the disk and its free space"
-            }
+            Self::Store(_)
+            | Self::Close(_)
+            | Self::Traffic(_)
+            | Self::Records(_)
+            | Self::Interledger(_)
+            | Self::Tx(_) => "check the disk and its free space",
             Self::NoRegion => "set at least one, like --regions Global",
             Self::Money(PaymentSetupError::Keys(keys)) if requires_passphrase(keys) => {
                 "set POP_WALLET_PASSPHRASE or POP_WALLET_PASSPHRASE_FILE"

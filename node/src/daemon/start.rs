@@ -16,12 +16,13 @@ use pop_money as money;
 use pop_money::price::CurrentPrice;
 use pop_money::{Endpoint, Money, PaymentSetupError};
 use pop_net::{IpfsConfig, Keypair, Limits, NetConfig, NetEvent, NetHandle, PeerId};
+use pop_records::Records;
 use pop_rpc_server as rpc_server;
 use pop_rpc_server::{BrowserListenOptions, RpcListen, RpcServer};
 use pop_store::{Options, Store};
 use pop_task::{Pool, unix_seconds};
 use pop_trade as trade;
-use pop_trade::{InboundProtocol, StreamLimits, Trade};
+use pop_trade::{InboundProtocol, MemberLinks, StreamLimits, Trade};
 use pop_units::ByteCount;
 use pop_wire::INTERLEDGER;
 use tokio::task::JoinSet;
@@ -139,13 +140,14 @@ pub(super) fn store_options(config: &Config) -> Options {
 }
 
 /// Starts the tasks that publish the pinned roots to HTTP indexes, and upload them to the backing store, if these are
-/// configured.
+/// configured, and those that share the records.
 pub(super) fn start_publishers(
     node: &NodeState,
     key: Keypair,
     stop: &CancellationToken,
     tasks: &mut JoinSet<&'static str>,
 ) {
+    super::records::start(node, stop, tasks);
     if !node.config.index_publish.is_empty() {
         let publisher = publish::publish_roots(node.clone(), key, stop.clone());
         tasks.spawn(publisher.instrument(tracing::info_span!("publisher")).boxed());
@@ -356,25 +358,28 @@ pub(super) async fn start_interledger(
 }
 
 /// Starts the task that settles debts with other nodes, within the spending limit of the deals.
-pub(super) fn start_settlement(trade: &Trade, stop: &CancellationToken, tasks: &mut JoinSet<&'static str>) {
+fn start_settlement(trade: &Trade, stop: &CancellationToken, tasks: &mut JoinSet<&'static str>) {
     if let Some(interledger) = trade.interledger() {
         let run = interledger.clone().run_settlement(Some(trade.settlement_budget()), stop.clone());
         tasks.spawn(run.map(|()| "settlement").instrument(tracing::info_span!("settlement")).boxed());
     }
 }
 
-/// Starts the task that handles queries and deals of other nodes, and returns the handle for buying content.
+/// Starts the task that handles queries and deals of other nodes, and returns the handles for content, records and members.
 pub(super) fn start_trade(
     parts: trade::Parts,
     config: &Config,
     events: tokio::sync::mpsc::Receiver<NetEvent>,
     stop: &CancellationToken,
     tasks: &mut JoinSet<&'static str>,
-) -> Result<Trade, DaemonError> {
+) -> Result<(Trade, Records, Option<MemberLinks>), DaemonError> {
     let members = load_members(config, parts.net.local_peer_id())?;
+    let is_shared = !members.is_empty() || config.backing_store.is_some();
+    let records = Records::open(parts.store.state(), parts.pool.clone(), is_shared)?;
     let trade = Trade::new(parts, members, config, stop.clone())
         .map_err(|error| PaymentSetupError::Wallet(Box::new(error)))?;
     let mut router = trade.router();
+    let links = trade.link_members(&records, &mut router);
     if let Some(interledger) = trade.interledger().cloned() {
         // The connector limits the rate of the packets of each account.
         let protocol = InboundProtocol::new(INTERLEDGER, PACKETS).unpaced();
@@ -387,7 +392,8 @@ pub(super) fn start_trade(
     }
     let task = trade.run(router, events).map(|()| "trade");
     tasks.spawn(task.instrument(tracing::info_span!("trade")).boxed());
-    Ok(trade)
+    start_settlement(&trade, stop, tasks);
+    Ok((trade, records, links))
 }
 
 /// Starts the tasks that collect earned money from payment channels, and remove files left behind by killed commands.

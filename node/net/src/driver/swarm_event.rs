@@ -217,7 +217,7 @@ impl Driver {
     }
 
     /// Handles an event of the identify protocol, with which peers exchange their addresses and protocols. If the
-    /// protocol fails before the first message, disconnects the peer, except after an I/O error.
+    /// protocol fails before the first message, closes that connection, except after an I/O error.
     fn on_identify_event(&mut self, event: identify::Event) {
         match event {
             identify::Event::Received { peer_id, info, connection_id } => {
@@ -225,12 +225,17 @@ impl Driver {
                 self.on_observed_address(peer_id, connection_id, &info.observed_addr);
                 self.on_peer_identified(peer_id, info);
             }
-            identify::Event::Error { peer_id, error, .. } => {
+            identify::Event::Error { peer_id, error, connection_id } => {
                 // An I/O error does not indicate whether the peer is a pop node.
                 let broke = matches!(error, StreamUpgradeError::Io(_));
                 let unknown = self.peers.get(&peer_id).is_some_and(|peer| peer.identify_by.is_some());
                 if unknown && !broke {
-                    self.disconnect_foreign(peer_id, "it does not identify itself");
+                    // A peer that dials several addresses keeps one connection, and the others end with this error.
+                    tracing::debug!(peer = %peer_id, %error, "closing a connection without an identify message");
+                    if self.peers.get(&peer_id).is_some_and(|peer| peer.connections.len() == 1) {
+                        self.counters.count_foreign_peer();
+                    }
+                    self.swarm.close_connection(connection_id);
                 }
             }
             identify::Event::Sent { .. } | identify::Event::Pushed { .. } => {}

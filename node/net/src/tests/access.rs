@@ -20,7 +20,11 @@ pub(super) struct ForeignRelay {
 
 /// Builds a swarm that listens on loopback over TCP.
 fn swarm<B: NetworkBehaviour>(behaviour: impl FnOnce(&Keypair) -> B) -> Swarm<B> {
-    let built = SwarmBuilder::with_new_identity()
+    swarm_with_key(Keypair::generate_ed25519(), behaviour)
+}
+
+fn swarm_with_key<B: NetworkBehaviour>(key: Keypair, behaviour: impl FnOnce(&Keypair) -> B) -> Swarm<B> {
+    let built = SwarmBuilder::with_existing_identity(key)
         .with_tokio()
         .with_tcp(tcp::Config::default(), noise::Config::new, yamux::Config::default)
         .unwrap()
@@ -69,6 +73,42 @@ async fn a_node_of_another_network_is_disconnected_after_identify() {
     let identified = within(run_until_closed(&mut other, is_identified)).await;
     assert!(identified.elapsed() < Duration::from_secs(5), "{:?}", identified.elapsed());
     assert_eq!(node.net.counters().foreign_peers(), 1);
+    node.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_connection_without_identify_does_not_end_the_other_connections_of_its_peer() {
+    let (node, key) = (Node::start(|config| config.limits.identify = DEADLINE), Keypair::generate_ed25519());
+    let with_protocols = |names: &[&'static str]| {
+        let protocols = names.iter().copied().map(StreamProtocol::new).collect();
+        let timeouts = OpenTimeouts { dial: DEADLINE, open: DEADLINE, punch: Duration::ZERO };
+        swarm_with_key(key.clone(), |_| {
+            StreamsBehaviour::new(protocols, timeouts, Arc::default(), Shaper::default())
+        })
+    };
+    // The first connection has not sent its message yet when the second one fails.
+    let (mut kept, mut failing) = (with_protocols(&["/ipfs/id/1.0.0", TRANSFER]), with_protocols(&[]));
+    kept.dial(node.address().await).unwrap();
+    let next_stream = async |swarm: &mut Swarm<StreamsBehaviour>| loop {
+        match swarm.select_next_some().await {
+            SwarmEvent::Behaviour(inbound) => return inbound,
+            SwarmEvent::ConnectionClosed { .. } => panic!("the working connection was closed"),
+            _ => {}
+        }
+    };
+    let _identify = within(next_stream(&mut kept)).await;
+    failing.dial(node.address().await).unwrap();
+    within(async {
+        while !matches!(failing.select_next_some().await, SwarmEvent::ConnectionClosed { .. }) {}
+    })
+    .await;
+    let send = async {
+        let mut stream = node.net.open_stream(key.public().to_peer_id(), TRANSFER).await.unwrap();
+        futures::AsyncWriteExt::flush(&mut stream).await.unwrap();
+        stream
+    };
+    let (_stream, inbound) = within(async { tokio::join!(send, next_stream(&mut kept)) }).await;
+    assert_eq!(inbound.protocol.as_ref(), TRANSFER);
     node.shutdown().await;
 }
 

@@ -85,7 +85,7 @@ pub(crate) async fn query_peer(
     }
 }
 
-/// Connects to the peer at an address and sends it a query. Returns its offer, or `None` if it has none.
+/// Connects to the peer at an address and sends it a query. Returns `None` only if the peer says that it has no offer.
 pub(super) async fn query_address(
     shared: &Shared,
     address: Multiaddr,
@@ -94,12 +94,15 @@ pub(super) async fn query_address(
 ) -> Option<OfferReply> {
     let peer = match address.iter().next() {
         Some(Protocol::P2p(peer)) if address.iter().count() == 1 => peer,
-        Some(_) | None => shared.net.dial(address.clone()).await.ok()?,
+        Some(_) | None => match shared.net.dial(address.clone()).await {
+            Ok(peer) => peer,
+            Err(error) => return Some(OfferReply::NoAnswer(format!("cannot reach {address}: {error}"))),
+        },
     };
     query_provider(shared, peer, query, key).await
 }
 
-/// Sends a query to a connected peer. Returns its offer, or `None` if it has none. `key` is that of private content.
+/// Sends a query to a connected peer. Returns `None` if it has no offer. `key` is that of private content.
 pub(super) async fn query_provider(
     shared: &Shared,
     peer: PeerId,
@@ -115,7 +118,7 @@ pub(super) async fn query_provider(
         Err(QueryError::TooOld) => Some(OfferReply::TooOld(peer)),
         Err(error) => {
             tracing::debug!(%peer, %error, "peer did not answer a query");
-            None
+            Some(OfferReply::NoAnswer(format!("{peer} did not answer the query: {error}")))
         }
     }
 }

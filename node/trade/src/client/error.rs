@@ -45,6 +45,9 @@ pub enum FetchError {
         /// The reason the connection failed.
         why: String,
     },
+    /// A peer that the request names has not said whether it has the content.
+    #[error("{0}")]
+    NoAnswer(String),
     /// The only provider runs the first release, from which this node cannot fetch.
     #[error("{peer} has the content, but that node is too old to send it to this one")]
     TooOld {
@@ -156,6 +159,8 @@ impl From<FetchError> for ApiError {
             FetchError::Unreachable { .. } => Self::of(ErrorCode::TimedOut, &error).with_hint(
                 "if both nodes are behind NATs, run `pop relay` on a public machine and connect both to it",
             ),
+            FetchError::NoAnswer(_) => Self::of(ErrorCode::TimedOut, &error)
+                .with_hint("that node may be busy, stopping or no pop node; run the same command again"),
             FetchError::Refused { .. } => Self::of(ErrorCode::Refused, &error)
                 .with_hint("check --max-price and --max-spend, and that both nodes use the same chain"),
             FetchError::TooOld { .. } => Self::of(ErrorCode::Refused, &error)

@@ -78,6 +78,8 @@ pub(crate) struct OfferSearch {
     dht_search_at: Option<Instant>,
     /// The last provider that has made an acceptable offer but cannot be reached, and the reason.
     pub(super) unreachable: Option<(PeerId, String)>,
+    /// The last reason why a peer that the request names has not answered.
+    pub(super) no_answer: Option<String>,
     /// The last provider whose offer cannot be used, because it runs the first release.
     pub(super) too_old: Option<PeerId>,
     /// The cheapest of the offers that exceed the maximum price.
@@ -116,6 +118,7 @@ impl OfferSearch {
             pending: 0,
             dht_search_at: None,
             unreachable: None,
+            no_answer: None,
             too_old: None,
             cheapest_rejected: None,
         }
@@ -250,6 +253,8 @@ impl OfferSearch {
                     .note("route", format!("{provider} has the content, but cannot be reached: {why}"));
                 self.unreachable = Some((provider, why));
             }
+            // Provider records outlive their nodes, so those prove nothing about the content.
+            OfferReply::NoAnswer(why) => self.no_answer = (!self.is_gossip()).then_some(why),
             OfferReply::TooOld(provider) => self.too_old = Some(provider),
             OfferReply::Rejected(peer, rejection, too_expensive) => {
                 tracing::debug!(%peer, reason = %rejection, "offer rejected");

@@ -21,6 +21,8 @@ pub(crate) enum OfferReply {
     Done,
     /// A provider whose acceptable offer arrived through other nodes, and the reason this node cannot connect to it.
     Unreachable(PeerId, String),
+    /// The reason why a peer that was asked directly has not answered.
+    NoAnswer(String),
     /// A provider that has the content, but runs the first release.
     TooOld(PeerId),
     /// A rejected offer: its provider, the reason, and the offer itself if only its price was too high.

@@ -119,9 +119,10 @@ impl From<FetchError> for SourceFailure {
             {
                 (FailureKind::Refused, None)
             }
-            FetchError::TimedOut(_) | FetchError::Unreachable { .. } | FetchError::Broken { .. } => {
-                (FailureKind::Unavailable, None)
-            }
+            FetchError::TimedOut(_)
+            | FetchError::NoAnswer(_)
+            | FetchError::Unreachable { .. }
+            | FetchError::Broken { .. } => (FailureKind::Unavailable, None),
             FetchError::Refused { quote, .. } => (
                 FailureKind::Refused,
                 quote

@@ -108,6 +108,17 @@ async fn the_not_found_error_counts_the_queried_peers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_named_peer_that_does_not_answer_is_not_reported_as_lacking_the_content() {
+    let (mut silent, client) = (Node::idle(Setup::default()), Node::start(Setup::default()));
+    let mut events = silent.events.take().unwrap();
+    tokio::spawn(async move { while events.recv().await.is_some() {} });
+    let (root, named) = (silent.add_file(10, 4).0, silent.address().await);
+    let error = client.fetch(root, |request| request.peers = vec![named]).await.unwrap_err();
+    assert!(error.to_string().starts_with(&format!("{} did not answer the query: ", silent.id())), "{error}");
+    assert_eq!(pop_api_error::ApiError::from(error).0.code, pop_rpc::ErrorCode::TimedOut);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_fetch_without_suitable_peers_reports_the_reason() {
     let (one, other) =
         (Node::start(Setup::default()), Node::start(Setup { region: "Elsewhere", ..Setup::default() }));

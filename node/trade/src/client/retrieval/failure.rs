@@ -49,6 +49,7 @@ impl Failures {
             return match &search.last_rejection {
                 Some(rejection) => FetchError::Refused { why: rejection.to_string(), quote: quote.await },
                 None if let Some(peer) = search.too_old => FetchError::TooOld { peer },
+                None if let Some(why) = search.no_answer.take() => FetchError::NoAnswer(why),
                 None if search.queried_peers() == 0 => {
                     search.isolation_reason().await.map_or_else(|stopped| stopped, FetchError::Isolated)
                 }

@@ -1,5 +1,24 @@
 //! IPNS and DNSLink: from a name to a path, with a lifetime.
+//!
+//! [`Names`] resolves names and publishes those of this node. It uses, in this order, a static map, the records that
+//! the node keeps, and lookups in DNS and at [`RecordRouter`]s. Every record is verified, whatever its source.
 
+pub mod dnslink;
+mod error;
+mod kept;
+mod lookup;
+mod name;
+mod publisher;
+mod record;
+mod resolver;
 mod router;
+#[cfg(test)]
+mod tests;
 
-pub use router::{MAX_RECORD_BYTES, RecordRouter, RouterError};
+pub use self::error::{ChangeError, LookupFailure, ResolveError};
+pub use self::kept::{KeptName, NameOwner};
+pub use self::name::{ContentPath, IpnsName, NameMap, ParseNameError, PathRoot};
+pub use self::publisher::{DEFAULT_TTL, NamePublisher, RouterReply};
+pub use self::record::{IpnsRecord, RecordError, RecordFields};
+pub use self::resolver::{LookupMode, Names, Resolution};
+pub use self::router::{MAX_RECORD_BYTES, NameBackend, RecordRouter, RouterError};

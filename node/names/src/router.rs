@@ -1,8 +1,13 @@
-//! The interface to the systems that store IPNS records.
+//! The interfaces to the node, and to the systems that store IPNS records.
+
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use libp2p_identity::PeerId;
+use pop_dag::Cid;
+
+use crate::dnslink::{self, TxtAnswer};
 
 /// The size limit of an encoded IPNS record, from the specification.
 pub const MAX_RECORD_BYTES: usize = 10 * 1024;
@@ -31,3 +36,21 @@ pub trait RecordRouter: Send + Sync + 'static {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct RouterError(pub String);
+
+/// What the names need from their node.
+#[async_trait]
+pub trait NameBackend: Send + Sync + 'static {
+    /// Returns the routers that are asked for records.
+    fn lookup_routers(&self) -> Vec<Arc<dyn RecordRouter>>;
+
+    /// Returns the routers that get the records of this node.
+    fn publish_routers(&self) -> Vec<Arc<dyn RecordRouter>>;
+
+    /// Returns whether content is private or was removed, so that no record of this node may name it. Blocks the thread.
+    fn is_withheld(&self, cid: &Cid) -> bool;
+
+    /// Returns the TXT records of a host. By default, it asks the DNS servers of the system.
+    async fn txt_records(&self, host: &str) -> Result<TxtAnswer, RouterError> {
+        dnslink::query_system(host).await.map_err(|error| RouterError(error.to_string()))
+    }
+}

@@ -1,0 +1,10 @@
+//! Reads fuzzed TXT records with DNSLinks.
+
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+#[path = "../../../node/names/tests/fuzz/names.rs"]
+mod names;
+
+fuzz_target!(|bytes: &[u8]| names::check_dnslink(bytes));

@@ -10,6 +10,7 @@ mod peers;
 mod replicas;
 pub(crate) mod retrieve;
 mod share;
+mod sites;
 
 use pop_rpc::{
     AccountDetails, AccountNameParams, AccountsChange, AddAccountsParams, AddParams, AddResult, Address,
@@ -23,7 +24,8 @@ use pop_rpc::{
     PaymentQuote, PaymentRoute, PeerAccount, PeerEntry, PinState, PingParams, Pong, PutParams, PutResult,
     QuoteParams, ReconcileParams, ReconciledAccount, RefEntry, ReplicasParams, ReplicatedRoot, Reporter,
     RequestedWithdrawal, Result, RootParams, RouteOptions, RouteParams, ShareParams, SharePrivateParams,
-    ShareResult, SignedReceipts, StoreStatistics, Transfer, TransfersParams, TxStatus, WalletCheckParams,
+    ShareResult, SignedReceipts, SiteChange, SiteDeployParams, SiteEntry, SiteParams, SiteRemoval,
+    SiteRollbackParams, StoreStatistics, Transfer, TransfersParams, TxStatus, WalletCheckParams,
     WalletImportParams, WalletNewParams, WalletPassphraseParams, WalletPayParams, WalletRmParams,
     WebhookDetails, WebhookEntry, WebhookNameParams, WebhookParams,
 };
@@ -60,6 +62,31 @@ impl Api for NodeState {
     /// Returns the members of the cluster with their statistics, and the totals.
     async fn cluster(&self, _: NoParams) -> Result<ClusterStatus> {
         Ok(cluster::cluster(self).await?)
+    }
+
+    /// Makes a directory the current version of a site.
+    async fn site_deploy(&self, params: SiteDeployParams, progress: Reporter) -> Result<SiteChange> {
+        Ok(sites::deploy(self, params, progress).await?)
+    }
+
+    /// Makes an earlier version of a site the current one.
+    async fn site_rollback(&self, params: SiteRollbackParams, progress: Reporter) -> Result<SiteChange> {
+        Ok(sites::rollback(self, params, progress).await?)
+    }
+
+    /// Lists the sites with their current versions.
+    async fn site_list(&self, _: NoParams) -> Result<Vec<SiteEntry>> {
+        Ok(sites::with_urls(self, self.sites.list().await?))
+    }
+
+    /// Lists the versions of a site.
+    async fn site_history(&self, params: SiteParams) -> Result<Vec<SiteEntry>> {
+        Ok(sites::with_urls(self, self.sites.history(&params.site).await?))
+    }
+
+    /// Removes a site with all its versions.
+    async fn site_rm(&self, params: SiteParams) -> Result<SiteRemoval> {
+        Ok(self.sites.remove(&params.site).await?)
     }
 
     /// Returns the entries of the open transaction.

@@ -15,6 +15,7 @@ use pop_records::Records;
 use pop_retrieval::Retriever;
 use pop_retrieval::upstream::UpstreamClient;
 use pop_rpc::{Error, ErrorCode, Result};
+use pop_sites::Sites;
 use pop_store::Store;
 use pop_task::Pool;
 use pop_trade::{MemberLinks, Trade};
@@ -25,7 +26,10 @@ use crate::traffic::Traffic;
 
 /// A handle to the components of the running daemon, such as its store, network and wallet. Clones share them.
 #[derive(Clone)]
-pub(crate) struct NodeState(Arc<NodeParts>);
+pub(crate) struct NodeState {
+    parts: Arc<NodeParts>,
+    pub(crate) sites: Sites,
+}
 
 /// The components of a [`NodeState`].
 pub(crate) struct NodeParts {
@@ -81,7 +85,16 @@ pub(crate) struct StopRequest {
 
 impl NodeState {
     pub(crate) fn new(parts: NodeParts) -> Self {
-        Self(Arc::new(parts))
+        let sites = Sites::new(pop_sites::Parts {
+            store: parts.store.clone(),
+            private: parts.private.clone(),
+            pool: parts.pool.clone(),
+            records: parts.records.clone(),
+            retriever: parts.retriever.clone(),
+            members: parts.members.clone(),
+            backed: parts.backed.clone(),
+        });
+        Self { parts: Arc::new(parts), sites }
     }
 
     /// Resolves a path from an API call. Relative paths are allowed only below `tmp`, the directory in the repository
@@ -106,6 +119,6 @@ impl std::ops::Deref for NodeState {
     type Target = NodeParts;
 
     fn deref(&self) -> &NodeParts {
-        &self.0
+        &self.parts
     }
 }

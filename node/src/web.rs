@@ -9,6 +9,7 @@ mod content;
 mod monitor;
 mod response_guards;
 pub(crate) mod settings;
+mod sites;
 mod uploads;
 mod usage;
 

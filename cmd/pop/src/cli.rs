@@ -12,7 +12,7 @@ use pop_rpc::{Error, ErrorCode};
 use crate::output::Output;
 use crate::{
     accounts, backup, chain, cluster, config, connector, content, demo, doctor, errors, help, init, output,
-    paths, pay, peers, reconcile, restart, service, sim, start, transfers, unit_flags, update, wallet,
+    paths, pay, peers, reconcile, restart, service, sim, site, start, transfers, unit_flags, update, wallet,
     webhook,
 };
 
@@ -69,6 +69,9 @@ enum Command {
     Doctor,
     #[command(flatten)]
     Content(content::ContentCommand),
+    /// Deploy websites under host names
+    #[command(subcommand)]
+    Site(site::SiteCommand),
     /// Manage keys and send money
     #[command(subcommand)]
     Wallet(wallet::WalletCommand),
@@ -242,6 +245,7 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         Command::Peers(command) => peers::run(command, context).await?,
         Command::Transfers(args) => transfers::run(&args, context).await?,
         Command::Cluster => cluster::run(context).await?,
+        Command::Site(command) => site::run(command, context).await?,
         Command::Wallet(command) => wallet::run(command, context).await?,
         Command::Pay(command) => pay::run(command, context).await?,
         Command::Accounts(command) => accounts::run(command, context).await?,

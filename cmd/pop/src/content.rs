@@ -22,7 +22,7 @@ use pop_rpc::{CommitParams, DispatchParams, Error, GcParams, KeyParams, NoParams
 
 pub(crate) use args::ContentCommand;
 pub(crate) use names::RootNames;
-pub(crate) use text::{format_speed, format_spent};
+pub(crate) use text::{format_age, format_speed, format_spent};
 
 use crate::cli::{Context, until_interrupted};
 use crate::client::{connect, finish};

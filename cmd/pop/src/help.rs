@@ -9,7 +9,7 @@ use pop_node::config::SETTINGS;
 const GROUPS: &[(&str, &str)] = &[
     ("to send files", "share get"),
     ("to run a node", "start off overview doctor config"),
-    ("to publish content", "add list ls cat rm"),
+    ("to publish content", "add list ls cat rm site"),
     ("to set up a node", "init restart reload service update backup restore"),
     ("for the network", "ping connect peers transfers relay cluster"),
     ("for the store", "store pin unpin gc import export"),
@@ -55,6 +55,8 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("start", "start --gateway-listen 127.0.0.1:8080", "also serve content over HTTP"),
     ("add", "add ./site", "publish a directory"),
     ("add", "add ./site --exclude .git", "leave out some files"),
+    ("site", "site deploy www.example.org ./dist", "publish a new version"),
+    ("site", "site rollback www.example.org", "serve the previous one again"),
     ("cat", "cat CID/notes.txt", "print a file"),
     ("ls", "ls CID/photos", "list a directory"),
     ("config", "config set capacity 50GiB", "change a setting"),

@@ -31,6 +31,7 @@ mod restart;
 mod service;
 mod shared_dir;
 mod sim;
+mod site;
 mod spool;
 mod start;
 mod systemd;

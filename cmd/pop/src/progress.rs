@@ -97,6 +97,7 @@ fn stage_label(stage: &str) -> &str {
     match stage {
         "check" | "roots" => "checking",
         "connect" => "connecting",
+        "compress" => "packing",
         "copies" => "copying",
         "read" => "reading",
         "route" => "searching",

@@ -1,1 +1,20 @@
 //! Sites: host names with a history of deployed roots.
+//!
+//! The history of a site is a folder of shared records, and its last record is the current version. A deploy first stores
+//! the files on this node, on the other members and in the backing store. Then it appends one record, so a crash leaves
+//! either version.
+//!
+//! What a version needs is in one directory, its bundle. Only bundles are pinned, and each belongs to one site, so these
+//! pins never collide with those of the owner or of another site. One task for each site derives the pins from the records.
+
+mod archive;
+mod bundle;
+mod deploy;
+mod history;
+mod pins;
+mod sites;
+mod variants;
+
+pub use self::archive::Archive;
+pub use self::deploy::DeploySource;
+pub use self::sites::{Parts, Sites, parse_name};

@@ -97,6 +97,7 @@ pub(super) async fn store(node: &NodeState) -> Result<StoreStatistics> {
 /// Pins or unpins a root.
 pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: bool) -> Result<PinState> {
     let root = params.root;
+    node.sites.on_owner_pin(root.0, pinned).await?;
     let pin = move |store: &Store| store.set_pinned(&root.0, pinned).map_err(ApiError::from);
     run_on_store_of(node, &root.0, pin).await?;
     Ok(PinState { root, pinned })
@@ -105,6 +106,7 @@ pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: boo
 /// Removes a root from the store.
 pub(super) async fn rm(node: &NodeState, params: RootParams) -> Result<FreedSpace> {
     let (root, private) = (params.root.0, node.private.clone());
+    node.sites.check_unused(&root)?;
     let remove = move |public: &Store| match private.contains(&root)? {
         true => private.remove_root(&root),
         false => removing::remove_root(public, &root),

@@ -42,6 +42,7 @@ pub(super) async fn share_public(node: &NodeState, params: ShareParams) -> Resul
 pub(super) async fn share_private(node: &NodeState, params: SharePrivateParams) -> Result<ShareResult> {
     let peers = params.to.iter().map(|text| parse_peer(text)).collect::<Result<Vec<_>>>()?;
     let (target, private) = (params.cid, node.private.clone());
+    node.sites.check_unused(&target.cid)?;
     let wanted = target.clone();
     let (size, access) = run_on_store(node, move |public| {
         let root = wanted.cid;

@@ -396,7 +396,8 @@ pub(super) fn start_trade(
     Ok((trade, records, links))
 }
 
-/// Starts the tasks that collect earned money from payment channels, and remove files left behind by killed commands.
+/// Starts the tasks that collect earned money from payment channels, keep the versions of sites pinned, and remove files
+/// left behind by killed commands.
 pub(super) fn start_maintenance(
     repo: &Repo,
     node: &NodeState,
@@ -407,6 +408,7 @@ pub(super) fn start_maintenance(
     tasks.spawn(checks.map(|()| "collection check").boxed());
     let collector = node.wallet.clone().run_collector(stop.clone()).map(|()| "collector");
     tasks.spawn(collector.instrument(tracing::info_span!("collector")).boxed());
+    tasks.spawn(node.sites.clone().run(stop.clone()).map(|()| "sites").boxed());
     tasks.spawn(sweep_tmp(repo.clone(), stop.clone()).boxed());
 }
 

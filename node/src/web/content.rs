@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use pop_config::SellChoice;
 use pop_dag::Cid;
+use pop_gateway::hosts::{DeployBody, DeployOptions, HostError, HostNames, Hosted};
 use pop_gateway::{
     Content, ContentGuard, ContentOffer, PriceUnknown, Retrieval, RetrievalError, RetrievalRequest,
     SharedBlocks, UpgradedStream, Upload, UploadError, UploadOptions,
@@ -18,6 +19,7 @@ use pop_units::ByteCount;
 use tokio_util::compat::TokioAsyncReadCompatExt;
 
 use super::response_guards::ResponseGuards;
+use super::sites;
 use super::uploads::UploadService;
 use super::usage::UsageCounter;
 use crate::node::NodeState;
@@ -167,5 +169,30 @@ impl Content for NodeContent {
     /// Handles a WebSocket as a connection from another node.
     fn accept_web_socket(&self, socket: UpgradedStream, client: SocketAddr) {
         self.node.net.accept_web_socket(socket.compat(), client);
+    }
+
+    /// Returns the site with this host name.
+    fn hosted(&self, host: &str, _path: &str) -> Option<Hosted> {
+        self.node.sites.served(host).map(Hosted::Site)
+    }
+
+    /// Returns the names of the sites.
+    fn host_names(&self) -> Option<HostNames> {
+        Some(self.node.sites.host_names())
+    }
+
+    /// Retrieves missing blocks of a site.
+    async fn retrieve_site(&self, wanted: RetrievalRequest) -> Result<Retrieval, RetrievalError> {
+        sites::retrieve(&self.node, &self.retrievals, wanted)
+    }
+
+    /// Deploys the archive in the body of a request.
+    async fn deploy(
+        &self,
+        site: &str,
+        options: DeployOptions,
+        body: DeployBody,
+    ) -> Result<serde_json::Value, HostError> {
+        sites::deploy(&self.node, site, options, body).await
     }
 }

@@ -219,7 +219,7 @@ fn format_names(entries: &[StoredEntry]) -> String {
 }
 
 /// Formats the time that has passed since `then`. Both times are in seconds since 1970.
-pub(super) fn format_age(then: u64, now: u64) -> String {
+pub(crate) fn format_age(then: u64, now: u64) -> String {
     match now.saturating_sub(then) {
         0..60 => "now".to_owned(),
         seconds @ 60..3_600 => format!("{} min ago", seconds / 60),

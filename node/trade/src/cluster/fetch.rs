@@ -39,10 +39,19 @@ const MAX_DEALS: u32 = 16;
 /// # Errors
 /// None of them sends the content. The error is final if the responsible member has searched for it in vain.
 pub(super) async fn fetch_from_members(cache: &SharedCache, attempt: &Attempt) -> Result<(), SourceFailure> {
-    let (request, begun) = (attempt.request(), Instant::now());
     // Without terms, this node already retrieves the content for another member.
     let requester = if attempt.member_terms().is_some() { Requester::Local } else { Requester::Member };
-    let sources = cache.members.lock().sources(&request.root, requester, begun);
+    let sources = cache.members.lock().sources(&attempt.request().root, requester, Instant::now());
+    fetch_from(cache, attempt, sources).await
+}
+
+/// Like [`fetch_from_members`], but asks the given members in their order.
+pub(super) async fn fetch_from(
+    cache: &SharedCache,
+    attempt: &Attempt,
+    sources: Vec<Source>,
+) -> Result<(), SourceFailure> {
+    let (request, begun) = (attempt.request(), Instant::now());
     let fetch =
         MemberFetch { state: &cache.client, cache, request, attempt, staging: &attempt.staged().staging };
     for source in sources {

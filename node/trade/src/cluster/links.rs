@@ -19,6 +19,7 @@ use parking_lot::RwLock;
 use pop_dag::{Block, Codec};
 use pop_net::{NetEvent, PeerId, Stream};
 use pop_records::Records;
+use pop_retrieval::ContentSource;
 use pop_wire::{MEMBER_HTTP, RECORDS};
 use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
@@ -28,6 +29,7 @@ use tokio_util::task::TaskTracker;
 
 use super::message::{MemberBody, seal_response, unseal_response};
 use super::record_sync::{RecordLink, receive_records};
+use super::source::EveryMember;
 use super::{MEMBERS, SharedCache};
 use crate::router::{InboundProtocol, Router};
 use crate::shared::RemotePeer;
@@ -176,6 +178,11 @@ impl MemberLinks {
             Err(_) => members.on_silence(&member, Instant::now()),
         }
         response.map(unseal_response)
+    }
+
+    /// Returns a source that asks all connected members for what they have stored.
+    pub fn stored_content(&self) -> Arc<dyn ContentSource> {
+        Arc::new(EveryMember(Arc::clone(&self.0.cache)))
     }
 
     /// Answers the calls of [`Self::call_all`].

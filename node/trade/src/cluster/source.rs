@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use async_trait::async_trait;
-use pop_exchange::cluster::Retention;
+use pop_exchange::cluster::{Retention, Source};
 use pop_retrieval::{Attempt, ContentSource, Retrieved, SourceFailure, SourceKind};
 use pop_task::error_chain;
 
 use super::SharedCache;
-use super::fetch::fetch_from_members;
+use super::fetch::{fetch_from, fetch_from_members};
 
 /// The other members of the cluster.
 pub(crate) struct MemberSource(pub(crate) Arc<SharedCache>);
@@ -45,5 +45,25 @@ impl ContentSource for MemberSource {
         {
             tracing::warn!(%root, error = %error_chain(&error), "cannot mark content of a member as a copy");
         }
+    }
+}
+
+/// All connected members, for content that one of them has added: that need not be the member that would keep it.
+pub(crate) struct EveryMember(pub(crate) Arc<SharedCache>);
+
+#[async_trait]
+impl ContentSource for EveryMember {
+    fn name(&self) -> String {
+        "the cluster".to_owned()
+    }
+
+    fn kind(&self) -> SourceKind {
+        SourceKind::Cluster
+    }
+
+    async fn fetch(&self, attempt: &Attempt) -> Result<(), SourceFailure> {
+        let members: Vec<_> = self.0.members.lock().connected().collect();
+        let sources = members.into_iter().map(|peer| Source { peer, may_retrieve: false });
+        fetch_from(&self.0, attempt, sources.collect()).await
     }
 }

@@ -1,0 +1,226 @@
+//! The versions of a site, and the rules that say which of them are kept, served and restored.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use pop_api_error::{ApiError, Result};
+use pop_gateway::hosts::{FallbackRoot, SiteVersion};
+use pop_records::{Records, Stamp};
+use pop_rpc::{CidText, ErrorCode};
+use pop_units::ByteCount;
+use serde::{Deserialize, Serialize};
+
+/// The folder of the records of all sites.
+pub(crate) const FOLDER: &str = "site/";
+/// The number of versions that a history lists.
+pub(crate) const MAX_VERSIONS: usize = 100;
+/// The number of different bundles that stay pinned.
+const KEPT: usize = 5;
+/// How long the scripts and styles of the previous version are served, for pages that are still open.
+const FALLBACK: Duration = Duration::from_secs(24 * 3600);
+
+/// The roots of a version.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Bundle {
+    /// The directory that contains the other two.
+    pub(crate) cid: CidText,
+    /// The directory with the files.
+    pub(crate) root: CidText,
+    /// The directory with their compressed variants.
+    pub(crate) variants: CidText,
+    /// The total size of the files.
+    pub(crate) size: ByteCount,
+}
+
+/// The value of a record. Later releases may only add fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Version {
+    pub(crate) number: u64,
+    pub(crate) bundle: Bundle,
+    /// Seconds since 1970.
+    pub(crate) time: u64,
+    /// The root in which missing scripts and styles are looked up.
+    pub(crate) fallback: Option<CidText>,
+    pub(crate) rollback_to: Option<u64>,
+}
+
+/// The versions of a site at one moment.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    /// The oldest first.
+    pub(crate) versions: Vec<Version>,
+    /// The stamp of the last record.
+    pub(crate) stamp: Option<Stamp>,
+}
+
+impl Version {
+    /// Returns what the gateway needs to serve this version.
+    pub(crate) fn to_served(self) -> SiteVersion {
+        let until = UNIX_EPOCH.checked_add(Duration::from_secs(self.time).saturating_add(FALLBACK));
+        let fallback = self.fallback.zip(until).map(|(root, until)| FallbackRoot { root: root.0, until });
+        let Bundle { root, variants, .. } = self.bundle;
+        SiteVersion {
+            root: root.0,
+            variants: Some(variants.0),
+            fallbacks: Vec::from_iter(fallback),
+            headers: None,
+        }
+    }
+}
+
+impl History {
+    /// Reads the history of a site from memory.
+    pub(crate) fn load(records: &Records, site: &str) -> Self {
+        let mut history = Self::default();
+        for record in records.list(&folder(site)) {
+            history.stamp = Some(record.stamp);
+            match serde_json::from_slice(&record.value) {
+                Ok(version) => history.push(version),
+                Err(error) => tracing::warn!(site, %error, "cannot read a version of a site"),
+            }
+        }
+        history
+    }
+
+    pub(crate) fn current(&self) -> Option<Version> {
+        self.versions.last().copied()
+    }
+
+    /// Returns the bundles that stay pinned, the newest first.
+    pub(crate) fn kept(&self) -> Vec<Bundle> {
+        let mut kept = Vec::new();
+        for version in self.versions.iter().rev() {
+            if kept.len() < KEPT && !kept.contains(&version.bundle) {
+                kept.push(version.bundle);
+            }
+        }
+        kept
+    }
+
+    /// Returns the version that makes `bundle` current, or `None` if it would change nothing.
+    pub(crate) fn next(&self, bundle: Bundle, no_fallback: bool, now: u64) -> Option<Version> {
+        let current = self.current();
+        let fallback = match current {
+            _ if no_fallback => None,
+            Some(current) if current.bundle.root == bundle.root => current.fallback,
+            current => current.map(|current| current.bundle.root),
+        };
+        if current.is_some_and(|current| current.bundle == bundle && current.fallback == fallback) {
+            return None;
+        }
+        Some(Version { number: self.next_number(), bundle, time: now, fallback, rollback_to: None })
+    }
+
+    /// Returns the version with a number. Without one, returns the last version with other files before the deploy of the
+    /// current ones, so that each rollback goes further back.
+    pub(crate) fn rollback_target(&self, site: &str, number: Option<u64>) -> Result<Version> {
+        let current = self.current().ok_or_else(|| unknown_site(site))?;
+        let is_target = |version: &&Version| match number {
+            Some(number) => version.number == number,
+            None => {
+                version.number < current.rollback_to.unwrap_or(current.number)
+                    && version.bundle.root != current.bundle.root
+            }
+        };
+        self.versions.iter().rfind(is_target).copied().ok_or_else(|| {
+            let what =
+                number.map_or_else(|| "earlier version".to_owned(), |number| format!("version {number}"));
+            ApiError::new(ErrorCode::NotFound, format!("{site} has no {what}"))
+                .with_hint(format!("`pop site history {site}` lists its versions"))
+        })
+    }
+
+    /// Appends a version. Members that deploy at the same time choose the same number, so the later one gets the next.
+    fn push(&mut self, version: Version) {
+        self.versions.push(Version { number: version.number.max(self.next_number()), ..version });
+    }
+
+    fn next_number(&self) -> u64 {
+        self.current().map_or(1, |current| current.number.saturating_add(1))
+    }
+}
+
+/// Returns the folder with the records of a site.
+pub(crate) fn folder(site: &str) -> String {
+    format!("{FOLDER}{site}/")
+}
+
+/// Returns the error for a name without versions.
+pub(crate) fn unknown_site(site: &str) -> ApiError {
+    ApiError::new(ErrorCode::NotFound, format!("there is no site {site}"))
+        .with_hint("`pop site list` shows the sites")
+}
+
+#[cfg(test)]
+mod tests {
+    use pop_dag::{Block, Codec};
+
+    use super::*;
+
+    fn bundle(files: u8) -> Bundle {
+        let cid = |part: u8| CidText(*Block::of(Codec::Raw, vec![files, part].into()).cid());
+        Bundle { cid: cid(0), root: cid(1), variants: cid(2), size: ByteCount::ZERO }
+    }
+
+    fn deployed(files: impl IntoIterator<Item = u8>) -> History {
+        let mut history = History::default();
+        for files in files {
+            history.push(history.next(bundle(files), false, 0).unwrap());
+        }
+        history
+    }
+
+    #[test]
+    fn the_last_five_different_bundles_are_kept() {
+        assert_eq!(deployed([1, 2, 3, 4, 5, 6, 5, 6]).kept(), [6, 5, 4, 3, 2].map(bundle));
+    }
+
+    #[test]
+    fn the_same_files_are_a_new_version_only_to_withdraw_the_fallback() {
+        let history = deployed([1, 2]);
+        for (files, no_fallback, fallback) in [
+            (2, false, None),
+            (2, true, Some(None)),
+            (3, false, Some(Some(bundle(2).root))),
+            (3, true, Some(None)),
+        ] {
+            let next = history.next(bundle(files), no_fallback, 0);
+            assert_eq!(next.map(|next| next.fallback), fallback, "{files} {no_fallback}");
+        }
+        assert_eq!(deployed([1]).next(bundle(1), true, 0), None);
+    }
+
+    #[test]
+    fn the_fallback_ends_after_a_day() {
+        let served = deployed([1, 2]).current().unwrap().to_served();
+        assert_eq!(served.fallbacks, [FallbackRoot { root: bundle(1).root.0, until: UNIX_EPOCH + FALLBACK }]);
+    }
+
+    #[test]
+    fn each_rollback_goes_further_back() {
+        let mut history = deployed([1, 2, 3]);
+        for expected in [2, 1] {
+            let target = history.rollback_target("a", None).unwrap();
+            assert_eq!(target.number, expected);
+            history.push(Version { rollback_to: Some(expected), ..target });
+        }
+        assert_eq!(history.rollback_target("a", None).unwrap_err().0.message, "a has no earlier version");
+        assert_eq!(history.rollback_target("a", Some(3)).unwrap().bundle, bundle(3));
+        assert_eq!(history.rollback_target("a", Some(9)).unwrap_err().0.message, "a has no version 9");
+    }
+
+    #[test]
+    fn a_rollback_returns_to_the_files_that_were_served_before_the_last_deploy() {
+        let mut history = deployed([1, 2]);
+        history.push(Version { rollback_to: Some(1), ..history.versions[0] });
+        history.push(history.next(bundle(3), false, 0).unwrap());
+        assert_eq!(history.rollback_target("a", None).unwrap().bundle, bundle(1));
+    }
+
+    #[test]
+    fn simultaneous_deploys_get_different_numbers() {
+        let mut history = deployed([1]);
+        let both = [2, 3].map(|files| history.next(bundle(files), false, 0).unwrap());
+        both.into_iter().for_each(|version| history.push(version));
+        assert_eq!(history.versions.iter().map(|version| version.number).collect::<Vec<_>>(), [1, 2, 3]);
+    }
+}

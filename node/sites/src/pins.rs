@@ -1,0 +1,177 @@
+//! Keeps the pins of this node equal to what the records ask for: fetches missing bundles, and removes old ones.
+//!
+//! A row is written before a bundle is pinned, and deleted after the bundle is removed. So a crash leaks no pin.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use pop_api_error::{ApiError, Result};
+use pop_dag::Cid;
+use pop_retrieval::{ContentSource, FetchRequest, RetrievalJob, SourceChoice};
+use pop_rpc::ErrorCode;
+use pop_store::{Batch, Store};
+use pop_trade::MemberLinks;
+use tokio_util::sync::CancellationToken;
+
+use crate::history::folder;
+use crate::sites::Sites;
+
+/// The table of the bundles that this node has pinned. A key is the name of the site, a slash and the CID.
+const PINS: &str = "sites/pins";
+/// The annotation of a bundle that the owner has pinned too.
+const OWNER_PIN: &str = "pinned by owner";
+/// How long the retrieval of a bundle goes on without a new block.
+const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval of checks without a change of the records, for abandoned deploys and for damaged or restored bundles.
+const CHECK_INTERVAL: Duration = Duration::from_secs(600);
+/// The pauses after the first and the last of several failures.
+const RETRY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
+
+impl Sites {
+    /// Follows the records until `stop` is cancelled, and then waits for the tasks of all sites.
+    pub async fn run(self, stop: CancellationToken) {
+        let stop_tasks = self.0.stop.clone().drop_guard();
+        let (records, mut known) = (&self.0.parts.records, BTreeMap::new());
+        let follow = async {
+            let mut changed = records.subscribe();
+            records.caught_up().await;
+            match self.with_store(|store| load_pins(store, "")).await {
+                Ok(pins) => pins.iter().for_each(|(site, _)| self.update_pins(site)),
+                Err(error) => tracing::warn!(%error, "cannot read the pins of sites"),
+            }
+            loop {
+                let stamps = self.stamps();
+                if stamps != known {
+                    self.publish_roots();
+                    let is_changed = |site: &&String| stamps.get(*site) != known.get(*site);
+                    let sites: BTreeSet<_> = stamps.keys().chain(known.keys()).filter(is_changed).collect();
+                    sites.into_iter().for_each(|site| self.update_pins(site));
+                    known = stamps;
+                }
+                // Cannot fail, because the records own the sender.
+                let _ = changed.changed().await;
+            }
+        };
+        let _: Option<()> = stop.run_until_cancelled(follow).await;
+        drop(stop_tasks);
+        self.0.tasks.close();
+        self.0.tasks.wait().await;
+        self.0.archives.close().await;
+    }
+
+    /// Records that the owner has pinned or unpinned a root. A bundle that the owner has pinned outlives its version.
+    ///
+    /// # Errors
+    /// The root is a bundle that must stay pinned for its site, or the store fails.
+    pub async fn on_owner_pin(&self, root: Cid, is_pinned: bool) -> Result<()> {
+        let has_bundle =
+            |site: &String| self.load(site).versions.iter().any(|version| version.bundle.cid.0 == root);
+        if !self.names().iter().any(has_bundle) {
+            return Ok(());
+        }
+        let value = is_pinned.then_some(&[][..]);
+        self.with_store(move |store| Ok(store.set_annotation(&root, OWNER_PIN, value).map(drop)?)).await?;
+        if is_pinned { Ok(()) } else { self.check_unused(&root) }
+    }
+
+    /// Starts the task that keeps the pins of a site up to date, and stops the previous one. Fetched blocks are kept.
+    pub(crate) fn update_pins(&self, site: &str) {
+        let stop = self.0.stop.child_token();
+        let mut states = self.0.states.write();
+        let state = states.entry(site.to_owned()).or_default();
+        let stamp = self.0.parts.records.last(&folder(site)).map(|record| record.stamp);
+        state.announced.take_if(|next| next.after != stamp);
+        state.task = Some(stop.clone().drop_guard());
+        self.0.tasks.spawn(stop.run_until_cancelled_owned(self.clone().keep_pins(site.to_owned())));
+    }
+
+    /// Pins a bundle, after fetching what is missing of it from the members or the backing store. Cancel safe.
+    pub(crate) async fn pin(&self, site: &str, bundle: Cid) -> Result<()> {
+        let key = format!("{site}/{bundle}");
+        let prepare = move |store: &Store| {
+            let (guard, state) = (store.protect(&bundle), store.state());
+            if state.get(PINS, key.as_bytes())?.is_none() {
+                state.apply(Batch::new().put(PINS, key, []))?;
+            }
+            Ok((guard, store.ref_meta(&bundle)?.filter(|found| found.complete)))
+        };
+        let (_guard, stored) = self.with_store(prepare).await?;
+        if stored.is_none() {
+            let parts = &self.0.parts;
+            let backed = parts.backed.clone().map(|backed| -> Arc<dyn ContentSource> { Arc::new(backed) });
+            let sources: Vec<_> =
+                parts.members.iter().map(MemberLinks::stored_content).chain(backed).collect();
+            if sources.is_empty() {
+                return Err(ApiError::new(
+                    ErrorCode::NotFound,
+                    "the node has no cluster and no backing store",
+                ));
+            }
+            let request = FetchRequest::whole_root(bundle, FETCH_TIMEOUT);
+            parts.retriever.retrieve(RetrievalJob::new(request, SourceChoice::Only(sources))).await?;
+        }
+        if stored.is_some_and(|found| found.pinned) {
+            return Ok(());
+        }
+        self.with_store(move |store| Ok(store.set_pinned(&bundle, true)?)).await
+    }
+
+    /// Removes the bundles of a site that no version needs any more. Waits for a running deploy. Cancel safe.
+    pub(crate) async fn release(&self, site: &str) -> Result<()> {
+        let lock = self.0.locks.lock(site).await;
+        let history = self.load(site);
+        let wanted: BTreeSet<_> = self.wanted(site, &history).iter().map(|bundle| bundle.cid.0).collect();
+        self.with_store(move |store| {
+            let pins = load_pins(store, &format!("{}/", lock.name()))?;
+            let mut bundles: BTreeSet<_> = pins.into_iter().map(|(_, bundle)| bundle).collect();
+            for version in history.versions {
+                // The backing store restores the pins of a lost volume, but not their rows.
+                let found = store.ref_meta(&version.bundle.cid.0)?;
+                bundles.extend(found.filter(|found| found.pinned).map(|found| found.root));
+            }
+            for bundle in bundles.difference(&wanted) {
+                if store.get_annotation(bundle, OWNER_PIN)?.is_none() {
+                    store.remove(bundle)?;
+                }
+                store.state().apply(Batch::new().delete(PINS, format!("{}/{bundle}", lock.name())))?;
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// Brings the pins of a site up to date, again and again as long as it has any.
+    async fn keep_pins(self, site: String) {
+        let [mut pause, longest] = RETRY;
+        loop {
+            let is_last = self.wanted(&site, &self.load(&site)).is_empty();
+            let mut outcome = self.release(&site).await;
+            let (permit, history) = (self.0.updates.acquire().await, self.load(&site));
+            for bundle in history.kept() {
+                outcome = outcome.and(self.pin(&site, bundle.cid.0).await);
+            }
+            drop(permit);
+            match outcome {
+                Ok(()) if is_last => return,
+                Ok(()) => tokio::time::sleep(CHECK_INTERVAL).await,
+                Err(error) => {
+                    if pause < longest {
+                        tracing::warn!(site, %error, "cannot get all versions of a site; trying again");
+                    }
+                    tokio::time::sleep(pause).await;
+                    pause = longest.min(pause * 4);
+                }
+            }
+        }
+    }
+}
+
+/// Returns the sites and the bundles of the rows with a prefix. Blocks the thread.
+fn load_pins(store: &Store, prefix: &str) -> Result<Vec<(String, Cid)>> {
+    let parse = |key: &[u8]| {
+        let (site, bundle) = str::from_utf8(key).ok()?.split_once('/')?;
+        Some((site.to_owned(), bundle.parse().ok()?))
+    };
+    Ok(store.state().scan(PINS, prefix.as_bytes())?.iter().filter_map(|(key, _)| parse(key)).collect())
+}

@@ -1,0 +1,268 @@
+//! The handle to the sites of a node, and what can be read through it.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use parking_lot::RwLock;
+use pop_api_error::{ApiError, Result};
+use pop_backup::backing_store::BackedContent;
+use pop_content::private::PrivateContent;
+use pop_dag::Cid;
+use pop_gateway::RetrievalRequest;
+use pop_gateway::hosts::{self, FallbackRoot, HostNames, SiteVersion};
+use pop_records::{RecordError, Records, Stamp};
+use pop_retrieval::Retriever;
+use pop_rpc::{ErrorCode, SiteEntry};
+use pop_store::Store;
+use pop_task::{NameLocks, Pool};
+use pop_trade::MemberLinks;
+use tokio::sync::{Semaphore, watch};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+
+use crate::bundle;
+use crate::history::{Bundle, FOLDER, History, Version, folder, unknown_site};
+
+/// Maximum number of archives that are received at the same time. Each occupies a thread while its client sends.
+const MAX_ARCHIVES: usize = 8;
+/// Maximum number of sites whose pins are brought up to date at the same time.
+const MAX_UPDATES: usize = 4;
+
+/// The parts of the node that sites use.
+pub struct Parts {
+    /// The store of public content.
+    pub store: Store,
+    /// The private content, which a deploy must not make public.
+    pub private: PrivateContent,
+    /// The thread pool for blocking work.
+    pub pool: Pool,
+    /// The records with the histories.
+    pub records: Records,
+    /// The retriever for versions that this node lacks.
+    pub retriever: Retriever,
+    /// The links to the other members, if the node belongs to a cluster.
+    pub members: Option<MemberLinks>,
+    /// The backing store, if one is configured.
+    pub backed: Option<BackedContent>,
+}
+
+/// A handle to the sites of a node. Clones share them.
+#[derive(Clone)]
+pub struct Sites(pub(crate) Arc<SharedSites>);
+
+pub(crate) struct SharedSites {
+    pub(crate) parts: Parts,
+    /// A site is locked during a deploy and while its bundles are released, so a new bundle is not taken for an old one.
+    pub(crate) locks: NameLocks,
+    pub(crate) states: RwLock<HashMap<String, SiteState>>,
+    roots: watch::Sender<BTreeMap<String, Cid>>,
+    host_names: watch::Sender<BTreeSet<String>>,
+    pub(crate) archives: Pool,
+    pub(crate) updates: Semaphore,
+    pub(crate) tasks: TaskTracker,
+    /// Cancelled when the node stops.
+    pub(crate) stop: CancellationToken,
+}
+
+/// What this node has in memory about a site.
+#[derive(Default)]
+pub(crate) struct SiteState {
+    /// The current version for the gateway, with the stamp of its record.
+    pub(crate) served: Option<(Stamp, Arc<SiteVersion>)>,
+    pub(crate) announced: Option<AnnouncedBundle>,
+    /// Stops the task that keeps the pins up to date.
+    pub(crate) task: Option<DropGuard>,
+}
+
+/// A bundle that another member is about to make current.
+#[derive(Clone, Copy)]
+pub(crate) struct AnnouncedBundle {
+    pub(crate) bundle: Bundle,
+    /// The last record of the site at the time of the announcement, which ends with the next record.
+    pub(crate) after: Option<Stamp>,
+    pub(crate) until: SystemTime,
+}
+
+impl SiteState {
+    /// Returns the announced bundle, unless the deploy has ended.
+    pub(crate) fn announced(&self, history: &History) -> Option<AnnouncedBundle> {
+        self.announced.filter(|next| next.after == history.stamp && next.until > SystemTime::now())
+    }
+}
+
+impl Sites {
+    /// Creates the handle. The caller must also spawn [`Self::run`].
+    pub fn new(parts: Parts) -> Self {
+        let sites = Self(Arc::new(SharedSites {
+            parts,
+            locks: NameLocks::default(),
+            states: RwLock::default(),
+            roots: watch::Sender::default(),
+            host_names: watch::Sender::default(),
+            archives: Pool::with_limit(MAX_ARCHIVES),
+            updates: Semaphore::new(MAX_UPDATES),
+            tasks: TaskTracker::new(),
+            stop: CancellationToken::new(),
+        }));
+        sites.publish_roots();
+        sites.serve_members();
+        sites
+    }
+
+    /// Returns a receiver of the current root of each site, which follows the deploys of all members.
+    pub fn roots(&self) -> watch::Receiver<BTreeMap<String, Cid>> {
+        self.0.roots.subscribe()
+    }
+
+    /// Returns a receiver of the names of all sites.
+    pub fn host_names(&self) -> HostNames {
+        self.0.host_names.subscribe()
+    }
+
+    /// Returns the current version of a site for the gateway. Does not block.
+    pub fn served(&self, site: &str) -> Option<Arc<SiteVersion>> {
+        // The record decides, so a member serves a version from the moment at which it confirms it.
+        let stamp = self.0.parts.records.last(&folder(site))?.stamp;
+        let cached = self.0.states.read().get(site).and_then(|state| state.served.clone());
+        if let Some((_, served)) = cached.filter(|(known, _)| *known == stamp) {
+            return Some(served);
+        }
+        let history = self.load(site);
+        let mut served = history.current()?.to_served();
+        let mut states = self.0.states.write();
+        let state = states.entry(site.to_owned()).or_default();
+        // The pages of a member that has switched a moment earlier ask for the new scripts.
+        let next = state.announced(&history);
+        served
+            .fallbacks
+            .extend(next.map(|next| FallbackRoot { root: next.bundle.root.0, until: next.until }));
+        Some(Arc::clone(&state.served.insert((history.stamp?, Arc::new(served))).1))
+    }
+
+    /// Returns the same request with the bundle as its root, by which the backing store knows the content. Returns `None`
+    /// if no site uses the root.
+    pub fn locate(&self, mut request: RetrievalRequest) -> Option<RetrievalRequest> {
+        self.names().iter().find_map(|site| {
+            let bundles = self.wanted(site, &self.load(site));
+            let found =
+                |bundle: &Bundle| Some((bundle.cid.0, bundle::entry_name(bundle, site, &request.root)?));
+            let (root, entry) = bundles.iter().find_map(found)?;
+            request.root = root;
+            request.path.insert(0, entry.to_owned());
+            Some(())
+        })?;
+        Some(request)
+    }
+
+    /// Returns the current version of each site. Cancel safe.
+    ///
+    /// # Errors
+    /// The store fails.
+    pub async fn list(&self) -> Result<Vec<SiteEntry>> {
+        self.0.parts.records.caught_up().await;
+        let current = |site: String| Some((self.load(&site).current()?, site));
+        self.describe(self.names().into_iter().filter_map(current).collect()).await
+    }
+
+    /// Returns the versions of a site, the newest first. Cancel safe.
+    ///
+    /// # Errors
+    /// The site does not exist, or the store fails.
+    pub async fn history(&self, site: &str) -> Result<Vec<SiteEntry>> {
+        let site = parse_name(site)?;
+        self.0.parts.records.caught_up().await;
+        let versions = self.load(&site).versions;
+        if versions.is_empty() {
+            return Err(unknown_site(&site));
+        }
+        self.describe(versions.into_iter().rev().map(|version| (version, site.clone())).collect()).await
+    }
+
+    /// Fails if a site needs a root, so that it cannot be removed or made private.
+    ///
+    /// # Errors
+    /// The root belongs to one of the pinned versions of a site.
+    pub fn check_unused(&self, root: &Cid) -> Result<()> {
+        let is_used =
+            |bundle: &Bundle| [bundle.cid, bundle.root].iter().any(|cid| cid.0.hash() == root.hash());
+        match self.names().into_iter().find(|site| self.load(site).kept().iter().any(is_used)) {
+            Some(site) => {
+                Err(ApiError::new(ErrorCode::Refused, format!("{root} is a version of the site {site}"))
+                    .with_hint(format!(
+                        "a site keeps its last five versions; `pop site rm {site}` removes all of them"
+                    )))
+            }
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn load(&self, site: &str) -> History {
+        History::load(&self.0.parts.records, site)
+    }
+
+    /// Returns the stamp of the last record of each site.
+    pub(crate) fn stamps(&self) -> BTreeMap<String, Stamp> {
+        let records = self.0.parts.records.list(FOLDER);
+        let site = |key: &str| Some(key.split('/').nth(1)?.to_owned());
+        records.iter().filter_map(|record| Some((site(&record.key)?, record.stamp))).collect()
+    }
+
+    pub(crate) fn names(&self) -> BTreeSet<String> {
+        self.stamps().into_keys().collect()
+    }
+
+    /// Returns the bundles of a site that this node should have pinned.
+    pub(crate) fn wanted(&self, site: &str, history: &History) -> Vec<Bundle> {
+        let announced = self.0.states.read().get(site).and_then(|state| state.announced(history));
+        history.kept().into_iter().chain(announced.map(|next| next.bundle)).collect()
+    }
+
+    /// Updates the values of [`Self::roots`] and [`Self::host_names`].
+    pub(crate) fn publish_roots(&self) {
+        self.0.roots.send_if_modified(|roots| {
+            let current = |site: String| Some((site.clone(), self.served(&site)?.root));
+            let new: BTreeMap<_, _> = self.names().into_iter().filter_map(current).collect();
+            if !roots.keys().eq(new.keys()) {
+                self.0.host_names.send_replace(new.keys().cloned().collect());
+            }
+            std::mem::replace(roots, new) != *roots
+        });
+    }
+
+    /// Runs blocking work with the store.
+    pub(crate) async fn with_store<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Store) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let store = self.0.parts.store.clone();
+        self.0.parts.pool.run(move || work(&store)).await?
+    }
+
+    /// Converts versions with the names of their sites to the API's type, without URLs.
+    pub(crate) async fn describe(&self, versions: Vec<(Version, String)>) -> Result<Vec<SiteEntry>> {
+        let entry = |store: &Store, version: Version, site| {
+            let Version { number, bundle, time, rollback_to, .. } = version;
+            let stored = store.ref_meta(&bundle.cid.0)?.is_some_and(|found| found.complete && found.pinned);
+            let Bundle { root, size, .. } = bundle;
+            Ok(SiteEntry { site, version: number, root, size, time_s: time, rollback_to, stored, url: None })
+        };
+        self.with_store(move |store| {
+            versions.into_iter().map(|(version, site)| entry(store, version, site)).collect()
+        })
+        .await
+    }
+}
+
+/// Returns the host name of a site in lower case.
+///
+/// # Errors
+/// The text is not a DNS name.
+pub fn parse_name(text: &str) -> Result<String> {
+    hosts::parse_name(text).map_err(|error| ApiError::of(ErrorCode::Usage, &error))
+}
+
+/// Converts the error of a write to the records.
+pub(crate) fn record_error(error: RecordError) -> ApiError {
+    ApiError::of(ErrorCode::Storage, &error)
+}

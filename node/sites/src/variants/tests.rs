@@ -1,0 +1,107 @@
+//! Tests of which variants are written, and of their reuse.
+
+use pop_content::upload::UploadTree;
+use pop_dag::{Block, MemoryBlocks, SinkError};
+use pop_testkit::random_bytes;
+
+use super::*;
+
+/// A sink that keeps the blocks that it gets.
+struct Written(Vec<Block>);
+
+impl BlockSink for Written {
+    fn accept(&mut self, block: Block) -> Result<(), SinkError> {
+        self.0.push(block);
+        Ok(())
+    }
+}
+
+fn text(word: &str) -> Vec<u8> {
+    word.repeat(300).into_bytes()
+}
+
+/// Stores files and their variants. Returns both trees, and the number of bytes that were compressed.
+fn deploy(
+    blocks: &mut MemoryBlocks,
+    files: &[(&str, Vec<u8>)],
+    previous: Option<PreviousTree>,
+) -> (PreviousTree, u64) {
+    let mut tree = UploadTree::default();
+    for (name, content) in files {
+        let file = add_file(&mut &content[..], &ChunkingOptions::default(), blocks, &mut |_| {}).unwrap();
+        tree.insert(name, file).unwrap();
+    }
+    let root = tree.write_root(&Profile::default(), blocks).unwrap().cid;
+    let (mut written, cancel, progress) = (Written(Vec::new()), Cancel::default(), Reporter::mute());
+    let mut compressor = Compressor::new(blocks, &mut written, &cancel, &progress);
+    let (entries, done) = (compressor.write_variants(&root, previous).unwrap(), compressor.done);
+    written.0.into_iter().for_each(|block| blocks.accept(block).unwrap());
+    let variants = *write_directory(entries, &Profile::default(), blocks).unwrap().0.cid();
+    (PreviousTree { files: root, variants: Some(variants) }, done)
+}
+
+fn variant(blocks: &MemoryBlocks, tree: PreviousTree, path: &str) -> Option<Vec<u8>> {
+    let path: Vec<_> = path.split('/').map(str::to_owned).collect();
+    let found = unixfs::resolve(&tree.variants.unwrap(), &path, blocks).ok()?;
+    let mut content = Vec::new();
+    write_file(&found.cid, blocks, &mut content, &mut |_| {}).unwrap();
+    Some(content)
+}
+
+#[test]
+fn variants_decode_to_their_file() {
+    let mut blocks = MemoryBlocks::new();
+    let (tree, _) = deploy(&mut blocks, &[("js/app.JS", text("let a;"))], None);
+    let [br, gz] = ["js/app.JS.br", "js/app.JS.gz"].map(|path| variant(&blocks, tree, path).unwrap());
+    let mut decoded = [Vec::new(), Vec::new()];
+    brotli::Decompressor::new(&br[..], 4096).read_to_end(&mut decoded[0]).unwrap();
+    flate2::read::GzDecoder::new(&gz[..]).read_to_end(&mut decoded[1]).unwrap();
+    assert_eq!(decoded, [text("let a;"), text("let a;")]);
+}
+
+#[test]
+fn files_that_would_not_gain_have_no_variants() {
+    let mut blocks = MemoryBlocks::new();
+    let files =
+        [("a/photo.jpg", text("a")), ("noise.js", random_bytes(4096, 1)), ("tiny.css", vec![b'a'; 100])];
+    let (tree, _) = deploy(&mut blocks, &files, None);
+    assert_eq!(unixfs::list(&tree.variants.unwrap(), &blocks).unwrap(), []);
+}
+
+#[test]
+fn own_variants_win_as_long_as_the_site_has_them() {
+    let mut blocks = MemoryBlocks::new();
+    let files = [("a.js", text("a")), ("a.js.br", b"own".to_vec())];
+    let (first, _) = deploy(&mut blocks, &files, None);
+    assert_eq!(variant(&blocks, first, "a.js.br").unwrap(), b"own");
+    assert!(variant(&blocks, first, "a.js.gz").is_some());
+    let (second, _) = deploy(&mut blocks, &files[..1], Some(first));
+    assert_ne!(variant(&blocks, second, "a.js.br").unwrap(), b"own");
+}
+
+#[test]
+fn only_changed_files_are_compressed_again() {
+    let mut blocks = MemoryBlocks::new();
+    let files = |word| [("a/same.js", text("a")), ("b/same.js", text("b")), ("b/changed.js", text(word))];
+    let (first, _) = deploy(&mut blocks, &files("c"), None);
+    let (second, done) = deploy(&mut blocks, &files("dd"), Some(first));
+    assert_eq!(done, 600);
+    assert_eq!(second.variants, deploy(&mut blocks, &files("dd"), None).0.variants);
+}
+
+#[test]
+fn entries_may_change_their_kind_between_deploys() {
+    let mut blocks = MemoryBlocks::new();
+    let versions = [
+        vec![("a.js", text("a"))],
+        vec![("a.js", text("a")), ("a.js.br/b.js", text("b"))],
+        vec![("a.js/c.js", text("c")), ("a.js.br", text("d"))],
+        vec![("a.js", text("a"))],
+    ];
+    let mut previous = None;
+    for files in versions {
+        let (tree, _) = deploy(&mut blocks, &files, previous);
+        assert_eq!(tree.variants, deploy(&mut blocks, &files, None).0.variants);
+        previous = Some(tree);
+    }
+}

@@ -1,0 +1,64 @@
+//! API methods for sites.
+
+use pop_api_error::{ApiError, Result};
+use pop_content::secrets::SecretPaths;
+use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployParams, SiteEntry, SiteRollbackParams};
+use pop_sites::DeploySource;
+
+use crate::node::NodeState;
+
+impl NodeState {
+    /// Deploys a site, for the control API and for the gateway.
+    pub(crate) async fn deploy_site(
+        &self,
+        site: &str,
+        source: DeploySource,
+        no_fallback: bool,
+        progress: Reporter,
+    ) -> Result<SiteChange> {
+        let site = pop_sites::parse_name(site)?;
+        if self.config.gateway_hosts.iter().any(|host| host.eq_ignore_ascii_case(&site)) {
+            let error = ApiError::new(ErrorCode::Usage, format!("{site} is a name of the gateway itself"));
+            return Err(error.with_hint(format!("choose another one, like www.{site}")));
+        }
+        let change = self.sites.deploy(&site, source, no_fallback, progress).await?;
+        Ok(SiteChange { current: with_url(self, change.current), ..change })
+    }
+}
+
+/// Makes a directory the current version of a site.
+pub(super) async fn deploy(
+    node: &NodeState,
+    params: SiteDeployParams,
+    progress: Reporter,
+) -> Result<SiteChange> {
+    let source =
+        DeploySource::Directory(node.resolve_path(&params.path)?, SecretPaths::new(&node.repo, &node.config));
+    node.deploy_site(&params.site, source, params.no_fallback, progress).await
+}
+
+/// Makes an earlier version of a site the current one.
+pub(super) async fn rollback(
+    node: &NodeState,
+    params: SiteRollbackParams,
+    progress: Reporter,
+) -> Result<SiteChange> {
+    let change = node.sites.rollback(&params.site, params.version, params.no_fallback, progress).await?;
+    Ok(SiteChange { current: with_url(node, change.current), ..change })
+}
+
+/// Adds the URLs of their sites to versions.
+pub(super) fn with_urls(node: &NodeState, entries: Vec<SiteEntry>) -> Vec<SiteEntry> {
+    entries.into_iter().map(|entry| with_url(node, entry)).collect()
+}
+
+/// Adds the URL of its site to a version, if the node has a gateway.
+fn with_url(node: &NodeState, entry: SiteEntry) -> SiteEntry {
+    let url = node.gateway.get().and_then(|urls| {
+        let (scheme, authority) = urls.https.as_ref().unwrap_or(&urls.http).split_once("://")?;
+        let port = authority.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
+        let port = port.filter(|port| (scheme, *port) != ("http", 80)).map(|port| format!(":{port}"));
+        Some(format!("{scheme}://{}{}/", entry.site, port.unwrap_or_default()))
+    });
+    SiteEntry { url, ..entry }
+}

@@ -195,15 +195,16 @@ impl Records {
     /// Waits until this node has learned what was written while it was away, or has found no member for up to ten
     /// seconds after its start. From then on, it returns at once, and is cheap enough for each request. Cancel safe.
     pub async fn caught_up(&self) {
-        while !self.0.holders.borrow().is_current {
+        while let Some(deadline) = self.catch_up_deadline() {
             let mut holders = self.0.holders.subscribe();
-            let limit = if holders.borrow().is_empty() { DISCOVERY_TIMEOUT } else { CATCH_UP_TIMEOUT };
-            if self.0.opened.elapsed() >= limit {
-                return;
-            }
             // The loop looks at both outcomes.
-            let _ = timeout_at(self.0.opened + limit, holders.wait_for(|holders| holders.is_current)).await;
+            let _ = timeout_at(deadline, holders.wait_for(|holders| holders.is_current)).await;
         }
+    }
+
+    /// Returns whether [`Self::caught_up`] would return at once.
+    pub fn is_caught_up(&self) -> bool {
+        self.catch_up_deadline().is_none()
     }
 
     /// Records that a holder has connected, so that writers wait for it until its [`Feed`](crate::Feed) is dropped.
@@ -231,6 +232,13 @@ impl Records {
             self.0.holders.send_modify(|holders| holders.on_sent_all(name, is_current));
         }
         Ok(())
+    }
+
+    /// Returns when this node stops waiting for members, or `None` if it no longer waits.
+    fn catch_up_deadline(&self) -> Option<Instant> {
+        let holders = self.0.holders.borrow();
+        let limit = if holders.is_empty() { DISCOVERY_TIMEOUT } else { CATCH_UP_TIMEOUT };
+        Some(self.0.opened + limit).filter(|deadline| !holders.is_current && Instant::now() < *deadline)
     }
 
     /// Stores the record that `make` returns for the table and the number of this writer.

@@ -158,6 +158,7 @@ async fn a_node_that_is_alone_waits_longer_for_members_that_it_knows() {
     let dir = tempfile::tempdir().unwrap();
     for seconds in [3, 10] {
         let (records, began) = (open(&dir, true), tokio::time::Instant::now());
+        assert!(!records.is_caught_up());
         records.caught_up().await;
         assert_eq!(began.elapsed().as_secs(), seconds);
         records.receive("member 1", Update::default()).await.unwrap();

@@ -193,6 +193,9 @@ impl NodeStatus for NodeMonitor {
         if self.node.traffic.shaper().is_cap_reached() {
             problems.push("the monthly traffic cap is reached".to_owned());
         }
+        if !self.node.records.is_caught_up() {
+            problems.push("the node waits for the latest deploys and purges".to_owned());
+        }
         problems.extend(self.check_age(MAX_AGE));
         problems
     }

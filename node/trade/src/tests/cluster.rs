@@ -1,5 +1,7 @@
 //! Deals between nodes that share one cache. Retrievals for other members are tested in `web/retrieval/tests/cluster.rs`.
 
+mod links;
+
 use super::*;
 
 /// Returns a request of a member that needs stored content.

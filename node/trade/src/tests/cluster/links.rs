@@ -1,0 +1,143 @@
+//! Records and requests between the members of a cluster.
+
+use std::io;
+
+use futures::{StreamExt, stream};
+use http::{Request, Response};
+use http_body_util::{BodyExt, Empty, StreamBody};
+use hyper::body::Frame;
+use pop_records::Records;
+
+use super::*;
+
+/// A node with its records and links.
+struct LinkedNode {
+    node: Node,
+    records: Records,
+    links: MemberLinks,
+}
+
+impl LinkedNode {
+    fn start(setup: Setup) -> Self {
+        let mut node = Node::idle(setup);
+        let records = Records::open(node.shared.store.state(), Pool::new(), false).unwrap();
+        let links = node.trade.link_members(&records, Arc::get_mut(&mut node.router).unwrap()).unwrap();
+        links.serve_calls("echo", |request| async { request });
+        node.serve();
+        Self { node, records, links }
+    }
+
+    /// Waits until the node has tried to send its records to this number of peers, and returns who has confirmed them.
+    async fn confirmed(&self, peers: usize) -> Vec<String> {
+        within(async {
+            loop {
+                let found = self.records.replicated().await;
+                if found.confirmed.len() + found.missing.len() == peers {
+                    break found.confirmed;
+                }
+                tokio::task::yield_now().await;
+            }
+        })
+        .await
+    }
+
+    async fn get(&self, member: u32, service: &'static str) -> io::Result<Response<MemberBody>> {
+        let request = Request::new(Empty::new().map_err(|never| match never {}).boxed_unsync());
+        within(self.links.send(member, service, request)).await
+    }
+}
+
+fn member(ordinal: u8) -> Setup {
+    Setup::member(ordinal, price(), &Arc::default())
+}
+
+async fn pair() -> (LinkedNode, LinkedNode) {
+    let (a, b) = (LinkedNode::start(member(0)), LinkedNode::start(member(1)));
+    a.node.join(&b.node).await;
+    assert_eq!(a.confirmed(1).await, ["member 1"]);
+    (a, b)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_has_the_records_of_a_node_before_its_request() {
+    let (a, b) = pair().await;
+    let records = b.records.clone();
+    b.links
+        .serve_calls("read", move |_| std::future::ready(records.get("key").unwrap().value.clone().into()));
+    for value in 0..20 {
+        a.records.put("key", vec![value]).await.unwrap();
+        let answers = a.links.call_all("read", Buf::new(), DEADLINE).await;
+        assert_eq!(answers[0].1.as_ref().unwrap()[..], [value]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn responses_that_are_not_read_do_not_stop_others() {
+    let (a, b) = pair().await;
+    b.links.serve("endless", |_| async {
+        let frames = stream::repeat_with(|| Ok(Frame::data(Buf::from_static(&[0; 1 << 16]))));
+        Ok(Response::new(StreamBody::new(frames).boxed_unsync()))
+    });
+    let mut unread = Vec::new();
+    for _ in 0..16 {
+        unread.push(a.get(1, "endless").await.unwrap());
+    }
+    // More than the substreams that a peer may have at once.
+    for answer in futures::future::join_all((0..400).map(|_| a.get(1, "echo"))).await {
+        within(answer.unwrap().into_body().collect()).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_body_of_a_member_that_stops_ends_with_an_error() {
+    let (a, b) = pair().await;
+    b.links.serve("stalled", |_| async {
+        let frames = stream::iter([Ok(Frame::data(Buf::from_static(b"start")))]).chain(stream::pending());
+        Ok(Response::new(StreamBody::new(frames).boxed_unsync()))
+    });
+    let body = a.get(1, "stalled").await.unwrap().into_body();
+    drop(b);
+    assert!(within(body.collect()).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_response_without_a_body_keeps_its_length() {
+    let (a, b) = pair().await;
+    b.links.serve("unchanged", |_| async {
+        let body = Empty::new().map_err(|never| match never {}).boxed_unsync();
+        Ok(Response::builder().status(304).header("content-length", 7).body(body).unwrap())
+    });
+    let (head, body) = a.get(1, "unchanged").await.unwrap().into_parts();
+    assert_eq!((head.status.as_u16(), head.headers.len()), (304, 1));
+    assert_eq!(head.headers["content-length"], "7");
+    assert!(within(body.collect()).await.unwrap().to_bytes().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strangers_can_neither_write_records_nor_send_requests() {
+    let node = LinkedNode::start(member(0));
+    node.records.put("own", vec![1]).await.unwrap();
+    // A node with the same list, but without a key from the seed.
+    let stranger = LinkedNode::start(Setup { key: None, ..member(1) });
+    stranger.records.put("foreign", vec![1]).await.unwrap();
+    stranger.node.join(&node.node).await;
+    assert!(stranger.confirmed(1).await.is_empty());
+    assert_eq!((node.records.get("foreign"), stranger.records.get("own")), (None, None));
+    // A server of HTTP/2 begins with its settings.
+    if let Ok(mut stream) = within(stranger.node.shared.net.open_stream(node.node.id(), MEMBER_HTTP)).await {
+        let read = within(futures::AsyncReadExt::read(&mut stream, &mut [0; 9])).await;
+        assert_eq!(read.unwrap_or(0), 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_of_an_older_release_is_missing_and_owns_no_key() {
+    let node = LinkedNode::start(member(0));
+    let mut older = member(1);
+    older.protocols.retain(|id| id != RECORDS && id != MEMBER_HTTP);
+    let older = Node::start(older);
+    node.node.join(&older).await;
+    assert!(node.confirmed(1).await.is_empty());
+    assert_eq!(node.links.order(b"key"), [None]);
+    assert!(node.links.call_all("echo", Buf::new(), DEADLINE).await.is_empty());
+}

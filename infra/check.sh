@@ -108,9 +108,11 @@ check_values() {
     check_rendered peers.hostPort=true "+announce=/ip4/\$(HOST_IP)/tcp/41504"
     check_rendered "peers.hostPort=true,peers.announce={/dns/\$(NODE_NAME)}" "+announce=/dns/\$(NODE_NAME)/udp/41504" \
         "+fieldPath: spec.nodeName" -/ip4/
+    check_rendered "zones[0].name=a,zones[0].origin=http://b,zones[0].path=/c/,zones[0].share=true" "+zones=a=http://b;path=/c/;share"
+    check_rendered gateway.tokenSecret=mine "+secretName: mine" +upload-token-file= -zones=
     # `helm upgrade --reuse-values` lacks the values that the installed chart did not have.
     check_rendered "$type=NodePort,peers.hostPort=true$(printf ',%s=null' serviceAccount extra{Env,Volumes,VolumeMounts} \
-        peers.announce networkPolicy.allowMetadata gateway.service.{externalTrafficPolicy,ipFamilyPolicy})" \
+        zones gateway.tokenSecret peers.announce networkPolicy.allowMetadata gateway.service.{externalTrafficPolicy,ipFamilyPolicy})" \
         "+externalTrafficPolicy: Local" +announce=/ip4/ +except:
 }
 
@@ -134,7 +136,8 @@ for file in "$work"/*.yaml; do
     check_flags "$file"
 done
 for value in replicas=many unknown=1 cache.sizeGiB=0 settings.price=1 wallet.chain=https://filecoin.example \
-    "peers.announce={/dns/a}" "peers.hostPort=true,peers.announce={/dns/a/tcp/1}" serviceAccount.annotations.a=b; do
+    "peers.announce={/dns/a}" "peers.hostPort=true,peers.announce={/dns/a/tcp/1}" serviceAccount.annotations.a=b \
+    "zones[0].name=a" "zones[0].name=a,zones[0].origin=http://me:secret@b" gateway.enabled=false,gateway.tokenSecret=a; do
     check_rejected "$value"
 done
 check_values

@@ -32,6 +32,9 @@ gateway:
   fetchFor: []
   # Networks of reverse proxies, such as an ingress controller, whose X-Forwarded headers are trusted.
   proxies: []
+  # A Secret whose key `tokens` has the tokens for deploys, purges and uploads, in lines like
+  # `ci:TOKEN deploy=www.example purge=assets.example`.
+  tokenSecret: ""
   service:
     # ClusterIP, NodePort or LoadBalancer.
     type: ClusterIP
@@ -42,6 +45,11 @@ gateway:
     # PreferDualStack or RequireDualStack for addresses of both IP versions. The cluster's first version when empty.
     ipFamilyPolicy: ""
     annotations: {}
+
+# HTTP servers whose responses the nodes cache, like {name: assets.example, origin: "https://origin.example"}. The name is
+# the host that clients ask for. Optional: `path: /debian/` limits a zone to a prefix, and `share: true` offers its bodies to
+# nodes outside of the cluster.
+zones: []
 
 backingStore:
   # A bucket that also keeps the pinned content of all nodes, like s3://BUCKET/PREFIX, so that it survives the loss of all

@@ -3,7 +3,11 @@ image: {pullSecrets: [{name: registry}]}
 cache: {storageClass: fast}
 gateway:
   proxies: [10.0.0.0/8]
+  tokenSecret: pop-tokens
   service: {type: LoadBalancer, ipFamilyPolicy: PreferDualStack, annotations: {example.org/internal: "true"}}
+zones:
+  - {name: assets.example, origin: "https://origin.example"}
+  - {name: debian, origin: "http://mirror.example/debian/", path: /debian/, share: true}
 backingStore: {url: "s3://bucket/pop", existingSecret: pop-bucket}
 peers:
   hostPort: true

@@ -81,7 +81,13 @@ true
 {{- with .proxies }}
 - --gateway-proxies={{ join "," . }}
 {{- end }}
+{{- if .tokenSecret }}
+- --upload-token-file=/etc/pop/tokens/tokens
 {{- end }}
+{{- end }}
+{{- end }}
+{{- range .Values.zones }}
+- "--zones={{ .name }}={{ .origin }}{{ with .path }};path={{ . }}{{ end }}{{ if .share }};share{{ end }}"
 {{- end }}
 {{- with .Values.backingStore.url }}
 - --backing-store={{ . }}

@@ -7,6 +7,9 @@
 {{- if and (.Values.serviceAccount).annotations (not .Values.serviceAccount.create) }}
 {{- fail "serviceAccount.annotations requires serviceAccount.create: the chart does not change an existing account" }}
 {{- end }}
+{{- if and (or .Values.zones .Values.gateway.tokenSecret) (not .Values.gateway.enabled) }}
+{{- fail "zones and gateway.tokenSecret require gateway.enabled: the gateway serves their requests" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -149,6 +152,9 @@ spec:
             {{- if .Values.wallet.existingSecret }}
             - {name: wallet, mountPath: /etc/pop/wallet, readOnly: true}
             {{- end }}
+            {{- if .Values.gateway.tokenSecret }}
+            - {name: pop-tokens, mountPath: /etc/pop/tokens, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -164,6 +170,14 @@ spec:
           secret:
             secretName: {{ . }}
             defaultMode: 0400
+        {{- end }}
+        {{- with .Values.gateway.tokenSecret }}
+        - name: pop-tokens
+          secret:
+            secretName: {{ . }}
+            defaultMode: 0400
+            items:
+              - {key: tokens, path: tokens}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

@@ -4,6 +4,8 @@
 //! crate and cannot be reached through the gateway.
 
 mod content;
+mod hosted;
+mod site;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,21 +15,27 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as _;
 
+use self::hosted::HostRoute;
+pub(crate) use self::site::SiteCache;
 use crate::error::HttpError;
 use crate::pages;
 use crate::request::content_request::UrlOrigin;
 use crate::request::{self, ParsedRequest, headers};
 use crate::server::Upgrade;
 use crate::state::GatewayState;
-use crate::upload;
+use crate::upload::{self, HostCommand};
 
 /// Handles an HTTP request. Returns the response with the headers that all responses have; errors are converted to
-/// responses.
+/// responses. Sites and zones have their own headers.
 pub(crate) async fn handle(state: Arc<GatewayState>, request: Request<Body>, peer: IpAddr) -> Response<Body> {
+    let (head, body) = request.into_parts();
+    if let Some(route) = HostRoute::find(&state, &head, peer) {
+        return route.respond(state, head, body).await;
+    }
     let has_uploads = state.settings.uploads.is_some();
-    let is_head = request.method() == Method::HEAD;
-    let request_headers = request.headers().clone();
-    let mut response = match route(&state, request, peer).await {
+    let is_head = head.method == Method::HEAD;
+    let request_headers = head.headers.clone();
+    let mut response = match route(&state, head, body, peer).await {
         Ok(response) => response,
         Err(error) => error.into_response_for(&request_headers),
     };
@@ -52,14 +60,17 @@ fn remove_body(mut response: Response<Body>) -> Response<Body> {
 /// Handles a request with the function for its method and path.
 async fn route(
     state: &Arc<GatewayState>,
-    request: Request<Body>,
+    head: Parts,
+    body: Body,
     peer: IpAddr,
 ) -> Result<Response<Body>, HttpError> {
     let has_uploads = state.settings.uploads.is_some();
-    request::check_length(request.uri())?;
-    let (head, body) = request.into_parts();
+    request::check_length(&head.uri)?;
     if let Some(https_redirect) = &state.https_redirect {
         https_redirect.check(&state.settings, &head, peer)?;
+    }
+    if let Some(command) = HostCommand::from_request(&head) {
+        return command.respond(state, &head, body).await;
     }
     match head.method {
         Method::GET if request::is_web_socket(&state.settings, &head, peer)? => {

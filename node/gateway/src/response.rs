@@ -9,6 +9,7 @@ pub(crate) mod disposition;
 pub(crate) mod file;
 pub(crate) mod raw;
 pub(crate) mod redirects;
+mod stored;
 pub(crate) mod tar;
 
 use std::io;

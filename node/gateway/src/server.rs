@@ -75,6 +75,11 @@ pub(crate) enum Upgrade {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ServedRoot(pub(crate) Cid);
 
+/// A response extension that exempts the body from the time limit for a whole response. A stalled client is still
+/// disconnected.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NoTimeLimit;
+
 /// An error that prevents the gateway from starting.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -161,7 +166,10 @@ impl GatewayServer {
         let http = accept::listen(gateway.settings.listen)?;
         let https = match &gateway.settings.tls {
             Some(tls) => {
-                let (acceptor, renewal) = Acceptor::with_acme(&tls.source, acme)?;
+                let (acceptor, mut renewal) = Acceptor::with_acme(&tls.source, acme)?;
+                if let Some(names) = gateway.content.host_names() {
+                    renewal.follow_hosts(names);
+                }
                 gateway.https_redirect = tls
                     .redirect
                     .map(|port| request::https_redirect::HttpsRedirect::new(acceptor.clone(), port));

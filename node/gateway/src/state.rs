@@ -6,6 +6,7 @@ use crate::content::Content;
 use crate::content::cache::ContentCache;
 use crate::content::read_pool::ReadPool;
 use crate::content::traversal::TraversalLimits;
+use crate::handler::SiteCache;
 use crate::metrics::GatewayMetrics;
 use crate::request::content_lists::ContentLists;
 use crate::request::https_redirect::HttpsRedirect;
@@ -29,6 +30,7 @@ pub(crate) struct GatewayState {
     pub(crate) lists: ContentLists,
     /// Caches for blocks, paths, file nodes and media types.
     pub(crate) cache: ContentCache,
+    pub(crate) sites: SiteCache,
     pub(crate) metrics: GatewayMetrics,
     /// The memory limit for data that is waiting to be sent.
     pub(crate) budget: SendBudget,
@@ -42,6 +44,7 @@ impl GatewayState {
             uploads: settings.uploads.as_ref().map(|uploads| Arc::new(UploadLimiter::new(uploads))),
             lists: ContentLists::new(&settings.lists),
             cache: ContentCache::new(),
+            sites: SiteCache::new(),
             budget: SendBudget::new(settings.limits.send_memory),
             https_redirect: None,
             metrics: GatewayMetrics::new(),

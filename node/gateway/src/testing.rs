@@ -2,6 +2,7 @@
 
 pub(crate) mod arriving;
 pub(crate) mod dag;
+pub(crate) mod hosting;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;

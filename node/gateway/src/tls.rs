@@ -27,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::certificate_store::CertificateStore;
 use self::server_config::ServerConfigs;
+use crate::hosts::HostNames;
 use crate::reloading_file::FileError;
 use crate::settings::{AcmeOptions, CertificateSource};
 
@@ -210,6 +211,14 @@ pub(crate) enum CertificateRenewal {
 }
 
 impl CertificateRenewal {
+    /// Also orders a certificate for each site and zone, unless the certificate comes from files.
+    pub(crate) fn follow_hosts(&mut self, names: HostNames) {
+        match self {
+            Self::Files(_) => {}
+            Self::Acme(renewal) => renewal.follow_hosts(names),
+        }
+    }
+
     /// Renews the certificate until `stop` is cancelled.
     pub(crate) async fn run(self, stop: CancellationToken) {
         match self {

@@ -10,6 +10,7 @@ mod admission;
 mod body;
 mod file_names;
 mod headers;
+mod host_command;
 mod multipart;
 mod part_disposition;
 mod quota;
@@ -20,12 +21,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use axum::body::Body;
-use futures::FutureExt;
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use pop_units::ByteCount;
 
 pub(crate) use self::admission::UploadLimiter;
+pub(crate) use self::host_command::HostCommand;
 pub(crate) use self::tokens::UploadTokens;
 
 use self::admission::UploadPermit;
@@ -33,6 +34,7 @@ use self::body::{BodyLimits, UploadBody};
 use self::file_names::FileNames;
 use self::headers::UploadFormat;
 use self::multipart::{MultipartError, MultipartEvent, MultipartParser};
+use self::tokens::Uploader;
 use crate::content::{CompletedUpload, Upload, UploadError};
 use crate::error::HttpError;
 use crate::state::GatewayState;
@@ -53,21 +55,46 @@ pub(crate) async fn respond(
         let error = HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "this gateway accepts no uploads");
         return Err(error.with_header(header::ALLOW, HeaderValue::from_static("GET, HEAD, OPTIONS")));
     };
+    let mut body = limit_body(state, admission, head, body);
+    let result = receive_upload(state, admission, head, &mut body, peer).await;
+    if result.is_err() {
+        admission.discard(body);
+    }
+    state.metrics.count_upload(result.as_ref().ok().map(|(upload, _)| upload.size.get()));
+    result.and_then(|(upload, is_directory)| created_response(&upload, is_directory))
+}
+
+/// Returns the body of a request, with the limits on its size and duration.
+fn limit_body(state: &GatewayState, admission: &UploadLimiter, head: &Parts, body: Body) -> UploadBody {
     let limits = &state.settings.limits;
     let limits = BodyLimits {
         max_size: admission.max_size,
         stall_timeout: limits.stall_timeout,
         deadline: Instant::now() + limits.response_timeout,
     };
-    let mut body = UploadBody::new(body, head.headers.contains_key(header::EXPECT), limits);
-    let result = receive_upload(state, admission, head, &mut body, peer).await;
-    if result.is_err()
-        && let Some(discard) = body.discard_rest()
-    {
-        admission.discarding.spawn(discard.boxed());
+    UploadBody::new(body, head.headers.contains_key(header::EXPECT), limits)
+}
+
+/// Checks the declared size of a body against the limit, the store and the quota, and acquires a permit for it.
+async fn admit(
+    state: &GatewayState,
+    admission: &Arc<UploadLimiter>,
+    uploader: Uploader,
+    head: &Parts,
+) -> Result<UploadPermit, HttpError> {
+    let size = content_length(head)?;
+    if size > admission.max_size {
+        return Err(body::body_too_large_error(admission.max_size));
     }
-    state.metrics.count_upload(result.as_ref().ok().map(|(upload, _)| upload.size.get()));
-    result.and_then(|(upload, is_directory)| created_response(&upload, is_directory))
+    state.content.check_upload_size(size)?;
+    if admission.has_quotas() {
+        admission.restore_quota(
+            &uploader,
+            state.content.recorded_uploads(uploader.id()).await,
+            Instant::now(),
+        );
+    }
+    admission.acquire(uploader, size, Instant::now())
 }
 
 /// Checks the request head, receives the body and stores it. Also returns whether the root is a directory. If the
@@ -81,16 +108,8 @@ async fn receive_upload(
 ) -> Result<(CompletedUpload, bool), HttpError> {
     let uploader = access::authenticate(admission.tokens.as_ref(), head, peer).await?;
     let (format, options) = headers::parse(&head.headers)?;
-    let size = content_length(head)?;
-    if size > admission.max_size {
-        return Err(body::body_too_large_error(admission.max_size));
-    }
-    state.content.check_upload_size(size)?;
     let id = admission.has_quotas().then(|| uploader.id());
-    if let Some(id) = id {
-        admission.restore_quota(&uploader, state.content.recorded_uploads(id).await, Instant::now());
-    }
-    let mut permit = admission.acquire(uploader, size, Instant::now())?;
+    let mut permit = admit(state, admission, uploader, head).await?;
     let mut upload = state.content.start_upload(options).await?;
     match format {
         UploadFormat::Raw => receive_raw(&mut *upload, body, &mut permit).await?,

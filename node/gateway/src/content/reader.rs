@@ -36,8 +36,7 @@ pub(crate) struct ContentReader(Arc<ReaderState>);
 struct ReaderState {
     gateway: Arc<GatewayState>,
     request: RetrievalRequest,
-    /// Whether missing blocks may be retrieved.
-    may_retrieve: bool,
+    policy: RetrievalPolicy,
     /// The deadline for the response head; `None` if it is too far in the future for an [`Instant`].
     head_deadline: Option<Instant>,
     is_head_complete: AtomicBool,
@@ -48,6 +47,14 @@ struct ReaderState {
     is_counted: AtomicBool,
     /// Protects the content from eviction; acquired once.
     guard: OnceLock<Option<ContentGuard>>,
+}
+
+/// Whether missing blocks are retrieved, and under which rules of the node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum RetrievalPolicy {
+    Never,
+    Content,
+    Site,
 }
 
 /// A read job with a type-erased result, so that the code that runs jobs is compiled only once.
@@ -99,21 +106,27 @@ impl ContentReader {
     /// Creates a reader for a request. The time limit for the response head starts now.
     pub(crate) fn new(gateway: Arc<GatewayState>, request: RetrievalRequest, may_retrieve: bool) -> Self {
         let deadline = Instant::now().checked_add(head_timeout(&gateway));
-        Self::with_deadline(gateway, request, may_retrieve, deadline)
+        let policy = if may_retrieve { RetrievalPolicy::Content } else { RetrievalPolicy::Never };
+        Self::with_deadline(gateway, request, policy, deadline)
     }
 
-    /// Creates a reader for the content of a request. If `may_retrieve` is false, missing blocks are errors.
-    /// `head_deadline` is the time by which the response head must be ready.
+    /// Creates a reader for a file of a site, whose missing blocks are retrieved for every client.
+    pub(crate) fn for_site(gateway: Arc<GatewayState>, request: RetrievalRequest) -> Self {
+        let deadline = Instant::now().checked_add(head_timeout(&gateway));
+        Self::with_deadline(gateway, request, RetrievalPolicy::Site, deadline)
+    }
+
+    /// Creates a reader whose response head must be ready by `head_deadline`.
     fn with_deadline(
         gateway: Arc<GatewayState>,
         request: RetrievalRequest,
-        may_retrieve: bool,
+        policy: RetrievalPolicy,
         head_deadline: Option<Instant>,
     ) -> Self {
         Self(Arc::new(ReaderState {
             gateway,
             request,
-            may_retrieve,
+            policy,
             head_deadline,
             is_head_complete: AtomicBool::new(false),
             retrievals: Default::default(),
@@ -125,15 +138,15 @@ impl ContentReader {
     /// Returns a reader for another path below the same root, with the same deadline for the response head. `what`
     /// selects the part of the DAG at the path.
     pub(crate) fn for_path(&self, path: Vec<String>, what: DagScope) -> Self {
-        let ReaderState { gateway, request, may_retrieve, head_deadline, .. } = &*self.0;
+        let ReaderState { gateway, request, policy, head_deadline, .. } = &*self.0;
         let request = RetrievalRequest { path, what, bytes: None, ..request.clone() };
-        Self::with_deadline(Arc::clone(gateway), request, *may_retrieve, *head_deadline)
+        Self::with_deadline(Arc::clone(gateway), request, *policy, *head_deadline)
     }
 
     /// Returns a reader that reads only stored blocks. A missing block causes a 404 error.
     pub(crate) fn stored_only(&self) -> Self {
         let ReaderState { gateway, request, head_deadline, .. } = &*self.0;
-        Self::with_deadline(Arc::clone(gateway), request.clone(), false, *head_deadline)
+        Self::with_deadline(Arc::clone(gateway), request.clone(), RetrievalPolicy::Never, *head_deadline)
     }
 
     /// Removes the deadline for the response head, because it is complete. From now on, only the time until the next
@@ -285,14 +298,17 @@ impl ContentReader {
         cid: &Cid,
         slot: &OnceCell<Result<Retrieval, RetrievalError>>,
     ) -> Result<(), HttpError> {
-        if !self.0.may_retrieve {
+        if self.0.policy == RetrievalPolicy::Never {
             return Err(self.not_stored_error(cid));
         }
         let content = &self.0.gateway.content;
         let is_first = std::ptr::eq(slot, &self.0.retrievals[0]);
         let bytes = self.0.request.bytes.filter(|_| is_first);
         let start = slot.get_or_init(async || {
-            let retrieval = content.retrieve(RetrievalRequest { bytes, ..self.0.request.clone() }).await?;
+            let request = RetrievalRequest { bytes, ..self.0.request.clone() };
+            let is_site = self.0.policy == RetrievalPolicy::Site;
+            let retrieval =
+                if is_site { content.retrieve_site(request) } else { content.retrieve(request) }.await?;
             // There is no third retrieval, even if the second one also fetches more than is needed.
             Ok(Retrieval { is_wider: retrieval.is_wider && is_first, ..retrieval })
         });

@@ -4,9 +4,12 @@ mod deny_list;
 mod errors;
 mod formats;
 mod headers;
+mod host_commands;
 mod payment;
 mod retrieval;
 mod routing;
+mod sites;
+mod zones;
 
 use std::net::Ipv4Addr;
 

@@ -16,6 +16,7 @@ use crate::request::{client, redirect};
 use crate::server::RequestTransport;
 use crate::settings::GatewaySettings;
 use crate::tls::Acceptor;
+use crate::upload::HostCommand;
 
 /// The settings for redirects to HTTPS.
 pub(crate) struct HttpsRedirect {
@@ -40,27 +41,38 @@ impl HttpsRedirect {
         head: &Parts,
         peer: IpAddr,
     ) -> Result<(), HttpError> {
+        let Some(redirect) = self.redirect(settings, head, peer) else { return Ok(()) };
+        if head.method == Method::POST || HostCommand::from_request(head).is_some() {
+            return Err(HttpError::new(StatusCode::FORBIDDEN, "uploads to this host need HTTPS")
+                .with_hint("use https://. If the request had a token, replace it: it was sent unencrypted"));
+        }
+        if matches!(head.method, Method::GET | Method::HEAD) { Err(redirect) } else { Ok(()) }
+    }
+
+    /// Returns the redirect for a request that has to use HTTPS. It preserves the method.
+    pub(crate) fn redirect(
+        &self,
+        settings: &GatewaySettings,
+        head: &Parts,
+        peer: IpAddr,
+    ) -> Option<HttpError> {
         let is_proxy = host::is_trusted_proxy(settings, peer);
         if head.extensions.get::<RequestTransport>().is_some_and(|transport| transport.is_tls)
             || may_be_https(head, is_proxy)
         {
-            return Ok(());
+            return None;
         }
         // An invalid host is reported when the request is parsed.
-        let Ok(RequestHost { name, .. }) = host::parse(head, false, is_proxy) else { return Ok(()) };
+        let RequestHost { name, .. } = host::parse(head, false, is_proxy).ok()?;
+        let name = name.to_ascii_lowercase();
         if !self.acceptor.has_certificate_for(&name) {
-            return Ok(());
+            return None;
         }
-        match head.method {
-            Method::GET | Method::HEAD => Err(redirect::https_redirect(
-                &name.to_ascii_lowercase(),
-                self.port,
-                head.uri.path_and_query(),
-            )),
-            Method::POST => Err(HttpError::new(StatusCode::FORBIDDEN, "uploads to this host need HTTPS")
-                .with_hint("use https://. If the request had a token, replace it: it was sent unencrypted")),
-            _ => Ok(()),
+        let mut redirect = redirect::https_redirect(&name, self.port, head.uri.path_and_query());
+        if redirect.status.is_redirection() && !matches!(head.method, Method::GET | Method::HEAD) {
+            redirect.status = StatusCode::PERMANENT_REDIRECT;
         }
+        Some(redirect)
     }
 }
 

@@ -51,7 +51,8 @@ pub(crate) async fn respond(
         return Ok(redirect);
     }
     if let Some(index) = find_index_page(resolved, &reader).await? {
-        let named = FileOverrides { name: Some(INDEX_PAGE.to_owned()), tag: Some(resolved.cid) };
+        let named =
+            FileOverrides { name: Some(INDEX_PAGE.to_owned()), tag: Some(resolved.cid), content_type: None };
         return file::respond(request, &index, reader, named).await;
     }
     respond_with_listing(request, resolved, reader).await

@@ -21,13 +21,15 @@ use crate::response::disposition::DispositionType;
 /// The maximum size of a file that is read in a single job and can come from the cache.
 const SMALL: ByteCount = ByteCount::new(64 << 10);
 
-/// Properties of the response for a directory's index page, which replace those that would come from the file.
+/// Properties of the response for an index page or a compressed copy, which replace those that would come from the file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FileOverrides {
     /// The file name that determines the media type, instead of the path's last segment.
     pub(crate) name: Option<String>,
     /// The CID for the entity tag, instead of the file's CID.
     pub(crate) tag: Option<Cid>,
+    /// The `Content-Type`, instead of the detected one.
+    pub(crate) content_type: Option<Cow<'static, str>>,
 }
 
 /// Responds with a file, or with the target of a symlink.
@@ -84,13 +86,16 @@ pub(crate) async fn respond(
 ///
 /// # Errors
 /// The content is needed and cannot be retrieved.
-async fn detect_content_type(
+pub(crate) async fn detect_content_type(
     request: &ContentRequest,
     resolved: &ResolvedPath,
     reader: &ContentReader,
     overrides: &FileOverrides,
     may_wait: bool,
 ) -> Result<Cow<'static, str>, HttpError> {
+    if let Some(content_type) = &overrides.content_type {
+        return Ok(content_type.clone());
+    }
     let last = request.target.segments.last();
     let names = [request.query.filename.as_ref(), overrides.name.as_ref(), last];
     let named = names.into_iter().flatten().find_map(|name| media_type::from_name(name));
@@ -128,7 +133,7 @@ async fn detect_content_type(
 }
 
 /// Returns the response body for a range of a file, once its first bytes are verified.
-async fn file_body(
+pub(super) async fn file_body(
     cid: Cid,
     reader: ContentReader,
     range: &Range<u64>,

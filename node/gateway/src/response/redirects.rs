@@ -21,13 +21,13 @@ use crate::request::{redirect, target};
 use crate::response::body;
 
 /// The name of the file.
-const NAME: &str = "_redirects";
+pub(crate) const NAME: &str = "_redirects";
 
 /// The maximum size of a `_redirects` file according to the specification.
 const MAX_SIZE: ByteCount = ByteCount::new(64 << 10);
 
 /// Request headers that do not apply to an error page.
-const PRECONDITION_HEADERS: [header::HeaderName; 6] = [
+pub(crate) const PRECONDITION_HEADERS: [header::HeaderName; 6] = [
     header::RANGE,
     header::IF_RANGE,
     header::IF_MATCH,

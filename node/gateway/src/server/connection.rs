@@ -31,7 +31,7 @@ use crate::server::request_id::X_REQUEST_ID;
 use crate::server::request_record::{RequestHead, RequestRecord};
 use crate::server::response_body::ResponseBody;
 use crate::server::timeouts::{ConnectionTimeouts, check_interval};
-use crate::server::{RequestTransport, ServerState, Upgrade, request_body};
+use crate::server::{NoTimeLimit, RequestTransport, ServerState, Upgrade, request_body};
 use crate::settings::Limits;
 
 /// The maximum size of a request head in bytes; larger ones are rejected with status 431.
@@ -309,6 +309,12 @@ impl RequestContext {
         let is_upgrade = response.extensions().get::<Upgrade>().is_some();
         if state.is_stopping() && self.stream_stats.is_none() && !is_upgrade {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        if response.extensions().get::<NoTimeLimit>().is_some() {
+            match &self.stream_stats {
+                Some(stream_stats) => stream_stats.remove_time_limit(),
+                None => self.connection_stats.remove_time_limit(),
+            }
         }
         record.set_response(&response);
         Ok(ResponseBody::wrap(response, &method, self.stream_stats, record, meter))

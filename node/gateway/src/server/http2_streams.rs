@@ -22,6 +22,8 @@ pub(super) struct StreamStats {
     sent: AtomicU64,
     /// Whether the stream is waiting for the client rather than for content.
     is_write_blocked: AtomicBool,
+    /// Whether the response may take any time.
+    is_unlimited: AtomicBool,
     abort_reason: OnceLock<AbortReason>,
 }
 
@@ -35,6 +37,11 @@ impl StreamStats {
     /// Records that the HTTP/2 stream could send more, but waits for content.
     pub(super) fn set_waiting_for_content(&self) {
         self.is_write_blocked.store(false, Ordering::Relaxed);
+    }
+
+    /// Lets the response take any time.
+    pub(super) fn remove_time_limit(&self) {
+        self.is_unlimited.store(true, Ordering::Relaxed);
     }
 
     /// Returns the reason why the HTTP/2 stream was aborted, or `None` if it was not.
@@ -94,6 +101,9 @@ async fn run_stream(stream: impl Future, stats: &StreamStats, limits: &Limits) {
             biased;
             _ = stream.as_mut() => return,
             now = checks.tick() => {
+                if stats.is_unlimited.load(Ordering::Relaxed) {
+                    timeouts.remove_time_limit();
+                }
                 let sent = stats.sent.load(Ordering::Relaxed);
                 let is_write_blocked = stats.is_write_blocked.load(Ordering::Relaxed);
                 if let Some(reason) = timeouts.check(sent, is_write_blocked, now.into()) {

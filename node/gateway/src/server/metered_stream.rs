@@ -43,6 +43,8 @@ pub(super) struct ConnectionStats {
     read_at_request: AtomicU64,
     is_http2: AtomicBool,
     is_closing: AtomicBool,
+    /// Whether the current response may take any time.
+    is_unlimited: AtomicBool,
     /// Whether the client may still be sending input that will not be read.
     has_unread_input: AtomicBool,
     /// Whether a response failed after its head, so that the connection must end in a reset.
@@ -70,6 +72,7 @@ impl ConnectionStats {
             read_at_request: self.read_at_request.load(Ordering::Relaxed),
             is_http2: flag(&self.is_http2),
             is_closing: flag(&self.is_closing),
+            is_unlimited: flag(&self.is_unlimited),
         }
     }
 
@@ -78,9 +81,15 @@ impl ConnectionStats {
         self.requests_begun.fetch_add(1, Ordering::Relaxed);
         self.requests_open.fetch_add(1, Ordering::Relaxed);
         self.read_at_request.store(self.read.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.is_unlimited.store(false, Ordering::Relaxed);
         if is_http2 {
             self.is_http2.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// Lets the current HTTP/1 response take any time.
+    pub(super) fn remove_time_limit(&self) {
+        self.is_unlimited.store(true, Ordering::Relaxed);
     }
 
     /// Records that a request on the connection has ended. Called when its [`RequestRecord`] ends.

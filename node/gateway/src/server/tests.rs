@@ -6,6 +6,7 @@ mod http2;
 mod https;
 mod limits;
 mod load;
+mod zones;
 
 use std::sync::Mutex;
 use std::time::Instant;

@@ -31,6 +31,8 @@ pub(super) struct StatsSnapshot {
     pub(super) is_http2: bool,
     /// Whether the connection is shut down and only remaining input is read.
     pub(super) is_closing: bool,
+    /// Whether the current response may take any time.
+    pub(super) is_unlimited: bool,
 }
 
 /// The phase of a connection, such as reading a request or sending a response. It includes the number of requests so
@@ -110,7 +112,7 @@ impl ConnectionTimeouts {
             ConnectionPhase::Idle(_) => (elapsed >= self.durations.idle).then_some(AbortReason::Idle),
             ConnectionPhase::ReadingHead(_) => (elapsed >= self.durations.head).then_some(AbortReason::Head),
             // Each HTTP/2 stream has its own timeouts.
-            ConnectionPhase::Responding(_) if stats.is_http2 => None,
+            ConnectionPhase::Responding(_) if stats.is_http2 || stats.is_unlimited => None,
             ConnectionPhase::Responding(_) => {
                 (elapsed >= self.durations.whole).then_some(AbortReason::Timeout)
             }
@@ -155,6 +157,11 @@ impl StreamTimeouts {
             began: now,
             last_progress: (0, now),
         }
+    }
+
+    /// Lets the response take any time.
+    pub(super) const fn remove_time_limit(&mut self) {
+        self.whole = Duration::MAX;
     }
 
     /// Checks the timeouts of the stream, given the number of bytes sent and whether it is waiting for the client.

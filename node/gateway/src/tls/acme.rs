@@ -1,7 +1,7 @@
 //! Certificates from an ACME authority (RFC 8555) with the TLS-ALPN-01 challenge (RFC 8737).
 //!
 //! The authority connects to port 443 of every name, and the HTTPS listener answers its challenge, so no other port is
-//! needed. One certificate covers all names. Handshakes never wait for the authority: until it has issued
+//! needed. One certificate covers all configured names. Handshakes never wait for the authority: until it has issued
 //! a certificate, they use the old one, or fail if there is none.
 //!
 //! The account, the certificate, the open challenges and the failures are in files. So a restart does not cause an order,
@@ -16,6 +16,7 @@ mod cache;
 mod challenges;
 mod client;
 mod config;
+mod host_certificates;
 mod order;
 #[cfg(test)]
 mod pebble_tests;
@@ -40,12 +41,14 @@ use self::cache::AcmeCache;
 pub(super) use self::challenges::Challenges;
 use self::client::AuthorityClient;
 pub(super) use self::config::AcmeConfig;
+use self::host_certificates::HostCertificates;
 use self::order::OrderError;
 use self::renewal_time::Backoff;
 use super::TlsError;
 use super::certificate::{Certificate, PemFile};
 use super::certificate_store::CertificateStore;
 use crate::error::error_chain;
+use crate::hosts::HostNames;
 
 /// The time limit for an order. Most authorities need seconds, slow ones minutes.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(600);
@@ -67,6 +70,8 @@ pub(crate) struct AcmeRenewal {
     /// The content of the certificate's file when it was last read.
     last_read: Option<Vec<u8>>,
     backoff: Backoff,
+    /// The renewals for sites and zones, which this task also runs.
+    hosts: Option<HostCertificates>,
 }
 
 /// How far an order has come.
@@ -99,13 +104,31 @@ impl AcmeRenewal {
         let cache = AcmeCache::open(cache, &config)?;
         let challenges = Arc::new(Challenges::new(cache.clone(), Arc::clone(&provider)));
         let backoff = Backoff::none(config.request());
-        let mut renewal =
-            Self { config, cache, provider, store, challenges, current: None, last_read: None, backoff };
-        match renewal.cache.read_certificate() {
-            Ok(pem) => _ = renewal.adopt_certificate(pem),
+        let mut renewal = Self {
+            config,
+            cache,
+            provider,
+            store,
+            challenges,
+            current: None,
+            last_read: None,
+            backoff,
+            hosts: None,
+        };
+        renewal.load_cached_certificate();
+        Ok(renewal)
+    }
+
+    /// Also orders and renews a certificate for each of these names.
+    pub(super) fn follow_hosts(&mut self, names: HostNames) {
+        self.hosts = Some(HostCertificates::new(names, self));
+    }
+
+    fn load_cached_certificate(&mut self) {
+        match self.cache.read_certificate() {
+            Ok(pem) => _ = self.adopt_certificate(pem),
             Err(error) => warn!(error = error_chain(&error), "cached certificate cannot be used"),
         }
-        Ok(renewal)
     }
 
     /// Returns the challenges that handshakes must answer.
@@ -115,9 +138,13 @@ impl AcmeRenewal {
 
     /// Orders and renews the certificate until `stop` is cancelled.
     pub(super) async fn run(mut self, stop: CancellationToken) {
+        let mut hosts = self.hosts.take();
         let renew = async {
             loop {
                 self.renew_if_due().await;
+                if let Some(hosts) = &mut hosts {
+                    hosts.renew_if_due(&self).await;
+                }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };

@@ -7,7 +7,7 @@ use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderValue, StatusCode, header};
 
-use super::tokens::{UploadTokens, Uploader};
+use super::tokens::{Grant, UploadTokens, Uploader};
 use crate::error::HttpError;
 use crate::request::client;
 
@@ -21,15 +21,43 @@ pub(crate) async fn authenticate(
     peer: IpAddr,
 ) -> Result<Uploader, HttpError> {
     match tokens {
-        Some(tokens) => authenticate_by_token(tokens, parts).await,
+        Some(tokens) => {
+            let uploader = authenticate_by_token(tokens, parts, "uploads need a token").await?;
+            let forbidden =
+                || HttpError::new(StatusCode::FORBIDDEN, "this token is only for deploys or purges");
+            uploader.may_upload().then_some(uploader).ok_or_else(forbidden)
+        }
         None => check_local(parts, peer).map(|()| Uploader::local()),
     }
 }
 
-/// Returns the owner of the upload token in the request.
-async fn authenticate_by_token(tokens: &Arc<UploadTokens>, parts: &Parts) -> Result<Uploader, HttpError> {
+/// Returns the owner of the token in a request for a deploy or a purge.
+///
+/// # Errors
+/// The request has no token with this grant.
+pub(super) async fn authorize(
+    tokens: &Arc<UploadTokens>,
+    parts: &Parts,
+    grant: &Grant,
+) -> Result<Uploader, HttpError> {
+    let client = authenticate_by_token(tokens, parts, "deploys and purges need a token").await?;
+    if client.has_grant(grant) {
+        return Ok(client);
+    }
+    let error = HttpError::new(StatusCode::FORBIDDEN, format!("this token does not have the grant {grant}"));
+    Err(error.with_hint(format!(
+        "the owner of this node can add a line `NAME:TOKEN {grant}` to upload_token_file"
+    )))
+}
+
+/// Returns the owner of the token in the request. `missing` is the message for a request without one.
+async fn authenticate_by_token(
+    tokens: &Arc<UploadTokens>,
+    parts: &Parts,
+    missing: &str,
+) -> Result<Uploader, HttpError> {
     let Some(token) = bearer_token(parts) else {
-        return Err(unauthorized_error("uploads need a token", "Bearer realm=\"pop\""));
+        return Err(unauthorized_error(missing, "Bearer realm=\"pop\""));
     };
     let (tokens, token) = (Arc::clone(tokens), token.to_owned());
     let found = tokio::task::spawn_blocking(move || tokens.find_uploader(&token)).await;

@@ -4,11 +4,13 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use futures::FutureExt;
 use http::StatusCode;
 use pop_limiter::{KeyedLimiter, LimitReached, Permit};
 use pop_units::ByteCount;
 use tokio_util::task::TaskTracker;
 
+use super::body::UploadBody;
 use super::quota::{QuotaExceeded, UploadQuota};
 use super::tokens::{UploadTokens, Uploader};
 use crate::error::HttpError;
@@ -66,6 +68,13 @@ impl UploadLimiter {
             daily_limit: settings.quota,
             quotas: Mutex::default(),
             discarding: TaskTracker::new(),
+        }
+    }
+
+    /// Reads the rest of a body in the background, so that the client can read the response.
+    pub(super) fn discard(&self, body: UploadBody) {
+        if let Some(discard) = body.discard_rest() {
+            self.discarding.spawn(discard.boxed());
         }
     }
 

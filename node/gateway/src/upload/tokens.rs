@@ -1,4 +1,4 @@
-//! Upload tokens, and the uploaders that they identify.
+//! Tokens for uploads, deploys and purges, and the clients that they identify.
 
 use std::collections::HashMap;
 use std::io;
@@ -9,6 +9,7 @@ use pop_text::Line;
 use pop_units::ByteCount;
 use subtle::ConstantTimeEq;
 
+use crate::hosts;
 use crate::reloading_file::{self, ReloadPolicy, ReloadResult, ReloadingFile};
 
 /// The maximum size of the token file, more than enough for a thousand tokens.
@@ -21,11 +22,52 @@ const MIN_LENGTH: usize = 16;
 pub(crate) struct Uploader {
     name: Arc<str>,
     token: Arc<[u8]>,
+    /// What the token allows instead of uploads.
+    grants: Arc<[Grant]>,
+}
+
+/// The permission to deploy one site or to purge one zone.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Grant {
+    Deploy(String),
+    Purge(String),
+}
+
+impl Grant {
+    /// Parses `deploy=NAME` or `purge=NAME`; `None` for another word.
+    fn parse(word: &str) -> Option<Result<Self, &'static str>> {
+        let (action, name) = word.split_once('=')?;
+        let grant = match action {
+            "deploy" => Self::Deploy,
+            "purge" => Self::Purge,
+            _ => return None,
+        };
+        Some(hosts::parse_name(name).map(grant).map_err(|_| "deploy= and purge= need one host name each"))
+    }
+}
+
+impl std::fmt::Display for Grant {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Deploy(site) => write!(f, "deploy={site}"),
+            Self::Purge(zone) => write!(f, "purge={zone}"),
+        }
+    }
 }
 
 impl Uploader {
     pub(crate) fn new(name: &str, token: &[u8]) -> Self {
-        Self { name: name.into(), token: token.into() }
+        Self { name: name.into(), token: token.into(), grants: Arc::default() }
+    }
+
+    /// Returns whether the token is for uploads.
+    pub(super) fn may_upload(&self) -> bool {
+        self.grants.is_empty()
+    }
+
+    /// Returns whether the token allows a deploy or a purge.
+    pub(super) fn has_grant(&self, grant: &Grant) -> bool {
+        self.grants.contains(grant)
     }
 
     /// Returns the uploader that represents all programs on this machine.
@@ -107,13 +149,15 @@ fn read_uploaders(path: &Path) -> io::Result<Vec<Uploader>> {
     Ok(parse(&text, |line, cause| tracing::warn!(path = %path.display(), line, "{cause}")))
 }
 
-/// Parses lines of the form `TOKEN` or `NAME:TOKEN`, and skips comments. Calls `warn` with the number and the fault of
-/// each line that is ignored or doubtful.
+/// Parses lines of the form `TOKEN` or `NAME:TOKEN`, optionally with grants, and skips comments. Calls `warn` with the
+/// number and the fault of each line that is ignored or doubtful.
 fn parse(text: &str, mut warn: impl FnMut(usize, &str)) -> Vec<Uploader> {
     let (mut uploaders, mut lines) = (Vec::new(), HashMap::new());
     for line in pop_text::lines(text).filter(|line| !line.content().is_empty()) {
         let number = line.number();
-        let (name, token) = match parse_line(line) {
+        let parsed =
+            split_grants(line.content()).and_then(|(text, grants)| Ok((parse_line(text, line)?, grants)));
+        let ((name, token), grants) = match parsed {
             Ok(parsed) => parsed,
             Err(cause) => {
                 warn(number, &format!("upload token ignored: {cause}"));
@@ -133,21 +177,36 @@ fn parse(text: &str, mut warn: impl FnMut(usize, &str)) -> Vec<Uploader> {
             );
         }
         let name = name.map_or_else(|| format!("token {number}"), str::to_owned);
-        uploaders.push(Uploader::new(&name, token.as_bytes()));
+        uploaders.push(Uploader { grants: grants.into(), ..Uploader::new(&name, token.as_bytes()) });
     }
     uploaders
 }
 
+/// Splits the grants from the end of a line. They follow a space, so that a version without grants ignores the line.
+fn split_grants(mut text: &str) -> Result<(&str, Vec<Grant>), &'static str> {
+    let mut grants = Vec::new();
+    while let Some((before, word)) = text.rsplit_once(pop_text::is_blank)
+        && let Some(grant) = Grant::parse(word)
+    {
+        grants.push(grant?);
+        text = pop_text::trim(before);
+    }
+    Ok((text, grants))
+}
+
 /// Returns the name and the token in a line, or the reason why it grants no access. A name is no secret and is logged, so
 /// a line is refused if its name may be the token.
-fn parse_line(line: Line<'_>) -> Result<(Option<&str>, &str), &'static str> {
-    let (name, token) = match line.content().split_once(':') {
+fn parse_line<'a>(text: &'a str, line: Line<'_>) -> Result<(Option<&'a str>, &'a str), &'static str> {
+    let (name, token) = match text.split_once(':') {
         Some((name, token)) => (Some(pop_text::trim(name)), pop_text::trim(token)),
-        None => (None, line.content()),
+        None => (None, text),
     };
     // Such a token cannot be sent in a header, or is empty and would match a request without a token.
     if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err("it is empty, has a space or is not ASCII");
+    }
+    if Grant::parse(token).is_some() {
+        return Err("a token must come before deploy= and purge=");
     }
     let is_like_name = token.len() < MIN_LENGTH || token.contains('@');
     let Some(name) = name else {
@@ -224,6 +283,15 @@ mod tests {
             "; alice: TOKEN",
             "alice #1: TOKEN",
             "alice: #TOKEN",
+            "ci: deploy=www.example",
+            "ci:deploy=www.example purge=www.example",
+            "deploy=www.example",
+            "ci:TOKEN deploy=",
+            "ci:TOKEN deploy=*",
+            "ci:TOKEN deploy=a.example,b.example",
+            "ci:TOKEN deploy=https://www.example",
+            "ci:TOKEN delpoy=www.example",
+            "ci:TOKEN deploy = www.example",
         ] {
             assert_eq!(read(&format!("\n{text}")), (vec![], vec![2]), "{text}");
         }

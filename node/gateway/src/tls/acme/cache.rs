@@ -32,10 +32,16 @@ impl AcmeCache {
         let folder = shared.unwrap_or(cache).join(folder_name(&config.directory));
         let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&folder);
         created.map_err(|source| TlsError::File { path: folder.clone(), source })?;
+        let cache = Self { folder, prefix: String::new() };
         // Nodes with different names must not replace the certificates of each other.
+        Ok(if shared.is_some() { cache.for_names(config) } else { cache })
+    }
+
+    /// Returns the same folder and account, with separate files for the certificate with the names in `config`.
+    pub(super) fn for_names(&self, config: &AcmeConfig) -> Self {
         let hash = Sha256::digest(config.sorted_names());
         let hash = hash.iter().take(8).fold(0, |number, byte| number << 8 | u64::from(*byte));
-        Ok(Self { folder, prefix: shared.map_or_else(String::new, |_| format!("{hash:016x}-")) })
+        Self { folder: self.folder.clone(), prefix: format!("{hash:016x}-") }
     }
 
     /// Takes the lock for orders, which ends with the returned file. Returns `None` if another node has it.

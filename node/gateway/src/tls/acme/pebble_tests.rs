@@ -4,7 +4,7 @@
 //! path; those of Debian 12 are too old for the tests of profiles and of ARI. Everything stays on loopback:
 //! `pebble-challtestsrv` resolves every name to 127.0.0.1.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -351,6 +351,34 @@ async fn pebble_issues_one_certificate_to_nodes_that_share_their_storage() {
         Some(certificates)
     });
     assert_eq!(of_all_nodes.await.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs pebble"]
+async fn pebble_certifies_sites_that_come_and_go_although_one_fails() {
+    let setup = Setup::start(&json!({ "domainBlocklist": ["blocked.example"] })).await;
+    let names = tokio::sync::watch::Sender::new(BTreeSet::from(["blocked.example".to_owned()]));
+    let node = || {
+        let (acceptor, mut renewal) = setup.pebble.node("a", &NAMES, &AcmeOptions::default());
+        renewal.follow_hosts(names.subscribe());
+        (acceptor, renewal)
+    };
+    let (acceptor, renewal) = node();
+    let mut tasks = setup.serve(vec![acceptor.clone()]);
+    tasks.spawn(renewal.run(CancellationToken::new()));
+    let own = soon(async || setup.get(NAMES[0]).await.ok()).await;
+
+    names.send_modify(|names| names.extend(["one.example", "two.example"].map(str::to_owned)));
+    let one = soon(async || setup.get("one.example").await.ok()).await;
+    soon(async || setup.get("two.example").await.ok()).await;
+    assert_eq!(setup.get(NAMES[0]).await.unwrap().certificate, own.certificate);
+    assert!(acceptor.has_certificate_for("one.example") && !acceptor.has_certificate_for("blocked.example"));
+
+    names.send_modify(|names| _ = names.remove("two.example"));
+    soon(async || setup.get("two.example").await.err()).await;
+    tasks.shutdown().await;
+    let _restarted = setup.serve(vec![node().0]);
+    assert_eq!(setup.get("one.example").await.unwrap().certificate, one.certificate);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,113 @@
+//! Requests for the host name of a site or a zone. None of the gateway's own paths and headers apply to them.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use axum::body::Body;
+use http::request::Parts;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
+
+use crate::error::HttpError;
+use crate::hosts::{Hosted, ZoneContext, ZoneHandler};
+use crate::request::host::{self, RequestHost};
+use crate::request::{client, headers};
+use crate::server::{NoTimeLimit, RequestTransport, Upgrade};
+use crate::state::GatewayState;
+use crate::upload::HostCommand;
+
+/// The site or zone that a request is for.
+pub(super) struct HostRoute {
+    /// The host, in lower case.
+    host: RequestHost,
+    hosted: Hosted,
+    peer: IpAddr,
+}
+
+impl HostRoute {
+    /// Returns the site or zone for a request; `None` if the gateway answers it, which also rejects an invalid host.
+    pub(super) fn find(state: &GatewayState, head: &Parts, peer: IpAddr) -> Option<Self> {
+        if head.method == Method::CONNECT || HostCommand::from_request(head).is_some() {
+            return None;
+        }
+        let is_tls = head.extensions.get::<RequestTransport>().is_some_and(|transport| transport.is_tls);
+        let mut host = host::parse(head, is_tls, host::is_trusted_proxy(&state.settings, peer)).ok()?;
+        host.name.make_ascii_lowercase();
+        let hosted = state.content.hosted(&host.name, head.uri.path())?;
+        // A site has no WebSockets, and its name may be the one under which other nodes reach this one.
+        let is_peer = matches!(hosted, Hosted::Site(_))
+            && is_web_socket(head)
+            && host.is_https
+            && head.uri.path() == "/";
+        (!is_peer).then_some(Self { host, hosted, peer })
+    }
+
+    /// Returns the response of the site or zone.
+    pub(super) async fn respond(self, state: Arc<GatewayState>, head: Parts, body: Body) -> Response<Body> {
+        if let Err(error) = self.check(&state, &head) {
+            return error.into_response_for(&head.headers);
+        }
+        let Self { host, hosted, peer } = self;
+        match hosted {
+            Hosted::Site(version) => super::site::respond(&state, &version, host, head, peer).await,
+            Hosted::Zone(zone) => {
+                let context = ZoneContext {
+                    client: host::client_address(&state.settings, &head.headers, peer),
+                    is_trusted: client::is_in_fetch_for(&state.settings, &head.headers, peer),
+                    is_from_proxy: host::is_trusted_proxy(&state.settings, peer),
+                    host: host.name,
+                    port: host.port,
+                    is_https: host.is_https,
+                    files: state,
+                };
+                respond_from_zone(zone, head, body, context).await
+            }
+        }
+    }
+
+    /// Checks that the host is unambiguous, and that the request does not have to use HTTPS.
+    fn check(&self, state: &GatewayState, head: &Parts) -> Result<(), HttpError> {
+        // RFC 9113, section 8.3.1.
+        if head.version == Version::HTTP_2
+            && let (Some(authority), Some(host)) = (head.uri.authority(), head.headers.get(header::HOST))
+            && !authority.as_str().as_bytes().eq_ignore_ascii_case(host.as_bytes())
+        {
+            return Err(HttpError::bad_header("Host and :authority differ"));
+        }
+        let redirect =
+            state.https_redirect.as_ref().and_then(|https| https.redirect(&state.settings, head, self.peer));
+        redirect.map_or(Ok(()), Err)
+    }
+}
+
+/// Returns whether a request asks for a WebSocket.
+fn is_web_socket(head: &Parts) -> bool {
+    head.extensions.get::<Upgrade>() == Some(&Upgrade::WebSocket)
+}
+
+/// Passes a request to a zone, without an upgrade and without a second name for its host.
+async fn respond_from_zone(
+    zone: Arc<dyn ZoneHandler>,
+    mut head: Parts,
+    body: Body,
+    context: ZoneContext,
+) -> Response<Body> {
+    if headers::has_directive(&head.headers, &header::UPGRADE, "websocket") {
+        // The client may already have sent frames, which must not be read as requests.
+        let error = HttpError::new(StatusCode::NOT_IMPLEMENTED, "this server does not forward WebSockets");
+        return error.with_header(header::CONNECTION, HeaderValue::from_static("close")).into_response();
+    }
+    // Other upgrades are only offers. Java's client, for example, offers h2c with each request.
+    head.headers.remove(header::UPGRADE);
+    if let Some(Ok(authority)) =
+        head.uri.authority().map(|authority| HeaderValue::from_str(authority.as_str()))
+    {
+        head.headers.insert(header::HOST, authority);
+        head.uri = head.uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
+    }
+    let mut response = zone.respond(Request::from_parts(head, body), context).await;
+    if response.status().is_informational() {
+        return HttpError::new(StatusCode::BAD_GATEWAY, "the origin sent no final response").into_response();
+    }
+    response.extensions_mut().insert(NoTimeLimit);
+    response
+}

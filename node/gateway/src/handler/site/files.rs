@@ -1,0 +1,154 @@
+//! Lookup of files in the roots of a site.
+
+use std::sync::Arc;
+
+use http::StatusCode;
+use pop_dag::walk::ByteRange;
+use pop_dag::{Cid, DagScope};
+use pop_units::ByteCount;
+use quick_cache::sync::Cache;
+use sha2::{Digest, Sha256};
+
+use crate::content::RetrievalRequest;
+use crate::content::reader::ContentReader;
+use crate::content::resolve::{self, ContentKind, ResolvedPath};
+use crate::error::HttpError;
+use crate::hosts::{HeaderRules, SiteVersion};
+use crate::request::content_request::{ContentRequest, RequestTarget, UrlStyle};
+use crate::request::headers;
+use crate::response::{body, redirects};
+use crate::state::GatewayState;
+
+/// The maximum number of paths that are remembered as missing, at about 60 bytes each.
+const MAX_MISSING: usize = 1 << 15;
+/// The maximum number of parsed `_headers` files.
+const MAX_RULE_SETS: usize = 256;
+
+/// Facts about the roots of sites. They never become invalid, because a root never changes.
+pub(crate) struct SiteCache {
+    /// The hashes of paths without a file. Many requests try such paths: for a clean URL, or for a compressed copy.
+    missing: Cache<[u8; 32], ()>,
+    rules: Cache<Cid, Arc<HeaderRules>>,
+}
+
+/// The files of one version of a site, for one request.
+pub(super) struct SiteFiles<'a> {
+    state: &'a Arc<GatewayState>,
+    pub(super) version: &'a SiteVersion,
+    cdn_loop: String,
+    bytes: Option<ByteRange>,
+}
+
+/// A file of a site, with the reader for its blocks.
+pub(super) struct SiteFile {
+    pub(super) root: Cid,
+    pub(super) path: Vec<String>,
+    pub(super) resolved: ResolvedPath,
+    pub(super) reader: ContentReader,
+}
+
+impl SiteCache {
+    pub(crate) fn new() -> Self {
+        Self { missing: Cache::new(MAX_MISSING), rules: Cache::new(MAX_RULE_SETS) }
+    }
+}
+
+impl<'a> SiteFiles<'a> {
+    pub(super) fn new(
+        state: &'a Arc<GatewayState>,
+        version: &'a SiteVersion,
+        request: &ContentRequest,
+    ) -> Self {
+        Self {
+            state,
+            version,
+            cdn_loop: headers::joined(&request.headers, "cdn-loop"),
+            bytes: request.needed_bytes(),
+        }
+    }
+
+    /// Returns a reader for a path, which retrieves missing blocks for every client.
+    pub(super) fn reader(&self, root: Cid, path: Vec<String>) -> ContentReader {
+        let (bytes, cdn_loop) = (self.bytes, self.cdn_loop.clone());
+        let request = RetrievalRequest {
+            root,
+            path,
+            what: DagScope::Entity,
+            bytes,
+            cdn_loop,
+            only_backing_store: false,
+        };
+        ContentReader::for_site(Arc::clone(self.state), request)
+    }
+
+    /// Finds a file that may be served; `None` if the path has none.
+    ///
+    /// # Errors
+    /// The file is on the deny list, or a block cannot be read.
+    pub(super) async fn find(&self, root: Cid, path: Vec<String>) -> Result<Option<SiteFile>, HttpError> {
+        if matches!(path.as_slice(), [name] if name == HeaderRules::FILE_NAME || name == redirects::NAME) {
+            return Ok(None);
+        }
+        let Some(file) = self.find_any(root, path).await? else { return Ok(None) };
+        for (block, start) in file.resolved.roots.iter().zip(&file.resolved.starts) {
+            self.state.lists.check_block(block, file.path.get(*start..).unwrap_or_default())?;
+        }
+        self.state.lists.check_block(&file.resolved.cid, &[])?;
+        Ok(Some(file))
+    }
+
+    /// Returns the rules of the `_headers` file.
+    ///
+    /// # Errors
+    /// The file cannot be read or is invalid. The site must not be served without its security headers.
+    pub(super) async fn header_rules(&self) -> Result<Arc<HeaderRules>, HttpError> {
+        let (root, cache) = (self.version.root, &self.state.sites.rules);
+        if let Some(rules) = self.version.headers.clone().or_else(|| cache.get(&root)) {
+            return Ok(rules);
+        }
+        let mut text = Vec::new();
+        if let Some(file) = self.find_any(root, vec![HeaderRules::FILE_NAME.to_owned()]).await? {
+            let (cid, max) = (file.resolved.cid, HeaderRules::MAX_SIZE.saturating_add(ByteCount::new(1)));
+            text = file.reader.read(move |blocks| body::read_head(blocks, &cid, max)).await?.0;
+        }
+        let invalid = |error| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}"));
+        let rules = Arc::new(HeaderRules::parse(&text).map_err(invalid)?);
+        cache.insert(root, Arc::clone(&rules));
+        Ok(rules)
+    }
+
+    /// Finds a file, even one that is not served.
+    async fn find_any(&self, root: Cid, path: Vec<String>) -> Result<Option<SiteFile>, HttpError> {
+        // No name contains NUL.
+        let hash = Sha256::new_with_prefix(root.to_bytes());
+        let key: [u8; 32] =
+            path.iter().fold(hash, |hash, name| hash.chain_update([0]).chain_update(name)).finalize().into();
+        if self.state.sites.missing.get(&key).is_some() {
+            return Ok(None);
+        }
+        let (reader, target) = (self.reader(root, path.clone()), target(root, path, false));
+        match resolve::resolve(&reader, &target).await {
+            Ok(resolved) if matches!(resolved.kind, ContentKind::File(_)) => {
+                return Ok(Some(SiteFile { root, path: target.segments, resolved, reader }));
+            }
+            Err(error) if !redirects::is_path_not_found(&error) => return Err(error),
+            Ok(_) | Err(_) => self.state.sites.missing.insert(key, ()),
+        }
+        Ok(None)
+    }
+}
+
+/// Returns the target for a path of a site, which has a web origin of its own.
+pub(super) fn target(root: Cid, segments: Vec<String>, has_trailing_slash: bool) -> RequestTarget {
+    let (root_text, raw_path) = (String::new(), String::new());
+    RequestTarget { root, root_text, segments, has_trailing_slash, raw_path, url_style: UrlStyle::Subdomain }
+}
+
+/// Returns a path whose last name is extended.
+pub(super) fn with_ending(path: &[String], ending: &str) -> Vec<String> {
+    let mut path = path.to_vec();
+    if let Some(name) = path.last_mut() {
+        name.push_str(ending);
+    }
+    path
+}

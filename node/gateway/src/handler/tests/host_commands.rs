@@ -1,0 +1,108 @@
+//! Deploys and purges over HTTP.
+
+use super::*;
+use crate::testing::hosting::{self, HostingContent};
+
+const TOKENS: &str = "upload:upload-upload-upload\n\
+    ci: deploy-deploy-deploy  deploy=WWW.example deploy=b.example # two sites\n\
+    purge-purge-purge-purge purge=www.example\n";
+
+struct Setup {
+    state: Arc<GatewayState>,
+    content: Arc<HostingContent>,
+    folder: tempfile::TempDir,
+}
+
+impl Setup {
+    /// Starts a gateway with a zone, whose uploads can have 10 bytes each, and 15 in a day.
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("tokens");
+        std::fs::write(&file, TOKENS).unwrap();
+        let uploads = UploadSettings {
+            token_file: Some(file),
+            max_size: ByteCount::new(10),
+            quota: Some(ByteCount::new(15)),
+        };
+        let content = hosting::zone(async |_, _| Response::new(Body::from("zone")));
+        let state =
+            GatewayState::new(GatewaySettings { uploads: Some(uploads), ..settings() }, content.clone());
+        Self { state: Arc::new(state), content, folder }
+    }
+
+    /// Sends a request with the token that repeats a word, and returns its status.
+    async fn post(&self, path: &str, word: &str, body: impl Into<Body>) -> u16 {
+        let token = format!("Bearer {}", vec![word; if word == "purge" { 4 } else { 3 }].join("-"));
+        let host = if path == "/" { "localhost" } else { "www.example" };
+        let request =
+            request("POST", path, &[("host", host), ("authorization", &token)]).map(|_| body.into());
+        handle(Arc::clone(&self.state), request, Ipv4Addr::LOCALHOST.into()).await.status().as_u16()
+    }
+
+    fn commands(&self) -> Vec<String> {
+        self.content.commands.lock().unwrap().clone()
+    }
+}
+
+#[tokio::test]
+async fn a_token_allows_only_what_it_was_granted() {
+    let setup = Setup::new();
+    for (path, token, expected) in [
+        ("/.pop/deploy/www.example", "deploy", 200),
+        ("/.pop/deploy/B.example?no-fallback", "deploy", 200),
+        ("/.pop/deploy/www.example?no-falback", "deploy", 400),
+        ("/.pop/deploy/", "deploy", 400),
+        ("/.pop/deploy/c.example", "deploy", 403),
+        ("/.pop/deploy/www.example", "purge", 403),
+        ("/.pop/deploy/www.example", "upload", 403),
+        ("/.pop/deploy/www.example", "unknown", 401),
+        ("/.pop/purge/www.example?all", "purge", 200),
+        ("/.pop/purge/b.example?all", "purge", 403),
+        ("/.pop/purge/www.example?all", "deploy", 403),
+        ("/.pop/purge/www.example?all", "upload", 403),
+        ("/", "deploy", 403),
+        ("/", "purge", 403),
+    ] {
+        assert_eq!(setup.post(path, token, "tar").await, expected, "{path} {token}");
+    }
+    assert_eq!(setup.commands(), ["www.example false tar", "b.example true tar", "www.example All"]);
+    std::fs::write(setup.folder.path().join("tokens"), "").unwrap();
+    assert_eq!(setup.post("/.pop/deploy/www.example", "deploy", "tar").await, 401);
+}
+
+#[tokio::test]
+async fn local_programs_need_a_token_too() {
+    let local = UploadSettings { token_file: None, max_size: ByteCount::MIB, quota: None };
+    for uploads in [None, Some(local)] {
+        let state = gateway_with(GatewaySettings { uploads, ..settings() }, MemoryBlocks::new());
+        assert_eq!(get(&state, "PUT", "/.pop/deploy/www.example", &[]).await.0, 403);
+    }
+}
+
+#[tokio::test]
+async fn a_deploy_has_the_limits_of_an_upload() {
+    let (setup, path) = (Setup::new(), "/.pop/deploy/www.example");
+    let cut = futures::stream::iter([Ok("tar"), Err(std::io::Error::other("reset"))]);
+    assert_eq!(setup.post(path, "deploy", Body::from_stream(cut)).await, 400);
+    assert_eq!(setup.post(path, "deploy", "eleven long").await, 413);
+    assert_eq!(setup.post(path, "deploy", vec![0xff; 10]).await, 400);
+    assert_eq!(setup.post(path, "deploy", "0123456789").await, 200);
+    assert_eq!(setup.post(path, "deploy", "0123456789").await, 429);
+    assert_eq!(setup.commands(), ["www.example false 0123456789"]);
+}
+
+#[tokio::test]
+async fn a_purge_names_exactly_one_scope() {
+    let setup = Setup::new();
+    let purge =
+        async |query: &str| setup.post(&format!("/.pop/purge/www.example?{query}"), "purge", "").await;
+    for query in ["", "path=a.js", "path=/a%20b", "prefix=", "group=", "all=false", "path=/a&all", "paht=/a"]
+    {
+        assert_eq!(purge(query).await, 400, "{query}");
+    }
+    for query in ["path=/a%2520b?v=1", "prefix=/img/", "group=a+b"] {
+        assert_eq!(purge(query).await, 200, "{query}");
+    }
+    let expected = [r#"Path("/a%20b?v=1")"#, r#"Prefix("/img/")"#, r#"Group("a b")"#];
+    assert_eq!(setup.commands(), expected.map(|scope| format!("www.example {scope}")));
+}

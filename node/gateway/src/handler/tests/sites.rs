@@ -1,0 +1,247 @@
+//! Sites: paths, headers, compressed copies, earlier deploys and missing blocks.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+use super::*;
+use crate::content::RetrievalError;
+use crate::hosts::{FallbackRoot, Hosted, SiteVersion};
+use crate::testing::hosting::HostingContent;
+
+const REVALIDATE: &str = "public, max-age=0, must-revalidate";
+
+/// Adds a directory tree. A file is given as `PATH=CONTENT`, or as a path that is also its content.
+fn tree(files: &[&str], blocks: &mut MemoryBlocks) -> Cid {
+    let (mut entries, mut below) = (Vec::new(), BTreeMap::<_, Vec<String>>::new());
+    for file in files {
+        let (path, content) = file.split_once('=').unwrap_or((file, file));
+        match path.split_once('/') {
+            Some((directory, rest)) => below.entry(directory).or_default().push(format!("{rest}={content}")),
+            None => entries.push((path, dag::raw(content.as_bytes(), blocks))),
+        }
+    }
+    for (name, files) in below {
+        entries.push((name, tree(&files.iter().map(String::as_str).collect::<Vec<_>>(), blocks)));
+    }
+    dag::dir(&entries, blocks)
+}
+
+fn version(root: Cid) -> SiteVersion {
+    SiteVersion { root, variants: None, fallbacks: Vec::new(), headers: None }
+}
+
+/// Returns a public gateway, which serves only verifiable formats by CID and retrieves for no client.
+fn serve(version: SiteVersion, blocks: MemoryBlocks) -> (Arc<GatewayState>, Arc<HostingContent>) {
+    let content = HostingContent::new(blocks, Some(Hosted::Site(Arc::new(version))));
+    let settings = GatewaySettings { serves: ServedFormats::Trustless, ..settings() };
+    (Arc::new(GatewayState::new(settings, content.clone())), content)
+}
+
+fn site(files: &[&str]) -> Arc<GatewayState> {
+    let mut blocks = MemoryBlocks::new();
+    serve(version(tree(files, &mut blocks)), blocks).0
+}
+
+/// Returns the status with the location or the body, and the headers.
+async fn ask(
+    state: &Arc<GatewayState>,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+) -> (String, HeaderMap) {
+    let (status, headers, body) =
+        get(state, method, path, &[&[("host", "WWW.example.:80")], headers].concat()).await;
+    let text = if headers.contains_key("location") {
+        header_text(&headers, "location")
+    } else {
+        String::from_utf8(body).unwrap()
+    };
+    (format!("{} {}", status.as_u16(), text.trim()), headers)
+}
+
+#[tokio::test]
+async fn paths_lead_to_files_redirects_and_error_pages() {
+    let rules = "_redirects=/old/* /docs/:splat 302\n/app/* /about 200\n/gone /about.html 410\n/leak /_headers 200\n/about /x";
+    let state = site(&[
+        "index.html",
+        "about.html",
+        "404.html",
+        "docs/index.html",
+        "docs/404.html",
+        "both.html",
+        "both/index.html",
+        "img/a b.png",
+        "ipfs/x",
+        "_headers=",
+        rules,
+    ]);
+    // The second round is answered from the caches.
+    for _ in 0..2 {
+        for (path, expected) in [
+            ("/", "200 index.html"),
+            ("/?format=car&download=true&uri=ipfs://bafkqaaa", "200 index.html"),
+            ("/about", "200 about.html"),
+            ("/about.html", "200 about.html"),
+            ("/about/?a", "301 /about?a"),
+            ("//docs", "301 /docs/"),
+            ("/docs/", "200 docs/index.html"),
+            ("/both", "200 both.html"),
+            ("/both/", "200 both/index.html"),
+            ("/img/a%20b.png", "200 img/a b.png"),
+            ("/ipfs/x", "200 ipfs/x"),
+            ("/img/", "404 404.html"),
+            ("/docs/a/b/c", "404 docs/404.html"),
+            ("/_headers", "404 404.html"),
+            ("/%5Fredirects/", "404 404.html"),
+            ("/leak", "404 404.html"),
+            ("/old/a?b=1", "302 /docs/a?b=1"),
+            ("/app/x/y", "200 about.html"),
+            ("/gone", "410 about.html"),
+        ] {
+            let (answer, headers) = ask(&state, "GET", path, &[]).await;
+            assert_eq!(
+                (answer.as_str(), header_text(&headers, "cache-control").as_str()),
+                (expected, REVALIDATE),
+                "{path}"
+            );
+            for name in ["access-control-allow-origin", "content-security-policy", "content-disposition"] {
+                assert!(!headers.contains_key(name), "{path} {name}");
+            }
+        }
+    }
+    assert_eq!(ask(&site(&["a"]), "GET", "/", &[]).await.0, "404 not found");
+    assert_eq!(ask(&state, "POST", "/", &[]).await.0, "405 method not allowed");
+    assert!(ask(&state, "GET", "/a/../_headers", &[]).await.0.starts_with("400"));
+}
+
+#[tokio::test]
+async fn a_deploy_is_visible_in_the_next_conditional_request() {
+    let mut blocks = MemoryBlocks::new();
+    let [old, new] =
+        [&["index.html=old"][..], &["index.html=new", "a.html"]].map(|files| tree(files, &mut blocks));
+    let (state, content) = serve(version(old), blocks);
+    let tag = header_text(&ask(&state, "GET", "/", &[]).await.1, "etag");
+    let (answer, headers) = ask(&state, "GET", "/", &[("if-none-match", &tag)]).await;
+    assert_eq!((answer.as_str(), header_text(&headers, "cache-control").as_str()), ("304 ", REVALIDATE));
+    assert_eq!(ask(&state, "GET", "/", &[("range", "bytes=1-"), ("if-range", &tag)]).await.0, "206 ld");
+    assert_eq!(ask(&state, "GET", "/a", &[]).await.0, "404 not found");
+    *content.hosted.lock().unwrap() = Some(Hosted::Site(Arc::new(version(new))));
+    assert_eq!(ask(&state, "GET", "/", &[("if-none-match", &tag)]).await.0, "200 new");
+    assert_eq!(ask(&state, "GET", "/", &[("range", "bytes=1-"), ("if-range", &tag)]).await.0, "200 new");
+    assert_eq!(ask(&state, "GET", "/a", &[]).await.0, "200 a.html");
+}
+
+#[tokio::test]
+async fn header_rules_do_not_make_a_missing_file_immutable() {
+    let rules = "_headers=/*\n X-Frame-Options: DENY\n/assets/*\n Cache-Control: immutable\n Content-Type: a/b\n Vary: Origin";
+    let state = site(&["assets/a.js", "404.html", rules]);
+    let (_, found) = ask(&state, "GET", "//%61ssets/a.js", &[]).await;
+    let (answer, missing) =
+        ask(&state, "GET", "/assets/b.js", &[("range", "bytes=1-"), ("if-none-match", "*")]).await;
+    let show = |headers| {
+        ["x-frame-options", "cache-control", "content-type", "vary"].map(|name| header_text(headers, name))
+    };
+    assert_eq!(show(&found), ["DENY", "immutable", "a/b", "Origin, Accept-Encoding"]);
+    assert_eq!(answer, "404 404.html");
+    assert_eq!(show(&missing)[..2], ["DENY", REVALIDATE]);
+    assert!(show(&missing)[2].starts_with("text/html"));
+    let (answer, preflight) = ask(&state, "OPTIONS", "/", &[]).await;
+    assert_eq!((answer.as_str(), show(&preflight)[0].as_str()), ("204 ", "DENY"));
+    let broken = ask(&site(&["index.html", "_headers=/\nX"]), "GET", "/", &[]).await.0;
+    assert!(broken.starts_with("500 _headers: line 2"), "{broken}");
+}
+
+#[tokio::test]
+async fn compressed_copies_have_their_own_tags_and_the_type_of_the_file() {
+    let mut blocks = MemoryBlocks::new();
+    let root = tree(&["index.html=ü", "own.css", "own.css.gz", "plain.js"], &mut blocks);
+    let variants = Some(tree(&["index.html.br", "index.html.gz", "only.js.br"], &mut blocks));
+    let (state, _) = serve(SiteVersion { variants, ..version(root) }, blocks);
+    let mut tags = std::collections::HashSet::new();
+    for (path, accepted, expected, encoding, kind) in [
+        ("/", "gzip, br", "200 index.html.br", "br", "text/html; charset=utf-8"),
+        ("/", "gzip", "200 index.html.gz", "gzip", "text/html; charset=utf-8"),
+        ("/", "zstd", "200 ü", "", "text/html; charset=utf-8"),
+        ("/own.css", "br, gzip", "200 own.css.gz", "gzip", "text/css"),
+        ("/plain.js", "br, gzip", "200 plain.js", "", "text/javascript"),
+    ] {
+        let accept = ("accept-encoding", accepted);
+        let (answer, headers) = ask(&state, "GET", path, &[accept]).await;
+        assert_eq!(
+            (answer.as_str(), header_text(&headers, "content-encoding").as_str()),
+            (expected, encoding)
+        );
+        assert!(header_text(&headers, "content-type").starts_with(kind), "{headers:?}");
+        assert_eq!(ask(&state, "HEAD", path, &[accept]).await, ("200 ".to_owned(), headers.clone()));
+        let tag = header_text(&headers, "etag");
+        let (answer, unchanged) = ask(&state, "GET", path, &[accept, ("if-none-match", &tag)]).await;
+        assert_eq!(answer, "304 ");
+        assert_eq!([&headers["vary"], &unchanged["vary"]], ["Accept-Encoding"; 2]);
+        assert!(tag.starts_with('"') && tags.insert(tag));
+    }
+    let brotli = ("accept-encoding", "br, gzip");
+    assert_eq!(ask(&state, "GET", "/own.css", &[brotli, ("range", "bytes=4-")]).await.0, "206 css");
+    assert_eq!(ask(&state, "GET", "/only.js", &[brotli]).await.0, "404 not found");
+}
+
+#[tokio::test]
+async fn scripts_of_the_previous_deploy_are_served_until_they_expire() {
+    let mut blocks = MemoryBlocks::new();
+    let root = tree(&["index.html", "same.js=new", "_redirects=/* /index.html 200"], &mut blocks);
+    let (now, hour) = (SystemTime::now(), Duration::from_secs(3600));
+    let fallbacks = vec![
+        FallbackRoot { root: tree(&["expired.js"], &mut blocks), until: now - hour },
+        FallbackRoot {
+            root: tree(&["same.js", "a/old.js", "old.css", "old.html"], &mut blocks),
+            until: now + hour,
+        },
+    ];
+    let (state, _) = serve(SiteVersion { fallbacks, ..version(root) }, blocks);
+    for (path, expected) in [
+        ("/same.js", "200 new"),
+        ("/a/old.js", "200 a/old.js"),
+        ("/old.css", "200 old.css"),
+        ("/old.html", "200 index.html"),
+        ("/expired.js", "200 index.html"),
+    ] {
+        assert_eq!(ask(&state, "GET", path, &[]).await.0, expected, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn missing_blocks_are_retrieved_for_every_client() {
+    let mut blocks = MemoryBlocks::new();
+    let root = tree(&["index.html", "_headers=/\nX: 1"], &mut blocks);
+    let (state, content) = serve(version(root), MemoryBlocks::new());
+    content.blocks.arrive_all(&root, &blocks);
+    let (answer, headers) = ask(&state, "GET", "/", &[("sec-fetch-site", "cross-site")]).await;
+    assert_eq!((answer.as_str(), header_text(&headers, "x").as_str()), ("200 index.html", "1"));
+    assert_eq!(status(&state, &format!("/ipfs/{}?format=raw", UNAVAILABLE)).await, 404);
+    assert!(content.blocks.requests().iter().all(|request| request.root == root));
+}
+
+#[tokio::test]
+async fn an_unavailable_site_is_not_reported_as_a_missing_page() {
+    let (state, content) = serve(version(UNAVAILABLE.parse().unwrap()), MemoryBlocks::new());
+    content.blocks.end(Err(RetrievalError::NotFound { tried: "2 peers".into() }));
+    let (answer, headers) = ask(&state, "GET", "/", &[]).await;
+    assert!(answer.starts_with("503 "), "{answer}");
+    assert_eq!(headers["cache-control"], "no-store");
+}
+
+#[tokio::test]
+async fn the_deny_list_covers_files_and_their_copies() {
+    let (mut blocks, folder) = (MemoryBlocks::new(), tempfile::tempdir().unwrap());
+    let root = tree(&["a.js", "a.js.br", "b/index.html", "c.js"], &mut blocks);
+    let (deny, allow) = (folder.path().join("deny"), folder.path().join("allow"));
+    std::fs::write(&deny, format!("{}\n/ipfs/{root}/b", dag::raw(b"a.js", &mut blocks))).unwrap();
+    std::fs::write(&allow, "").unwrap();
+    let settings =
+        GatewaySettings { lists: ListSettings { deny: Some(deny), allow: Some(allow) }, ..settings() };
+    let state = Arc::new(GatewayState::new(settings, serve(version(root), blocks).1));
+    state.lists.load().unwrap();
+    for (path, expected) in [("/a.js", "410"), ("/b/", "410"), ("/c.js", "200")] {
+        let answer = ask(&state, "GET", path, &[("accept-encoding", "br")]).await.0;
+        assert!(answer.starts_with(expected), "{path}: {answer}");
+    }
+}

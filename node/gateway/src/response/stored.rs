@@ -1,0 +1,61 @@
+//! Response bodies from stored files, for the cache hits of zones.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use http::StatusCode;
+use pop_dag::DagScope;
+
+use super::file;
+use crate::content::RetrievalRequest;
+use crate::content::reader::ContentReader;
+use crate::error::HttpError;
+use crate::hosts::{StoredFileError, StoredFiles, StoredRange};
+use crate::state::GatewayState;
+
+impl StoredFiles for GatewayState {
+    fn read(self: Arc<Self>, parts: Vec<StoredRange>) -> BoxFuture<'static, Result<Body, StoredFileError>> {
+        read_parts(self, parts).boxed()
+    }
+}
+
+/// Opens the first part now, and each further one when the client has received the one before.
+async fn read_parts(state: Arc<GatewayState>, parts: Vec<StoredRange>) -> Result<Body, StoredFileError> {
+    parts.iter().try_for_each(|part| state.lists.check_block(&part.root, &[]))?;
+    let mut parts = parts.into_iter();
+    let Some(first) = parts.next() else { return Ok(Body::empty()) };
+    let first = open_part(Arc::clone(&state), first).await?;
+    if parts.as_slice().is_empty() {
+        return Ok(first);
+    }
+    let later = stream::iter(parts).then(move |part| open_part(Arc::clone(&state), part));
+    let bodies = stream::iter([Ok(first)]).chain(later).map_err(axum::Error::new);
+    Ok(Body::from_stream(bodies.map_ok(Body::into_data_stream).try_flatten()))
+}
+
+/// Returns the body for a range of a stored file.
+async fn open_part(state: Arc<GatewayState>, part: StoredRange) -> Result<Body, StoredFileError> {
+    let StoredRange { root, size, range } = part;
+    let request = RetrievalRequest {
+        root,
+        path: Vec::new(),
+        what: DagScope::Entity,
+        bytes: None,
+        cdn_loop: String::new(),
+        only_backing_store: true,
+    };
+    Ok(file::file_body(root, ContentReader::new(state, request, false), &range, size.get()).await?)
+}
+
+impl From<HttpError> for StoredFileError {
+    fn from(error: HttpError) -> Self {
+        let (status, why) = (error.status, error.message.clone());
+        match status {
+            StatusCode::NOT_FOUND => Self::Missing,
+            StatusCode::GONE | StatusCode::UNAVAILABLE_FOR_LEGAL_REASONS => Self::Denied { status, why },
+            _ => Self::Failed { why },
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Content with a site and a zone, which records deploys and purges.
+
+use std::sync::{Arc, Mutex};
+
+use async_trait::async_trait;
+use axum::body::Body;
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryStreamExt};
+use http::{Request, Response};
+use pop_dag::{Buf, MemoryBlocks};
+use serde_json::{Value, json};
+
+use super::arriving::ArrivingContent;
+use crate::content::{Content, Retrieval, RetrievalError, RetrievalRequest, SharedBlocks};
+use crate::hosts::{DeployBody, DeployOptions, HostError, Hosted, PurgeScope, ZoneContext, ZoneHandler};
+
+/// Content whose host `www.example` is a site or a zone, except for paths that begin with `/bafk`.
+pub(crate) struct HostingContent {
+    pub(crate) blocks: ArrivingContent,
+    pub(crate) hosted: Mutex<Option<Hosted>>,
+    /// The deploys and purges that have succeeded.
+    pub(crate) commands: Mutex<Vec<String>>,
+}
+
+impl HostingContent {
+    pub(crate) fn new(blocks: MemoryBlocks, hosted: Option<Hosted>) -> Arc<Self> {
+        Arc::new(Self {
+            blocks: ArrivingContent::new(blocks),
+            hosted: Mutex::new(hosted),
+            commands: Mutex::default(),
+        })
+    }
+
+    fn record(&self, command: String) -> Value {
+        self.commands.lock().unwrap().push(command.clone());
+        json!(command)
+    }
+}
+
+#[async_trait]
+impl Content for HostingContent {
+    fn blocks(&self) -> SharedBlocks {
+        self.blocks.blocks()
+    }
+
+    fn removal_count(&self) -> u64 {
+        0
+    }
+
+    fn hosted(&self, host: &str, path: &str) -> Option<Hosted> {
+        self.hosted.lock().unwrap().clone().filter(|_| host == "www.example" && !path.starts_with("/bafk"))
+    }
+
+    async fn retrieve_site(&self, request: RetrievalRequest) -> Result<Retrieval, RetrievalError> {
+        self.blocks.retrieve(request).await
+    }
+
+    async fn deploy(&self, site: &str, options: DeployOptions, body: DeployBody) -> Result<Value, HostError> {
+        let pieces: Vec<Buf> =
+            body.try_collect().await.map_err(|error| HostError::Failed { why: error.to_string() })?;
+        let text = String::from_utf8(pieces.concat())
+            .map_err(|_| HostError::Invalid { why: "no archive".into() })?;
+        Ok(self.record(format!("{site} {} {text}", options.no_fallback)))
+    }
+
+    async fn purge(&self, zone: &str, scope: PurgeScope) -> Result<Value, HostError> {
+        Ok(self.record(format!("{zone} {scope:?}")))
+    }
+}
+
+/// A zone that calls a closure.
+struct FakeZone<F>(F);
+
+impl<F, R> ZoneHandler for FakeZone<F>
+where
+    F: Fn(Request<Body>, ZoneContext) -> R + Send + Sync + 'static,
+    R: Future<Output = Response<Body>> + Send + 'static,
+{
+    fn respond(
+        self: Arc<Self>,
+        request: Request<Body>,
+        context: ZoneContext,
+    ) -> BoxFuture<'static, Response<Body>> {
+        (self.0)(request, context).boxed()
+    }
+}
+
+/// Returns content with a zone that calls a closure.
+pub(crate) fn zone<F, R>(respond: F) -> Arc<HostingContent>
+where
+    F: Fn(Request<Body>, ZoneContext) -> R + Send + Sync + 'static,
+    R: Future<Output = Response<Body>> + Send + 'static,
+{
+    HostingContent::new(MemoryBlocks::new(), Some(Hosted::Zone(Arc::new(FakeZone(respond)))))
+}

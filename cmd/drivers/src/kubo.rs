@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use pop_testkit::{path_to_str, wait_for};
+use serde_json::Value;
 
 use crate::program::{self, KillOnDrop};
 
@@ -26,10 +27,23 @@ pub(crate) struct Kubo {
 impl Kubo {
     /// Creates a repo in `folder`, which must not exist, and starts its daemon.
     pub(crate) fn start(binary: &Path, folder: &Path) -> Result<Self> {
+        Self::start_with(binary, folder, |_| {})
+    }
+
+    /// Starts a node like [`Kubo::start`], after `configure` has changed its configuration.
+    pub(crate) fn start_with(
+        binary: &Path,
+        folder: &Path,
+        configure: impl FnOnce(&mut Value),
+    ) -> Result<Self> {
         let binary = std::path::absolute(binary)?;
         ensure!(binary.is_file(), "{} is not a file", binary.display());
         let mut kubo = Self { binary, repo: folder.to_owned(), daemon: None };
         kubo.call(&["init", "--profile", PROFILES])?;
+        let path = kubo.repo.join("config");
+        let mut config = serde_json::from_slice(&std::fs::read(&path)?)?;
+        configure(&mut config);
+        std::fs::write(path, config.to_string())?;
         let log = std::fs::File::create(kubo.repo.with_extension("log"))?;
         let mut command = kubo.command(&["daemon"]);
         let daemon = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;

@@ -28,6 +28,7 @@ mod crash;
 mod filecoin;
 mod files;
 mod flags;
+mod ipfs;
 mod kubo;
 mod load;
 mod market;
@@ -95,6 +96,8 @@ usage: cargo drivers COMMAND
   crash full        put, commit and compact on full disks; needs root [--dir DIR]
   filecoin          serve a simulated Filecoin node
       [--listen 127.0.0.1:1234] [--token simulated] [--epoch-millis 1000] [--kind lotus]
+  ipfs              let pop and Kubo find each other's content and names through a DHT in a network namespace
+      --kubo PATH [--servers 6] [--repeat 5] [--pop PATH] [--dir DIR] [--json]
   load              let nodes publish and fetch content by themselves, mostly the same popular files
       [--nodes 4] [--seconds 60] [--sizes 4KiB,64KiB,1MiB,16MiB] [--copies 1] [--pop PATH]
       [--dir DIR] [--json]
@@ -117,6 +120,7 @@ fn main() -> ExitCode {
         ["clients", flags @ ..] => clients::run(flags),
         ["crash", args @ ..] => crash::run(args),
         ["filecoin", flags @ ..] => filecoin::run(flags),
+        ["ipfs", flags @ ..] => ipfs::run(flags),
         ["load", flags @ ..] => load::run(flags),
         _ => {
             eprintln!("{USAGE}");

@@ -116,7 +116,7 @@ const CRATES: &[Crate] = &[
     Crate { name: "pop-bitswap", layer: 10, may_use: &[ANY_LOWER] },
     Crate { name: "pop-dht", layer: 10, may_use: &[ANY_LOWER] },
     Crate { name: "pop-node", layer: 11, may_use: &[ANY_LOWER] },
-    // Tests use the simulated Filecoin node of `pop-chain`, and a wallet for Interledger.
+    // Tests use the simulated Filecoin node of `pop-chain`, a wallet for Interledger, and `pop-net` for IPFS peers.
     Crate {
         name: "pop",
         layer: 12,
@@ -127,6 +127,7 @@ const CRATES: &[Crate] = &[
             "pop-rpc",
             "pop-chain",
             "pop-sim",
+            "pop-net",
             "pop-node",
             "pop-update",
             "pop-ilp",
@@ -180,7 +181,7 @@ const RESTRICTED: &[RestrictedCrate] = &[
     },
     RestrictedCrate {
         name: "multiaddr",
-        only: &["pop-wire", "pop-exchange", "pop-upstream", "pop-config", "pop-trade", "pop-node"],
+        only: &["pop-wire", "pop-exchange", "pop-upstream", "pop-config", "pop-trade", "pop-dht", "pop-node"],
         reason: "they need its types, not network access",
     },
     RestrictedCrate {

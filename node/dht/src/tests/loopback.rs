@@ -1,0 +1,236 @@
+//! The client and the announcer with servers on loopback, which behave like those of Kubo.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::{AsyncReadExt, AsyncWriteExt, StreamExt};
+use parking_lot::Mutex;
+use pop_dag::unixfs::{Entry, Profile, write_directory};
+use pop_dag::{Block, Cid, Codec, MemoryBlocks};
+use pop_names::RecordRouter;
+use pop_net::{IPFS_KAD, IpfsConfig, Keypair, Multiaddr, NetConfig, NetEvent, Stream};
+use pop_store::{Options, Ref, Store};
+use pop_task::Pool;
+use prost::Message as _;
+use tempfile::TempDir;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{peer, peer_id};
+use crate::exchange::read_length;
+use crate::wire::{DhtMessage, MessageType, WirePeer};
+use crate::{AnnounceStatus, Announcer, Dht, LookupError, SharingPolicy, Visibility};
+
+/// What a server has stored and seen.
+#[derive(Default)]
+struct ServerRecords {
+    stored: HashMap<Vec<u8>, DhtMessage>,
+    seen: Vec<DhtMessage>,
+    is_forgetful: bool,
+}
+
+/// A client with a store, and its only server.
+struct TestNetwork {
+    dht: Dht,
+    store: Store,
+    server: Arc<Mutex<ServerRecords>>,
+    policy: Arc<TestPolicy>,
+    folder: TempDir,
+}
+
+#[derive(Default)]
+struct TestPolicy {
+    is_closed: AtomicBool,
+    denied: Mutex<Vec<Cid>>,
+}
+
+impl SharingPolicy for TestPolicy {
+    fn is_open(&self) -> bool {
+        !self.is_closed.load(Ordering::SeqCst)
+    }
+
+    fn is_denied(&self, cid: &Cid) -> bool {
+        self.denied.lock().contains(cid)
+    }
+
+    fn deny_version(&self) -> u64 {
+        self.denied.lock().len().try_into().unwrap()
+    }
+}
+
+fn net_config() -> NetConfig {
+    let listen = vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()];
+    NetConfig { listen, ..NetConfig::new(Keypair::generate_ed25519()) }
+}
+
+fn start_client(bootstrap: Vec<Multiaddr>, folder: &TempDir) -> Dht {
+    let (net, mut events, run) =
+        pop_net::start_with_ipfs(net_config(), IpfsConfig::new(bootstrap), CancellationToken::new()).unwrap();
+    tokio::spawn(run);
+    tokio::spawn(async move { while events.recv().await.is_some() {} });
+    Dht::new(net, folder.path())
+}
+
+async fn serve(mut stream: Stream, records: Arc<Mutex<ServerRecords>>) -> Option<()> {
+    loop {
+        let mut bytes = vec![0; read_length(&mut stream).await.ok()?];
+        stream.read_exact(&mut bytes).await.ok()?;
+        let request = DhtMessage::decode(bytes.as_slice()).unwrap();
+        let response = {
+            let mut records = records.lock();
+            records.seen.push(request.clone());
+            if (request.record.is_some() || !request.providers.is_empty()) && !records.is_forgetful {
+                records.stored.insert(request.key.clone(), request.clone());
+            }
+            DhtMessage { kind: request.kind, ..records.stored.get(&request.key).cloned().unwrap_or_default() }
+        };
+        if request.kind != MessageType::AddProvider.code() {
+            stream.write_all(&response.encode_length_delimited_to_vec()).await.ok()?;
+            stream.flush().await.ok()?;
+        }
+    }
+}
+
+impl TestNetwork {
+    async fn start() -> Self {
+        let config = NetConfig { protocols: vec![IPFS_KAD.to_owned()], ..net_config() };
+        let (net, mut events, run) =
+            pop_net::start_with_ipfs(config, IpfsConfig::new(Vec::new()), CancellationToken::new()).unwrap();
+        tokio::spawn(run);
+        let address = net.listeners().await.unwrap().remove(0).with_p2p(net.local_peer_id()).unwrap();
+        let server = Arc::<Mutex<ServerRecords>>::default();
+        let records = Arc::clone(&server);
+        tokio::spawn(async move {
+            let _net = net;
+            while let Some(event) = events.recv().await {
+                if let NetEvent::Inbound { stream, .. } = event {
+                    tokio::spawn(serve(stream, Arc::clone(&records)));
+                }
+            }
+        });
+        let folder = tempfile::tempdir().unwrap();
+        let store = Store::open(folder.path(), Options::default()).unwrap();
+        Self { dht: start_client(vec![address], &folder), store, server, policy: Arc::default(), folder }
+    }
+
+    /// Stores a directory with one file, and returns the CIDs of both.
+    fn add(&self, name: &str, pinned: bool) -> [Cid; 2] {
+        let file = Block::of(Codec::Raw, name.as_bytes().to_vec().into());
+        let entry = Entry { name: name.to_owned(), cid: *file.cid(), tsize: file.size() };
+        let (root, _) = write_directory(vec![entry], &Profile::v1_2025(), &mut MemoryBlocks::new()).unwrap();
+        let staging = self.store.stage(name).unwrap();
+        [&file, &root].into_iter().for_each(|block| staging.put(block).unwrap());
+        staging.commit(Ref { pinned, complete: true, ..Ref::new(*root.cid()) }).unwrap();
+        [*root.cid(), *file.cid()]
+    }
+
+    /// Runs a new announcer until its status is as expected.
+    async fn announce(
+        &self,
+        announced: &[&str],
+        is_done: impl Fn(&AnnounceStatus) -> bool,
+    ) -> AnnounceStatus {
+        let announced = announced.iter().map(|text| text.parse().unwrap()).collect();
+        let (dht, store, policy) = (self.dht.clone(), self.store.clone(), Arc::clone(&self.policy));
+        let announcer = Announcer::new(dht, store, Pool::new(), policy, announced, self.folder.path());
+        let stop = CancellationToken::new();
+        let task = AbortOnDropHandle::new(tokio::spawn(announcer.clone().run(stop.clone())));
+        let mut ticks = tokio::time::interval(Duration::from_millis(5));
+        let wait = async {
+            while !is_done(&announcer.status()) {
+                ticks.tick().await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(120), wait).await.unwrap();
+        stop.cancel();
+        task.await.unwrap();
+        announcer.status()
+    }
+
+    /// Returns the keys of all requests since the last call.
+    fn take_seen(&self) -> BTreeSet<Vec<u8>> {
+        self.server.lock().seen.drain(..).map(|request| request.key).collect()
+    }
+}
+
+fn keys_of(cids: &[Cid]) -> BTreeSet<Vec<u8>> {
+    cids.iter().map(|cid| cid.hash().to_bytes()).collect()
+}
+
+fn is_idle(status: &AnnounceStatus) -> bool {
+    status.keys > 0 && status.backlog == 0
+}
+
+#[tokio::test]
+async fn providers_are_found_also_if_their_addresses_have_expired() {
+    let network = TestNetwork::start().await;
+    let [cid, _] = network.add("a", false);
+    let own = WirePeer::new(network.dht.net().local_peer_id(), &peer(0).addresses);
+    let complete = |number| WirePeer::new(peer_id(number), &peer(number).addresses);
+    let providers = vec![own, complete(1), WirePeer::new(peer_id(2), &[]), WirePeer::new(peer_id(3), &[])];
+    network.server.lock().stored.extend([
+        (cid.hash().to_bytes(), DhtMessage { providers, ..DhtMessage::default() }),
+        (peer_id(2).to_bytes(), DhtMessage { closer: vec![complete(2)], ..DhtMessage::default() }),
+    ]);
+    let found = Mutex::new(Vec::new());
+    network.dht.find_providers(cid, &|provider| found.lock().push(provider)).await.unwrap();
+    assert_eq!(found.into_inner(), [peer(1), peer(2)]);
+}
+
+#[tokio::test]
+async fn a_record_is_put_only_if_a_server_confirms_it() {
+    let (network, name) = (TestNetwork::start().await, peer_id(1));
+    network.server.lock().is_forgetful = true;
+    let error = network.dht.put(name, b"first".to_vec()).await.unwrap_err();
+    assert!(error.0.starts_with("none of 1 servers accepted the record"), "{error}");
+    assert_eq!(network.dht.get(name).collect::<Vec<_>>().await, []);
+    network.server.lock().is_forgetful = false;
+    network.dht.put(name, b"second".to_vec()).await.unwrap();
+    assert_eq!(network.dht.get(name).collect::<Vec<_>>().await, [Ok(b"second".to_vec())]);
+    assert_eq!(network.take_seen(), [[b"/ipns/", &name.to_bytes()[..]].concat()].into());
+}
+
+#[tokio::test]
+async fn a_client_without_servers_says_so() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("ipfs-servers"), "damaged").unwrap();
+    assert_eq!(start_client(Vec::new(), &folder).find_peer(peer_id(1)).await, Err(LookupError::NoServers));
+}
+
+#[tokio::test]
+async fn only_pinned_content_that_is_not_denied_is_named_to_servers() {
+    let network = TestNetwork::start().await;
+    let [shared, denied, with_denied_file] = ["a", "b", "c"].map(|name| network.add(name, true));
+    network.add("cached", false);
+    network.policy.denied.lock().extend([denied[0], with_denied_file[1]]);
+    network.policy.is_closed.store(true, Ordering::SeqCst);
+    network.announce(&[], |status| status.visibility == Visibility::Closed).await;
+    assert_eq!(network.take_seen(), keys_of(&[]));
+    network.policy.is_closed.store(false, Ordering::SeqCst);
+    assert!(network.announce(&[], is_idle).await.is_findable());
+    assert_eq!(network.take_seen(), keys_of(&[shared[0], shared[1], with_denied_file[0]]));
+}
+
+#[tokio::test]
+async fn a_restart_repeats_only_what_is_new_or_has_lost_its_address() {
+    let network = TestNetwork::start().await;
+    let first = network.add("first", true);
+    network.announce(&["/dns4/old.invalid/tcp/1"], is_idle).await;
+    assert_eq!(network.take_seen(), keys_of(&first));
+    let second = network.add("second", true);
+    network.announce(&["/dns4/old.invalid/tcp/1"], is_idle).await;
+    assert_eq!(network.take_seen(), keys_of(&second));
+    network.announce(&["/dns4/new.invalid/tcp/1"], is_idle).await;
+    assert_eq!(network.take_seen(), keys_of(&[first, second].concat()));
+}
+
+#[tokio::test]
+async fn records_that_servers_drop_stay_in_the_backlog() {
+    let network = TestNetwork::start().await;
+    network.add("a", true);
+    network.server.lock().is_forgetful = true;
+    let status = network.announce(&[], |status| status.error.is_some()).await;
+    assert_eq!((status.backlog, status.confirmed, status.is_findable()), (2, 0, false));
+}

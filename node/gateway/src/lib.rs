@@ -37,7 +37,7 @@ pub use crate::content::{
     UploadOptions, UploadedEntry,
 };
 pub use crate::metrics::GatewayMetrics;
-pub use crate::request::content_lists::ListError;
+pub use crate::request::content_lists::{DenyList, ListError};
 pub use crate::response::redirects::check_redirects_file as check_redirects;
 pub use crate::server::{GatewayServer, ServeError, check, check_with_acme};
 pub use crate::settings::GatewaySettings;

@@ -68,7 +68,7 @@ impl BaseUrl {
     }
 
     /// Returns whether the host is `localhost` or an IP address that is not public. Other host names are not resolved.
-    pub(crate) fn is_private(&self) -> bool {
+    pub fn is_private(&self) -> bool {
         is_private(&self.0)
     }
 

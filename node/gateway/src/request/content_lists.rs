@@ -4,6 +4,7 @@
 //! `451` and the URL of the party that demands the block (RFC 7725); `#` starts a comment. A CID matches its content in
 //! any version, base and codec, and a path matches everything below it.
 
+mod deny_list;
 mod line;
 mod rules;
 
@@ -19,6 +20,7 @@ use pop_dag::Cid;
 use pop_text::LineReader;
 use pop_units::ByteCount;
 
+pub use self::deny_list::DenyList;
 use self::line::ListLine;
 use self::rules::{Denial, ListRules};
 use crate::error::{HttpError, error_chain};

@@ -1,0 +1,165 @@
+//! Tests of the decisions of a session.
+
+use pop_dag::{Block, Codec};
+use proptest::prelude::*;
+use proptest::test_runner::{Config, RngSeed};
+
+use super::*;
+
+/// Returns the CID of a block. Number 0 is the root.
+fn cid(number: u16) -> Cid {
+    *Block::of(Codec::Raw, number.to_be_bytes().to_vec().into()).cid()
+}
+
+/// A session with a clock.
+struct Run(Session, Instant);
+
+impl Run {
+    /// Creates a session that needs the root, with connected providers.
+    fn new(providers: usize, max_active: usize) -> Self {
+        let (mut session, now) = (Session::new(cid(0), max_active), Instant::now());
+        session.add_needed([cid(0)]);
+        for _ in 0..providers {
+            let index = session.add_provider(now);
+            session.on_connected(index, now);
+        }
+        Self(session, now)
+    }
+
+    /// Creates a session that needs `blocks` blocks below the root, which all providers have confirmed.
+    fn confirmed(providers: usize, max_active: usize, blocks: u16) -> Self {
+        let mut run = Self::new(providers, max_active);
+        for index in 0..providers {
+            run.block(index, 0, 100);
+            run.0.take_wants(index);
+        }
+        run.0.add_needed((1..=blocks).map(cid));
+        run
+    }
+
+    fn block(&mut self, index: usize, number: u16, size: u64) -> bool {
+        self.0.on_block(index, Some((cid(number).hash(), ByteCount::new(size))), true, self.1)
+    }
+
+    fn presence(&mut self, index: usize, number: u16, has: bool) {
+        self.0.on_presence(index, &Presence { cid: cid(number), has }, self.1);
+    }
+
+    /// Lets time pass, and returns the wants for each provider.
+    fn wants(&mut self, seconds: u64) -> Vec<Vec<Want>> {
+        self.1 += Duration::from_secs(seconds);
+        self.0.advance(self.1);
+        (0..self.0.providers.len()).map(|index| self.0.take_wants(index)).collect()
+    }
+
+    fn counts(&mut self) -> Vec<usize> {
+        self.wants(0).iter().map(Vec::len).collect()
+    }
+
+    /// Returns the wants like `Block0 Cancel1 | Have0`.
+    fn text(&mut self, seconds: u64) -> String {
+        let name = |want: &Want| format!("{:?}{}", want.kind, (0..99).find(|n| cid(*n) == want.cid).unwrap());
+        let list = |wants: &Vec<Want>| wants.iter().map(name).collect::<Vec<_>>().join(" ");
+        self.wants(seconds).iter().map(list).collect::<Vec<_>>().join("|")
+    }
+}
+
+#[test]
+fn only_providers_that_have_the_root_get_further_wants() {
+    let mut run = Run::new(3, 4);
+    assert_eq!(run.text(0), "Block0|Have0|Have0");
+    run.presence(0, 0, false);
+    run.presence(2, 0, true);
+    assert_eq!(run.text(0), "Cancel0||Block0");
+    assert_eq!(run.0.failure(0), Some(&Failure::Lacks));
+    assert!(run.block(2, 0, 100));
+    run.0.add_needed([1, 2, 1].map(cid));
+    assert_eq!(run.text(0), "||Block1 Block2");
+}
+
+#[test]
+fn several_providers_are_asked_at_once_up_to_the_limit() {
+    assert_eq!(Run::confirmed(3, 2, 200).counts(), [36, 32, 0]);
+}
+
+#[test]
+fn the_window_follows_the_size_of_the_blocks() {
+    for (size, expected) in [(100, MAX_OPEN), (1 << 20, 16)] {
+        let mut run = Run::confirmed(1, 1, 1000);
+        for number in 1..100 {
+            run.wants(0);
+            assert!(run.block(0, number, size));
+        }
+        run.wants(0);
+        assert_eq!(run.0.providers[0].open, expected);
+    }
+}
+
+#[test]
+fn a_lacking_block_is_asked_from_each_provider_once() {
+    let mut run = Run::confirmed(2, 2, 1);
+    assert_eq!(run.text(0), "Block1|");
+    run.presence(0, 1, false);
+    assert_eq!(run.text(0), "|Block1");
+    run.presence(1, 1, false);
+    assert_eq!(run.text(9), "|");
+    assert!(run.0.is_idle(0) && run.0.is_idle(1));
+}
+
+#[test]
+fn a_late_want_moves_once_and_its_duplicate_is_no_fault() {
+    let mut run = Run::confirmed(2, 2, 1);
+    assert_eq!([run.text(0), run.text(1), run.text(1), run.text(2)], ["Block1|", "|", "Cancel1|Block1", "|"]);
+    assert_eq!([run.block(1, 1, 100), run.block(0, 1, 100)], [true, false]);
+    assert_eq!(run.0.failure(0), None);
+}
+
+#[test]
+fn a_silent_provider_is_asked_again_and_then_given_up() {
+    let mut run = Run::confirmed(1, 1, 1);
+    assert_eq!([0, 4, 1, 1, 14].map(|seconds| run.text(seconds)), ["Block1", "", "Block1", "", "Cancel1"]);
+    assert_eq!(run.0.failure(0), Some(&Failure::Silent));
+}
+
+#[test]
+fn traffic_counts_as_progress_only_up_to_a_window() {
+    let mut run = Run::confirmed(1, 1, 1);
+    run.wants(0);
+    let counted =
+        [1, 16 << 10, 15 << 20, 1 << 20].map(|more| run.0.on_traffic(0, ByteCount::new(more), run.1));
+    assert_eq!(counted, [false, true, true, false]);
+}
+
+#[test]
+fn a_wrong_block_ends_a_provider_at_once_unless_another_session_may_want_it() {
+    let mut run = Run::confirmed(2, 2, 60);
+    run.wants(0);
+    assert!(!run.block(0, 77, 100) && !run.0.on_block(1, None, false, run.1));
+    assert_eq!([run.0.failure(0), run.0.failure(1)], [Some(&Failure::WrongBlock), None]);
+    run.wants(20);
+    assert_eq!(run.0.failure(1), Some(&Failure::WrongBlock));
+}
+
+proptest! {
+    #![proptest_config(Config { rng_seed: RngSeed::Fixed(32), failure_persistence: None, ..Config::with_cases(128) })]
+
+    #[test]
+    fn any_answers_keep_the_counts_right(events in prop::collection::vec((0..3_usize, 0..40_u16, 0..8_u64), 0..100)) {
+        let mut run = Run::new(3, 2);
+        run.0.add_needed((1..30).map(cid));
+        for (index, number, event) in events {
+            match event {
+                0..3 => _ = run.0.on_block(index, Some((cid(number).hash(), ByteCount::MIB)), event == 0, run.1),
+                3 => run.presence(index, 0, true),
+                4 | 5 => run.presence(index, number, event == 4),
+                _ => drop(run.wants(event - 6)),
+            }
+            for (index, provider) in run.0.providers.iter().enumerate() {
+                let asked = run.0.needed.values().filter(|needed| needed.asked.is_some_and(|(at, _)| at == index));
+                prop_assert_eq!(provider.open, u64::try_from(asked.count()).unwrap());
+                prop_assert!(provider.open == 0 || run.0.failure(index).is_none());
+            }
+            prop_assert_eq!(run.0.needed.len(), run.0.positions.len());
+        }
+    }
+}

@@ -1,1 +1,37 @@
-//! Zones: a shared HTTP cache (RFC 9111) in front of origin servers.
+//! Zones: a shared HTTP cache (RFC 9111) in front of origins, whose bodies are cached refs of the store.
+//!
+//! A request passes through `handler` and `lookup`, which applies the `rules` to the `entries`. On a miss, one `fetch`
+//! asks the `upstream`: the member that owns the key, or the origin. A `fill` adds the body to the `parts` of the entry,
+//! each client's `reader` follows it, and the `writer` commits the parts in groups.
+
+mod cache;
+mod download;
+mod entries;
+mod entry;
+mod explain;
+mod failure;
+mod fetch;
+mod fill;
+mod flights;
+mod handler;
+mod limits;
+mod lookup;
+mod members;
+mod origin;
+mod parts;
+mod purge;
+mod reader;
+mod request;
+mod response;
+mod rules;
+#[cfg(test)]
+mod tests;
+mod upstream;
+mod writer;
+mod zone;
+mod zones;
+
+pub use pop_config::Zone;
+
+pub use self::members::{MemberOrder, Members};
+pub use self::zones::Zones;

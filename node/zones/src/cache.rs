@@ -1,0 +1,162 @@
+//! What all requests and tasks of the cache share.
+
+use std::collections::HashSet;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+use http::HeaderValue;
+use parking_lot::Mutex;
+use pop_dag::Cid;
+use pop_dag::unixfs::ImportedRoot;
+use pop_records::Records;
+use pop_store::{KeyValueError, Staging, Store};
+use pop_task::Pool;
+use tokio::sync::{Semaphore, mpsc};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::entries::Entries;
+use crate::entry::Entry;
+use crate::flights::Flights;
+use crate::limits::Limits;
+use crate::parts::StagedLeaves;
+use crate::purge;
+use crate::rules::fields;
+use crate::upstream::Upstream;
+use crate::zone::{ActiveZone, Key};
+
+/// The number of parts that wait for their commit. At the limit, fetches wait for the disk.
+pub(crate) const MAX_COMMITS: usize = 512;
+/// The number of fetches that wait for a head. Further requests get a stale response or 503.
+const MAX_FETCHES: usize = 4096;
+/// The number of bodies that are stored while they arrive, each with up to a leaf in memory. Further ones are only relayed.
+const MAX_FILLS: usize = 256;
+/// The number of different refs whose use is counted in one second.
+const MAX_USES: usize = 4096;
+
+/// The state of the cache.
+pub(crate) struct Cache {
+    pub(crate) store: Store,
+    pub(crate) pool: Pool,
+    pub(crate) records: Records,
+    pub(crate) limits: Limits,
+    pub(crate) entries: Entries,
+    pub(crate) flights: Flights,
+    pub(crate) upstream: Upstream,
+    /// The name of this node in `CDN-Loop`.
+    pub(crate) name: HeaderValue,
+    pub(crate) fetches: Arc<Semaphore>,
+    pub(crate) fills: Arc<Semaphore>,
+    pub(crate) commits: mpsc::Sender<Commit>,
+    /// The refs that hits have read since the store was last told.
+    pub(crate) uses: Mutex<HashSet<Cid>>,
+    /// The staging areas that the writer discards.
+    pub(crate) unused: Arc<Mutex<Vec<Staging>>>,
+    /// The space of the store that is not pinned, as the writer has last seen it.
+    pub(crate) space: AtomicU64,
+    pub(crate) stop: CancellationToken,
+    pub(crate) tasks: TaskTracker,
+    stagings: AtomicU64,
+}
+
+/// A part of a body that becomes a ref.
+pub(crate) struct Commit {
+    pub(crate) entry: Arc<Entry>,
+    pub(crate) start: u64,
+    pub(crate) content: CommitContent,
+    pub(crate) is_shared: bool,
+    /// Whether another member has it too.
+    pub(crate) is_copy: bool,
+}
+
+/// The bytes of a part.
+pub(crate) enum CommitContent {
+    Memory(Bytes),
+    /// Leaves in a staging area, which the parts of the entry keep open.
+    Leaves(Vec<ImportedRoot>),
+}
+
+impl Cache {
+    /// Loads the entries. Blocks the thread.
+    pub(crate) fn open(
+        store: Store,
+        pool: Pool,
+        records: Records,
+        limits: Limits,
+        commits: mpsc::Sender<Commit>,
+    ) -> Result<Self, KeyValueError> {
+        Ok(Self {
+            entries: Entries::load(&store.state(), limits.entry_memory)?,
+            flights: Flights::new(),
+            upstream: Upstream::new(limits),
+            name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
+            fetches: Arc::new(Semaphore::new(MAX_FETCHES)),
+            fills: Arc::new(Semaphore::new(MAX_FILLS)),
+            uses: Mutex::default(),
+            unused: Arc::default(),
+            space: AtomicU64::new(store.max_ref_size().get()),
+            stop: CancellationToken::new(),
+            tasks: TaskTracker::new(),
+            stagings: AtomicU64::new(0),
+            store,
+            pool,
+            records,
+            limits,
+            commits,
+        })
+    }
+
+    /// Returns the entries of a key that are not purged, the newest first.
+    pub(crate) fn variants(&self, zone: &ActiveZone, key: &Key) -> Vec<Arc<Entry>> {
+        let mut entries = self.entries.get(key);
+        for purged in entries.extract_if(.., |entry| purge::is_purged(&self.records, &zone.config, entry)) {
+            self.entries.remove(&purged);
+        }
+        entries
+    }
+
+    /// Returns the size of the largest body that is stored. A larger one would evict its own beginning.
+    pub(crate) fn max_body(&self, is_declared: bool) -> u64 {
+        let space = self.space.load(Ordering::Relaxed);
+        if is_declared { space / 2 } else { self.limits.undeclared.min(space / 8) }
+    }
+
+    /// Forgets the evicted parts of an entry, and removes it if too little is left. Blocks the thread.
+    pub(crate) fn forget_evicted(&self, entry: &Entry) {
+        let refs = entry.parts.state.lock().refs();
+        for (_, root) in refs.iter().filter(|(_, root)| matches!(self.store.ref_meta(root), Ok(None))) {
+            self.forget(entry, root);
+        }
+    }
+
+    /// Forgets a ref of an entry, and removes the entry if too little is left.
+    pub(crate) fn forget(&self, entry: &Entry, root: &Cid) {
+        entry.parts.state.lock().forget(root);
+        if entry.is_useless() {
+            self.entries.remove_body(entry)
+        } else {
+            self.entries.mark_changed(&entry.key)
+        }
+    }
+
+    /// Counts a hit for the eviction policy.
+    pub(crate) fn record_use(&self, root: Cid) {
+        let mut uses = self.uses.lock();
+        if uses.len() < MAX_USES {
+            uses.insert(root);
+        }
+    }
+
+    /// Opens a new staging area.
+    pub(crate) fn stage(&self) -> Result<StagedLeaves, pop_store::Error> {
+        let staging = self.store.stage(&format!("zone:{}", self.stagings.fetch_add(1, Ordering::Relaxed)))?;
+        Ok(StagedLeaves { staging, unused: Arc::clone(&self.unused) })
+    }
+
+    /// Runs a task until it ends, or the cache is closed.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task));
+    }
+}

@@ -1,0 +1,99 @@
+//! The body of a response from the origin or a member, with a deadline and a check of its length.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::stream;
+use http_body_util::BodyExt;
+use pop_gateway::hosts::Body;
+use pop_units::ByteCount;
+
+use crate::failure::Failure;
+use crate::zone::ActiveZone;
+
+/// A body that is being received.
+pub(crate) struct Download {
+    body: Body,
+    /// The number of bytes that `body` has yet to return, if it is declared.
+    pub(crate) expected: Option<u64>,
+    /// Bytes that were read and put back.
+    unread: Bytes,
+    /// The number of bytes that are dropped first.
+    skipped: u64,
+    /// The number of bytes after which the rest is ignored.
+    wanted: u64,
+    silence: Duration,
+    /// The zone whose origin sends the body; `None` for a member.
+    origin: Option<Arc<ActiveZone>>,
+}
+
+impl Download {
+    pub(crate) fn new(
+        body: Body,
+        expected: Option<u64>,
+        silence: Duration,
+        origin: Option<Arc<ActiveZone>>,
+    ) -> Self {
+        Self { body, expected, unread: Bytes::new(), skipped: 0, wanted: u64::MAX, silence, origin }
+    }
+
+    /// Drops the next `skipped` bytes, and ends after `wanted` further ones.
+    pub(crate) fn narrow(mut self, skipped: u64, wanted: u64) -> Self {
+        (self.skipped, self.wanted) = (self.skipped.saturating_add(skipped), wanted);
+        self
+    }
+
+    /// Puts back the last bytes that were read.
+    pub(crate) fn unread(&mut self, data: Bytes) {
+        self.wanted = self.wanted.saturating_add(ByteCount::of(&data).get());
+        self.unread = if self.unread.is_empty() { data } else { [data, self.unread.clone()].concat().into() };
+    }
+
+    /// Returns from one to `limit` bytes, or `None` at the end. Cancel safe.
+    pub(crate) async fn next(&mut self, limit: u64) -> Result<Option<Bytes>, Failure> {
+        while self.wanted > 0 {
+            self.skipped -= ByteCount::of(&take(&mut self.unread, self.skipped)).get();
+            if !self.unread.is_empty() {
+                let data = take(&mut self.unread, limit.min(self.wanted));
+                self.wanted -= ByteCount::of(&data).get();
+                return Ok(Some(data));
+            }
+            let received = self.receive().await;
+            if let (Some(zone), Err(_)) = (&self.origin, &received) {
+                zone.stats.lock().origin_errors += 1;
+            }
+            let Some(data) = received? else { break };
+            self.unread = data;
+        }
+        Ok(None)
+    }
+
+    /// Returns the rest as the body for a client.
+    pub(crate) fn into_body(self) -> Body {
+        if self.expected == Some(0) && self.unread.is_empty() {
+            return Body::empty();
+        }
+        Body::from_stream(stream::try_unfold(self, |mut download| async move {
+            Ok::<_, Failure>(download.next(u64::MAX).await?.map(|data| (data, download)))
+        }))
+    }
+
+    async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
+        let frame =
+            tokio::time::timeout(self.silence, self.body.frame()).await.map_err(|_| Failure::TimedOut)?;
+        let Some(frame) = frame.transpose().map_err(|_| Failure::WrongLength)? else {
+            return if self.expected.unwrap_or(0) == 0 { Ok(None) } else { Err(Failure::WrongLength) };
+        };
+        let data = frame.into_data().unwrap_or_default();
+        if let Some(expected) = &mut self.expected {
+            *expected = expected.checked_sub(ByteCount::of(&data).get()).ok_or(Failure::WrongLength)?;
+        }
+        Ok(Some(data))
+    }
+}
+
+/// Removes and returns at most `limit` bytes from the front.
+fn take(data: &mut Bytes, limit: u64) -> Bytes {
+    data.split_to(data.len().min(ByteCount::new(limit).as_usize()))
+}

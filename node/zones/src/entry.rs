@@ -1,0 +1,160 @@
+//! An entry: the head of a stored response, with the parts of its body.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use pop_dag::Cid;
+use pop_dag::hash::Digest;
+use pop_units::ByteCount;
+use serde::{Deserialize, Serialize};
+
+use crate::parts::{PartSource, Parts};
+use crate::request::ZoneRequest;
+use crate::rules::freshness::{ExchangeTimes, Freshness, RequestTraits};
+use crate::rules::validation;
+use crate::rules::vary::Selector;
+use crate::zone::Key;
+
+/// The memory of an entry with one part, without its path and headers.
+const ENTRY_MEMORY: usize = 1024;
+/// The number of bytes of a large body for which its parts need one byte of memory.
+const BYTES_PER_MEMORY: u64 = 32 << 10;
+
+/// A stored response. A validation replaces it by another one with the same parts.
+pub(crate) struct Entry {
+    pub(crate) key: Key,
+    pub(crate) zone: u64,
+    pub(crate) target: Box<str>,
+    pub(crate) is_https: bool,
+    pub(crate) selector: Selector,
+    pub(crate) status: StatusCode,
+    /// The headers, as lines of the form `name:value`. A `HeaderMap` would need several times the memory.
+    head: Bytes,
+    pub(crate) freshness: Freshness,
+    pub(crate) parts: Arc<Parts>,
+    /// The estimated memory, which does not change.
+    pub(crate) memory: usize,
+    /// The last state of the records in which no purge applied to this entry.
+    pub(crate) unpurged_at: AtomicU64,
+}
+
+/// An entry as it is written to disk.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SavedEntry {
+    zone: u64,
+    target: Box<str>,
+    is_https: bool,
+    #[serde(with = "serde_bytes")]
+    variant: Digest,
+    status: u16,
+    head: Bytes,
+    times: ExchangeTimes,
+    size: u64,
+    is_resumable: bool,
+    refs: Vec<(Range<u64>, Cid)>,
+}
+
+impl Entry {
+    pub(crate) fn new(
+        request: &ZoneRequest,
+        status: StatusCode,
+        headers: &HeaderMap,
+        freshness: Freshness,
+        parts: Arc<Parts>,
+    ) -> Arc<Self> {
+        let lines = headers
+            .iter()
+            .flat_map(|(name, value)| [name.as_str().as_bytes(), b":", value.as_bytes(), b"\n"]);
+        let head = Bytes::from(lines.collect::<Vec<_>>().concat());
+        Arc::new(Self {
+            key: request.key,
+            zone: request.zone.id,
+            target: request.target.as_str().into(),
+            is_https: request.is_https,
+            selector: Selector::new(headers, &request.headers),
+            memory: memory(request.target.as_str(), &head, &parts),
+            unpurged_at: AtomicU64::new(u64::MAX),
+            status,
+            head,
+            freshness,
+            parts,
+        })
+    }
+
+    /// Reverses [`Self::save`]. Returns `None` if today's rules do not store the response.
+    pub(crate) fn restore(key: Key, saved: SavedEntry) -> Option<Arc<Self>> {
+        let SavedEntry { zone, target, is_https, variant, status, head, times, size, is_resumable, refs } =
+            saved;
+        let (status, headers) = (StatusCode::from_u16(status).ok()?, parse_head(&head));
+        let parts = Parts::new(Some(size), validation::strong_validator(&headers).filter(|_| is_resumable));
+        for (range, root) in refs.into_iter().filter(|(range, _)| !range.is_empty()) {
+            parts.state.lock().insert(range, PartSource::Ref(root));
+        }
+        let entry = Self {
+            selector: Selector::with_digest(&headers, variant),
+            freshness: Freshness::admit(RequestTraits::default(), status, &headers, times).ok()?,
+            memory: memory(&target, &head, &parts),
+            unpurged_at: AtomicU64::new(u64::MAX),
+            key,
+            zone,
+            target,
+            is_https,
+            status,
+            head,
+            parts,
+        };
+        (!entry.is_useless()).then(|| Arc::new(entry))
+    }
+
+    /// Returns the entry with its committed parts, once the size of its body is known.
+    pub(crate) fn save(&self) -> Option<SavedEntry> {
+        let state = self.parts.state.lock();
+        Some(SavedEntry {
+            size: state.size?,
+            refs: state.refs(),
+            zone: self.zone,
+            target: self.target.clone(),
+            is_https: self.is_https,
+            variant: self.selector.digest,
+            status: self.status.as_u16(),
+            head: self.head.clone(),
+            times: self.freshness.times,
+            is_resumable: self.parts.validator.is_some() && !state.ignores_ranges,
+        })
+    }
+
+    pub(crate) fn headers(&self) -> HeaderMap {
+        parse_head(&self.head)
+    }
+
+    /// Returns whether the entry is the variant for a request.
+    pub(crate) fn matches(&self, request: &ZoneRequest) -> bool {
+        self.is_https == request.is_https && self.selector.matches(&request.headers)
+    }
+
+    /// Returns whether too little of the body is left to answer requests.
+    pub(crate) fn is_useless(&self) -> bool {
+        self.parts.state.lock().is_useless(self.parts.validator.is_some())
+    }
+}
+
+fn memory(target: &str, head: &[u8], parts: &Parts) -> usize {
+    let for_parts = ByteCount::new(parts.state.lock().size.unwrap_or(0) / BYTES_PER_MEMORY).as_usize();
+    for_parts.saturating_add(ENTRY_MEMORY + target.len() + head.len())
+}
+
+fn parse_head(head: &Bytes) -> HeaderMap {
+    // Enough for most responses, with the headers that a hit adds.
+    let mut headers = HeaderMap::with_capacity(16);
+    for line in head.split(|byte| *byte == b'\n') {
+        let Some(colon) = line.iter().position(|byte| *byte == b':') else { continue };
+        let value = HeaderValue::from_maybe_shared(head.slice_ref(&line[colon + 1..]));
+        if let (Ok(name), Ok(value)) = (HeaderName::from_bytes(&line[..colon]), value) {
+            headers.append(name, value);
+        }
+    }
+    headers
+}

@@ -1,0 +1,92 @@
+//! What the cache has for a URL, for operators.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use http::Method;
+use http_body_util::{BodyExt, Limited};
+use pop_rpc::{StoredResponse, ZoneExplanation};
+use pop_task::PoolClosed;
+use pop_units::ByteCount;
+
+use crate::cache::Cache;
+use crate::entry::Entry;
+use crate::rules::fields;
+use crate::zone::ActiveZone;
+
+/// The size up to which the answer of a member is read.
+const MAX_ANSWER: usize = 4096;
+
+/// Returns what this node has for a path with its query. If that is nothing, the reason says what the owner has.
+pub(crate) async fn explain(
+    cache: &Arc<Cache>,
+    zone: &Arc<ActiveZone>,
+    target: &str,
+) -> Result<ZoneExplanation, PoolClosed> {
+    let mut explanation = explain_here(cache, zone, target).await?;
+    let Some(owner) = cache.upstream.order(&zone.key(target)).before.first().copied() else {
+        return Ok(explanation);
+    };
+    explanation.owner = Some(format!("member {owner}"));
+    if explanation.stored.is_empty() {
+        let answer = async {
+            let response = cache.upstream.ask_briefly(owner, zone, Method::OPTIONS, target).await?;
+            let body = Some(response).filter(|response| response.status().is_success())?.into_body();
+            let body =
+                tokio::time::timeout(cache.limits.member, Limited::new(body, MAX_ANSWER).collect()).await;
+            Some(String::from_utf8_lossy(&body.ok()?.ok()?.to_bytes()).into_owned())
+        };
+        let answer = answer.await.unwrap_or_else(|| "no answer".to_owned());
+        explanation.reason = explanation.reason.map(|here| format!("{here}; at member {owner}: {answer}"));
+    }
+    Ok(explanation)
+}
+
+/// Returns the answer to a member that explains a URL.
+pub(crate) async fn summarize(
+    cache: &Arc<Cache>,
+    zone: &Arc<ActiveZone>,
+    target: &str,
+) -> Result<String, PoolClosed> {
+    let ZoneExplanation { stored, reason, .. } = explain_here(cache, zone, target).await?;
+    let fresh_for = stored.iter().map(|response| response.fresh_for_s).max().unwrap_or(0);
+    Ok(reason.unwrap_or_else(|| format!("stored, and fresh for {fresh_for} s")))
+}
+
+async fn explain_here(
+    cache: &Arc<Cache>,
+    zone: &Arc<ActiveZone>,
+    target: &str,
+) -> Result<ZoneExplanation, PoolClosed> {
+    let (mut explanation, key) = (ZoneExplanation::default(), zone.key(target));
+    let (shared, variants) = (Arc::clone(cache), cache.variants(zone, &key));
+    cache.pool.run(move || variants.iter().for_each(|entry| shared.forget_evicted(entry))).await?;
+    explanation.zone = zone.config.name().to_owned();
+    explanation.origin_url = zone.origin_url(target).map(|url| url.to_string()).unwrap_or_default();
+    explanation.stored = cache.variants(zone, &key).iter().map(|entry| describe(entry)).collect();
+    explanation.reason = explanation.stored.is_empty().then(|| {
+        match (cache.flights.refusal(&key), &*zone.last_error.lock()) {
+            (Some(refusal), _) => refusal.to_string(),
+            (None, Some(error)) => format!("the last request to the origin has failed: {error}"),
+            (None, None) => "not requested recently, or purged or evicted since".to_owned(),
+        }
+    });
+    Ok(explanation)
+}
+
+fn describe(entry: &Entry) -> StoredResponse {
+    let (mut response, state) = (StoredResponse::default(), entry.parts.state.lock());
+    let (age, stored) = (
+        entry.freshness.age(SystemTime::now()),
+        state.parts.iter().map(|(start, part)| part.end - start).sum(),
+    );
+    response.status = entry.status.as_u16();
+    (response.size, response.stored_size) =
+        (ByteCount::new(state.size.unwrap_or(stored)), ByteCount::new(stored));
+    (response.age_s, response.fresh_for_s) =
+        (age.as_secs(), entry.freshness.lifetime.saturating_sub(age).as_secs());
+    let scheme = format!("scheme: {}", if entry.is_https { "https" } else { "http" });
+    response.variant = [scheme].into_iter().chain(entry.selector.describe()).collect();
+    response.groups = fields::groups(&entry.headers());
+    response
+}

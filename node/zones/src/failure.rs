@@ -1,0 +1,56 @@
+//! The reasons why a request gets no response from the cache or the origin.
+
+use http::{HeaderValue, Response, StatusCode, header};
+use pop_gateway::hosts::Body;
+
+/// The reason why a response or its body is missing. Clients see the message, so it does not name the origin.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Failure {
+    #[error("the origin cannot be reached, or sent no valid response")]
+    Unreachable,
+    #[error("the origin did not answer in time")]
+    TimedOut,
+    #[error("the response of the origin is shorter or longer than it has declared")]
+    WrongLength,
+    #[error("the origin sent a range that was not requested")]
+    WrongRange,
+    /// An error for which a stale response is served.
+    #[error("the origin answered with {0}")]
+    Status(StatusCode),
+    /// The entry is useless, but a new request can work.
+    #[error("the file has changed at the origin, or was evicted while it was sent")]
+    Gone,
+    #[error("the request runs in a circle: the origin of this zone leads back to it")]
+    Loop,
+    #[error("the path leaves the zone")]
+    Path,
+    #[error("this node waits for too many responses, or is stopping")]
+    Busy,
+    #[error("{why}")]
+    Denied { status: StatusCode, why: String },
+}
+
+impl Failure {
+    /// Returns the response for the client.
+    pub(crate) fn to_response(&self) -> Response<Body> {
+        let mut response = Response::new(Body::from(format!("{self}\n")));
+        *response.status_mut() = match self {
+            Self::Unreachable | Self::WrongLength | Self::WrongRange | Self::Gone => StatusCode::BAD_GATEWAY,
+            Self::TimedOut => StatusCode::GATEWAY_TIMEOUT,
+            Self::Loop => StatusCode::LOOP_DETECTED,
+            Self::Path => StatusCode::BAD_REQUEST,
+            Self::Busy => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Status(status) | Self::Denied { status, .. } => *status,
+        };
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        response
+    }
+}
+
+impl From<pop_task::PoolClosed> for Failure {
+    fn from(_: pop_task::PoolClosed) -> Self {
+        Self::Busy
+    }
+}

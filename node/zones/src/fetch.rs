@@ -1,0 +1,260 @@
+//! A fetch: the task that requests a response or validates an entry, and stores what the rules permit.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use bytes::Bytes;
+use http::{HeaderMap, Method, StatusCode, header};
+use pop_units::ByteCount;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use crate::cache::{Cache, Commit, CommitContent};
+use crate::entry::Entry;
+use crate::failure::Failure;
+use crate::fill::Filler;
+use crate::flights::Flight;
+use crate::parts::{PartSource, Parts};
+use crate::request::ZoneRequest;
+use crate::rules::freshness::{ExchangeTimes, Freshness, Refusal};
+use crate::rules::range::{ContentRange, LEAF, WantedRange, round_up};
+use crate::rules::validation;
+use crate::upstream::Reply;
+
+/// The size up to which a body waits in memory for its commit.
+const SMALL: u64 = 64 << 10;
+
+/// A request to the origin or a member.
+pub(crate) struct Fetch {
+    pub(crate) cache: Arc<Cache>,
+    pub(crate) request: Arc<ZoneRequest>,
+    /// The entry to validate.
+    pub(crate) stale: Option<Arc<Entry>>,
+    /// A time before `stale` was looked up.
+    pub(crate) requested: SystemTime,
+    /// Whether no client waits for the response, so that its range does not count.
+    pub(crate) is_background: bool,
+}
+
+/// The result of a fetch.
+pub(crate) struct Fetched {
+    pub(crate) outcome: FetchOutcome,
+    /// The status that the origin or the member has sent.
+    pub(crate) status: StatusCode,
+    pub(crate) is_from_member: bool,
+}
+
+/// What answers the request that caused a fetch.
+pub(crate) enum FetchOutcome {
+    Stored(Arc<Entry>),
+    /// A validated entry with new headers that are only for this client.
+    Personal(Arc<Entry>),
+    Passed(Box<Reply>),
+    /// A part of a file that can only be stored as a whole.
+    LonePart(Box<Reply>),
+}
+
+impl Fetch {
+    /// Starts the task, which goes on if the returned future is dropped. It ends `flight` when the entry is there.
+    pub(crate) fn spawn(self, flight: Option<Flight>) -> impl Future<Output = Result<Fetched, Failure>> {
+        let (sender, receiver) = oneshot::channel();
+        if let Ok(permit) = Arc::clone(&self.cache.fetches).try_acquire_owned() {
+            Arc::clone(&self.cache).spawn(async move {
+                let result = self.run().await;
+                if let Some(flight) = flight {
+                    flight.end(result.as_ref().err().cloned());
+                }
+                drop((sender.send(result), permit));
+            });
+        }
+        async { receiver.await.unwrap_or(Err(Failure::Busy)) }
+    }
+
+    async fn run(&self) -> Result<Fetched, Failure> {
+        let mut reply = self.send(self.stale.as_deref()).await?;
+        let mut validated = None;
+        if let Some(stale) = &self.stale {
+            if stale.freshness.replaces(Some(reply.status), reply.received) {
+                return Err(Failure::Status(reply.status));
+            }
+            if reply.status == StatusCode::NOT_MODIFIED {
+                validated = validation::update(stale.headers(), &reply.headers)
+                    .map(|headers| self.refresh(stale, &headers, &reply));
+                if validated.is_none() {
+                    reply = self.send(None).await?;
+                }
+            }
+        }
+        let (status, is_from_member) = (reply.status, reply.is_from_member);
+        let outcome = match validated {
+            Some(outcome) => outcome,
+            None => self.store(reply).await?,
+        };
+        Ok(Fetched { outcome, status, is_from_member })
+    }
+
+    /// Sends the request with the conditions of an entry, and with a range whose response can be stored.
+    async fn send(&self, stale: Option<&Entry>) -> Result<Reply, Failure> {
+        let conditions = &self.request.conditions;
+        let mut extra = stale.map(|stale| validation::conditions(&stale.headers())).unwrap_or_default();
+        if self.stale.is_none()
+            && !self.is_background
+            && self.cache.flights.refusal(&self.request.key).is_some()
+        {
+            // The response is probably for this client alone.
+            extra = conditions.clone();
+        } else if let Some(wanted) = WantedRange::parse(conditions).filter(|_| !self.is_background) {
+            extra.insert(header::RANGE, wanted.widen(self.cache.limits.slice).to_value());
+            extra.extend(conditions.get(header::IF_RANGE).map(|known| (header::IF_RANGE, known.clone())));
+        }
+        let has_range = extra.contains_key(header::RANGE);
+        let reply = self.cache.upstream.read(&self.request, Method::GET, extra).await?;
+        if reply.status == StatusCode::PARTIAL_CONTENT && !has_range {
+            Err(Failure::WrongRange)
+        } else {
+            Ok(reply)
+        }
+    }
+
+    /// Replaces a validated entry by one with these headers.
+    fn refresh(&self, stale: &Entry, headers: &HeaderMap, reply: &Reply) -> FetchOutcome {
+        let entry =
+            |freshness| Entry::new(&self.request, stale.status, headers, freshness, Arc::clone(&stale.parts));
+        match self.admit(stale.status, headers, reply) {
+            Ok(freshness) => {
+                let entry = entry(freshness);
+                self.insert(&entry, true);
+                FetchOutcome::Stored(entry)
+            }
+            Err(refusal) => {
+                self.refuse(refusal);
+                FetchOutcome::Personal(entry(stale.freshness.renewed(reply.received)))
+            }
+        }
+    }
+
+    /// Stores a response if the rules and the space permit it.
+    async fn store(&self, mut reply: Reply) -> Result<FetchOutcome, Failure> {
+        let (mut status, mut headers, mut size) = (reply.status, reply.headers.clone(), reply.body.expected);
+        let mut sent = 0..size.unwrap_or(u64::MAX);
+        if let Some(part) = ContentRange::parse(&headers).filter(|_| status == StatusCode::PARTIAL_CONTENT) {
+            reply.body.expected = Some(part.range.end - part.range.start);
+            (status, size, sent) = (StatusCode::OK, Some(part.size), part.range);
+            headers.remove(header::CONTENT_RANGE);
+        }
+        headers.remove(header::CONTENT_LENGTH);
+        let admitted = self.admit(status, &headers, &reply).and_then(|freshness| {
+            if size > Some(self.cache.max_body(true)) { Err(Refusal::TooLarge) } else { Ok(freshness) }
+        });
+        let freshness = match admitted {
+            Ok(freshness) => freshness,
+            Err(refusal) => return Ok(self.pass(reply, refusal)),
+        };
+        let validator = validation::strong_validator(&headers).filter(|_| status == StatusCode::OK);
+        let is_whole = sent == (0..size.unwrap_or(u64::MAX));
+        if is_whole
+            && size <= Some(SMALL)
+            && let Some(data) = self.read_small(&mut reply).await?
+        {
+            let parts = Parts::new(Some(ByteCount::of(&data).get()), validator);
+            let entry = Entry::new(&self.request, status, &headers, freshness, parts);
+            return self.store_small(entry, data, reply.is_from_member).await;
+        }
+        let was_too_large = self.cache.flights.refusal(&self.request.key) == Some(Refusal::TooLarge);
+        if size.is_none() && (was_too_large || self.cache.max_body(false) < LEAF) {
+            return Ok(self.pass(reply, Refusal::TooLarge));
+        }
+        // Parts begin and end at leaves.
+        let claimed = round_up(sent.start, LEAF)..if size.is_none_or(|size| sent.end == size) {
+            sent.end
+        } else {
+            sent.end - sent.end % LEAF
+        };
+        if !is_whole && (validator.is_none() || claimed.is_empty()) {
+            return Ok(FetchOutcome::LonePart(Box::new(reply)));
+        }
+        let Ok(permit) = Arc::clone(&self.cache.fills).try_acquire_owned() else {
+            return Ok(FetchOutcome::Passed(Box::new(reply)));
+        };
+        let (parts, conditions) = (Parts::new(size, validator), &self.request.conditions);
+        let asked_for_range = !self.is_background
+            && WantedRange::parse(conditions).is_some()
+            && !conditions.contains_key(header::IF_RANGE);
+        parts.state.lock().ignores_ranges = asked_for_range && reply.status != StatusCode::PARTIAL_CONTENT;
+        reply.body = reply.body.narrow(claimed.start - sent.start, claimed.end - claimed.start);
+        let entry = Entry::new(&self.request, status, &headers, freshness, Arc::clone(&parts));
+        let filler = Filler::new(&self.cache, &self.request, &entry, parts.claim(claimed), permit);
+        self.insert(&entry, false);
+        filler.spawn(Some(reply));
+        Ok(FetchOutcome::Stored(entry))
+    }
+
+    /// Returns the whole body if it is small and arrives at once. Otherwise the body stays unread.
+    async fn read_small(&self, reply: &mut Reply) -> Result<Option<Bytes>, Failure> {
+        let (deadline, mut data) = (Instant::now() + self.cache.limits.hold_back, Vec::new());
+        while ByteCount::of(&data).get() <= SMALL {
+            let Ok(next) = timeout_at(deadline, reply.body.next(SMALL)).await else { break };
+            let Some(next) = next? else { return Ok(Some(data.into())) };
+            data.extend_from_slice(&next);
+        }
+        reply.body.unread(data.into());
+        Ok(None)
+    }
+
+    async fn store_small(
+        &self,
+        entry: Arc<Entry>,
+        data: Bytes,
+        is_copy: bool,
+    ) -> Result<FetchOutcome, Failure> {
+        if data.is_empty() {
+            self.insert(&entry, true);
+        } else {
+            let place = self.cache.commits.reserve().await.map_err(|_| Failure::Busy)?;
+            entry.parts.state.lock().insert(0..ByteCount::of(&data).get(), PartSource::Memory(data.clone()));
+            self.insert(&entry, true);
+            let (content, is_shared) = (CommitContent::Memory(data), self.request.zone.config.is_shared());
+            place.send(Commit { entry: Arc::clone(&entry), start: 0, content, is_shared, is_copy });
+        }
+        Ok(FetchOutcome::Stored(entry))
+    }
+
+    fn admit(&self, status: StatusCode, headers: &HeaderMap, reply: &Reply) -> Result<Freshness, Refusal> {
+        Freshness::admit(
+            reply.traits,
+            status,
+            headers,
+            ExchangeTimes { requested: self.requested, received: reply.received },
+        )
+    }
+
+    /// Adds an entry. While its body can still fail, the previous one stays behind it.
+    fn insert(&self, entry: &Arc<Entry>, has_body: bool) {
+        self.cache.flights.set_refusal(&entry.key, None);
+        self.cache.entries.insert(entry);
+        if has_body {
+            self.cache.entries.settle(entry, |other| other.matches(&self.request));
+        }
+    }
+
+    fn pass(&self, reply: Reply, refusal: Refusal) -> FetchOutcome {
+        // These statuses say nothing about the stored response, or about the next one.
+        if !matches!(reply.status.as_u16(), 304 | 416) {
+            if reply.status.is_server_error() || reply.status == StatusCode::TOO_MANY_REQUESTS {
+                self.cache.flights.set_refusal(&self.request.key, Some(refusal));
+            } else {
+                self.refuse(refusal);
+            }
+        }
+        FetchOutcome::Passed(Box::new(reply))
+    }
+
+    /// Releases the requests for the key, and removes the stale entry unless the refusal concerns only this client.
+    fn refuse(&self, refusal: Refusal) {
+        self.cache.flights.set_refusal(&self.request.key, Some(refusal));
+        let is_personal = matches!(refusal, Refusal::Authorization | Refusal::Cookie | Refusal::Request);
+        if let Some(stale) = self.stale.as_ref().filter(|_| !is_personal) {
+            self.cache.entries.remove(stale);
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The handler of a zone: sends requests through the cache or past it, invalidates URLs, and reports what it has done.
+
+use std::fmt::Write;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use http::{HeaderName, HeaderValue, Request, Response, header};
+use pop_gateway::hosts::{Body, PurgeScope, ZoneContext, ZoneHandler};
+
+use crate::cache::Cache;
+use crate::failure::Failure;
+use crate::lookup::{Lookup, Trace};
+use crate::purge;
+use crate::request::{MEMBER_HEADER, ZoneRequest};
+use crate::rules::fields;
+use crate::upstream::{FAILED, PASSED, STORED};
+use crate::zone::ActiveZone;
+
+const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
+
+/// A zone with the cache that serves it.
+pub(crate) struct Handler {
+    pub(crate) cache: Arc<Cache>,
+    pub(crate) zone: Arc<ActiveZone>,
+}
+
+impl Handler {
+    /// Answers the `GET` or `HEAD` of a member. A response without [`MEMBER_HEADER`] makes it try elsewhere.
+    pub(crate) async fn respond_to_member(&self, request: Request<()>) -> Response<Body> {
+        let (result, trace) = match ZoneRequest::from_member(
+            Arc::clone(&self.zone),
+            request.into_parts().0,
+            &self.cache.name,
+        ) {
+            Ok(request) => self.read(request).await,
+            Err(failure) => (Err(failure), Trace::default()),
+        };
+        let (mut response, kind) = match result {
+            Ok(response) => (response, if trace.is_stored { STORED } else { PASSED }),
+            Err(Failure::Busy) => return Failure::Busy.to_response(),
+            Err(failure @ (Failure::Loop | Failure::Path)) => (failure.to_response(), PASSED),
+            Err(failure) => (failure.to_response(), FAILED),
+        };
+        response.headers_mut().insert(MEMBER_HEADER, HeaderValue::from_static(kind));
+        response
+    }
+
+    async fn read(&self, request: ZoneRequest) -> (Result<Response<Body>, Failure>, Trace) {
+        self.cache.records.caught_up().await;
+        let request = Arc::new(request);
+        let mut lookup = Lookup::new(&self.cache, &request);
+        (lookup.respond().await, lookup.trace)
+    }
+
+    /// Streams a request to the origin. A change that succeeds invalidates its URLs before the client learns of it (§4.4).
+    async fn pass(self: Arc<Self>, request: ZoneRequest, body: Body) -> Result<Response<Body>, Failure> {
+        let reply = self.cache.upstream.pass(&request, body).await?;
+        if !request.method.is_safe() && reply.status.as_u16() < 400 {
+            let named = [header::LOCATION, header::CONTENT_LOCATION]
+                .map(|name| reply.headers.get(name)?.to_str().ok());
+            let named =
+                named.into_iter().flatten().filter(|target| target.starts_with(self.zone.config.path()));
+            let mut targets: Vec<_> = named.chain([request.target.as_str()]).map(str::to_owned).collect();
+            targets.dedup();
+            // A task finishes this even if the client leaves.
+            let (done, finished) = tokio::sync::oneshot::channel::<()>();
+            Arc::clone(&self.cache).spawn(async move {
+                futures::future::join_all(targets.into_iter().map(|target| self.invalidate(target))).await;
+                drop(done);
+            });
+            let _ = finished.await;
+        }
+        Ok(reply.into_response())
+    }
+
+    /// Drops a URL on all members. If it may have been stored, a purge carries that through crashes and to absent members.
+    async fn invalidate(&self, target: String) {
+        let key = self.zone.key(&target);
+        let was_here = self.cache.entries.invalidate(&key);
+        let was_elsewhere = !self.cache.upstream.invalidate(&self.zone, &target).await;
+        // In the meantime, this node may have got a copy.
+        if (self.cache.entries.invalidate(&key) || was_here || was_elsewhere)
+            && let Err(error) =
+                purge::record(&self.cache.records, &self.zone.config, &PurgeScope::Path(target)).await
+        {
+            tracing::warn!(error = %error, "cannot record an invalidation");
+        }
+    }
+}
+
+impl ZoneHandler for Handler {
+    fn respond(
+        self: Arc<Self>,
+        request: Request<Body>,
+        context: ZoneContext,
+    ) -> BoxFuture<'static, Response<Body>> {
+        let (head, body) = request.into_parts();
+        let request = ZoneRequest::from_client(Arc::clone(&self.zone), head, context, &self.cache.name);
+        self.zone.stats.lock().requests += 1;
+        Box::pin(async move {
+            let (result, trace) = match request {
+                Ok(request) if request.uses_cache() => self.read(request).await,
+                Ok(request) => {
+                    let reason =
+                        if matches!(request.method.as_str(), "GET" | "HEAD") { "request" } else { "method" };
+                    (
+                        Box::pin(Arc::clone(&self).pass(request, body)).await,
+                        Trace { forward: Some(reason), ..Trace::default() },
+                    )
+                }
+                Err(failure) => return failure.to_response(),
+            };
+            match result {
+                Ok(mut response) => {
+                    self.zone.stats.lock().hits += u64::from(trace.forward.is_none() || trace.is_collapsed);
+                    response.headers_mut().append(CACHE_STATUS, cache_status(trace));
+                    response
+                }
+                Err(failure) => {
+                    let mut response = failure.to_response();
+                    let trace = trace.forward.map(|_| Trace { forward: trace.forward, ..Trace::default() });
+                    response.headers_mut().extend(trace.map(|trace| (CACHE_STATUS, cache_status(trace))));
+                    response
+                }
+            }
+        })
+    }
+}
+
+/// Returns this cache's member of `Cache-Status`.
+fn cache_status(trace: Trace) -> HeaderValue {
+    let Some(reason) = trace.forward else {
+        return HeaderValue::from_static(if trace.is_stale { "pop; hit; detail=stale" } else { "pop; hit" });
+    };
+    let mut text = format!("pop; fwd={reason}");
+    if let Some(status) = trace.forward_status {
+        let _ = write!(text, "; fwd-status={}", status.as_u16());
+    }
+    let flags = [
+        (trace.is_stored, "; stored"),
+        (trace.is_collapsed, "; collapsed"),
+        (trace.is_from_member, "; detail=member"),
+    ];
+    text.extend(flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag));
+    fields::value(text)
+}

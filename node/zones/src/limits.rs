@@ -1,0 +1,36 @@
+//! The sizes and deadlines that tests make smaller.
+
+use std::time::Duration;
+
+/// The sizes and deadlines of a cache.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    /// The size up to which a body is one ref.
+    pub(crate) whole: u64,
+    /// The size of the refs of a larger body, which are evicted one by one. A multiple of the size of a leaf.
+    pub(crate) slice: u64,
+    /// The size up to which a body without a declared length is stored, so that an endless one evicts little.
+    pub(crate) undeclared: u64,
+    /// The memory for all entries. Beyond it, the least recently used ones are dropped.
+    pub(crate) entry_memory: usize,
+    /// How long the origin may be silent, before the head and inside of the body.
+    pub(crate) silence: Duration,
+    /// How long the head of a small response is held back, so that a broken body can still become an error.
+    pub(crate) hold_back: Duration,
+    /// How long a member may take to show that it is alive, or to confirm an invalidation.
+    pub(crate) member: Duration,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self {
+            whole: 64 << 20,
+            slice: 16 << 20,
+            undeclared: 256 << 20,
+            entry_memory: 128 << 20,
+            silence: Duration::from_secs(30),
+            hold_back: Duration::from_millis(100),
+            member: Duration::from_secs(3),
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! The parts of one body: those in refs, those that wait for their commit, and those that are arriving.
+//!
+//! Fills add parts at their own pace, and readers follow at theirs. Only the last leaf of each fill is in memory.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::HeaderValue;
+use parking_lot::Mutex;
+use pop_dag::Cid;
+use pop_gateway::hosts::StoredRange;
+use pop_store::Staging;
+use pop_units::ByteCount;
+use tokio::sync::Notify;
+
+use crate::download::Download;
+use crate::failure::Failure;
+use crate::rules::range::{LEAF, round_up};
+
+/// The number of bytes that a reader takes at once from an arriving body. Each slow client holds that much memory.
+const CHUNK: u64 = 32 << 10;
+/// The distance up to which a reader waits for a fill, and starts no other.
+const NEAR: u64 = 2 * LEAF;
+/// The number of simultaneous fills of one body. Further readers get their ranges without storing them.
+const MAX_FILLS: usize = 8;
+
+/// A body, which the entries before and after a validation share.
+pub(crate) struct Parts {
+    /// The value for `If-Range`, if missing parts can be fetched.
+    pub(crate) validator: Option<HeaderValue>,
+    pub(crate) state: Mutex<PartsState>,
+    /// Notified after each change of the state.
+    pub(crate) changed: Notify,
+}
+
+/// What is known about a body.
+#[derive(Default)]
+pub(crate) struct PartsState {
+    pub(crate) size: Option<u64>,
+    /// The parts by their start. They do not overlap. They are boxed, because the map allocates space for eleven.
+    pub(crate) parts: BTreeMap<u64, Box<Part>>,
+    fills: Vec<Fill>,
+    pub(crate) readers: usize,
+    /// Whether the origin has answered a range with the whole body.
+    pub(crate) ignores_ranges: bool,
+    /// Whether the store takes no further parts.
+    pub(crate) is_unstorable: bool,
+    /// The rest of a fill that could not be stored, with its offset, for the first reader that gets there.
+    pub(crate) rest: Option<(u64, Box<Download>)>,
+    /// Why the last fill failed.
+    pub(crate) failure: Option<Failure>,
+    /// The number of fills that have failed.
+    pub(crate) failures: u64,
+    last_fill: u64,
+}
+
+/// Consecutive bytes of a body.
+pub(crate) struct Part {
+    pub(crate) end: u64,
+    pub(crate) source: PartSource,
+}
+
+/// The place of a part.
+#[derive(Clone)]
+pub(crate) enum PartSource {
+    Memory(Bytes),
+    Leaf(Cid, Arc<StagedLeaves>),
+    Ref(Cid),
+}
+
+/// A staging area with leaves. When it is dropped, it joins `unused`, which the writer discards.
+pub(crate) struct StagedLeaves {
+    pub(crate) staging: Staging,
+    pub(crate) unused: Arc<Mutex<Vec<Staging>>>,
+}
+
+/// A request that is adding parts.
+struct Fill {
+    id: u64,
+    /// The offsets that are no parts yet.
+    range: Range<u64>,
+    /// The first bytes of `range`.
+    tail: Vec<u8>,
+}
+
+/// The right to fill a range. Dropping it ends the fill.
+pub(crate) struct Claim {
+    pub(crate) parts: Arc<Parts>,
+    id: u64,
+}
+
+/// The next step of a reader.
+pub(crate) enum Step {
+    Send(Bytes),
+    ReadLeaf(Cid, Arc<StagedLeaves>, Range<u64>),
+    ReadRef(StoredRange),
+    Wait,
+    Fill(Claim),
+    /// Continue with this body, which is not stored.
+    Relay(Box<Download>),
+    /// Request the rest without storing it.
+    Bypass,
+    Fail(Failure),
+    End,
+}
+
+impl Parts {
+    /// Creates a body without parts.
+    pub(crate) fn new(size: Option<u64>, validator: Option<&HeaderValue>) -> Arc<Self> {
+        // A copy, because the value keeps the whole buffer of its connection in memory.
+        let validator = validator
+            .filter(|_| size.is_some())
+            .and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok());
+        Arc::new(Self {
+            validator,
+            state: Mutex::new(PartsState { size, ..PartsState::default() }),
+            changed: Notify::new(),
+        })
+    }
+
+    /// Changes the state, and wakes the readers.
+    pub(crate) fn update<T>(&self, change: impl FnOnce(&mut PartsState) -> T) -> T {
+        let result = change(&mut self.state.lock());
+        self.changed.notify_waiters();
+        result
+    }
+
+    /// Registers the first fill.
+    pub(crate) fn claim(self: &Arc<Self>, range: Range<u64>) -> Claim {
+        Claim { parts: Arc::clone(self), id: self.state.lock().add_fill(range) }
+    }
+
+    /// Returns the next step for a reader of `wanted`. A new fill runs to the end of the last wanted slice.
+    pub(crate) fn step(self: &Arc<Self>, wanted: &Range<u64>, slice: u64) -> Step {
+        let (mut state, at) = (self.state.lock(), wanted.start);
+        if at >= wanted.end.min(state.size.unwrap_or(u64::MAX)) {
+            return Step::End;
+        }
+        let within = |start: u64, end: u64, limit: u64| {
+            at - start..end.min(wanted.end).min(at.saturating_add(limit)) - start
+        };
+        if let Some((start, Part { end, source })) = state.part_at(at) {
+            return match source {
+                PartSource::Memory(data) => Step::Send(data.slice(indexes(within(start, *end, u64::MAX)))),
+                PartSource::Leaf(cid, leaves) => {
+                    Step::ReadLeaf(*cid, Arc::clone(leaves), within(start, *end, CHUNK))
+                }
+                PartSource::Ref(root) => Step::ReadRef(StoredRange {
+                    root: *root,
+                    size: ByteCount::new(end - start),
+                    range: within(start, *end, u64::MAX),
+                }),
+            };
+        }
+        let may_seek = self.validator.is_some() && !state.ignores_ranges;
+        if let Some(fill) = state.fills.iter().find(|fill| fill.range.contains(&at)) {
+            if at < fill.position() {
+                return Step::Send(Bytes::copy_from_slice(
+                    &fill.tail[indexes(within(fill.range.start, fill.position(), CHUNK))],
+                ));
+            }
+            if !may_seek || at - fill.position() <= NEAR {
+                return Step::Wait;
+            }
+        }
+        if let Some((start, rest)) =
+            state.rest.take_if(|(start, _)| *start == at || (*start < at && !may_seek))
+        {
+            return Step::Relay(Box::new(rest.narrow(at - start, wanted.end - at)));
+        }
+        if self.validator.is_none() || state.failure == Some(Failure::Gone) {
+            return Step::Fail(state.failure.clone().unwrap_or(Failure::Gone));
+        }
+        if state.is_unstorable || state.ignores_ranges || state.fills.len() >= MAX_FILLS {
+            return Step::Bypass;
+        }
+        let start = at - at % LEAF;
+        let later = state
+            .fills
+            .iter()
+            .map(|fill| fill.range.start)
+            .chain(state.parts.range(start..).next().map(|(start, _)| *start));
+        let end = later
+            .filter(|later| *later > start)
+            .chain(state.size)
+            .fold(round_up(wanted.end, slice), u64::min);
+        for fill in state.fills.iter_mut().filter(|fill| fill.range.start < start) {
+            fill.range.end = fill.range.end.min(start);
+        }
+        Step::Fill(Claim { parts: Arc::clone(self), id: state.add_fill(start..end) })
+    }
+}
+
+impl PartsState {
+    /// Returns the start, the end and the root of each part in a ref.
+    pub(crate) fn refs(&self) -> Vec<(Range<u64>, Cid)> {
+        let root = |start: &u64, part: &Part| match part.source {
+            PartSource::Ref(root) => Some((*start..part.end, root)),
+            PartSource::Memory(_) | PartSource::Leaf(..) => None,
+        };
+        self.parts.iter().filter_map(|(start, part)| root(start, part)).collect()
+    }
+
+    /// Replaces the parts in a range by one.
+    pub(crate) fn insert(&mut self, range: Range<u64>, source: PartSource) {
+        while let Some((&start, _)) = self.parts.range(range.clone()).next() {
+            self.parts.remove(&start);
+        }
+        self.parts.insert(range.start, Box::new(Part { end: range.end, source }));
+    }
+
+    /// Removes the parts in a ref that no longer exists.
+    pub(crate) fn forget(&mut self, root: &Cid) {
+        self.parts.retain(|_, part| !matches!(&part.source, PartSource::Ref(known) if known == root));
+    }
+
+    /// Returns whether all bytes of a range are stored, or belong to a fill.
+    pub(crate) fn covers(&self, range: &Range<u64>) -> bool {
+        let mut at = range.start;
+        while at < range.end.min(self.size.unwrap_or(u64::MAX)) {
+            let fill = || self.fills.iter().find(|fill| fill.range.contains(&at)).map(|fill| fill.range.end);
+            let Some(end) = self.part_at(at).map(|(_, part)| part.end).or_else(fill) else { return false };
+            at = end;
+        }
+        true
+    }
+
+    /// Returns whether a reader would have to wait long for a fill to reach an offset.
+    pub(crate) fn is_far(&self, at: u64) -> bool {
+        self.fills.iter().any(|fill| fill.range.contains(&at) && at.saturating_sub(fill.position()) > NEAR)
+    }
+
+    /// Returns whether an entry with this body can no longer answer requests.
+    pub(crate) fn is_useless(&self, is_resumable: bool) -> bool {
+        if is_resumable && !self.ignores_ranges && self.size != Some(0) {
+            self.parts.is_empty() && self.fills.is_empty()
+        } else {
+            !self.covers(&(0..u64::MAX))
+        }
+    }
+
+    fn part_at(&self, at: u64) -> Option<(u64, &Part)> {
+        self.parts
+            .range(..=at)
+            .next_back()
+            .filter(|(_, part)| at < part.end)
+            .map(|(start, part)| (*start, &**part))
+    }
+
+    fn add_fill(&mut self, range: Range<u64>) -> u64 {
+        self.last_fill += 1;
+        self.fills.push(Fill { id: self.last_fill, range, tail: Vec::new() });
+        self.last_fill
+    }
+}
+
+impl Fill {
+    /// Returns the offset of the next byte that arrives.
+    fn position(&self) -> u64 {
+        self.range.start.saturating_add(ByteCount::of(&self.tail).get())
+    }
+}
+
+impl Claim {
+    /// Returns the offsets that are no parts yet. The end moves forward if a reader starts another fill.
+    pub(crate) fn range(&self) -> Range<u64> {
+        self.with_fill(|fill| fill.range.clone())
+    }
+
+    /// Shows arriving bytes to the readers.
+    pub(crate) fn append(&self, data: &[u8]) {
+        self.with_fill(|fill| fill.tail.extend_from_slice(data));
+        self.parts.changed.notify_waiters();
+    }
+
+    /// Returns a copy of the bytes that are no part yet.
+    pub(crate) fn tail(&self) -> Bytes {
+        self.with_fill(|fill| Bytes::copy_from_slice(&fill.tail))
+    }
+
+    /// Turns these bytes into a part. If they are the last ones, the size of the body is known from now on.
+    pub(crate) fn complete_tail(&self, source: PartSource, is_last: bool) {
+        self.parts.update(|state| {
+            let Some(fill) = state.fills.iter_mut().find(|fill| fill.id == self.id) else { return };
+            let range = fill.range.start..fill.position();
+            fill.range.start = range.end;
+            fill.tail.clear();
+            if is_last {
+                state.size.get_or_insert(range.end);
+            }
+            if !range.is_empty() {
+                state.insert(range, source);
+            }
+        });
+    }
+
+    fn with_fill<T>(&self, access: impl FnOnce(&mut Fill) -> T) -> T {
+        let mut state = self.parts.state.lock();
+        access(
+            state
+                .fills
+                .iter_mut()
+                .find(|fill| fill.id == self.id)
+                .expect("a fill exists as long as its claim"),
+        )
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.parts.update(|state| state.fills.retain(|fill| fill.id != self.id));
+    }
+}
+
+impl Drop for StagedLeaves {
+    fn drop(&mut self) {
+        self.unused.lock().push(self.staging.clone());
+    }
+}
+
+fn indexes(range: Range<u64>) -> Range<usize> {
+    ByteCount::new(range.start).as_usize()..ByteCount::new(range.end).as_usize()
+}

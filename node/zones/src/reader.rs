@@ -1,0 +1,188 @@
+//! The body of a response from an entry. It reads what is stored, follows what arrives, and has the rest fetched.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::{StreamExt, stream};
+use http_body_util::BodyExt;
+use pop_dag::BlockSource;
+use pop_dag::unixfs::read_range;
+use pop_gateway::hosts::{Body, StoredFileError, StoredRange};
+use pop_units::ByteCount;
+
+use crate::cache::Cache;
+use crate::entry::Entry;
+use crate::failure::Failure;
+use crate::fill::{Filler, request_range};
+use crate::parts::Step;
+use crate::request::ZoneRequest;
+use crate::rules::range::{LEAF, round_up};
+
+/// The number of requests for missing bytes that a reader makes without getting further.
+const MAX_ATTEMPTS: u8 = 2;
+/// The pause before the second of them.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// A reader of a range of a body.
+pub(crate) struct Reader {
+    cache: Arc<Cache>,
+    request: Arc<ZoneRequest>,
+    entry: Arc<Entry>,
+    /// The offsets that are left.
+    wanted: Range<u64>,
+    /// The source of the next bytes, if they are in a ref or are not stored.
+    current: Option<Body>,
+    attempts: u8,
+    /// The number of failed fills of the body when this reader last got bytes.
+    failures: u64,
+    /// Whether the origin did not have to send the bytes for this reader.
+    is_saving: bool,
+}
+
+impl Reader {
+    /// Returns a body once its first bytes are there, so that a failure can still become a status.
+    pub(crate) async fn open(
+        cache: &Arc<Cache>,
+        request: &Arc<ZoneRequest>,
+        entry: &Arc<Entry>,
+        wanted: Range<u64>,
+        is_saving: bool,
+    ) -> Result<Body, Failure> {
+        let (cache, request, entry) = (Arc::clone(cache), Arc::clone(request), Arc::clone(entry));
+        let failures = {
+            let mut state = entry.parts.state.lock();
+            state.readers += 1;
+            state.failures
+        };
+        let mut reader =
+            Self { cache, request, entry, wanted, current: None, attempts: 0, failures, is_saving };
+        let Some(first) = reader.next().await? else { return Ok(Body::empty()) };
+        if reader.wanted.is_empty() {
+            return Ok(Body::from(first));
+        }
+        let rest = stream::try_unfold(reader, |mut reader| async move {
+            Ok::<_, Failure>(reader.next().await?.map(|data| (data, reader)))
+        });
+        Ok(Body::from_stream(stream::iter([Ok(first)]).chain(rest)))
+    }
+
+    async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
+        let data = self.read().await?;
+        let size = data.as_ref().map_or(ByteCount::ZERO, |data| ByteCount::of(data));
+        (self.wanted.start, self.attempts) = (self.wanted.start + size.get(), 0);
+        self.failures = self.entry.parts.state.lock().failures;
+        if self.is_saving {
+            let mut stats = self.request.zone.stats.lock();
+            stats.saved = stats.saved.saturating_add(size);
+        }
+        Ok(data)
+    }
+
+    async fn read(&mut self) -> Result<Option<Bytes>, Failure> {
+        let parts = Arc::clone(&self.entry.parts);
+        loop {
+            if let Some(body) = &mut self.current {
+                match body.frame().await.transpose().map_err(|_| Failure::WrongLength)? {
+                    Some(frame) => return Ok(Some(frame.into_data().unwrap_or_default())),
+                    // Only the end of a relayed body shows its size.
+                    None if parts.state.lock().size.is_none() => return Ok(None),
+                    None => self.current = None,
+                }
+            }
+            let changed = parts.changed.notified();
+            match parts.step(&self.wanted, self.cache.limits.slice) {
+                Step::End => return Ok(None),
+                Step::Send(data) => return Ok(Some(data)),
+                Step::ReadLeaf(cid, staged, range) => {
+                    let read = self.cache.pool.run(move || staged.staging.read_range(&cid, range)).await?;
+                    return read.ok().flatten().map(Some).ok_or(Failure::Gone);
+                }
+                Step::ReadRef(part) => self.current = self.open_ref(part).await?,
+                // Fills have deadlines.
+                Step::Wait => {
+                    self.check_failures()?;
+                    changed.await;
+                }
+                Step::Relay(download) => self.current = Some(download.into_body()),
+                Step::Fail(failure) => return Err(failure),
+                Step::Fill(claim) => match Arc::clone(&self.cache.fills).try_acquire_owned() {
+                    Ok(permit) => {
+                        self.count_attempt().await?;
+                        Filler::new(&self.cache, &self.request, &self.entry, claim, permit).spawn(None);
+                    }
+                    Err(_) => {
+                        drop(claim);
+                        Box::pin(self.bypass()).await?;
+                    }
+                },
+                Step::Bypass => Box::pin(self.bypass()).await?,
+            }
+        }
+    }
+
+    /// Returns the first bytes of a part in a ref, or `None` if it was evicted but the entry is still of use.
+    async fn open_ref(&mut self, part: StoredRange) -> Result<Option<Body>, Failure> {
+        let root = part.root;
+        let body = match &self.request.files {
+            Some(files) => Arc::clone(files).read(vec![part]).await,
+            None => {
+                let (store, Range { start, end }) = (self.cache.store.clone(), part.range);
+                let (range, mut data) = (start..end.min(round_up(start + 1, LEAF)), Vec::new());
+                let read = move || read_range(&root, range, &store, &mut data, &mut |_| {}).map(|_| data);
+                let data = self.cache.pool.run(read).await?.ok().filter(|data| !data.is_empty());
+                data.map(Body::from).ok_or(StoredFileError::Missing)
+            }
+        };
+        match body {
+            Ok(body) => {
+                if self.is_saving {
+                    self.cache.record_use(root);
+                }
+                Ok(Some(body))
+            }
+            Err(StoredFileError::Denied { status, why }) => Err(Failure::Denied { status, why }),
+            Err(_) => {
+                self.cache.forget(&self.entry, &root);
+                if self.entry.is_useless() && self.wanted.start == 0 { Err(Failure::Gone) } else { Ok(None) }
+            }
+        }
+    }
+
+    /// Requests the rest for this reader alone.
+    async fn bypass(&mut self) -> Result<(), Failure> {
+        self.count_attempt().await?;
+        let reply = request_range(&self.cache, &self.request, &self.entry, self.wanted.clone()).await;
+        if matches!(reply, Err(Failure::Gone)) {
+            self.cache.entries.remove_body(&self.entry);
+        }
+        self.current = Some(reply?.body.into_body());
+        Ok(())
+    }
+
+    async fn count_attempt(&mut self) -> Result<(), Failure> {
+        (self.attempts, self.is_saving) = (self.attempts + 1, false);
+        self.check_failures()?;
+        if self.attempts > 1 {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Fails if the reader has got no further in several fills, whoever started them, or in one that timed out.
+    fn check_failures(&self) -> Result<(), Failure> {
+        let state = self.entry.parts.state.lock();
+        let allowed = if state.failure == Some(Failure::TimedOut) { 1 } else { MAX_ATTEMPTS };
+        if self.attempts > MAX_ATTEMPTS || state.failures - self.failures >= allowed.into() {
+            return Err(state.failure.clone().unwrap_or(Failure::WrongRange));
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.entry.parts.state.lock().readers -= 1;
+    }
+}

@@ -1,0 +1,144 @@
+//! A request for a zone, with the headers that the origin gets.
+
+use std::sync::Arc;
+
+use http::request::Parts;
+use http::uri::PathAndQuery;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use pop_gateway::hosts::{StoredFiles, ZoneContext};
+
+use crate::failure::Failure;
+use crate::rules::freshness::RequestTraits;
+use crate::rules::{fields, vary};
+use crate::zone::{ActiveZone, Key};
+
+/// The header between members. In a request it has the ID of the zone, and in a response how that was made.
+pub(crate) const MEMBER_HEADER: HeaderName = HeaderName::from_static("pop-zone");
+const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
+const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+/// The headers of clients that are not forwarded, besides `X-Forwarded-…`. Most could change a response, but not its key.
+const REPLACED: [&str; 11] = [
+    "expect",
+    "forwarded",
+    "host",
+    "pop-zone",
+    "x-host",
+    "x-http-method",
+    "x-http-method-override",
+    "x-method-override",
+    "x-original-url",
+    "x-real-ip",
+    "x-rewrite-url",
+];
+/// The headers that the cache evaluates itself.
+const CONDITIONS: [HeaderName; 4] =
+    [header::RANGE, header::IF_RANGE, header::IF_NONE_MATCH, header::IF_MODIFIED_SINCE];
+/// The number of caches that a request may have passed.
+const MAX_HOPS: usize = 16;
+
+/// A request of a client or a member.
+pub(crate) struct ZoneRequest {
+    pub(crate) zone: Arc<ActiveZone>,
+    pub(crate) method: Method,
+    pub(crate) target: PathAndQuery,
+    pub(crate) key: Key,
+    pub(crate) is_https: bool,
+    /// The headers for the origin, without `conditions`.
+    pub(crate) headers: HeaderMap,
+    /// The range and the conditions of the client.
+    pub(crate) conditions: HeaderMap,
+    pub(crate) traits: RequestTraits,
+    /// The gateway's access to stored files; `None` for the request of a member.
+    pub(crate) files: Option<Arc<dyn StoredFiles>>,
+}
+
+impl ZoneRequest {
+    /// Prepares the request of a client. `node` is this node's name in `CDN-Loop`.
+    pub(crate) fn from_client(
+        zone: Arc<ActiveZone>,
+        mut head: Parts,
+        context: ZoneContext,
+        node: &HeaderValue,
+    ) -> Result<Self, Failure> {
+        let (is_read, headers) = (matches!(head.method, Method::GET | Method::HEAD), &mut head.headers);
+        fields::remove_hop_by_hop(headers, |name| match name {
+            // The body of a read is not forwarded, because it is not part of the key.
+            "content-length" => is_read,
+            "cache-control" | "pragma" => is_read && !context.is_trusted,
+            _ if name.contains("-method") && !is_read => false,
+            // Many servers read an underscore as a hyphen.
+            _ if name.contains('_') => is_replaced(&name.replace('_', "-")),
+            _ => is_replaced(name),
+        });
+        if is_read {
+            vary::reduce_encodings(headers);
+        }
+        // HTTP/2 has a line for each cookie.
+        if headers.get_all(header::COOKIE).iter().nth(1).is_some()
+            && let Ok(cookies) = HeaderValue::try_from(fields::joined(headers, header::COOKIE, b"; "))
+        {
+            headers.insert(header::COOKIE, cookies);
+        }
+        headers.insert(FORWARDED_FOR, fields::value(context.client.to_string()));
+        headers.insert(
+            FORWARDED_PROTO,
+            HeaderValue::from_static(if context.is_https { "https" } else { "http" }),
+        );
+        if let Some(host) = zone.config.host() {
+            headers.insert(FORWARDED_HOST, fields::value(host.to_owned()));
+        }
+        Ok(Self { files: Some(context.files), ..Self::from_member(zone, head, node)? })
+    }
+
+    /// Prepares the request of a member, which has prepared the headers of its client.
+    pub(crate) fn from_member(
+        zone: Arc<ActiveZone>,
+        head: Parts,
+        node: &HeaderValue,
+    ) -> Result<Self, Failure> {
+        let Parts { method, uri, mut headers, .. } = head;
+        if fields::items(&headers, CDN_LOOP)
+            .enumerate()
+            .any(|(hop, name)| name == node.as_bytes() || hop >= MAX_HOPS)
+        {
+            return Err(Failure::Loop);
+        }
+        headers.append(CDN_LOOP, node.clone());
+        let mut conditions = HeaderMap::new();
+        for name in CONDITIONS {
+            for line in headers.get_all(&name) {
+                conditions.append(&name, line.clone());
+            }
+            headers.remove(name);
+        }
+        let target = uri.into_parts().path_and_query.ok_or(Failure::Path)?;
+        Ok(Self {
+            key: zone.key(target.as_str()),
+            is_https: headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https"),
+            traits: RequestTraits::of(&headers),
+            files: None,
+            zone,
+            method,
+            target,
+            headers,
+            conditions,
+        })
+    }
+
+    /// Returns whether the cache can answer the request. Only the origin evaluates the conditions for changes (§4.3.2).
+    pub(crate) fn uses_cache(&self) -> bool {
+        matches!(self.method, Method::GET | Method::HEAD)
+            && !self.headers.contains_key(header::IF_MATCH)
+            && !self.headers.contains_key(header::IF_UNMODIFIED_SINCE)
+    }
+
+    pub(crate) fn is_from_member(&self) -> bool {
+        self.files.is_none()
+    }
+}
+
+fn is_replaced(name: &str) -> bool {
+    name.starts_with("x-forwarded-") || REPLACED.contains(&name)
+}

@@ -1,0 +1,118 @@
+//! Responses for clients: the conditions and the range of a request, applied to an entry or to a reply.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use http::{HeaderMap, Method, Response, StatusCode, header};
+use pop_gateway::hosts::Body;
+
+use crate::cache::Cache;
+use crate::entry::Entry;
+use crate::failure::Failure;
+use crate::reader::Reader;
+use crate::request::ZoneRequest;
+use crate::rules::range::{ContentRange, WantedRange};
+use crate::rules::{fields, validation};
+use crate::upstream::Reply;
+
+/// The response from an entry, before its body is read.
+pub(crate) struct Planned {
+    head: Response<()>,
+    /// The offsets of the body.
+    pub(crate) range: Range<u64>,
+}
+
+impl Planned {
+    pub(crate) fn new(request: &ZoneRequest, entry: &Entry, now: SystemTime) -> Self {
+        let (mut status, mut headers, size) = (entry.status, entry.headers(), entry.parts.state.lock().size);
+        let (conditions, mut range) = (&request.conditions, 0..size.unwrap_or(u64::MAX));
+        headers.insert(header::AGE, entry.freshness.age(now).as_secs().into());
+        headers.extend(
+            size.filter(|_| status != StatusCode::NO_CONTENT)
+                .map(|size| (header::CONTENT_LENGTH, size.into())),
+        );
+        let has_ranges = status == StatusCode::OK
+            && request.method == Method::GET
+            && validation::is_range_current(conditions, &headers);
+        if status.is_success() && validation::is_not_modified(conditions, &headers) {
+            (status, range) = (not_modified(&mut headers), 0..0);
+        } else if let Some((wanted, size)) =
+            WantedRange::parse(conditions).zip(size).filter(|(_, size)| has_ranges && *size > 0)
+        {
+            range = wanted.within(size).unwrap_or(0..0);
+            status = select_range(&mut headers, ContentRange { range: range.clone(), size });
+        }
+        let mut head = Response::new(());
+        (*head.status_mut(), *head.headers_mut()) = (status, headers);
+        Self { head, range: if request.method == Method::HEAD { 0..0 } else { range } }
+    }
+
+    /// Returns the response once its first bytes are there.
+    pub(crate) async fn open(
+        self,
+        cache: &Arc<Cache>,
+        request: &Arc<ZoneRequest>,
+        entry: &Arc<Entry>,
+        is_saving: bool,
+    ) -> Result<Response<Body>, Failure> {
+        // The loss of a later slice would only show when the head has been sent.
+        if entry.parts.validator.is_none() && self.range.end > cache.limits.whole {
+            let (shared, checked) = (Arc::clone(cache), Arc::clone(entry));
+            cache.pool.run(move || shared.forget_evicted(&checked)).await?;
+            let state = entry.parts.state.lock();
+            if !state.is_unstorable && state.is_useless(false) {
+                return Err(state.failure.clone().unwrap_or(Failure::Gone));
+            }
+        }
+        let body = Reader::open(cache, request, entry, self.range, is_saving).await?;
+        Ok(self.head.map(|()| body))
+    }
+}
+
+/// Returns the response from a reply that is not stored. The origin may have got other conditions and a wider range.
+pub(crate) fn from_reply(request: &ZoneRequest, mut reply: Reply) -> Result<Response<Body>, Failure> {
+    // Without a validator, `Date` would be compared, which is only right for a stored response.
+    let has_validator = !validation::conditions(&reply.headers).is_empty();
+    if reply.status.is_success()
+        && has_validator
+        && validation::is_not_modified(&request.conditions, &reply.headers)
+    {
+        reply.status = not_modified(&mut reply.headers);
+        return Ok(reply.into_response().map(|_| Body::empty()));
+    }
+    if reply.status == StatusCode::PARTIAL_CONTENT
+        && let Some(wanted) = WantedRange::parse(&request.conditions)
+    {
+        let sent = ContentRange::parse(&reply.headers).ok_or(Failure::WrongRange)?;
+        let mut range = wanted.within(sent.size).unwrap_or(sent.range.start..sent.range.start);
+        if !sent.range.contains(&range.start) {
+            return Err(Failure::WrongRange);
+        }
+        range.end = range.end.min(sent.range.end);
+        reply.body = reply.body.narrow(range.start - sent.range.start, range.end - range.start);
+        reply.status = select_range(&mut reply.headers, ContentRange { range, size: sent.size });
+    }
+    Ok(reply.into_response())
+}
+
+/// Turns the headers into those of a 304.
+fn not_modified(headers: &mut HeaderMap) -> StatusCode {
+    for name in
+        [header::CONTENT_LENGTH, header::CONTENT_TYPE, header::CONTENT_ENCODING, header::CONTENT_RANGE]
+    {
+        headers.remove(name);
+    }
+    StatusCode::NOT_MODIFIED
+}
+
+/// Turns the headers into those of a part, or of a 416 if the part is empty.
+fn select_range(headers: &mut HeaderMap, part: ContentRange) -> StatusCode {
+    if part.range.is_empty() {
+        *headers =
+            HeaderMap::from_iter([(header::CONTENT_RANGE, fields::value(format!("bytes */{}", part.size)))]);
+        return StatusCode::RANGE_NOT_SATISFIABLE;
+    }
+    part.write(headers);
+    StatusCode::PARTIAL_CONTENT
+}

@@ -1,0 +1,89 @@
+//! The syntax of header fields: lists, numbers, dates, and the fields for one hop.
+
+use std::time::SystemTime;
+
+use http::header::{self, AsHeaderName};
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+/// The fields that are neither forwarded nor stored (§3.1).
+const HOP_BY_HOP: [&str; 10] = [
+    "connection",
+    "keep-alive",
+    "proxy-authenticate",
+    "proxy-authentication-info",
+    "proxy-authorization",
+    "proxy-connection",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// Returns the members of a list in all lines of a field, without the space around them. Commas in quotes do not count.
+pub(crate) fn items(headers: &HeaderMap, name: impl AsHeaderName) -> impl Iterator<Item = &[u8]> {
+    let lines = headers.get_all(name).into_iter().flat_map(|line| {
+        let (mut is_quoted, mut is_escaped) = (false, false);
+        line.as_bytes().split(move |byte| {
+            is_quoted ^= *byte == b'"' && !is_escaped;
+            is_escaped = is_quoted && !is_escaped && *byte == b'\\';
+            *byte == b',' && !is_quoted
+        })
+    });
+    lines.map(<[u8]>::trim_ascii).filter(|item| !item.is_empty())
+}
+
+/// Returns the value of a field that has exactly one line.
+pub(crate) fn single(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&HeaderValue> {
+    let mut lines = headers.get_all(name).into_iter();
+    lines.next().filter(|_| lines.next().is_none())
+}
+
+/// Returns all lines of a field, joined by `separator`.
+pub(crate) fn joined(headers: &HeaderMap, name: impl AsHeaderName, separator: &[u8]) -> Vec<u8> {
+    headers.get_all(name).iter().map(HeaderValue::as_bytes).collect::<Vec<_>>().join(separator)
+}
+
+/// Parses a number without a sign. One that does not fit in 64 bits is clamped.
+pub(crate) fn number(digits: &[u8]) -> Option<u64> {
+    let add = |sum: u64, digit: &u8| {
+        Some(sum.saturating_mul(10).saturating_add(char::from(*digit).to_digit(10)?.into()))
+    };
+    digits.iter().try_fold(0, add).filter(|_| !digits.is_empty())
+}
+
+/// Parses a field with a date, in upper or lower case (§4.2).
+pub(crate) fn date(headers: &HeaderMap, name: impl AsHeaderName) -> Option<SystemTime> {
+    let mut is_first = true;
+    let capitalize = |letter: char| {
+        let is_capital = std::mem::replace(&mut is_first, !letter.is_ascii_alphabetic());
+        if is_capital { letter.to_ascii_uppercase() } else { letter.to_ascii_lowercase() }
+    };
+    let text: String = single(headers, name)?.to_str().ok()?.chars().map(capitalize).collect();
+    httpdate::parse_http_date(&text.replace("Gmt", "GMT")).ok()
+}
+
+/// Returns the names in `Cache-Groups` (RFC 9875).
+pub(crate) fn groups(headers: &HeaderMap) -> Vec<String> {
+    let list: sfv::List =
+        sfv::Parser::new(&joined(headers, "cache-groups", b",")).parse().unwrap_or_default();
+    let name = |entry: &sfv::ListEntry| match entry {
+        sfv::ListEntry::Item(item) => Some(item.bare_item.as_string()?.as_str().to_owned()),
+        sfv::ListEntry::InnerList(_) => None,
+    };
+    list.iter().filter_map(name).collect()
+}
+
+/// Removes the fields that apply to one connection, and those for which `is_unwanted` returns true.
+pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    let named = items(headers, header::CONNECTION).filter_map(|name| HeaderName::from_bytes(name).ok());
+    let known =
+        headers.keys().filter(|name| HOP_BY_HOP.contains(&name.as_str()) || is_unwanted(name.as_str()));
+    for name in named.chain(known.cloned()).collect::<Vec<_>>() {
+        headers.remove(name);
+    }
+}
+
+/// Converts a text that this crate has made from visible ASCII characters to the value of a field.
+pub(crate) fn value(text: String) -> HeaderValue {
+    HeaderValue::try_from(text).expect("the text has no control characters")
+}

@@ -1,0 +1,208 @@
+//! Which responses are stored (§3), and when they are reused (§4.2, RFC 5861).
+
+use std::time::{Duration, SystemTime};
+
+use http::{HeaderMap, StatusCode, header};
+use serde::{Deserialize, Serialize};
+
+use super::directives::{Directives, seconds};
+use super::fields;
+
+/// The limit of a lifetime that is estimated from `Last-Modified`.
+const MAX_HEURISTIC: Duration = Duration::from_secs(24 * 3600);
+/// The statuses that may be stored without an explicit lifetime (RFC 9110 §15.1).
+const HEURISTIC_STATUSES: [u16; 11] = [200, 203, 204, 300, 301, 308, 404, 405, 410, 414, 501];
+/// The statuses that answer a condition or a range of one request.
+const REQUEST_STATUSES: [u16; 4] = [206, 304, 412, 416];
+
+/// The properties of a request that the rules depend on.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RequestTraits {
+    has_authorization: bool,
+    has_cookie: bool,
+    no_store: bool,
+    /// The age from which the client wants a validation.
+    max_age: Option<Duration>,
+}
+
+/// The times of one exchange with the origin, by this node's clock.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct ExchangeTimes {
+    pub(crate) requested: SystemTime,
+    pub(crate) received: SystemTime,
+}
+
+/// The reason why a response is not stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Refusal {
+    #[error("the response has `no-store`")]
+    NoStore,
+    #[error("the response has `private`")]
+    Private,
+    #[error("the response has `Set-Cookie`")]
+    SetCookie,
+    #[error("the response has `Vary: *`")]
+    VaryStar,
+    #[error(
+        "the request had `Authorization`, and the response lacks `public`, `s-maxage` and `must-revalidate`"
+    )]
+    Authorization,
+    #[error("the request had `Cookie`, and the response has no explicit lifetime")]
+    Cookie,
+    #[error("the request had `no-store`")]
+    Request,
+    #[error("the response has the status {0}, and no lifetime that applies to it")]
+    Status(u16),
+    #[error("the response has no lifetime, and neither `ETag` nor `Last-Modified`")]
+    NoLifetime,
+    #[error("the body is too large for the space in the store")]
+    TooLarge,
+}
+
+/// What a stored response permits over time.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Freshness {
+    pub(crate) times: ExchangeTimes,
+    pub(crate) lifetime: Duration,
+    initial_age: Duration,
+    /// How long after the lifetime it is served during a revalidation.
+    while_revalidating: Duration,
+    /// The same for an origin that answers with an error.
+    if_error: Duration,
+    /// The same for an origin that does not answer.
+    if_unreachable: Duration,
+    /// Whether it applies to requests with `Authorization`.
+    is_public: bool,
+}
+
+/// How a stored response can answer a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reuse {
+    Fresh,
+    /// It is served, and revalidated in the background.
+    WhileRevalidating,
+    /// It is stale, and must be validated first.
+    Stale,
+    /// The client wants it validated first.
+    Demanded,
+}
+
+impl RequestTraits {
+    /// Reads a request. The caller has removed the `Cache-Control` of clients that are not trusted.
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
+        let directives = Directives::parse(headers);
+        Self {
+            has_authorization: headers.contains_key(header::AUTHORIZATION),
+            has_cookie: headers.contains_key(header::COOKIE),
+            no_store: directives.no_store,
+            max_age: if directives.no_cache { Some(Duration::ZERO) } else { directives.max_age },
+        }
+    }
+}
+
+impl Freshness {
+    /// Decides whether the response to a `GET` is stored. For a part of a file, `status` is that of the whole.
+    pub(crate) fn admit(
+        request: RequestTraits,
+        status: StatusCode,
+        headers: &HeaderMap,
+        times: ExchangeTimes,
+    ) -> Result<Self, Refusal> {
+        let targeted = Directives::parse_targeted(headers);
+        let directives = targeted.unwrap_or_else(|| Directives::parse(headers));
+        let date = fields::date(headers, header::DATE).unwrap_or(times.received);
+        let has_expires = targeted.is_none() && headers.contains_key(header::EXPIRES);
+        let expires =
+            has_expires.then(|| between(date, fields::date(headers, header::EXPIRES).unwrap_or(date)));
+        let explicit = directives.s_maxage.or(directives.max_age).or(expires);
+        let modified = fields::date(headers, header::LAST_MODIFIED);
+        let heuristic = (between(modified.unwrap_or(date), date) / 10).min(MAX_HEURISTIC);
+        let is_strict = directives.must_revalidate || directives.s_maxage.is_some();
+        let may_be_stale = !(is_strict || directives.no_cache || directives.proxy_revalidate);
+        let window = |window: Option<Duration>| window.filter(|_| may_be_stale).unwrap_or_default();
+        let freshness = Self {
+            times,
+            lifetime: if directives.no_cache { Duration::ZERO } else { explicit.unwrap_or(heuristic) },
+            initial_age: initial_age(headers, date, times),
+            while_revalidating: window(directives.stale_while_revalidate),
+            if_error: window(directives.stale_if_error),
+            if_unreachable: window(directives.stale_if_error.or(Some(Duration::MAX))),
+            is_public: is_strict || directives.public,
+        };
+        let code = status.as_u16();
+        let is_unknown = directives.must_understand && status.canonical_reason().is_none();
+        let has_lifetime = explicit.is_some() || directives.public || HEURISTIC_STATUSES.contains(&code);
+        let has_validator = modified.is_some() || headers.contains_key(header::ETAG);
+        let is_useless = !has_validator && freshness.is_always_validated() && freshness.if_error.is_zero();
+        let refusals = [
+            (directives.no_store && !directives.must_understand, Refusal::NoStore),
+            (directives.private, Refusal::Private),
+            (headers.contains_key(header::SET_COOKIE), Refusal::SetCookie),
+            (fields::items(headers, header::VARY).any(|name| name == b"*"), Refusal::VaryStar),
+            (is_unknown || !has_lifetime || REQUEST_STATUSES.contains(&code), Refusal::Status(code)),
+            (is_useless, Refusal::NoLifetime),
+            (!freshness.applies_to(request), Refusal::Authorization),
+            (request.has_cookie && explicit.is_none(), Refusal::Cookie),
+            (request.no_store, Refusal::Request),
+        ];
+        refusals.into_iter().find(|(applies, _)| *applies).map_or(Ok(freshness), |(_, refusal)| Err(refusal))
+    }
+
+    /// Returns the same terms for a response that was validated at `now`.
+    pub(crate) fn renewed(self, now: SystemTime) -> Self {
+        Self { times: ExchangeTimes { requested: now, received: now }, initial_age: Duration::ZERO, ..self }
+    }
+
+    /// Returns whether the response may be used for a request at all (§3.5).
+    pub(crate) fn applies_to(&self, request: RequestTraits) -> bool {
+        self.is_public || !request.has_authorization
+    }
+
+    /// Returns whether every request needs its own validation.
+    pub(crate) fn is_always_validated(&self) -> bool {
+        self.lifetime.is_zero() && self.while_revalidating.is_zero()
+    }
+
+    /// Returns the current age (§4.2.3).
+    pub(crate) fn age(&self, now: SystemTime) -> Duration {
+        self.initial_age.saturating_add(between(self.times.received, now))
+    }
+
+    /// Decides how the response can answer a request.
+    pub(crate) fn reuse(&self, request: RequestTraits, now: SystemTime) -> Reuse {
+        if request.max_age.is_some_and(|limit| self.age(now) >= limit) {
+            Reuse::Demanded
+        } else if self.is_within(Duration::ZERO, now) {
+            Reuse::Fresh
+        } else if self.is_within(self.while_revalidating, now) {
+            Reuse::WhileRevalidating
+        } else {
+            Reuse::Stale
+        }
+    }
+
+    /// Returns whether the response is served in place of one with `status`, or of none at all (§4.2.4).
+    pub(crate) fn replaces(&self, status: Option<StatusCode>, now: SystemTime) -> bool {
+        match status.map(|status| status.as_u16()) {
+            None => self.is_within(self.if_unreachable, now),
+            Some(500 | 502..=504) => self.is_within(self.if_error, now),
+            Some(_) => false,
+        }
+    }
+
+    fn is_within(&self, window: Duration, now: SystemTime) -> bool {
+        self.age(now) < self.lifetime.saturating_add(window)
+    }
+}
+
+/// Returns the age of a response when it arrived. `Date` has no fractions, so those of the difference do not count.
+fn initial_age(headers: &HeaderMap, date: SystemTime, times: ExchangeTimes) -> Duration {
+    let stated = seconds(fields::items(headers, header::AGE).next().and_then(fields::number).unwrap_or(0));
+    let apparent = seconds(between(date, times.received).as_secs());
+    apparent.max(stated.saturating_add(between(times.requested, times.received)))
+}
+
+/// Returns the time from `start` to `end`, or zero if it is negative.
+fn between(start: SystemTime, end: SystemTime) -> Duration {
+    end.duration_since(start).unwrap_or_default()
+}

@@ -1,0 +1,283 @@
+//! A table for each rule. Headers are written as `name: value | name: value`, and `@N` is the date N seconds from now.
+
+use std::time::{Duration, SystemTime};
+
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use proptest::prelude::*;
+
+use super::directives::Directives;
+use super::fields;
+use super::freshness::{ExchangeTimes, Freshness, Refusal, RequestTraits, Reuse};
+use super::range::{ContentRange, LEAF, WantedRange};
+use super::validation;
+use super::vary::{Selector, reduce_encodings};
+
+fn at(seconds: i64) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs((1_800_000_000 + seconds).try_into().unwrap())
+}
+
+fn headers(text: &str) -> HeaderMap {
+    let line = |line: &str| {
+        let (name, value) = line.split_once(':').unwrap();
+        let date =
+            value.trim().strip_prefix('@').map(|offset| httpdate::fmt_http_date(at(offset.parse().unwrap())));
+        let name = name.strip_suffix("cc").map_or(name.to_owned(), |start| format!("{start}cache-control"));
+        (
+            name.parse::<HeaderName>().unwrap(),
+            date.as_deref().unwrap_or(value.trim()).parse::<HeaderValue>().unwrap(),
+        )
+    };
+    text.split(" | ").filter(|line| !line.is_empty()).map(line).collect()
+}
+
+fn admit(request: &str, status: u16, response: &str) -> Result<Freshness, Refusal> {
+    let times = ExchangeTimes { requested: at(0), received: at(0) };
+    Freshness::admit(
+        RequestTraits::of(&headers(request)),
+        StatusCode::from_u16(status).unwrap(),
+        &headers(response),
+        times,
+    )
+}
+
+#[test]
+fn only_responses_for_all_clients_are_stored() {
+    for (request, status, response, refusal) in [
+        ("", 200, "cc: max-age=9", None),
+        ("", 200, "cc: max-age=9, No-Store", Some(Refusal::NoStore)),
+        ("", 200, "cc: max-age=9 | cc: x=\"é\", private=\"a, b\"", Some(Refusal::Private)),
+        ("", 200, "cc: x=\"\\\", private\", max-age=9", None),
+        ("", 200, "cc: public, max-age=9 | set-cookie: a=b", Some(Refusal::SetCookie)),
+        ("", 200, "cc: max-age=9 | vary: a | vary: , *", Some(Refusal::VaryStar)),
+        ("authorization: a", 200, "cc: max-age=9", Some(Refusal::Authorization)),
+        ("authorization: a", 200, "cc: max-age=9, public", None),
+        ("authorization: a", 200, "cc: s-maxage=9", None),
+        ("authorization: a", 200, "cc: max-age=9, must-revalidate", None),
+        ("cookie: a=b", 200, "last-modified: @-100", Some(Refusal::Cookie)),
+        ("cookie: a=b", 200, "expires: @9", None),
+        ("cc: no-store", 200, "cc: max-age=9", Some(Refusal::Request)),
+        ("", 200, "", Some(Refusal::NoLifetime)),
+        ("", 200, "etag: \"a\"", None),
+        ("", 200, "cc: max-age=0, stale-if-error=9", None),
+        ("", 404, "last-modified: @-100", None),
+        ("", 403, "last-modified: @-100", Some(Refusal::Status(403))),
+        ("", 599, "cc: max-age=9", None),
+        ("", 206, "cc: max-age=9", Some(Refusal::Status(206))),
+        ("", 304, "cc: max-age=9", Some(Refusal::Status(304))),
+        ("", 200, "cc: max-age=9, no-store, must-understand", None),
+        ("", 599, "cc: max-age=9, no-store, must-understand", Some(Refusal::Status(599))),
+        ("", 200, "cc: no-store | cdn-cc: max-age=9", None),
+        ("", 200, "cc: max-age=9 | cdn-cc: private", Some(Refusal::Private)),
+    ] {
+        assert_eq!(admit(request, status, response).err(), refusal, "{request}: {status} {response}");
+    }
+}
+
+#[test]
+fn the_lifetime_comes_from_the_most_specific_field() {
+    for (response, seconds) in [
+        ("cc: max-age=1, s-maxage=2 | expires: @3", 2),
+        ("cc: MAX-AGE=\"007\", max-age=1 | expires: @3", 7),
+        ("date: @-5 | expires: @3", 8),
+        ("date: soon | expires: @3", 3),
+        ("expires: FRI, 15 jan 2027 08:00:04 gmt", 4),
+        ("expires: 0 | last-modified: @-100", 0),
+        ("expires: @3 | expires: @3", 0),
+        ("cc: max-age=-1 | expires: @3", 0),
+        ("cc: max-age=99999999999999999999999", 1 << 31),
+        ("cc: max-age=9, no-cache", 0),
+        ("cdn-cc: max-age=5 | cc: s-maxage=2", 5),
+        ("cdn-cc: public | expires: @3", 0),
+        ("cdn-cc: max-age=\"5\" | cc: max-age=2", 2),
+        ("cdn-cc: max-age=5, && | cc: max-age=2", 2),
+        ("last-modified: @-100", 10),
+        ("last-modified: @-9000000", 86_400),
+        ("last-modified: @100", 0),
+    ] {
+        let freshness = admit("", 200, &format!("etag: \"a\" | {response}")).unwrap();
+        assert_eq!(freshness.lifetime.as_secs(), seconds, "{response}");
+    }
+}
+
+#[test]
+fn the_age_includes_that_of_the_origin_and_the_delay() {
+    let times = ExchangeTimes { requested: at(-2), received: at(0) };
+    for (response, age) in [
+        ("date: @0", 12),
+        ("age: 30, 1", 42),
+        ("age: -30", 12),
+        ("date: @-50 | age: 30", 60),
+        ("date: @50", 12),
+    ] {
+        let headers = headers(&format!("cc: max-age=9 | {response}"));
+        let freshness = Freshness::admit(RequestTraits::default(), StatusCode::OK, &headers, times).unwrap();
+        assert_eq!(freshness.age(at(10)).as_secs(), age, "{response}");
+    }
+}
+
+#[test]
+fn reuse_depends_on_the_age_and_the_client() {
+    for (directives, request, age, reuse) in [
+        ("", "", 9, Reuse::Fresh),
+        ("", "", 10, Reuse::Stale),
+        ("", "cc: no-cache", 0, Reuse::Demanded),
+        ("", "cc: max-age=5", 4, Reuse::Fresh),
+        ("", "cc: max-age=5", 6, Reuse::Demanded),
+        ("stale-while-revalidate=5", "", 14, Reuse::WhileRevalidating),
+        ("stale-while-revalidate=5", "", 15, Reuse::Stale),
+        ("stale-while-revalidate=5, must-revalidate", "", 11, Reuse::Stale),
+    ] {
+        let freshness = admit("", 200, &format!("cc: max-age=10, {directives}")).unwrap();
+        assert_eq!(
+            freshness.reuse(RequestTraits::of(&headers(request)), at(age)),
+            reuse,
+            "{directives} {request} {age}"
+        );
+    }
+}
+
+#[test]
+fn stale_responses_replace_errors_unless_that_is_forbidden() {
+    for (directives, status, age, replaces) in [
+        ("", None, 99_999, true),
+        ("", Some(503), 11, false),
+        ("stale-if-error=5", Some(500), 14, true),
+        ("stale-if-error=5", Some(504), 14, true),
+        ("stale-if-error=5", Some(501), 14, false),
+        ("stale-if-error=5", Some(404), 14, false),
+        ("stale-if-error=5", Some(502), 15, false),
+        ("stale-if-error=5", None, 15, false),
+        ("no-cache", None, 1, false),
+        ("must-revalidate", None, 11, false),
+        ("proxy-revalidate", None, 11, false),
+        ("s-maxage=10", None, 11, false),
+        ("s-maxage=10, stale-if-error=5", Some(503), 11, false),
+    ] {
+        let freshness = admit("", 200, &format!("etag: \"a\" | cc: max-age=10, {directives}")).unwrap();
+        let status = status.map(|status| StatusCode::from_u16(status).unwrap());
+        assert_eq!(freshness.replaces(status, at(age)), replaces, "{directives} {status:?} {age}");
+    }
+}
+
+#[test]
+fn variants_match_only_equal_fields() {
+    for (response, first, second, matches) in [
+        ("", "a: 1", "a: 2", true),
+        ("vary: A", "a: 1 | b: 1", "a: 1 | b: 2", true),
+        ("vary: a, b", "a: 1 | b: 2", "a: 2 | b: 1", false),
+        ("vary: a", "", "", true),
+        ("vary: a", "", "a:", false),
+        ("vary: a", "a: 1, 2", "a: 1 | a: 2", true),
+        ("vary: a", "a: \"1, 2\"", "a: \"1,2\"", false),
+        ("vary: a", "a: x", "a: X", false),
+        ("vary: accept-language", "accept-language: de", "accept-language: DE", true),
+        ("content-encoding: gzip", "accept-encoding: gzip", "accept-encoding: identity", false),
+    ] {
+        let selector = Selector::new(&headers(response), &headers(first));
+        assert_eq!(selector.matches(&headers(second)), matches, "{response}: {first} and {second}");
+    }
+}
+
+#[test]
+fn encodings_are_reduced_to_four_values() {
+    for (sent, reduced) in [
+        ("gzip, deflate, br, zstd", "br, gzip"),
+        ("GZIP;q=0.5, br; q=0.0", "gzip"),
+        ("br", "br"),
+        ("zstd", "identity"),
+    ] {
+        let mut request = headers(&format!("accept-encoding: {sent}"));
+        reduce_encodings(&mut request);
+        assert_eq!(request["accept-encoding"], reduced);
+    }
+}
+
+#[test]
+fn a_304_updates_all_but_the_fields_of_the_body() {
+    let stored = headers("etag: \"a\" | age: 5 | content-length: 3 | a: 1 | a: 2 | b: 1");
+    let updated =
+        validation::update(stored.clone(), &headers("etag: W/\"a\" | content-length: 0 | a: 3 | a: 4"));
+    assert_eq!(updated, Some(headers("etag: \"a\" | content-length: 3 | a: 3 | a: 4 | b: 1")));
+    assert_eq!(validation::update(stored, &headers("etag: \"b\"")), None);
+}
+
+#[test]
+fn conditions_of_clients_are_evaluated() {
+    let response = headers("etag: \"a,b\" | last-modified: @-10 | date: @0");
+    for (request, is_not_modified, is_range_current) in [
+        ("", false, true),
+        ("if-none-match: \"x\", W/\"a,b\" | if-range: \"a,b\"", true, true),
+        ("if-none-match: * | if-range: W/\"a,b\"", true, false),
+        ("if-none-match: \"x\" | if-modified-since: @0 | if-range: \"x\"", false, false),
+        ("if-modified-since: @-10 | if-range: @-10", true, true),
+        ("if-modified-since: @-11 | if-range: @-9", false, false),
+    ] {
+        let request = headers(request);
+        assert_eq!(validation::is_not_modified(&request, &response), is_not_modified, "{request:?}");
+        assert_eq!(validation::is_range_current(&request, &response), is_range_current, "{request:?}");
+    }
+}
+
+#[test]
+fn only_strong_validators_combine_parts() {
+    for (response, is_strong) in [
+        ("etag: \"a\"", true),
+        ("etag: W/\"a\" | last-modified: @-9 | date: @0", false),
+        ("last-modified: @-9 | date: @0", true),
+        ("last-modified: @0 | date: @0", false),
+    ] {
+        assert_eq!(validation::strong_validator(&headers(response)).is_some(), is_strong, "{response}");
+    }
+}
+
+#[test]
+fn fields_for_one_hop_are_removed() {
+    let mut fields =
+        headers("connection: close, A | a: 1 | b: 2 | keep-alive: 5 | proxy-authenticate: x | upgrade: y");
+    fields::remove_hop_by_hop(&mut fields, |_| false);
+    assert_eq!(fields, headers("b: 2"));
+}
+
+#[test]
+fn ranges_are_parsed_strictly() {
+    for (text, range) in [
+        ("2-4", Some(2..5)),
+        ("2-", Some(2..10)),
+        ("-3", Some(7..10)),
+        ("-30", Some(0..10)),
+        ("10-", None),
+        ("4-2", None),
+        ("1-2,4-5", None),
+    ] {
+        let wanted = WantedRange::parse(&headers(&format!("range: bytes={text}")));
+        assert_eq!(wanted.and_then(|wanted| wanted.within(10)), range, "{text}");
+    }
+    for (text, range) in
+        [("2-4/10", Some(2..5)), ("2-4/*", None), ("2-10/10", None), ("2-4/10 | content-length: 4", None)]
+    {
+        let sent = ContentRange::parse(&headers(&format!("content-range: bytes {text}")));
+        assert_eq!(sent.map(|sent| sent.range), range, "{text}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_widened_range_contains_the_leaf_of_its_first_byte(first in 0..9 * LEAF, count in 1..9 * LEAF, size in 1..9 * LEAF) {
+        for wanted in [WantedRange::Between(first, first + count), WantedRange::Between(first, u64::MAX), WantedRange::Last(count)] {
+            let sent = HeaderMap::from_iter([(http::header::RANGE, wanted.widen(2 * LEAF).to_value())]);
+            if let Some(range) = wanted.within(size) {
+                let wide = WantedRange::parse(&sent).unwrap().within(size).unwrap();
+                prop_assert!(wide.start.next_multiple_of(LEAF) <= range.start && range.end <= wide.end);
+            }
+        }
+    }
+
+    #[test]
+    fn private_counts_after_any_directives_on_another_line(text in "(max-age|s-maxage|[ =,;\"\\\\0-9a-zé-]){0,30}") {
+        let response = format!("cc: {text} | cc: private | age: {text} | expires: {text} | cache-groups: {text}");
+        prop_assert!(Directives::parse(&headers(&response)).private && admit("", 200, &response).is_err());
+        prop_assert!(fields::groups(&headers(&response)).iter().all(|group| group.is_ascii()));
+    }
+}

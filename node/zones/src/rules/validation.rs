@@ -1,0 +1,68 @@
+//! Validators: conditions for the origin (§4.3.1), those of clients (§4.3.2), and updates by 304 (§3.2, §4.3.4).
+
+use http::{HeaderMap, HeaderValue, header};
+
+use super::fields;
+
+/// Returns the conditions that ask the origin whether a stored response is current.
+pub(crate) fn conditions(stored: &HeaderMap) -> HeaderMap {
+    let pairs = [(header::IF_NONE_MATCH, header::ETAG), (header::IF_MODIFIED_SINCE, header::LAST_MODIFIED)];
+    pairs.into_iter().filter_map(|(condition, name)| Some((condition, stored.get(name)?.clone()))).collect()
+}
+
+/// Returns the fields of a stored response after a 304, or `None` if the 304 has another entity tag.
+pub(crate) fn update(mut stored: HeaderMap, not_modified: &HeaderMap) -> Option<HeaderMap> {
+    let tag = |headers: &HeaderMap| headers.get(header::ETAG).map(|tag| opaque(tag.as_bytes()).to_vec());
+    if tag(not_modified).is_some_and(|new| tag(&stored).is_some_and(|old| old != new)) {
+        return None;
+    }
+    // These describe the stored bytes. An origin that compresses sends the weak tag only with the body.
+    let kept = [header::CONTENT_LENGTH, header::CONTENT_ENCODING, header::CONTENT_RANGE, header::ETAG];
+    let mut changes = not_modified.clone();
+    for name in kept {
+        changes.remove(name);
+    }
+    stored.remove(header::AGE);
+    stored.extend(changes);
+    Some(stored)
+}
+
+/// Returns whether the conditions of a client show that it has this response.
+pub(crate) fn is_not_modified(request: &HeaderMap, response: &HeaderMap) -> bool {
+    if request.contains_key(header::IF_NONE_MATCH) {
+        let current = response.get(header::ETAG).map(|tag| opaque(tag.as_bytes()));
+        return fields::items(request, header::IF_NONE_MATCH)
+            .any(|tag| tag == b"*" || Some(opaque(tag)) == current);
+    }
+    fields::date(request, header::IF_MODIFIED_SINCE).is_some_and(|since| {
+        let modified =
+            fields::date(response, header::LAST_MODIFIED).or_else(|| fields::date(response, header::DATE));
+        modified.is_some_and(|modified| modified <= since)
+    })
+}
+
+/// Returns the validator with which parts of a response can be combined (§3.4): a strong entity tag, or without any tag
+/// a time of modification that lies before `Date` (RFC 9110 §8.8.2.2).
+pub(crate) fn strong_validator(response: &HeaderMap) -> Option<&HeaderValue> {
+    match response.get(header::ETAG) {
+        Some(tag) => tag.as_bytes().starts_with(b"\"").then_some(tag),
+        None => strong_date(response),
+    }
+}
+
+/// Returns whether the range of a request applies to a response (RFC 9110 §13.1.5).
+pub(crate) fn is_range_current(request: &HeaderMap, response: &HeaderMap) -> bool {
+    let is_current =
+        |known| strong_validator(response) == Some(known) || strong_date(response) == Some(known);
+    request.get(header::IF_RANGE).is_none_or(is_current)
+}
+
+fn strong_date(response: &HeaderMap) -> Option<&HeaderValue> {
+    let is_strong = fields::date(response, header::LAST_MODIFIED)? < fields::date(response, header::DATE)?;
+    response.get(header::LAST_MODIFIED).filter(|_| is_strong)
+}
+
+/// Returns an entity tag for the weak comparison.
+fn opaque(tag: &[u8]) -> &[u8] {
+    tag.strip_prefix(b"W/").unwrap_or(tag)
+}

@@ -1,0 +1,77 @@
+//! The selection of a variant by the fields that `Vary` names (§4.1).
+
+use http::{HeaderMap, HeaderName, HeaderValue, header};
+use pop_dag::hash::{Digest, sha256};
+
+use super::fields;
+
+/// The fields of the request that a response was made for. Only their hash is kept, because they may be secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Selector {
+    pub(crate) names: Vec<HeaderName>,
+    pub(crate) digest: Digest,
+}
+
+impl Selector {
+    /// Returns the selector of a response to `request`.
+    pub(crate) fn new(response: &HeaderMap, request: &HeaderMap) -> Self {
+        let mut selector = Self::with_digest(response, Digest::default());
+        selector.digest = selector.digest_of(request);
+        selector
+    }
+
+    /// Returns the selector of a saved response. An encoded one varies by `Accept-Encoding`, even if it does not say so.
+    pub(crate) fn with_digest(response: &HeaderMap, digest: Digest) -> Self {
+        let names =
+            fields::items(response, header::VARY).filter_map(|name| HeaderName::from_bytes(name).ok());
+        let encoding = response.contains_key(header::CONTENT_ENCODING).then_some(header::ACCEPT_ENCODING);
+        let mut names: Vec<_> = names.chain(encoding).collect();
+        names.sort_by(|one, other| one.as_str().cmp(other.as_str()));
+        names.dedup();
+        Self { names, digest }
+    }
+
+    /// Returns whether the response applies to a request.
+    pub(crate) fn matches(&self, request: &HeaderMap) -> bool {
+        self.digest_of(request) == self.digest
+    }
+
+    /// Returns a line for each field, with a fingerprint of the values.
+    pub(crate) fn describe(&self) -> impl Iterator<Item = String> {
+        let [first, second, ..] = self.digest;
+        self.names.iter().map(move |name| format!("{name}: (variant {first:02x}{second:02x})"))
+    }
+
+    /// Hashes the named fields of a request, without the space around commas. A missing field differs from an empty one.
+    pub(crate) fn digest_of(&self, request: &HeaderMap) -> Digest {
+        let mut text = Vec::new();
+        for name in &self.names {
+            let mut value = fields::items(request, name).collect::<Vec<_>>().join(&b',');
+            if name == header::ACCEPT_LANGUAGE {
+                value.make_ascii_lowercase();
+            }
+            text.extend(
+                [name.as_str().as_bytes(), &[u8::from(request.contains_key(name))], &value, b"\n"].concat(),
+            );
+        }
+        if text.is_empty() { Digest::default() } else { sha256(&text) }
+    }
+}
+
+/// Reduces `Accept-Encoding` to brotli and gzip, so that all clients share a few variants.
+pub(crate) fn reduce_encodings(request: &mut HeaderMap) {
+    let accepts = |coding: &[u8]| {
+        fields::items(request, header::ACCEPT_ENCODING).any(|item| {
+            let mut words = item.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
+            let is_positive = |weight: &[u8]| weight.iter().any(|byte| matches!(byte, b'1'..=b'9'));
+            words.next().is_some_and(|name| name.eq_ignore_ascii_case(coding)) && words.all(is_positive)
+        })
+    };
+    let reduced = match (accepts(b"br"), accepts(b"gzip")) {
+        (true, true) => "br, gzip",
+        (true, false) => "br",
+        (false, true) => "gzip",
+        (false, false) => "identity",
+    };
+    request.insert(header::ACCEPT_ENCODING, HeaderValue::from_static(reduced));
+}

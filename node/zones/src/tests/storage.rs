@@ -1,0 +1,112 @@
+//! Entries and refs in the store.
+
+use pop_dag::unixfs::{Profile, add_file};
+use pop_dag::{Block, Codec, MemoryBlocks};
+
+use super::*;
+
+fn small_store() -> Options {
+    Options {
+        capacity: ByteCount::MIB.saturating_mul(16),
+        segment_size: ByteCount::MIB.saturating_mul(2),
+        ..Options::default()
+    }
+}
+
+#[tokio::test]
+async fn a_body_is_one_unlisted_ref_with_the_cid_of_an_import() {
+    for size in [5, MIB, 3 * MIB + 1] {
+        let (origin, data) = (Origin::new().await, content(size, 0));
+        let (node, _file) = (Node::new(&origin), origin.serve(&data, FRESH));
+        assert!(node.get("/x", "").await.is(200, &data) && node.get("/equal", "").await.is(200, &data));
+        let root =
+            add_file(&mut &data[..], &Profile::default().into(), &mut MemoryBlocks::new(), &mut |_| {})
+                .unwrap()
+                .cid;
+        let refs = node.wait_for_refs(2).await;
+        assert_eq!(refs.iter().map(|found| (found.root, found.pinned)).collect::<Vec<_>>(), [(root, false)]);
+        assert!(node.store.is_unlisted(&root).unwrap());
+        node.zones.set_zones(&[format!("a.example={};share", origin.url()).parse().unwrap()]);
+        node.get("/x", "").await;
+        eventually(|| !node.store.is_unlisted(&root).unwrap()).await;
+    }
+}
+
+#[tokio::test]
+async fn entries_with_large_headers_survive_a_restart_and_purged_ones_do_not() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    let large = "x".repeat(20_000);
+    node.fill(&origin, "/x", &format!("{FRESH} | vary: v | large: {large}"), "kept").await;
+    node.fill(&origin, "/purged", FRESH, "purged").await;
+    node.purge(PurgeScope::Path("/purged".into())).await;
+    let node = node.restart(&origin).await;
+    let hit = node.get("/x", "").await;
+    assert!(hit.is(200, b"kept") && hit.headers["large"] == large);
+    assert_eq!(node.count_stored("/purged").await, 0);
+    node.purge(PurgeScope::All).await;
+    node.zones.sweep();
+    node.zones.close().await;
+    assert_eq!(node.store.state().scan("store/zone-entry", &[]).unwrap(), []);
+}
+
+#[tokio::test]
+async fn hits_count_as_uses_and_entries_go_with_their_refs() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    node.fill(&origin, "/x", &format!("{FRESH} | etag: \"1\""), "old").await;
+    let root = node.wait_for_refs(1).await[0].root;
+    node.get("/x", "").await;
+    eventually(|| node.store.ref_meta(&root).unwrap().unwrap().frequency == 1).await;
+    node.store.remove(&root).unwrap();
+    assert_eq!(
+        node.fill(&origin, "/x", FRESH, "new").await.cache_status(),
+        "pop; fwd=uri-miss; fwd-status=200; stored"
+    );
+}
+
+#[tokio::test]
+async fn a_body_that_the_owner_has_removed_is_not_stored_again() {
+    let origin = Origin::new().await;
+    let (node, block) = (Node::new(&origin), Block::of(Codec::Raw, "removed".into()));
+    node.store.withhold(block.cid(), &node.store).unwrap();
+    node.fill(&origin, "/removed", FRESH, "removed").await;
+    node.fill(&origin, "/other", FRESH, "other").await;
+    assert_eq!((node.wait_for_refs(1).await.len(), node.count_stored("/removed").await), (1, 0));
+}
+
+#[tokio::test]
+async fn the_least_recently_used_entries_are_dropped_at_the_limit() {
+    let origin = Origin::new().await;
+    let node = Node::with(&origin, Limits { entry_memory: 10_000, ..limits() }, Options::default());
+    let _file = origin.serve(&Bytes::new(), FRESH);
+    for number in 0..40 {
+        node.get(&format!("/{number}"), "").await;
+        assert_eq!(node.get("/0", "").await.cache_status(), "pop; hit");
+    }
+    assert!(node.zones.cache.entries.all().len() < 10);
+}
+
+#[tokio::test]
+async fn a_body_larger_than_the_store_is_served() {
+    let (origin, data) = (Origin::new().await, content(20 * MIB, 0));
+    let (node, _file) = (Node::with(&origin, limits(), small_store()), origin.serve(&data, FRESH));
+    assert!(node.get("/x", "").await.is(200, &data));
+    assert_eq!((node.count_stored("/x").await, node.store.ref_metas().unwrap().len()), (0, 0));
+}
+
+#[tokio::test]
+async fn a_store_that_is_full_of_staged_blocks_still_serves() {
+    let origin = Origin::new().await;
+    let node = Node::with(&origin, limits(), small_store());
+    let staging = node.store.stage("upload").unwrap();
+    assert!((1..).any(|seed| staging.put(&Block::of(Codec::Raw, content(MIB / 2, seed))).is_err()));
+    let (data, file) = (content(5 * MIB, 0), origin.serve(&Bytes::new(), FRESH));
+    for (target, headers) in [("/plain", FRESH.to_owned()), ("/tagged", format!("{FRESH} | etag: \"1\""))] {
+        file.lock().data = data.clone();
+        file.lock().headers = headers;
+        assert!(node.get(target, "").await.is(200, &data), "{target}");
+        assert_eq!(node.count_stored(target).await, 0);
+    }
+    assert_eq!(file.lock().requests.len(), 2);
+}

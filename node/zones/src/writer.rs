@@ -1,0 +1,115 @@
+//! The work on disk that follows the responses: commits in groups, saved entries, and uses for the eviction policy.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use pop_dag::unixfs::link_file_parts;
+use pop_dag::{Block, Cid, Codec};
+use pop_store::{CompletedTransfer, Ref, Staging};
+use pop_task::{error_chain, unix_seconds};
+use pop_units::{AttoFil, ByteCount};
+
+use crate::cache::{Cache, Commit, CommitContent};
+use crate::parts::PartSource;
+
+/// The number of seconds with hits after which the copy of another member's body is kept like others.
+const KEEP_COPY_AFTER: u32 = 4;
+
+/// A part whose blocks are staged.
+struct StagedPart {
+    commit: Commit,
+    range: Range<u64>,
+    root: Cid,
+}
+
+/// Turns parts into refs, with one sync for all. If that fails, their entries are removed. Blocks the thread.
+pub(crate) fn commit(cache: &Cache, commits: Vec<Commit>) {
+    let (shared, unlisted): (Vec<_>, Vec<_>) = commits.into_iter().partition(|commit| commit.is_shared);
+    for group in [shared, unlisted].into_iter().filter(|group| !group.is_empty()) {
+        let entries: Vec<_> = group.iter().map(|commit| commit.entry.clone()).collect();
+        if let Err(error) = commit_group(cache, group) {
+            if !error.is_full() {
+                tracing::warn!(error = %error_chain(&error), "cannot store responses");
+            }
+            for entry in entries {
+                entry.parts.update(|state| state.is_unstorable = true);
+                cache.entries.remove_body(&entry);
+            }
+        }
+    }
+    discard_unused(cache);
+}
+
+/// Saves the entries and the uses, and frees the leaves that no reader needs. Blocks the thread.
+pub(crate) fn flush(cache: &Cache) {
+    discard_unused(cache);
+    cache.space.store(cache.store.max_ref_size().get(), Ordering::Relaxed);
+    let (uses, now) = (std::mem::take(&mut *cache.uses.lock()), unix_seconds());
+    // The store counts one use for each peer. Many clients can share an address, so each second stands for a peer.
+    let hit =
+        CompletedTransfer { peer: &now.to_be_bytes(), bytes: ByteCount::ZERO, revenue: AttoFil::ZERO, now };
+    let counted = uses.iter().try_for_each(|root| cache.store.record_delivery(root, hit).map(drop));
+    let saved = cache.entries.save(&cache.store.state());
+    if let Err(error) = saved.map_err(pop_store::Error::from).and(counted)
+        && !error.is_full()
+    {
+        tracing::warn!(error = %error_chain(&error), "cannot save the entries of zones");
+    }
+}
+
+fn commit_group(cache: &Cache, group: Vec<Commit>) -> Result<(), pop_store::Error> {
+    let (staged, now, mut parts) = (cache.stage()?, unix_seconds(), Vec::new());
+    // As for a retrieval, the commit then does not bring back what the owner has removed.
+    staged.staging.set_discardable(now)?;
+    for commit in group {
+        match stage_root(&staged.staging, &commit.content)?.filter(|(root, _)| !cache.store.is_withheld(root))
+        {
+            Some((root, size)) => {
+                parts.push(StagedPart { range: commit.start..commit.start + size.get(), root, commit })
+            }
+            None => cache.entries.remove_body(&commit.entry),
+        }
+    }
+    let refs =
+        parts.iter().map(|part| Ref { complete: true, last_used: now, ..Ref::new(part.root) }).collect();
+    if parts.iter().all(|part| part.commit.is_shared) {
+        staged.staging.clone().commit_all(refs)?;
+    } else {
+        staged.staging.clone().commit_unlisted(refs)?;
+    }
+    for StagedPart { commit, range, root } in parts {
+        commit.entry.parts.state.lock().insert(range, PartSource::Ref(root));
+        cache.entries.mark_changed(&commit.entry.key);
+        if commit.is_copy {
+            cache.store.mark_copy(&root, Some(KEEP_COPY_AFTER))?;
+        }
+    }
+    Ok(())
+}
+
+/// Stages the root of a part, and returns it with the size of the part.
+fn stage_root(
+    staging: &Staging,
+    content: &CommitContent,
+) -> Result<Option<(Cid, ByteCount)>, pop_store::Error> {
+    let (root, size) = match content {
+        CommitContent::Memory(data) => (Block::of(Codec::Raw, data.clone()), ByteCount::of(data)),
+        CommitContent::Leaves(leaves) => {
+            if let [leaf] = leaves.as_slice() {
+                return Ok(Some((leaf.cid, leaf.size)));
+            }
+            let Ok(node) = link_file_parts(leaves) else { return Ok(None) };
+            (node, leaves.iter().fold(ByteCount::ZERO, |sum, leaf| sum.saturating_add(leaf.size)))
+        }
+    };
+    staging.put(&root)?;
+    Ok(Some((*root.cid(), size)))
+}
+
+fn discard_unused(cache: &Cache) {
+    let unused = std::mem::take(&mut *cache.unused.lock());
+    for staging in unused {
+        // A commit has ended it already, or the next start drops its blocks.
+        let _ = staging.discard();
+    }
+}

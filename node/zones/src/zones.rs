@@ -1,0 +1,260 @@
+//! The handle to the zones of a node, and their background task.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{Method, Request, Response, StatusCode, Uri};
+use parking_lot::RwLock;
+use pop_api_error::ApiError;
+use pop_config::Zone;
+use pop_gateway::hosts::{Body, PurgeScope, ZoneHandler};
+use pop_records::{Confirmations, Records};
+use pop_rpc::{ErrorCode, ZoneEntry, ZoneExplanation, ZonePurge};
+use pop_store::{KeyValueError, Store};
+use pop_task::Pool;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
+
+use crate::cache::{Cache, Commit, MAX_COMMITS};
+use crate::explain;
+use crate::handler::Handler;
+use crate::limits::Limits;
+use crate::members::Members;
+use crate::purge;
+use crate::request::MEMBER_HEADER;
+use crate::rules::fields;
+use crate::writer;
+use crate::zone::ActiveZone;
+
+/// How long a commit waits for others that can share its sync.
+const GROUP_DELAY: Duration = Duration::from_millis(20);
+/// How often entries and uses are written to disk.
+const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the entries are removed that were purged, or whose zones or bodies no longer exist.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(300);
+
+/// A handle to the zones of a node. Clones share them.
+#[derive(Clone)]
+pub struct Zones {
+    pub(crate) cache: Arc<Cache>,
+    /// In the order in which they apply.
+    handlers: Arc<RwLock<Vec<Arc<Handler>>>>,
+    /// Locked by the one task that writes.
+    commits: Arc<tokio::sync::Mutex<mpsc::Receiver<Commit>>>,
+}
+
+impl Zones {
+    /// Loads the entries of earlier runs. There are no zones until [`Self::set_zones`]. Blocks the thread.
+    ///
+    /// # Errors
+    /// The state database returns an error.
+    pub fn new(store: Store, pool: Pool, records: Records) -> Result<Self, KeyValueError> {
+        Self::with_limits(store, pool, records, Limits::default())
+    }
+
+    pub(crate) fn with_limits(
+        store: Store,
+        pool: Pool,
+        records: Records,
+        limits: Limits,
+    ) -> Result<Self, KeyValueError> {
+        let (sender, commits) = mpsc::channel(MAX_COMMITS);
+        let cache = Arc::new(Cache::open(store, pool, records, limits, sender)?);
+        Ok(Self { cache, handlers: Arc::default(), commits: Arc::new(commits.into()) })
+    }
+
+    /// Replaces the zones. One whose setting has changed starts without entries. Running requests are not affected.
+    pub fn set_zones(&self, zones: &[Zone]) {
+        let mut handlers = self.handlers.write();
+        let handler = |zone: &Zone| {
+            let known = handlers.iter().find(|known| known.zone.config.name() == zone.name());
+            let stats = known.map(|known| Arc::clone(&known.zone.stats)).unwrap_or_default();
+            Arc::new(Handler {
+                cache: Arc::clone(&self.cache),
+                zone: Arc::new(ActiveZone::new(zone.clone(), stats)),
+            })
+        };
+        let mut new: Vec<_> = zones.iter().map(handler).collect();
+        new.sort_by_key(|handler| {
+            (handler.zone.config.host().is_none(), std::cmp::Reverse(handler.zone.config.path().len()))
+        });
+        *handlers = new;
+    }
+
+    /// Makes this node share the cache with the members of its cluster.
+    pub fn set_members(&self, members: Arc<dyn Members>) {
+        *self.cache.upstream.members.write() = Some(members);
+    }
+
+    /// Returns the zone for a host in lower case and a path: the one of this host, or else the one for every host with
+    /// the longest path.
+    pub fn lookup(&self, host: &str, path: &str) -> Option<Arc<dyn ZoneHandler>> {
+        Some(self.find_url(host, path)?)
+    }
+
+    /// Answers a request that a member has sent with [`Members::send`]. It is never passed to another member. If the
+    /// future is dropped, a fetch goes on.
+    pub async fn respond_to_member(&self, mut request: Request<()>) -> Response<Body> {
+        let id = request.headers_mut().remove(MEMBER_HEADER).and_then(|id| fields::number(id.as_bytes()));
+        let Some(handler) = self.find(|zone| Some(zone.id) == id) else {
+            return empty(StatusCode::NOT_FOUND);
+        };
+        let target = request.uri().path_and_query().map_or("/", |target| target.as_str()).to_owned();
+        match *request.method() {
+            Method::GET | Method::HEAD => handler.respond_to_member(request).await,
+            Method::DELETE if self.cache.entries.invalidate(&handler.zone.key(&target)) => {
+                empty(StatusCode::OK)
+            }
+            Method::OPTIONS => {
+                let answer = explain::summarize(&self.cache, &handler.zone, &target).await;
+                answer.map_or_else(
+                    |_| empty(StatusCode::SERVICE_UNAVAILABLE),
+                    |answer| Response::new(Body::from(answer)),
+                )
+            }
+            // Any answer shows that this node is alive.
+            _ => empty(StatusCode::NOT_FOUND),
+        }
+    }
+
+    /// Durably purges responses of a zone, and waits until the connected members have done so. The others do it before
+    /// they serve again. If the future is dropped, the purge may still happen.
+    ///
+    /// # Errors
+    /// There is no such zone, the scope is outside of it, or the purge cannot be stored.
+    pub async fn purge(&self, name: &str, scope: &PurgeScope) -> Result<ZonePurge, ApiError> {
+        let handler = self.find(|zone| zone.config.name().eq_ignore_ascii_case(name.trim_end_matches('.')));
+        let handler = handler.ok_or_else(|| no_zone(format!("this node has no zone {name:?}")))?;
+        purge::record(&self.cache.records, &handler.zone.config, scope).await?;
+        let (mut purge, Confirmations { confirmed, missing }) =
+            (ZonePurge::default(), self.cache.records.replicated().await);
+        (purge.zone, purge.confirmed, purge.missing) =
+            (handler.zone.config.name().to_owned(), confirmed, missing);
+        Ok(purge)
+    }
+
+    /// Returns what the cache has for a URL. For a zone of every host, the path is enough. Cancel safe.
+    ///
+    /// # Errors
+    /// The URL is invalid, or belongs to no zone.
+    pub async fn explain(&self, url: &str) -> Result<ZoneExplanation, ApiError> {
+        let full = if url.starts_with('/') || url.contains("://") {
+            url.to_owned()
+        } else {
+            format!("http://{url}")
+        };
+        let invalid = || {
+            ApiError::new(
+                ErrorCode::Usage,
+                format!("invalid URL {url:?}: write it like https://assets.example/app.js"),
+            )
+        };
+        let uri: Uri = full.parse().map_err(|_| invalid())?;
+        let host = uri.host().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
+        let handler = self
+            .find_url(&host, uri.path())
+            .ok_or_else(|| no_zone(format!("no zone of this node applies to {url:?}")))?;
+        let target =
+            uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()));
+        handler.zone.origin_url(&target).map_err(|_| invalid())?;
+        Ok(explain::explain(&self.cache, &handler.zone, &target).await?)
+    }
+
+    /// Returns the zones with their counters. Requests of members count only in the saved bytes and for the origin.
+    pub fn stats(&self) -> Vec<ZoneEntry> {
+        self.handlers.read().iter().map(|handler| handler.zone.describe()).collect()
+    }
+
+    /// Writes responses to the store until [`Self::close`]. Without it, misses soon wait. Cancel safe.
+    pub async fn run(&self) {
+        let mut commits = self.commits.lock().await;
+        let [mut flushes, mut sweeps] = [FLUSH_INTERVAL, SWEEP_INTERVAL].map(|period| {
+            let mut interval = interval_at(Instant::now() + period, period);
+            interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            interval
+        });
+        loop {
+            tokio::select! {
+                biased;
+                () = self.cache.stop.cancelled() => return,
+                _ = flushes.tick() => self.write(Vec::new(), true).await,
+                _ = sweeps.tick() => {
+                    let zones = self.clone();
+                    self.cache.spawn(async move {
+                        let _ = zones.cache.pool.clone().run(move || zones.sweep()).await;
+                    });
+                }
+                Some(first) = commits.recv() => {
+                    if commits.len() < MAX_COMMITS / 4 {
+                        sleep(GROUP_DELAY).await;
+                    }
+                    let others = std::iter::from_fn(|| commits.try_recv().ok()).take(MAX_COMMITS);
+                    self.write([first].into_iter().chain(others).collect(), false).await;
+                }
+            }
+        }
+    }
+
+    /// Ends all fetches, and stores the complete responses. Call it before the pool and the store are closed. If the
+    /// future is dropped, the last responses may be lost.
+    pub async fn close(&self) {
+        self.cache.stop.cancel();
+        self.cache.tasks.close();
+        self.cache.tasks.wait().await;
+        *self.cache.upstream.members.write() = None;
+        let mut commits = self.commits.lock().await;
+        self.write(std::iter::from_fn(|| commits.try_recv().ok()).collect(), true).await;
+    }
+
+    async fn write(&self, commits: Vec<Commit>, is_flush: bool) {
+        let cache = Arc::clone(&self.cache);
+        let write = move || {
+            writer::commit(&cache, commits);
+            if is_flush {
+                writer::flush(&cache);
+            }
+        };
+        // The node is stopping, and a cache may lose entries.
+        let _ = self.cache.pool.run(write).await;
+    }
+
+    /// Removes the entries that no request can use. Blocks the thread.
+    pub(crate) fn sweep(&self) {
+        for entry in self.cache.entries.all().iter().take_while(|_| !self.cache.stop.is_cancelled()) {
+            let handler = self.find(|zone| zone.id == entry.zone);
+            if handler
+                .is_some_and(|handler| !purge::is_purged(&self.cache.records, &handler.zone.config, entry))
+            {
+                self.cache.forget_evicted(entry);
+            } else {
+                self.cache.entries.remove(entry);
+            }
+        }
+    }
+
+    fn find_url(&self, host: &str, path: &str) -> Option<Arc<Handler>> {
+        self.find(|zone| {
+            zone.config.host().is_none_or(|own| own == host) && path.starts_with(zone.config.path())
+        })
+    }
+
+    fn find(&self, is_wanted: impl Fn(&ActiveZone) -> bool) -> Option<Arc<Handler>> {
+        self.handlers.read().iter().find(|handler| is_wanted(&handler.zone)).cloned()
+    }
+}
+
+impl std::fmt::Debug for Zones {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Zones").finish_non_exhaustive()
+    }
+}
+
+fn no_zone(message: String) -> ApiError {
+    ApiError::new(ErrorCode::NotFound, message).with_hint("`pop zone list` shows the zones")
+}
+
+fn empty(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(Body::empty());
+    *response.status_mut() = status;
+    response
+}

@@ -32,6 +32,7 @@ mod replication;
 mod secrets;
 mod several_providers;
 mod sharing;
+mod sites;
 mod sources;
 mod standalone;
 mod store;

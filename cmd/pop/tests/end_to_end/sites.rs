@@ -1,0 +1,220 @@
+//! Sites: deploys with the command and over HTTP, their versions and their pins.
+
+mod durability;
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
+
+use pop_testkit::http::HttpResponse;
+use pop_testkit::{Node, wait_for};
+use serde_json::{Value, json};
+
+use crate::daemon::TIMEOUT;
+
+const SITE: &str = "www.example";
+const GATEWAY: [&str; 2] = ["--gateway-listen", "127.0.0.1:0"];
+
+/// Replaces the directory `dist` of a node with a page, the script that it loads, and further files.
+fn build(node: &Node, version: u32, more: &[(&str, &str)]) {
+    let _ = fs::remove_dir_all(node.file("dist"));
+    let (page, name, script) = (version.to_string(), format!("js/app.{version}.js"), script(version));
+    for (path, content) in [("index.html", page.as_str()), (&name, &script)].iter().chain(more) {
+        let path = node.file("dist").join(path);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, content).unwrap();
+    }
+}
+
+fn script(version: u32) -> String {
+    format!("console.log({version});\n").repeat(40)
+}
+
+/// Builds and deploys a version.
+fn deploy(node: &Node, version: u32) -> Value {
+    build(node, version, &[]);
+    node.call(&["site", "deploy", SITE, "dist"]).unwrap()
+}
+
+/// Sends a request for the site. `head` is the request line, with further headers.
+fn request(gateway: SocketAddr, head: &str, body: &[u8]) -> HttpResponse {
+    let mut stream = TcpStream::connect(gateway).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let head =
+        format!("{head}\r\nHost: {SITE}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len());
+    stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
+    let mut bytes = Vec::new();
+    let was_reset = stream.read_to_end(&mut bytes).is_err();
+    HttpResponse::parse(&bytes, was_reset).unwrap()
+}
+
+fn get(node: &Node, path: &str) -> HttpResponse {
+    request(node.gateway().unwrap(), &format!("GET {path} HTTP/1.1"), b"")
+}
+
+/// Returns the version that a gateway serves, and checks that it has the script for it.
+fn served(node: &Node) -> u32 {
+    let version = String::from_utf8(get(node, "/").expect_ok()).unwrap().parse().unwrap();
+    assert_eq!(get(node, &format!("/js/app.{version}.js")).text(), script(version));
+    version
+}
+
+fn pinned(node: &Node) -> Vec<String> {
+    let list = node.call(&["list"]).unwrap();
+    let pinned = list.as_array().unwrap().iter().filter(|found| found["pinned"] == true);
+    pinned.map(|found| found["root"].as_str().unwrap().to_owned()).collect()
+}
+
+fn wait_for_pins(node: &Node, count: usize) {
+    wait_for("pins", TIMEOUT, || Ok((pinned(node).len() == count).then_some(())))
+        .unwrap_or_else(|error| panic!("{error}: {:?}\n{}", pinned(node), node.log_tail()));
+}
+
+#[test]
+fn deploys_and_rollbacks_are_served_at_once() {
+    let node = Node::start(&GATEWAY).unwrap();
+    let first = deploy(&node, 1);
+    assert_eq!(first["url"], format!("http://{SITE}:{}/", node.gateway().unwrap().port()));
+    assert_eq!((served(&node), &first["version"]), (1, &json!(1)));
+    assert_eq!(deploy(&node, 1)["changed"], false);
+    deploy(&node, 2);
+    assert_eq!(served(&node), 2);
+    assert_eq!(get(&node, "/js/app.1.js").text(), script(1), "open pages still get their scripts");
+
+    let back = node.call(&["site", "rollback", "WWW.example.", "--no-fallback"]).unwrap();
+    assert_eq!(json!([back["version"], back["rollback_to"], back["root"]]), json!([3, 1, first["root"]]));
+    assert_eq!((served(&node), get(&node, "/js/app.2.js").head.status), (1, 404));
+    let history = node.call(&["site", "history", SITE]).unwrap();
+    let numbers: Vec<_> = history.as_array().unwrap().iter().map(|entry| &entry["version"]).collect();
+    assert_eq!(numbers, [3, 2, 1]);
+    assert_eq!(node.call(&["site", "list"]).unwrap(), json!([history[0]]));
+
+    node.call(&["site", "rm", SITE]).unwrap();
+    assert_ne!(get(&node, "/js/app.1.js").head.status, 200);
+    assert_eq!((node.call(&["site", "list"]).unwrap(), pinned(&node).len()), (json!([]), 0));
+    for command in ["history", "rollback", "rm"] {
+        assert_eq!(
+            node.call(&["site", command, SITE]).unwrap_err().assert_code(4),
+            "there is no site www.example"
+        );
+    }
+}
+
+#[test]
+fn text_is_served_compressed() {
+    let node = Node::start(&GATEWAY).unwrap();
+    deploy(&node, 1);
+    let fetch = |encoding: &str| {
+        let head = format!("GET /js/app.1.js HTTP/1.1\r\nAccept-Encoding: {encoding}");
+        let response = request(node.gateway().unwrap(), &head, b"");
+        assert_eq!(response.head.header("content-encoding"), Some(encoding));
+        response.expect_ok()
+    };
+    let mut text = String::new();
+    flate2::read::GzDecoder::new(&fetch("gzip")[..]).read_to_string(&mut text).unwrap();
+    assert_eq!(text, script(1));
+    assert!(fetch("br").len() < 100);
+}
+
+#[test]
+fn hidden_files_and_secrets_stay_out() {
+    let node = Node::start(&GATEWAY).unwrap();
+    let more = [".env", "js/.git/config", ".well-known/security.txt", "draft.txt"].map(|path| (path, "text"));
+    build(&node, 1, &[&more[..], &[(".popignore", "draft.txt")]].concat());
+    fs::copy(node.repo().join("identity.key"), node.file("dist/copy.bin")).unwrap();
+    let deployed = node.call(&["site", "deploy", SITE, "dist"]).unwrap();
+    assert!(deployed["warnings"][0].as_str().unwrap().contains("a secret of this node"), "{deployed}");
+    assert_eq!(get(&node, "/.well-known/security.txt").text(), "text");
+    build(&node, 1, &more[2..3]);
+    assert_eq!(node.call(&["site", "deploy", SITE, "dist"]).unwrap()["root"], deployed["root"]);
+    node.call(&["site", "deploy", SITE, "repo"]).unwrap_err().assert_code(6);
+}
+
+#[test]
+fn a_mistake_fails_the_deploy_and_the_old_version_stays() {
+    let node = Node::start(&GATEWAY).unwrap();
+    deploy(&node, 1);
+    let refs = node.call(&["list"]).unwrap().as_array().unwrap().len();
+    for (name, text) in [("_headers", "/*\n  X-Frame-Options DENY\n"), ("_redirects", "/a /b\n/only-one\n")] {
+        build(&node, 2, &[(name, text)]);
+        let message = node.call(&["site", "deploy", SITE, "dist"]).unwrap_err().assert_code(7);
+        assert!(message.contains(name) && message.contains("line 2"), "{message}");
+    }
+    fs::create_dir(node.file("empty")).unwrap();
+    for (site, directory, code) in [
+        (SITE, "empty", 7),
+        (SITE, "dist/index.html", 7),
+        (SITE, "missing", 7),
+        ("https://www.example/", "dist", 2),
+        ("localhost", "dist", 2),
+    ] {
+        node.call(&["site", "deploy", site, directory]).unwrap_err().assert_code(code);
+    }
+    assert_eq!((served(&node), node.call(&["list"]).unwrap().as_array().unwrap().len()), (1, refs));
+}
+
+#[test]
+fn old_versions_are_released_except_for_the_pins_of_the_owner_and_of_other_sites() {
+    let node = Node::start(&GATEWAY).unwrap();
+    let root = deploy(&node, 1)["root"].as_str().unwrap().to_owned();
+    let bundle = pinned(&node).remove(0);
+    for own in [&root, &bundle] {
+        node.call(&["rm", own]).unwrap_err().assert_code(6);
+        node.call(&["pin", own]).unwrap();
+    }
+    deploy(&node, 2);
+    node.call(&["site", "deploy", "other.example", "dist"]).unwrap();
+    (3..=7).for_each(|version| drop(deploy(&node, version)));
+    wait_for_pins(&node, 2 + 1 + 5);
+    let message = node.call(&["site", "rollback", SITE, "2"]).unwrap_err().assert_code(4);
+    assert!(message.contains("no longer stored"), "{message}");
+    node.call(&["site", "rollback", SITE, "3"]).unwrap();
+    assert_eq!(served(&node), 3);
+
+    node.call(&["site", "rm", SITE]).unwrap();
+    let left = pinned(&node);
+    assert!(left.len() == 3 && left.contains(&root) && left.contains(&bundle), "{left:?}");
+    assert_eq!(node.call(&["site", "list"]).unwrap()[0]["stored"], true);
+}
+
+#[test]
+fn a_node_without_a_gateway_says_how_to_get_one() {
+    let node = Node::start(&[]).unwrap();
+    build(&node, 1, &[]);
+    for args in [&["site", "deploy", SITE, "dist"][..], &["site", "list"]] {
+        let output = node.command(args).output().unwrap();
+        let notes = String::from_utf8(output.stderr).unwrap();
+        assert!(output.status.success() && notes.contains("pop config set gateway_listen"), "{notes}");
+    }
+}
+
+#[test]
+fn a_deploy_over_http_needs_a_token_for_its_site() {
+    let folder = tempfile::tempdir().unwrap();
+    let tokens = folder.path().join("tokens");
+    let lines = "ci:right-0123456789abcdef deploy=www.example\nother:other-0123456789abcdef deploy=other.example\n\
+                 old:upload-0123456789abcdef\n";
+    fs::write(&tokens, lines).unwrap();
+    let node =
+        Node::start(&[&GATEWAY[..], &["--upload-token-file", tokens.to_str().unwrap()]].concat()).unwrap();
+    let post = |token: &str| {
+        let tar =
+            Command::new("tar").args(["-czf", "-", "."]).current_dir(node.file("dist")).output().unwrap();
+        let head =
+            format!("POST /.pop/deploy/{SITE} HTTP/1.1\r\nAuthorization: Bearer {token}-0123456789abcdef");
+        request(node.gateway().unwrap(), &head, &tar.stdout)
+    };
+    build(&node, 1, &[(".env", "secret")]);
+    for token in ["unknown", "other", "upload"] {
+        assert!([401, 403].contains(&post(token).head.status), "{token}");
+    }
+    assert_eq!(node.call(&["site", "list"]).unwrap(), json!([]));
+    assert_eq!((post("right").json().unwrap()["version"].clone(), served(&node)), (json!(1), 1));
+    assert_eq!(deploy(&node, 1)["changed"], false, "the command stores the same");
+
+    build(&node, 2, &[("_headers", "X-Early: 1\n")]);
+    let refused = post("right");
+    assert!(refused.head.status == 400 && refused.text().contains("line 1"), "{}", refused.text());
+    assert_eq!(served(&node), 1);
+}

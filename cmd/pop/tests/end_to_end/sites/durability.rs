@@ -1,0 +1,157 @@
+//! Sites in a cluster, and after crashes and the loss of volumes.
+
+use std::fs;
+
+use pop_testkit::{Node, random_bytes, wait_for};
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::{GATEWAY, SITE, build, deploy, pinned, request, script, served, wait_for_pins};
+use crate::MIB;
+use crate::daemon::TIMEOUT;
+
+/// Returns a folder with a seed, and a directory for a backing store.
+fn cluster_folder() -> TempDir {
+    let folder = tempfile::tempdir().unwrap();
+    fs::create_dir(folder.path().join("store")).unwrap();
+    fs::write(folder.path().join("seed"), random_bytes(32, 1)).unwrap();
+    folder
+}
+
+/// Starts a member with an empty repo.
+fn start_member(folder: &TempDir, ordinal: &str, flags: &[&str]) -> Node {
+    let seed = folder.path().join("seed");
+    let identity = ["--identity-seed-file", seed.to_str().unwrap(), "--identity-ordinal", ordinal];
+    Node::start(&[&GATEWAY, &identity[..], flags].concat()).unwrap()
+}
+
+/// Connects a node to the members of a cluster.
+fn connect(node: &Node, members: &[Node]) {
+    for member in members {
+        node.call(&["connect", &member.address().unwrap()]).unwrap();
+    }
+}
+
+/// Waits until a node knows a version of the site as the current one.
+fn wait_for_version(node: &Node, version: u32) {
+    let is_current = || Ok((node.call(&["site", "list"])?[0]["version"] == version).then_some(()));
+    wait_for("version", TIMEOUT, is_current).unwrap_or_else(|error| panic!("{error}\n{}", node.log_tail()));
+}
+
+#[test]
+fn all_members_serve_each_version_without_a_failed_request() {
+    let (folder, mut members) = (cluster_folder(), Vec::new());
+    for ordinal in ["0", "1", "2"] {
+        // Members get the files of a site for free.
+        let member = start_member(&folder, ordinal, &["--shared-cache", "on", "--price", "0.01 FIL/GiB"]);
+        connect(&member, &members);
+        members.push(member);
+    }
+    for member in &members {
+        let is_everywhere =
+            || Ok((deploy(member, 1)["confirmed"].as_array().unwrap().len() == 2).then_some(()));
+        wait_for("members", TIMEOUT, is_everywhere).unwrap();
+    }
+    let gateways = [0, 1, 2].map(|at| members[at].gateway().unwrap());
+    let get = |at: usize, path: &str| request(gateways[at % 3], &format!("GET {path} HTTP/1.1"), b"");
+    std::thread::scope(|scope| {
+        let deploys = scope.spawn(|| {
+            for version in 2..=4 {
+                let deployed = deploy(&members[version as usize % 3], version);
+                assert_eq!(
+                    json!([deployed["version"], deployed["missing"]]),
+                    json!([version, []]),
+                    "{deployed}"
+                );
+                assert!(members.iter().all(|member| served(member) == version));
+            }
+        });
+        // A load balancer sends the requests for a page and for its script to different members.
+        for at in (0..).take_while(|_| !deploys.is_finished()) {
+            let version: u32 = String::from_utf8(get(at, "/").expect_ok()).unwrap().parse().unwrap();
+            let response = get(at + 1, &format!("/js/app.{version}.js"));
+            // Only the scripts of one previous version are kept.
+            let is_outdated = || get(at + 1, "/").text().parse::<u32>().unwrap() > version + 1;
+            assert!(response.text() == script(version) || is_outdated(), "{}", response.head.text);
+        }
+    });
+
+    let mut away = members.pop().unwrap();
+    away.kill();
+    let deployed = deploy(&members[0], 5);
+    assert_eq!(json!([deployed["confirmed"], deployed["missing"]]), json!([["member 1"], ["member 2"]]));
+    members.remove(0).kill();
+    away.start_daemon().unwrap();
+    connect(&away, &members);
+    wait_for_version(&away, 5);
+    assert_eq!(served(&away), 5);
+    wait_for_pins(&away, 5);
+    away.call(&["site", "rm", SITE]).unwrap();
+    wait_for_pins(&members[0], 0);
+}
+
+#[test]
+fn sites_survive_the_loss_of_all_volumes() {
+    let folder = cluster_folder();
+    let store = folder.path().join("store");
+    let flags = ["--backing-store", store.to_str().unwrap()];
+    let mut lost = start_member(&folder, "0", &flags);
+    deploy(&lost, 1);
+    assert_eq!(deploy(&lost, 2)["confirmed"], json!(["backing store"]));
+    lost.kill();
+
+    let new = start_member(&folder, "0", &flags);
+    wait_for_version(&new, 2);
+    assert_eq!(served(&new), 2);
+    new.call(&["site", "rollback", SITE]).unwrap();
+    assert_eq!(served(&new), 1);
+
+    fs::rename(&store, folder.path().join("unmounted")).unwrap();
+    build(&new, 4, &[]);
+    let message = new.call(&["site", "deploy", SITE, "dist"]).unwrap_err().assert_code(5);
+    assert!(message.contains("the site is unchanged"), "{message}");
+    assert_eq!(served(&new), 1);
+    wait_for_pins(&new, 2);
+}
+
+#[test]
+fn a_backup_restores_the_sites() {
+    let mut node = Node::start(&GATEWAY).unwrap();
+    (1..=2).for_each(|version| drop(deploy(&node, version)));
+    fs::write(node.file("passphrase"), "secret").unwrap();
+    fs::create_dir(node.file("content")).unwrap();
+    let args = ["backup", "--passphrase-file", "passphrase", "--content", "content"];
+    node.call(&[&["backup"], &args[..]].concat()).unwrap();
+    node.kill();
+    fs::remove_dir_all(node.repo()).unwrap();
+    node.call(&[&["restore"], &args[..]].concat()).unwrap();
+    node.start_daemon().unwrap();
+    assert_eq!(served(&node), 2);
+    wait_for_pins(&node, 2);
+}
+
+#[test]
+fn a_crash_during_a_deploy_leaves_one_version_and_no_other_pins() {
+    let mut node = Node::start(&GATEWAY).unwrap();
+    deploy(&node, 1);
+    // While the files are read, while they are compressed, when the bundle is pinned, and after the end.
+    for (version, moment) in (2..).zip(["read", "compress", "pinned", "done"]) {
+        let (before, pins) = (served(&node), pinned(&node).len());
+        build(&node, version, &[]);
+        fs::write(node.file("dist/film.bin"), random_bytes(8 * MIB, version.into())).unwrap();
+        fs::write(node.file("dist/large.txt"), script(version).repeat(5000)).unwrap();
+        let mut running = node.spawn(&["site", "deploy", SITE, "dist"]).unwrap();
+        // On a busy machine, the deploy can end before its progress is seen.
+        let _ = match moment {
+            "pinned" => wait_for("pin", TIMEOUT, || Ok((pinned(&node).len() > pins).then_some(()))),
+            "done" => wait_for("end", TIMEOUT, || Ok(running.has_exited()?.then_some(()))),
+            stage => running.wait_for_progress(stage, 0),
+        };
+        node.kill();
+        let was_confirmed = running.wait_for_result().is_ok();
+        node.start_daemon().unwrap();
+        let after = served(&node);
+        assert!(after == version || (after == before && !was_confirmed), "{moment}: {after}");
+        wait_for_pins(&node, pins + usize::from(after == version));
+    }
+}

@@ -20,6 +20,7 @@ use pop_units::{AttoFil, ByteCount, PricePerByte};
 use tokio::sync::watch;
 
 use crate::hosts::{DeployBody, DeployOptions, HostError, HostNames, Hosted, PurgeScope};
+use crate::names::NameService;
 
 /// A shared source of verified blocks. Its methods block, so they must not run on the runtime's threads.
 pub type SharedBlocks = Arc<dyn BlockSource + Send + Sync>;
@@ -112,6 +113,11 @@ pub trait Content: Send + Sync + 'static {
     /// port and trailing dot; `path` is as the client sent it, without the query. Called once for each request, so it must
     /// not block.
     fn hosted(&self, _host: &str, _path: &str) -> Option<Hosted> {
+        None
+    }
+
+    /// Returns the resolver for IPNS names and DNSLink, if the node has one.
+    fn names(&self) -> Option<&dyn NameService> {
         None
     }
 

@@ -5,6 +5,8 @@
 
 mod content;
 mod hosted;
+mod names;
+mod routing_api;
 mod site;
 
 use std::net::IpAddr;
@@ -16,6 +18,8 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as _;
 
 use self::hosted::HostRoute;
+use self::names::NameRequest;
+use self::routing_api::RoutingRequest;
 pub(crate) use self::site::SiteCache;
 use crate::error::HttpError;
 use crate::pages;
@@ -72,6 +76,9 @@ async fn route(
     if let Some(command) = HostCommand::from_request(&head) {
         return command.respond(state, &head, body).await;
     }
+    if let Some(request) = RoutingRequest::find(state, &head, peer) {
+        return Box::pin(request.respond(body)).await;
+    }
     match head.method {
         Method::GET if request::is_web_socket(&state.settings, &head, peer)? => {
             return web_socket_response(head);
@@ -91,6 +98,10 @@ async fn route(
     }
     if !body.is_end_stream() {
         return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, "a GET request cannot have a body"));
+    }
+    if let Some(request) = NameRequest::find(state, &head, peer)? {
+        // Boxed, so that the future of a request by CID stays small.
+        return Box::pin(request.respond(state, &head, peer)).await;
     }
     match request::parse(&state.settings, &head, peer)? {
         ParsedRequest::StartPage(origin) => Ok(start_page_response(state, &origin)),

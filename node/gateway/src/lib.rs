@@ -19,6 +19,7 @@ mod handler;
 pub mod hosts;
 mod memory;
 mod metrics;
+pub mod names;
 mod pages;
 mod reloading_file;
 mod request;

@@ -131,7 +131,7 @@ fn page_footer(own: &Markup) -> Markup {
 fn page_heading(title: &str, links: &PageLinks) -> Markup {
     html! {
         h1 {
-            span.what { (title) } " /ipfs"
+            span.what { (title) } " /" (links.namespace)
             @for (href, text) in links.breadcrumbs() { "/" a href=(href) { (name::escape_to_markup(text)) } }
         }
     }

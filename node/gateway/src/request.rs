@@ -24,7 +24,7 @@ use http::{HeaderMap, StatusCode};
 
 use crate::error::HttpError;
 use crate::request::content_request::{ContentRequest, QueryParameters, RequestTarget, UrlOrigin, UrlStyle};
-use crate::server::{RequestTransport, Upgrade};
+use crate::server::Upgrade;
 use crate::settings::{GatewaySettings, ServedFormats};
 
 use self::accept::FormatChoice;
@@ -58,8 +58,7 @@ pub(crate) fn parse(
     if head.uri.authority().is_some() && head.uri.scheme().is_none() {
         return Err(HttpError::bad_request("the URL has no path").with_hint("use /ipfs/CID"));
     }
-    let is_tls = head.extensions.get::<RequestTransport>().is_some_and(|transport| transport.is_tls);
-    let host = host::parse(head, is_tls, host::is_trusted_proxy(settings, peer))?;
+    let host = host::of_request(settings, head, peer)?;
     let raw = head.uri.query();
     let query = query::parse_query(raw);
     if let Some(uri) = &query.uri {
@@ -112,8 +111,7 @@ pub(crate) fn is_web_socket(
     if head.extensions.get::<Upgrade>() != Some(&Upgrade::WebSocket) || head.uri.path() != "/" {
         return Ok(false);
     }
-    let is_tls = head.extensions.get::<RequestTransport>().is_some_and(|transport| transport.is_tls);
-    Ok(host::parse(head, is_tls, host::is_trusted_proxy(settings, peer))?.is_https)
+    Ok(host::of_request(settings, head, peer)?.is_https)
 }
 
 /// Determines the response format from the `format` parameter, the `Accept` header and the host.
@@ -155,7 +153,7 @@ pub(crate) fn check_length(uri: &http::Uri) -> Result<(), HttpError> {
 
 /// Rejects a service worker whose scope would include all roots on a shared origin, so that it could intercept requests
 /// for other content.
-fn check_service_worker(
+pub(crate) fn check_service_worker(
     headers: &HeaderMap,
     host_kind: &HostKind,
     path: &target::DecodedPath,

@@ -64,6 +64,12 @@ pub(crate) async fn respond(
     result.and_then(|(upload, is_directory)| created_response(&upload, is_directory))
 }
 
+/// Returns whether the client of a request may upload.
+pub(crate) async fn is_allowed(state: &GatewayState, head: &Parts, peer: IpAddr) -> bool {
+    let Some(admission) = &state.uploads else { return false };
+    access::authenticate(admission.tokens.as_ref(), head, peer).await.is_ok()
+}
+
 /// Returns the body of a request, with the limits on its size and duration.
 fn limit_body(state: &GatewayState, admission: &UploadLimiter, head: &Parts, body: Body) -> UploadBody {
     let limits = &state.settings.limits;

@@ -332,8 +332,11 @@ fn add_content_headers(
 
 /// Returns the value of `X-Ipfs-Roots`: the CIDs of the path's segments, with the root as written by the client.
 fn path_roots(request: &ContentRequest, resolved: &ResolvedPath) -> String {
+    let depth = request.target.split_segments().0.len();
+    let hidden = resolved.starts.iter().take_while(|start| **start < depth).count();
     let rest = resolved.roots.iter().skip(1).map(ToString::to_string);
-    let all: Vec<String> = std::iter::once(request.target.root_text.clone()).chain(rest).collect();
+    let all: Vec<String> =
+        std::iter::once(request.target.root_text.clone()).chain(rest).skip(hidden).collect();
     all.join(",")
 }
 

@@ -15,8 +15,12 @@ const VALUE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_'
 pub(crate) struct PageLinks {
     /// The prefix of `/ipfs/…`: the authority of the gateway for pages on a subdomain, otherwise empty.
     gateway: String,
-    /// The root as written by the client.
+    /// `ipfs` or `ipns`.
+    pub(crate) namespace: &'static str,
+    /// The root as written by the client, or its name.
     root: String,
+    /// Whether the page is on a host with a DNSLink, which serves nothing by CID.
+    is_host: bool,
     segments: Vec<String>,
     /// The URL path of the page without the trailing slash.
     base: String,
@@ -25,22 +29,24 @@ pub(crate) struct PageLinks {
 impl PageLinks {
     pub(crate) fn new(request: &ContentRequest) -> Self {
         let target = &request.target;
+        let ((namespace, root), segments) = (target.url_root(), target.split_segments().1);
         let (gateway, mut base) = match target.url_style {
             UrlStyle::Path | UrlStyle::Short => {
-                (String::new(), format!("/ipfs/{}", encode_segment(&target.root_text)))
+                (String::new(), format!("/{namespace}/{}", encode_segment(root)))
             }
             UrlStyle::Subdomain => (format!("//{}", request.origin.authority()), String::new()),
         };
-        for name in &target.segments {
+        for name in segments {
             base.push('/');
             base.push_str(&encode_segment(name));
         }
-        Self { gateway, root: target.root_text.clone(), segments: target.segments.clone(), base }
+        let is_host = target.name.as_ref().is_some_and(|name| name.is_host);
+        Self { gateway, namespace, root: root.to_owned(), is_host, segments: segments.to_vec(), base }
     }
 
     /// Returns the path of the page's content without percent-encoding.
     pub(crate) fn content_path(&self) -> String {
-        let mut path = format!("/ipfs/{}", self.root);
+        let mut path = format!("/{}/{}", self.namespace, self.root);
         for name in &self.segments {
             path.push('/');
             path.push_str(name);
@@ -55,8 +61,12 @@ impl PageLinks {
 
     /// Returns the link and name of each directory from the root to this page.
     pub(crate) fn breadcrumbs(&self) -> Vec<(String, &str)> {
-        let mut href = format!("{}/ipfs/{}", self.gateway, encode_segment(&self.root));
-        let mut crumbs = vec![(href.clone(), self.root.as_str())];
+        let mut href = self.gateway.clone();
+        if !self.is_host {
+            href.extend(["/", self.namespace, "/", &encode_segment(&self.root)]);
+        }
+        let first = if self.is_host { format!("{href}/") } else { href.clone() };
+        let mut crumbs = vec![(first, self.root.as_str())];
         for name in &self.segments {
             href.push('/');
             href.push_str(&encode_segment(name));
@@ -75,14 +85,23 @@ impl PageLinks {
         }
     }
 
-    /// Returns the link to a CID.
+    /// Returns whether links to CIDs lead to another website.
+    pub(crate) const fn has_external_cids(&self) -> bool {
+        self.is_host
+    }
+
+    /// Returns the link to a CID. On a DNSLink host, it leads to the CID inspector, as in Kubo and the conformance suite.
     pub(crate) fn cid_link(&self, cid: &Cid) -> String {
-        format!("{}/ipfs/{cid}", self.gateway)
+        if self.is_host {
+            format!("https://cid.ipfs.tech/#{cid}")
+        } else {
+            format!("{}/ipfs/{cid}", self.gateway)
+        }
     }
 
     /// Returns the link to a CID with a `filename` parameter, which is omitted if the name is too long.
     pub(crate) fn cid_link_with_name(&self, cid: &Cid, name: &str) -> String {
-        if name.len() > MAX_NAME {
+        if name.len() > MAX_NAME || self.is_host {
             self.cid_link(cid)
         } else {
             format!("{}/ipfs/{cid}?filename={}", self.gateway, encode_file_name(name))

@@ -66,6 +66,7 @@ pub(crate) fn listing_header(links: &PageLinks, cid: &Cid, outline: DirectorySum
 /// Returns the table row for a directory entry.
 pub(crate) fn entry_row(links: &PageLinks, entry: &Entry) -> Markup {
     let is_leaf = entry.cid.codec() != Codec::DagPb.code();
+    let external = links.has_external_cids();
     // Links in old directories have no size.
     let is_unknown = entry.tsize == ByteCount::ZERO && !is_leaf;
     html! {
@@ -73,7 +74,8 @@ pub(crate) fn entry_row(links: &PageLinks, entry: &Entry) -> Markup {
             td.i { (Icon::for_entry(&entry.name, is_leaf).markup()) }
             td.n { bdi { a href=(links.entry_link(&entry.name, &entry.cid)) { (name::escape_to_markup(&entry.name)) } } }
             td.c title=(entry.cid) {
-                a.ipfs-hash translate="no" href=(links.cid_link_with_name(&entry.cid, &entry.name)) { (short_cid(&entry.cid)) }
+                a.ipfs-hash translate="no" href=(links.cid_link_with_name(&entry.cid, &entry.name))
+                    target=[external.then_some("_blank")] rel=[external.then_some("noreferrer noopener")] { (short_cid(&entry.cid)) }
             }
             @if is_unknown { td.s { "–" } } @else { td.s title=(format_exact_size(entry.tsize)) { (entry.tsize) } }
         }

@@ -99,6 +99,15 @@ pub(crate) fn negotiate(query: &QueryParameters, headers: &HeaderMap) -> Result<
     Ok(FormatChoice { format, by_accept, accepts_default })
 }
 
+/// Returns whether the query or the `Accept` header asks for an IPNS record.
+pub(crate) fn wants_ipns_record(query: &QueryParameters, headers: &HeaderMap) -> bool {
+    let name = match &query.format {
+        Some(format) => parse_format(format).ok(),
+        None => preferred_format(&media_ranges(headers)).map(|(name, _)| name),
+    };
+    name == Some(FormatName::IpnsRecord)
+}
+
 /// Checks that the settings of the gateway allow a response format.
 ///
 /// # Errors

@@ -1,6 +1,6 @@
 //! CIDs and IPNS names in URLs.
 
-use pop_dag::{Base, Cid};
+use pop_dag::{Base, Block, Cid, Codec};
 
 use crate::error::HttpError;
 
@@ -60,6 +60,17 @@ pub(crate) fn is_ipns_name(text: &str) -> bool {
 /// domain.
 pub(crate) fn is_ipns_label(text: &str) -> bool {
     is_ipns_key(text) || (is_domain_label(text) && text.contains('-'))
+}
+
+/// Returns the CID that stands for an IPNS name in the deny list. It is the same for all forms of the name.
+pub(crate) fn of_ipns_name(text: &str) -> Option<Cid> {
+    let id = match parse_any_base(text) {
+        _ if is_domain(text) => text.trim_end_matches('.').to_ascii_lowercase().into_bytes(),
+        _ if !is_ipns_key(text) => return None,
+        Ok(key) => key.hash().to_bytes(),
+        Err(_) => Base::Base58Btc.decode(text).ok()?,
+    };
+    Some(*Block::of(Codec::Raw, [b"/ipns/", id.as_slice()].concat().into()).cid())
 }
 
 /// Returns whether a string is the CID or the base58 peer ID of an IPNS key.

@@ -2,7 +2,7 @@
 //!
 //! Each line contains a CID, a path `/ipfs/CID/…` or the URL of such a path, optionally followed by the status `410` or
 //! `451` and the URL of the party that demands the block (RFC 7725); `#` starts a comment. A CID matches its content in
-//! any version, base and codec, and a path matches everything below it.
+//! any version, base and codec, and a path matches everything below it. A deny list can also contain `/ipns/NAME`.
 
 mod deny_list;
 mod line;
@@ -145,6 +145,15 @@ impl ContentLists {
         rules.find(block, segments).map_or(Ok(()), |denial| Err(denial_error(denial)))
     }
 
+    /// Checks an IPNS name or a domain against the deny list.
+    ///
+    /// # Errors
+    /// The name is on the deny list.
+    pub(crate) fn check_name(&self, name: &str) -> Result<(), HttpError> {
+        let id = self.deny.as_ref().and_then(|_| super::cid::of_ipns_name(name));
+        id.map_or(Ok(()), |id| self.check_block(&id, &[]))
+    }
+
     /// Checks a path and everything below it against the deny list, as needed for an archive.
     ///
     /// # Errors
@@ -218,6 +227,11 @@ fn read_rules(path: &Path, kind: ListKind) -> Result<ListRules, ListError> {
         }
         let invalid = |reason| ListError::Line { path: path.to_owned(), line: line.number(), reason };
         let ListLine { rule, alternative, doubt } = ListLine::parse(line).map_err(invalid)?;
+        if kind == ListKind::Allow && line.content().trim_start_matches('/').starts_with("ipns/") {
+            return Err(invalid(
+                "an allow list cannot contain names; list the CID of their content".to_owned(),
+            ));
+        }
         let has_idle_status = kind == ListKind::Allow && rule.denial != Denial::Gone;
         if let Some(doubt) = doubt.or(has_idle_status.then_some("a status has no effect in an allow list")) {
             doubts += 1;

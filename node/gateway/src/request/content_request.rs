@@ -33,12 +33,24 @@ pub(crate) struct RequestTarget {
     pub(crate) root: Cid,
     /// The root as written in the URL, which is also used in responses.
     pub(crate) root_text: String,
+    /// The name that the URL has instead of the root.
+    pub(crate) name: Option<NameMount>,
     /// The decoded path segments below the root, without empty ones. A segment can contain a slash.
     pub(crate) segments: Vec<String>,
     pub(crate) has_trailing_slash: bool,
     /// The path of the URL as sent by the client, for redirects.
     pub(crate) raw_path: String,
     pub(crate) url_style: UrlStyle,
+}
+
+/// An IPNS name or a domain that stands for the root of a request and the start of its path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct NameMount {
+    pub(crate) text: String,
+    /// The number of segments that come from the value of the name, and not from the URL.
+    pub(crate) depth: usize,
+    /// Whether the name is the whole host, which then has none of the gateway's own paths.
+    pub(crate) is_host: bool,
 }
 
 /// How a URL specifies the root of the content: in the path, or in the host name.

@@ -8,6 +8,7 @@ use http::{HeaderMap, HeaderName, Version, header};
 use crate::error::HttpError;
 use crate::request::content_request::{RequestTarget, UrlOrigin, UrlStyle};
 use crate::request::{cid, redirect};
+use crate::server::RequestTransport;
 use crate::settings::GatewaySettings;
 
 /// The scheme, host and port of a request. Contains only characters that are safe in a header.
@@ -66,6 +67,19 @@ pub(crate) fn parse(head: &Parts, is_tls: bool, is_proxy: bool) -> Result<Reques
         None => is_tls,
     };
     Ok(RequestHost { is_https, name, port })
+}
+
+/// Parses the host of a request from `peer`.
+///
+/// # Errors
+/// See [`parse`].
+pub(crate) fn of_request(
+    settings: &GatewaySettings,
+    head: &Parts,
+    peer: IpAddr,
+) -> Result<RequestHost, HttpError> {
+    let is_tls = head.extensions.get::<RequestTransport>().is_some_and(|transport| transport.is_tls);
+    parse(head, is_tls, is_trusted_proxy(settings, peer))
 }
 
 /// Returns the error for an invalid `Host` header.
@@ -180,7 +194,8 @@ impl RequestHost {
     pub(crate) fn gateway_origin(&self, hosts: &[String], url_style: UrlStyle) -> UrlOrigin {
         let host = match url_style {
             UrlStyle::Subdomain => {
-                split_subdomain(hosts, &self.name, ".ipfs.").map_or(self.name.as_str(), |(_, host)| host)
+                let split = |namespace| split_subdomain(hosts, &self.name, namespace);
+                split(".ipfs.").or_else(|| split(".ipns.")).map_or(self.name.as_str(), |(_, host)| host)
             }
             UrlStyle::Path | UrlStyle::Short => &self.name,
         };

@@ -163,6 +163,7 @@ pub(crate) fn resolve(
     Ok(PathTarget::Content(RequestTarget {
         root,
         root_text,
+        name: None,
         segments,
         has_trailing_slash,
         raw_path: raw_path.to_owned(),
@@ -209,7 +210,7 @@ fn ipns_path_error(segments: &[String]) -> HttpError {
     ipns_error(cid::is_ipns_name(name), name)
 }
 
-/// Returns the error for an IPNS name, because this node does not resolve them.
+/// Returns the error for an IPNS name that is invalid, or on a node that resolves none.
 fn ipns_error(is_well_formed: bool, name: &str) -> HttpError {
     if is_well_formed {
         return HttpError::new(StatusCode::NOT_FOUND, "this node does not resolve IPNS")
@@ -219,12 +220,25 @@ fn ipns_error(is_well_formed: bool, name: &str) -> HttpError {
 }
 
 impl RequestTarget {
+    /// Returns the namespace and the root of the content path that the client knows: a CID or a name.
+    pub(crate) fn url_root(&self) -> (&'static str, &str) {
+        self.name.as_ref().map_or(("ipfs", &self.root_text), |name| ("ipns", &name.text))
+    }
+
+    /// Returns the segments that the name of the request stands for, and those of its URL.
+    pub(crate) fn split_segments(&self) -> (&[String], &[String]) {
+        let depth = self.name.as_ref().map_or(0, |name| name.depth);
+        self.segments.split_at(depth.min(self.segments.len()))
+    }
+
     /// Returns the canonical URL path of the content, for redirects and links.
     pub(crate) fn url_path(&self) -> String {
-        let root = self.root_text.as_str();
-        let names = self.segments.iter().map(String::as_str);
+        let (namespace, root) = self.url_root();
+        let names = self.split_segments().1.iter().map(String::as_str);
         match self.url_style {
-            UrlStyle::Path => encode_path(["ipfs", root].into_iter().chain(names), self.has_trailing_slash),
+            UrlStyle::Path => {
+                encode_path([namespace, root].into_iter().chain(names), self.has_trailing_slash)
+            }
             UrlStyle::Short => encode_path([root].into_iter().chain(names), self.has_trailing_slash),
             UrlStyle::Subdomain => encode_path(names, self.has_trailing_slash),
         }
@@ -233,8 +247,9 @@ impl RequestTarget {
     /// Returns the unescaped content path for `X-Ipfs-Path`; `None` if a header cannot represent it exactly
     /// (IPIP-0548).
     pub(crate) fn content_path(&self) -> Option<HeaderValue> {
-        let mut path = format!("/ipfs/{}", self.root_text);
-        for name in &self.segments {
+        let (namespace, root) = self.url_root();
+        let mut path = format!("/{namespace}/{root}");
+        for name in self.split_segments().1 {
             let is_plain = name.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'/');
             if !is_plain {
                 return None;
@@ -249,8 +264,11 @@ impl RequestTarget {
 
     /// Returns the canonical URI of the content, `ipfs://CID/…`, for `Ipfs-Uri` (IPIP-0548).
     pub(crate) fn uri(&self) -> Option<HeaderValue> {
-        let mut uri = format!("ipfs://{}", self.root.into_v1().ok()?);
-        for name in &self.segments {
+        let mut uri = match &self.name {
+            Some(name) => format!("ipns://{}", name.text),
+            None => format!("ipfs://{}", self.root.into_v1().ok()?),
+        };
+        for name in self.split_segments().1 {
             uri.push('/');
             uri.extend(percent_encode(&name::to_bytes(name), URI_ESCAPES));
         }

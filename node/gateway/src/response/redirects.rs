@@ -94,8 +94,9 @@ pub(crate) async fn find_action(
 ) -> Result<Option<RedirectAction>, HttpError> {
     let Some(file) = read_file(request, reader).await? else { return Ok(None) };
     let rules = RedirectRule::parse_all(&file).map_err(|why| invalid_file_error(&why))?;
-    let RequestTarget { segments, has_trailing_slash, .. } = &request.target;
-    let found = rules.iter().find_map(|rule| Some((rule, rule.match_path(segments, *has_trailing_slash)?)));
+    let (segments, has_trailing_slash) =
+        (request.target.split_segments().1, request.target.has_trailing_slash);
+    let found = rules.iter().find_map(|rule| Some((rule, rule.match_path(segments, has_trailing_slash)?)));
     let Some((rule, placeholders)) = found else { return Ok(None) };
     if let Some((line, why)) = rule.unsupported_reason() {
         let message = format!("line {line} of {NAME} applies to this path but is not supported: {why}");
@@ -107,7 +108,8 @@ pub(crate) async fn find_action(
 
 /// Reads the `_redirects` file of the content; `None` if it does not exist.
 async fn read_file(request: &ContentRequest, reader: &ContentReader) -> Result<Option<Vec<u8>>, HttpError> {
-    let target = RequestTarget { segments: vec![NAME.into()], ..request.target.clone() };
+    let segments = [request.target.split_segments().0, &[NAME.into()]].concat();
+    let target = RequestTarget { segments, ..request.target.clone() };
     // The retrieval for the path does not fetch this file.
     let reader = &reader.for_path(target.segments.clone(), DagScope::Entity);
     let cid = match resolve::resolve(reader, &target).await {
@@ -139,9 +141,10 @@ fn apply_rule(request: &ContentRequest, status: StatusCode, to: &str) -> Result<
     }
     let path = to.split(['?', '#']).next().unwrap_or_default();
     let path = target::decode_path(path).map_err(|error| invalid_file_error(&error.message))?;
+    let segments = [request.target.split_segments().0, &path.segments].concat();
     let mut request = request.clone();
     // With a slash, so that a directory is not redirected again.
-    (request.target.segments, request.target.has_trailing_slash) = (path.segments, true);
+    (request.target.segments, request.target.has_trailing_slash) = (segments, true);
     if status != StatusCode::OK {
         for name in PRECONDITION_HEADERS {
             request.headers.remove(name);

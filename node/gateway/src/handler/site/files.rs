@@ -141,7 +141,15 @@ impl<'a> SiteFiles<'a> {
 /// Returns the target for a path of a site, which has a web origin of its own.
 pub(super) fn target(root: Cid, segments: Vec<String>, has_trailing_slash: bool) -> RequestTarget {
     let (root_text, raw_path) = (String::new(), String::new());
-    RequestTarget { root, root_text, segments, has_trailing_slash, raw_path, url_style: UrlStyle::Subdomain }
+    RequestTarget {
+        root,
+        root_text,
+        name: None,
+        segments,
+        has_trailing_slash,
+        raw_path,
+        url_style: UrlStyle::Subdomain,
+    }
 }
 
 /// Returns a path whose last name is extended.

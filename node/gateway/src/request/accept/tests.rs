@@ -140,6 +140,7 @@ fn a_trustless_gateway_serves_only_verifiable_formats() {
     let target = |segments: &[&str]| RequestTarget {
         root: super::super::cid::parse_any_base("bafkqaaa").unwrap(),
         root_text: "bafkqaaa".into(),
+        name: None,
         segments: segments.iter().map(|&name| name.to_owned()).collect(),
         has_trailing_slash: false,
         raw_path: String::new(),

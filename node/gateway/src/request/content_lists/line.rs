@@ -76,6 +76,15 @@ impl<'a> ListRule<'a> {
     fn parse(path: &str, denial: Denial<'a>) -> Result<Self, String> {
         let path = path.strip_suffix("/*").or_else(|| path.strip_suffix("/**")).unwrap_or(path);
         let mut names = target::decode_path(path).map_err(|error| error.message.clone())?.segments;
+        if let [namespace, name, below @ ..] = names.as_slice()
+            && namespace == "ipns"
+        {
+            let root = cid::of_ipns_name(name).ok_or_else(|| format!("invalid IPNS name {name:?}"))?;
+            if !below.is_empty() {
+                return Err("a name can be denied only as a whole; for a part, list /ipfs/CID/PATH".into());
+            }
+            return Ok(Self { root, names: Vec::new(), denial });
+        }
         if names.first().is_some_and(|first| first == "ipfs") {
             names.remove(0);
         }

@@ -86,7 +86,8 @@ fn an_invalid_line_is_reported_at_the_start() {
         (&format!("{V0} 451 court.example"), 1),
         (&format!("{V0} 451 https://a/>;x"), 1),
         (&format!("{V0} 451 https://a b"), 1),
-        (&format!("/ipns/{V0}"), 1),
+        (&format!("/ipns/{V0}/a"), 1),
+        ("/ipns/hello", 1),
         (&format!("{V0}/../x"), 1),
     ];
     for (text, number) in cases {

@@ -36,8 +36,8 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::error::DaemonError;
 use self::start::{
-    Servers, load_keys, open_repo, open_stores, serve_chain, start_control_api, start_interledger,
-    start_maintenance, start_net, start_price, start_publishers, start_servers, start_trade, start_traffic,
+    Servers, load_keys, open_repo, open_stores, serve_chain, start_interledger, start_maintenance, start_net,
+    start_price, start_publishers, start_servers, start_trade, start_traffic,
 };
 
 pub use crate::gateway_urls::GatewayUrls;
@@ -281,14 +281,17 @@ impl Running {
             price: price.clone(),
             interledger: start_interledger(&net, &store, &money, &config, &workers, &mut tasks).await?,
         };
-        let (trade, records, members) = start_trade(parts, &config, events, &workers, &mut tasks)?;
+        let ipfs = crate::ipfs::start(&parts, &config, &workers).await?;
+        let (trade, records, members) =
+            start_trade(parts, &config, events, ipfs.as_ref(), &workers, &mut tasks)?;
         let listeners = net.listeners().await.map_err(|_| DaemonError::TaskEnded("net"))?;
         let upstream = UpstreamClient::new(net.local_peer_id(), &pool, traffic.shaper());
         let backed = BackedContent::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper())?;
-        let retriever = build_retriever(blueprint, &trade, &upstream, backed.as_ref());
+        let retriever = build_retriever(blueprint, &trade, &upstream, backed.as_ref(), ipfs.as_ref());
         trade.start_popular_fetches(retriever.clone(), &config);
         let node = NodeState::new(NodeParts {
             retriever,
+            ipfs,
             wallet: WalletHandle::new(&money),
             influx: influx::start(&workers, &mut tasks),
             config,
@@ -314,11 +317,7 @@ impl Running {
         });
         start_maintenance(&repo, &node, &workers, &mut tasks);
         start_publishers(&node, identity, &workers, &mut tasks);
-        let mut servers = start_servers(&node, &repo, &calls, &workers, &mut tasks).await?;
-        if blueprint.has_control_api {
-            // Last, so that the other servers are already running for its clients.
-            servers.serving = Some(start_control_api(&node, &repo, &calls).await?);
-        }
+        let servers = start_servers(&node, &repo, blueprint, &calls, &workers, &mut tasks).await?;
         let ready = Ready::new(&node, listeners, &servers);
         let Servers { serving, gateway, cluster, .. } = servers;
         ready.log(repo.path());
@@ -380,10 +379,12 @@ fn build_retriever(
     trade: &Trade,
     upstream: &UpstreamClient,
     backed: Option<&BackedContent>,
+    ipfs: Option<&pop_bitswap::Bitswap>,
 ) -> Retriever {
     let retriever = trade
         .retriever()
         .with_sources(backed.map(|backed| -> Arc<dyn ContentSource> { Arc::new(backed.clone()) }))
+        .with_sources(ipfs.map(|ipfs| -> Arc<dyn ContentSource> { Arc::new(ipfs.clone()) }))
         .with_sources(blueprint.sources.iter().cloned())
         .with_finders(blueprint.finders.iter().cloned());
     reload::set_sources(&retriever, upstream, &blueprint.config);

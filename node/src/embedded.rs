@@ -171,7 +171,7 @@ impl Node {
     pub fn watch(&self, interval: Duration) -> BoxStream<'static, Vec<Transfer>> {
         let next = move |(mut running, pause): (watch::Receiver<Option<(NodeState, Ready)>>, Duration)| async move {
             tokio::time::sleep(pause).await;
-            let transfers = running.wait_for(Option::is_some).await.ok()?.as_ref()?.0.trade.transfers();
+            let transfers = running.wait_for(Option::is_some).await.ok()?.as_ref()?.0.running_transfers();
             Some((transfers, (running, interval)))
         };
         futures::stream::unfold((self.running.clone(), Duration::ZERO), next).boxed()

@@ -11,6 +11,7 @@ pub mod doctor;
 mod embedded;
 mod gateway_urls;
 mod influx;
+mod ipfs;
 pub mod log;
 mod node;
 mod publish;

@@ -62,6 +62,8 @@ pub(crate) struct NodeParts {
     pub(crate) traffic: Traffic,
     pub(crate) upstream: UpstreamClient,
     pub(crate) retriever: Retriever,
+    /// The client and the server for IPFS peers, unless IPFS is off.
+    pub(crate) ipfs: Option<pop_bitswap::Bitswap>,
     /// The backing store, if one is configured.
     pub(crate) backed: Option<BackedContent>,
     /// Serializes changes of the open transaction. The blocking operation holds the lock, not the API call, because
@@ -95,6 +97,12 @@ impl NodeState {
             backed: parts.backed.clone(),
         });
         Self { parts: Arc::new(parts), sites }
+    }
+
+    /// Returns the running transfers with other nodes and with IPFS peers.
+    pub(crate) fn running_transfers(&self) -> Vec<pop_rpc::Transfer> {
+        let ipfs = self.ipfs.iter().flat_map(pop_bitswap::Bitswap::transfers);
+        self.trade.transfers().into_iter().chain(ipfs).collect()
     }
 
     /// Resolves a path from an API call. Relative paths are allowed only below `tmp`, the directory in the repository

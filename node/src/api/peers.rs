@@ -76,10 +76,15 @@ fn parse_target(text: &str) -> Result<PingTarget> {
     })
 }
 
-/// Lists the connected peers.
+/// Lists the connected nodes, and then the IPFS peers.
 pub(super) async fn peers(node: &NodeState) -> Result<Vec<PeerEntry>> {
-    let peers = node.net.peers().await?;
-    Ok(peers.into_iter().map(|peer| peer_entry(node, peer)).collect())
+    let (nodes, ipfs) = (node.net.peers().await?, node.net.ipfs_peers().await?);
+    let ipfs = ipfs.into_iter().map(|peer| {
+        let why =
+            peer.agent.as_ref().map_or_else(|| "IPFS peer".to_owned(), |agent| format!("IPFS peer: {agent}"));
+        PeerEntry { why, ..peer_entry(node, peer) }
+    });
+    Ok(nodes.into_iter().map(|peer| peer_entry(node, peer)).chain(ipfs).collect())
 }
 
 /// Returns the running transfers with other nodes. If the caller follows the progress and has set an interval, reports
@@ -90,10 +95,10 @@ pub(super) async fn transfers(
     progress: &Reporter,
 ) -> Vec<Transfer> {
     let Some(interval) = params.interval.filter(|_| !progress.is_mute()) else {
-        return node.trade.transfers();
+        return node.running_transfers();
     };
     loop {
-        progress.list_transfers(node.trade.transfers());
+        progress.list_transfers(node.running_transfers());
         tokio::time::sleep(interval.as_duration().max(MIN_INTERVAL)).await;
     }
 }

@@ -272,6 +272,9 @@ fn to_api_result(params: &GetParams, retrieved: Retrieved) -> GetResult {
             fetched.provider.map(|peer| peer.to_string()),
             fetched.transport.map(|kind| kind.as_str()),
         ),
+        SourceKind::Ipfs => {
+            (Source::Network, fetched.provider.map(|peer| peer.to_string()), Some(pop_bitswap::TRANSPORT))
+        }
         SourceKind::BackingStore => (Source::BackingStore, None, None),
         _ => (Source::Gateway, name.clone(), name.filter(|name| name.starts_with("http")).map(|_| "http")),
     };

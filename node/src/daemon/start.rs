@@ -29,7 +29,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::{CHAIN_FOUND, DaemonError, check, listen};
+use super::{Blueprint, CHAIN_FOUND, DaemonError, check, listen};
 use crate::dns_discovery;
 use crate::node::NodeState;
 use crate::publish;
@@ -64,15 +64,17 @@ pub(super) struct Servers {
     pub(super) settlement: Option<std::net::SocketAddr>,
 }
 
-/// Starts the configured servers, except that of the control API.
+/// Starts the configured servers.
 pub(super) async fn start_servers(
     node: &NodeState,
     repo: &Repo,
+    blueprint: &Blueprint,
     calls: &CancellationToken,
     workers: &CancellationToken,
     tasks: &mut JoinSet<&'static str>,
 ) -> Result<Servers, DaemonError> {
     let config = &node.config;
+    crate::ipfs::add_indexes(node);
     let gateway = Gateway::start(node, repo.path(), calls.clone(), tasks).await?;
     if let Some(gateway) = &gateway {
         // Cannot fail, because a node has only one gateway.
@@ -88,11 +90,14 @@ pub(super) async fn start_servers(
         }
         None => (None, None),
     };
-    Ok(Servers { serving: None, gateway, cluster, admin, interledger, settlement })
+    // Last, so that the other servers are already running for its clients.
+    let serving =
+        if blueprint.has_control_api { Some(start_control_api(node, repo, calls).await?) } else { None };
+    Ok(Servers { serving, gateway, cluster, admin, interledger, settlement })
 }
 
 /// Starts the server of the control API, and writes its address to the repository.
-pub(super) async fn start_control_api(
+async fn start_control_api(
     node: &NodeState,
     repo: &Repo,
     calls: &CancellationToken,
@@ -370,6 +375,7 @@ pub(super) fn start_trade(
     parts: trade::Parts,
     config: &Config,
     events: tokio::sync::mpsc::Receiver<NetEvent>,
+    ipfs: Option<&pop_bitswap::Bitswap>,
     stop: &CancellationToken,
     tasks: &mut JoinSet<&'static str>,
 ) -> Result<(Trade, Records, Option<MemberLinks>), DaemonError> {
@@ -389,6 +395,9 @@ pub(super) fn start_trade(
                 interledger.on_connected(*peer);
             }
         });
+    }
+    if let Some(ipfs) = ipfs {
+        crate::ipfs::route(&mut router, ipfs);
     }
     let task = trade.run(router, events).map(|()| "trade");
     tasks.spawn(task.instrument(tracing::info_span!("trade")).boxed());

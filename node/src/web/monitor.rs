@@ -117,6 +117,7 @@ impl NodeMonitor {
         }
         samples.extend(self.network_metrics());
         samples.extend(self.cluster_metrics());
+        samples.extend(crate::ipfs::metrics(node).await);
         samples.extend(traffic_metrics(&node.traffic));
         samples.extend(resource_metrics());
         if let Some(backed) = &node.backed {

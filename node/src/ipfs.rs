@@ -1,0 +1,176 @@
+//! The node's part in the IPFS network: it starts Bitswap, and shows it in metrics and in `pop doctor`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::future::join_all;
+use pop_bitswap::{Bitswap, IpfsFinder, SharedContent};
+use pop_config::{Config, IpfsMode};
+use pop_dag::Cid;
+use pop_gateway::admin::Sample;
+use pop_gateway::{DenyList, ServeError};
+use pop_net::{BITSWAP, IpfsPeer, Reachability};
+use pop_retrieval::SourceFailure;
+use pop_retrieval::upstream::UpstreamClient;
+use pop_rpc::{CheckStatus, Finding};
+use pop_task::error_chain;
+use pop_trade::{InboundProtocol, Parts, Router, StreamLimits};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use crate::daemon::DaemonError;
+use crate::node::NodeState;
+
+/// The streams that wait to be handed to Bitswap, which has limits of its own.
+const NEW_STREAMS: StreamLimits = StreamLimits::new(2048, 256);
+/// How long `pop doctor` waits for a bootstrap peer.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The configured HTTP indexes as finders of IPFS peers.
+struct Indexes {
+    client: UpstreamClient,
+    settings: watch::Receiver<Config>,
+}
+
+/// Starts Bitswap, unless IPFS is off.
+pub(crate) async fn start(
+    parts: &Parts,
+    config: &Config,
+    stop: &CancellationToken,
+) -> Result<Option<Bitswap>, DaemonError> {
+    if config.ipfs == IpfsMode::Off {
+        return Ok(None);
+    }
+    let (is_sharing, pool) = (config.ipfs == IpfsMode::Share, parts.pool.clone());
+    let file = config.gateway_deny_file.clone().filter(|_| is_sharing);
+    let has_file = file.is_some();
+    let deny =
+        pool.run(move || DenyList::load(file)).await.map_err(|_| DaemonError::TaskEnded("deny list"))?;
+    let deny = Arc::new(deny.map_err(ServeError::from)?);
+    let (net, price) = (parts.net.clone(), parts.price.clone());
+    let is_open = move || is_sharing && price.is_free() && !net.is_traffic_cap_reached();
+    let shared = SharedContent::new(&parts.store, &pool, Arc::clone(&deny), is_open);
+    if has_file {
+        tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+            loop {
+                tokio::time::sleep(DenyList::CHECK_INTERVAL).await;
+                let deny = Arc::clone(&deny);
+                // Fails only while the node stops.
+                let _ = pool.run(move || deny.reload_changed()).await;
+            }
+        }));
+    }
+    Ok(Some(Bitswap::new(&parts.net, &parts.pool, &parts.private, shared, stop)))
+}
+
+/// Passes the Bitswap streams of peers to `bitswap`. They are not paced, because kubo opens one for each answer.
+pub(crate) fn route(router: &mut Router, bitswap: &Bitswap) {
+    let protocol = InboundProtocol::new(BITSWAP, NEW_STREAMS).unpaced();
+    router.serve(protocol, bitswap, |bitswap, peer, stream| async move { bitswap.accept(peer.id, stream) });
+}
+
+/// Lets Bitswap ask the configured indexes for providers.
+pub(crate) fn add_indexes(node: &NodeState) {
+    if let Some(bitswap) = &node.ipfs {
+        bitswap.add_finder(Arc::new(Indexes {
+            client: node.upstream.clone(),
+            settings: node.settings.subscribe(),
+        }));
+    }
+}
+
+#[async_trait]
+impl IpfsFinder for Indexes {
+    fn name(&self) -> String {
+        "an index".to_owned()
+    }
+
+    async fn find(
+        &self,
+        root: Cid,
+        timeout: Duration,
+        found: &(dyn Fn(IpfsPeer) + Send + Sync),
+    ) -> Result<(), SourceFailure> {
+        let indexes = self.settings.borrow().index.clone();
+        let queries = indexes.iter().map(|url| async move {
+            // Only an index in the own network may name peers there.
+            let on_found = |id, addresses| found(IpfsPeer { id, addresses, is_trusted: url.is_private() });
+            let result =
+                self.client.http().await?.stream_bitswap_providers(url, &root, timeout, &on_found).await;
+            result.map_err(|error| SourceFailure::unavailable(format!("{url} {}", error_chain(&error))))
+        });
+        join_all(queries).await.into_iter().collect()
+    }
+}
+
+/// Returns the metrics of the IPFS peers and of Bitswap; none if IPFS is off.
+pub(crate) async fn metrics(node: &NodeState) -> Vec<Sample> {
+    let Some(counts) = node.ipfs.as_ref().map(Bitswap::counts) else { return Vec::new() };
+    let peers = node.net.ipfs_peers().await.unwrap_or_default().len();
+    let bytes = [("up", counts.sent), ("down", counts.received)].map(|(direction, size)| {
+        Sample::counter(
+            "pop_bitswap_bytes_total",
+            "Bytes of blocks sent and received with Bitswap",
+            size.get(),
+        )
+        .with_label("direction", direction)
+    });
+    let faults = [
+        ("wrong_block", counts.wrong_blocks),
+        ("too_large", counts.too_large),
+        ("malformed", counts.malformed),
+        ("too_many_wants", counts.too_many_wants),
+    ];
+    let faults = faults.map(|(reason, count)| {
+        Sample::counter("pop_bitswap_rejected_total", "Bitswap messages that were rejected", count)
+            .with_label("reason", reason)
+    });
+    let peers =
+        Sample::gauge("pop_ipfs_peers", "Connected IPFS peers", u64::try_from(peers).unwrap_or(u64::MAX));
+    [peers].into_iter().chain(bytes).chain(faults).collect()
+}
+
+/// Checks whether the node can fetch from IPFS peers, and whether they can fetch from it. Returns `None` if IPFS is off.
+pub(crate) async fn check(node: &NodeState) -> Option<Finding> {
+    node.ipfs.as_ref()?;
+    let (bootstrap, is_sharing) = (node.net.ipfs_bootstrap(), node.config.ipfs == IpfsMode::Share);
+    let is_reached = join_all(bootstrap.iter().map(|peer| can_reach(node, peer))).await.contains(&true);
+    let peers = node.net.ipfs_peers().await.unwrap_or_default().len();
+    let problem = if bootstrap.is_empty() && node.settings.borrow().index.is_empty() {
+        Some((
+            "no entry point to the IPFS network is set",
+            "set ipfs_bootstrap to the address of a kubo node",
+        ))
+    } else if !bootstrap.is_empty() && !is_reached {
+        Some(("no peer of ipfs_bootstrap can be reached", "check their addresses, and that they run"))
+    } else if is_sharing && !node.price.is_free() {
+        Some((
+            "nothing is shared with IPFS, because this node has a price",
+            "set price to 0, or ipfs to fetch",
+        ))
+    } else if is_sharing && node.net.reachability() != Reachability::Public {
+        Some((
+            "IPFS peers in other networks may not reach this node",
+            "open its port, and set announce to its public address",
+        ))
+    } else {
+        None
+    };
+    let work = if is_sharing { "fetches content and shares what is pinned" } else { "fetches content" };
+    Some(Finding {
+        check: "ipfs".to_owned(),
+        status: if problem.is_some() { CheckStatus::Warning } else { CheckStatus::Ok },
+        message: problem.map_or_else(
+            || format!("{work}; IPFS peers connected now: {peers}"),
+            |(message, _)| message.to_owned(),
+        ),
+        next_step: problem.map(|(_, step)| step.to_owned()),
+    })
+}
+
+/// Returns whether a peer can be reached. A server of the DHT need not speak Bitswap.
+async fn can_reach(node: &NodeState, peer: &IpfsPeer) -> bool {
+    let opened = tokio::time::timeout(CHECK_TIMEOUT, node.net.open_ipfs_stream(peer, BITSWAP)).await;
+    matches!(opened, Ok(Ok(_) | Err(pop_net::OpenError::Unsupported { .. })))
+}

@@ -8,6 +8,7 @@ mod gateway;
 mod hash;
 mod ilp;
 mod import;
+mod ipfs;
 mod ledger;
 mod money;
 mod network;
@@ -48,6 +49,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["ilp", flags @ ..] => ilp::run(flags),
         ["ilp-process", folder] => ilp::run_process(folder),
         ["import", flags @ ..] => import::run(flags),
+        ["ipfs", flags @ ..] => ipfs::run(flags),
         ["ledger", flags @ ..] => ledger::run(flags),
         ["money", flags @ ..] => money::run(flags),
         ["network", flags @ ..] => network::run(flags),
@@ -57,7 +59,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["transfer", flags @ ..] => transfer::run(flags),
         _ => {
             bail!(
-                "bench needs one of: cache, cluster, evict, gateway, hash, ilp, import, ledger, money, network, \
+                "bench needs one of: cache, cluster, evict, gateway, hash, ilp, import, ipfs, ledger, money, network, \
                  routing, store, transfer"
             )
         }

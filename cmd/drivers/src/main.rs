@@ -1,6 +1,6 @@
 //! `cargo drivers`: benchmarks, attacks, crash tests and client compatibility tests, all with the real program.
 //!
-//! Only `clients` and `bench ilp` use the network, to install packages from npm. Everything else connects only to loopback.
+//! Only `clients`, `bitswap` and `bench ilp` use the network, to install packages from npm. Everything else connects only to loopback.
 
 /// Prints a line to stdout, and ignores errors. In all modules below, this replaces the macro of the standard library,
 /// which panics if stdout is closed.
@@ -23,6 +23,7 @@ mod abuse;
 mod backing_store;
 mod bench;
 mod binary;
+mod bitswap;
 mod clients;
 mod crash;
 mod filecoin;
@@ -71,6 +72,9 @@ usage: cargo drivers COMMAND
   bench import      compare put and import with SHA-256 and a synced write, and with Kubo
       [--size 1GiB] [--large 8GiB] [--files 100000] [--kubo-files 20000] [--repeat 5]
       [--only put,cores,large,files,car,kubo] [--kubo PATH] [--pop PATH] [--dir DIR] [--json]
+  bench ipfs        transfer content with Bitswap between pop and Kubo, and compare that with two Kubo nodes
+      --kubo PATH [--size 256MiB] [--files 10000] [--repeat 3] [--only near,far,serve,files] [--pop PATH]
+      [--dir DIR] [--json]
   bench money       accept vouchers, and start a wallet with many payment channels
       [--repeat 5] [--vouchers 20000] [--closed 100000] [--open 1000] [--dir DIR] [--json]
   bench network     compare a stream with plain TCP; measure small blocks, and the memory of idle connections
@@ -84,6 +88,8 @@ usage: cargo drivers COMMAND
                     `apt-get install nginx-light curl`
       [--size 1GiB] [--price \"0.01 FIL/GiB\"] [--repeat 1] [--provider-limit 100Mbit/s] [--kubo PATH] [--sendme PATH]
       [--only paid,nginx,free,noise,forwarded,tree,providers] [--pop PATH] [--dir DIR] [--json]
+  bitswap           exchange a file and a folder with Kubo and Helia in both directions; needs npm and Node.js 22
+      --kubo PATH [--only kubo,helia] [--node PATH] [--modules DIR] [--pop PATH] [--dir DIR]
   clients           read a site with curl, wget, Chromium, @helia/verified-fetch and ipfs-car;
                     needs `apt-get install curl wget chromium ffmpeg npm`
       [--only curl,wget,chromium,npm] [--out target/clients] [--modules DIR] [--pop PATH] [--dir DIR]
@@ -117,6 +123,7 @@ fn main() -> ExitCode {
         ["abuse", flags @ ..] => abuse::run(flags),
         ["backing-store", flags @ ..] => backing_store::run(flags),
         ["bench", args @ ..] => bench::run(args),
+        ["bitswap", flags @ ..] => bitswap::run(flags),
         ["clients", flags @ ..] => clients::run(flags),
         ["crash", args @ ..] => crash::run(args),
         ["filecoin", flags @ ..] => filecoin::run(flags),

@@ -27,7 +27,8 @@ use pop_rpc::{
     ShareResult, SignedReceipts, SiteChange, SiteDeployParams, SiteEntry, SiteParams, SiteRemoval,
     SiteRollbackParams, StoreStatistics, Transfer, TransfersParams, TxStatus, WalletCheckParams,
     WalletImportParams, WalletNewParams, WalletPassphraseParams, WalletPayParams, WalletRmParams,
-    WebhookDetails, WebhookEntry, WebhookNameParams, WebhookParams,
+    WebhookDetails, WebhookEntry, WebhookNameParams, WebhookParams, ZoneEntry, ZoneExplainParams,
+    ZoneExplanation, ZonePurge, ZonePurgeParams,
 };
 
 use pop_api_error::ApiError;
@@ -40,6 +41,7 @@ use crate::node::NodeState;
 use crate::node::StopRequest;
 
 // Methods without an implementation would return an error.
+#[deny(clippy::missing_trait_methods)]
 impl Api for NodeState {
     /// Returns the IDs and addresses of this node, or pings another node.
     async fn ping(&self, params: PingParams) -> Result<Pong> {
@@ -87,6 +89,21 @@ impl Api for NodeState {
     /// Removes a site with all its versions.
     async fn site_rm(&self, params: SiteParams) -> Result<SiteRemoval> {
         Ok(self.sites.remove(&params.site).await?)
+    }
+
+    /// Lists the zones with their counters.
+    async fn zone_list(&self, _: NoParams) -> Result<Vec<ZoneEntry>> {
+        Ok(self.zones.stats())
+    }
+
+    /// Removes responses from the cache of a zone.
+    async fn zone_purge(&self, params: ZonePurgeParams) -> Result<ZonePurge> {
+        Ok(crate::zones::purge(self, params).await?)
+    }
+
+    /// Returns what the cache has stored for a URL.
+    async fn zone_explain(&self, params: ZoneExplainParams) -> Result<ZoneExplanation> {
+        Ok(self.zones.explain(&params.url).await?)
     }
 
     /// Returns the entries of the open transaction.

@@ -36,8 +36,8 @@ use tokio_util::sync::CancellationToken;
 
 pub use self::error::DaemonError;
 use self::start::{
-    Servers, load_keys, open_repo, open_stores, serve_chain, start_interledger, start_maintenance, start_net,
-    start_price, start_publishers, start_servers, start_trade, start_traffic,
+    Servers, load_keys, open_repo, open_stores, open_zones, serve_chain, start_interledger,
+    start_maintenance, start_net, start_price, start_publishers, start_servers, start_trade, start_traffic,
 };
 
 pub use crate::gateway_urls::GatewayUrls;
@@ -257,64 +257,11 @@ impl Running {
     ) -> Result<Self, DaemonError> {
         let mut config = blueprint.config.clone();
         let (repo, lock) = open_repo(&blueprint.repo, &mut config)?;
-        let (identity, wallet_key) = load_keys(&repo, &config)?;
-        let (store, private) = open_stores(&repo, &config).await?;
-        repo.restrict_state();
-        let mut money = Money::open(&repo, &config, wallet_key, &store.state()).await?;
         let [calls, workers, network] = std::array::from_fn(|_| CancellationToken::new());
         let mut tasks = JoinSet::new();
-        let chain_url = serve_chain(&mut money, &workers, &mut tasks)?;
-        let pool = Pool::new();
-        let settings = watch::Sender::new(config.clone());
-        let traffic = start_traffic(settings.subscribe(), &store, &pool, &workers, &mut tasks)?;
-        let net_config =
-            NetConfig { peers_file: Some(repo.path().join("peers")), ..NetConfig::new(identity.clone()) };
-        let (net, events) = start_net(net_config, &config, &traffic, &network, &mut tasks)?;
-        let price = start_price(&config, &workers, &mut tasks);
-        let parts = trade::Parts {
-            net: net.clone(),
-            store: store.clone(),
-            private: private.clone(),
-            wallet: money.wallet.clone(),
-            pool: pool.clone(),
-            keypair: identity.clone(),
-            price: price.clone(),
-            interledger: start_interledger(&net, &store, &money, &config, &workers, &mut tasks).await?,
-        };
-        let ipfs = crate::ipfs::start(&parts, &config, &workers).await?;
-        let (trade, records, members) =
-            start_trade(parts, &config, events, ipfs.as_ref(), &workers, &mut tasks)?;
-        let listeners = net.listeners().await.map_err(|_| DaemonError::TaskEnded("net"))?;
-        let upstream = UpstreamClient::new(net.local_peer_id(), &pool, traffic.shaper());
-        let backed = BackedContent::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper())?;
-        let retriever = build_retriever(blueprint, &trade, &upstream, backed.as_ref(), ipfs.as_ref());
-        trade.start_popular_fetches(retriever.clone(), &config);
-        let node = NodeState::new(NodeParts {
-            retriever,
-            ipfs,
-            wallet: WalletHandle::new(&money),
-            influx: influx::start(&workers, &mut tasks),
-            config,
-            settings,
-            reloading: tokio::sync::Mutex::default(),
-            store,
-            private,
-            pool,
-            money,
-            price,
-            chain_url,
-            gateway: std::sync::OnceLock::new(),
-            net,
-            trade,
-            records,
-            members,
-            traffic,
-            upstream,
-            backed,
-            tx: std::sync::Arc::default(),
-            repo: repo.path().to_owned(),
-            stop,
-        });
+        let (node, identity) =
+            build_node(blueprint, &repo, config, stop, &workers, &network, &mut tasks).await?;
+        let listeners = node.net.listeners().await.map_err(|_| DaemonError::TaskEnded("net"))?;
         start_maintenance(&repo, &node, &workers, &mut tasks);
         start_publishers(&node, identity, &workers, &mut tasks);
         let servers = start_servers(&node, &repo, blueprint, &calls, &workers, &mut tasks).await?;
@@ -343,6 +290,7 @@ impl Running {
         if let Some(services) = self.cluster.take() {
             services.shutdown().await;
         }
+        self.node.zones.close().await;
         self.workers.cancel();
         self.network.cancel();
         let ended = async {
@@ -371,6 +319,75 @@ impl Running {
         tracing::info!("stopped");
         Ok(())
     }
+}
+
+/// Opens the stores and the wallet, and starts the network and the protocols. Returns the node and its identity.
+async fn build_node(
+    blueprint: &Blueprint,
+    repo: &Repo,
+    config: Config,
+    stop: watch::Sender<Option<StopRequest>>,
+    workers: &CancellationToken,
+    network: &CancellationToken,
+    tasks: &mut JoinSet<&'static str>,
+) -> Result<(NodeState, pop_net::Keypair), DaemonError> {
+    let (identity, wallet_key) = load_keys(repo, &config)?;
+    let (store, private) = open_stores(repo, &config).await?;
+    repo.restrict_state();
+    let mut money = Money::open(repo, &config, wallet_key, &store.state()).await?;
+    let chain_url = serve_chain(&mut money, workers, tasks)?;
+    let pool = Pool::new();
+    let settings = watch::Sender::new(config.clone());
+    let traffic = start_traffic(settings.subscribe(), &store, &pool, workers, tasks)?;
+    let net_config =
+        NetConfig { peers_file: Some(repo.path().join("peers")), ..NetConfig::new(identity.clone()) };
+    let (net, events) = start_net(net_config, &config, &traffic, network, tasks)?;
+    let price = start_price(&config, workers, tasks);
+    let parts = trade::Parts {
+        net: net.clone(),
+        store: store.clone(),
+        private: private.clone(),
+        wallet: money.wallet.clone(),
+        pool: pool.clone(),
+        keypair: identity.clone(),
+        price: price.clone(),
+        interledger: start_interledger(&net, &store, &money, &config, workers, tasks).await?,
+    };
+    let ipfs = crate::ipfs::start(&parts, &config, workers).await?;
+    let (trade, records, members) = start_trade(parts, &config, events, ipfs.as_ref(), workers, tasks)?;
+    let upstream = UpstreamClient::new(net.local_peer_id(), &pool, traffic.shaper());
+    let backed = BackedContent::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper())?;
+    let retriever = build_retriever(blueprint, &trade, &upstream, backed.as_ref(), ipfs.as_ref());
+    trade.start_popular_fetches(retriever.clone(), &config);
+    let node = NodeState::new(NodeParts {
+        retriever,
+        zones: open_zones(&store, &pool, &records).await?,
+        host_names: watch::Sender::default(),
+        ipfs,
+        wallet: WalletHandle::new(&money),
+        influx: influx::start(workers, tasks),
+        config,
+        settings,
+        reloading: tokio::sync::Mutex::default(),
+        store,
+        private,
+        pool,
+        money,
+        price,
+        chain_url,
+        gateway: std::sync::OnceLock::new(),
+        net,
+        trade,
+        records,
+        members,
+        traffic,
+        upstream,
+        backed,
+        tx: std::sync::Arc::default(),
+        repo: repo.path().to_owned(),
+        stop,
+    });
+    Ok((node, identity))
 }
 
 /// Returns the retriever with all sources of a node.

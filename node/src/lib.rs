@@ -20,6 +20,7 @@ pub mod signals;
 mod ticket_reach;
 mod traffic;
 mod web;
+mod zones;
 
 pub use pop_config::{identity_seed, repo};
 pub use pop_interledger::{InvalidAccount, check_account, check_routes};
@@ -44,9 +45,9 @@ pub mod backup {
 pub mod config {
     pub use pop_config::{
         AccessLogFormat, ChainChoice, Config, ConfigCheckError, ConfigEntry, ConfigError, EncryptionChoice,
-        FetchChoice, IpfsMode, LogFormat, LogLevel, Network, Origin, Percent, SETTINGS, SellChoice,
-        ServeChoice, SettingInfo, SwitchChoice, WriteError, add_in_file, remove_in_file, set_in_file,
-        write_template,
+        FetchChoice, IpfsMode, LogFormat, LogLevel, Network, Origin, ParseZoneError, Percent, SETTINGS,
+        SellChoice, ServeChoice, SettingInfo, SwitchChoice, WriteError, Zone, add_in_file, remove_in_file,
+        set_in_file, write_template,
     };
 }
 

@@ -57,6 +57,9 @@ pub(crate) struct NodeParts {
     pub(crate) trade: Trade,
     /// The versions of sites and the purges of zones.
     pub(crate) records: Records,
+    pub(crate) zones: pop_zones::Zones,
+    /// The host names of all sites and zones.
+    pub(crate) host_names: watch::Sender<std::collections::BTreeSet<String>>,
     /// The links to the other members, if the node belongs to a cluster.
     pub(crate) members: Option<MemberLinks>,
     pub(crate) traffic: Traffic,

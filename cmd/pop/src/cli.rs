@@ -13,7 +13,7 @@ use crate::output::Output;
 use crate::{
     accounts, backup, chain, cluster, config, connector, content, demo, doctor, errors, help, init, output,
     paths, pay, peers, reconcile, restart, service, sim, site, start, transfers, unit_flags, update, wallet,
-    webhook,
+    webhook, zone,
 };
 
 /// The help heading of the global options.
@@ -72,6 +72,9 @@ enum Command {
     /// Deploy websites under host names
     #[command(subcommand)]
     Site(site::SiteCommand),
+    /// Cache other HTTP servers under host names
+    #[command(subcommand)]
+    Zone(zone::ZoneCommand),
     /// Manage keys and send money
     #[command(subcommand)]
     Wallet(wallet::WalletCommand),
@@ -245,6 +248,7 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         Command::Peers(command) => peers::run(command, context).await?,
         Command::Transfers(args) => transfers::run(&args, context).await?,
         Command::Cluster => cluster::run(context).await?,
+        Command::Zone(command) => zone::run(command, context).await?,
         Command::Site(command) => site::run(command, context).await?,
         Command::Wallet(command) => wallet::run(command, context).await?,
         Command::Pay(command) => pay::run(command, context).await?,

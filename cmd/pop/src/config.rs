@@ -131,7 +131,7 @@ fn select_setting(shown: &mut EffectiveConfig, key: &str) -> Result<(), Error> {
 }
 
 /// Returns the path of the settings file. Fails if the repo does not exist.
-fn config_path(context: &Context) -> Result<PathBuf, Error> {
+pub(crate) fn config_path(context: &Context) -> Result<PathBuf, Error> {
     if !context.repo.is_dir() {
         let message = format!("there is no repo at {}", context.repo.display());
         return Err(Error::new(ErrorCode::NotFound, message).with_hint("create one with `pop init`"));
@@ -159,7 +159,7 @@ async fn has_chain_override(context: &Context) -> bool {
 }
 
 /// Loads the settings of the repo.
-fn load(context: &Context) -> Result<Config, Error> {
+pub(crate) fn load(context: &Context) -> Result<Config, Error> {
     Config::load(&context.repo, &[]).map_err(|error| config_error(&error))
 }
 

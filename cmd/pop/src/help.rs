@@ -9,7 +9,7 @@ use pop_node::config::SETTINGS;
 const GROUPS: &[(&str, &str)] = &[
     ("to send files", "share get"),
     ("to run a node", "start off overview doctor config"),
-    ("to publish content", "add list ls cat rm site"),
+    ("to publish content", "add list ls cat rm site zone"),
     ("to set up a node", "init restart reload service update backup restore"),
     ("for the network", "ping connect peers transfers relay cluster"),
     ("for the store", "store pin unpin gc import export"),
@@ -55,6 +55,8 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("start", "start --gateway-listen 127.0.0.1:8080", "also serve content over HTTP"),
     ("add", "add ./site", "publish a directory"),
     ("add", "add ./site --exclude .git", "leave out some files"),
+    ("zone", "zone add assets.example.org --origin https://origin.example.org", "cache a server"),
+    ("zone", "zone purge assets.example.org /app.js", "fetch this path again"),
     ("site", "site deploy www.example.org ./dist", "publish a new version"),
     ("site", "site rollback www.example.org", "serve the previous one again"),
     ("cat", "cat CID/notes.txt", "print a file"),

@@ -40,6 +40,7 @@ mod unit_flags;
 mod update;
 mod wallet;
 mod webhook;
+mod zone;
 
 /// The system allocator returns freed buffers of 1 MiB to the kernel and page-faults on each new one; mimalloc reuses
 /// them.

@@ -72,6 +72,10 @@ pub(super) async fn list(node: &NodeState) -> Result<Vec<RefEntry>> {
     let private = node.private.clone();
     let rows = move |public: &Store| {
         let mut rows: Vec<RefEntry> = public.refs()?.into_iter().map(listing::ref_entry).collect();
+        // The bodies of zones are recorded as incomplete, so that they are not announced.
+        for row in rows.iter_mut().filter(|row| !row.complete) {
+            row.complete = public.is_unlisted(&row.root.0)?;
+        }
         let hidden = private.store().map(Store::refs).transpose()?.unwrap_or_default();
         let private_row = |found| RefEntry { private: true, ..listing::ref_entry(found) };
         rows.extend(hidden.into_iter().map(private_row));

@@ -21,6 +21,10 @@ impl NodeState {
             let error = ApiError::new(ErrorCode::Usage, format!("{site} is a name of the gateway itself"));
             return Err(error.with_hint(format!("choose another one, like www.{site}")));
         }
+        if self.zones.stats().iter().any(|zone| zone.zone == site && zone.path == "/") {
+            let error = ApiError::new(ErrorCode::Usage, format!("{site} is the name of a zone"));
+            return Err(error.with_hint(format!("remove it first: `pop zone rm {site}`")));
+        }
         let change = self.sites.deploy(&site, source, no_fallback, progress).await?;
         Ok(SiteChange { current: with_url(self, change.current), ..change })
     }

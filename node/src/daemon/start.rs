@@ -25,6 +25,7 @@ use pop_trade as trade;
 use pop_trade::{InboundProtocol, MemberLinks, StreamLimits, Trade};
 use pop_units::ByteCount;
 use pop_wire::INTERLEDGER;
+use pop_zones::Zones;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
@@ -405,7 +406,14 @@ pub(super) fn start_trade(
     Ok((trade, records, links))
 }
 
-/// Starts the tasks that collect earned money from payment channels, keep the versions of sites pinned, and remove files
+/// Loads the cached responses of all zones.
+pub(super) async fn open_zones(store: &Store, pool: &Pool, records: &Records) -> Result<Zones, DaemonError> {
+    let (store, owned, records) = (store.clone(), pool.clone(), records.clone());
+    let opened = pool.run(move || Zones::new(store, owned, records)).await;
+    Ok(opened.map_err(|_| DaemonError::TaskEnded("zones"))?.map_err(pop_records::RecordError::from)?)
+}
+
+/// Starts the tasks that collect earned money from payment channels, keep sites and zones stored, and remove files
 /// left behind by killed commands.
 pub(super) fn start_maintenance(
     repo: &Repo,
@@ -418,6 +426,7 @@ pub(super) fn start_maintenance(
     let collector = node.wallet.clone().run_collector(stop.clone()).map(|()| "collector");
     tasks.spawn(collector.instrument(tracing::info_span!("collector")).boxed());
     tasks.spawn(node.sites.clone().run(stop.clone()).map(|()| "sites").boxed());
+    crate::zones::start(node, stop, tasks);
     tasks.spawn(sweep_tmp(repo.clone(), stop.clone()).boxed());
 }
 

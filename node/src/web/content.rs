@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use pop_config::SellChoice;
 use pop_dag::Cid;
-use pop_gateway::hosts::{DeployBody, DeployOptions, HostError, HostNames, Hosted};
+use pop_gateway::hosts::{DeployBody, DeployOptions, HostError, HostNames, Hosted, PurgeScope};
 use pop_gateway::{
     Content, ContentGuard, ContentOffer, PriceUnknown, Retrieval, RetrievalError, RetrievalRequest,
     SharedBlocks, UpgradedStream, Upload, UploadError, UploadOptions,
@@ -171,14 +171,20 @@ impl Content for NodeContent {
         self.node.net.accept_web_socket(socket.compat(), client);
     }
 
-    /// Returns the site with this host name.
-    fn hosted(&self, host: &str, _path: &str) -> Option<Hosted> {
-        self.node.sites.served(host).map(Hosted::Site)
+    /// Returns the zone for a request, or else the site with this host name.
+    fn hosted(&self, host: &str, path: &str) -> Option<Hosted> {
+        let zone = self.node.zones.lookup(host, path).map(Hosted::Zone);
+        zone.or_else(|| self.node.sites.served(host).map(Hosted::Site))
     }
 
-    /// Returns the names of the sites.
+    /// Returns the names of the sites and zones.
     fn host_names(&self) -> Option<HostNames> {
-        Some(self.node.sites.host_names())
+        Some(self.node.host_names.subscribe())
+    }
+
+    /// Removes responses of a zone.
+    async fn purge(&self, zone: &str, scope: PurgeScope) -> Result<serde_json::Value, HostError> {
+        crate::zones::purge_for_client(&self.node, zone, &scope).await
     }
 
     /// Retrieves missing blocks of a site.

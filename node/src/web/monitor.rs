@@ -119,6 +119,7 @@ impl NodeMonitor {
         samples.extend(self.cluster_metrics());
         samples.extend(crate::ipfs::metrics(node).await);
         samples.extend(traffic_metrics(&node.traffic));
+        samples.extend(crate::zones::metrics(&node.zones.stats()));
         samples.extend(resource_metrics());
         if let Some(backed) = &node.backed {
             samples.extend(backing_store_metrics(&backed.status(), &backed.counts()));

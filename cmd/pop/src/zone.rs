@@ -1,0 +1,245 @@
+//! `zone`: caches other HTTP servers. Zones are a setting, so `add` and `rm` change `config.toml` and need no daemon.
+
+use clap::{Args, Subcommand};
+use pop_node::config::{self as settings, Zone};
+use pop_rpc::{
+    Client, Error, ErrorCode, NoParams, PurgeTarget, StoredResponse, ZoneEntry, ZoneExplainParams,
+    ZoneExplanation, ZonePurgeParams,
+};
+use pop_units::HumanDuration;
+use serde_json::{Value, json};
+
+use crate::cli::Context;
+use crate::client::connect;
+use crate::config;
+use crate::output::{fields, table};
+use crate::paths::command_for;
+
+/// The subcommands of `pop zone`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ZoneCommand {
+    /// Cache an HTTP server under a host name, or change a zone
+    Add {
+        /// Host name that clients ask for, like assets.example.org; with --path, a name without a dot applies to all hosts
+        zone: String,
+        /// URL of the server, like https://origin.example.org
+        #[arg(long, value_name = "URL")]
+        origin: String,
+        /// Serve only the paths with this prefix, which the path of the origin replaces [default: /]
+        #[arg(long, value_name = "PREFIX")]
+        path: Option<String>,
+        /// Offer the cached bodies to other nodes by their CIDs
+        #[arg(long)]
+        share: bool,
+    },
+    /// List the zones, with their hits and what they have saved
+    List,
+    /// Remove cached responses, on all members of the cluster
+    Purge {
+        /// Name of the zone
+        zone: String,
+        #[command(flatten)]
+        what: PurgeArgs,
+    },
+    /// Show whether the response for a URL is cached, until when, or why not
+    Explain {
+        /// URL as clients request it, like https://assets.example.org/app.js
+        url: String,
+    },
+    /// Remove a zone
+    Rm {
+        /// Name of the zone
+        zone: String,
+    },
+}
+
+/// The responses that `pop zone purge` removes.
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct PurgeArgs {
+    /// Path with its query, like /app.js
+    path: Option<String>,
+    /// Remove all responses whose paths begin with this text
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Remove all responses that have this name in their Cache-Groups header
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+    /// Remove all responses
+    #[arg(long)]
+    all: bool,
+}
+
+/// Runs a subcommand of `pop zone`.
+pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), Error> {
+    let output = context.output;
+    match command {
+        ZoneCommand::Add { zone, origin, path, share } => {
+            let zone = Zone::new(&zone, &origin, path.as_deref(), share);
+            add(zone.map_err(|error| Error::of(ErrorCode::Usage, &error))?, context).await?;
+        }
+        ZoneCommand::Rm { zone } => remove(&zone, context).await?,
+        ZoneCommand::List => {
+            let zones = connect(&context.repo).await?.zone_list(NoParams {}).await?;
+            output.show(&zones, |zones| zones_table(zones));
+        }
+        ZoneCommand::Purge { zone, what: PurgeArgs { path, prefix, group, .. } } => {
+            let what = path.map(PurgeTarget::Path).or(prefix.map(PurgeTarget::Prefix));
+            let what = what.or(group.map(PurgeTarget::Group)).unwrap_or(PurgeTarget::All);
+            let purged = connect(&context.repo).await?.zone_purge(ZonePurgeParams { zone, what }).await?;
+            output.show(&purged, |purged| {
+                let others = purged.confirmed.iter().map(|name| format!(", {name}"));
+                format!("purged on this node{}", others.collect::<String>())
+            });
+            if !purged.missing.is_empty() {
+                let missing = purged.missing.join(", ");
+                config::print_warning(
+                    &format!("not confirmed by {missing}; the purge follows on reconnection"),
+                    output,
+                );
+            }
+        }
+        ZoneCommand::Explain { url } => {
+            let explained = connect(&context.repo).await?.zone_explain(ZoneExplainParams { url }).await?;
+            output.show(&explained, explanation_text);
+        }
+    }
+    Ok(())
+}
+
+/// Adds a zone, or replaces the one with its name.
+async fn add(zone: Zone, context: &Context) -> Result<(), Error> {
+    let (daemon, command) = (find_daemon(context).await?, command_for(&context.repo));
+    let mut config = config::load(context)?;
+    config.zones.retain(|other| other.name() != zone.name());
+    config.zones.push(zone.clone());
+    config.check_consistency().map_err(|error| Error::of(ErrorCode::Usage, &error))?;
+    if let Some(client) = daemon.as_ref().filter(|_| zone.path() == "/")
+        && client.site_list(NoParams {}).await?.iter().any(|site| site.site == zone.name())
+    {
+        let error = Error::new(ErrorCode::Usage, format!("{} is the name of a site", zone.name()));
+        return Err(
+            error.with_hint("remove the site with `pop site rm`, or cache only a part of it with --path")
+        );
+    }
+    let has_gateway = match &daemon {
+        Some(client) => !is_empty(&running_setting(client, "gateway_listen").await?.1),
+        None => config.gateway_listen.is_some(),
+    };
+    save(&config.zones, daemon.as_ref(), context).await?;
+    let is_served = has_gateway && daemon.is_some();
+    let shown = json!({
+        "zone": zone.name(), "origin": zone.origin(), "path": zone.path(), "share": zone.is_shared(), "served": is_served,
+    });
+    let host = zone.host().unwrap_or("any host ");
+    context.output.show(&shown, |_| format!("{host}{} is a cache for {}/", zone.path(), zone.origin()));
+    let start = if daemon.is_some() { "restart" } else { "start" };
+    if !has_gateway {
+        let warning = format!(
+            "this node has no gateway, so it serves no zone: run `{command} config set gateway_listen 127.0.0.1:8080`, \
+             or 0.0.0.0:8080 for other machines, and then `{command} {start}`"
+        );
+        config::print_warning(&warning, context.output);
+    } else if !is_served {
+        config::print_warning(
+            &format!("the node does not run; start it with `{command} start`"),
+            context.output,
+        );
+    }
+    Ok(())
+}
+
+/// Removes the zone with this name.
+async fn remove(name: &str, context: &Context) -> Result<(), Error> {
+    let (daemon, mut zones) = (find_daemon(context).await?, config::load(context)?.zones);
+    let is_named = |zone: &Zone| zone.name().eq_ignore_ascii_case(name.trim_end_matches('.'));
+    let Some(index) = zones.iter().position(is_named) else {
+        let error = Error::new(ErrorCode::NotFound, format!("there is no zone {name:?}"));
+        return Err(error.with_hint("`pop zone list` shows the zones"));
+    };
+    let removed = zones.remove(index);
+    save(&zones, daemon.as_ref(), context).await?;
+    context.output.show(&json!({ "zone": removed.name() }), |_| format!("removed {}", removed.name()));
+    Ok(())
+}
+
+/// Returns a client for the daemon if one runs. Fails if its zones do not come from `config.toml`.
+async fn find_daemon(context: &Context) -> Result<Option<Client>, Error> {
+    let client = match connect(&context.repo).await {
+        Err(error) if error.code == ErrorCode::NoDaemon => return Ok(None),
+        connected => connected?,
+    };
+    if matches!(running_setting(&client, "zones").await?.0.as_str(), "flag" | "environment") {
+        let error = Error::new(ErrorCode::Refused, "the zones of this node are set by --zones or POP_ZONES");
+        return Err(error.with_hint("change them where the node is started; with Helm, in the value `zones`"));
+    }
+    Ok(Some(client))
+}
+
+/// Returns the source and the value of a setting of the daemon.
+async fn running_setting(client: &Client, key: &str) -> Result<(String, Value), Error> {
+    let setting = client.config_show(NoParams {}).await?.0.remove(key);
+    let older = || {
+        Error::new(ErrorCode::Refused, "the running node is too old for zones").with_hint("run `pop restart`")
+    };
+    setting.map(|setting| (setting.origin, setting.value)).ok_or_else(older)
+}
+
+fn is_empty(value: &Value) -> bool {
+    value.as_str().is_none_or(str::is_empty)
+}
+
+/// Writes the setting, and applies it to the daemon.
+async fn save(zones: &[Zone], daemon: Option<&Client>, context: &Context) -> Result<(), Error> {
+    let text = zones.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+    settings::set_in_file(&config::config_path(context)?, "zones", &text)
+        .map_err(|error| config::write_error(&error))?;
+    if let Some(client) = daemon {
+        client.reload(NoParams {}).await?;
+    }
+    Ok(())
+}
+
+fn zones_table(zones: &[ZoneEntry]) -> String {
+    if zones.is_empty() {
+        return "no zones; `pop zone add HOST --origin URL` creates one".to_owned();
+    }
+    let row = |zone: &ZoneEntry| {
+        let counts = [zone.requests, zone.hits].map(|count| count.to_string());
+        let texts = [zone.zone.clone(), zone.path.clone(), zone.origin.clone()];
+        texts
+            .into_iter()
+            .chain(counts)
+            .chain([zone.saved.to_string(), zone.origin_errors.to_string()])
+            .collect()
+    };
+    table(&["zone", "path", "origin", "requests", "hits", "saved", "origin errors"], zones.iter().map(row))
+}
+
+fn explanation_text(explained: &ZoneExplanation) -> String {
+    let mut rows = vec![("zone", explained.zone.clone()), ("origin", explained.origin_url.clone())];
+    rows.push(("fetched by", explained.owner.clone().unwrap_or_else(|| "this node".to_owned())));
+    rows.extend(explained.reason.clone().map(|reason| ("not stored", reason)));
+    for response in &explained.stored {
+        rows.push(("stored", response_text(response)));
+        let lists = [("variant", &response.variant), ("groups", &response.groups)];
+        rows.extend(
+            lists
+                .into_iter()
+                .filter(|(_, list)| !list.is_empty())
+                .map(|(name, list)| (name, list.join(", "))),
+        );
+    }
+    fields(&rows)
+}
+
+fn response_text(response: &StoredResponse) -> String {
+    let time = |seconds| HumanDuration::new(std::time::Duration::from_secs(seconds));
+    let part = (response.stored_size < response.size).then(|| format!("{} of ", response.stored_size));
+    let freshness = match response.fresh_for_s {
+        0 => "stale, so the next request asks the origin".to_owned(),
+        seconds => format!("fresh for {}", time(seconds)),
+    };
+    let (status, part, age) = (response.status, part.unwrap_or_default(), time(response.age_s));
+    format!("status {status}, {part}{}, {age} old, {freshness}", response.size)
+}

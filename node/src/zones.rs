@@ -1,0 +1,101 @@
+//! The zones of a node: their start, their metrics, and purges through the control API and the gateway.
+
+mod members;
+
+use futures::FutureExt;
+use pop_api_error::{ApiError, Result};
+use pop_gateway::admin::Sample;
+use pop_gateway::hosts::{HostError, PurgeScope};
+use pop_rpc::{ErrorCode, PurgeTarget, ZoneEntry, ZonePurge, ZonePurgeParams};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::node::NodeState;
+
+/// Activates the configured zones, and starts their tasks. One of them ends only when the zones are closed.
+pub(crate) fn start(node: &NodeState, stop: &CancellationToken, tasks: &mut JoinSet<&'static str>) {
+    node.zones.set_zones(&node.config.zones);
+    if let Some(links) = &node.members {
+        members::connect(&node.zones, links);
+    }
+    let zones = node.zones.clone();
+    tasks.spawn(async move { zones.run().await }.map(|()| "zones").boxed());
+    let names = stop.clone().run_until_cancelled_owned(follow_host_names(node.clone()));
+    tasks.spawn(names.map(|_| "host names").boxed());
+}
+
+/// Keeps the set of the host names of all sites and zones up to date.
+async fn follow_host_names(node: NodeState) {
+    let (mut settings, mut sites) = (node.settings.subscribe(), node.sites.host_names());
+    loop {
+        let mut names = sites.borrow_and_update().clone();
+        names.extend(
+            settings.borrow_and_update().zones.iter().filter_map(|zone| zone.host().map(str::to_owned)),
+        );
+        node.host_names.send_if_modified(|known| std::mem::replace(known, names) != *known);
+        // The node has both senders, so neither channel is closed.
+        let _ = futures::future::select(settings.changed().boxed(), sites.changed().boxed()).await;
+    }
+}
+
+/// Removes responses of a zone for a call of the control API.
+pub(crate) async fn purge(node: &NodeState, params: ZonePurgeParams) -> Result<ZonePurge> {
+    let scope = match params.what {
+        PurgeTarget::Path(path) => PurgeScope::Path(path),
+        PurgeTarget::Prefix(prefix) => PurgeScope::Prefix(prefix),
+        PurgeTarget::Group(group) => PurgeScope::Group(group),
+        PurgeTarget::All => PurgeScope::All,
+    };
+    node.zones.purge(&params.zone, &scope).await
+}
+
+/// Removes responses of a zone for an HTTP client, and returns the JSON of `pop zone purge`.
+pub(crate) async fn purge_for_client(
+    node: &NodeState,
+    zone: &str,
+    scope: &PurgeScope,
+) -> Result<serde_json::Value, HostError> {
+    match node.zones.purge(zone, scope).await {
+        Ok(purged) => {
+            serde_json::to_value(purged).map_err(|error| HostError::Failed { why: error.to_string() })
+        }
+        Err(ApiError(error)) if error.code == ErrorCode::NotFound => {
+            Err(HostError::NotFound { name: zone.to_owned() })
+        }
+        Err(ApiError(error)) if error.code == ErrorCode::Usage => {
+            Err(HostError::Invalid { why: error.message })
+        }
+        Err(ApiError(error)) => {
+            tracing::warn!(zone, error = error.message, "cannot record a purge");
+            Err(HostError::Failed {
+                why: "cannot record the purge; the log of the node has the cause".to_owned(),
+            })
+        }
+    }
+}
+
+/// Returns the counters of all zones.
+pub(crate) fn metrics(zones: &[ZoneEntry]) -> Vec<Sample> {
+    let samples = |zone: &ZoneEntry| {
+        let latency = "Time until the responses of the origin began, in total";
+        [
+            Sample::counter("pop_zone_requests_total", "Requests of clients for a zone", zone.requests),
+            Sample::counter("pop_zone_hits_total", "Requests that needed no fetch of their own", zone.hits),
+            Sample::counter("pop_zone_saved_bytes_total", "Bytes sent without a fetch", zone.saved.get()),
+            Sample::counter("pop_zone_origin_requests_total", "Requests to the origin", zone.origin_requests),
+            Sample::counter(
+                "pop_zone_origin_errors_total",
+                "Failed requests to the origin",
+                zone.origin_errors,
+            ),
+            Sample {
+                value: zone.origin_time_s,
+                ..Sample::counter("pop_zone_origin_seconds_total", latency, 0)
+            },
+        ]
+        .map(|sample| sample.with_label("zone", &zone.zone))
+    };
+    let mut samples: Vec<_> = zones.iter().flat_map(samples).collect();
+    samples.sort_by_key(|sample| sample.name);
+    samples
+}

@@ -21,6 +21,7 @@ mod gateway;
 mod interledger;
 mod interledger_guide;
 mod interledger_pay;
+mod ipfs;
 mod market;
 mod netlab;
 mod output;

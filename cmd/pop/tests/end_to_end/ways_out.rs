@@ -11,6 +11,7 @@ use pop_testkit::{HttpServer, Node, Reply, http, random_bytes, wait_for};
 use serde_json::Value;
 
 use crate::daemon::TIMEOUT;
+use crate::ipfs::is_shared;
 
 /// A root with one file, which has a block of its own.
 struct Content {
@@ -46,7 +47,8 @@ impl Owner {
         fs::create_dir(origin.file("bucket")).unwrap();
         fs::write(origin.file("seed"), random_bytes(32, 1)).unwrap();
         let bucket = origin.file("bucket");
-        let sources = ["--backing-store", bucket.to_str().unwrap(), "--upstream", &upstream];
+        let sources =
+            ["--backing-store", bucket.to_str().unwrap(), "--upstream", &upstream, "--ipfs", "share"];
         let others =
             ["--gateway-listen", "127.0.0.1:0", "--gateway-fetch", "free", "--index-publish", &index.url()];
         let node = start_member(&origin, "0", &[&sources[..], &others].concat());
@@ -176,6 +178,7 @@ fn only_public_content_leaves_the_node() {
         ("index", &is_published),
         ("cluster", &|content| can_get(&member, content, &[])),
         ("offer and deal", &|content| can_get(&stranger, content, &["--peer", &address])),
+        ("Bitswap", &|content| [&content.root, &content.file].iter().any(|cid| is_shared(&owner.node, cid))),
         ("backing store", &|content| owner.is_pinned_in_bucket(content)),
     ]);
 }

@@ -1,0 +1,118 @@
+//! Bitswap between two nodes that know each other only as IPFS peers. `cargo drivers bitswap` runs it with Kubo and Helia.
+
+use std::io::ErrorKind;
+use std::net::TcpListener;
+
+use pop_testkit::json::string_field;
+use pop_testkit::{CommandError, HttpServer, Node, Reply, http, random_bytes, wait_for};
+use serde_json::{Value, json};
+
+use crate::daemon::TIMEOUT;
+
+/// Starts a node whose only entry point to the IPFS network is `peer`.
+fn start_client(peer: &Node, flags: &[&str]) -> Node {
+    Node::start(&[&["--ipfs", "fetch", "--ipfs-bootstrap", &peer.address().unwrap()], flags].concat())
+        .unwrap()
+}
+
+/// Returns whether a node gives content to IPFS peers. A new node asks, because it has no other peer that could deliver.
+pub(crate) fn is_shared(node: &Node, cid: &str) -> bool {
+    let got = start_client(node, &[]).call(&["get", cid, "--keep-only"]);
+    let is_refusal = |error: CommandError| assert!(error.assert_code(4).contains("does not have it"));
+    got.map(|got| assert_eq!(got["transport"], "bitswap")).map_err(is_refusal).is_ok()
+}
+
+/// Returns the result of the check `ipfs` of `pop doctor`.
+fn finding(node: &Node) -> Value {
+    let diagnosis = node.call(&["doctor"]).unwrap_or_else(|error| error.json);
+    diagnosis["findings"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|found| found["check"] == "ipfs")
+        .cloned()
+        .unwrap_or_default()
+}
+
+#[test]
+fn get_and_the_gateway_fetch_with_bitswap() {
+    let (sharer, content) = (Node::start(&["--ipfs", "share"]).unwrap(), random_bytes(3 << 20, 1));
+    let path = format!("{}/file", sharer.publish_bytes("file", &content).unwrap());
+    let client = start_client(&sharer, &[]);
+    let got = client.call(&["get", &path, "--output", "copy"]).unwrap();
+    assert_eq!([&got["source"], &got["transport"]], ["network", "bitswap"]);
+    assert_eq!(got["provider"], sharer.call(&["ping"]).unwrap()["peer_id"]);
+    assert!(std::fs::read(client.file("copy")).unwrap() == content);
+    let gateway = start_client(&sharer, &["--gateway-listen", "127.0.0.1:0", "--gateway-fetch", "free"]);
+    assert!(http::get(gateway.gateway().unwrap(), &format!("/ipfs/{path}")).unwrap().expect_ok() == content);
+    assert!(string_field(&finding(&sharer), "next_step").unwrap().contains("ipfs_bootstrap"));
+}
+
+#[test]
+fn a_running_transfer_is_listed() {
+    let sharer = Node::start(&["--ipfs", "share", "--up-limit", "1MiB/s"]).unwrap();
+    let root = sharer.publish_bytes("file", &random_bytes(32 << 20, 1)).unwrap();
+    let client = start_client(&sharer, &[]);
+    let _get = client.spawn(&["get", &root, "--keep-only"]).unwrap();
+    for (node, direction) in [(&client, "receive"), (&sharer, "send")] {
+        let first = || Ok(node.call(&["transfers"])?.get(0).cloned());
+        let transfer = wait_for("transfer", TIMEOUT, first).unwrap();
+        assert_eq!(
+            [&transfer["root"], &transfer["direction"], &transfer["transport"]],
+            [&root, direction, "bitswap"]
+        );
+    }
+}
+
+#[test]
+fn only_a_node_that_shares_for_free_gives_away_what_is_not_denied() {
+    let folder = tempfile::tempdir().unwrap();
+    let deny = folder.path().join("deny");
+    let root = Node::start(&[]).unwrap().publish_bytes("file", b"content").unwrap();
+    std::fs::write(&deny, format!("/ipfs/{root}/file")).unwrap();
+    let cases: [(&[&str], bool); 4] = [
+        (&["--ipfs", "share"], true),
+        (&["--ipfs", "fetch"], false),
+        (&["--ipfs", "share", "--price", "0.01 FIL/GiB"], false),
+        (&["--ipfs", "share", "--gateway-deny-file", deny.to_str().unwrap()], false),
+    ];
+    for (flags, expected) in cases {
+        let node = Node::start(flags).unwrap();
+        assert_eq!(node.publish_bytes("file", b"content").unwrap(), root);
+        assert_eq!(is_shared(&node, &root), expected, "{flags:?}");
+    }
+}
+
+#[test]
+fn an_index_names_bitswap_providers() {
+    let sharer = Node::start(&["--ipfs", "share"]).unwrap();
+    let (root, address) = (sharer.publish_bytes("file", b"content").unwrap(), sharer.address().unwrap());
+    let (address, id) = address.split_once("/p2p/").unwrap();
+    let record =
+        json!({ "Schema": "peer", "ID": id, "Addrs": [address], "Protocols": ["transport-bitswap"] });
+    let index =
+        HttpServer::start(move |_| Reply::ok(json!({ "Providers": [record] }).to_string().into())).unwrap();
+    let client = Node::start(&["--ipfs", "fetch", "--index", &index.url()]).unwrap();
+    assert_eq!(client.call(&["get", &root, "--keep-only"]).unwrap()["transport"], "bitswap");
+}
+
+#[test]
+fn no_ipfs_peer_is_dialled_by_default() {
+    let (other, listener) = (Node::start(&[]).unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (root, id) = (other.publish_bytes("file", b"content").unwrap(), other.call(&["ping"]).unwrap());
+    let port = listener.local_addr().unwrap().port();
+    let entry = format!("/ip4/127.0.0.1/tcp/{port}/p2p/{}", string_field(&id, "peer_id").unwrap());
+    let node = Node::start(&["--ipfs-bootstrap", &entry]).unwrap();
+    node.call(&["get", &root, "--keep-only", "--timeout", "1s"]).unwrap_err();
+    assert_eq!(finding(&node), Value::Null);
+    listener.set_nonblocking(true).unwrap();
+    assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
+    assert!(node.log().contains("ipfs_bootstrap (flag) has no effect"), "{}", node.log());
+}
+
+#[test]
+fn an_entry_point_needs_a_peer_id() {
+    let error =
+        Node::start(&["--ipfs", "fetch", "--ipfs-bootstrap", "/ip4/127.0.0.1/tcp/1"]).map(drop).unwrap_err();
+    assert!(format!("{error:#}").contains("does not end in /p2p/PEER"), "{error:#}");
+}

@@ -16,6 +16,7 @@ mod routing;
 mod store;
 mod trace;
 mod transfer;
+mod zone;
 
 use std::fs::File;
 use std::io::{self, Read as _, Write};
@@ -57,10 +58,11 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["store", flags @ ..] => store::run(flags),
         ["store-process", args @ ..] => store::run_process(args),
         ["transfer", flags @ ..] => transfer::run(flags),
+        ["zone", flags @ ..] => zone::run(flags),
         _ => {
             bail!(
                 "bench needs one of: cache, cluster, evict, gateway, hash, ilp, import, ipfs, ledger, money, network, \
-                 routing, store, transfer"
+                 routing, store, transfer, zone"
             )
         }
     }

@@ -88,6 +88,8 @@ usage: cargo drivers COMMAND
                     `apt-get install nginx-light curl`
       [--size 1GiB] [--price \"0.01 FIL/GiB\"] [--repeat 1] [--provider-limit 100Mbit/s] [--kubo PATH] [--sendme PATH]
       [--only paid,nginx,free,noise,forwarded,tree,providers] [--pop PATH] [--dir DIR] [--json]
+  bench zone        compare a zone with nginx and Varnish, and time deploys; needs `apt-get install nginx-light varnish wrk`
+      [--repeat 5] [--seconds 3] [--only hits,misses,large,memory,deploy] [--pop PATH] [--dir DIR] [--json]
   bitswap           exchange a file and a folder with Kubo and Helia in both directions; needs npm and Node.js 22
       --kubo PATH [--only kubo,helia] [--node PATH] [--modules DIR] [--pop PATH] [--dir DIR]
   clients           read a site with curl, wget, Chromium, @helia/verified-fetch and ipfs-car;

@@ -6,8 +6,8 @@ mod connection;
 mod download;
 mod latency;
 pub(super) mod servers;
-mod slow_readers;
-mod wrk;
+pub(super) mod slow_readers;
+pub(super) mod wrk;
 
 use std::time::Duration;
 

@@ -43,6 +43,7 @@ mod upstream;
 mod wallet;
 mod ways_out;
 mod webhooks;
+mod zones;
 
 /// The CID of content that no node has.
 const UNKNOWN: &str = "bafybeigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi";

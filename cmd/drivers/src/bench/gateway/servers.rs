@@ -39,13 +39,13 @@ pub(crate) struct BenchContent {
     /// The URL path of the large file.
     pub(super) large_path: String,
     /// The URL path of the directory with the small files, with a slash at the end.
-    pub(super) small_folder_path: String,
+    pub(crate) small_folder_path: String,
 }
 
 /// The addresses and the TLS client configuration of a server.
 #[derive(Clone)]
 pub(crate) struct ServerAddress {
-    pub(super) plain: SocketAddr,
+    pub(crate) plain: SocketAddr,
     pub(crate) tls: SocketAddr,
     /// Trusts the certificate of both servers.
     pub(super) tls_config: Arc<ClientConfig>,
@@ -114,14 +114,14 @@ impl BenchContent {
 }
 
 /// A node with a gateway.
-pub(super) struct PopServer {
-    pub(super) node: Node,
-    pub(super) address: ServerAddress,
+pub(crate) struct PopServer {
+    pub(crate) node: Node,
+    pub(crate) address: ServerAddress,
 }
 
 impl PopServer {
     /// Starts a node and publishes the files. Sets the URL paths of `content`.
-    pub(super) fn start(binary: &Path, content: &mut BenchContent) -> Result<Self> {
+    pub(crate) fn start(binary: &Path, content: &mut BenchContent) -> Result<Self> {
         let address = content.new_server_address()?;
         let (plain, tls) = (address.plain.to_string(), address.tls.to_string());
         let (cert, key) = (content.path("cert.pem"), content.path("key.pem"));
@@ -171,11 +171,20 @@ pub(crate) struct Nginx {
 impl Nginx {
     /// Starts nginx and waits until it accepts connections.
     pub(crate) fn start(content: &BenchContent, workers: NonZeroUsize) -> Result<Self> {
+        Self::start_with(content, workers, |_| String::new())
+    }
+
+    /// Starts nginx with further directives in its `http` block, which `extra` returns for the listen address.
+    pub(crate) fn start_with(
+        content: &BenchContent,
+        workers: NonZeroUsize,
+        extra: impl Fn(SocketAddr) -> String,
+    ) -> Result<Self> {
         let address = content.new_server_address()?;
         let (folder, config, log) =
             (content.path("nginx"), content.path("nginx.conf"), content.path("nginx.log"));
         std::fs::create_dir_all(&folder)?;
-        std::fs::write(&config, nginx_config(content, &address, workers)?)?;
+        std::fs::write(&config, nginx_config(content, &address, workers, &extra(address.plain))?)?;
         let log_file = std::fs::File::create(&log)?;
         let mut command = Command::new("nginx");
         command.arg("-p").arg(&folder).arg("-c").arg(&config);
@@ -201,7 +210,12 @@ impl Drop for Nginx {
 
 /// Returns a typical configuration for static files. `tcp_nopush` is enabled only for small files: it makes them 25 %
 /// faster, but delays the end of range responses by 40 ms.
-fn nginx_config(content: &BenchContent, address: &ServerAddress, workers: NonZeroUsize) -> Result<String> {
+fn nginx_config(
+    content: &BenchContent,
+    address: &ServerAddress,
+    workers: NonZeroUsize,
+    extra: &str,
+) -> Result<String> {
     let folder = path_to_str(&content.folder)?;
     let (plain, tls, small) = (address.plain, address.tls, &content.small_folder_path);
     // When started as root, nginx would run its workers as another user, who cannot read the folder.
@@ -223,6 +237,7 @@ fn nginx_config(content: &BenchContent, address: &ServerAddress, workers: NonZer
                 ssl_certificate {folder}/cert.pem; ssl_certificate_key {folder}/key.pem;
                 ssl_protocols TLSv1.3;
             }}
+            {extra}
         }}\n"
     ))
 }

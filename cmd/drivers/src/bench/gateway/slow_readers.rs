@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use pop_testkit::Node;
 
 use super::GatewayBench;
 use super::connection::{Connection, connect_tcp, new_buffer};
@@ -30,7 +31,8 @@ pub(super) fn measure_memory(bench: &mut GatewayBench) -> Result<Vec<Measurement
         std::thread::sleep(PAUSE);
         let idle = to_mib(bench.pop.node.resident_memory()?);
         idle_memory.push(idle);
-        memory.push(measure_peak(bench)? - idle);
+        let request = format!("GET {} HTTP/1.1\r\nHost: {HOST}\r\n\r\n", bench.content.large_path);
+        memory.push(measure_peak(&bench.pop.node, &request, bench.readers)? - idle);
     }
     let name =
         format!("memory above idle, {} clients that read 1 KiB/s of {}", bench.readers, bench.content.size);
@@ -39,11 +41,10 @@ pub(super) fn measure_memory(bench: &mut GatewayBench) -> Result<Vec<Measurement
 }
 
 /// Returns the peak memory of the node in MiB while all clients read.
-fn measure_peak(bench: &GatewayBench) -> Result<f64> {
-    let request = format!("GET {} HTTP/1.1\r\nHost: {HOST}\r\n\r\n", bench.content.large_path);
-    let mut readers = Vec::new();
-    for _ in 0..bench.readers {
-        let mut stream = connect_tcp(bench.pop.address.plain).context("`ulimit -n` may be too low")?;
+pub(crate) fn measure_peak(node: &Node, request: &str, clients: u32) -> Result<f64> {
+    let (gateway, mut readers) = (node.gateway()?, Vec::new());
+    for _ in 0..clients {
+        let mut stream = connect_tcp(gateway).context("`ulimit -n` may be too low")?;
         stream.write_all(request.as_bytes())?;
         stream.set_nonblocking(true)?;
         readers.push(SlowReader { stream, has_response: false });
@@ -53,7 +54,7 @@ fn measure_peak(bench: &GatewayBench) -> Result<f64> {
     while Instant::now() < end {
         let started = Instant::now();
         readers.iter_mut().try_for_each(SlowReader::read_part)?;
-        peak = peak.max(to_mib(bench.pop.node.resident_memory()?));
+        peak = peak.max(to_mib(node.resident_memory()?));
         std::thread::sleep(READ_INTERVAL.saturating_sub(started.elapsed()));
     }
     let served = readers.iter().filter(|reader| reader.has_response).count();

@@ -1,5 +1,6 @@
 //! Measures many concurrent requests with `wrk`: for small files, and for ranges of the large file.
 
+use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
@@ -21,7 +22,7 @@ const MAX_HEAD: u64 = 2048;
 const INIT: &str = "math.randomseed(tonumber(tostring(wrk.thread):match('0x(%x+)'), 16) or 1)";
 
 /// The end of all scripts: prints the results in one line.
-const PRINT_RESULT: &str = "
+pub(crate) const PRINT_RESULT: &str = "
 done = function(summary, latency, requests)
   local errors = summary.errors
   io.write(string.format('RESULT %d %d %d %d\\n', summary.requests, summary.duration, summary.bytes,
@@ -70,7 +71,7 @@ pub(super) fn measure_ranges(bench: &mut GatewayBench) -> Result<Vec<Measurement
 
 /// Returns the requests per second of nginx and of this node, as one pair per round. Each response must have a body of `body_size` bytes.
 fn measure(bench: &GatewayBench, script: &Path, body_size: u64) -> Result<Vec<(f64, f64)>> {
-    let run = |server: &ServerAddress, seconds: u64| run_wrk(server, script, seconds, body_size);
+    let run = |server: &ServerAddress, seconds: u64| run_wrk(server.plain, script, seconds, body_size);
     let (nginx, pop) = (&bench.nginx.address, &bench.pop.address);
     // The first run is not counted, because it fills the caches.
     run(nginx, 1)?;
@@ -80,10 +81,10 @@ fn measure(bench: &GatewayBench, script: &Path, body_size: u64) -> Result<Vec<(f
 }
 
 /// Runs `wrk` and returns the number of requests per second.
-fn run_wrk(server: &ServerAddress, script: &Path, seconds: u64, body_size: u64) -> Result<f64> {
+pub(crate) fn run_wrk(server: SocketAddr, script: &Path, seconds: u64, body_size: u64) -> Result<f64> {
     let output = Command::new("wrk")
         .args(["-t", "1", "-c", &CONNECTIONS.to_string(), "-d", &format!("{seconds}s")])
-        .args(["-s", path_to_str(script)?, &format!("http://{}/", server.plain)])
+        .args(["-s", path_to_str(script)?, &format!("http://{server}/")])
         .output()
         .context("wrk")?;
     let text = String::from_utf8_lossy(&output.stdout);

@@ -1,0 +1,112 @@
+//! An origin server with generated content, which counts the bytes that it sends.
+//!
+//! `/SPEED/SIZE/ANYTHING` has `SIZE` bytes. `SPEED` is `fast`, or `slow` for a distant server. No two paths have equal blocks.
+
+use std::hash::{BuildHasher, RandomState};
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use pop_testkit::http::ResponseHead;
+use pop_testkit::random_bytes;
+
+use crate::table::to_f64;
+
+/// The time until a slow response begins.
+const DELAY: Duration = Duration::from_millis(50);
+/// The bytes per second of a slow response: 160 MiB take 8.5 s.
+const RATE: f64 = 19.7e6;
+/// The size of the pieces of a body. Each begins with a number of its own.
+const PIECE: u64 = 64 << 10;
+
+/// The server, which runs until the process ends.
+pub(super) struct Origin {
+    pub(super) address: SocketAddr,
+    sent: AtomicU64,
+    filler: Vec<u8>,
+    hasher: RandomState,
+}
+
+impl Origin {
+    pub(super) fn start() -> Result<Arc<Self>> {
+        let listener = TcpListener::bind("127.0.0.1:0")?;
+        let (address, filler) = (listener.local_addr()?, random_bytes(usize::try_from(PIECE)?, 1));
+        let origin = Arc::new(Self { address, sent: AtomicU64::new(0), filler, hasher: RandomState::new() });
+        let shared = Arc::clone(&origin);
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let origin = Arc::clone(&shared);
+                // Caches close connections whenever they like.
+                std::thread::spawn(move || drop(origin.serve(&stream)));
+            }
+        });
+        Ok(origin)
+    }
+
+    /// Returns the number of body bytes sent so far.
+    pub(super) fn sent(&self) -> u64 {
+        self.sent.load(Ordering::Relaxed)
+    }
+
+    /// Appends the bytes of `path` from `start` to `end`, or to the end of the piece. Returns the next offset.
+    pub(super) fn append(&self, path: &str, start: u64, end: u64, to: &mut Vec<u8>) -> Result<u64> {
+        let (number, before) = (start / PIECE, to.len());
+        let (skipped, length) = (usize::try_from(start % PIECE)?, (end - number * PIECE).min(PIECE));
+        let stamp = self.hasher.hash_one((path, number)).to_be_bytes();
+        to.extend_from_slice(&self.filler[..usize::try_from(length)?]);
+        to[before..].iter_mut().zip(stamp).for_each(|(byte, stamp)| *byte = stamp);
+        to.drain(before..before + skipped);
+        Ok(number * PIECE + length)
+    }
+
+    /// Answers the requests of one connection.
+    fn serve(&self, stream: &TcpStream) -> Result<()> {
+        stream.set_nodelay(true)?;
+        let mut reader = BufReader::new(stream);
+        loop {
+            let mut text = String::new();
+            while !text.ends_with("\r\n\r\n") {
+                if reader.read_line(&mut text)? == 0 {
+                    return Ok(());
+                }
+            }
+            self.respond(&ResponseHead { status: 0, text }, stream)?;
+        }
+    }
+
+    fn respond(&self, request: &ResponseHead, mut stream: &TcpStream) -> Result<()> {
+        let path = request.text.split(' ').nth(1).context("no path")?;
+        let ["", speed, size, _] = path.splitn(4, '/').collect::<Vec<_>>()[..] else { bail!("unknown path") };
+        let size: u64 = size.parse()?;
+        let range = request.header("range").and_then(|range| range.strip_prefix("bytes=")?.split_once('-'));
+        let (start, end) = match range {
+            Some(("", length)) => (size.saturating_sub(length.parse()?), size),
+            Some((first, "")) => (first.parse()?, size),
+            Some((first, last)) => (first.parse()?, size.min(last.parse::<u64>()? + 1)),
+            None => (0, size),
+        };
+        let status = match range {
+            Some(_) => format!("206 Partial Content\r\ncontent-range: bytes {start}-{}/{size}", end - 1),
+            None => "200 OK".to_owned(),
+        };
+        let headers = "cache-control: max-age=3600\r\netag: \"1\"\r\naccept-ranges: bytes";
+        let mut bytes =
+            format!("HTTP/1.1 {status}\r\n{headers}\r\ncontent-length: {}\r\n\r\n", end - start).into_bytes();
+        let (begin, mut offset) = (Instant::now() + DELAY, start);
+        while offset < end {
+            if speed == "slow" {
+                let due = begin + Duration::from_secs_f64(to_f64(offset - start) / RATE);
+                std::thread::sleep(due.saturating_duration_since(Instant::now()));
+            }
+            let next = self.append(path, offset, end, &mut bytes)?;
+            stream.write_all(&bytes)?;
+            self.sent.fetch_add(next - offset, Ordering::Relaxed);
+            offset = next;
+            bytes.clear();
+        }
+        Ok(())
+    }
+}

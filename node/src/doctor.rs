@@ -186,7 +186,7 @@ pub(crate) async fn check_running(node: &NodeState) -> Diagnosis {
     });
     let mut diagnosis = diagnose(&facts);
     diagnosis.findings.extend(rules::check_ledger(&config));
-    diagnosis.findings.extend(crate::ipfs::check(node).await);
+    crate::ipfs::add_finding(node, &mut diagnosis).await;
     // This also lets sales continue at once when the operator has removed the obstacle.
     if node.money.chain.id().is_filecoin()
         && let Ok(obstacle) = node.wallet.check_collection().await

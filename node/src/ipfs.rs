@@ -9,17 +9,16 @@ use pop_bitswap::{Bitswap, IpfsFinder, SharedContent};
 use pop_config::{Config, IpfsMode};
 use pop_dag::Cid;
 use pop_gateway::admin::Sample;
-use pop_gateway::{DenyList, ServeError};
+use pop_gateway::{DenyList, ListError, ServeError};
 use pop_net::{BITSWAP, IpfsPeer, Reachability};
 use pop_retrieval::SourceFailure;
 use pop_retrieval::upstream::UpstreamClient;
-use pop_rpc::{CheckStatus, Finding};
+use pop_rpc::{CheckStatus, Diagnosis, Finding};
 use pop_task::error_chain;
 use pop_trade::{InboundProtocol, Parts, Router, StreamLimits};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::daemon::DaemonError;
 use crate::node::NodeState;
 
 /// The streams that wait to be handed to Bitswap, which has limits of its own.
@@ -38,16 +37,15 @@ pub(crate) async fn start(
     parts: &Parts,
     config: &Config,
     stop: &CancellationToken,
-) -> Result<Option<Bitswap>, DaemonError> {
+) -> Result<Option<Bitswap>, ServeError> {
     if config.ipfs == IpfsMode::Off {
         return Ok(None);
     }
     let (is_sharing, pool) = (config.ipfs == IpfsMode::Share, parts.pool.clone());
     let file = config.gateway_deny_file.clone().filter(|_| is_sharing);
-    let has_file = file.is_some();
-    let deny =
-        pool.run(move || DenyList::load(file)).await.map_err(|_| DaemonError::TaskEnded("deny list"))?;
-    let deny = Arc::new(deny.map_err(ServeError::from)?);
+    let (has_file, path) = (file.is_some(), file.clone().unwrap_or_default());
+    let failed = |error| ListError::Read { path, source: std::io::Error::other(error) };
+    let deny = Arc::new(pool.run(move || DenyList::load(file)).await.map_err(failed)??);
     let (net, price) = (parts.net.clone(), parts.price.clone());
     let is_open = move || is_sharing && price.is_free() && !net.is_traffic_cap_reached();
     let shared = SharedContent::new(&parts.store, &pool, Arc::clone(&deny), is_open);
@@ -131,8 +129,21 @@ pub(crate) async fn metrics(node: &NodeState) -> Vec<Sample> {
     [peers].into_iter().chain(bytes).chain(faults).collect()
 }
 
+/// Adds the check `ipfs` unless IPFS is off. Such a node is of use without other nodes, so their lack is only a warning.
+pub(crate) async fn add_finding(node: &NodeState, diagnosis: &mut Diagnosis) {
+    let Some(finding) = check(node).await else { return };
+    for lonely in diagnosis
+        .findings
+        .iter_mut()
+        .filter(|other| other.check == "peers" && other.status == CheckStatus::Error)
+    {
+        lonely.status = CheckStatus::Warning;
+    }
+    diagnosis.findings.push(finding);
+}
+
 /// Checks whether the node can fetch from IPFS peers, and whether they can fetch from it. Returns `None` if IPFS is off.
-pub(crate) async fn check(node: &NodeState) -> Option<Finding> {
+async fn check(node: &NodeState) -> Option<Finding> {
     node.ipfs.as_ref()?;
     let (bootstrap, is_sharing) = (node.net.ipfs_bootstrap(), node.config.ipfs == IpfsMode::Share);
     let is_reached = join_all(bootstrap.iter().map(|peer| can_reach(node, peer))).await.contains(&true);

@@ -160,7 +160,7 @@ impl From<FetchError> for ApiError {
                 "if both nodes are behind NATs, run `pop relay` on a public machine and connect both to it",
             ),
             FetchError::NoAnswer(_) => Self::of(ErrorCode::TimedOut, &error)
-                .with_hint("that node may be busy, stopping or no pop node; run the same command again"),
+                .with_hint("that node may be busy or stopping; run the same command again. For an IPFS node, start pop with `--ipfs fetch`"),
             FetchError::Refused { .. } => Self::of(ErrorCode::Refused, &error)
                 .with_hint("check --max-price and --max-spend, and that both nodes use the same chain"),
             FetchError::TooOld { .. } => Self::of(ErrorCode::Refused, &error)

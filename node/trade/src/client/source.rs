@@ -45,7 +45,7 @@ impl ContentSource for PeerSource {
             // Only without other sources is it worth waiting for a peer.
             return Err(SourceFailure::not_found(""));
         }
-        let is_private = request.private.is_some();
+        let (is_private, named) = (request.private.is_some(), request.peers.clone());
         let (deals, result) = retrieval::buy(&self.0, attempt.staged(), request, &|| attempt.on_data()).await;
         attempt.set_deals(deals);
         match result {
@@ -61,12 +61,25 @@ impl ContentSource for PeerSource {
                 let hint = "ask for a new ticket; `pop ping` shows the peer ID for `pop share --to`";
                 Err(SourceFailure::new(FailureKind::NotFound, error.with_hint(hint)))
             }
+            // The source for IPFS peers gives the answer.
+            Err(FetchError::NoAnswer(_)) if !is_private && self.is_ipfs_peer(&named).await => {
+                Err(SourceFailure::not_found(""))
+            }
             Err(error) => Err(error.into()),
         }
     }
 }
 
 impl PeerSource {
+    /// Returns whether a request names one peer, which belongs to the IPFS network.
+    async fn is_ipfs_peer(&self, named: &[Multiaddr]) -> bool {
+        let ([address], net) = (named, &self.0.shared.net) else { return false };
+        let Some(Protocol::P2p(id)) = address.iter().next() else { return false };
+        // The network disconnects a peer that does not identify itself in time.
+        net.identity(id).await.is_some()
+            && net.ipfs_peers().await.is_ok_and(|peers| peers.iter().any(|peer| peer.peer == id))
+    }
+
     /// Waits until one of the nodes that a request names is connected. Returns each of them once.
     async fn connect(&self, request: &FetchRequest) -> Result<Vec<Multiaddr>, SourceFailure> {
         // An address without an ID stands for itself.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use pop_api_error::{ApiError, Result};
+use pop_content::archive::ref_entries;
 use pop_content::commit::private_error;
 use pop_content::secrets::SecretPaths;
 use pop_content::site::{SiteFiles, commit_new, stage_directory};
@@ -80,7 +81,7 @@ impl Sites {
             Ok((bundle, store.protect(&bundle.cid.0), lock))
         };
         let (bundle, _bundle_guard, lock) = self.with_store(pack).await?;
-        self.pin(&site, bundle.cid.0).await?;
+        self.pin(&site, bundle).await?;
         self.switch(
             lock,
             Switch { bundle, no_fallback, rollback_to: None, warnings: files.warnings },
@@ -103,7 +104,7 @@ impl Sites {
         let site = parse_name(site)?;
         let lock = self.lock(&site).await;
         let Version { number, bundle, rollback_to, .. } = self.load(&site).rollback_target(&site, number)?;
-        self.pin(&site, bundle.cid.0).await.map_err(|error| match error.0.code {
+        self.pin(&site, bundle).await.map_err(|error| match error.0.code {
             ErrorCode::NotFound => {
                 ApiError::new(ErrorCode::NotFound, format!("version {number} of {site} is no longer stored"))
                     .with_hint("a site keeps its last five versions; deploy the files again")
@@ -179,7 +180,10 @@ impl Sites {
                     return Err(private_error(&root));
                 }
                 files.warnings.extend(bundle::check(staging, &root)?);
-                Ok((Ref::new(root), (files, store.protect(&root))))
+                Ok((
+                    Ref { keys: ref_entries(&root, staging), ..Ref::new(root) },
+                    (files, store.protect(&root)),
+                ))
             })
         };
         pool.run(import).await?
@@ -277,12 +281,12 @@ impl Sites {
         // This task releases the bundle if the deploy is abandoned.
         self.update_pins(&site);
         for pause in MEMBER_RETRIES {
-            if self.pin(&site, bundle.cid.0).await.is_ok() {
+            if self.pin(&site, bundle).await.is_ok() {
                 return Ok(());
             }
             tokio::time::sleep(pause).await;
         }
-        self.pin(&site, bundle.cid.0).await
+        self.pin(&site, bundle).await
     }
 }
 

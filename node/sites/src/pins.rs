@@ -14,7 +14,7 @@ use pop_store::{Batch, Store};
 use pop_trade::MemberLinks;
 use tokio_util::sync::CancellationToken;
 
-use crate::history::folder;
+use crate::history::{Bundle, folder};
 use crate::sites::Sites;
 
 /// The table of the bundles that this node has pinned. A key is the name of the site, a slash and the CID.
@@ -87,7 +87,8 @@ impl Sites {
     }
 
     /// Pins a bundle, after fetching what is missing of it from the members or the backing store. Cancel safe.
-    pub(crate) async fn pin(&self, site: &str, bundle: Cid) -> Result<()> {
+    pub(crate) async fn pin(&self, site: &str, bundle: Bundle) -> Result<()> {
+        let (size, bundle) = (bundle.size, bundle.cid.0);
         let key = format!("{site}/{bundle}");
         let prepare = move |store: &Store| {
             let (guard, state) = (store.protect(&bundle), store.state());
@@ -98,7 +99,12 @@ impl Sites {
         };
         let (_guard, stored) = self.with_store(prepare).await?;
         if stored.is_none() {
-            let parts = &self.0.parts;
+            let (parts, capacity) = (&self.0.parts, self.0.parts.store.capacity());
+            // Each attempt would evict the whole cache.
+            if size > capacity {
+                let message = format!("the site has {size}, but the capacity of the store is {capacity}");
+                return Err(ApiError::new(ErrorCode::Storage, message).with_hint("raise --capacity"));
+            }
             let backed = parts.backed.clone().map(|backed| -> Arc<dyn ContentSource> { Arc::new(backed) });
             let sources: Vec<_> =
                 parts.members.iter().map(MemberLinks::stored_content).chain(backed).collect();
@@ -149,7 +155,7 @@ impl Sites {
             let mut outcome = self.release(&site).await;
             let (permit, history) = (self.0.updates.acquire().await, self.load(&site));
             for bundle in history.kept() {
-                outcome = outcome.and(self.pin(&site, bundle.cid.0).await);
+                outcome = outcome.and(self.pin(&site, bundle).await);
             }
             drop(permit);
             match outcome {

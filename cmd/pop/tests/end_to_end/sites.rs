@@ -163,6 +163,8 @@ fn old_versions_are_released_except_for_the_pins_of_the_owner_and_of_other_sites
         node.call(&["rm", own]).unwrap_err().assert_code(6);
         node.call(&["pin", own]).unwrap();
     }
+    node.call(&["unpin", &bundle]).unwrap_err().assert_code(6);
+    node.call(&["pin", &bundle]).unwrap();
     deploy(&node, 2);
     node.call(&["site", "deploy", "other.example", "dist"]).unwrap();
     (3..=7).for_each(|version| drop(deploy(&node, version)));

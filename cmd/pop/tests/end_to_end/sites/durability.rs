@@ -32,6 +32,21 @@ fn connect(node: &Node, members: &[Node]) {
     }
 }
 
+/// Starts a member with each of these flags, and deploys version 1 to all of them.
+fn start_cluster(flags: &[[&str; 2]]) -> (TempDir, Vec<Node>) {
+    let (folder, mut members) = (cluster_folder(), Vec::new());
+    for (ordinal, [flag, value]) in flags.iter().enumerate() {
+        let member = start_member(&folder, &ordinal.to_string(), &["--shared-cache", "on", flag, value]);
+        connect(&member, &members);
+        members.push(member);
+    }
+    for member in &members {
+        let confirmed = || deploy(member, 1)["confirmed"].as_array().unwrap().len();
+        wait_for("members", TIMEOUT, || Ok((confirmed() + 1 == members.len()).then_some(()))).unwrap();
+    }
+    (folder, members)
+}
+
 /// Waits until a node knows a version of the site as the current one.
 fn wait_for_version(node: &Node, version: u32) {
     let is_current = || Ok((node.call(&["site", "list"])?[0]["version"] == version).then_some(()));
@@ -40,18 +55,8 @@ fn wait_for_version(node: &Node, version: u32) {
 
 #[test]
 fn all_members_serve_each_version_without_a_failed_request() {
-    let (folder, mut members) = (cluster_folder(), Vec::new());
-    for ordinal in ["0", "1", "2"] {
-        // Members get the files of a site for free.
-        let member = start_member(&folder, ordinal, &["--shared-cache", "on", "--price", "0.01 FIL/GiB"]);
-        connect(&member, &members);
-        members.push(member);
-    }
-    for member in &members {
-        let is_everywhere =
-            || Ok((deploy(member, 1)["confirmed"].as_array().unwrap().len() == 2).then_some(()));
-        wait_for("members", TIMEOUT, is_everywhere).unwrap();
-    }
+    // Members get the files of a site for free.
+    let (_folder, mut members) = start_cluster(&[["--price", "0.01 FIL/GiB"]; 3]);
     let gateways = [0, 1, 2].map(|at| members[at].gateway().unwrap());
     let get = |at: usize, path: &str| request(gateways[at % 3], &format!("GET {path} HTTP/1.1"), b"");
     std::thread::scope(|scope| {
@@ -88,6 +93,33 @@ fn all_members_serve_each_version_without_a_failed_request() {
     wait_for_pins(&away, 5);
     away.call(&["site", "rm", SITE]).unwrap();
     wait_for_pins(&members[0], 0);
+}
+
+#[test]
+fn simultaneous_deploys_on_two_members_end_with_one_history() {
+    let (_folder, members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+    members.iter().zip(2..).for_each(|(member, version)| build(member, version, &[]));
+    let running = [0, 1].map(|at| members[at].spawn(&["site", "deploy", SITE, "dist"]).unwrap());
+    for deploy in running {
+        deploy.wait_for_result().unwrap();
+    }
+    for member in &members {
+        wait_for_version(member, 3);
+        wait_for_pins(member, 3);
+    }
+    assert_eq!(served(&members[0]), served(&members[1]));
+}
+
+#[test]
+fn a_member_without_space_is_named_and_fetches_the_files_that_clients_ask_for() {
+    let (_folder, members) = start_cluster(&[["--capacity", "1GiB"], ["--capacity", "16MiB"]]);
+    build(&members[0], 2, &[]);
+    fs::write(members[0].file("dist/film.bin"), random_bytes(20 * MIB, 1)).unwrap();
+    let deployed = members[0].call(&["site", "deploy", SITE, "dist"]).unwrap();
+    assert_eq!(json!([deployed["confirmed"], deployed["missing"]]), json!([[], ["member 1"]]));
+    assert!(deployed["warnings"][0].as_str().unwrap().starts_with("member 1: the site has 20"), "{deployed}");
+    assert_eq!(members[1].call(&["site", "list"]).unwrap()[0]["stored"], false);
+    assert_eq!(served(&members[1]), 2, "{deployed}");
 }
 
 #[test]

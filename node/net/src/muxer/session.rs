@@ -332,7 +332,7 @@ impl StreamState {
             is_receive_closed: false,
             credit: INITIAL_WINDOW,
             queued: 0,
-            window: ReceiveWindow::new(),
+            window: if first_flags == SYN { ReceiveWindow::new() } else { ReceiveWindow::inbound() },
             received: VecDeque::new(),
             reader: None,
             writer: None,

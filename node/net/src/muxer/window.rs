@@ -6,6 +6,9 @@ use std::time::{Duration, Instant};
 pub(super) const INITIAL_WINDOW: usize = 256 * 1024;
 /// The largest window of one stream, in bytes.
 pub(super) const MAX_WINDOW: usize = 16 * 1024 * 1024;
+/// The window to which an inbound stream grows at once, if an earlier one has grown. Kubo opens a stream for each block, which
+/// would otherwise need three round trips for 1 MiB.
+const INHERITED_WINDOW: usize = 2 * 1024 * 1024;
 /// The shortest round-trip time that counts. On a busy machine, each side also waits about this long for a processor.
 const MIN_ROUND_TRIP: Duration = Duration::from_micros(500);
 
@@ -17,11 +20,13 @@ pub(super) struct WindowGrowth {
     /// When the ping was sent that measures the round-trip time.
     pinged: Option<Instant>,
     round_trip: Option<Duration>,
+    /// Whether the window of an inbound stream has grown.
+    has_inbound_grown: bool,
 }
 
 impl WindowGrowth {
     pub(super) const fn new(available: usize) -> Self {
-        Self { available, pinged: None, round_trip: None }
+        Self { available, pinged: None, round_trip: None, has_inbound_grown: false }
     }
 
     /// Returns whether a ping must be sent now. That is the case once, while the windows and so the queues are still small.
@@ -51,11 +56,25 @@ pub(super) struct ReceiveWindow {
     /// Whether the reader has waited for data since the last update.
     has_waited: bool,
     updated: Option<Instant>,
+    /// Whether the peer has opened the stream.
+    is_inbound: bool,
 }
 
 impl ReceiveWindow {
     pub(super) const fn new() -> Self {
-        Self { size: INITIAL_WINDOW, credit: INITIAL_WINDOW, read: 0, has_waited: false, updated: None }
+        Self {
+            size: INITIAL_WINDOW,
+            credit: INITIAL_WINDOW,
+            read: 0,
+            has_waited: false,
+            updated: None,
+            is_inbound: false,
+        }
+    }
+
+    /// Creates the window of a stream that the peer has opened.
+    pub(super) const fn inbound() -> Self {
+        Self { is_inbound: true, ..Self::new() }
     }
 
     /// Returns the number of bytes by which the window has grown.
@@ -79,15 +98,19 @@ impl ReceiveWindow {
         if self.read < self.size / 2 {
             return None;
         }
+        let inherits = self.is_inbound && self.updated.is_none() && shared.has_inbound_grown;
         let times = self.updated.replace(now).zip(shared.round_trip);
         let is_quick = times.is_some_and(|(last, round_trip)| now.duration_since(last) < round_trip * 2);
         let has_waited = std::mem::take(&mut self.has_waited);
-        let growth = if is_quick && has_waited {
+        let growth = if inherits {
+            (INHERITED_WINDOW - self.size).min(shared.available)
+        } else if is_quick && has_waited {
             self.size.min(MAX_WINDOW - self.size).min(shared.available)
         } else {
             0
         };
         shared.available -= growth;
+        shared.has_inbound_grown |= self.is_inbound && growth > 0;
         self.size += growth;
         let update = std::mem::take(&mut self.read) + growth;
         self.credit += update;
@@ -98,6 +121,27 @@ impl ReceiveWindow {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_inbound_streams_inherit_the_growth_of_earlier_ones() {
+        let (mut shared, now) = (WindowGrowth::new(32 << 20), Instant::now());
+        shared.start_ping(now);
+        shared.on_pong(now + Duration::from_millis(50));
+        let mut size_after = |mut window: ReceiveWindow, updates| {
+            for _ in 0..updates {
+                window.on_wait();
+                window.on_read(window.size / 2, &mut shared, now);
+            }
+            window.size
+        };
+        let (inbound, outbound) = (ReceiveWindow::inbound, ReceiveWindow::new);
+        assert_eq!(
+            [size_after(outbound(), 2), size_after(inbound(), 1)],
+            [2 * INITIAL_WINDOW, INITIAL_WINDOW]
+        );
+        assert_eq!(size_after(inbound(), 2), 2 * INITIAL_WINDOW);
+        assert_eq!([size_after(outbound(), 1), size_after(inbound(), 1)], [INITIAL_WINDOW, INHERITED_WINDOW]);
+    }
 
     #[test]
     fn windows_grow_only_for_quick_streams_whose_reader_waits() {

@@ -43,6 +43,7 @@ mod upstream;
 mod wallet;
 mod ways_out;
 mod webhooks;
+mod zone_cache;
 mod zones;
 
 /// The CID of content that no node has.

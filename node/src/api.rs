@@ -5,6 +5,7 @@ mod content;
 mod income;
 mod ls;
 mod money;
+mod names;
 mod overview;
 mod peers;
 mod replicas;
@@ -19,13 +20,14 @@ use pop_rpc::{
     ConnectParams, ContentBackup, CopyOptions, Diagnosis, DispatchParams, DispatchResult, Earnings,
     EffectiveConfig, ErrorCode, ExchangeRateEntry, ExchangeRateParams, ExportParams, ExportResult,
     ExportedKey, Extended, FindParams, FindResult, FreedSpace, GcParams, GetParams, GetResult, ImportParams,
-    ImportResult, Income, IncomeParams, KeyEntry, KeyParams, LimitParams, LsParams, LsResult, NoParams,
-    OffParams, OffResult, OutputOptions, PassphraseChange, PayDepositParams, PaySubmitParams, Payment,
-    PaymentQuote, PaymentRoute, PeerAccount, PeerEntry, PinState, PingParams, Pong, PutParams, PutResult,
-    QuoteParams, ReconcileParams, ReconciledAccount, RefEntry, ReplicasParams, ReplicatedRoot, Reporter,
-    RequestedWithdrawal, Result, RootParams, RouteOptions, RouteParams, ShareParams, SharePrivateParams,
-    ShareResult, SignedReceipts, SiteChange, SiteDeployParams, SiteEntry, SiteParams, SiteRemoval,
-    SiteRollbackParams, StoreStatistics, Transfer, TransfersParams, TxStatus, WalletCheckParams,
+    ImportResult, Income, IncomeParams, KeyEntry, KeyParams, LimitParams, LsParams, LsResult, NameEntry,
+    NameImportParams, NamePublishParams, NameRemoveParams, NameResolveParams, NoParams, OffParams, OffResult,
+    OutputOptions, PassphraseChange, PayDepositParams, PaySubmitParams, Payment, PaymentQuote, PaymentRoute,
+    PeerAccount, PeerEntry, PinState, PingParams, Pong, PublishedName, PutParams, PutResult, QuoteParams,
+    ReconcileParams, ReconciledAccount, RefEntry, ReplicasParams, ReplicatedRoot, Reporter,
+    RequestedWithdrawal, ResolvedName, Result, RootParams, RouteOptions, RouteParams, ShareParams,
+    SharePrivateParams, ShareResult, SignedReceipts, SiteChange, SiteDeployParams, SiteEntry, SiteParams,
+    SiteRemoval, SiteRollbackParams, StoreStatistics, Transfer, TransfersParams, TxStatus, WalletCheckParams,
     WalletImportParams, WalletNewParams, WalletPassphraseParams, WalletPayParams, WalletRmParams,
     WebhookDetails, WebhookEntry, WebhookNameParams, WebhookParams, ZoneEntry, ZoneExplainParams,
     ZoneExplanation, ZonePurge, ZonePurgeParams,
@@ -104,6 +106,31 @@ impl Api for NodeState {
     /// Returns what the cache has stored for a URL.
     async fn zone_explain(&self, params: ZoneExplainParams) -> Result<ZoneExplanation> {
         Ok(self.zones.explain(&params.url).await?)
+    }
+
+    /// Publishes an IPNS name.
+    async fn name_publish(&self, params: NamePublishParams, progress: Reporter) -> Result<PublishedName> {
+        Ok(names::publish(self, params, &progress).await?)
+    }
+
+    /// Resolves an IPNS name or a domain.
+    async fn name_resolve(&self, params: NameResolveParams, progress: Reporter) -> Result<ResolvedName> {
+        Ok(names::resolve(self, &params, &progress).await?)
+    }
+
+    /// Returns the own and the imported IPNS names.
+    async fn name_list(&self, _: NoParams) -> Result<Vec<NameEntry>> {
+        Ok(names::list(self).await)
+    }
+
+    /// Keeps an IPNS record.
+    async fn name_import(&self, params: NameImportParams) -> Result<NameEntry> {
+        Ok(names::import(self, &params).await?)
+    }
+
+    /// Removes an IPNS name.
+    async fn name_remove(&self, params: NameRemoveParams) -> Result<NameEntry> {
+        Ok(names::remove(self, &params.name).await?)
     }
 
     /// Returns the entries of the open transaction.

@@ -72,6 +72,7 @@ pub fn check(repo: &Path, config: &Config) -> Result<(), DaemonError> {
     if config.regions.is_empty() {
         return Err(DaemonError::NoRegion);
     }
+    crate::names::check_settings(config)?;
     web::check_files(config, repo)?;
     backing_store::check(config)?;
     Ok(())
@@ -386,7 +387,7 @@ async fn build_node(
         tx: std::sync::Arc::default(),
         repo: repo.path().to_owned(),
         stop,
-    });
+    })?;
     Ok((node, identity))
 }
 

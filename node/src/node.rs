@@ -29,6 +29,7 @@ use crate::traffic::Traffic;
 pub(crate) struct NodeState {
     parts: Arc<NodeParts>,
     pub(crate) sites: Sites,
+    pub(crate) names: Arc<crate::names::NodeNames>,
 }
 
 /// The components of a [`NodeState`].
@@ -89,7 +90,8 @@ pub(crate) struct StopRequest {
 }
 
 impl NodeState {
-    pub(crate) fn new(parts: NodeParts) -> Self {
+    pub(crate) fn new(parts: NodeParts) -> Result<Self, pop_names::ChangeError> {
+        let names = Arc::new(crate::names::open(&parts)?);
         let sites = Sites::new(pop_sites::Parts {
             store: parts.store.clone(),
             private: parts.private.clone(),
@@ -99,7 +101,7 @@ impl NodeState {
             members: parts.members.clone(),
             backed: parts.backed.clone(),
         });
-        Self { parts: Arc::new(parts), sites }
+        Ok(Self { parts: Arc::new(parts), names, sites })
     }
 
     /// Returns the running transfers with other nodes and with IPFS peers.

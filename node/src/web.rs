@@ -7,6 +7,7 @@
 mod cluster_host;
 mod content;
 mod monitor;
+mod names;
 mod response_guards;
 pub(crate) mod settings;
 mod sites;

@@ -75,6 +75,9 @@ enum Command {
     /// Cache other HTTP servers under host names
     #[command(subcommand)]
     Zone(zone::ZoneCommand),
+    /// Publish and resolve IPNS names
+    #[command(subcommand)]
+    Name(crate::name::NameCommand),
     /// Manage keys and send money
     #[command(subcommand)]
     Wallet(wallet::WalletCommand),
@@ -250,6 +253,7 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         Command::Cluster => cluster::run(context).await?,
         Command::Zone(command) => zone::run(command, context).await?,
         Command::Site(command) => site::run(command, context).await?,
+        Command::Name(command) => crate::name::run(command, context).await?,
         Command::Wallet(command) => wallet::run(command, context).await?,
         Command::Pay(command) => pay::run(command, context).await?,
         Command::Accounts(command) => accounts::run(command, context).await?,

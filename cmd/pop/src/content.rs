@@ -11,7 +11,7 @@ mod names;
 mod output_target;
 mod put;
 mod replicas;
-mod resolve;
+pub(crate) mod resolve;
 mod share;
 mod standalone;
 mod text;

@@ -17,6 +17,7 @@ mod errors;
 mod help;
 mod init;
 mod input;
+mod name;
 mod output;
 mod overview;
 mod paths;

@@ -117,7 +117,6 @@ fn errors_match_the_golden_file() {
         &["get", "hello"],
         &["--json", "get", "hello"],
         &["get", "popticket1aebagbafqb"],
-        &["get", "https://example.org/ipns/hello"],
         &["get", ROOT, "--keep-only", "-o", "x"],
         &["pin", "bafybeigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi/a"],
         &["get", ROOT, "--max-price", "cheap"],

@@ -45,7 +45,7 @@ pub use network::Network;
 pub use origin::Origin;
 pub use setting::{
     AccessLogFormat, ChainChoice, EncryptionChoice, FetchChoice, IpfsMode, LogFormat, LogLevel, Percent,
-    SellChoice, ServeChoice, SwitchChoice,
+    RoutingChoice, SellChoice, ServeChoice, SwitchChoice,
 };
 
 pub use reload::SettingsChange;
@@ -211,6 +211,8 @@ settings! {
     ipfs: IpfsMode = "off";
     /// Entry points to the IPFS network, such as any kubo node: multiaddrs that end in /p2p/PEER.
     ipfs_bootstrap: Vec<Multiaddr> = "";
+    /// IPNS names and domains with fixed values, like docs.example=/ipfs/CID. They are never looked up.
+    name_map: Vec<String> = "", "NAME=PATH";
     /// Bucket or folder that also keeps the pinned content, like s3://BUCKET/PREFIX, gs://BUCKET/PREFIX,
     /// az://CONTAINER/PREFIX or /FOLDER; off when empty. Credentials come from the environment variables of the provider.
     backing_store: Option<BackingStoreUrl> = "";
@@ -241,6 +243,11 @@ settings! {
     gateway_serve: ServeChoice = "auto";
     /// Host names under which each CID has its own web origin, like CID.ipfs.localhost.
     gateway_hosts: Vec<String> = "localhost";
+    /// Domains for which the gateway serves the content of their DNSLink, to every client.
+    gateway_dnslink: Vec<String> = "", "DOMAIN";
+    /// Whether the gateway is an HTTP index (Routing v1) for the content and names of this node, which shows its peer ID and
+    /// addresses: on or off.
+    gateway_routing: RoutingChoice = "off";
     /// Networks of reverse proxies whose X-Forwarded headers are trusted.
     gateway_proxies: Vec<Network> = "127.0.0.0/8 ::1/128";
     /// Whether the gateway fetches missing content: off, upstream (only from the upstream gateways), free (also from

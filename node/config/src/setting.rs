@@ -153,7 +153,7 @@ plain! {
     "FORMAT": AccessLogFormat, LogFormat;
     "LEVEL": LogLevel;
     "local|URL": ChainChoice;
-    "MODE": FetchChoice, IpfsMode, SellChoice, ServeChoice, SwitchChoice;
+    "MODE": FetchChoice, IpfsMode, RoutingChoice, SellChoice, ServeChoice, SwitchChoice;
     "NUMBER": NonZeroUsize, u32;
     "PERCENT": PartsPerMillion, Percent<1>, Percent<50>;
     "POLICY": PolicyKind;
@@ -364,6 +364,16 @@ words! {
         Fetch = "fetch",
         /// It also gives away its pinned content.
         Share = "share",
+    }
+}
+
+words! {
+    /// Whether the gateway serves the Routing v1 API.
+    RoutingChoice {
+        /// It does.
+        On = "on",
+        /// It does not.
+        Off = "off",
     }
 }
 

@@ -190,6 +190,12 @@ contract! {
         doctor = "pop_doctor", NoParams => Diagnosis;
         /// Returns an encrypted backup of the keys, payments and settings.
         backup = "pop_backup", BackupParams => BackupResult;
+        /// Lists the IPNS names that this node publishes or has imported.
+        name_list = "pop_nameList", NoParams => Vec<NameEntry>;
+        /// Verifies an IPNS record, and keeps it unless a newer one is kept.
+        name_import = "pop_nameImport", NameImportParams => NameEntry;
+        /// Stops serving and renewing an IPNS name. Its key is kept.
+        name_remove = "pop_nameRemove", NameRemoveParams => NameEntry;
         /// Creates a key.
         wallet_new = "pop_walletNew", WalletNewParams => Address;
         /// Lists the keys.
@@ -298,6 +304,10 @@ contract! {
         get = "pop_get", GetParams => GetResult;
         /// Lists a directory. Only blocks that the listing needs are retrieved.
         ls = "pop_ls", LsParams => LsResult;
+        /// Points an IPNS name of this node to a path or a site, and sends the record to the routers.
+        name_publish = "pop_namePublish", NamePublishParams => PublishedName;
+        /// Returns the path that an IPNS name or a domain with a DNSLink points to.
+        name_resolve = "pop_nameResolve", NameResolveParams => ResolvedName;
         /// Lists the running transfers with other nodes.
         transfers = "pop_transfers", TransfersParams => Vec<Transfer>;
         /// Frees the space of blocks that no root needs, and optionally verifies all blocks.

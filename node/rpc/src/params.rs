@@ -19,11 +19,13 @@ macro_rules! params {
 }
 
 mod accounts;
+mod names;
 mod sites;
 mod wallet;
 mod zones;
 
 pub use accounts::*;
+pub use names::*;
 pub use sites::*;
 pub use wallet::*;
 pub use zones::*;

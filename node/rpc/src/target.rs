@@ -12,7 +12,8 @@ pub enum Target {
     Content(CidPath),
     /// A ticket from another node.
     Ticket(Box<Ticket>),
-    /// Any other string, which may be the name of local content, optionally with a path. Only the node can resolve it.
+    /// Any other string, which may be the name of local content, optionally with a path, or a path that begins with
+    /// `/ipns/`. Only the node can resolve it.
     Name(String),
 }
 
@@ -25,6 +26,16 @@ pub enum ParseTargetError {
     /// An invalid CID, path or URL.
     #[error(transparent)]
     Cid(#[from] ParseCidError),
+}
+
+impl Target {
+    /// Returns the path `/ipns/NAME/…`, if the target is one.
+    pub fn as_ipns_path(&self) -> Option<&str> {
+        match self {
+            Self::Name(name) if name.starts_with("/ipns/") => Some(name),
+            Self::Name(_) | Self::Content(_) | Self::Ticket(_) => None,
+        }
+    }
 }
 
 impl FromStr for Target {
@@ -40,6 +51,7 @@ impl FromStr for Target {
             Err(ParseCidError::NoCid { .. }) if !is_address => {
                 Ok(Self::Name(text.strip_suffix('/').unwrap_or(text).to_owned()))
             }
+            Err(error @ ParseCidError::Ipns(_)) => Ok(Self::Name(crate::url::ipns_path(text).ok_or(error)?)),
             Err(error) => Err(error.into()),
         }
     }
@@ -59,6 +71,14 @@ mod tests {
         }
         for (text, name) in [("photos", "photos"), ("photos/", "photos"), ("my files/a b", "my files/a b")] {
             assert_eq!(read(text), Ok(Target::Name(name.to_owned())));
+        }
+        for text in [
+            "/ipns/a-b.org/c d",
+            "ipns://a-b.org/c%20d",
+            "https://a--b-org.ipns.dweb.link/c%20d?x",
+            "http://[::1]/ipns/a-b.org/c%20d",
+        ] {
+            assert_eq!(read(text).unwrap().as_ipns_path(), Some("/ipns/a-b.org/c d"), "{text}");
         }
         for text in ["", "/ipfs/hello", "https://example.org/", "ROOT/..", "/no/such/file"] {
             assert!(matches!(read(text), Err(ParseTargetError::Cid(_))), "{text}");

@@ -105,8 +105,8 @@ pub enum ParseCidError {
     /// A path segment is not a valid file name.
     #[error("invalid path {0:?}: it has an empty, '.' or '..' segment")]
     BadSegment(String),
-    /// An IPNS name, which this node does not support.
-    #[error("cannot resolve the IPNS name {0:?}: open it in a browser and use the /ipfs/ address")]
+    /// An IPNS name where a CID is needed.
+    #[error("expected a CID, got the IPNS name {0:?}: `pop name resolve` prints its CID")]
     Ipns(String),
     /// A URL without a CID.
     #[error("the URL {0:?} contains no CID")]

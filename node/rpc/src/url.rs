@@ -38,6 +38,27 @@ fn parse_gateway_url(text: &str, host: &str, path: &str) -> Result<CidPath, Pars
     }
 }
 
+/// Returns the path `/ipns/NAME/…` for a text that [`CidPath`] has recognized as a path or a URL with an IPNS name.
+pub(crate) fn ipns_path(text: &str) -> Option<String> {
+    let text = text.trim_start().trim_end_matches(['\r', '\n']);
+    if text.starts_with("/ipns/") {
+        return Some(text.to_owned());
+    }
+    let (scheme, rest) = text.split_once("://")?;
+    let rest = rest.split(['?', '#']).next()?;
+    let (host, path) = rest.split_once('/').unwrap_or((rest, ""));
+    let path = match host.rsplit('@').next()?.split_once(".ipns.") {
+        _ if scheme.eq_ignore_ascii_case("ipns") => rest.to_owned(),
+        // In one label, a domain has `-` for a dot and `--` for a dash.
+        Some((label, _)) if !label.contains('.') => {
+            let parts: Vec<String> = label.split("--").map(|part| part.replace('-', ".")).collect();
+            format!("{}/{path}", parts.join("-"))
+        }
+        Some(_) | None => path.strip_prefix("ipns/")?.to_owned(),
+    };
+    Some(format!("/ipns/{}", name::to_text(&percent_decode_str(&path).collect::<Vec<u8>>())))
+}
+
 /// Parses a CID and a percent-encoded path below it.
 fn parse_content_path(cid: &str, path: &str) -> Result<CidPath, ParseCidError> {
     let cid = parse_cid(cid)?;

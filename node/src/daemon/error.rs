@@ -34,6 +34,9 @@ pub enum DaemonError {
     /// The records of sites and purges could not be read.
     #[error("records")]
     Records(#[from] pop_records::RecordError),
+    /// The IPNS names could not be read.
+    #[error("names")]
+    Names(#[from] pop_names::ChangeError),
     /// The wallet or its chain could not be opened.
     #[error("money")]
     Money(#[from] PaymentSetupError),
@@ -125,7 +128,7 @@ impl DaemonError {
                     PostgresError::Config(_) | PostgresError::Tls(_) | PostgresError::TransactionPooler,
                 ),
             ) => ErrorCode::Usage,
-            Self::Connector(_) => ErrorCode::Storage,
+            Self::Connector(_) | Self::Names(_) => ErrorCode::Storage,
             Self::Tx(error) => error.code,
             Self::Money(_)
             | Self::Net(_)
@@ -182,7 +185,7 @@ impl DaemonError {
             Self::Gateway(_) => "check --gateway-listen and the other settings of the gateway",
             Self::Connector(ConnectorError::Address(_)) => "write --address like test.example.bob",
             Self::Connector(ConnectorError::Postgres(error)) => postgres_hint(error),
-            Self::Connector(_) => "check the directory `state` of the repo",
+            Self::Connector(_) | Self::Names(_) => "check the directory `state` of the repo",
             Self::Links(LinkServeError::TlsRequired(_)) => {
                 "set --tls-cert-file and --tls-key-file, or listen on 127.0.0.1 behind a proxy with a certificate"
             }

@@ -154,6 +154,7 @@ pub(super) fn start_publishers(
     tasks: &mut JoinSet<&'static str>,
 ) {
     super::records::start(node, stop, tasks);
+    crate::names::start(node, stop, tasks);
     if !node.config.index_publish.is_empty() {
         let publisher = publish::publish_roots(node.clone(), key, stop.clone());
         tasks.spawn(publisher.instrument(tracing::info_span!("publisher")).boxed());

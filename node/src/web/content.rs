@@ -177,6 +177,11 @@ impl Content for NodeContent {
         zone.or_else(|| self.node.sites.served(host).map(Hosted::Site))
     }
 
+    /// Returns the resolver of IPNS names.
+    fn names(&self) -> Option<&dyn pop_gateway::names::NameService> {
+        Some(&self.node)
+    }
+
     /// Returns the names of the sites and zones.
     fn host_names(&self) -> Option<HostNames> {
         Some(self.node.host_names.subscribe())

@@ -37,6 +37,10 @@ const JSON: &str = "application/json";
 const RAW: &str = "application/vnd.ipld.raw";
 /// The content type of indexes that send one record in each line, as soon as they have found it.
 const NDJSON: &str = "application/x-ndjson";
+/// The content type of IPNS records.
+const IPNS_RECORD: &str = "application/vnd.ipfs.ipns-record";
+/// The size limit of an IPNS record, from its specification.
+const MAX_IPNS_RECORD: usize = 10 << 10;
 /// The value of the `Accept` header for the records of indexes.
 const ACCEPT_RECORDS: &str = "application/x-ndjson, application/json";
 /// The value of the `Accept` header for CARs.
@@ -193,6 +197,39 @@ impl HttpClient {
     ) -> Result<Buf, GatewayError> {
         let answer = self.request_json(self.client_for(&url).post(url).json(body), JSON, timeout).await?;
         answer.read_body(MAX_JSON).await?.ok_or_else(too_long)
+    }
+
+    /// Requests an IPNS record. An index without one answers with 404, or with another content type (IPIP-0513).
+    pub(crate) async fn get_name(
+        &self,
+        url: Url,
+        timeout: Duration,
+    ) -> Result<Option<Vec<u8>>, GatewayError> {
+        let answer = match self.request_json(self.get(url), IPNS_RECORD, timeout).await {
+            Err(GatewayError::NotFound { .. } | GatewayError::ContentType { .. }) => return Ok(None),
+            answer => answer?,
+        };
+        let too_long =
+            || GatewayError::Rejected(format!("the record is longer than {MAX_IPNS_RECORD} bytes"));
+        let record = answer.read_body(MAX_IPNS_RECORD).await?.ok_or_else(too_long)?;
+        Ok((!record.is_empty()).then(|| record.to_vec()))
+    }
+
+    /// Sends an IPNS record with a PUT request.
+    pub(crate) async fn put_name(
+        &self,
+        url: Url,
+        record: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<(), GatewayError> {
+        let request = self.client_for(&url).put(url.clone()).header(CONTENT_TYPE, IPNS_RECORD).body(record);
+        let answer = self.request_json(request, "text/plain, application/json", timeout).await?;
+        // Most redirects turn the request into a GET, whose success says nothing.
+        if *answer.response.url() == url {
+            Ok(())
+        } else {
+            Err(GatewayError::Redirect("a PUT was redirected".into()))
+        }
     }
 
     /// Sends a request to an index, whose response must be uncompressed.

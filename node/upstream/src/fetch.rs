@@ -220,6 +220,33 @@ impl Upstreams {
         routing::publish(&self.client, index, announcements, timeout).await
     }
 
+    /// Returns the unverified IPNS record of `name` from an HTTP index, or `None` if it has none.
+    ///
+    /// # Errors
+    /// The index does not answer, or its response is too long.
+    pub async fn get_name(
+        &self,
+        index: &BaseUrl,
+        name: &str,
+        timeout: Duration,
+    ) -> Result<Option<Vec<u8>>, GatewayError> {
+        self.client.get_name(index.api_url(&format!("routing/v1/ipns/{name}"), &[]), timeout).await
+    }
+
+    /// Stores an IPNS record of `name` at an HTTP index.
+    ///
+    /// # Errors
+    /// The index does not answer, or rejects the record.
+    pub async fn put_name(
+        &self,
+        index: &BaseUrl,
+        name: &str,
+        record: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<(), GatewayError> {
+        self.client.put_name(index.api_url(&format!("routing/v1/ipns/{name}"), &[]), record, timeout).await
+    }
+
     /// Waits until all threads have stopped using their stores. Must be called after all fetches have ended or been
     /// dropped.
     pub async fn close(&self) {

@@ -330,7 +330,7 @@ pub(crate) struct ExportArgs {
 /// The arguments of `pop get`.
 #[derive(Debug, Args)]
 pub(crate) struct GetArgs {
-    /// Content to retrieve: CID, CID/path, ticket, gateway URL, a name that `pop list` shows, or - to read a ticket from standard input
+    /// Content to retrieve: CID, CID/path, /ipns/NAME, ticket, gateway URL, a name that `pop list` shows, or - to read a ticket from standard input
     #[arg(value_name = "CID|TICKET")]
     pub(crate) target: Target,
     /// Output path, where existing files are replaced, or - for standard output [default: the name of the content, in the current directory]

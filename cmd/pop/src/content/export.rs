@@ -16,9 +16,11 @@ pub(super) async fn run(args: ExportArgs, context: &Context) -> Result<(), Error
     // Checked first, so that an invalid output path is reported even if no daemon is running.
     let chosen = output.as_deref().map(|path| OutputTarget::new(path, context)).transpose()?;
     let client = connect(&context.repo).await?;
-    let (cid, ticket) = resolve::resolve_content(&client, target).await?;
-    let path: PathBuf =
-        output.unwrap_or_else(|| format!("{}.car", file_name::safe_file_name(&cid, ticket.is_some())).into());
+    let is_ipns = target.as_ipns_path().is_some();
+    let (cid, ticket) = resolve::resolve_to_read(&client, target, context.output).await?;
+    let path: PathBuf = output.unwrap_or_else(|| {
+        format!("{}.car", file_name::safe_file_name(&cid, is_ipns || ticket.is_some())).into()
+    });
     let mut target = match chosen {
         Some(target) => target,
         None => OutputTarget::file(&path)?,

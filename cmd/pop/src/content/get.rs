@@ -134,10 +134,13 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), Error> {
     // Checked first, so that an invalid output path is reported even if no daemon is running.
     let chosen = args.output.as_deref().map(|path| OutputTarget::new(path, context)).transpose()?;
     let client = connect(&context.repo).await?;
-    let (cid, ticket) = resolve::resolve_content(&client, args.target).await?;
+    // The owner of the name can choose the name of the file, as the author of a ticket can.
+    let is_ipns = args.target.as_ipns_path().is_some();
+    let (cid, ticket) = resolve::resolve_to_read(&client, args.target, context.output).await?;
     let mut target = match chosen {
         None if !args.keep_only && args.depth.is_none() => {
-            let target = OutputTarget::file(Path::new(&file_name::safe_file_name(&cid, ticket.is_some())))?;
+            let target =
+                OutputTarget::file(Path::new(&file_name::safe_file_name(&cid, is_ipns || ticket.is_some())))?;
             // Checked here and not by the daemon, which may not have access to the caller's files.
             if !args.force {
                 target.check_unused()?;

@@ -17,7 +17,7 @@ pub(super) async fn run(
     context: &Context,
 ) -> Result<(), Error> {
     let client = connect(&context.repo).await?;
-    let (cid, ticket) = resolve::resolve_content(&client, target).await?;
+    let (cid, ticket) = resolve::resolve_to_read(&client, target, context.output).await?;
     let mut params = LsParams { ticket, peer, providers, ..LsParams::new(cid) };
     if let Some(timeout) = timeout {
         params.timeout = timeout;

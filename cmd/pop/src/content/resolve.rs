@@ -2,13 +2,32 @@
 
 use std::collections::BTreeSet;
 
-use pop_rpc::{CidPath, CidText, Client, Error, ErrorCode, FindParams, FindResult, Target, Ticket};
+use pop_rpc::{
+    CidPath, CidText, Client, Error, ErrorCode, FindParams, FindResult, NameResolveParams, Target, Ticket,
+};
+
+use crate::client::finish;
+use crate::output::Output;
 
 /// Maximum number of candidates listed for an ambiguous name.
 const MAX_LISTED: usize = 8;
 
+/// Resolves a target like [`resolve_content`], and also an IPNS name. Only commands that read content use it, because the
+/// owner of a name must not choose what this node shares or removes.
+pub(super) async fn resolve_to_read(
+    client: &Client,
+    target: Target,
+    output: Output,
+) -> Result<(CidPath, Option<Ticket>), Error> {
+    let Some(path) = target.as_ipns_path() else { return resolve_content(client, target).await };
+    let mut params = NameResolveParams::default();
+    params.name = path.to_owned();
+    let resolved = finish(client.name_resolve(params).await?, output).await?;
+    Ok((resolved.path.parse().map_err(|error| Error::of(ErrorCode::BadInput, &error))?, None))
+}
+
 /// Resolves a target to a CID path. If the target is a ticket, also returns the ticket.
-pub(super) async fn resolve_content(
+pub(crate) async fn resolve_content(
     client: &Client,
     target: Target,
 ) -> Result<(CidPath, Option<Ticket>), Error> {
@@ -47,6 +66,9 @@ pub(super) async fn resolve_root(client: &Client, target: Target) -> Result<CidT
 
 /// Returns all stored content with this name. Fails if there is none.
 async fn find_by_name(client: &Client, name: &str) -> Result<Vec<FindResult>, Error> {
+    if name.starts_with("/ipns/") {
+        return Err(Error::of(ErrorCode::Usage, &pop_rpc::ParseCidError::Ipns(name.to_owned())));
+    }
     let found = client.find(FindParams { name: name.to_owned() }).await?;
     if found.is_empty() {
         let message = format!("no content on this node is named {name:?}");

@@ -1,0 +1,180 @@
+//! API methods for IPNS names.
+
+use std::time::SystemTime;
+
+use pop_api_error::{ApiError, Result};
+use pop_names::{
+    ChangeError, ContentPath, DEFAULT_TTL, IpnsName, KeptName, LookupFailure, LookupMode, NameOwner,
+    ParseNameError, PathRoot, ResolveError, RouterReply,
+};
+use pop_net::PeerId;
+use pop_rpc::{
+    ErrorCode, NameEntry, NameImportParams, NamePublishParams, NameResolveParams, PublishedName, Reporter,
+    ResolvedName,
+};
+
+use crate::node::NodeState;
+
+/// Signs a new record and sends it to the routers. Fails if there are routers and none has accepted it.
+pub(super) async fn publish(
+    node: &NodeState,
+    params: NamePublishParams,
+    progress: &Reporter,
+) -> Result<PublishedName> {
+    let site = params.site.as_deref().map(pop_sites::parse_name).transpose()?;
+    let value = match (&params.value, &site) {
+        (Some(value), None) => value.parse().map_err(usage_error)?,
+        (None, Some(site)) => {
+            node.sites.roots().borrow().get(site).map(|root| (*root).into()).ok_or_else(|| {
+                ApiError::new(ErrorCode::NotFound, format!("this node has no site {site}"))
+                    .with_hint("deploy it first, with `pop site deploy`")
+            })?
+        }
+        _ => return Err(ApiError::new(ErrorCode::Usage, "a name needs either a value or a site")),
+    };
+    let label = params.key.or_else(|| site.clone()).unwrap_or_else(|| "default".to_owned());
+    let ttl = params.ttl.map_or(DEFAULT_TTL, |ttl| ttl.as_duration());
+    progress.report("send", 0, None);
+    let published = node.names.publisher.publish(NameOwner { label, site }, value, ttl).await;
+    let (name, replies) = published.map_err(change_error)?;
+    let mut published = PublishedName::default();
+    published.entry = to_entry(node, name).await;
+    for RouterReply { router, result } in replies {
+        match result {
+            Ok(()) => published.routers.push(router),
+            Err(error) => published.failures.push(format!("{router}: {error}")),
+        }
+    }
+    if published.routers.is_empty() && !published.failures.is_empty() {
+        let (name, failures) = (&published.entry.name, published.failures.join("; "));
+        return Err(ApiError::new(
+            ErrorCode::TimedOut,
+            format!("no router has accepted /ipns/{name}: {failures}"),
+        )
+        .with_hint(
+            "this node serves the new record and keeps trying; check --ipfs-bootstrap and --index-publish",
+        ));
+    }
+    Ok(published)
+}
+
+/// Resolves a name, or a path that begins with one.
+pub(super) async fn resolve(
+    node: &NodeState,
+    params: &NameResolveParams,
+    progress: &Reporter,
+) -> Result<ResolvedName> {
+    let text =
+        if params.name.starts_with('/') { params.name.clone() } else { format!("/ipns/{}", params.name) };
+    let mode = if params.fresh { LookupMode::Fresh } else { LookupMode::Cached };
+    let path = text.parse().map_err(usage_error)?;
+    progress.report("route", 0, None);
+    let found = node.names.resolver.resolve(path, mode).await.map_err(resolve_error)?;
+    let mut resolved = ResolvedName::default();
+    resolved.path = ContentPath { root: PathRoot::Cid(found.root), segments: found.segments }.to_string();
+    resolved.ttl_s = found.ttl.as_secs();
+    Ok(resolved)
+}
+
+/// Returns the own names by their keys, and then the imported ones.
+pub(super) async fn list(node: &NodeState) -> Vec<NameEntry> {
+    let mut entries = Vec::new();
+    for name in node.names.resolver.list() {
+        entries.push(to_entry(node, name).await);
+    }
+    entries.sort_by_cached_key(|entry| (entry.key.is_none(), entry.key.clone(), entry.name.clone()));
+    entries
+}
+
+/// Verifies and keeps a record.
+pub(super) async fn import(node: &NodeState, params: &NameImportParams) -> Result<NameEntry> {
+    let key = parse_key(&params.name).ok_or_else(|| {
+        ApiError::new(ErrorCode::Usage, format!("{:?} is not the name of an IPNS key", params.name))
+            .with_hint("give the name that the record belongs to, like --name k51…")
+    })?;
+    let name = node.names.resolver.import(key, &params.record, true).await.map_err(change_error)?;
+    Ok(to_entry(node, name).await)
+}
+
+/// Removes a name, which is given by itself or by the label of its key.
+pub(super) async fn remove(node: &NodeState, text: &str) -> Result<NameEntry> {
+    let names = node.names.resolver.list();
+    let own = names.iter().find(|name| name.owner.as_ref().is_some_and(|owner| owner.label == text));
+    let key = own.map(|name| name.record.key()).or_else(|| parse_key(text));
+    let key = key.ok_or_else(|| change_error(ChangeError::NotKept(format!("{text:?}"))))?;
+    Ok(to_entry(node, node.names.resolver.remove(key).await.map_err(change_error)?).await)
+}
+
+/// Parses `KEY` or `/ipns/KEY`.
+fn parse_key(text: &str) -> Option<PeerId> {
+    match text.strip_prefix("/ipns/").unwrap_or(text).parse().ok()? {
+        IpnsName::Key(key) => Some(key),
+        IpnsName::Domain(_) => None,
+    }
+}
+
+/// Converts a name to the type of the API.
+async fn to_entry(node: &NodeState, KeptName { record, owner }: KeptName) -> NameEntry {
+    let (fields, mut entry) = (record.fields(), NameEntry::default());
+    entry.name = IpnsName::Key(record.key()).to_string();
+    entry.dnslink = format!("dnslink=/ipns/{}", entry.name);
+    (entry.value, entry.sequence, entry.ttl_s) =
+        (fields.value.to_string(), fields.sequence, fields.ttl.as_secs());
+    entry.valid_for_s = fields.expires.duration_since(SystemTime::now()).ok().map(|left| left.as_secs());
+    if let Some(NameOwner { label, site }) = owner {
+        (entry.key, entry.site) = (Some(label), site);
+        entry.withheld = node.names.resolver.is_withheld(&fields.value).await;
+    }
+    entry
+}
+
+/// Converts the error for an invalid name or path.
+fn usage_error(error: ParseNameError) -> ApiError {
+    ApiError::of(ErrorCode::Usage, &error)
+}
+
+/// Adds the code and the next step to a failed resolution.
+fn resolve_error(error: ResolveError) -> ApiError {
+    use LookupFailure as F;
+    let (code, hint) = match &error.reason {
+        F::NoRouter => {
+            (ErrorCode::NotFound, "start the node with --ipfs fetch or --index URL, or use `pop name import`")
+        }
+        F::NoRecord | F::NotKept => (
+            ErrorCode::NotFound,
+            "check the name, and that its owner still publishes it; for your own, see `pop name list`",
+        ),
+        F::NoDnsLink => (ErrorCode::NotFound, "check the domain with `dig TXT _dnslink.DOMAIN`"),
+        F::SeveralDnsLinks | F::InvalidDnsLink(_) | F::Record(_) | F::TooDeep => {
+            (ErrorCode::BadInput, "ask the owner of the name to publish it again, or use a CID")
+        }
+        F::Unreachable(_) | F::TimedOut | F::Busy => {
+            (ErrorCode::TimedOut, "check the network, and try again")
+        }
+        F::Stopped => (ErrorCode::Interrupted, "start the node again"),
+    };
+    ApiError::of(code, &error).with_hint(hint)
+}
+
+/// Adds the code and the next step to a failed change.
+fn change_error(error: ChangeError) -> ApiError {
+    use ChangeError as E;
+    let (code, hint) = match &error {
+        E::Label(_) => (ErrorCode::Usage, "choose another one with --key"),
+        E::Record(_) => {
+            (ErrorCode::BadInput, "nothing was changed; check the name, and use its current record")
+        }
+        E::Withheld(_) => {
+            (ErrorCode::Refused, "make it public with `pop share ROOT --public`, or add it again")
+        }
+        E::TooLarge(..) => (ErrorCode::Refused, "use a shorter path"),
+        E::TooMany(_) => (ErrorCode::Refused, "remove one with `pop name remove`"),
+        E::NotKept(_) => (ErrorCode::NotFound, "`pop name list` shows the names"),
+        E::KeyFile { .. } => {
+            (ErrorCode::Storage, "check the file and the disk, or restore the key from a backup")
+        }
+        E::State(_) => (ErrorCode::Storage, "check the disk and its free space"),
+        E::Stopped(_) => (ErrorCode::Interrupted, "start the node again"),
+    };
+    ApiError::of(code, &error).with_hint(hint)
+}

@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use pop_api_error::ApiError;
-use pop_dag::{Block, Cid, identity_data};
+use pop_dag::{Block, Buf, Cid, identity_data, is_leaf};
 use pop_net::{IpfsPeer, PeerId, PriorityGuard};
 use pop_retrieval::{Attempt, FailureKind, Fetched, Purchase, SourceFailure};
 use pop_rpc::{ErrorCode, TransferDirection};
@@ -62,6 +62,8 @@ struct Retrieval<'a> {
     traversal: Arc<Mutex<Traversal>>,
     /// Whether blocks were stored since the traversal has last continued.
     has_stored: bool,
+    /// Whether the session knows all missing blocks, because none of them has links.
+    knows_all: bool,
     session: Session,
     providers: Vec<Provider>,
     candidates: VecDeque<IpfsPeer>,
@@ -87,8 +89,17 @@ pub(crate) async fn retrieve(
     let root = if identity_data(&request.root).is_some() { *first } else { request.root };
     let session = Session::new(root, usize::from(request.max_providers).max(1));
     let (providers, candidates) = Default::default();
-    let mut run =
-        Retrieval { bitswap, attempt, traversal, has_stored: false, session, providers, candidates, events };
+    let mut run = Retrieval {
+        bitswap,
+        attempt,
+        traversal,
+        has_stored: false,
+        knows_all: false,
+        session,
+        providers,
+        candidates,
+        events,
+    };
     run.add_needed(missing);
     let (mut errors, mut arrived, mut tick) = (Vec::new(), Vec::new(), tokio::time::interval(TICK));
     let result = loop {
@@ -124,7 +135,15 @@ async fn traverse(
     let work = move || -> Result<_, UpstreamError> {
         let mut traversal = traversal.lock();
         blocks.into_iter().try_for_each(|block| traversal.store(block))?;
-        limit.map_or(Ok(Vec::new()), |limit| traversal.missing_blocks(limit))
+        let Some(limit) = limit else { return Ok(Vec::new()) };
+        loop {
+            let missing = traversal.missing_blocks(limit)?;
+            // Kubo claims to lack the block of an empty file.
+            match missing.iter().find_map(|cid| Block::verify(*cid, Buf::new()).ok()) {
+                Some(empty) => traversal.store(empty)?,
+                None => return Ok(missing),
+            }
+        }
     };
     Ok(bitswap.0.pool.run(work).await??)
 }
@@ -239,12 +258,21 @@ impl Retrieval<'_> {
         }
         self.has_stored |= !blocks.is_empty();
         let limit = (self.session.needed().len() + 2 * LOOKAHEAD).min(MAX_NEEDED);
-        let limit = (self.has_stored && self.session.unasked() < LOOKAHEAD).then_some(limit);
+        let is_due = if self.knows_all {
+            self.session.needed().len() == 0
+        } else {
+            self.session.unasked() < LOOKAHEAD
+        };
+        let limit = (self.has_stored && is_due).then_some(limit);
         if blocks.is_empty() && limit.is_none() {
             return Ok(false);
         }
         let missing = traverse(self.bitswap, &self.traversal, blocks, limit).await?;
         self.has_stored &= limit.is_none();
+        if let Some(limit) = limit {
+            self.knows_all =
+                missing.len() < limit && missing.iter().all(|cid| is_leaf(cid) && !is_unusual(cid));
+        }
         let is_complete = limit.is_some() && missing.is_empty();
         self.add_needed(missing);
         Ok(is_complete)

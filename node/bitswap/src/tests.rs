@@ -275,6 +275,15 @@ async fn providers_with_different_parts_complete_each_other() {
 }
 
 #[tokio::test]
+async fn the_empty_block_needs_no_provider() {
+    let (dag, provider) = (Dag::list(vec![Block::of(Codec::Raw, "".into())]), Node::start());
+    dag.commit(&provider.store, true, |at| at == 1);
+    let node = Node::knowing(&[provider.net()]).await;
+    node.get(dag.root(), |_| ()).await.unwrap();
+    assert_eq!(node.has(&dag), [true; 2]);
+}
+
+#[tokio::test]
 async fn blocks_with_other_hash_functions_are_verified() {
     // The double SHA2-256, and a truncated one.
     let leaf = |number: u8| {

@@ -44,6 +44,7 @@ mod wallet;
 mod ways_out;
 mod webhooks;
 mod zone_cache;
+mod zone_cluster;
 mod zones;
 
 /// The CID of content that no node has.

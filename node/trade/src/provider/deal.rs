@@ -166,7 +166,9 @@ pub(crate) async fn read_request(
     let ClientMessage::Open(open) = first else {
         return Err(DealAborted::new(RefusalCode::Protocol, "the first message must open a deal"));
     };
-    if state.shared.draining.is_cancelled() {
+    // The gateway still accepts deploys for a while, and only this node has their files.
+    let is_for_cluster = matches!(open.grant, Grant::Member { retrieve: None });
+    if state.shared.draining.is_cancelled() && !is_for_cluster {
         return Err(DealAborted::new(RefusalCode::Busy, "the node is stopping"));
     }
     Ok((open, legacy_start))

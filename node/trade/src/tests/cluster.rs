@@ -42,3 +42,15 @@ async fn only_members_get_content_for_free() {
     let (root, _) = alone.add_file(MIB, 1);
     assert!(refused(ask(&member, &alone, root).await));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_stops_still_sends_stored_content_to_members() {
+    let bank = Arc::default();
+    let provider = Node::start(Setup::member(0, price(), &bank));
+    let (root, _) = provider.add_file(MIB, 1);
+    provider.shared.draining.cancel();
+    let member = Node::start(Setup::member(1, price(), &bank));
+    assert!(matches!(ask(&member, &provider, root).await, ProviderMessage::Accept { .. }));
+    let stranger = Node::start(Setup { key: None, ..Setup::member(2, price(), &bank) });
+    assert!(matches!(ask(&stranger, &provider, root).await, ProviderMessage::Refused { .. }));
+}

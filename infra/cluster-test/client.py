@@ -28,6 +28,10 @@ class ClosedWhileIdle(Exception):
 class Client:
     def __init__(self, options):
         self.host, self.port = options["host"], options.get("port", 80)
+        # The site or zone to ask for.
+        self.name = options.get("name", self.host)
+        # Whether the files change, and all lines of a version are equal.
+        self.one_version = options.get("one_version", False)
         self.files = list(options["files"].items())
         # The time between two requests of a connection; 0 sends as many as possible.
         self.pause = options.get("pause", 0)
@@ -78,7 +82,7 @@ class Client:
             connection = await asyncio.open_connection(self.host, self.port)
         reader, writer = connection
         try:
-            writer.write(f"GET {path} HTTP/1.1\r\nHost: {self.host}\r\n\r\n".encode())
+            writer.write(f"GET {path} HTTP/1.1\r\nHost: {self.name}\r\n\r\n".encode())
             head = await reader.readuntil(b"\r\n\r\n")
         except (asyncio.IncompleteReadError, ConnectionError) as error:
             writer.close()
@@ -92,6 +96,8 @@ class Client:
             raise ValueError(f"{status}: {body[:100]!r}")
         if digest and hashlib.sha256(body).hexdigest() != digest:
             raise ValueError("wrong content")
+        if self.one_version and body != body[:body.index(b"\n") + 1] * body.count(b"\n"):
+            raise ValueError("mixed versions")
         if headers.get("connection") == "close":
             writer.close()
             return None

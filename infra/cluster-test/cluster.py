@@ -86,7 +86,7 @@ class Cluster:
             return {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}}
 
         self.apply(labelled(self.namespace, "restricted"), labelled(self.tools, "privileged"))
-        script = {"client.py": (HERE / "client.py").read_text()}
+        script = {name: (HERE / name).read_text() for name in ("client.py", "publisher.py")}
         scripts = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "scripts"}, "data": script}
         mounts = [{"name": "scripts", "mountPath": "/scripts"}]
         client = self.tool_pod(CLIENT, mounts, [{"name": "scripts", "configMap": {"name": "scripts"}}])

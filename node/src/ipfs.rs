@@ -10,7 +10,7 @@ use pop_config::{Config, IpfsMode};
 use pop_dag::Cid;
 use pop_gateway::admin::Sample;
 use pop_gateway::{DenyList, ListError, ServeError};
-use pop_net::{BITSWAP, IpfsPeer, Reachability};
+use pop_net::{BITSWAP, IpfsPeer};
 use pop_retrieval::SourceFailure;
 use pop_retrieval::upstream::UpstreamClient;
 use pop_rpc::{CheckStatus, Diagnosis, Finding};
@@ -19,6 +19,7 @@ use pop_trade::{InboundProtocol, Parts, Router, StreamLimits};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::dht::DhtServices;
 use crate::node::NodeState;
 
 /// The streams that wait to be handed to Bitswap, which has limits of its own.
@@ -126,10 +127,15 @@ pub(crate) async fn metrics(node: &NodeState) -> Vec<Sample> {
     });
     let peers =
         Sample::gauge("pop_ipfs_peers", "Connected IPFS peers", u64::try_from(peers).unwrap_or(u64::MAX));
-    [peers].into_iter().chain(bytes).chain(faults).collect()
+    [peers]
+        .into_iter()
+        .chain(bytes)
+        .chain(faults)
+        .chain(node.dht.iter().flat_map(DhtServices::samples))
+        .collect()
 }
 
-/// Adds the check `ipfs` unless IPFS is off. Such a node is of use without other nodes, so their lack is only a warning.
+/// Adds the checks for IPFS, unless it is off. Such a node is of use without other nodes, so their lack is only a warning.
 pub(crate) async fn add_finding(node: &NodeState, diagnosis: &mut Diagnosis) {
     let Some(finding) = check(node).await else { return };
     for lonely in diagnosis
@@ -140,31 +146,25 @@ pub(crate) async fn add_finding(node: &NodeState, diagnosis: &mut Diagnosis) {
         lonely.status = CheckStatus::Warning;
     }
     diagnosis.findings.push(finding);
+    diagnosis.findings.extend(node.dht.iter().flat_map(DhtServices::findings));
 }
 
-/// Checks whether the node can fetch from IPFS peers, and whether they can fetch from it. Returns `None` if IPFS is off.
+/// Checks whether the node can fetch from IPFS peers. Returns `None` if IPFS is off.
 async fn check(node: &NodeState) -> Option<Finding> {
     node.ipfs.as_ref()?;
     let (bootstrap, is_sharing) = (node.net.ipfs_bootstrap(), node.config.ipfs == IpfsMode::Share);
     let is_reached = join_all(bootstrap.iter().map(|peer| can_reach(node, peer))).await.contains(&true);
     let peers = node.net.ipfs_peers().await.unwrap_or_default().len();
-    let problem = if bootstrap.is_empty() && node.settings.borrow().index.is_empty() {
+    let problem = if node.dht.as_ref().is_some_and(DhtServices::is_connected) {
+        // Remembered servers replace the entry points.
+        None
+    } else if bootstrap.is_empty() && node.settings.borrow().index.is_empty() {
         Some((
             "no entry point to the IPFS network is set",
             "set ipfs_bootstrap to the address of a kubo node",
         ))
     } else if !bootstrap.is_empty() && !is_reached {
         Some(("no peer of ipfs_bootstrap can be reached", "check their addresses, and that they run"))
-    } else if is_sharing && !node.price.is_free() {
-        Some((
-            "nothing is shared with IPFS, because this node has a price",
-            "set price to 0, or ipfs to fetch",
-        ))
-    } else if is_sharing && node.net.reachability() != Reachability::Public {
-        Some((
-            "IPFS peers in other networks may not reach this node",
-            "open its port, and set announce to its public address",
-        ))
     } else {
         None
     };

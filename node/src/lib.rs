@@ -6,6 +6,7 @@ mod api;
 pub mod connector;
 mod connector_error;
 pub mod daemon;
+mod dht;
 mod dns_discovery;
 pub mod doctor;
 mod embedded;

@@ -9,6 +9,7 @@ use futures::{FutureExt, StreamExt};
 use pop_config::{Config, ConfigCheckError};
 use pop_content::private::PrivateContent;
 use pop_dag::Cid;
+use pop_dht::Dht;
 use pop_names::{IpnsName, NameBackend, NameMap, NamePublisher, Names, RecordRouter, RouterError};
 use pop_net::PeerId;
 use pop_retrieval::upstream::UpstreamClient;
@@ -122,13 +123,13 @@ pub(crate) fn check_settings(config: &Config) -> Result<(), ConfigCheckError> {
 ///
 /// # Errors
 /// The state cannot be read.
-pub(crate) fn open(node: &NodeParts) -> Result<NodeNames, pop_names::ChangeError> {
+pub(crate) fn open(node: &NodeParts, dht: Option<Dht>) -> Result<NodeNames, pop_names::ChangeError> {
     // The start of the daemon has checked the setting.
     let map = NameMap::parse(&node.config.name_map).unwrap_or_default();
     let sources = NameSources {
         settings: node.settings.subscribe(),
         upstream: node.upstream.clone(),
-        dht: None,
+        dht: dht.map(|dht| -> Arc<dyn RecordRouter> { Arc::new(dht) }),
         store: node.store.clone(),
         private: node.private.clone(),
     };

@@ -29,6 +29,8 @@ use crate::traffic::Traffic;
 pub(crate) struct NodeState {
     parts: Arc<NodeParts>,
     pub(crate) sites: Sites,
+    /// The client for the DHT of IPFS, unless IPFS is off.
+    pub(crate) dht: Option<crate::dht::DhtServices>,
     pub(crate) names: Arc<crate::names::NodeNames>,
 }
 
@@ -91,7 +93,9 @@ pub(crate) struct StopRequest {
 
 impl NodeState {
     pub(crate) fn new(parts: NodeParts) -> Result<Self, pop_names::ChangeError> {
-        let names = Arc::new(crate::names::open(&parts)?);
+        let NodeParts { ipfs, net, store, pool, config, repo, .. } = &parts;
+        let dht = ipfs.as_ref().map(|bitswap| crate::dht::open(bitswap, net, store, pool, config, repo));
+        let names = Arc::new(crate::names::open(&parts, dht.as_ref().map(|dht| dht.client.clone()))?);
         let sites = Sites::new(pop_sites::Parts {
             store: parts.store.clone(),
             private: parts.private.clone(),
@@ -101,7 +105,7 @@ impl NodeState {
             members: parts.members.clone(),
             backed: parts.backed.clone(),
         });
-        Ok(Self { parts: Arc::new(parts), names, sites })
+        Ok(Self { parts: Arc::new(parts), dht, names, sites })
     }
 
     /// Returns the running transfers with other nodes and with IPFS peers.

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use futures::{AsyncWriteExt, StreamExt};
 use parking_lot::Mutex;
-use pop_net::{IPFS_KAD, IpfsPeer, NetHandle, PeerId};
+use pop_net::{IPFS_KAD, IpfsPeer, NetHandle, OpenError, PeerId};
 use pop_task::{Pool, error_chain};
 use prost::Message as _;
 use tokio::sync::Semaphore;
@@ -65,7 +65,7 @@ pub struct DhtStatus {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LookupError {
-    /// There are no bootstrap peers, and no servers from earlier runs.
+    /// No bootstrap peer is a server, and there are none from earlier runs.
     #[error("no server of the IPFS DHT is known")]
     NoServers,
     /// All requests have failed.
@@ -193,7 +193,10 @@ impl Dht {
                     }
                 }
                 Some((server, Err(error))) => {
-                    failure = LookupError::NoAnswer(error_chain(&error));
+                    // A bootstrap peer may be there only for Bitswap.
+                    if !matches!(error, ExchangeError::Open(OpenError::Unsupported { .. })) {
+                        failure = LookupError::NoAnswer(error_chain(&error));
+                    }
                     lookup.on_result(server, None);
                 }
                 None => break,

@@ -5,8 +5,9 @@ use std::ops::ControlFlow;
 
 use async_trait::async_trait;
 use futures::channel::mpsc::{self, UnboundedSender};
+use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
-use futures::{StreamExt, future};
+use futures::{FutureExt, StreamExt, future};
 use pop_dag::Cid;
 use pop_names::{RecordRouter, RouterError};
 use pop_net::{IpfsPeer, PeerId};
@@ -27,18 +28,20 @@ impl Dht {
     ///
     /// # Errors
     /// No server answers in time. To know no provider is not an error.
-    pub async fn find_providers(
-        &self,
+    pub fn find_providers<'a>(
+        &'a self,
         cid: Cid,
-        found: &(dyn Fn(IpfsPeer) + Send + Sync),
-    ) -> Result<(), LookupError> {
+        found: &'a (dyn Fn(IpfsPeer) + Send + Sync),
+    ) -> BoxFuture<'a, Result<(), LookupError>> {
         let (unknown, to_find) = mpsc::unbounded();
-        let find_addresses = to_find.for_each_concurrent(PARALLEL_PEERS, |peer| async move {
+        let find_addresses = to_find.for_each_concurrent(PARALLEL_PEERS, move |peer| async move {
             if let Ok(Some(provider)) = self.find_peer(peer).await {
                 found(provider);
             }
         });
-        future::join(self.collect_providers(cid, found, unknown), find_addresses).await.0
+        future::join(self.collect_providers(cid, found, unknown), find_addresses)
+            .map(|(result, ())| result)
+            .boxed()
     }
 
     /// Returns a peer with its addresses, or `None` if no server knows one that can be dialled. Cancel safe.

@@ -155,6 +155,9 @@ pub(super) fn start_publishers(
 ) {
     super::records::start(node, stop, tasks);
     crate::names::start(node, stop, tasks);
+    if let Some(dht) = &node.dht {
+        dht.start(&node.pool, stop, tasks);
+    }
     if !node.config.index_publish.is_empty() {
         let publisher = publish::publish_roots(node.clone(), key, stop.clone());
         tasks.spawn(publisher.instrument(tracing::info_span!("publisher")).boxed());

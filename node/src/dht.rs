@@ -1,0 +1,232 @@
+//! The node's client for the IPFS DHT: its start, its adapters for Bitswap, and its findings and metrics.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::FutureExt;
+use pop_bitswap::{Bitswap, IpfsFinder, SharedContent};
+use pop_config::{Config, IpfsMode};
+use pop_dag::Cid;
+use pop_dht::{AnnounceStatus, Announcer, Dht, DhtStatus, LookupError, SharingPolicy, Visibility};
+use pop_gateway::admin::Sample;
+use pop_net::{IpfsPeer, NetHandle};
+use pop_retrieval::SourceFailure;
+use pop_rpc::{CheckStatus, Finding};
+use pop_store::Store;
+use pop_task::Pool;
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+
+/// The client, and with `--ipfs share` the announcer.
+#[derive(Clone)]
+pub(crate) struct DhtServices {
+    pub(crate) client: Dht,
+    announcer: Option<Announcer>,
+}
+
+/// The DHT as the place where Bitswap finds providers.
+struct DhtFinder(Dht);
+
+/// The rules of the Bitswap server as those for announcements.
+struct BitswapPolicy(SharedContent);
+
+/// Creates the client, and lets Bitswap ask it for providers. Blocks the thread, briefly.
+pub(crate) fn open(
+    bitswap: &Bitswap,
+    net: &NetHandle,
+    store: &Store,
+    pool: &Pool,
+    config: &Config,
+    repo: &Path,
+) -> DhtServices {
+    let client = Dht::new(net.clone(), repo);
+    bitswap.add_finder(Arc::new(DhtFinder(client.clone())));
+    let announcer = (config.ipfs == IpfsMode::Share).then(|| {
+        let policy = Arc::new(BitswapPolicy(bitswap.shared().clone()));
+        Announcer::new(client.clone(), store.clone(), pool.clone(), policy, config.announce.clone(), repo)
+    });
+    DhtServices { client, announcer }
+}
+
+impl DhtServices {
+    /// Starts the tasks that find servers and announce content.
+    pub(crate) fn start(&self, pool: &Pool, stop: &CancellationToken, tasks: &mut JoinSet<&'static str>) {
+        let refresh = self.client.clone().run(pool.clone(), stop.clone()).map(|()| "ipfs dht");
+        tasks.spawn(refresh.instrument(tracing::info_span!("ipfs dht")).boxed());
+        if let Some(announcer) = self.announcer.clone() {
+            let announce = announcer.run(stop.clone()).map(|()| "announcer");
+            tasks.spawn(announce.instrument(tracing::info_span!("announcer")).boxed());
+        }
+    }
+
+    /// Returns whether the last lookup has succeeded.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.client.status().last_lookup == Some(Ok(()))
+    }
+
+    /// Returns the results of the checks for `pop doctor`.
+    pub(crate) fn findings(&self) -> Vec<Finding> {
+        let announcing = self.announcer.as_ref().map(|announcer| check_announcing(&announcer.status()));
+        check_servers(&self.client.status()).into_iter().chain(announcing).collect()
+    }
+
+    /// Returns the metrics.
+    pub(crate) fn samples(&self) -> Vec<Sample> {
+        let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+        let status = self.client.status();
+        let mut samples = vec![
+            Sample::gauge(
+                "pop_ipfs_dht_servers",
+                "Remembered servers of the IPFS DHT",
+                count(status.servers),
+            ),
+            Sample::counter("pop_ipfs_dht_lookups_total", "Lookups in the IPFS DHT", status.lookups),
+        ];
+        for (result, requests) in status.requests {
+            let sample = Sample::counter(
+                "pop_ipfs_dht_requests_total",
+                "Requests to servers of the IPFS DHT",
+                requests,
+            );
+            samples.push(sample.with_label("result", result));
+        }
+        if let Some(status) = self.announcer.as_ref().map(Announcer::status) {
+            let findable = "Whether IPFS peers can find and reach this node";
+            samples.extend([
+                Sample::gauge("pop_ipfs_findable", findable, status.is_findable().into()),
+                Sample::gauge("pop_ipfs_announce_keys", "CIDs that this node announces", count(status.keys)),
+                Sample::gauge(
+                    "pop_ipfs_announce_backlog",
+                    "CIDs that wait to be announced",
+                    count(status.backlog),
+                ),
+                Sample::counter(
+                    "pop_ipfs_announced_total",
+                    "Confirmed announcements",
+                    count(status.confirmed),
+                ),
+            ]);
+        }
+        samples
+    }
+}
+
+#[async_trait]
+impl IpfsFinder for DhtFinder {
+    fn name(&self) -> String {
+        "the IPFS DHT".to_owned()
+    }
+
+    async fn find(
+        &self,
+        root: Cid,
+        _timeout: Duration,
+        found: &(dyn Fn(IpfsPeer) + Send + Sync),
+    ) -> Result<(), SourceFailure> {
+        self.0.find_providers(root, found).await.map_err(|error| match error {
+            // Nothing has failed on a node that uses only indexes and named peers.
+            LookupError::NoServers => SourceFailure::not_found(error),
+            _ => SourceFailure::unavailable(error),
+        })
+    }
+}
+
+impl SharingPolicy for BitswapPolicy {
+    fn is_open(&self) -> bool {
+        self.0.is_open()
+    }
+
+    fn is_denied(&self, cid: &Cid) -> bool {
+        self.0.is_denied(cid)
+    }
+
+    fn deny_version(&self) -> u64 {
+        self.0.deny_version()
+    }
+}
+
+/// Creates a finding, which is a warning if it has a next step.
+fn finding(check: &str, message: String, next_step: Option<&str>) -> Finding {
+    let status = if next_step.is_some() { CheckStatus::Warning } else { CheckStatus::Ok };
+    Finding { check: check.to_owned(), status, message, next_step: next_step.map(str::to_owned) }
+}
+
+/// Checks whether servers of the DHT answer. The check `ipfs` reports that there is no entry point.
+fn check_servers(status: &DhtStatus) -> Option<Finding> {
+    let (message, next_step) = match &status.last_lookup {
+        Some(Ok(())) => {
+            (format!("the IPFS DHT answers; {} of its servers are remembered", status.servers), None)
+        }
+        Some(Err(LookupError::NoServers)) => return None,
+        Some(Err(error)) => (
+            error.to_string(),
+            Some("check the connection to the internet, and name a running IPFS node with --ipfs-bootstrap"),
+        ),
+        None => ("no server of the IPFS DHT has answered yet".to_owned(), Some("check again in a minute")),
+    };
+    Some(finding("ipfs dht", message, next_step))
+}
+
+/// Checks whether IPFS peers can find the content of this node, and connect to it.
+fn check_announcing(status: &AnnounceStatus) -> Finding {
+    const OPEN_PORT: &str =
+        "forward the node's port in your router and name the public address with --announce";
+    let waiting = if status.backlog == 0 { "none".to_owned() } else { status.backlog.to_string() };
+    let progress =
+        format!("{} CIDs announced, {waiting} waiting", status.keys.saturating_sub(status.backlog));
+    let (message, next_step) = match (status.visibility, &status.error) {
+        (Visibility::Closed, _) => (
+            "nothing is announced to IPFS while this node has a price or has reached its monthly cap"
+                .to_owned(),
+            Some("remove the price or raise the cap, or use --ipfs fetch"),
+        ),
+        (Visibility::NoAddress, _) => {
+            ("IPFS nodes cannot find this node, because it has no public address".to_owned(), Some(OPEN_PORT))
+        }
+        (Visibility::Indirect | Visibility::Direct, Some(error)) => (
+            format!("{progress}: {error}"),
+            Some("the node tries again by itself; if this lasts, check the connection and --ipfs-bootstrap"),
+        ),
+        (Visibility::Indirect, None) => {
+            (format!("{progress}, but IPFS nodes cannot connect to this node directly"), Some(OPEN_PORT))
+        }
+        (Visibility::Direct, None) if status.is_findable() => {
+            (format!("IPFS nodes can find this node: {progress}"), None)
+        }
+        (Visibility::Direct, None) => (progress, None),
+    };
+    finding("announcing", message, next_step)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_node_counts_as_findable_only_with_records_and_a_direct_address() {
+        use CheckStatus::{Ok, Warning};
+        for (visibility, backlog, error, expected, text) in [
+            (
+                Visibility::Direct,
+                0,
+                None,
+                Ok,
+                "IPFS nodes can find this node: 9 CIDs announced, none waiting",
+            ),
+            (Visibility::Direct, 9, None, Ok, "0 CIDs announced, 9 waiting"),
+            (Visibility::Direct, 2, Some("offline"), Warning, "7 CIDs announced, 2 waiting: offline"),
+            (Visibility::Indirect, 0, None, Warning, "9 CIDs announced, none waiting, but IPFS nodes cannot"),
+            (Visibility::NoAddress, 0, None, Warning, "IPFS nodes cannot find this node"),
+            (Visibility::Closed, 0, None, Warning, "nothing is announced"),
+        ] {
+            let mut status = AnnounceStatus::default();
+            (status.visibility, status.keys, status.backlog) = (visibility, 9, backlog);
+            status.error = error.map(str::to_owned);
+            let finding = check_announcing(&status);
+            assert!(finding.status == expected && finding.message.starts_with(text), "{finding:?}");
+        }
+    }
+}

@@ -11,6 +11,8 @@ use super::*;
 use crate::event::Counters;
 use crate::streams::{OpenTimeouts, StreamsBehaviour};
 
+const IDENTIFY: &str = "/ipfs/id/1.0.0";
+
 /// The protocols of a relay that is no pop node.
 #[derive(NetworkBehaviour)]
 pub(super) struct ForeignRelay {
@@ -87,16 +89,20 @@ async fn a_connection_without_identify_does_not_end_the_other_connections_of_its
         })
     };
     // The first connection has not sent its message yet when the second one fails.
-    let (mut kept, mut failing) = (with_protocols(&["/ipfs/id/1.0.0", TRANSFER]), with_protocols(&[]));
+    let (mut kept, mut failing) =
+        (with_protocols(&[IDENTIFY, "/pop/ping/1.0.0", TRANSFER]), with_protocols(&[]));
     kept.dial(node.address().await).unwrap();
-    let next_stream = async |swarm: &mut Swarm<StreamsBehaviour>| loop {
-        match swarm.select_next_some().await {
-            SwarmEvent::Behaviour(inbound) => return inbound,
+    // Holds all streams, because a ping that fails closes the connection too.
+    let mut streams = Vec::new();
+    let mut wait_for_stream = async |protocol: &str| loop {
+        match kept.select_next_some().await {
+            SwarmEvent::Behaviour(inbound) if inbound.protocol.as_ref() == protocol => return inbound,
+            SwarmEvent::Behaviour(inbound) => streams.push(inbound),
             SwarmEvent::ConnectionClosed { .. } => panic!("the working connection was closed"),
             _ => {}
         }
     };
-    let _identify = within(next_stream(&mut kept)).await;
+    let _identify = within(wait_for_stream(IDENTIFY)).await;
     failing.dial(node.address().await).unwrap();
     within(async {
         while !matches!(failing.select_next_some().await, SwarmEvent::ConnectionClosed { .. }) {}
@@ -107,7 +113,7 @@ async fn a_connection_without_identify_does_not_end_the_other_connections_of_its
         futures::AsyncWriteExt::flush(&mut stream).await.unwrap();
         stream
     };
-    let (_stream, inbound) = within(async { tokio::join!(send, next_stream(&mut kept)) }).await;
+    let (_stream, inbound) = within(async { tokio::join!(send, wait_for_stream(TRANSFER)) }).await;
     assert_eq!(inbound.protocol.as_ref(), TRANSFER);
     node.shutdown().await;
 }
@@ -117,7 +123,7 @@ async fn a_peer_whose_identify_message_never_arrives_is_disconnected() {
     let node = Node::start(|config| config.limits.identify = Duration::from_secs(1));
     // Accepts the stream for the message and sends nothing.
     let timeouts = OpenTimeouts { dial: DEADLINE, open: DEADLINE, punch: Duration::ZERO };
-    let silent = [StreamProtocol::new("/ipfs/id/1.0.0")];
+    let silent = [StreamProtocol::new(IDENTIFY)];
     let mut other = swarm(|_| {
         StreamsBehaviour::new(silent.into(), timeouts, Arc::<Counters>::default(), Shaper::default())
     });

@@ -115,6 +115,7 @@ const CRATES: &[Crate] = &[
     Crate { name: "pop-sites", layer: 10, may_use: &[ANY_LOWER] },
     Crate { name: "pop-bitswap", layer: 10, may_use: &[ANY_LOWER] },
     Crate { name: "pop-dht", layer: 10, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-history", layer: 10, may_use: &[ANY_LOWER] },
     Crate { name: "pop-node", layer: 11, may_use: &[ANY_LOWER] },
     // Tests use the simulated Filecoin node of `pop-chain`, a wallet for Interledger, and `pop-net` for IPFS peers.
     Crate {

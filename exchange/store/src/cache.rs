@@ -13,6 +13,7 @@ use pop_evict::{
 };
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 
+use crate::changes::RefActivity;
 use crate::error::{Error, KeyValueError};
 use crate::refs::{self, RefMeta};
 use crate::state::{Batch, KeyValueStore};
@@ -35,6 +36,7 @@ pub(crate) struct CacheState {
     counted_uses: RecentProbationUses,
     revenue_totals: RevenueTotals,
     pub(crate) totals: RefTotals,
+    pub(crate) activity: RefActivity,
 }
 
 /// The number and the total size of the refs in a category, such as pinned refs.
@@ -126,7 +128,17 @@ impl CacheState {
         let policy = WithCopies::new(policy, capacity);
         let shadows = ShadowPolicies::new(capacity, 0);
         let counted_uses = RecentProbationUses::default();
-        Ok(Self { policy_kind, policy, shadows, block_capacity, counted_uses, revenue_totals, totals })
+        let activity = RefActivity::default();
+        Ok(Self {
+            policy_kind,
+            policy,
+            shadows,
+            block_capacity,
+            counted_uses,
+            revenue_totals,
+            totals,
+            activity,
+        })
     }
 
     /// Sets the space for all blocks, and tells the policies how much of it the pinned refs leave.
@@ -140,6 +152,7 @@ impl CacheState {
     /// Updates the policy and the totals after a ref has changed from `old` to `new`. `None` means that the ref did not
     /// exist before, or was deleted.
     fn update_ref(&mut self, old: Option<&RefMeta>, new: Option<&RefMeta>) {
+        old.or(new).into_iter().for_each(|meta| self.activity.mark_changed(&meta.root));
         if let Some(old) = old {
             self.revenue_totals.sub(old);
             self.totals.sub(old);
@@ -192,8 +205,9 @@ impl CacheState {
         true
     }
 
-    /// Updates the revenue totals for a ref.
+    /// Updates the revenue totals for a ref whose counters change.
     pub(crate) fn update_revenue(&mut self, old: &RefMeta, new: &RefMeta) {
+        self.activity.mark_changed(&new.root);
         self.revenue_totals.sub(old);
         self.revenue_totals.add(new);
     }

@@ -29,7 +29,11 @@ impl StoreInner {
                 return Ok(false);
             }
             match chosen.and_then(|()| self.delete_refs(victims.clone())) {
-                Ok(deleted) => deleted,
+                Ok(deleted) => {
+                    let mut cache = self.cache.lock();
+                    victims.iter().for_each(|meta| cache.activity.count_eviction(meta));
+                    deleted
+                }
                 Err(error) => {
                     self.restore_victims(&victims)?;
                     return Err(error);

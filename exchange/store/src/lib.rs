@@ -19,6 +19,7 @@
 mod annotations;
 mod bytes_at;
 mod cache;
+mod changes;
 mod clean;
 mod close;
 mod commit;

@@ -47,9 +47,18 @@ pub(crate) type Names = BTreeMap<String, NameRow>;
 
 /// Returns all named entries of a root.
 pub(crate) fn all(state: &KeyValueStore, root: &Cid) -> Result<Names, KeyValueError> {
+    first(state, root, usize::MAX)
+}
+
+/// Returns at most `limit` named entries of a root.
+pub(crate) fn first(state: &KeyValueStore, root: &Cid, limit: usize) -> Result<Names, KeyValueError> {
     let prefix = key_prefix(root);
-    let mut rows = state.scan(KEYS, &prefix)?;
+    let mut rows = state.scan_first(KEYS, &prefix, limit)?;
     rows.iter_mut().for_each(|(key, _)| drop(key.drain(..prefix.len().min(key.len()))));
+    if rows.len() == limit {
+        // Further rows of a long name may be missing.
+        rows.retain(|(key, _)| name_hash(key).is_none());
+    }
     rows.chunk_by(|(a, _), (b, _)| name_hash(a).is_some_and(|name| name_hash(b) == Some(name)))
         .map(decode_name)
         .collect()

@@ -211,9 +211,19 @@ impl KeyValueStore {
     /// # Errors
     /// The database returns an error.
     pub fn scan(&self, table: &str, prefix: &[u8]) -> Result<Vec<Row>, KeyValueError> {
+        self.scan_first(table, prefix, usize::MAX)
+    }
+
+    /// Like [`Self::scan`], but reads at most `limit` rows.
+    pub(crate) fn scan_first(
+        &self,
+        table: &str,
+        prefix: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Row>, KeyValueError> {
         let cut = row_key(table, &[]).len();
         self.call_sled(|db| {
-            let rows = db.scan_prefix(row_key(table, prefix));
+            let rows = db.scan_prefix(row_key(table, prefix)).take(limit);
             rows.map(|row| row.map(|(key, value)| (key.get(cut..).unwrap_or(&[]).to_vec(), value.to_vec())))
                 .collect()
         })

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode, header};
+use pop_units::ByteCount;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
@@ -36,6 +37,7 @@ struct Metrics {
     caches: [Counter; 2],
     fetches: [Counter; FetchOutcome::ALL.len()],
     sent: Counter,
+    sent_for_hits: Counter,
     first_byte: FirstByte,
     requests_open: Gauge,
     connections: Gauge,
@@ -254,14 +256,30 @@ impl GatewayMetrics {
         self.0.is_draining.store(true, Ordering::Relaxed);
     }
 
-    /// Counts a response. `first_byte` is the time from the request head to the response head.
-    pub(crate) fn count_response(&self, status: StatusCode, headers: &HeaderMap, first_byte: Duration) {
+    /// Counts a response, and returns whether it is a hit. `first_byte` is the time from the request head to the response head.
+    pub(crate) fn count_response(
+        &self,
+        status: StatusCode,
+        headers: &HeaderMap,
+        first_byte: Duration,
+    ) -> bool {
         self.count_request(status, ResponseKind::from_response(status, headers));
         self.0.first_byte.0.observe(first_byte.as_secs_f64());
-        let Some(cache) = headers.get("cache-status").map(http::HeaderValue::as_bytes) else { return };
+        let Some(cache) = headers.get("cache-status").map(http::HeaderValue::as_bytes) else { return false };
         let is_hit = cache.windows(4).any(|part| part == b" hit" || part == b";hit");
         let [hits, misses] = &self.0.caches;
         if is_hit { hits } else { misses }.inc();
+        is_hit
+    }
+
+    /// Counts body bytes of a hit, in addition to [`Self::count_sent`].
+    pub(crate) fn count_sent_for_hit(&self, bytes: u64) {
+        self.0.sent_for_hits.inc_by(bytes);
+    }
+
+    /// Returns the size of the bodies that were sent with local content.
+    pub fn sent_for_hits(&self) -> ByteCount {
+        ByteCount::new(self.0.sent_for_hits.get())
     }
 
     /// Returns the number of responses with local content, and of those whose content had to be retrieved.

@@ -10,7 +10,7 @@ const UNIX_EPOCH: i64 = 2_440_588;
 const DAY: u64 = 24 * 3600;
 
 /// Formats a day since 1970 like `2026-12-31`.
-pub(crate) fn format_date(day: u64) -> String {
+pub fn format_date(day: u64) -> String {
     to_date(day).map_or_else(|| format!("day {day}"), |date| date.to_string())
 }
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use pop_api_error::Result;
-use pop_rpc::{DaySales, Earnings, Income, IncomeGrouping, IncomeParams, IncomeRow};
+use pop_rpc::{DaySales, Earnings, Income, IncomeGrouping, IncomeParams, IncomeRow, MoneyTotals};
 use pop_units::{AssetAmount, AttoFil, AttoUnits, Currency};
 use pop_wallet::{DailySales, ForwardedSales, Sale, Wallet, WalletError};
 
@@ -17,6 +17,16 @@ const INTERLEDGER: &str = "interledger";
 
 /// The income that is not in the wallet, by its day since 1970. The rows have a peer, a currency, fees and payments.
 pub type ConnectorIncome = BTreeMap<Option<u64>, Vec<IncomeRow>>;
+
+/// The money of all time in FIL.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct LedgerTotals {
+    /// What was earned and spent.
+    pub money: MoneyTotals,
+    /// The part of the earnings that was paid for content.
+    pub sales: AttoFil,
+}
 
 /// A report of the income to which sales and fees are added.
 #[derive(Debug)]
@@ -107,11 +117,35 @@ fn add_amounts(sum: &mut IncomeRow, more: &IncomeRow) {
 
 /// Returns the total amounts that a wallet has earned and spent with content. Blocks the thread.
 pub(crate) fn read_earnings(wallet: &Wallet) -> Result<Earnings, WalletError> {
+    Ok(Earnings { days: read_days(wallet)?, ..read_sums(wallet)? })
+}
+
+/// Returns the totals of a wallet and a connector, without reading single sales. Blocks the thread.
+///
+/// # Errors
+/// The rows of the wallet cannot be read, or an amount overflows.
+pub fn read_totals(wallet: &Wallet, connector: &ConnectorIncome) -> Result<LedgerTotals, WalletError> {
+    let sums = read_sums(wallet)?;
+    let sales = sums.earned_atto.checked_add(sums.forwarded_earned_atto)?;
+    let in_fil = connector.values().flatten().filter(|row| row.currency.is_none());
+    let others =
+        in_fil.flat_map(|row| [row.fees_atto, row.payments_atto]).map(|amount| AttoFil::new(amount.get()));
+    let mut money = MoneyTotals::default();
+    money.earned_atto = sales.checked_add(AttoFil::checked_sum(others)?)?;
+    money.spent_atto = sums.spent_atto.checked_add(sums.forwarded_spent_atto)?;
+    money.vouched_atto = sums.earned_atto;
+    (money.redeemed_atto, money.collected_atto) = (sums.redeemed_atto, sums.collected_atto);
+    (money.at_risk_atto, money.lost_atto) = (wallet.total_earnings()?.at_risk, wallet.lost()?);
+    Ok(LedgerTotals { money, sales })
+}
+
+/// Like [`read_earnings`], but without the days.
+fn read_sums(wallet: &Wallet) -> Result<Earnings, WalletError> {
     // The vouchers that settle debts pay for what the forwarded payments already contain.
     let debts = wallet.debt_vouchers()?;
     let (vouchers, forwarded) = (wallet.total_earnings()?, wallet.forwarded_payments()?);
     Ok(Earnings {
-        days: read_days(wallet)?,
+        days: Vec::new(),
         earned_atto: vouchers.earned.saturating_sub(debts.received),
         redeemed_atto: vouchers.redeemed,
         collected_atto: vouchers.collected,

@@ -29,6 +29,7 @@ use pop_units::ChainEpoch;
 use pop_wallet::{Wallet, WalletError, WalletPolicy};
 use tokio::net::TcpListener;
 
+pub use self::days::format_date;
 pub use self::endpoint::Endpoint;
 
 /// The duration of an epoch, both on Filecoin and on the embedded ledger.

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use pop_dag::Cid;
 use pop_net::Multiaddr;
 use pop_rpc::Reporter;
 use pop_task::NameLocks;
@@ -36,7 +37,11 @@ pub struct Retriever {
     health: Arc<Mutex<HealthRecords>>,
     /// Locked while free sources are asked, so that they do not send the same content twice at the same time.
     turns: NameLocks,
+    on_failure: Arc<std::sync::OnceLock<Box<OnFailure>>>,
 }
+
+/// A callback that receives the root of a failed retrieval, unless it is private, and the code of its error.
+type OnFailure = dyn Fn(Option<Cid>, pop_rpc::ErrorCode) + Send + Sync;
 
 /// The sources and finders that come from the settings, and can change while the node runs.
 #[derive(Default)]
@@ -99,6 +104,7 @@ impl Retriever {
             configured: Arc::default(),
             health: Arc::default(),
             turns: NameLocks::default(),
+            on_failure: Arc::default(),
         }
     }
 
@@ -125,6 +131,15 @@ impl Retriever {
         *lock(&self.configured) = ConfiguredSources { sources, finders };
     }
 
+    /// Sets the function that all clones call after a failed retrieval, with its root, unless that is private, and the code of
+    /// its error. Further calls have no effect.
+    pub fn observe_failures(
+        &self,
+        observer: impl Fn(Option<Cid>, pop_rpc::ErrorCode) + Send + Sync + 'static,
+    ) {
+        let _ = self.on_failure.set(Box::new(observer));
+    }
+
     /// Returns all sources, sorted by kind.
     fn all_sources(&self) -> Vec<Arc<dyn ContentSource>> {
         let mut sources = [&self.sources[..], &lock(&self.configured).sources].concat();
@@ -143,7 +158,15 @@ impl Retriever {
     /// # Errors
     /// No source delivers the content in time and on these terms, the path does not exist, or the store fails.
     pub fn retrieve(&self, job: RetrievalJob) -> BoxFuture<'_, Result<Retrieved, SourceFailure>> {
-        run::retrieve(self, job).boxed()
+        let root = job.request.private.is_none().then_some(job.request.root);
+        let report = move |result: &Result<Retrieved, SourceFailure>| {
+            if let (Err(failure), Some(observer)) = (result, self.on_failure.get())
+                && !failure.is_missing_path()
+            {
+                observer(root, pop_api_error::ApiError::from(failure.clone()).0.code);
+            }
+        };
+        run::retrieve(self, job).inspect(report).boxed()
     }
 
     pub(crate) const fn stagings(&self) -> &Stagings {

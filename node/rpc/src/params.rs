@@ -19,12 +19,14 @@ macro_rules! params {
 }
 
 mod accounts;
+mod history;
 mod names;
 mod sites;
 mod wallet;
 mod zones;
 
 pub use accounts::*;
+pub use history::*;
 pub use names::*;
 pub use sites::*;
 pub use wallet::*;

@@ -21,6 +21,7 @@ macro_rules! results {
 
 mod cluster;
 mod content;
+mod history;
 mod income;
 mod money;
 mod names;
@@ -30,6 +31,7 @@ mod zones;
 
 pub use cluster::*;
 pub use content::*;
+pub use history::*;
 pub use income::*;
 pub use money::*;
 pub use names::*;

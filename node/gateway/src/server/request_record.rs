@@ -48,6 +48,7 @@ pub(super) struct RequestRecord {
     began: Instant,
     status: Option<StatusCode>,
     sent: u64,
+    is_hit: bool,
     served_root: Option<Cid>,
     /// `None` without an access log.
     log_entry: Option<Box<LogEntry>>,
@@ -81,6 +82,7 @@ impl RequestRecord {
             began: head.began,
             status: None,
             sent: 0,
+            is_hit: false,
             served_root: None,
             log_entry,
             is_reported: false,
@@ -107,7 +109,7 @@ impl RequestRecord {
         let elapsed = self.began.elapsed();
         self.status = Some(response.status());
         self.served_root = response.extensions().get::<ServedRoot>().map(|root| root.0);
-        self.reporter.metrics.count_response(response.status(), response.headers(), elapsed);
+        self.is_hit = self.reporter.metrics.count_response(response.status(), response.headers(), elapsed);
         if let Some(entry) = &mut self.log_entry {
             entry.first_byte = Some(elapsed);
             entry.cache = header_text(response.headers(), &CACHE_STATUS);
@@ -141,6 +143,9 @@ impl RequestRecord {
         self.is_reported = true;
         self.connection_stats.end_request();
         self.reporter.metrics.count_sent(self.sent);
+        if self.is_hit {
+            self.reporter.metrics.count_sent_for_hit(self.sent);
+        }
         if let Some(reason) = aborted {
             self.reporter.metrics.count_aborted(reason);
         }

@@ -1,0 +1,272 @@
+//! The task that reads the counters of a node and stores its history, and the answers to the control API.
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use pop_api_error::Result;
+use pop_content::private::PrivateContent;
+use pop_gateway::GatewayMetrics;
+use pop_interledger::Interledger;
+use pop_limiter::{Shaper, TrafficCounts};
+use pop_money::income::{LedgerTotals, read_totals};
+use pop_retrieval::Retriever;
+use pop_rpc::{
+    CacheCounts, ErrorCode, History, HistoryParams, ListPageParams, NodeEvent, NodeEventKind, RootPage,
+    Statistics, ZoneEntry,
+};
+use pop_store::{Batch, Store};
+use pop_task::{Pool, unix_seconds};
+use pop_units::{AttoFil, ByteCount};
+use pop_wallet::Wallet;
+use pop_zones::Zones;
+use tokio_util::sync::CancellationToken;
+
+use crate::catalog::Catalog;
+use crate::events::EventLog;
+use crate::timeline::{Reading, Timeline, add_counts};
+
+const TABLE: &str = "history";
+/// The history is written after this many minutes, which spares SD cards. A crash loses them, except for the earnings.
+const MINUTES_PER_WRITE: u32 = 5;
+/// How long a reading waits for the ledger. A later reading includes what it misses.
+const LEDGER_TIMEOUT: Duration = Duration::from_secs(3);
+/// The shortest time over which a rate is measured.
+const RATE_WINDOW: Duration = Duration::from_secs(1);
+/// The time without a page after which the memory of the catalog is released.
+const CATALOG_LIFETIME: Duration = Duration::from_secs(24 * 3600);
+
+/// The components of a node that a [`Recorder`] reads.
+pub struct RecorderParts {
+    /// The public content. Its database has the history.
+    pub store: Store,
+    /// The private content.
+    pub private: PrivateContent,
+    /// The pool for blocking work.
+    pub pool: Pool,
+    /// The counter of all traffic.
+    pub shaper: Shaper,
+    /// The zones.
+    pub zones: Zones,
+    /// The records of money, unless the chain has never answered.
+    pub books: Option<Books>,
+}
+
+/// The records of a node's money on one chain.
+pub struct Books {
+    /// The ID of the chain.
+    pub chain: String,
+    /// The record of sales and purchases.
+    pub wallet: Wallet,
+    /// The record of fees.
+    pub interledger: Interledger,
+}
+
+/// A handle to the history, the counters and the events of a node. Clones share them. All methods are cancel safe.
+#[derive(Clone)]
+pub struct Recorder(Arc<RecorderState>);
+
+struct RecorderState {
+    parts: RecorderParts,
+    gateway: OnceLock<GatewayMetrics>,
+    started: Instant,
+    /// `None` until it is read from the disk.
+    timeline: Mutex<Option<Timeline>>,
+    /// The traffic at two earlier times, of which the first is the start of the current rates.
+    marks: Mutex<[(Instant, TrafficCounts); 2]>,
+    events: Arc<EventLog>,
+    /// The number and size of the evicted roots that the events include.
+    evictions: Mutex<(u64, ByteCount)>,
+    /// The catalog with the time of its last page.
+    catalog: Mutex<Option<(Catalog, Instant)>>,
+}
+
+impl Recorder {
+    /// Creates the recorder of a node that has just started, and makes it the observer of the failures of `retriever`.
+    pub fn new(parts: RecorderParts, retriever: &Retriever) -> Self {
+        let (events, started) = (Arc::new(EventLog::new()), Instant::now());
+        let log = Arc::clone(&events);
+        retriever.observe_failures(move |root, code| {
+            let content = root.map_or_else(|| "private content".to_owned(), |root| root.to_string());
+            let cause = match code {
+                ErrorCode::Interrupted => return,
+                ErrorCode::NotFound => "not found",
+                ErrorCode::TimedOut => "no source has delivered it in time",
+                ErrorCode::Storage => "it cannot be stored",
+                _ => "refused",
+            };
+            log.add(NodeEventKind::FailedFetch, format!("cannot fetch {content}: {cause}"), unix_seconds());
+        });
+        Self(Arc::new(RecorderState {
+            marks: Mutex::new([(started, parts.shaper.traffic()); 2]),
+            parts,
+            gateway: OnceLock::new(),
+            started,
+            timeline: Mutex::default(),
+            events,
+            evictions: Mutex::default(),
+            catalog: Mutex::default(),
+        }))
+    }
+
+    /// Adds the counters of the node's gateway. Further calls have no effect.
+    pub fn set_gateway(&self, metrics: GatewayMetrics) {
+        let _ = self.0.gateway.set(metrics);
+    }
+
+    /// Records the history at the start of each minute, until `stop` is cancelled. Then stores it.
+    pub async fn run(self, stop: CancellationToken) {
+        for minute in 0u32.. {
+            let is_last = stop.is_cancelled();
+            let is_due = is_last || minute % MINUTES_PER_WRITE == 0;
+            let step = move |state: &RecorderState, timeline: &mut Timeline| {
+                state.measure_rates(Instant::now());
+                state.note_evictions();
+                state.catalog.lock().take_if(|(_, used)| used.elapsed() > CATALOG_LIFETIME);
+                if is_due { state.save(timeline) } else { Ok(()) }
+            };
+            if let Err(error) = self.with_current_timeline(step).await {
+                tracing::warn!(error = error.0.message, "cannot store the history");
+            }
+            if is_last {
+                return;
+            }
+            stop.run_until_cancelled(tokio::time::sleep(Duration::from_secs(60 - unix_seconds() % 60))).await;
+        }
+    }
+
+    /// Returns the history of a period, up to this moment.
+    ///
+    /// # Errors
+    /// The period is invalid, or the stored history cannot be read.
+    pub async fn history(&self, params: HistoryParams) -> Result<History> {
+        self.with_current_timeline(move |_, timeline| timeline.period(&params, unix_seconds())).await
+    }
+
+    /// Returns the counters, except for the traffic of the month.
+    ///
+    /// # Errors
+    /// The ledger cannot be read.
+    pub async fn statistics(&self) -> Result<Statistics> {
+        let mut stats = Statistics::default();
+        stats.money = self.ledger_totals().await?.map(|totals| totals.money);
+        let Reading { uptime, traffic, gateway, zones, used, .. } = self.0.read_counters();
+        (stats.uptime_s, stats.sent, stats.received) = (uptime, traffic.sent, traffic.received);
+        [stats.send_rate, stats.receive_rate] = self.0.measure_rates(Instant::now());
+        (stats.gateway, stats.zones) =
+            (gateway, zones.into_values().fold(CacheCounts::default(), add_counts));
+        (stats.used, stats.capacity) = (used, self.0.parts.store.capacity());
+        Ok(stats)
+    }
+
+    /// Returns the latest events, newest first.
+    pub fn events(&self) -> Vec<NodeEvent> {
+        self.0.note_evictions();
+        self.0.events.with_warnings()
+    }
+
+    /// Returns a page of the stored roots.
+    ///
+    /// # Errors
+    /// The limit or the cursor is invalid, or the store or the ledger cannot be read.
+    pub async fn list_page(&self, params: ListPageParams) -> Result<RootPage> {
+        let state = Arc::clone(&self.0);
+        let read = move || {
+            let mut slot = state.catalog.lock();
+            let catalog = slot.take().map(|(catalog, _)| catalog).unwrap_or_default();
+            let (catalog, _) = slot.insert((catalog, Instant::now()));
+            catalog.page(&state.parts.store, state.parts.private.store(), &params)
+        };
+        let mut page = self.0.parts.pool.run(read).await??;
+        let sales = self.ledger_totals().await?.map(|totals| totals.sales);
+        page.removed_revenue_atto = sales.map(|sales| sales.saturating_sub(page.stored_revenue_atto));
+        Ok(page)
+    }
+
+    /// Reads the totals of the ledger, if there is one.
+    async fn ledger_totals(&self) -> Result<Option<LedgerTotals>> {
+        let Some(books) = &self.0.parts.books else { return Ok(None) };
+        let (wallet, connector) = (books.wallet.clone(), books.interledger.income().await?);
+        Ok(Some(self.0.parts.pool.run(move || read_totals(&wallet, &connector)).await??))
+    }
+
+    /// Adds a reading to the history, and then runs `work` in the pool.
+    async fn with_current_timeline<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&RecorderState, &mut Timeline) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let totals = tokio::time::timeout(LEDGER_TIMEOUT, self.ledger_totals()).await;
+        let earned: Option<AttoFil> = totals.ok().and_then(|totals| Some(totals.ok()??.money.earned_atto));
+        let state = Arc::clone(&self.0);
+        let record = move || {
+            let mut slot = state.timeline.lock();
+            let timeline = slot.take().map_or_else(|| state.load(), Ok)?;
+            let timeline = slot.insert(timeline);
+            // Read under the lock, so that no reading is older than the one before.
+            timeline.record(Reading { earned, ..state.read_counters() }, unix_seconds());
+            work(&state, timeline)
+        };
+        self.0.parts.pool.run(record).await?
+    }
+}
+
+impl RecorderState {
+    /// Reads the stored history. Blocks the thread.
+    fn load(&self) -> Result<Timeline> {
+        let stored = self.parts.store.state().scan(TABLE, &[])?;
+        Ok(Timeline::restore(&stored, self.parts.books.as_ref().map(|books| books.chain.as_str())))
+    }
+
+    /// Stores the rows that have changed. Blocks the thread.
+    fn save(&self, timeline: &mut Timeline) -> Result<()> {
+        let rows = timeline.unsaved_rows().into_iter();
+        let batch = rows.fold(Batch::new(), |batch, (key, value)| batch.put(TABLE, key, value));
+        self.parts.store.state().apply(batch)?;
+        timeline.mark_saved();
+        Ok(())
+    }
+
+    /// Reads the counters that are in memory.
+    fn read_counters(&self) -> Reading {
+        let gateway = self.gateway.get().map(|metrics| {
+            let (hits, misses) = metrics.cache_counts();
+            CacheCounts::new(hits.saturating_add(misses), hits, metrics.sent_for_hits())
+        });
+        let counts = |zone: ZoneEntry| (zone.zone, CacheCounts::new(zone.requests, zone.hits, zone.saved));
+        Reading {
+            uptime: self.started.elapsed().as_secs(),
+            traffic: self.parts.shaper.traffic(),
+            gateway: gateway.unwrap_or_default(),
+            zones: self.parts.zones.stats().into_iter().map(counts).collect(),
+            used: self.parts.store.used(),
+            earned: None,
+        }
+    }
+
+    /// Returns the bytes per second that were sent and received since an earlier call.
+    fn measure_rates(&self, now: Instant) -> [ByteCount; 2] {
+        let mut marks = self.marks.lock();
+        let traffic = self.parts.shaper.traffic();
+        if now.saturating_duration_since(marks[1].0) >= RATE_WINDOW {
+            *marks = [marks[1], (now, traffic)];
+        }
+        let (since, before) = marks[0];
+        let millis = now.saturating_duration_since(since).max(RATE_WINDOW).as_millis();
+        [traffic.sent.saturating_sub(before.sent), traffic.received.saturating_sub(before.received)].map(
+            |size| ByteCount::new(u64::try_from(u128::from(size.get()) * 1000 / millis).unwrap_or(u64::MAX)),
+        )
+    }
+
+    /// Adds one event for all evictions since the previous call.
+    fn note_evictions(&self) {
+        let mut noted = self.evictions.lock();
+        let (roots, size) = self.parts.store.evictions();
+        let (new_roots, new_size) = (roots.saturating_sub(noted.0), size.saturating_sub(noted.1));
+        *noted = (roots, size);
+        if new_roots > 0 {
+            let noun = if new_roots == 1 { "root" } else { "roots" };
+            let message = format!("evicted {new_roots} {noun} of {new_size} to free space");
+            self.events.add(NodeEventKind::Eviction, message, unix_seconds());
+        }
+    }
+}

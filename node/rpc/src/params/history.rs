@@ -1,0 +1,88 @@
+//! The parameters of the methods for the history of a node, and for pages of its roots.
+
+use pop_units::HumanDuration;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::text::with_unit_opt;
+
+params! {
+    /// The parameters of `pop_history`.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct HistoryParams {
+        /// The length of the period that ends now, such as `1h` or `30d`. By default, a day.
+        #[serde(default, with = "with_unit_opt")]
+        #[schemars(with = "Option<String>")]
+        pub since: Option<HumanDuration>,
+        /// The length of a row. By default, a minute for up to three hours, an hour for up to three days, and else a day.
+        #[serde(default)]
+        pub step: Option<HistoryStep>,
+    }
+
+    /// The length of a row of the history.
+    #[derive(Copy, Default, Eq)]
+    #[serde(rename_all = "snake_case")]
+    pub enum HistoryStep {
+        /// A minute. These rows are kept for a day.
+        Minute,
+        /// An hour. These rows are kept for 35 days.
+        #[default]
+        Hour,
+        /// A day in UTC. These rows are kept for two years.
+        Day,
+    }
+
+    /// The parameters of `pop_listPage`.
+    #[derive(Default)]
+    #[non_exhaustive]
+    pub struct ListPageParams {
+        /// A part of the name of one of the first 2000 entries, in any case, or the beginning of a root. By default, all roots match.
+        #[serde(default)]
+        pub search: Option<String>,
+        /// The order. By default, the root that was used last comes first.
+        #[serde(default)]
+        pub order: RootOrder,
+        /// The largest number of roots, from 1 to 1000. By default, 50.
+        #[serde(default)]
+        pub limit: Option<u16>,
+        /// The member `next` of the previous page, which must have the same order.
+        #[serde(default)]
+        pub cursor: Option<String>,
+    }
+
+    /// The order of roots. The highest value comes first.
+    #[derive(Copy, Default, Eq)]
+    #[serde(rename_all = "snake_case")]
+    pub enum RootOrder {
+        /// By the time of the last use.
+        #[default]
+        Used,
+        /// By the time at which the root was added.
+        Added,
+        /// By size.
+        Size,
+        /// By the number of bytes served.
+        Served,
+        /// By revenue.
+        Revenue,
+    }
+}
+
+impl HistoryParams {
+    /// Creates the parameters.
+    pub const fn new(since: Option<HumanDuration>, step: Option<HistoryStep>) -> Self {
+        Self { since, step }
+    }
+}
+
+impl HistoryStep {
+    /// Returns the length in seconds.
+    pub const fn seconds(self) -> u64 {
+        match self {
+            Self::Minute => 60,
+            Self::Hour => 3600,
+            Self::Day => 86_400,
+        }
+    }
+}

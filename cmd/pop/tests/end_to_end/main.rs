@@ -23,6 +23,7 @@ mod interledger_guide;
 mod interledger_pay;
 mod ipfs;
 mod market;
+mod names;
 mod netlab;
 mod output;
 mod postgresql;

@@ -427,6 +427,28 @@ impl Api for NodeState {
         Ok(overview::overview(self).await?)
     }
 
+    /// Returns the history of a period.
+    async fn history(&self, params: pop_rpc::HistoryParams) -> Result<pop_rpc::History> {
+        Ok(self.recorder.history(params).await?)
+    }
+
+    /// Returns the counters of the node.
+    async fn statistics(&self, _: NoParams) -> Result<pop_rpc::Statistics> {
+        let mut stats = self.recorder.statistics().await?;
+        (stats.month, stats.monthly_cap) = (self.traffic.used_this_month(), self.traffic.limits().1);
+        Ok(stats)
+    }
+
+    /// Lists the latest events.
+    async fn events(&self, _: NoParams) -> Result<Vec<pop_rpc::NodeEvent>> {
+        Ok(self.recorder.events())
+    }
+
+    /// Returns a page of the stored roots.
+    async fn list_page(&self, params: pop_rpc::ListPageParams) -> Result<pop_rpc::RootPage> {
+        Ok(self.recorder.list_page(params).await?)
+    }
+
     /// Adds files and directories to the open transaction.
     async fn put(&self, params: PutParams, progress: Reporter) -> Result<PutResult> {
         Ok(content::put(self, params, progress).await?)

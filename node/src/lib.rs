@@ -56,7 +56,9 @@ pub mod config {
 /// The wallet of a node, and its chain.
 pub mod money {
     pub use pop_keys::ChainId;
-    pub use pop_money::{ChainControl, Endpoint, LedgerServer, Money, PaymentSetupError, ledger_url};
+    pub use pop_money::{
+        ChainControl, Endpoint, LedgerServer, Money, PaymentSetupError, format_date, ledger_url,
+    };
 }
 
 /// The thread pool for blocking work.

@@ -51,6 +51,7 @@ pub fn start(config: &Config) {
                 .with_writer(move || queue.clone())
                 .with_target(false)
                 .finish()
+                .with(pop_history::WarningLayer)
                 .with(new_filter(config))
                 .try_init()
         }
@@ -59,6 +60,7 @@ pub fn start(config: &Config) {
             .with_writer(move || JsonLines(queue.clone()))
             .flatten_event(true)
             .finish()
+            .with(pop_history::WarningLayer)
             .with(new_filter(config))
             .try_init(),
     };

@@ -7,6 +7,7 @@ use std::time::Duration;
 use pop_backup::backing_store::BackedContent;
 use pop_config::Config;
 use pop_content::private::PrivateContent;
+use pop_history::{Books, Recorder, RecorderParts};
 use pop_money::Money;
 use pop_money::price::CurrentPrice;
 use pop_money::wallet::WalletHandle;
@@ -29,6 +30,7 @@ use crate::traffic::Traffic;
 pub(crate) struct NodeState {
     parts: Arc<NodeParts>,
     pub(crate) sites: Sites,
+    pub(crate) recorder: Recorder,
     /// The client for the DHT of IPFS, unless IPFS is off.
     pub(crate) dht: Option<crate::dht::DhtServices>,
     pub(crate) names: Arc<crate::names::NodeNames>,
@@ -105,7 +107,21 @@ impl NodeState {
             members: parts.members.clone(),
             backed: parts.backed.clone(),
         });
-        Ok(Self { parts: Arc::new(parts), dht, names, sites })
+        let books = parts.trade.interledger().cloned().map(|interledger| Books {
+            chain: parts.money.chain.id().to_string(),
+            wallet: parts.money.wallet.clone(),
+            interledger,
+        });
+        let recorded = RecorderParts {
+            store: parts.store.clone(),
+            private: parts.private.clone(),
+            pool: parts.pool.clone(),
+            shaper: parts.traffic.shaper().clone(),
+            zones: parts.zones.clone(),
+            books,
+        };
+        let recorder = Recorder::new(recorded, &parts.retriever);
+        Ok(Self { parts: Arc::new(parts), recorder, dht, names, sites })
     }
 
     /// Returns the running transfers with other nodes and with IPFS peers.

@@ -102,6 +102,7 @@ impl Gateway {
         let tls = bound.shared_tls()?;
         let (ended, uploads) = (CancellationToken::new(), node_content.uploads.clone());
         let (retrievals, figures) = (Arc::clone(&node_content.retrievals), bound.metrics());
+        node.recorder.set_gateway(figures.clone());
         let run = run(bound, node_content, stop, ended.clone().drop_guard());
         let task = tasks.spawn(run.instrument(tracing::info_span!("gateway")).boxed());
         Ok(Some(Self { urls, ended, task, uploads, retrievals, figures, tls }))

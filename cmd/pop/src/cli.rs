@@ -63,6 +63,8 @@ enum Command {
     Reload,
     /// Show the state of the node at a glance
     Overview,
+    #[command(flatten)]
+    History(crate::history::HistoryCommand),
     /// Show the nodes that share one cache, with their hits, traffic and earnings
     Cluster,
     /// Check the node and its reachability; ends with code 1 after an error
@@ -241,6 +243,7 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         Command::Restart => restart::run(context).await?,
         Command::Reload => crate::reload::run(context).await?,
         Command::Overview => crate::overview::run(context).await?,
+        Command::History(command) => crate::history::run(command, context).await?,
         Command::Service(command) => service::run(command, context).await?,
         Command::Update(args) => update::run(args, context).await?,
         Command::Start(_)

@@ -6,6 +6,7 @@ mod export;
 mod file_name;
 mod get;
 mod import;
+mod list;
 mod ls;
 mod names;
 mod output_target;
@@ -87,10 +88,7 @@ async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), E
             ls::run(target, peer, provider, timeout, context).await?;
         }
         ContentCommand::Cat { target, terms } => get::get_to_stdout(target, terms, context).await?,
-        ContentCommand::List => {
-            let refs = connect(&context.repo).await?.list(NoParams {}).await?;
-            output.show(&refs, |refs| text::format_refs(refs));
-        }
+        ContentCommand::List(args) => list::run(args, context).await?,
         ContentCommand::Pin { root } => set_pinned(root, true, context).await?,
         ContentCommand::Unpin { root } => set_pinned(root, false, context).await?,
         ContentCommand::Rm { root } => {

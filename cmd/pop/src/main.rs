@@ -15,6 +15,7 @@ mod demo;
 mod doctor;
 mod errors;
 mod help;
+mod history;
 mod init;
 mod input;
 mod name;

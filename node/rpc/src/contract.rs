@@ -271,6 +271,14 @@ contract! {
         reload = "pop_reload", NoParams => ReloadResult;
         /// Returns the state of the node at a glance.
         overview = "pop_overview", NoParams => Overview;
+        /// Returns the traffic, cache hits, disk usage and earnings of a period, by minute, hour or day.
+        history = "pop_history", HistoryParams => History;
+        /// Returns the counters of the node since its start, and its money.
+        statistics = "pop_statistics", NoParams => Statistics;
+        /// Lists the latest 200 warnings, evictions and failed fetches, newest first.
+        events = "pop_events", NoParams => Vec<NodeEvent>;
+        /// Returns a page of the local roots that match a search.
+        list_page = "pop_listPage", ListPageParams => RootPage;
         /// Lists the sites with their current versions.
         site_list = "pop_siteList", NoParams => Vec<SiteEntry>;
         /// Lists the versions of a site, the newest first.

@@ -2,9 +2,8 @@
 
 use pop_api_error::Result;
 use pop_rpc::{CheckStatus, Overview, Reporter, TransfersParams};
-use pop_units::AttoFil;
 
-use super::{content, income, peers, replicas};
+use super::{content, peers, replicas};
 use crate::node::NodeState;
 
 /// Collects the overview. It has no money while the chain has never answered.
@@ -33,11 +32,8 @@ pub(super) async fn overview(node: &NodeState) -> Result<Overview> {
     overview.missing_copies = roots.iter().map(|root| root.missing).sum();
 
     overview.balance_atto = node.wallet.balance(None).await.ok().map(|(_, balance)| balance);
-    if let Ok(earnings) = node.wallet.earnings().await {
-        let spent = earnings.spent_atto.get().saturating_add(earnings.forwarded_spent_atto.get());
-        let totals = income::pay_income(node, &pop_rpc::IncomeParams::default()).await?.totals;
-        overview.spent_atto = AttoFil::new(spent);
-        overview.earned_atto = AttoFil::new(totals.first().map_or(0, |fil| fil.total_atto.get()));
+    if let Some(money) = node.recorder.statistics().await.ok().and_then(|stats| stats.money) {
+        (overview.earned_atto, overview.spent_atto) = (money.earned_atto, money.spent_atto);
     }
     Ok(overview)
 }

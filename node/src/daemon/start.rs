@@ -430,6 +430,7 @@ pub(super) fn start_maintenance(
     let collector = node.wallet.clone().run_collector(stop.clone()).map(|()| "collector");
     tasks.spawn(collector.instrument(tracing::info_span!("collector")).boxed());
     tasks.spawn(node.sites.clone().run(stop.clone()).map(|()| "sites").boxed());
+    tasks.spawn(node.recorder.clone().run(stop.clone()).map(|()| "history").boxed());
     crate::zones::start(node, stop, tasks);
     tasks.spawn(sweep_tmp(repo.clone(), stop.clone()).boxed());
 }

@@ -88,7 +88,7 @@ pub(crate) enum ContentCommand {
         terms: RetrievalArgs,
     },
     /// List the stored roots, least used first
-    List,
+    List(super::list::ListArgs),
     /// Protect a root from eviction
     Pin {
         /// CID of the root, or its name if it has only one

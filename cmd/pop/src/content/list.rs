@@ -1,0 +1,67 @@
+//! `list`: shows all stored roots, or one page of them.
+
+use clap::{Args, ValueEnum};
+use pop_rpc::{Error, ListPageParams, NoParams, RootOrder};
+
+use super::text::format_refs;
+use crate::cli::Context;
+use crate::client::connect;
+
+/// The options of `pop list`. Each of them asks for a page.
+#[derive(Debug, Args)]
+pub(crate) struct ListArgs {
+    /// Show a page of the roots with this text in a name or at the start of their CID
+    #[arg(long, value_name = "TEXT")]
+    search: Option<String>,
+    /// Show a page with the latest or highest value first [default for pages: used]
+    #[arg(long, value_name = "ORDER")]
+    order: Option<OrderChoice>,
+    /// Show a page of at most this many roots, up to 1000 [default for pages: 50]
+    #[arg(long, value_name = "N")]
+    limit: Option<u16>,
+    /// Show the page after the one that has printed this cursor
+    #[arg(long, value_name = "CURSOR")]
+    cursor: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum OrderChoice {
+    Used,
+    Added,
+    Size,
+    Served,
+    Revenue,
+}
+
+/// Runs `pop list`.
+pub(super) async fn run(args: ListArgs, context: &Context) -> Result<(), Error> {
+    let (client, output) = (connect(&context.repo).await?, context.output);
+    let mut params = ListPageParams::default();
+    (params.search, params.limit, params.cursor) = (args.search, args.limit, args.cursor);
+    if args.order.is_none() && params == ListPageParams::default() {
+        output.show(&client.list(NoParams {}).await?, |refs| format_refs(refs));
+        return Ok(());
+    }
+    params.order = match args.order {
+        None | Some(OrderChoice::Used) => RootOrder::Used,
+        Some(OrderChoice::Added) => RootOrder::Added,
+        Some(OrderChoice::Size) => RootOrder::Size,
+        Some(OrderChoice::Served) => RootOrder::Served,
+        Some(OrderChoice::Revenue) => RootOrder::Revenue,
+    };
+    let page = client.list_page(params).await?;
+    output.show(&page, |page| {
+        if page.roots.is_empty() { "no roots match".to_owned() } else { format_refs(&page.roots) }
+    });
+    if let Some(removed) = page.removed_revenue_atto.filter(|removed| !removed.is_zero()) {
+        output.note(&format!("content that is no longer stored has earned {removed}"));
+    }
+    if let Some(next) = &page.next {
+        output.note(&format!(
+            "{} of {} roots; for the next page, add --cursor {next}",
+            page.roots.len(),
+            page.total
+        ));
+    }
+    Ok(())
+}

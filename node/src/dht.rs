@@ -126,11 +126,11 @@ impl IpfsFinder for DhtFinder {
         _timeout: Duration,
         found: &(dyn Fn(IpfsPeer) + Send + Sync),
     ) -> Result<(), SourceFailure> {
-        self.0.find_providers(root, found).await.map_err(|error| match error {
+        match self.0.find_providers(root, found).await {
             // Nothing has failed on a node that uses only indexes and named peers.
-            LookupError::NoServers => SourceFailure::not_found(error),
-            _ => SourceFailure::unavailable(error),
-        })
+            Ok(()) | Err(LookupError::NoServers) => Ok(()),
+            Err(error) => Err(SourceFailure::unavailable(error)),
+        }
     }
 }
 
@@ -198,7 +198,7 @@ fn check_announcing(status: &AnnounceStatus) -> Finding {
         }
         (Visibility::Direct, None) => (progress, None),
     };
-    finding("announcing", message, next_step)
+    finding("announce", message, next_step)
 }
 
 #[cfg(test)]

@@ -175,7 +175,7 @@ impl<'a> DhtClients<'a> {
             let diagnosis = self.sharer.call(&["doctor"]).unwrap_or_else(|error| error.json);
             let mut findings = diagnosis["findings"].as_array().into_iter().flatten();
             findings
-                .find(|finding| finding["check"] == "announcing")
+                .find(|finding| finding["check"] == "announce")
                 .cloned()
                 .context("no finding on announcements")
         };

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
+use multiaddr::Protocol;
 use parking_lot::Mutex;
 use pop_net::{IpfsPeer, Multiaddr, Reachability, dialable_addresses};
 use pop_store::Store;
@@ -94,6 +95,24 @@ enum AnnounceError {
     Unconfirmed,
     #[error(transparent)]
     Stopped(#[from] PoolClosed),
+}
+
+impl Visibility {
+    /// Returns the visibility of a node with these addresses. `is_doubted` says that no test has confirmed any of them.
+    pub(crate) fn of(addresses: &[Multiaddr], is_doubted: bool) -> Self {
+        // Only pop nodes run tests, and a server may know none. A machine with a public IPv4 address is behind no NAT,
+        // while home routers block the IPv6 addresses behind them.
+        let is_direct = |address: &Multiaddr| {
+            !is_relayed(address) && (!is_doubted || matches!(address.iter().next(), Some(Protocol::Ip4(_))))
+        };
+        if addresses.is_empty() {
+            Self::NoAddress
+        } else if addresses.iter().any(is_direct) {
+            Self::Direct
+        } else {
+            Self::Indirect
+        }
+    }
 }
 
 impl AnnounceStatus {
@@ -222,13 +241,8 @@ impl Announcer {
         addresses.retain(|address| is_closed_network || is_public(address));
         addresses.sort_by_key(is_relayed);
         addresses.truncate(MAX_ADDRESSES);
-        let is_blocked = net.reachability() == Reachability::Private && self.announced.is_empty();
-        let visibility = match addresses.first() {
-            None => Visibility::NoAddress,
-            Some(best) if is_relayed(best) || (is_blocked && !is_closed_network) => Visibility::Indirect,
-            Some(_) => Visibility::Direct,
-        };
-        (visibility, addresses)
+        let is_doubted = net.reachability() == Reachability::Private && self.announced.is_empty();
+        (Visibility::of(&addresses, is_doubted && !is_closed_network), addresses)
     }
 
     /// Sends each key to its closest servers. Returns the keys that at least half of them have confirmed.

@@ -3,6 +3,7 @@
 use pop_net::IpfsPeer;
 
 use super::{key, peer};
+use crate::Visibility;
 use crate::lookup::{Lookup, MAX_REQUESTS, Neighbours, PARALLEL};
 use crate::position::{Position, Region};
 use crate::schedule::{CYCLE, Schedule};
@@ -94,4 +95,17 @@ fn a_key_is_found_for_each_region() {
         let region = Region { member: key(1).position, bits };
         assert!(Position::of(&region.find_key()).distance(region.member).leading_zeros() >= bits);
     }
+}
+
+#[test]
+fn a_server_with_a_public_ipv4_address_is_direct_without_a_test() {
+    for (address, is_doubted, expected) in [
+        ("/ip4/1.2.3.4/tcp/1", true, Visibility::Direct),
+        ("/ip6/2606:4700::1/tcp/1", true, Visibility::Indirect),
+        ("/ip6/2606:4700::1/tcp/1", false, Visibility::Direct),
+        ("/ip4/1.2.3.4/tcp/1/p2p-circuit", false, Visibility::Indirect),
+    ] {
+        assert_eq!(Visibility::of(&[address.parse().unwrap()], is_doubted), expected, "{address}");
+    }
+    assert_eq!(Visibility::of(&[], false), Visibility::NoAddress);
 }

@@ -19,8 +19,6 @@ use crate::download::Download;
 use crate::failure::Failure;
 use crate::rules::range::{LEAF, round_up};
 
-/// The number of bytes that a reader takes at once from an arriving body. Each slow client holds that much memory.
-const CHUNK: u64 = 32 << 10;
 /// The distance up to which a reader waits for a fill, and starts no other.
 const NEAR: u64 = 2 * LEAF;
 /// The number of simultaneous fills of one body. Further readers get their ranges without storing them.
@@ -132,8 +130,9 @@ impl Parts {
         Claim { parts: Arc::clone(self), id: self.state.lock().add_fill(range) }
     }
 
-    /// Returns the next step for a reader of `wanted`. A new fill runs to the end of the last wanted slice.
-    pub(crate) fn step(self: &Arc<Self>, wanted: &Range<u64>, slice: u64) -> Step {
+    /// Returns the next step for a reader of `wanted`. It takes at most `chunk` bytes of what is arriving. A
+    /// new fill runs to the end of the last wanted slice.
+    pub(crate) fn step(self: &Arc<Self>, wanted: &Range<u64>, chunk: u64, slice: u64) -> Step {
         let (mut state, at) = (self.state.lock(), wanted.start);
         if at >= wanted.end.min(state.size.unwrap_or(u64::MAX)) {
             return Step::End;
@@ -145,7 +144,7 @@ impl Parts {
             return match source {
                 PartSource::Memory(data) => Step::Send(data.slice(indexes(within(start, *end, u64::MAX)))),
                 PartSource::Leaf(cid, leaves) => {
-                    Step::ReadLeaf(*cid, Arc::clone(leaves), within(start, *end, CHUNK))
+                    Step::ReadLeaf(*cid, Arc::clone(leaves), within(start, *end, chunk))
                 }
                 PartSource::Ref(root) => Step::ReadRef(StoredRange {
                     root: *root,
@@ -158,7 +157,7 @@ impl Parts {
         if let Some(fill) = state.fills.iter().find(|fill| fill.range.contains(&at)) {
             if at < fill.position() {
                 return Step::Send(Bytes::copy_from_slice(
-                    &fill.tail[indexes(within(fill.range.start, fill.position(), CHUNK))],
+                    &fill.tail[indexes(within(fill.range.start, fill.position(), chunk))],
                 ));
             }
             if !may_seek || at - fill.position() <= NEAR {
@@ -225,6 +224,10 @@ impl PartsState {
             at = end;
         }
         true
+    }
+
+    pub(crate) fn is_arriving(&self) -> bool {
+        !self.fills.is_empty()
     }
 
     /// Returns whether a reader would have to wait long for a fill to reach an offset.

@@ -7,9 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http_body_util::BodyExt;
-use pop_dag::BlockSource;
-use pop_dag::unixfs::read_range;
+use pop_dag::unixfs::{ByteLocation, FileNode, read_range};
+use pop_dag::{BlockSource, is_leaf};
 use pop_gateway::hosts::{Body, StoredFileError, StoredRange};
+use pop_store::Store;
 use pop_units::ByteCount;
 
 use crate::cache::Cache;
@@ -25,6 +26,13 @@ const MAX_ATTEMPTS: u8 = 2;
 /// The pause before the second of them.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
+/// The number of bytes of an arriving body that are read at once for a client that may be slow, and holds them in memory.
+const SMALL_CHUNK: u64 = 16 << 10;
+/// The same for a client that has shown to be fast.
+const LARGE_CHUNK: u64 = 128 << 10;
+/// The number of bytes after which a client counts as fast. That is more than the buffers of a socket take.
+const FAST_AFTER: u64 = 8 << 20;
+
 /// A reader of a range of a body.
 pub(crate) struct Reader {
     cache: Arc<Cache>,
@@ -35,6 +43,9 @@ pub(crate) struct Reader {
     /// The source of the next bytes, if they are in a ref or are not stored.
     current: Option<Body>,
     attempts: u8,
+    /// The offset up to which a body that was arriving is read in small chunks. The gateway's read-ahead for a crowd of
+    /// slow clients would add to the memory of the fill.
+    fast_from: u64,
     /// The number of failed fills of the body when this reader last got bytes.
     failures: u64,
     /// Whether the origin did not have to send the bytes for this reader.
@@ -51,13 +62,23 @@ impl Reader {
         is_saving: bool,
     ) -> Result<Body, Failure> {
         let (cache, request, entry) = (Arc::clone(cache), Arc::clone(request), Arc::clone(entry));
-        let failures = {
+        let (failures, is_arriving) = {
             let mut state = entry.parts.state.lock();
             state.readers += 1;
-            state.failures
+            (state.failures, state.is_arriving())
         };
-        let mut reader =
-            Self { cache, request, entry, wanted, current: None, attempts: 0, failures, is_saving };
+        let fast_from = if is_arriving { wanted.start.saturating_add(FAST_AFTER) } else { 0 };
+        let mut reader = Self {
+            cache,
+            request,
+            entry,
+            wanted,
+            current: None,
+            attempts: 0,
+            failures,
+            fast_from,
+            is_saving,
+        };
         let Some(first) = reader.next().await? else { return Ok(Body::empty()) };
         if reader.wanted.is_empty() {
             return Ok(Body::from(first));
@@ -92,7 +113,12 @@ impl Reader {
                 }
             }
             let changed = parts.changed.notified();
-            match parts.step(&self.wanted, self.cache.limits.slice) {
+            let is_fast = self.wanted.start >= self.fast_from;
+            match parts.step(
+                &self.wanted,
+                if is_fast { LARGE_CHUNK } else { SMALL_CHUNK },
+                self.cache.limits.slice,
+            ) {
                 Step::End => return Ok(None),
                 Step::Send(data) => return Ok(Some(data)),
                 Step::ReadLeaf(cid, staged, range) => {
@@ -126,6 +152,11 @@ impl Reader {
     async fn open_ref(&mut self, part: StoredRange) -> Result<Option<Body>, Failure> {
         let root = part.root;
         let body = match &self.request.files {
+            Some(_) if self.wanted.start < self.fast_from => {
+                let store = self.cache.store.clone();
+                let data = self.cache.pool.run(move || read_chunk(&store, &part)).await?;
+                data.map(Body::from).ok_or(StoredFileError::Missing)
+            }
             Some(files) => Arc::clone(files).read(vec![part]).await,
             None => {
                 let (store, Range { start, end }) = (self.cache.store.clone(), part.range);
@@ -185,4 +216,16 @@ impl Drop for Reader {
     fn drop(&mut self) {
         self.entry.parts.state.lock().readers -= 1;
     }
+}
+
+/// Reads the first bytes of a range in a ref, whose root is a leaf or links to leaves. Blocks the thread.
+fn read_chunk(store: &Store, part: &StoredRange) -> Option<Bytes> {
+    let (mut leaf, mut start) = (part.root, part.range.start);
+    if !is_leaf(&leaf) {
+        let node = FileNode::decode(&leaf, &store.get(&leaf).ok()??, Some(part.size)).ok()?;
+        let ByteLocation::Part { cid, start: leaf_start, .. } = node.locate(start)? else { return None };
+        (leaf, start) = (cid, start - leaf_start);
+    }
+    let length = SMALL_CHUNK.min(part.range.end - part.range.start);
+    store.read_range(&leaf, start..start + length).ok()?.filter(|data| !data.is_empty())
 }

@@ -33,9 +33,17 @@ async fn a_silent_origin_gives_504() {
     let origin = Origin::new().await;
     let node =
         Node::with(&origin, Limits { silence: Duration::from_millis(200), ..limits() }, Options::default());
-    let (request, mut exchange) = (node.begin("/body", ""), origin.next().await);
-    exchange.send_head(200, &format!("{FRESH} | etag: \"1\" | content-length: 999999")).await;
-    assert_eq!(finish(request).await.status, 504);
+    tokio::spawn(async move {
+        let mut open = Vec::new();
+        loop {
+            let mut exchange = origin.next().await;
+            if exchange.head.starts_with("GET /body") {
+                exchange.send_head(200, &format!("{FRESH} | etag: \"1\" | content-length: 999999")).await;
+            }
+            open.push(exchange);
+        }
+    });
+    assert_eq!(node.get("/body", "").await.status, 504);
     for request in [(); 3].map(|()| node.begin("/head", "")) {
         assert_eq!(finish(request).await.status, 504);
     }

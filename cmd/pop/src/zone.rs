@@ -1,7 +1,7 @@
 //! `zone`: caches other HTTP servers. Zones are a setting, so `add` and `rm` change `config.toml` and need no daemon.
 
 use clap::{Args, Subcommand};
-use pop_node::config::{self as settings, Zone};
+use pop_node::config::{self as settings, Config, Zone};
 use pop_rpc::{
     Client, Error, ErrorCode, NoParams, PurgeTarget, StoredResponse, ZoneEntry, ZoneExplainParams,
     ZoneExplanation, ZonePurgeParams,
@@ -113,7 +113,10 @@ async fn add(zone: Zone, context: &Context) -> Result<(), Error> {
     let mut config = config::load(context)?;
     config.zones.retain(|other| other.name() != zone.name());
     config.zones.push(zone.clone());
-    config.check_consistency().map_err(|error| Error::of(ErrorCode::Usage, &error))?;
+    // The other settings may be consistent only with the flags of the daemon.
+    let mut only_zones = Config::default();
+    only_zones.zones.clone_from(&config.zones);
+    only_zones.check_consistency().map_err(|error| Error::of(ErrorCode::Usage, &error))?;
     if let Some(client) = daemon.as_ref().filter(|_| zone.path() == "/")
         && client.site_list(NoParams {}).await?.iter().any(|site| site.site == zone.name())
     {

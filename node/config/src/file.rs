@@ -111,7 +111,11 @@ fn edit_value(
     let old_text = document.get(row.key).and_then(Item::as_value).map_or(row.default.to_owned(), value_text);
     let chosen = parse_value(row, &new(&old_text)?)?;
     let text = value_text(&chosen);
+    // An earlier release refuses a file with a key that it does not know, even if the list is empty.
+    let is_needless =
+        row.is_list && text.is_empty() && row.default.is_empty() && !has_comment(&document, row.key);
     match document.get_mut(row.key).and_then(Item::as_value_mut) {
+        _ if is_needless => drop(document.remove(row.key)),
         // Keeps a comment after the old value.
         Some(old) => {
             let decor = old.decor().clone();
@@ -125,6 +129,13 @@ fn edit_value(
     let content = Limited::new(content.as_bytes(), document::MAX_FILE).into_bytes().map_err(io)?;
     write_private_file(path, &content).map_err(io)?;
     Ok(text)
+}
+
+/// Returns whether there is a comment above a key or after its value.
+fn has_comment(table: &toml_edit::Table, key: &str) -> bool {
+    let above = table.key(key).and_then(|key| key.leaf_decor().prefix());
+    let after = table.get(key).and_then(Item::as_value).and_then(|value| value.decor().suffix());
+    [above, after].into_iter().flatten().any(|text| text.as_str().is_some_and(|text| text.contains('#')))
 }
 
 /// Returns a TOML value as a string, with the elements of a list separated by spaces.

@@ -199,6 +199,22 @@ fn removing_from_a_list_keeps_the_other_elements() {
     assert!(remove_in_file(&path, "capacity", "10GiB").is_err(), "not a list");
 }
 
+#[test]
+fn an_emptied_list_leaves_the_file_unless_it_has_a_comment_or_a_default() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("config.toml");
+    for (key, before, after) in [
+        ("zones", "zones = [\"a=http://o\"]\n# end\n", "# end\n"),
+        ("zones", "# why\nzones = [\"a=http://o\"]\n", "# why\nzones = []\n"),
+        ("zones", "zones = [\"a=http://o\"] # why\n", "zones = [] # why\n"),
+        ("gateway_hosts", "", "gateway_hosts = []\n"),
+    ] {
+        std::fs::write(&path, before).unwrap();
+        set_in_file(&path, key, "").unwrap();
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), after);
+    }
+}
+
 fn conflict(flags: &[(&str, &str)]) -> Option<String> {
     read("", &[], flags).unwrap().check_consistency().err().map(|error| error.to_string())
 }

@@ -116,6 +116,11 @@ pub trait Content: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether zones obey the `Cache-Control` of a client, which can then force a validation. Must not block.
+    fn is_trusted_by_zones(&self, _client: IpAddr) -> bool {
+        false
+    }
+
     /// Returns the resolver for IPNS names and DNSLink, if the node has one.
     fn names(&self) -> Option<&dyn NameService> {
         None

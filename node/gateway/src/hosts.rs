@@ -86,7 +86,7 @@ pub struct ZoneContext {
     pub is_https: bool,
     /// The client's address: that of the peer, or the one reported by trusted proxies.
     pub client: IpAddr,
-    /// Whether the client is in [`fetch_for`](crate::GatewaySettings::fetch_for).
+    /// Whether the client's address is known and [trusted](crate::Content::is_trusted_by_zones).
     pub is_trusted: bool,
     /// Whether the peer is a trusted proxy. If not, `Forwarded` and `X-Forwarded-` headers may be forged.
     pub is_from_proxy: bool,

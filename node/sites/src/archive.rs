@@ -8,7 +8,7 @@ use futures::StreamExt;
 use pop_api_error::{ApiError, Result};
 use pop_content::site::{SiteFiles, WELL_KNOWN};
 use pop_content::upload::UploadTree;
-use pop_dag::unixfs::{ChunkingOptions, ImportError, Profile, add_file};
+use pop_dag::unixfs::{ChunkingOptions, ImportError, ImportedRoot, Profile, add_file};
 use pop_dag::{BlockSink, Buf};
 use pop_gateway::hosts::DeployBody;
 use pop_rpc::ErrorCode;
@@ -85,12 +85,11 @@ pub(crate) fn unpack(mut input: impl Read, limit: ByteCount, sink: &mut dyn Bloc
     let (allowed, mut left) = (Cell::new(MAX_HEADERS), limit.get());
     let mut archive = tar::Archive::new(MeteredReader { inner, allowed: &allowed });
     let (mut tree, mut files, mut warnings) = (UploadTree::default(), HashMap::new(), Vec::new());
+    let too_large = || invalid(format!("the unpacked archive is larger than {limit}, the limit of uploads"));
     for entry in archive.entries().map_err(unreadable)? {
         let mut entry = entry.map_err(unreadable)?;
         let (size, headers) = (entry.size(), MAX_HEADERS - allowed.get());
-        left = left.checked_sub(size.saturating_add(headers)).ok_or_else(|| {
-            invalid(format!("the unpacked archive is larger than {limit}, the limit of uploads"))
-        })?;
+        left = left.checked_sub(size.saturating_add(headers)).ok_or_else(too_large)?;
         allowed.set(size);
         let file = match (entry.header().entry_type(), visible_path(&entry.path_bytes())?) {
             (EntryType::Directory | EntryType::XGlobalHeader, _) | (_, None) => None,
@@ -101,7 +100,9 @@ pub(crate) fn unpack(mut input: impl Read, limit: ByteCount, sink: &mut dyn Bloc
             (kind, Some(path)) => {
                 let target = entry.link_name_bytes().filter(|_| kind == EntryType::Link);
                 let target = target.map(|target| visible_path(&target)).transpose()?.flatten();
-                let file = target.and_then(|target| files.get(&target).copied());
+                let file: Option<ImportedRoot> = target.and_then(|target| files.get(&target).copied());
+                // The deploy compresses each link like a file of its own.
+                left = left.checked_sub(file.map_or(0, |file| file.size.get())).ok_or_else(too_large)?;
                 if file.is_none() && warnings.len() < MAX_WARNINGS {
                     warnings.push(format!("left out {path}, which is not a regular file"));
                 }

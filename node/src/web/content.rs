@@ -177,6 +177,11 @@ impl Content for NodeContent {
         zone.or_else(|| self.node.sites.served(host).map(Hosted::Site))
     }
 
+    /// Returns whether a client is in `gateway_fetch_for`. Zones always fetch, so `gateway_fetch` does not count.
+    fn is_trusted_by_zones(&self, client: IpAddr) -> bool {
+        self.node.config.gateway_fetch_for.iter().any(|network| network.0.contains(&client))
+    }
+
     /// Returns the resolver of IPNS names.
     fn names(&self) -> Option<&dyn pop_gateway::names::NameService> {
         Some(&self.node)

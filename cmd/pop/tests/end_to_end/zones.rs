@@ -1,5 +1,7 @@
 //! The commands, the setting and the metrics of zones.
 
+mod ways_out;
+
 use std::fs;
 use std::io::Write;
 use std::net::TcpStream;
@@ -58,6 +60,33 @@ fn a_zone_works_at_once_survives_a_restart_and_can_be_changed() {
     node.call(&["zone", "rm", "a.example"]).unwrap();
     assert_eq!(request(&node, "GET /x", "host: a.example").head.status / 100, 4);
     assert_eq!(node.call(&["zone", "rm", "a.example"]).unwrap_err().code, Some(4));
+    let config = fs::read_to_string(node.repo().join("config.toml")).unwrap();
+    assert!(!config.lines().any(|line| line.starts_with("zones")), "earlier releases refuse the key");
+}
+
+#[test]
+fn a_zone_can_be_added_if_other_settings_need_a_flag_of_the_daemon() {
+    let (origin, node) = (start_origin("o"), Node::start(&GATEWAY).unwrap());
+    fs::write(node.file("tokens"), "0123456789abcdef0123456789abcdef").unwrap();
+    node.call(&["config", "set", "upload_token_file", node.file("tokens").to_str().unwrap()]).unwrap();
+    node.call(&["zone", "add", "a.example", "--origin", &origin.url()]).unwrap();
+    assert_eq!(get(&node, "/x"), "o /x 1");
+}
+
+#[test]
+fn only_clients_in_gateway_fetch_for_force_a_validation() {
+    let origin = start_origin("o");
+    let zones = format!("a.example={}", origin.url());
+    let node = Node::start(&[&GATEWAY[..], &["--zones", &zones]].concat()).unwrap();
+    assert_eq!(get(&node, "/x"), "o /x 1");
+    for (client, body) in [
+        ("x-forwarded-for: 192.0.2.1", "o /x 1"),
+        ("via: 1.1 proxy", "o /x 1"),
+        ("user-agent: apt", "o /x 2"),
+    ] {
+        let headers = format!("host: a.example\r\ncache-control: max-age=0\r\n{client}");
+        assert_eq!(request(&node, "GET /x", &headers).text(), body, "{client}");
+    }
 }
 
 #[test]

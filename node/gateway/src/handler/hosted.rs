@@ -50,9 +50,11 @@ impl HostRoute {
         match hosted {
             Hosted::Site(version) => super::site::respond(&state, &version, host, head, peer).await,
             Hosted::Zone(zone) => {
+                let client = host::client_address(&state.settings, &head.headers, peer);
                 let context = ZoneContext {
-                    client: host::client_address(&state.settings, &head.headers, peer),
-                    is_trusted: client::is_in_fetch_for(&state.settings, &head.headers, peer),
+                    client,
+                    is_trusted: state.content.is_trusted_by_zones(client)
+                        && client::is_address_known(&state.settings, &head.headers, peer),
                     is_from_proxy: host::is_trusted_proxy(&state.settings, peer),
                     host: host.name,
                     port: host.port,

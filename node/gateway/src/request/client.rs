@@ -29,16 +29,11 @@ pub(crate) fn may_retrieve(
         Some(port) => format!("{}:{port}", host.name),
         None => host.name.clone(),
     };
-    is_in_fetch_for(settings, headers, peer)
+    settings.fetch_for.iter().any(|net| net.contains(&client))
+        && is_address_known(settings, headers, peer)
         && !is_cross_site(headers)
         && !is_cross_origin(headers, &authority)
         && (!client.is_loopback() || prevents_dns_rebinding(&settings.hosts, &host.name))
-}
-
-/// Returns whether the client's address is known, and is one for which missing content is retrieved.
-pub(crate) fn is_in_fetch_for(settings: &GatewaySettings, headers: &HeaderMap, peer: IpAddr) -> bool {
-    let client = host::client_address(settings, headers, peer);
-    settings.fetch_for.iter().any(|net| net.contains(&client)) && is_address_known(settings, headers, peer)
 }
 
 /// Returns whether the request comes from a program on this machine.
@@ -48,7 +43,7 @@ pub(crate) fn is_local(settings: &GatewaySettings, headers: &HeaderMap, peer: Ip
 
 /// Returns whether the client's address is known. Behind a proxy that does not report it, the request can come from any
 /// client.
-fn is_address_known(settings: &GatewaySettings, headers: &HeaderMap, peer: IpAddr) -> bool {
+pub(crate) fn is_address_known(settings: &GatewaySettings, headers: &HeaderMap, peer: IpAddr) -> bool {
     !came_through_proxy(headers)
         || (host::is_trusted_proxy(settings, peer) && host::has_forwarded_client(headers))
 }

@@ -1,5 +1,6 @@
 //! Content with a site and a zone, which records deploys and purges.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
@@ -49,6 +50,10 @@ impl Content for HostingContent {
 
     fn hosted(&self, host: &str, path: &str) -> Option<Hosted> {
         self.hosted.lock().unwrap().clone().filter(|_| host == "www.example" && !path.starts_with("/bafk"))
+    }
+
+    fn is_trusted_by_zones(&self, client: IpAddr) -> bool {
+        matches!(client, IpAddr::V4(address) if address.octets()[0] == 10)
     }
 
     async fn retrieve_site(&self, request: RetrievalRequest) -> Result<Retrieval, RetrievalError> {

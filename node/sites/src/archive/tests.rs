@@ -78,6 +78,7 @@ fn mistakes_are_named() {
         (tar(&[("/etc/a", file, "")]), "leads out of the site"),
         (tar(&[("a", file, ""), ("./a", file, "")]), "two files are named"),
         (gzip(&tar(&[(".hidden", file, &large)])), "larger than 1"),
+        (tar(&[("a", file, &large[1 << 19..]), ("b", EntryType::Link, "a")]), "larger than 1"),
         (gzip(&tar(&[("name", EntryType::GNULongName, &large), ("a", file, "")])), "too long"),
         (b"PK\x03\x04".repeat(300), "not a complete tar"),
     ] {

@@ -21,10 +21,7 @@ fn describing_gateway() -> GatewayState {
         );
         Response::new(Body::from(text))
     });
-    GatewayState::new(
-        GatewaySettings { fetch_for: vec!["10.0.0.0/8".parse().unwrap()], ..settings() },
-        content,
-    )
+    GatewayState::new(settings(), content)
 }
 
 async fn ask(state: &Arc<GatewayState>, request: Request<Body>, peer: &str) -> (String, HeaderMap) {

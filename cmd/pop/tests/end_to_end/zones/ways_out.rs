@@ -1,0 +1,59 @@
+//! The ways on which a site, the body of a shared zone and that of another zone leave a node by their CIDs.
+
+use pop_testkit::json::string_field;
+
+use super::*;
+
+fn roots(node: &Node) -> Vec<String> {
+    let list = node.call(&["list"]).unwrap();
+    list.as_array().unwrap().iter().map(|found| string_field(found, "root").unwrap()).collect()
+}
+
+/// Adds a zone, and returns the root of its first body.
+fn store_body(node: &Node, origin: &HttpServer, zone: &str, flags: &[&str]) -> String {
+    let known = roots(node);
+    node.call(&[&["zone", "add", zone, "--origin", &origin.url()], flags].concat()).unwrap();
+    request(node, "GET /x", &format!("host: {zone}")).expect_ok();
+    wait_for("the commit", TIMEOUT, || Ok(roots(node).into_iter().find(|root| !known.contains(root))))
+        .unwrap()
+}
+
+#[test]
+fn other_nodes_are_not_offered_the_bodies_of_a_zone_without_share() {
+    let origin = start_origin("o");
+    let mut node =
+        Node::start(&[&GATEWAY[..], &["--ipfs", "share", "--gateway-routing", "on"]].concat()).unwrap();
+    fs::create_dir(node.file("dist")).unwrap();
+    fs::write(node.file("dist/index.html"), "site").unwrap();
+    let site = string_field(&node.call(&["site", "deploy", "www.example", "dist"]).unwrap(), "root").unwrap();
+    let contents = [
+        site,
+        store_body(&node, &origin, "a.example", &["--share"]),
+        store_body(&node, &origin, "b.example", &[]),
+    ];
+    // The recovery decides anew which refs are complete.
+    node.kill();
+    node.start_daemon().unwrap();
+
+    let (stranger, address) = (Node::start(&[]).unwrap(), node.address().unwrap());
+    let peer = string_field(&node.call(&["ping"]).unwrap(), "peer_id").unwrap();
+    let ask = |target: String| http::get(node.gateway().unwrap(), &target).unwrap();
+    let is_served = |cid: &str| ask(format!("/ipfs/{cid}?format=raw")).head.status == 200;
+    let is_routed = |cid: &str| ask(format!("/routing/v1/providers/{cid}")).text().contains(&peer);
+    let is_offered = |cid: &str| {
+        let got = stranger.call(&["get", cid, "--keep-only", "--peer", &address]);
+        got.map_err(|error| error.assert_code(4)).is_ok()
+    };
+    let check = |way: &str, is_open: &dyn Fn(&str) -> bool, expected: [bool; 3]| {
+        assert_eq!(contents.each_ref().map(|cid| is_open(cid)), expected, "{way}");
+    };
+    check("gateway", &is_served, [true; 3]);
+    check("routing server", &is_routed, [true, true, false]);
+    check("offer and deal", &is_offered, [true, true, false]);
+    drop(stranger);
+    // This client may also find the node's offer, so it can get the shared body although Bitswap sends only pinned content.
+    let client = Node::start(&["--ipfs", "fetch", "--ipfs-bootstrap", &address]).unwrap();
+    client.call(&["get", &contents[0], "--keep-only"]).unwrap();
+    let error = client.call(&["get", &contents[2], "--keep-only"]).unwrap_err();
+    assert!(matches!(error.code, Some(4 | 5)), "{error}");
+}

@@ -20,6 +20,9 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+/// How long `pop doctor` waits for a lookup.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The client, and with `--ipfs share` the announcer.
 #[derive(Clone)]
 pub(crate) struct DhtServices {
@@ -62,8 +65,10 @@ impl DhtServices {
         }
     }
 
-    /// Returns whether the last lookup has succeeded.
-    pub(crate) fn is_connected(&self) -> bool {
+    /// Looks up a random key, and returns whether the last lookup that has ended was a success. Cancel safe.
+    pub(crate) async fn probe(&self) -> bool {
+        // Silent servers delay the end of a lookup, which then changes nothing.
+        let _ = tokio::time::timeout(PROBE_TIMEOUT, self.client.refresh()).await;
         self.client.status().last_lookup == Some(Ok(()))
     }
 
@@ -165,7 +170,10 @@ fn check_servers(status: &DhtStatus) -> Option<Finding> {
             error.to_string(),
             Some("check the connection to the internet, and name a running IPFS node with --ipfs-bootstrap"),
         ),
-        None => ("no server of the IPFS DHT has answered yet".to_owned(), Some("check again in a minute")),
+        None => (
+            "no lookup in the IPFS DHT has ended yet".to_owned(),
+            Some("check again after the next `pop get`"),
+        ),
     };
     Some(finding("ipfs dht", message, next_step))
 }

@@ -154,8 +154,9 @@ async fn check(node: &NodeState) -> Option<Finding> {
     node.ipfs.as_ref()?;
     let (bootstrap, is_sharing) = (node.net.ipfs_bootstrap(), node.config.ipfs == IpfsMode::Share);
     let is_reached = join_all(bootstrap.iter().map(|peer| can_reach(node, peer))).await.contains(&true);
+    let has_servers = node.dht.as_ref()?.probe().await;
     let peers = node.net.ipfs_peers().await.unwrap_or_default().len();
-    let problem = if node.dht.as_ref().is_some_and(DhtServices::is_connected) {
+    let problem = if has_servers {
         // Remembered servers replace the entry points.
         None
     } else if bootstrap.is_empty() && node.settings.borrow().index.is_empty() {

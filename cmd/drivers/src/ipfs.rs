@@ -147,7 +147,7 @@ impl<'a> DhtClients<'a> {
             anyhow::Ok(format!("/ipns/{}", name.trim()))
         };
         rows.push(pop_get(&self.reader, "pop gets a file by Kubo's name", &publish(0)?, &theirs)?);
-        let names = (1..=rounds).map(publish).collect::<Result<Vec<_>>>()?;
+        let names = (1..=rounds.saturating_add(1)).map(publish).collect::<Result<Vec<_>>>()?;
         let time = |name: Option<&String>, resolve: &dyn Fn(&str) -> Result<String>| {
             let start = Instant::now();
             let path = resolve(name.context("no name is left")?)?;
@@ -155,17 +155,24 @@ impl<'a> DhtClients<'a> {
             Ok(start.elapsed().as_secs_f64() * 1000.0)
         };
         let (mut for_kubo, mut for_pop) = (names.iter(), names.iter());
-        let pairs = measure_pairs(
-            rounds,
-            || time(for_kubo.next(), &|name| self.kubo_reader.call(&["name", "resolve", name])),
-            || time(for_pop.next(), &|name| Ok(self.reader.call(&["name", "resolve", name])?.to_string())),
-        )?;
-        rows.push(MeasurementRow::from_ratios(
-            "time to resolve a name ÷ Kubo",
-            RowLimit::AtMost(0.5),
-            &pairs,
-            "ms",
-        ));
+        let mut compare = |row: &str, rounds| {
+            let pairs = measure_pairs(
+                rounds,
+                || time(for_kubo.next(), &|name| self.kubo_reader.call(&["name", "resolve", name])),
+                || {
+                    time(for_pop.next(), &|name| {
+                        Ok(self.reader.call(&["name", "resolve", name])?.to_string())
+                    })
+                },
+            )?;
+            anyhow::Ok(MeasurementRow::from_ratios(row, RowLimit::AtMost(0.5), &pairs, "ms"))
+        };
+        rows.push(compare("time to resolve a name ÷ Kubo", rounds)?);
+        // Only once, because Kubo then removes these servers from its routing table.
+        let silent = || self.network.servers.iter().skip(1).step_by(5);
+        silent().try_for_each(|server| server.set_frozen(true))?;
+        rows.push(compare("the same while every fifth server is silent", 1)?);
+        silent().try_for_each(|server| server.set_frozen(false))?;
         Ok(rows)
     }
 

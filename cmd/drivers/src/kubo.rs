@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use pop_testkit::{path_to_str, wait_for};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
 use crate::program::{self, KillOnDrop};
@@ -70,6 +71,12 @@ impl Kubo {
         let addresses = self.call(&["id", "--format", "<addrs>"])?;
         let address = addresses.lines().find(|line| line.starts_with("/ip4/127.0.0.1/tcp/"));
         Ok(address.with_context(|| format!("no TCP address on loopback in {addresses}"))?.to_owned())
+    }
+
+    /// Stops or continues the daemon. A stopped one keeps its connections, and answers nothing.
+    pub(crate) fn set_frozen(&self, is_frozen: bool) -> Result<()> {
+        let pid = Pid::from_child(&self.daemon.as_ref().context("the daemon does not run")?.0);
+        Ok(kill_process(pid, if is_frozen { Signal::STOP } else { Signal::CONT })?)
     }
 
     /// Runs an `ipfs` command and returns its stdout.

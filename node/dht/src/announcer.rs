@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::address::{is_public, is_relayed};
 use crate::catalog::{Catalog, SharingPolicy};
-use crate::client::{Dht, LookupError, RETRY};
+use crate::client::{Dht, LookupError};
 use crate::lookup::PARALLEL;
 use crate::position::Position;
 use crate::saved::{self, SavedAnnouncements};
@@ -26,6 +26,8 @@ use crate::wire::{DhtMessage, MAX_ADDRESSES, MAX_PROVIDERS, MessageType, WirePee
 
 /// How often an idle announcer looks for new roots. It reads only counters for that.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The first and the longest pause after a failure.
+const RETRY: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(300)];
 /// The number of records on one stream. Their echoes must fit into its window, because they are read afterwards.
 const RECORDS_PER_STREAM: usize = 128;
 /// The pause between two writes of the times, for each key: a quarter of an hour for 100,000 keys, which take 1.3 MB.

@@ -31,8 +31,8 @@ const MAX_LOOKUPS: usize = 6;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often an idle node looks up a random key, to replace servers that have gone.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3600);
-/// The first and the longest pause after a failure.
-pub(crate) const RETRY: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(300)];
+/// How often the servers are saved if some have answered, and a refresh that has failed is repeated.
+const SAVE_INTERVAL: Duration = Duration::from_secs(300);
 
 /// A client for the DHT. Clones share its servers and limits.
 #[derive(Clone)]
@@ -98,18 +98,28 @@ impl Dht {
         DhtStatus { servers, ..self.0.status.lock().clone() }
     }
 
-    /// Finds servers and saves them until `stop` is cancelled. If the future is dropped, the latest ones are not saved.
+    /// Looks up a random key, which finds servers and updates the status. Cancel safe.
+    pub async fn refresh(&self) {
+        // The status keeps the error.
+        let _ = self.closest(&PeerId::random().to_bytes()).await;
+    }
+
+    /// Keeps the servers fresh and saves them until `stop` is cancelled. If the future is dropped, the latest ones are not
+    /// saved. Dials no peer at the start.
     pub async fn run(self, pool: Pool, stop: CancellationToken) {
         let refresh = async {
-            let mut pause = RETRY[0];
+            let (mut saved, mut idle) = (0, Duration::ZERO);
             loop {
-                if self.closest(&PeerId::random().to_bytes()).await.is_ok() {
+                sleep(SAVE_INTERVAL).await;
+                idle += SAVE_INTERVAL;
+                if idle >= REFRESH_INTERVAL {
+                    self.refresh().await;
+                }
+                let status = self.status();
+                let answers = status.requests.get("ok").copied().unwrap_or(0);
+                if answers != saved {
                     self.save(&pool).await;
-                    pause = RETRY[0];
-                    sleep(REFRESH_INTERVAL).await;
-                } else {
-                    sleep(pause).await;
-                    pause = RETRY[1].min(pause * 2);
+                    (saved, idle) = (answers, Duration::ZERO);
                 }
             }
         };

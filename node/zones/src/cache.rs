@@ -12,7 +12,7 @@ use pop_dag::Cid;
 use pop_dag::unixfs::ImportedRoot;
 use pop_records::Records;
 use pop_store::{KeyValueError, Staging, Store};
-use pop_task::Pool;
+use pop_task::{Pool, PoolClosed};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -33,6 +33,9 @@ pub(crate) const MAX_COMMITS: usize = 512;
 const MAX_FETCHES: usize = 4096;
 /// The number of bodies that are stored while they arrive, each with up to a leaf in memory. Further ones are only relayed.
 const MAX_FILLS: usize = 256;
+/// The number of chunks of arriving bodies that are read at once. Further readers wait outside of the pool, so that a
+/// crowd of clients neither delays the fill nor starts many threads.
+const MAX_READS: usize = 2;
 /// The number of different refs whose use is counted in one second.
 const MAX_USES: usize = 4096;
 
@@ -58,6 +61,7 @@ pub(crate) struct Cache {
     pub(crate) space: AtomicU64,
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
+    reads: Semaphore,
     stagings: AtomicU64,
 }
 
@@ -99,6 +103,7 @@ impl Cache {
             space: AtomicU64::new(store.max_ref_size().get()),
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
+            reads: Semaphore::new(MAX_READS),
             stagings: AtomicU64::new(0),
             store,
             pool,
@@ -147,6 +152,15 @@ impl Cache {
         if uses.len() < MAX_USES {
             uses.insert(root);
         }
+    }
+
+    /// Runs the read of a chunk in the pool.
+    pub(crate) async fn read_chunk(
+        &self,
+        read: impl FnOnce() -> Option<Bytes> + Send + 'static,
+    ) -> Result<Option<Bytes>, PoolClosed> {
+        let _permit = self.reads.acquire().await;
+        self.pool.run(read).await
     }
 
     /// Opens a new staging area.

@@ -122,8 +122,8 @@ impl Reader {
                 Step::End => return Ok(None),
                 Step::Send(data) => return Ok(Some(data)),
                 Step::ReadLeaf(cid, staged, range) => {
-                    let read = self.cache.pool.run(move || staged.staging.read_range(&cid, range)).await?;
-                    return read.ok().flatten().map(Some).ok_or(Failure::Gone);
+                    let read = move || staged.staging.read_range(&cid, range).ok().flatten();
+                    return self.cache.read_chunk(read).await?.map(Some).ok_or(Failure::Gone);
                 }
                 Step::ReadRef(part) => self.current = self.open_ref(part).await?,
                 // Fills have deadlines.
@@ -154,7 +154,7 @@ impl Reader {
         let body = match &self.request.files {
             Some(_) if self.wanted.start < self.fast_from => {
                 let store = self.cache.store.clone();
-                let data = self.cache.pool.run(move || read_chunk(&store, &part)).await?;
+                let data = self.cache.read_chunk(move || read_chunk(&store, &part)).await?;
                 data.map(Body::from).ok_or(StoredFileError::Missing)
             }
             Some(files) => Arc::clone(files).read(vec![part]).await,

@@ -99,7 +99,7 @@ mod tests {
                 "blocks are damaged; `pop get` fetches 2 again",
                 "blocks are damaged; `pop get` fetches 2 again",
             ),
-            ("cannot read /home/ann/my tax return.pdf", "cannot read …"),
+            ("cannot read /srv/ann/my tax return.pdf", "cannot read …"),
             ("cannot read tokens.txt: denied", "cannot read …"),
             ("client 192.0.2.7 is slow", "client …"),
             ("client fe::ab is slow", "client …"),

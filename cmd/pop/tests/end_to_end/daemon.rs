@@ -1,5 +1,7 @@
 //! Starting and stopping the daemon, exit codes, passphrases, signals and the demo.
 
+mod history;
+
 use std::fs::{self, File};
 use std::io::Write;
 use std::process::{Command, Stdio};

@@ -48,6 +48,12 @@ fn assert_income(node: &Node, expected: [u128; 4]) {
     let sales = ["earned_atto", "forwarded_earned_atto"].map(|field| atto_field(&plain, field).unwrap());
     assert_eq!((&sales[..], sum(&plain["days"], "vouched_atto")), (&expected[..2], sales[0] + sales[1]));
     assert_eq!(AMOUNTS.map(|field| sum(&plain["totals"], field)), expected);
+    match node.call(&["stats"]) {
+        Ok(stats) => {
+            assert_eq!(atto_field(&stats["money"], "earned_atto").unwrap(), expected.iter().sum::<u128>())
+        }
+        Err(error) => assert!(error.json.to_string().contains("`pop connector` has only"), "{error}"),
+    }
 }
 
 /// Returns the standard output of `pop pay earnings` without `--json`.

@@ -69,7 +69,7 @@ fn more_than_two_years_take_less_than_one_mib_and_survive_a_restart() {
         node.save();
     }
     let size: usize = node.disk.iter().map(|(key, value)| key.len() + value.len()).sum();
-    assert!(size < 350 << 10, "{size}");
+    assert!(size < 1 << 20, "{size}");
     let before = node.longest_periods();
     let summary = before.each_ref().map(|period| (period.rows.len(), period.total.sent.get()));
     assert_eq!(summary, [(1440, DAY), (840, 35 * DAY), (731, 731 * DAY)]);

@@ -59,11 +59,13 @@ install_for_ignored_tests() {
     can_emulate_networks || fail "network namespaces and /dev/net/tun, for the tests with NATs"
     (cd "${go_peer:?}" && go build -o /dev/null .) || fail "Go 1.23 or newer, and the modules of $go_peer"
     [ -n "${POP_ILP_MODULES:-}" ] || install_npm_peers
+    need_javascript_tools || fail "the tools that check JavaScript"
+    need_browser || fail "Chromium, for the test of the dashboard"
     [ -n "${POP_PEBBLE:-}" ] || build_pebble
     [ -n "${POP_RELEASED:-}" ] || build_first_release
 }
 
-# Installs the Interledger packages of other projects, once for each list.
+# Installs the Interledger packages of other projects.
 install_npm_peers() {
     local packages=(
         btp-packet@2.2.1 ilp-connector@23.0.2 ilp-packet@3.1.3 ilp-packet-v1@2.2.0 ilp-plugin-btp@1.5.0 ilp-plugin-http@1.6.1
@@ -71,10 +73,30 @@ install_npm_peers() {
         oer-utils@5.1.2 @interledger/pay@0.4.0-alpha.12
     )
     export POP_ILP_MODULES=${cache:?}/npm
-    [ "$(cat "$POP_ILP_MODULES/installed" 2>/dev/null)" != "${packages[*]}" ] || return 0
-    mkdir -p "$POP_ILP_MODULES"
-    npm install --prefix "$POP_ILP_MODULES" --ignore-scripts --no-audit --no-fund --loglevel error "${packages[@]}"
-    echo "${packages[*]}" >"$POP_ILP_MODULES/installed"
+    npm_install "$POP_ILP_MODULES" "${packages[@]}"
+}
+
+# Installs packages of npm into a folder, once for each list. Arguments: the folder, and the packages with their versions.
+npm_install() {
+    local folder=$1
+    shift
+    [ "$(cat "$folder/installed" 2>/dev/null)" != "$*" ] || return 0
+    mkdir -p "$folder" &&
+        npm install --prefix "$folder" --ignore-scripts --no-audit --no-fund --loglevel error "$@" &&
+        echo "$*" >"$folder/installed"
+}
+
+# Installs the type checker, the linter and the modules of the browser test, and sets POP_BROWSER_MODULES to their folder.
+need_javascript_tools() {
+    export POP_BROWSER_MODULES=${cache:?}/npm-dashboard
+    need node=nodejs npm=npm &&
+        npm_install "$POP_BROWSER_MODULES" @biomejs/biome@2.6.11 axe-core@4.14.1 playwright-core@1.56.1 typescript@5.9.3
+}
+
+# Installs Chromium. For other users than root it runs in its sandbox, which some systems do not allow.
+need_browser() {
+    need chromium=chromium || return
+    [ "$(id -u)" -eq 0 ] || timeout 60 chromium --headless --dump-dom about:blank >/dev/null 2>&1
 }
 
 # Builds the ACME authority for tests, once. That of Debian 12 has neither profiles nor ARI.

@@ -449,6 +449,16 @@ impl Api for NodeState {
         Ok(self.recorder.list_page(params).await?)
     }
 
+    /// Returns a link that logs in to the dashboard.
+    async fn dashboard(&self, params: pop_rpc::DashboardParams) -> Result<pop_rpc::DashboardLink> {
+        self.dashboard.link(&params)
+    }
+
+    /// Ends all logins to the dashboard.
+    async fn dashboard_logout(&self, _: NoParams) -> Result<pop_rpc::DashboardLogout> {
+        self.dashboard.log_out().await
+    }
+
     /// Adds files and directories to the open transaction.
     async fn put(&self, params: PutParams, progress: Reporter) -> Result<PutResult> {
         Ok(content::put(self, params, progress).await?)

@@ -333,6 +333,8 @@ async fn build_node(
     tasks: &mut JoinSet<&'static str>,
 ) -> Result<(NodeState, pop_net::Keypair), DaemonError> {
     let (identity, wallet_key) = load_keys(repo, &config)?;
+    // First, so that no other listener of the node gets its previous port.
+    let dashboard = pop_dashboard::Dashboard::open(repo.path(), &config).map_err(DaemonError::Dashboard)?;
     let (store, private) = open_stores(repo, &config).await?;
     repo.restrict_state();
     let mut money = Money::open(repo, &config, wallet_key, &store.state()).await?;
@@ -366,6 +368,7 @@ async fn build_node(
         host_names: watch::Sender::default(),
         ipfs,
         wallet: WalletHandle::new(&money),
+        dashboard,
         influx: influx::start(workers, tasks),
         config,
         settings,

@@ -78,6 +78,7 @@ pub(crate) struct NodeParts {
     /// the operation continues if its call is dropped.
     pub(crate) tx: Arc<Mutex<()>>,
     pub(crate) wallet: WalletHandle,
+    pub(crate) dashboard: pop_dashboard::Dashboard,
     /// Requests a shutdown.
     pub(crate) stop: watch::Sender<Option<StopRequest>>,
     /// Sends metrics to InfluxDB, if that is configured.

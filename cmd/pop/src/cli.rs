@@ -63,6 +63,8 @@ enum Command {
     Reload,
     /// Show the state of the node at a glance
     Overview,
+    /// Show in a browser what the node does, saves and earns
+    Dashboard(crate::dashboard::DashboardArgs),
     #[command(flatten)]
     History(crate::history::HistoryCommand),
     /// Show the nodes that share one cache, with their hits, traffic and earnings
@@ -244,6 +246,7 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         Command::Reload => crate::reload::run(context).await?,
         Command::Overview => crate::overview::run(context).await?,
         Command::History(command) => crate::history::run(command, context).await?,
+        Command::Dashboard(args) => crate::dashboard::run(&args, context).await?,
         Command::Service(command) => service::run(command, context).await?,
         Command::Update(args) => update::run(args, context).await?,
         Command::Start(_)

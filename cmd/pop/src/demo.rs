@@ -6,12 +6,13 @@
 mod compare;
 mod nodes;
 mod steps;
+mod trading;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use pop_rpc::{Error, ErrorCode};
+use pop_rpc::{DashboardParams, Error, ErrorCode};
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 use serde::Serialize;
 
@@ -23,7 +24,7 @@ use crate::paths::to_absolute;
 use crate::start::TempDir;
 
 use nodes::NodeProcesses;
-use steps::DemoSteps;
+use steps::{DemoNodes, DemoSteps};
 
 /// The arguments of `pop demo`.
 #[derive(Debug, Args)]
@@ -36,6 +37,9 @@ pub(crate) struct DemoArgs {
     /// Price that the selling nodes charge
     #[arg(long, value_name = "PRICE", default_value = "0.004 FIL/GiB")]
     price: PricePerByte,
+    /// Keep the nodes trading until Ctrl-C, and open the dashboard of the publisher
+    #[arg(long)]
+    dashboard: bool,
 }
 
 /// The result of the demo.
@@ -49,6 +53,9 @@ struct DemoResult {
     routing_s: f64,
     transfer_s: f64,
     verified: bool,
+    /// The link that logs in to the dashboard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dashboard: Option<String>,
 }
 
 /// Prints the completed steps of the demo, as text or as JSON.
@@ -89,7 +96,25 @@ pub(crate) async fn run(args: DemoArgs, context: &Context) -> Result<(), Error> 
     let dir = TempDir::new()?;
     let printer = StepPrinter { output: context.output };
     let mut processes = NodeProcesses::new(dir.path());
-    let result = until_interrupted(run_steps(&args, source, dir.path(), &mut processes, printer)).await;
+    let (repo, mut is_trading) = (processes.repo("a"), false);
+    let work = async {
+        let (nodes, result) = run_steps(&args, source, dir.path(), &mut processes, printer).await?;
+        context.output.show(&result, format_result);
+        if !result.verified {
+            let message = "the retrieved content differs from the published content";
+            return Err(Error::new(ErrorCode::BadInput, message));
+        }
+        let Some(url) = &result.dashboard else { return Ok(()) };
+        is_trading = true;
+        crate::dashboard::open_browser(url, context.output);
+        let note = "the nodes keep trading until Ctrl-C; `pop dashboard` creates another link";
+        context.output.note(&errors::commands_with_repo(note, &repo));
+        trading::trade(&DemoSteps { nodes: &nodes, printer }, dir.path(), &repo).await.map(drop)
+    };
+    let result = match until_interrupted(work).await {
+        Err(error) if is_trading && error.code == ErrorCode::Interrupted => Ok(()),
+        result => result,
+    };
     if let Err(error) = &result
         && error.code != ErrorCode::Interrupted
     {
@@ -98,13 +123,7 @@ pub(crate) async fn run(args: DemoArgs, context: &Context) -> Result<(), Error> 
     // The nodes must stop before their directory is deleted.
     processes.stop(result.is_ok()).await;
     drop(dir);
-    let result = result?;
-    context.output.show(&result, format_result);
-    if !result.verified {
-        let message = "the retrieved content differs from the published content";
-        return Err(Error::new(ErrorCode::BadInput, message));
-    }
-    Ok(())
+    result
 }
 
 /// Starts the nodes and runs all steps with them.
@@ -114,12 +133,12 @@ async fn run_steps(
     dir: &Path,
     processes: &mut NodeProcesses,
     printer: StepPrinter,
-) -> Result<DemoResult, Error> {
+) -> Result<(DemoNodes, DemoResult), Error> {
     let source = match source {
         Some(source) => source,
         None => steps::generate_file(dir, args.size, printer).await?,
     };
-    let nodes = steps::start_nodes(processes, args.price, printer).await?;
+    let nodes = steps::start_nodes(processes, args.price, args.dashboard, printer).await?;
     let demo = DemoSteps { nodes: &nodes, printer };
     let (root, size, cached_by) = demo.publish(&source).await?;
     demo.fund_buyer().await?;
@@ -127,7 +146,11 @@ async fn run_steps(
     let got = demo.buy(root, &target).await?;
     let verified = demo.verify(&source, &target).await?;
     let earned_atto = demo.settle().await?;
-    Ok(DemoResult {
+    let dashboard = match args.dashboard {
+        true => Some(nodes.a.client.dashboard(DashboardParams::default()).await?.url),
+        false => None,
+    };
+    let result = DemoResult {
         root: root.to_string(),
         size,
         cached_by,
@@ -136,7 +159,9 @@ async fn run_steps(
         routing_s: got.routing_s,
         transfer_s: got.transfer_s,
         verified,
-    })
+        dashboard,
+    };
+    Ok((nodes, result))
 }
 
 /// Formats the result of the demo.
@@ -152,5 +177,6 @@ fn format_result(result: &DemoResult) -> String {
         ("transfer", format!("{:.3} s, {}", result.transfer_s, format_speed(result.size, result.transfer_s))),
         ("verified", verified.to_owned()),
     ]);
-    format!("\n{fields}")
+    let link = result.dashboard.iter().map(|url| format!("\n{url}")).collect::<String>();
+    format!("\n{fields}{link}")
 }

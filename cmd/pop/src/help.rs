@@ -8,7 +8,7 @@ use pop_node::config::SETTINGS;
 /// The purposes and the names of the commands, everyday ones first. The last group also gets all that are not named.
 const GROUPS: &[(&str, &str)] = &[
     ("to send files", "share get"),
-    ("to run a node", "start off overview doctor config"),
+    ("to run a node", "start off dashboard overview doctor config"),
     ("to publish content", "add list ls cat rm site zone"),
     ("to set up a node", "init restart reload service update backup restore"),
     ("to see what it does", "history stats events"),

@@ -172,6 +172,7 @@ async fn run_daemon_once(repo: &Path, key: Option<String>) -> Result<NewRepo, Er
         ("bootstrap", ""),
         ("chain_listen", ""),
         ("rpc_listen", ""),
+        ("dashboard_listen", ""),
         ("log_level", "warn"),
     ];
     let isolated: Vec<_> = isolated.map(|(key, value)| (key, value.to_owned())).into();

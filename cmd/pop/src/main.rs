@@ -11,6 +11,7 @@ mod config;
 mod connector;
 mod content;
 mod currency;
+mod dashboard;
 mod demo;
 mod doctor;
 mod errors;

@@ -107,6 +107,7 @@ const CRATES: &[Crate] = &[
     Crate { name: "pop-money", layer: 7, may_use: &[ANY_LOWER] },
     Crate { name: "pop-interledger", layer: 7, may_use: &[ANY_LOWER] },
     Crate { name: "pop-rpc-server", layer: 7, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-dashboard", layer: 7, may_use: &["pop-units", "pop-rpc", "pop-task", "pop-config"] },
     Crate { name: "pop-retrieval", layer: 8, may_use: &[ANY_LOWER] },
     Crate { name: "pop-names", layer: 8, may_use: &[ANY_LOWER] },
     Crate { name: "pop-zones", layer: 8, may_use: &[ANY_LOWER] },

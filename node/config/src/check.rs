@@ -251,6 +251,7 @@ impl Config {
             ("gateway_listen", self.gateway_listen),
             ("tls_listen", self.tls_listen),
             ("admin_listen", self.admin_listen),
+            ("dashboard_listen", self.dashboard_listen),
             ("chain_listen", self.chain_listen),
             ("interledger_listen", self.interledger_listen),
             ("settlement_listen", self.settlement_listen),
@@ -301,7 +302,12 @@ impl Config {
 
     /// Checks the syntax of host names and origins.
     fn check_names(&self) -> Result<(), ConfigCheckError> {
-        for (key, names) in [("gateway_hosts", &self.gateway_hosts), ("domains", &self.domains)] {
+        let lists = [
+            ("gateway_hosts", &self.gateway_hosts),
+            ("dashboard_hosts", &self.dashboard_hosts),
+            ("domains", &self.domains),
+        ];
+        for (key, names) in lists {
             let is_address = |name: &str| key == "domains" && name.parse::<std::net::IpAddr>().is_ok();
             if let Some(name) = names.iter().find(|name| !is_host_name(name) && !is_address(name)) {
                 let why = match key == "domains" && name.starts_with("*.") {
@@ -330,8 +336,8 @@ impl Config {
         Ok(())
     }
 
-    /// Checks that the control API and that for settlement engines are reachable only from this machine, and that the group
-    /// exists.
+    /// Checks that the control API, that for settlement engines and the dashboard are reachable only from this machine,
+    /// and that the group exists.
     fn check_local_apis(&self) -> Result<(), ConfigCheckError> {
         let listeners =
             [("rpc_listen", self.rpc_listen, 41506), ("settlement_listen", self.settlement_listen, 7771)];
@@ -340,6 +346,14 @@ impl Config {
                 let why = format!("{address} is not a loopback address, like 127.0.0.1:{port}");
                 return Err(ConfigCheckError::Wrong { key, why });
             }
+        }
+        if let Some(address) = self.dashboard_listen.filter(|address| !address.ip().is_loopback())
+            && self.dashboard_hosts.is_empty()
+        {
+            let why = format!(
+                "{address} is not a loopback address, like 127.0.0.1:41507; behind a proxy with HTTPS, also set dashboard_hosts"
+            );
+            return Err(ConfigCheckError::Wrong { key: "dashboard_listen", why });
         }
         match self.rpc_group.as_deref().map(SystemGroup::find) {
             Some(Err(error)) => Err(ConfigCheckError::Wrong { key: "rpc_group", why: error.to_string() }),

@@ -312,6 +312,11 @@ settings! {
     tls_key_file: Option<PathBuf> = "";
     /// Address for /startupz, /livez, /readyz and /metrics, which need no authentication; off when empty.
     admin_listen: Option<SocketAddr> = "";
+    /// Address of the dashboard, like 127.0.0.1:41507; when empty, `pop dashboard` opens a free port on loopback. Other
+    /// addresses than loopback need dashboard_hosts.
+    dashboard_listen: Option<SocketAddr> = "";
+    /// Host names under which a reverse proxy serves the dashboard with HTTPS.
+    dashboard_hosts: Vec<String> = "";
     /// How long paid transfers and HTTP responses can take to finish when the node stops.
     drain: HumanDuration = "30s";
     /// How long the gateway accepts connections before that, while /readyz fails, so that load balancers notice.

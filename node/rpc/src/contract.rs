@@ -271,6 +271,10 @@ contract! {
         reload = "pop_reload", NoParams => ReloadResult;
         /// Returns the state of the node at a glance.
         overview = "pop_overview", NoParams => Overview;
+        /// Opens the listener of the dashboard if needed, and returns a link that logs in to it.
+        dashboard = "pop_dashboard", DashboardParams => DashboardLink;
+        /// Ends all logins to the dashboard, and withdraws unused links.
+        dashboard_logout = "pop_dashboardLogout", NoParams => DashboardLogout;
         /// Returns the traffic, cache hits, disk usage and earnings of a period, by minute, hour or day.
         history = "pop_history", HistoryParams => History;
         /// Returns the counters of the node since its start, and its money.

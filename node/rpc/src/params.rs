@@ -19,6 +19,7 @@ macro_rules! params {
 }
 
 mod accounts;
+mod dashboard;
 mod history;
 mod names;
 mod sites;
@@ -26,6 +27,7 @@ mod wallet;
 mod zones;
 
 pub use accounts::*;
+pub use dashboard::*;
 pub use history::*;
 pub use names::*;
 pub use sites::*;

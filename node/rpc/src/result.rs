@@ -21,6 +21,7 @@ macro_rules! results {
 
 mod cluster;
 mod content;
+mod dashboard;
 mod history;
 mod income;
 mod money;
@@ -31,6 +32,7 @@ mod zones;
 
 pub use cluster::*;
 pub use content::*;
+pub use dashboard::*;
 pub use history::*;
 pub use income::*;
 pub use money::*;

@@ -73,6 +73,9 @@ pub enum DaemonError {
     /// The control API could not be started.
     #[error("control API")]
     Rpc(#[from] RpcServeError),
+    /// The dashboard cannot listen on its configured address.
+    #[error(transparent)]
+    Dashboard(pop_rpc::Error),
     /// The gateway could not be started.
     #[error("gateway")]
     Gateway(#[from] GatewayError),
@@ -129,7 +132,7 @@ impl DaemonError {
                 ),
             ) => ErrorCode::Usage,
             Self::Connector(_) | Self::Names(_) => ErrorCode::Storage,
-            Self::Tx(error) => error.code,
+            Self::Tx(error) | Self::Dashboard(error) => error.code,
             Self::Money(_)
             | Self::Net(_)
             | Self::Listen { .. }
@@ -182,6 +185,7 @@ impl DaemonError {
             Self::Net(_) | Self::Listen { .. } => "check --listen",
             Self::Group { .. } => "choose a group that the user of the daemon belongs to",
             Self::Rpc(_) => "check the repository's permissions and --rpc-listen",
+            Self::Dashboard(_) => "choose another address with --dashboard-listen",
             Self::Gateway(_) => "check --gateway-listen and the other settings of the gateway",
             Self::Connector(ConnectorError::Address(_)) => "write --address like test.example.bob",
             Self::Connector(ConnectorError::Postgres(error)) => postgres_hint(error),

@@ -91,6 +91,7 @@ pub(super) async fn start_servers(
         }
         None => (None, None),
     };
+    tasks.spawn(node.dashboard.run(node.clone(), calls.clone()).map(|()| "dashboard").boxed());
     // Last, so that the other servers are already running for its clients.
     let serving =
         if blueprint.has_control_api { Some(start_control_api(node, repo, calls).await?) } else { None };

@@ -29,7 +29,7 @@ const SHORT_LEN: usize = 8;
 
 /// A running node of the demo, with a client for its API.
 pub(super) struct DemoNode {
-    client: Client,
+    pub(super) client: Client,
     peer_id: String,
     address: String,
 }
@@ -56,19 +56,26 @@ impl DemoNode {
 
 /// The nodes of the demo: the publisher (A), the cache (B) and the buyer (C).
 pub(super) struct DemoNodes {
-    a: DemoNode,
+    pub(super) a: DemoNode,
     b: DemoNode,
-    c: DemoNode,
+    pub(super) c: DemoNode,
 }
 
-/// Writes a file of random bytes.
+/// Creates the file that the demo publishes by default.
 pub(super) async fn generate_file(
     dir: &Path,
     size: ByteCount,
     printer: StepPrinter,
 ) -> Result<PathBuf, Error> {
     let (started, path) = (Instant::now(), dir.join("random.bin"));
-    let target = path.clone();
+    write_random(&path, size).await?;
+    printer.print("generate", started.elapsed(), &format!("{size} of random bytes"));
+    Ok(path)
+}
+
+/// Writes `size` random bytes to a file.
+pub(super) async fn write_random(path: &Path, size: ByteCount) -> Result<(), Error> {
+    let target = path.to_owned();
     let write = move || {
         let mut file = std::fs::File::create(&target)?;
         let mut buffer = vec![0; ByteCount::MIB.as_usize()];
@@ -84,22 +91,24 @@ pub(super) async fn generate_file(
     };
     let written =
         tokio::task::spawn_blocking(write).await.unwrap_or_else(|error| Err(std::io::Error::other(error)));
-    written.map_err(|error| errors::file_error(&path, &error))?;
-    printer.print("generate", started.elapsed(), &format!("{size} of random bytes"));
-    Ok(path)
+    written.map_err(|error| errors::file_error(path, &error))
 }
 
 /// Starts the three nodes and waits until they are connected.
 pub(super) async fn start_nodes(
     processes: &mut NodeProcesses,
     price: PricePerByte,
+    has_gateway: bool,
     printer: StepPrinter,
 ) -> Result<DemoNodes, Error> {
     let started = Instant::now();
     let flag = |name: &str, value: &str| [format!("--{name}"), value.to_owned()];
     let price = price.to_string();
-    let own_chain =
+    let mut own_chain =
         [flag("chain", "local"), flag("chain-listen", "127.0.0.1:0"), flag("price", &price)].concat();
+    if has_gateway {
+        own_chain.extend(flag("gateway-listen", "127.0.0.1:0"));
+    }
     let a = DemoNode::new(processes.start("a", &own_chain).await?).await?;
     let url = a.client.chain_status(NoParams {}).await?.listen;
     let url = url.ok_or_else(|| Error::new(ErrorCode::Internal, "node a does not serve its chain"))?;

@@ -10,6 +10,7 @@ mod backups;
 mod cluster;
 mod connector;
 mod daemon;
+mod dashboard;
 mod doctor;
 mod earnings;
 mod environment;

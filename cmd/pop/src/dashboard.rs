@@ -1,0 +1,61 @@
+//! `dashboard`: opens the dashboard of the node in a browser.
+
+use std::process::{Command, Stdio};
+
+use clap::Args;
+use pop_rpc::{DashboardParams, Error, NoParams};
+
+use crate::cli::Context;
+use crate::client;
+use crate::output::Output;
+
+/// The arguments of `pop dashboard`.
+#[derive(Debug, Args)]
+pub(crate) struct DashboardArgs {
+    /// Print a link whose login can change nothing
+    #[arg(long)]
+    read_only: bool,
+    /// End the logins of all browsers
+    #[arg(long, conflicts_with = "read_only")]
+    logout: bool,
+}
+
+/// Runs `pop dashboard`.
+pub(crate) async fn run(args: &DashboardArgs, context: &Context) -> Result<(), Error> {
+    let (client, output) = (client::connect(&context.repo).await?, context.output);
+    if args.logout {
+        output.show(&client.dashboard_logout(NoParams {}).await?, |logout| {
+            format!("ended logins: {}", logout.ended)
+        });
+        return Ok(());
+    }
+    let link = client.dashboard(DashboardParams::new(args.read_only)).await?;
+    output.show(&link, |link| link.url.clone());
+    // A read-only link is for another browser, and opening it would use it up.
+    if args.read_only || !open_browser(&link.url, output) {
+        output.note("open this link in a browser; it logs in once, within a minute");
+    }
+    Ok(())
+}
+
+/// Starts the browser of the desktop with a login link, unless the output is for a program. Returns whether it has started.
+pub(crate) fn open_browser(url: &str, output: Output) -> bool {
+    let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
+    let desktop = if cfg!(target_os = "macos") {
+        variable("SSH_CONNECTION").is_none().then_some("open")
+    } else {
+        variable("DISPLAY").or(variable("WAYLAND_DISPLAY")).map(|_| "xdg-open")
+    };
+    let mut programs = variable("BROWSER").into_iter().chain(desktop.map(Into::into));
+    let start = |program| {
+        let mut command = Command::new(program);
+        command.arg(url).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        // Ctrl-C in the terminal must not close the browser.
+        std::os::unix::process::CommandExt::process_group(&mut command, 0).spawn().is_ok()
+    };
+    let has_started = !output.json && programs.any(start);
+    if has_started {
+        output.note("opening this link in your browser; it logs in once, within a minute");
+    }
+    has_started
+}

@@ -1,0 +1,73 @@
+//! `demo --dashboard`: keeps the nodes trading, so that the dashboard of the publisher has something to show.
+
+use std::convert::Infallible;
+use std::path::Path;
+use std::time::Duration;
+
+use pop_rpc::{
+    AddParams, CidPath, CidText, Error, ErrorCode, GetParams, NoParams, PutParams, Replication, RootParams,
+    SiteDeployParams,
+};
+use pop_units::{ByteCount, HumanDuration, ReplicationFactor};
+
+use super::steps::{DemoSteps, write_random};
+use crate::errors;
+
+/// The files on sale, with their sizes in MiB.
+const FILES: [(&str, u64); 5] =
+    [("podcast.mp3", 6), ("holiday.mp4", 24), ("maps.pmtiles", 16), ("release.tar", 10), ("manual.pdf", 2)];
+/// The rate at which the publisher sends, so that a transfer lasts long enough to be seen.
+const UP_LIMIT: &str = "2MiB/s";
+/// The pause between two purchases.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// Lets C buy files from A and remove them again, until a call fails. `repo` is that of A.
+pub(super) async fn trade(demo: &DemoSteps<'_>, dir: &Path, repo: &Path) -> Result<Infallible, Error> {
+    let (seller, buyer) = (&demo.nodes.a.client, &demo.nodes.c.client);
+    let roots = publish(demo, dir).await?;
+    pop_node::config::set_in_file(&repo.join("config.toml"), "up_limit", UP_LIMIT)
+        .map_err(|error| Error::of(ErrorCode::Storage, &error))?;
+    seller.reload(NoParams {}).await?;
+    loop {
+        // The first files are the most popular ones.
+        for root in (1..=roots.len()).flat_map(|count| &roots[..count]) {
+            let buy =
+                || async { buyer.get(GetParams::new(CidPath::from(root.0))).await?.finish(|_| ()).await };
+            if buy().await.is_err() {
+                // The buyer's funds last for some days.
+                demo.fund_buyer().await?;
+                buy().await?;
+            }
+            buyer.rm(RootParams { root: *root }).await?;
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Adds the files and two versions of a site to A. Returns the roots of the files.
+async fn publish(demo: &DemoSteps<'_>, dir: &Path) -> Result<Vec<CidText>, Error> {
+    let (seller, site, mut roots) = (&demo.nodes.a.client, dir.join("site"), Vec::new());
+    for version in 1..=2 {
+        let page = format!("<!DOCTYPE html><title>Demo</title><h1>Version {version}</h1>");
+        let written =
+            std::fs::create_dir_all(&site).and_then(|()| std::fs::write(site.join("index.html"), page));
+        written.map_err(|error| errors::file_error(&site, &error))?;
+        let params =
+            SiteDeployParams { site: "demo.localhost".to_owned(), path: site.clone(), no_fallback: false };
+        seller.site_deploy(params).await?.finish(|_| ()).await?;
+    }
+    for (name, size) in FILES {
+        write_random(&dir.join(name), ByteCount::MIB.saturating_mul(size)).await?;
+        let copies = Replication {
+            cache_rf: ReplicationFactor::new(0),
+            peers: Vec::new(),
+            attempts: 1,
+            backoff: HumanDuration::new(PAUSE),
+            pin: true,
+        };
+        let params =
+            AddParams::new(PutParams { paths: vec![dir.join(name)], ..PutParams::default() }, false, copies);
+        roots.push(seller.add(params).await?.finish(|_| ()).await?.committed.dispatched.root);
+    }
+    Ok(roots)
+}

@@ -1,0 +1,179 @@
+// Uses the dashboard in Chromium. Arguments: the binary, and the repos of a running seller and its buyer.
+
+import assert from "node:assert/strict";
+import { execFile, execFileSync, spawn } from "node:child_process";
+import { mkdirSync, writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
+import { promisify } from "node:util";
+
+assert(process.env.POP_BROWSER_MODULES, "POP_BROWSER_MODULES must name the folder with node_modules");
+const require = createRequire(`${process.env.POP_BROWSER_MODULES}/`);
+const { chromium } = require("playwright-core");
+const axe = require("axe-core");
+
+const [binary, seller, buyer] = process.argv.slice(2);
+const TIMEOUT = 60000;
+const PAGES = ["Overview", "Content", "Network", "Money"];
+const MARKUP = `<img src=x onerror="document.title='run'">.txt`;
+const SITE = "www.example.org";
+
+/** Runs a command on the seller, and returns its result. */
+async function pop(...args) {
+  const { stdout } = await promisify(execFile)(binary, ["--repo", seller, "--json", ...args], { timeout: TIMEOUT });
+  return JSON.parse(stdout);
+}
+
+async function add(name) {
+  return (await pop("add", name, "--cache-rf", "0")).root;
+}
+
+async function deploy(text) {
+  mkdirSync("dist", { recursive: true });
+  writeFileSync("dist/index.html", text);
+  return (await pop("site", "deploy", SITE, "dist")).root;
+}
+
+async function open(page, name) {
+  await page.getByRole("navigation", { name: "Pages" }).getByRole("link", { name }).click();
+  await page.locator(`main#${name.toLowerCase()}`).waitFor();
+}
+
+/** Fails if the page is wider than the window, or has a serious problem of accessibility. */
+async function audit(page, what) {
+  assert(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${what} is too wide`);
+  if (await page.evaluate(() => !window.axe)) await page.evaluate(axe.source);
+  const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ["violations"], preload: false }));
+  const serious = violations.filter(({ impact }) => impact === "serious" || impact === "critical");
+  assert.deepEqual(serious.flatMap(({ id, nodes }) => nodes.map(({ html }) => `${id}: ${html}`)), [], what);
+}
+
+/** Presses Tab until an element has the focus, and then Enter. */
+async function pressWithKeyboard(page, target) {
+  await target.waitFor();
+  for (let presses = 0; !(await target.evaluate((element) => element === document.activeElement)); presses++) {
+    assert(presses < 60, `the keyboard does not reach ${target}`);
+    await page.keyboard.press("Tab");
+  }
+  await page.keyboard.press("Enter");
+}
+
+async function logIn(page) {
+  const { origin } = new URL((await pop("dashboard")).url);
+  await page.goto(origin);
+  await page.getByText("Log in to your node").waitFor();
+  await audit(page, "the login");
+  const { url } = await pop("dashboard");
+  await page.goto(url);
+  await page.getByText("What to try first").waitFor();
+  assert.equal(page.url(), `${origin}/`, "the code leaves the address");
+  await page.reload();
+  await page.getByText("What to try first").waitFor();
+  const files = await page.evaluate(() => performance.getEntries().map(({ name, transferSize }) => [name, transferSize ?? 0]));
+  const size = [...new Map(files).values()].reduce((sum, bytes) => sum + bytes);
+  console.log(`first view: ${size} bytes`);
+  assert(size > 0 && size < 100 * 1024);
+  await audit(page, "the empty node");
+  return url;
+}
+
+async function pinAndRemove(page) {
+  writeFileSync(MARKUP, "text");
+  const root = await add(MARKUP);
+  await pop("unpin", root);
+  await pressWithKeyboard(page, page.getByRole("link", { name: "Content" }));
+  await page.getByRole("searchbox").fill("ONERROR");
+  await page.keyboard.press("Enter");
+  await page.waitForURL(/search=ONERROR/);
+  await pressWithKeyboard(page, page.getByRole("button", { name: `Pin ${MARKUP}`, exact: true }));
+  await page.getByRole("button", { name: `Unpin ${MARKUP}` }).and(page.locator(":focus")).waitFor();
+  assert.equal((await pop("list")).find((entry) => entry.root === root).pinned, true);
+  assert.equal(await page.locator("#view main img").count(), 0, "markup in a name stays text");
+
+  const remove = page.getByRole("button", { name: `Remove ${MARKUP}` });
+  await pressWithKeyboard(page, remove);
+  await page.getByRole("dialog").getByText("It is pinned").waitFor();
+  await audit(page, "the question");
+  await page.keyboard.press("Escape");
+  assert.equal((await pop("list")).length, 1, "cancelling removes nothing");
+  await remove.click();
+  await page.getByRole("dialog").getByRole("button", { name: "Remove" }).click();
+  await page.getByText("No name or root matches").waitFor();
+  assert.deepEqual(await pop("list"), []);
+}
+
+async function rollBack(page) {
+  const first = await deploy("one");
+  await deploy("two");
+  await open(page, "Content");
+  await page.getByRole("link", { name: `Versions of ${SITE}` }).click();
+  await page.getByRole("button", { name: "Roll back to version 1" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Roll back" }).click();
+  await page.getByText("rollback to 1").waitFor();
+  assert.equal((await pop("site", "list"))[0].root, first);
+  await audit(page, "the versions");
+}
+
+async function watchTransfer(page) {
+  const root = await add("film.bin");
+  await open(page, "Network");
+  await pressWithKeyboard(page, page.locator("summary"));
+  const get = spawn(binary, ["--repo", buyer, "--quiet", "get", root, "--keep-only"], { stdio: "inherit" });
+  try {
+    const before = await page.locator("#transfers progress").first().evaluate((bar) => bar.value);
+    await page.waitForFunction((done) => document.querySelector("#transfers progress")?.value > done, before);
+    assert.equal(await page.locator("details[open] summary:focus").count(), 1, "updates keep the focus and what is open");
+    await audit(page, "the transfer");
+  } finally {
+    get.kill("SIGINT");
+  }
+}
+
+async function auditAllPages(page) {
+  for (const [width, colorScheme] of [[360, "dark"], [1280, "light"]]) {
+    await page.setViewportSize({ width, height: 800 });
+    await page.emulateMedia({ colorScheme });
+    for (const name of PAGES) {
+      await open(page, name);
+      await audit(page, `${name} at ${width} pixels`);
+    }
+  }
+}
+
+async function restart(page) {
+  await open(page, "Network");
+  await pop("off", "--drain", "0s");
+  await page.getByRole("alert").getByText("These numbers are from").waitFor();
+  await audit(page, "the stopped node");
+  // The test starts the node again when this line arrives.
+  console.log("stopped");
+  await page.locator("#view:not(.stale) main").waitFor();
+}
+
+async function logOut(page, usedLink) {
+  await pop("dashboard", "--logout");
+  await page.getByText("Log in to your node").waitFor();
+  await page.goto(usedLink);
+  await page.getByText("This link has been used or has expired.").waitFor();
+}
+
+const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
+const browser = await chromium.launch({ executablePath, chromiumSandbox: process.getuid() !== 0, timeout: TIMEOUT });
+const page = await browser.newPage({ viewport: { width: 1280, height: 800 } });
+try {
+  page.setDefaultTimeout(TIMEOUT);
+  const problems = [];
+  page.on("pageerror", (error) => problems.push(error.message));
+  page.on("console", (message) => /Content.Security.Policy/.test(message.text()) && problems.push(message.text()));
+  page.on("request", (request) => new URL(request.url()).hostname !== "127.0.0.1" && problems.push(request.url()));
+  const link = await logIn(page);
+  for (const step of [pinAndRemove, rollBack, watchTransfer, auditAllPages, restart, logOut]) {
+    console.log(step.name);
+    await step(page, link);
+  }
+  assert.deepEqual(problems, []);
+} catch (error) {
+  console.error(await page.locator("body").innerText());
+  throw error;
+} finally {
+  await browser.close();
+}

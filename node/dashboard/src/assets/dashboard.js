@@ -1,0 +1,209 @@
+// Logs in, keeps the page current, and sends its actions. The node renders all HTML.
+
+/** The key of the token in the storage. A proxy may serve several nodes under one origin. */
+const TOKEN = `pop-token:${location.pathname}`;
+/** The time between two requests while the node does not answer, in milliseconds. */
+const RETRY = 2000;
+/** How long a page may take, in milliseconds. The node waits at most 8 s for its parts. */
+const TIMEOUT = 20000;
+
+const view = element("view");
+const dialog = /** @type {HTMLDialogElement} */ (element("confirm"));
+/** The timers for the next request, and for hiding the notice. */
+const timers = { refresh: 0, notice: 0 };
+/** Cancels the running request for the page. */
+let loading = new AbortController();
+/** When the page was last received. */
+let updated = Date.now();
+
+/** @param {string} id */
+function element(id) {
+  return /** @type {HTMLElement} */ (document.getElementById(id));
+}
+
+/**
+ * Sends a request with the token, or with another secret.
+ * @param {string} url
+ * @param {RequestInit} options
+ */
+async function send(url, options, secret = localStorage.getItem(TOKEN)) {
+  const response = await fetch(url, { ...options, headers: { Authorization: `Bearer ${secret}` } });
+  return { ok: response.ok, status: response.status, text: await response.text() };
+}
+
+/** @param {string} message */
+function sentence(message) {
+  return message && `${message.charAt(0).toUpperCase()}${message.slice(1)}.`;
+}
+
+/**
+ * Makes the children of `old` equal to those of `fresh`. Nodes that stay keep their focus, selection and typed text. An
+ * element with an ID is never reused for another one, so a focused button does not change its meaning.
+ * @param {Element} old
+ * @param {Element | DocumentFragment} fresh
+ */
+function patch(old, fresh) {
+  const key = (/** @type {Node} */ node) => `${node.nodeName}#${node instanceof Element ? node.id : ""}`;
+  const unused = [...old.childNodes];
+  const children = [...fresh.childNodes].map((wanted) => {
+    const index = unused.findIndex((node) => key(node) === key(wanted));
+    const [kept] = index < 0 ? [] : unused.splice(index, 1);
+    if (kept && !kept.isEqualNode(wanted)) update(kept, wanted);
+    return kept ?? wanted;
+  });
+  for (const node of unused) node.remove();
+  children.forEach((node, index) => {
+    if (old.childNodes[index] !== node) old.insertBefore(node, old.childNodes[index] ?? null);
+  });
+}
+
+/**
+ * @param {Node} old
+ * @param {Node} fresh
+ */
+function update(old, fresh) {
+  if (!(old instanceof Element && fresh instanceof Element)) {
+    old.nodeValue = fresh.nodeValue;
+    return;
+  }
+  for (const name of old.getAttributeNames()) {
+    if (name !== "open" && !fresh.hasAttribute(name)) old.removeAttribute(name);
+  }
+  for (const { name, value } of fresh.attributes) {
+    if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+  }
+  if (old instanceof HTMLInputElement && old !== document.activeElement) old.value = old.defaultValue;
+  patch(old, fresh);
+}
+
+/** @param {string} html */
+function show(html) {
+  const template = document.createElement("template");
+  template.innerHTML = html;
+  const focused = document.activeElement;
+  patch(view, template.content);
+  // An element that was moved has lost the focus.
+  if (focused instanceof HTMLElement && focused !== document.activeElement) {
+    (focused.isConnected ? focused : view.querySelector("main"))?.focus({ preventScroll: true });
+  }
+  element("login").hidden = html !== "";
+  document.title = view.querySelector("main")?.dataset.title ?? "Log in · pop";
+  updated = Date.now();
+  showProblem("");
+}
+
+/**
+ * Greys the numbers and says why, or ends that.
+ * @param {string} problem
+ */
+function showProblem(problem) {
+  const age = view.firstChild ? ` These numbers are from ${new Date(updated).toLocaleString()}.` : "";
+  const text = problem && `${problem}${age} Trying again…`;
+  if (element("offline").textContent !== text) element("offline").textContent = text;
+  view.classList.toggle("stale", problem !== "");
+}
+
+/** Loads the page, and does so again as long as the tab is visible. */
+async function refresh() {
+  clearTimeout(timers.refresh);
+  loading.abort();
+  loading = new AbortController();
+  const { signal } = loading;
+  if (!localStorage.getItem(TOKEN)) return show("");
+  let pause = RETRY;
+  try {
+    const limited = AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT)]);
+    const { ok, status, text } = await send(`view${location.search}`, { signal: limited });
+    if (status === 401) return show("");
+    if (ok) {
+      show(text);
+      pause = Number(view.querySelector("main")?.dataset.refreshMs ?? RETRY);
+    } else {
+      showProblem(`The node does not answer (status ${status}).`);
+    }
+  } catch {
+    if (signal.aborted) return;
+    showProblem("The node does not answer.");
+  }
+  if (!document.hidden) timers.refresh = setTimeout(refresh, pause);
+}
+
+/** Exchanges the code in the address for a token, if there is one, and loads the page. */
+async function start() {
+  const code = new URLSearchParams(location.hash.slice(1)).get("code");
+  if (code) {
+    history.replaceState(null, "", location.pathname + location.search);
+    const answer = await send("login", { method: "POST" }, code).catch(() => null);
+    if (answer?.ok) localStorage.setItem(TOKEN, answer.text);
+    const reason = answer?.ok ? "" : sentence(answer?.text ?? "the node does not answer");
+    element("reason").textContent = reason;
+  }
+  await refresh();
+}
+
+/**
+ * Shows the outcome of an action. A failure stays until the next action or page.
+ * @param {string} text
+ */
+function notify(text, isFailure = false) {
+  clearTimeout(timers.notice);
+  element("notice").textContent = text;
+  element("notice").className = isFailure ? "bad" : "";
+  if (text && !isFailure) timers.notice = setTimeout(notify, 6000, "");
+}
+
+/**
+ * Asks a question, and returns whether the user agrees.
+ * @param {string} question
+ * @param {string} verb
+ * @returns {Promise<boolean>}
+ */
+function ask(question, verb) {
+  element("question").textContent = question;
+  element("yes").textContent = verb;
+  dialog.returnValue = "";
+  dialog.showModal();
+  return new Promise((resolve) => {
+    dialog.addEventListener("close", () => resolve(dialog.returnValue === "yes"), { once: true });
+  });
+}
+
+/** @param {HTMLElement} button */
+async function act(button) {
+  const { action = "", confirm } = button.dataset;
+  if (confirm && !(await ask(confirm, button.textContent ?? "OK"))) return;
+  notify("Working…");
+  const answer = await send(action, { method: "POST" }).catch(() => null);
+  if (action === "logout" && answer?.ok) localStorage.removeItem(TOKEN);
+  await refresh();
+  notify(sentence(answer?.text ?? "the node has not answered, so the outcome is unknown"), !answer?.ok);
+}
+
+/** @param {string} search */
+async function go(search) {
+  const page = () => new URLSearchParams(location.search).get("page");
+  const before = page();
+  history.pushState(null, "", search);
+  notify("");
+  await refresh();
+  if (page() !== before) scrollTo(0, 0);
+}
+
+view.addEventListener("click", (event) => {
+  const target = event.target instanceof Element ? event.target.closest("a[href^='?'], [data-action]") : null;
+  if (target instanceof HTMLButtonElement) void act(target);
+  if (target instanceof HTMLAnchorElement && !(event.ctrlKey || event.metaKey || event.shiftKey)) {
+    event.preventDefault();
+    void go(target.getAttribute("href") ?? "?");
+  }
+});
+view.addEventListener("submit", (event) => {
+  event.preventDefault();
+  const fields = [...new FormData(/** @type {HTMLFormElement} */ (event.target))];
+  void go(`?${new URLSearchParams(fields.map(([name, value]) => [name, String(value)]))}`);
+});
+// This event also follows a new link that is pasted into an open tab.
+addEventListener("popstate", start);
+addEventListener("storage", refresh);
+document.addEventListener("visibilitychange", () => (document.hidden ? clearTimeout(timers.refresh) : refresh()));
+void start();

@@ -1,0 +1,141 @@
+//! The listener of the dashboard, and the links that log in to it.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use pop_config::Config;
+use pop_rpc::{Api, DashboardLink, DashboardLogout, DashboardParams, Error, ErrorCode, Result};
+use pop_task::unix_seconds;
+use tokio::net::TcpListener;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use crate::calls::Calls;
+use crate::login_file::{LoginFile, lock};
+use crate::logins::{Access, CODE_LIFETIME};
+use crate::server::Server;
+use crate::source::NodeSource;
+
+/// A handle to the dashboard of a node. It has no listener until a setting, a link or an earlier login needs one.
+#[derive(Debug)]
+pub struct Dashboard {
+    file: Arc<LoginFile>,
+    hosts: Vec<String>,
+    /// The address of the listener, once there is one.
+    bound: Mutex<Option<SocketAddr>>,
+    /// Passes the listener to the task, which closes it when the node stops.
+    sender: mpsc::Sender<TcpListener>,
+    receiver: Mutex<Option<mpsc::Receiver<TcpListener>>>,
+}
+
+impl Dashboard {
+    /// Reads the logins in `repo`. Listens on `dashboard_listen`, or else on the previous address if a browser is still
+    /// logged in.
+    ///
+    /// # Errors
+    /// `dashboard_listen` cannot be bound.
+    pub fn open(repo: &Path, config: &Config) -> Result<Self> {
+        let (listen, hosts) = (config.dashboard_listen, config.dashboard_hosts.clone());
+        let (sender, receiver) = mpsc::channel(1);
+        let (file, receiver) = (Arc::new(LoginFile::read(repo)), Mutex::new(Some(receiver)));
+        let dashboard = Self { file, hosts, bound: Mutex::default(), sender, receiver };
+        let has_logins = dashboard.file.logins().count(unix_seconds()) > 0;
+        if listen.is_some() {
+            dashboard.listen(listen)?;
+        } else if has_logins && let Err(error) = dashboard.listen(None) {
+            tracing::warn!(%error, "cannot open the dashboard again");
+        }
+        Ok(dashboard)
+    }
+
+    /// Returns a link that logs in once, within a minute.
+    ///
+    /// # Errors
+    /// No listener can be opened.
+    pub fn link(&self, params: &DashboardParams) -> Result<DashboardLink> {
+        let mut address = self.listen(None)?;
+        if address.ip().is_unspecified() {
+            address.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        let access = if params.read_only { Access::ReadOnly } else { Access::Full };
+        let mut link = DashboardLink::default();
+        link.url =
+            format!("http://{address}/#code={}", self.file.logins().create_code(access, unix_seconds()));
+        (link.read_only, link.valid_for_s) = (params.read_only, CODE_LIFETIME.as_secs());
+        Ok(link)
+    }
+
+    /// Ends all logins, and returns their number. If the future is dropped, the change is still stored.
+    ///
+    /// # Errors
+    /// The change cannot be stored, so it lasts only until the node stops.
+    pub async fn log_out(&self) -> Result<DashboardLogout> {
+        let mut logout = DashboardLogout::default();
+        logout.ended = self.file.logins().count(unix_seconds()).try_into().unwrap_or(u64::MAX);
+        self.file.logins().end_all();
+        self.file.save().await?;
+        Ok(logout)
+    }
+
+    /// Returns the task that serves the pages with the results of `api`, until `stop` is cancelled.
+    pub fn run(&self, api: impl Api, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        self.run_boxed(Box::new(api), stop)
+    }
+
+    /// The part of [`Self::run`] that is compiled in this crate, and not in that of the caller.
+    fn run_boxed(&self, calls: Box<dyn Calls>, stop: CancellationToken) -> BoxFuture<'static, ()> {
+        let server =
+            Server { file: self.file.clone(), hosts: self.hosts.clone(), source: NodeSource::new(calls) };
+        let receiver = lock(&self.receiver).take();
+        let task = async move {
+            if let Some(mut receiver) = receiver
+                && let Some(Some(listener)) = stop.run_until_cancelled(receiver.recv()).await
+            {
+                server.serve(listener, stop).await;
+            }
+        };
+        task.boxed()
+    }
+
+    /// Opens the listener unless it is open, and returns its address. Without a configured port, the previous one is
+    /// preferred.
+    fn listen(&self, configured: Option<SocketAddr>) -> Result<SocketAddr> {
+        let mut bound = lock(&self.bound);
+        if let Some(address) = *bound {
+            return Ok(address);
+        }
+        let wanted = configured.unwrap_or((Ipv4Addr::LOCALHOST, 0).into());
+        let previous = self.file.logins().address;
+        let again = previous.filter(|previous| wanted.port() == 0 && wanted.ip() == previous.ip());
+        let (listener, address) =
+            again.and_then(|again| bind(again).ok()).map_or_else(|| bind(wanted), Ok).map_err(|error| {
+                Error::new(ErrorCode::Usage, format!("cannot listen on {wanted} for the dashboard: {error}"))
+                    .with_hint("choose another address with dashboard_listen")
+            })?;
+        if previous != Some(address) {
+            // Open tabs send their tokens to the program that has the previous address now.
+            self.file.logins().end_all();
+            self.file.logins().address = Some(address);
+            if let Err(error) = previous.map_or(Ok(()), |_| self.file.write()) {
+                tracing::warn!(%error, "cannot store the new address of the dashboard");
+            }
+        }
+        self.sender
+            .try_send(listener)
+            .map_err(|_| Error::new(ErrorCode::NoDaemon, "the node is stopping"))?;
+        tracing::info!(%address, "dashboard open");
+        *bound = Some(address);
+        Ok(address)
+    }
+}
+
+fn bind(address: SocketAddr) -> io::Result<(TcpListener, SocketAddr)> {
+    let listener = std::net::TcpListener::bind(address)?;
+    listener.set_nonblocking(true)?;
+    let address = listener.local_addr()?;
+    Ok((TcpListener::from_std(listener)?, address))
+}

@@ -1,0 +1,208 @@
+//! The content page: roots, sites, zones, and the comparison of eviction policies.
+
+use maud::{Markup, html};
+use pop_rpc::{CacheCounts, RefEntry, Result, RootPage, SiteEntry, StoreStatistics, ZoneEntry};
+
+use super::PageContext;
+use super::parts::{
+    age, amount, card, count, panel, percent, root_name, short_id, size, table, text, unavailable,
+};
+use crate::view::{Action, ORDERS};
+
+/// The number of sampled uses from which a policy is recommended.
+const MIN_SAMPLE: u64 = 200;
+/// The gain in hit ratio from which a policy is recommended.
+const MIN_GAIN: f64 = 0.02;
+
+/// The results that the content page shows.
+pub(crate) struct ContentPage {
+    pub(crate) roots: Result<RootPage>,
+    pub(crate) store: Result<StoreStatistics>,
+    pub(crate) sites: Result<Vec<SiteEntry>>,
+    /// The versions of the site that the view names.
+    pub(crate) versions: Option<Result<Vec<SiteEntry>>>,
+    pub(crate) zones: Result<Vec<ZoneEntry>>,
+}
+
+impl ContentPage {
+    pub(crate) fn render(&self, context: &PageContext) -> Markup {
+        let usage = self.store.as_ref().map(|store| format!("{} of {} used", store.used, store.capacity));
+        html! {
+            (card("Stored content", &usage.unwrap_or_default(), &self.root_list(context)))
+            (panel("Sites", "", &self.sites, |sites| site_table(sites, context)))
+            @if let Some((site, versions)) = context.view.site.as_ref().zip(self.versions.as_ref()) {
+                (panel("Versions", &text(site), versions, |versions| version_table(versions, context)))
+            }
+            (panel("Zones", "since the start", &self.zones, |zones| zone_table(zones, context)))
+            (panel("Eviction policies", "hit ratio on a sample, since the start", &self.store, policies))
+        }
+    }
+
+    fn root_list(&self, context: &PageContext) -> Markup {
+        let view = &context.view;
+        let empty = match (&view.search, &view.cursor) {
+            (Some(_), _) => "no name or root matches this search",
+            (None, Some(_)) => "there is no more content",
+            (None, None) => "nothing is stored yet. `pop add ./photos` adds a directory",
+        };
+        let revenue = if context.node.has_play_money { "#Revenue (play money)" } else { "#Revenue" };
+        html! {
+            div.toolbar {
+                form role="search" {
+                    input type="hidden" name="page" value=(view.page.key);
+                    input type="hidden" name="order" value=(view.order.key);
+                    input #search type="search" name="search" value=[&view.search] aria-label="Name or root" placeholder="Name or root";
+                    button { "Search" }
+                }
+                nav.choices aria-label="Order" { @for order in ORDERS {
+                    @let current = (order == view.order).then_some("true");
+                    a href=(view.link(|view| (view.order, view.cursor) = (order, None))) aria-current=[current] { (order.label) }
+                } }
+            }
+            @match &self.roots {
+                Ok(page) => {
+                    @let rows = page.roots.iter().map(|root| (format!("root-{}", root.root), root_row(root, context)));
+                    (table(&["Name", "#Size", "#Served to peers", revenue, "#Last used", ""], rows.collect(), empty))
+                }
+                Err(error) => { (unavailable(error)) }
+            }
+            @let page = self.roots.as_ref().ok().filter(|page| page.total > 0);
+            @if page.is_some() || view.cursor.is_some() { p.foot {
+                span { @if let Some(page) = page { (page.roots.len()) " of " (count(page.total)) } }
+                @if view.cursor.is_some() { a #first href=(view.link(|view| view.cursor = None)) { "First page" } }
+                @if let Some(next) = page.and_then(|page| page.next.clone()) {
+                    a #next href=(view.link(|view| view.cursor = Some(next))) { "Next page" }
+                }
+            } }
+        }
+    }
+}
+
+fn root_row(root: &RefEntry, context: &PageContext) -> Vec<Markup> {
+    let name = root_name(root);
+    let url = context
+        .node
+        .gateway
+        .as_ref()
+        .filter(|_| !root.private)
+        .map(|gateway| format!("{gateway}/ipfs/{}", root.root));
+    let pinned = if root.pinned { " It is pinned, and this may be its only copy." } else { "" };
+    let question = format!("Remove “{name}” from this node?{pinned}");
+    vec![
+        html! {
+            (external_link(&name, url.as_deref()))
+            div.detail {
+                (short_id(&root.root.to_string()))
+                @if root.pinned { span.tag.good { "pinned" } }
+                @if root.private { span.tag { "private" } }
+                @if !root.complete { span.tag { "partial" } }
+            }
+        },
+        size(root.size),
+        size(root.served),
+        amount(root.revenue_atto),
+        html! { (age(root.last_used_s, context.now)) },
+        html! {
+            @if root.pinned { (context.button("Unpin", &name, &Action::Unpin(root.root), None)) }
+            @else { (context.button("Pin", &name, &Action::Pin(root.root), None)) }
+            (context.button("Remove", &name, &Action::Remove(root.root), Some(question)))
+        },
+    ]
+}
+
+/// Returns a name, with a link if there is an HTTP URL. Content opens on the origin of the gateway.
+fn external_link(name: &str, url: Option<&str>) -> Markup {
+    html! {
+        @if let Some(url) = url.filter(|url| url.starts_with("http://") || url.starts_with("https://")) {
+            a.name href=(url) target="_blank" rel="noreferrer" { bdi { (name) } }
+        } @else { bdi.name { (name) } }
+    }
+}
+
+fn site_table(sites: &[SiteEntry], context: &PageContext) -> Markup {
+    let row = |site: &SiteEntry| {
+        let (name, is_open) = (text(&site.site), context.view.site.as_ref() == Some(&site.site));
+        let link = context.view.link(|view| view.site = (!is_open).then(|| site.site.clone()));
+        let verb = if is_open { "Hide versions" } else { "Versions" };
+        let cells = vec![
+            html! { (external_link(&name, site.url.as_deref())) @if !site.stored { " " span.tag.warn { "files missing" } } },
+            html! { (site.version) },
+            size(site.size),
+            html! { (age(site.time_s, context.now)) },
+            html! { a.button href=(link) aria-label={ (verb) " of " (name) } { (verb) } },
+        ];
+        (format!("site-{name}"), cells)
+    };
+    let empty = "no sites. `pop site deploy www.example.org ./dist` publishes one";
+    table(&["Site", "#Version", "#Size", "#Deployed", ""], sites.iter().map(row).collect(), empty)
+}
+
+fn version_table(versions: &[SiteEntry], context: &PageContext) -> Markup {
+    let row = |entry: &SiteEntry| {
+        let SiteEntry { site, version, .. } = entry;
+        let action = Action::Rollback { site: site.clone(), version: *version };
+        let question = format!("Serve the files of version {version} on {} again?", text(site));
+        let cells = vec![
+            html! {
+                span.name { "Version " (version) } " "
+                @if versions.first() == Some(entry) { span.tag.good { "current" } " " }
+                @if let Some(earlier) = entry.rollback_to { span.tag { "rollback to " (earlier) } }
+            },
+            short_id(&entry.root.to_string()),
+            size(entry.size),
+            html! { (age(entry.time_s, context.now)) },
+            html! { @if versions.first().is_some_and(|current| current.root != entry.root) {
+                (context.button("Roll back", &format!("to version {version}"), &action, Some(question)))
+            } },
+        ];
+        (format!("version-{version}-{}", text(site)), cells)
+    };
+    table(&["Version", "Root", "#Size", "#Deployed", ""], versions.iter().map(row).collect(), "no versions")
+}
+
+fn zone_table(zones: &[ZoneEntry], context: &PageContext) -> Markup {
+    let row = |zone: &ZoneEntry| {
+        let name = text(&zone.zone);
+        let question = format!("Remove all cached responses of {name}? Its origin gets the next requests.");
+        let cells = vec![
+            html! { bdi.name { (name) } @if zone.path != "/" { span.soft { (text(&zone.path)) } } },
+            html! { (count(zone.requests)) },
+            html! { (percent(CacheCounts::new(zone.requests, zone.hits, zone.saved).hit_ratio())) },
+            size(zone.saved),
+            html! { span.bad[zone.origin_errors > 0] { (count(zone.origin_errors)) } },
+            context.button("Purge", &name, &Action::Purge { zone: zone.zone.clone() }, Some(question)),
+        ];
+        (format!("zone-{name}"), cells)
+    };
+    let empty = "no zones. `pop zone add NAME --origin URL` caches another HTTP server";
+    table(
+        &["Zone", "#Requests", "#Hit ratio", "#Saved", "#Origin errors", ""],
+        zones.iter().map(row).collect(),
+        empty,
+    )
+}
+
+/// Returns the hit ratios that the policies have, or would have had, as bars, and the advice that follows.
+fn policies(store: &StoreStatistics) -> Markup {
+    let best = store.shadows.iter().max_by(|one, other| one.hit_ratio.total_cmp(&other.hit_ratio));
+    let better = best.filter(|best| best.hit_ratio >= store.sampled.hit_ratio + MIN_GAIN);
+    let shadows = store.shadows.iter().map(|shadow| (format!("{} (simulated)", shadow.policy), shadow));
+    html! {
+        @if store.sampled.requests == 0 { p.none { "The node compares policies as soon as content is requested." } } @else {
+            div.policies {
+                @for (name, policy) in [(format!("{} (in use)", store.policy), &store.sampled)].into_iter().chain(shadows) {
+                    span { (name) }
+                    progress aria-label=(name) value=(policy.hit_ratio) {}
+                    span { (percent(Some(policy.hit_ratio))) }
+                    span.soft { (percent(Some(policy.byte_hit_ratio))) " of bytes" }
+                }
+            }
+            p.foot { span {
+                @if store.sampled.requests < MIN_SAMPLE { "The sample is too small for advice: " (store.sampled.requests) " of " (MIN_SAMPLE) " uses." }
+                @else if let Some(better) = better {
+                    (better.policy) " would have had more hits. To switch: " code { "pop config set eviction " (better.policy) }
+                } @else { "No other policy would have had clearly more hits." }
+            } }
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The network page: how the node is reached, transfers, the cluster, peers and copies.
+
+use std::cmp::Reverse;
+
+use maud::{Markup, html};
+use pop_rpc::{
+    ClusterMember, ClusterStatus, Diagnosis, PeerEntry, ReplicaState, ReplicatedRoot, Result, Statistics,
+    Transfer, TransferDirection,
+};
+
+use super::PageContext;
+use super::parts::{
+    MAX_ROWS, age, amount, bar, card, count, duration, figure, more, panel, percent, short_id, size, table,
+    text, unavailable,
+};
+
+/// The results that the network page shows.
+pub(crate) struct NetworkPage {
+    pub(crate) diagnosis: Result<Diagnosis>,
+    pub(crate) statistics: Result<Statistics>,
+    pub(crate) transfers: Result<Vec<Transfer>>,
+    pub(crate) peers: Result<Vec<PeerEntry>>,
+    pub(crate) replicas: Result<Vec<ReplicatedRoot>>,
+    pub(crate) cluster: Result<ClusterStatus>,
+}
+
+impl NetworkPage {
+    pub(crate) fn render(&self, context: &PageContext) -> Markup {
+        let reach = html! {
+            @if let Ok(now) = &self.statistics { dl.figures {
+                (figure("Sending", &html! { (now.send_rate) "/s" }))
+                (figure("Receiving", &html! { (now.receive_rate) "/s" }))
+                @if let Ok(peers) = &self.peers { (figure("Peers", &html! { (peers.len()) })) }
+            } }
+            (self.diagnosis.as_ref().map_or_else(unavailable, |diagnosis| html! { p { (diagnosis.reach) } }))
+            details {
+                summary { "Addresses of this node" }
+                @for address in &context.node.addresses { code.command { (text(address)) } }
+            }
+        };
+        html! {
+            (card("Connection", "now", &reach))
+            (panel("Transfers", "now", &self.transfers, |transfers| transfer_table(transfers, context)))
+            @if !self.cluster.as_ref().is_ok_and(|cluster| cluster.members.is_empty()) {
+                (panel("Cluster", "since the start of each node", &self.cluster, cluster_table))
+            }
+            (panel("Peers", "since each has connected", &self.peers, |peers| peer_table(peers)))
+            (panel("Copies on other nodes", "", &self.replicas, |roots| copy_table(roots, context.now)))
+        }
+    }
+}
+
+fn transfer_table(transfers: &[Transfer], context: &PageContext) -> Markup {
+    let row = |transfer: &Transfer| {
+        let (verb, class) = match transfer.direction {
+            TransferDirection::Send => ("Sending", "send"),
+            TransferDirection::Receive => ("Receiving", "receive"),
+        };
+        let cells = vec![
+            html! { span.name.(class) { (verb) } " " (short_id(&transfer.root.to_string())) },
+            short_id(&transfer.peer_id),
+            html! {
+                span { (size(transfer.done)) @if let Some(total) = transfer.total { " of " (total) } }
+                @if let Some(total) = transfer.total { (bar("Progress", transfer.done, total)) }
+            },
+            html! { (transfer.rate) "/s" },
+            html! { (transfer.remaining_s.map_or_else(|| "–".to_owned(), duration)) },
+            amount(transfer.paid_atto),
+        ];
+        (format!("{class}-{}-{}", transfer.root, text(&transfer.peer_id)), cells)
+    };
+    let paid = if context.node.has_play_money { "#Paid (play money)" } else { "#Paid" };
+    let (heads, rows) =
+        (["Content", "Peer", "Progress", "#Rate", "#Remaining", paid], transfers.iter().take(MAX_ROWS));
+    html! { (table(&heads, rows.map(row).collect(), "no transfer is running")) (more(transfers.len(), "pop transfers")) }
+}
+
+/// Returns the members, and the totals of those that have answered.
+fn cluster_table(cluster: &ClusterStatus) -> Markup {
+    let (all, answered) =
+        (cluster.members.len(), cluster.members.iter().filter(|member| member.statistics.is_some()).count());
+    let row = |member: &ClusterMember| {
+        let name = html! {
+            span.name { "Node " (member.ordinal) } " " (short_id(&member.peer_id)) " "
+            @if member.own { span.tag { "this node" } }
+            @if member.statistics.is_none() { span.tag.bad { "no answer" } }
+        };
+        let numbers = member.statistics.as_ref().map(|stats| {
+            [
+                count(stats.requests),
+                count(stats.hits),
+                stats.sent.to_string(),
+                format!("{} of {}", stats.used, stats.capacity),
+            ]
+        });
+        let numbers = numbers.unwrap_or_else(|| ["–"; 4].map(String::from)).map(|number| html! { (number) });
+        (format!("member-{}", member.ordinal), [name].into_iter().chain(numbers).collect())
+    };
+    html! {
+        dl.figures {
+            (figure("Totals of", &html! { span.warn[answered < all] { (answered) " of " (all) " nodes" } }))
+            (figure("Hit ratio", &html! { (percent(cluster.hit_ratio)) }))
+            (figure("Sent", &size(cluster.total.sent)))
+            (figure("Stored", &size(cluster.total.used)))
+        }
+        (table(&["Member", "#Requests", "#Hits", "#Sent", "#Disk"], cluster.members.iter().map(row).collect(), ""))
+    }
+}
+
+/// Returns the peers with the most traffic.
+fn peer_table(peers: &[PeerEntry]) -> Markup {
+    let mut sorted: Vec<_> = peers.iter().collect();
+    sorted.sort_by_key(|peer| (Reverse(peer.sent.saturating_add(peer.received)), peer.peer_id.clone()));
+    let row = |peer: &PeerEntry| {
+        let cells = vec![
+            html! { (short_id(&peer.peer_id)) @if peer.relayed { " " span.tag { "relayed" } } },
+            html! { bdi { (text(&peer.regions.join(", "))) } },
+            html! { (peer.latency_s.map_or_else(|| "–".to_owned(), |latency| format!("{:.0} ms", (latency * 1000.0).ceil()))) },
+            size(peer.sent),
+            size(peer.received),
+            html! { span title=(text(&peer.why)) { (format!("{:.2}", peer.score)) } },
+        ];
+        (format!("peer-{}", text(&peer.peer_id)), cells)
+    };
+    let heads = ["Peer", "Regions", "#Latency", "#Sent", "#Received", "#Score"];
+    let empty = "no other node is connected. `pop connect ADDRESS` connects to one";
+    html! { (table(&heads, sorted.into_iter().take(MAX_ROWS).map(row).collect(), empty)) (more(peers.len(), "pop peers")) }
+}
+
+/// Returns the roots with copies. The node lists those with missing copies first.
+fn copy_table(roots: &[ReplicatedRoot], now: u64) -> Markup {
+    let row = |root: &ReplicatedRoot| {
+        let holders = html! { @for copy in &root.copies { div.detail {
+            (short_id(&copy.peer_id))
+            @match copy.state {
+                ReplicaState::Proven => { span.tag.good { "proved " (age(copy.last_proof_s, now)) } }
+                ReplicaState::Unproven => { span.tag.warn { "proof failed" } }
+                ReplicaState::Unreachable => { span.tag.warn { "unreachable" } }
+            }
+        } } };
+        let missing = html! { span.bad[root.missing > 0] { (root.missing) " of " (root.requested) } };
+        (
+            format!("copies-{}", root.root),
+            vec![short_id(&root.root.to_string()), holders, size(root.size), missing],
+        )
+    };
+    let empty = "no copies are requested. `pop dispatch ROOT` asks other nodes to keep some";
+    let rows = roots.iter().take(MAX_ROWS).map(row).collect();
+    html! { (table(&["Root", "Kept by", "#Size", "#Missing"], rows, empty)) (more(roots.len(), "pop replicas")) }
+}

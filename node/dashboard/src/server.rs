@@ -1,0 +1,199 @@
+//! The HTTP server. The frame and its files are the same on all nodes and need no login; everything else does.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::request::Parts;
+use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use pop_rpc::{Error, ErrorCode};
+use pop_task::unix_seconds;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
+
+use crate::login_file::LoginFile;
+use crate::logins::Access;
+use crate::origin::{has_known_host, has_own_origin, single};
+use crate::source::NodeSource;
+use crate::view::{Action, View};
+
+/// Maximum number of connections. Further ones wait in the queue of the listener.
+const MAX_CONNECTIONS: usize = 128;
+/// How long a client may take to send its request.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a connection may last. It carries one request, and a rollback waits for the members of the cluster.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
+/// The pause after a failure to accept, such as a lack of file descriptors.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
+
+const HTML: &str = "text/html; charset=utf-8";
+const TEXT: &str = "text/plain; charset=utf-8";
+/// The files that need no login: path, type and content.
+const FILES: [(&str, &str, &str); 4] = [
+    ("/", HTML, include_str!("assets/frame.html")),
+    ("/style.css", "text/css; charset=utf-8", include_str!("assets/style.css")),
+    ("/dashboard.js", "text/javascript; charset=utf-8", include_str!("assets/dashboard.js")),
+    ("/icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
+];
+/// The headers of all responses.
+const HEADERS: [(&str, &str); 6] = [
+    ("cache-control", "no-store"),
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
+    ),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    // With `no-referrer`, browsers would send `Origin: null`.
+    ("referrer-policy", "same-origin"),
+    ("x-content-type-options", "nosniff"),
+];
+
+/// What all requests share.
+pub(crate) struct Server {
+    pub(crate) file: Arc<LoginFile>,
+    pub(crate) hosts: Vec<String>,
+    pub(crate) source: NodeSource,
+}
+
+impl Server {
+    /// Serves connections until `stop` is cancelled, and then closes them.
+    pub(crate) async fn serve(self, listener: TcpListener, stop: CancellationToken) {
+        let (server, mut connections) = (Arc::new(self), JoinSet::new());
+        loop {
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => break,
+                Some(_) = connections.join_next() => {}
+                stream = accept(&listener), if connections.len() < MAX_CONNECTIONS => {
+                    connections.spawn(server.clone().serve_connection(stream));
+                }
+            }
+        }
+        connections.shutdown().await;
+    }
+
+    async fn serve_connection(self: Arc<Self>, stream: TcpStream) {
+        let service = hyper::service::service_fn(|request: Request<hyper::body::Incoming>| {
+            let (server, head) = (self.clone(), request.into_parts().0);
+            async move { Ok::<_, Infallible>(server.respond(&head).await) }
+        });
+        let mut builder = http1::Builder::new();
+        builder
+            .keep_alive(false)
+            .timer(TokioTimer::new())
+            .header_read_timeout(REQUEST_TIMEOUT)
+            .max_buf_size(1 << 16);
+        // A client that fails or is too slow affects only itself.
+        let _ =
+            tokio::time::timeout(CONNECTION_TIMEOUT, builder.serve_connection(TokioIo::new(stream), service))
+                .await;
+    }
+
+    /// Answers a request. No request has a body.
+    pub(crate) async fn respond(&self, request: &Parts) -> Response<String> {
+        let (path, query) = (request.uri.path(), request.uri.query().unwrap_or_default());
+        let is_change = request.method == Method::POST;
+        if !has_known_host(&request.headers, &self.hosts) {
+            return text(
+                StatusCode::MISDIRECTED_REQUEST,
+                "unknown host; behind a proxy, add its name to dashboard_hosts",
+            );
+        }
+        if !is_change && request.method != Method::GET && request.method != Method::HEAD {
+            let mut refusal = text(StatusCode::METHOD_NOT_ALLOWED, "only GET, HEAD and POST are allowed");
+            refusal.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD, POST"));
+            return refusal;
+        }
+        if is_change && !has_own_origin(&request.headers, &self.hosts) {
+            return text(
+                StatusCode::FORBIDDEN,
+                "unknown origin; behind a proxy, add its name to dashboard_hosts",
+            );
+        }
+        if let Some((_, kind, content)) = FILES.iter().find(|file| !is_change && file.0 == path) {
+            return response(StatusCode::OK, kind, (*content).to_owned());
+        }
+        let secret =
+            single(&request.headers, &header::AUTHORIZATION).and_then(|value| value.strip_prefix("Bearer "));
+        let (secret, now) = (secret.unwrap_or_default(), unix_seconds());
+        if is_change && path == "/login" {
+            return self.log_in(secret, now).await;
+        }
+        let Some(access) = self.file.logins().access(secret, now) else {
+            return unauthorized("not logged in");
+        };
+        let result = match (is_change, path) {
+            (false, "/view") => {
+                let page = self.source.page(&View::parse(query), access, now).await;
+                return response(StatusCode::OK, HTML, page.into_string());
+            }
+            (false, _) => Err(Error::new(ErrorCode::NotFound, "no such page")),
+            (true, "/logout") => {
+                self.file.logins().end(secret, now);
+                self.file.save().await.map(|()| String::new())
+            }
+            (true, _) if access == Access::ReadOnly => {
+                Err(Error::new(ErrorCode::Refused, "this login is read-only"))
+            }
+            (true, _) => async { self.source.perform(Action::parse(path, query)?).await }.await,
+        };
+        result.map_or_else(failure, |message| text(StatusCode::OK, &message))
+    }
+
+    /// Exchanges a code for a token.
+    async fn log_in(&self, code: &str, now: u64) -> Response<String> {
+        let Some(token) = self.file.logins().redeem(code, now) else {
+            return unauthorized("this link has been used or has expired");
+        };
+        // The operator of a node with a full disk needs the dashboard most.
+        if let Err(error) = self.file.save().await {
+            tracing::warn!(%error, "a login ends when the node stops");
+        }
+        text(StatusCode::OK, &token)
+    }
+}
+
+/// Waits for the next connection. Cancel safe.
+async fn accept(listener: &TcpListener) -> TcpStream {
+    loop {
+        match listener.accept().await {
+            Ok((stream, _)) => return stream,
+            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
+        }
+    }
+}
+
+fn failure(error: Error) -> Response<String> {
+    let status = match error.code {
+        ErrorCode::Usage | ErrorCode::BadInput => StatusCode::BAD_REQUEST,
+        ErrorCode::NotFound => StatusCode::NOT_FOUND,
+        ErrorCode::Refused | ErrorCode::Locked => StatusCode::FORBIDDEN,
+        ErrorCode::NoDaemon | ErrorCode::TimedOut | ErrorCode::Interrupted => StatusCode::SERVICE_UNAVAILABLE,
+        ErrorCode::Internal | ErrorCode::Storage => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    text(status, &[Some(error.message), error.hint].into_iter().flatten().collect::<Vec<_>>().join("; "))
+}
+
+fn unauthorized(message: &str) -> Response<String> {
+    let mut response = text(StatusCode::UNAUTHORIZED, message);
+    response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    response
+}
+
+fn text(status: StatusCode, message: &str) -> Response<String> {
+    response(status, TEXT, pop_units::name::to_printable(message))
+}
+
+fn response(status: StatusCode, kind: &'static str, body: String) -> Response<String> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    for (name, value) in HEADERS.into_iter().chain([("content-type", kind)]) {
+        response.headers_mut().insert(HeaderName::from_static(name), HeaderValue::from_static(value));
+    }
+    response
+}

@@ -19,6 +19,6 @@ pub use self::error::{ChangeError, LookupFailure, ResolveError};
 pub use self::kept::{KeptName, NameOwner};
 pub use self::name::{ContentPath, IpnsName, NameMap, ParseNameError, PathRoot};
 pub use self::publisher::{DEFAULT_TTL, NamePublisher, RouterReply};
-pub use self::record::{IpnsRecord, RecordError, RecordFields};
+pub use self::record::{IpnsRecord, MAX_RECORD_BYTES, RecordError, RecordFields};
 pub use self::resolver::{LookupMode, Names, Resolution};
-pub use self::router::{MAX_RECORD_BYTES, NameBackend, RecordRouter, RouterError};
+pub use self::router::{NameBackend, RecordRouter, RouterError};

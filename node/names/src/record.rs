@@ -11,8 +11,9 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 use crate::name::{ContentPath, ParseNameError};
-use crate::router::MAX_RECORD_BYTES;
 
+/// The size limit of an encoded IPNS record, from the specification.
+pub const MAX_RECORD_BYTES: usize = 10 * 1024;
 /// What the signature covers before the data.
 const SIGNATURE_PREFIX: &[u8] = b"ipns-signature:";
 

@@ -9,9 +9,6 @@ use pop_dag::Cid;
 
 use crate::dnslink::{self, TxtAnswer};
 
-/// The size limit of an encoded IPNS record, from the specification.
-pub const MAX_RECORD_BYTES: usize = 10 * 1024;
-
 /// A system that stores IPNS records: a DHT, or a Routing v1 server.
 ///
 /// A router only transports records. The caller verifies and compares them, and sets the deadlines.
@@ -20,7 +17,7 @@ pub trait RecordRouter: Send + Sync + 'static {
     /// Returns the name of this router for messages, such as `the IPFS DHT` or a URL.
     fn label(&self) -> String;
 
-    /// Returns the encoded records of `name` as they arrive, unverified and each at most [`MAX_RECORD_BYTES`] long.
+    /// Returns the encoded records of `name` as they arrive, unverified and each at most 10 KiB long.
     ///
     /// The stream ends with the lookup. An empty stream means that the router has no record, and an error that it
     /// could not find out. Dropping the stream cancels the lookup.

@@ -52,7 +52,10 @@ impl Drop for Kubo {
 fn kubo_uses_a_node_as_its_delegated_router() {
     let node = start(&["--gateway-routing", "on", "--ipfs", "share"]);
     let kubo = Kubo::start(node.file("kubo"), &format!("http://{}", node.gateway().unwrap()));
-    let name = publish(&node, "from pop");
+    let root = node.publish_bytes("file", b"from pop").unwrap();
+    // The node knows no server of the DHT, so only its own router has the record.
+    node.call(&["name", "publish", &root]).unwrap_err().assert_code(5);
+    let name = string_field(&node.call(&["name", "list"]).unwrap()[0], "name").unwrap();
     assert_eq!(kubo.run(&["cat", &format!("/ipns/{name}/file")]), "from pop");
     for kind in ["ed25519", "rsa"] {
         let name = kubo.run(&["key", "gen", "--type", kind, kind]);

@@ -55,12 +55,13 @@ install_for_ignored_tests() {
     [ -n "${POP_VECTORS:-}" ] || fail "POP_VECTORS, the folder with the test sets that testdata/README.md lists"
     need_postgres
     need ip=iproute2 nft=nftables miniupnpd=miniupnpd-nftables mkfs.ext4=e2fsprogs mount=mount \
-        node=nodejs npm=npm go=golang-go shellcheck=shellcheck
+        node=nodejs npm=npm go=golang-go shellcheck=shellcheck /usr/sbin/dnsmasq=dnsmasq-base
     can_emulate_networks || fail "network namespaces and /dev/net/tun, for the tests with NATs"
     (cd "${go_peer:?}" && go build -o /dev/null .) || fail "Go 1.23 or newer, and the modules of $go_peer"
     [ -n "${POP_ILP_MODULES:-}" ] || install_npm_peers
     need_javascript_tools || fail "the tools that check JavaScript"
     need_browser || fail "Chromium, for the test of the dashboard"
+    [ -n "${POP_KUBO:-}" ] || install_kubo
     [ -n "${POP_PEBBLE:-}" ] || build_pebble
     [ -n "${POP_RELEASED:-}" ] || build_first_release
 }
@@ -97,6 +98,13 @@ need_javascript_tools() {
 need_browser() {
     need chromium=chromium || return
     [ "$(id -u)" -eq 0 ] || timeout 60 chromium --headless --dump-dom about:blank >/dev/null 2>&1
+}
+
+# Installs Kubo from conda-forge, once.
+install_kubo() {
+    export POP_KUBO=${cache:?}/kubo/bin/ipfs
+    [ -x "$POP_KUBO" ] || micromamba create -y -q -p "$cache/kubo" -c conda-forge --override-channels kubo ||
+        fail "micromamba, or the program of Kubo in POP_KUBO"
 }
 
 # Builds the ACME authority for tests, once. That of Debian 12 has neither profiles nor ARI.

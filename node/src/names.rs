@@ -1,5 +1,7 @@
 //! The names of a node: their routers, their settings, and the task that renews them.
 
+use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,19 +11,16 @@ use futures::{FutureExt, StreamExt};
 use pop_config::{Config, ConfigCheckError};
 use pop_content::private::PrivateContent;
 use pop_dag::Cid;
-use pop_dht::Dht;
 use pop_names::{IpnsName, NameBackend, NameMap, NamePublisher, Names, RecordRouter, RouterError};
 use pop_net::PeerId;
 use pop_retrieval::upstream::UpstreamClient;
 use pop_store::Store;
-use pop_task::error_chain;
+use pop_task::{Pool, error_chain};
 use pop_upstream::{BaseUrl, Upstreams};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
-
-use crate::node::{NodeParts, NodeState};
 
 /// The timeout of a request to an index.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -33,13 +32,13 @@ pub(crate) struct NodeNames {
 }
 
 /// The parts of a node that its names use.
-struct NameSources {
-    settings: watch::Receiver<Config>,
-    upstream: UpstreamClient,
+pub(crate) struct NameSources {
+    pub(crate) settings: watch::Receiver<Config>,
+    pub(crate) upstream: UpstreamClient,
     /// The public DHT, if the node uses it.
-    dht: Option<Arc<dyn RecordRouter>>,
-    store: Store,
-    private: PrivateContent,
+    pub(crate) dht: Option<Arc<dyn RecordRouter>>,
+    pub(crate) store: Store,
+    pub(crate) private: PrivateContent,
 }
 
 /// A Routing v1 server.
@@ -123,27 +122,27 @@ pub(crate) fn check_settings(config: &Config) -> Result<(), ConfigCheckError> {
 ///
 /// # Errors
 /// The state cannot be read.
-pub(crate) fn open(node: &NodeParts, dht: Option<Dht>) -> Result<NodeNames, pop_names::ChangeError> {
+pub(crate) fn open(
+    sources: NameSources,
+    repo: &Path,
+    pool: Pool,
+) -> Result<NodeNames, pop_names::ChangeError> {
     // The start of the daemon has checked the setting.
-    let map = NameMap::parse(&node.config.name_map).unwrap_or_default();
-    let sources = NameSources {
-        settings: node.settings.subscribe(),
-        upstream: node.upstream.clone(),
-        dht: dht.map(|dht| -> Arc<dyn RecordRouter> { Arc::new(dht) }),
-        store: node.store.clone(),
-        private: node.private.clone(),
-    };
-    let keystore = node.repo.join("keystore");
-    let resolver = Names::open(node.store.state(), &keystore, map, Arc::new(sources), node.pool.clone())?;
+    let map = NameMap::parse(&sources.settings.borrow().name_map).unwrap_or_default();
+    let resolver = Names::open(sources.store.state(), &repo.join("keystore"), map, Arc::new(sources), pool)?;
     Ok(NodeNames { publisher: NamePublisher::new(resolver.clone()), resolver })
 }
 
 /// Starts the task that renews the own names, and points those of sites to each new deploy.
-pub(crate) fn start(node: &NodeState, stop: &CancellationToken, tasks: &mut JoinSet<&'static str>) {
-    let (node, stop) = (node.clone(), stop.clone());
+pub(crate) fn start(
+    names: Arc<NodeNames>,
+    mut sites: watch::Receiver<BTreeMap<String, Cid>>,
+    stop: &CancellationToken,
+    tasks: &mut JoinSet<&'static str>,
+) {
+    let stop = stop.clone();
     let task = async move {
-        let NodeNames { resolver, publisher } = &*node.names;
-        let mut sites = node.sites.roots();
+        let NodeNames { resolver, publisher } = &*names;
         let follow = async {
             loop {
                 let roots = sites.borrow_and_update().clone();

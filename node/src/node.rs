@@ -98,7 +98,14 @@ impl NodeState {
     pub(crate) fn new(parts: NodeParts) -> Result<Self, pop_names::ChangeError> {
         let NodeParts { ipfs, net, store, pool, config, repo, .. } = &parts;
         let dht = ipfs.as_ref().map(|bitswap| crate::dht::open(bitswap, net, store, pool, config, repo));
-        let names = Arc::new(crate::names::open(&parts, dht.as_ref().map(|dht| dht.client.clone()))?);
+        let sources = crate::names::NameSources {
+            settings: parts.settings.subscribe(),
+            upstream: parts.upstream.clone(),
+            dht: dht.as_ref().map(|dht| -> Arc<dyn pop_names::RecordRouter> { Arc::new(dht.client.clone()) }),
+            store: parts.store.clone(),
+            private: parts.private.clone(),
+        };
+        let names = Arc::new(crate::names::open(sources, &parts.repo, parts.pool.clone())?);
         let sites = Sites::new(pop_sites::Parts {
             store: parts.store.clone(),
             private: parts.private.clone(),

@@ -57,7 +57,7 @@ pub(crate) enum ZoneCommand {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct PurgeArgs {
-    /// Path with its query, like /app.js
+    /// Path like /app.js, which is purged with all its queries
     path: Option<String>,
     /// Remove all responses whose paths begin with this text
     #[arg(long)]

@@ -253,7 +253,7 @@ settings! {
     /// Whether the gateway fetches missing content: off, upstream (only from the upstream gateways), free (also from
     /// other nodes, if it costs nothing) or paid.
     gateway_fetch: FetchChoice = "off";
-    /// Networks of clients for which the gateway fetches missing content.
+    /// Networks of clients for which the gateway fetches missing content, and whose Cache-Control zones obey.
     gateway_fetch_for: Vec<Network> = "127.0.0.0/8 ::1/128";
     /// Spending limit for each fetch of the gateway.
     gateway_fetch_spend: AttoFil = "0.1 FIL";
@@ -276,7 +276,7 @@ settings! {
     gateway_requests_per_address: NonZeroUsize = "512";
     /// Maximum number of requests per second to the gateway from one IP address; unlimited when 0.
     gateway_rate: u32 = "0";
-    /// File with upload tokens, one per line; when empty, uploads are accepted only by a gateway on loopback.
+    /// File with tokens for uploads, deploys and purges, one per line; when empty, uploads are accepted only by a gateway on loopback.
     upload_token_file: Option<PathBuf> = "";
     /// Maximum size of an upload.
     upload_limit: ByteCount = "10GiB";

@@ -155,7 +155,7 @@ pub(super) fn start_publishers(
     tasks: &mut JoinSet<&'static str>,
 ) {
     super::records::start(node, stop, tasks);
-    crate::names::start(node, stop, tasks);
+    crate::names::start(Arc::clone(&node.names), node.sites.roots(), stop, tasks);
     if let Some(dht) = &node.dht {
         dht.start(&node.pool, stop, tasks);
     }

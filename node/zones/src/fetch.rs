@@ -144,7 +144,13 @@ impl Fetch {
         }
         headers.remove(header::CONTENT_LENGTH);
         let admitted = self.admit(status, &headers, &reply).and_then(|freshness| {
-            if size > Some(self.cache.max_body(true)) { Err(Refusal::TooLarge) } else { Ok(freshness) }
+            if size > Some(self.cache.max_body(true)) {
+                Err(Refusal::TooLarge)
+            } else if self.cache.flights.refusal(&self.request.key) == Some(Refusal::Withheld) {
+                Err(Refusal::Withheld)
+            } else {
+                Ok(freshness)
+            }
         });
         let freshness = match admitted {
             Ok(freshness) => freshness,
@@ -213,7 +219,7 @@ impl Fetch {
             let place = self.cache.commits.reserve().await.map_err(|_| Failure::Busy)?;
             entry.parts.state.lock().insert(0..ByteCount::of(&data).get(), PartSource::Memory(data.clone()));
             self.insert(&entry, true);
-            let (content, is_shared) = (CommitContent::Memory(data), self.request.zone.config.is_shared());
+            let (content, is_shared) = (CommitContent::Memory(data), self.request.may_share(&entry.selector));
             place.send(Commit { entry: Arc::clone(&entry), start: 0, content, is_shared, is_copy });
         }
         Ok(FetchOutcome::Stored(entry))

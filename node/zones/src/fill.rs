@@ -176,7 +176,7 @@ impl Filler {
     async fn submit(&mut self) -> Result<(), Failure> {
         let (leaves, limits) = (std::mem::take(&mut self.leaves), self.cache.limits);
         let is_whole = self.entry.parts.state.lock().size <= Some(limits.whole);
-        let (mut rest, is_shared) = (leaves.as_slice(), self.request.zone.config.is_shared());
+        let (mut rest, is_shared) = (leaves.as_slice(), self.request.may_share(&self.entry.selector));
         self.staged = None;
         self.cache.entries.settle(&self.entry, |other| {
             other.matches(&self.request) && !Arc::ptr_eq(&other.parts, &self.entry.parts)

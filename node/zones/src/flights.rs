@@ -72,8 +72,8 @@ impl Flights {
     /// Notes whether the last response for a key was stored.
     pub(crate) fn set_refusal(&self, key: &Key, refusal: Option<Refusal>) {
         match refusal {
-            // This refusal causes the next ones, so it must expire.
-            Some(Refusal::TooLarge) if self.refusal(key) == refusal => {}
+            // These refusals cause the next ones, so they must expire.
+            Some(Refusal::TooLarge | Refusal::Withheld) if self.refusal(key) == refusal => {}
             Some(refusal) => self.refusals.insert(*key, (Instant::now(), refusal)),
             None => drop(self.refusals.remove(key)),
         }

@@ -134,6 +134,11 @@ impl ZoneRequest {
             && !self.headers.contains_key(header::IF_UNMODIFIED_SINCE)
     }
 
+    /// Returns whether the body of a response with this selector may be offered to other nodes.
+    pub(crate) fn may_share(&self, selector: &vary::Selector) -> bool {
+        self.zone.config.is_shared() && !selector.is_personal()
+    }
+
     pub(crate) fn is_from_member(&self) -> bool {
         self.files.is_none()
     }

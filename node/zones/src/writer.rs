@@ -11,6 +11,7 @@ use pop_units::{AttoFil, ByteCount};
 
 use crate::cache::{Cache, Commit, CommitContent};
 use crate::parts::PartSource;
+use crate::rules::freshness::Refusal;
 
 /// The number of seconds with hits after which the copy of another member's body is kept like others.
 const KEEP_COPY_AFTER: u32 = 4;
@@ -62,8 +63,11 @@ fn commit_group(cache: &Cache, group: Vec<Commit>) -> Result<(), pop_store::Erro
     // As for a retrieval, the commit then does not bring back what the owner has removed.
     staged.staging.set_discardable(now)?;
     for commit in group {
-        match stage_root(&staged.staging, &commit.content)?.filter(|(root, _)| !cache.store.is_withheld(root))
-        {
+        match stage_root(&staged.staging, &commit.content)? {
+            Some((root, _)) if cache.store.is_withheld(&root) => {
+                cache.flights.set_refusal(&commit.entry.key, Some(Refusal::Withheld));
+                cache.entries.remove_body(&commit.entry);
+            }
             Some((root, size)) => {
                 parts.push(StagedPart { range: commit.start..commit.start + size.get(), root, commit })
             }

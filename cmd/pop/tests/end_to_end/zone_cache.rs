@@ -179,6 +179,39 @@ fn other_nodes_are_offered_bodies_only_with_share() {
 }
 
 #[test]
+fn a_response_that_varies_by_cookie_is_not_offered_even_with_share() {
+    let headers = format!("{HEADERS}vary: cookie\r\n");
+    let origin =
+        HttpServer::start(move |_| Reply { headers: headers.clone(), ..Reply::ok(b"an account".to_vec()) })
+            .unwrap();
+    let zones = format!("z={};path=/z/;share", origin.url());
+    let node = Node::start(&["--gateway-listen", "127.0.0.1:0", "--zones", &zones]).unwrap();
+    get(&node, "/z/account");
+    let (root, stranger) = (wait_for_roots(&node, 1).remove(0), Node::start(&[]).unwrap());
+    let error =
+        stranger.call(&["get", &root, "--keep-only", "--peer", &node.address().unwrap()]).unwrap_err();
+    assert_eq!(error.code, Some(4), "{error}");
+}
+
+#[test]
+fn a_removed_body_is_relayed_and_explain_says_why() {
+    let origin =
+        HttpServer::start(|_| Reply { headers: HEADERS.to_owned(), ..Reply::ok(b"removed".to_vec()) })
+            .unwrap();
+    let node = start_node(&origin.url(), &[]);
+    get(&node, "/z/x");
+    node.call(&["rm", &wait_for_roots(&node, 1)[0]]).unwrap();
+    let is_explained = || {
+        assert_eq!(get(&node, "/z/x"), b"removed");
+        let explained = node.call(&["zone", "explain", "/z/x"])?;
+        Ok(explained["reason"].as_str().filter(|reason| reason.contains("pop rm")).map(drop))
+    };
+    wait_for("the reason", TIMEOUT, is_explained).unwrap();
+    let response = http::get(node.gateway().unwrap(), "/z/x").unwrap();
+    assert!(!response.head.header("cache-status").unwrap().contains("stored"), "{}", response.head.text);
+}
+
+#[test]
 fn a_cluster_fetches_once_and_a_change_invalidates_all_members() {
     let (origin, requests) = start_origin(random_bytes(3 * MIB, 1));
     let (members, _seed) = start_members(&origin);

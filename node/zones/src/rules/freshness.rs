@@ -57,6 +57,8 @@ pub(crate) enum Refusal {
     NoLifetime,
     #[error("the body is too large for the space in the store")]
     TooLarge,
+    #[error("the same bytes were removed with `pop rm`, or are private")]
+    Withheld,
 }
 
 /// What a stored response permits over time.

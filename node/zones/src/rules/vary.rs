@@ -36,6 +36,11 @@ impl Selector {
         self.digest_of(request) == self.digest
     }
 
+    /// Returns whether the response may be meant for one client: it varies by more than the `Accept` fields.
+    pub(crate) fn is_personal(&self) -> bool {
+        self.names.iter().any(|name| !name.as_str().starts_with("accept"))
+    }
+
     /// Returns a line for each field, with a fingerprint of the values.
     pub(crate) fn describe(&self) -> impl Iterator<Item = String> {
         let [first, second, ..] = self.digest;

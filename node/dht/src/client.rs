@@ -167,7 +167,14 @@ impl Dht {
             let _ = timeout(REQUEST_TIMEOUT, stream.close()).await;
             Ok(response)
         };
-        let result: Result<_, ExchangeError> = asked.await;
+        let mut result: Result<_, ExchangeError> = asked.await;
+        // The request is sent before the peer has accepted the protocol, so a refusal appears as an error of the stream.
+        if matches!(result, Err(ExchangeError::Io(_)))
+            && let Ok(Some(identity)) = timeout(REQUEST_TIMEOUT, self.0.net.identity(server.id)).await
+            && !identity.supports(IPFS_KAD)
+        {
+            result = Err(OpenError::Unsupported { peer: server.id, protocol: IPFS_KAD.to_owned() }.into());
+        }
         match &result {
             Ok(_) => self.0.table.lock().on_answer(server),
             Err(error) => {

@@ -71,6 +71,8 @@ impl KuboNetwork {
         let address = self.add_host()?;
         Kubo::start_with(&self.kubo, &self.path(&format!("kubo-{}", self.hosts.get())), |config| {
             config["Addresses"]["Swarm"] = json!([address]);
+            // All connections to an address seem to come from that address, of which Kubo would accept only eight.
+            config["Swarm"]["ResourceMgr"]["Enabled"] = json!(false);
             config["Routing"]["Type"] = json!(routing);
             config["Bootstrap"] = json!(self.entry.as_slice());
         })

@@ -64,6 +64,8 @@ impl Server {
     /// Serves connections until `stop` is cancelled, and then closes them.
     pub(crate) async fn serve(self, listener: TcpListener, stop: CancellationToken) {
         let (server, mut connections) = (Arc::new(self), JoinSet::new());
+        let preparing = Arc::clone(&server);
+        connections.spawn(async move { preparing.source.prepare().await });
         loop {
             tokio::select! {
                 biased;

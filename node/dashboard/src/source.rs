@@ -42,6 +42,12 @@ impl NodeSource {
         Self { calls, doctor: Reused::new(), replicas: Reused::new(), cluster: Reused::new() }
     }
 
+    /// Makes the node index its roots, which takes seconds if it has many, so that no page has to wait for it.
+    pub(crate) async fn prepare(&self) {
+        // A page that needs the roots reports the error.
+        let _ = self.roots(RootOrder::Served, 1, None).await;
+    }
+
     /// Collects the results for a view, and renders it.
     pub(crate) async fn page(&self, view: &View, access: Access, now: u64) -> Markup {
         let api = &*self.calls;

@@ -15,6 +15,8 @@ use crate::Dashboard;
 use crate::logins::Access;
 
 const OWN: &str = "Host: localhost:1\r\nOrigin: http://localhost:1";
+/// The calls that the listener makes by itself, so that the node indexes its roots.
+const CALLS_AT_START: [&str; 1] = ["list_page"];
 
 struct Running {
     dashboard: Dashboard,
@@ -45,6 +47,10 @@ impl Running {
         let response = send(address, "POST /login", OWN, &code).await;
         assert!(response.starts_with("HTTP/1.1 200"), "{response}");
         (address, response.split_once("\r\n\r\n").unwrap().1.to_owned())
+    }
+
+    fn take_calls(&self) -> Vec<&'static str> {
+        std::mem::take(&mut self.node.calls.lock().unwrap())
     }
 
     async fn stop(self) {
@@ -92,7 +98,7 @@ async fn a_wrong_host_origin_or_token_does_not_reach_the_node() {
     ] {
         assert_eq!(status(address, line, headers, secret).await, expected, "{line} {headers}");
     }
-    assert!(running.node.calls.lock().unwrap().is_empty());
+    assert_eq!(running.take_calls(), CALLS_AT_START);
     for headers in [
         OWN,
         "Host: [::1]:9\r\nOrigin: http://[::1]:9",
@@ -101,7 +107,7 @@ async fn a_wrong_host_origin_or_token_does_not_reach_the_node() {
     ] {
         assert_eq!(status(address, pin, headers, token).await, 200, "{headers}");
     }
-    assert_eq!(*running.node.calls.lock().unwrap(), ["pin"; 4]);
+    assert_eq!(running.take_calls(), ["pin"; 4]);
 }
 
 #[tokio::test]
@@ -123,7 +129,7 @@ async fn a_read_only_login_changes_nothing_and_has_no_buttons() {
         let line = format!("POST /{action}?root={ROOT}&site=a&version=1&zone=a");
         assert_eq!(status(address, &line, OWN, &token).await, 403, "{action}");
     }
-    assert!(running.node.calls.lock().unwrap().is_empty());
+    assert_eq!(running.take_calls(), CALLS_AT_START);
     let page = send(address, "GET /view?page=content&site=a", OWN, &token).await;
     assert_eq!(page.matches("data-action").count(), 1, "only for logging out: {page}");
 }

@@ -11,6 +11,6 @@ fuzz_target!(|bytes: &[u8]| car::check(bytes));
 
 fuzz_mutator!(|bytes: &mut [u8], size: usize, max_size: usize, seed: u32| {
     let size = fuzzer_mutate(bytes, size, max_size);
-    car::mend(&mut bytes[..size], seed);
+    car::repair(&mut bytes[..size], seed);
     size
 });

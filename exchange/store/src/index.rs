@@ -4,6 +4,8 @@
 //! Any call to sled may fail or panic if its files are damaged. Both are converted to errors, after which no CLEAN
 //! marker is written and the next open rebuilds the index.
 
+mod removals;
+
 use std::cell::Cell;
 use std::fs::File;
 use std::io;
@@ -11,6 +13,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use self::removals::Removals;
 use crate::bytes_at::{len_u64, u32_at, u64_at};
 use crate::error::Error;
 
@@ -54,8 +57,7 @@ pub(crate) struct Index {
     members: sled::Tree,
     file: File,
     count: AtomicU64,
-    /// Incremented before and after a block becomes invisible to readers.
-    removals: AtomicU64,
+    pub(crate) removals: Removals,
     stale: AtomicBool,
 }
 
@@ -85,7 +87,7 @@ impl Index {
             Ok((db, blocks, members))
         })?;
         let file = File::open(dir.join("db"))?;
-        let [count, removals] = std::array::from_fn(|_| AtomicU64::new(0));
+        let (count, removals) = (AtomicU64::new(0), Removals::new());
         Ok(Self { db, blocks, members, file, count, removals, stale: AtomicBool::new(false) })
     }
 
@@ -120,13 +122,7 @@ impl Index {
 
     /// Returns a counter that changes whenever a block becomes invisible to readers.
     pub(crate) fn removal_count(&self) -> u64 {
-        self.removals.load(Ordering::SeqCst)
-    }
-
-    /// Increments the counter of removed blocks. Must be called before and after each removal, so that no concurrent
-    /// reader caches a removed block.
-    fn increment_removals(&self) {
-        self.removals.fetch_add(1, Ordering::SeqCst);
+        self.removals.count()
     }
 
     /// Returns true if the index may not match the segments.
@@ -172,23 +168,23 @@ impl Index {
             let old_location = old.map(BlockLocation::from_bytes)?;
             let new_location = change(old_location);
             if old_location.refs > 0 && new_location.refs == 0 {
-                self.increment_removals();
+                self.removals.record(multihash);
                 hides.set(true);
             }
             Some(new_location.to_bytes())
         };
         let found = self.call_sled(|| self.blocks.fetch_and_update(multihash, changed));
         if hides.get() {
-            self.increment_removals();
+            self.removals.record(multihash);
         }
         Ok(found?.is_some())
     }
 
     /// Removes a block from the index.
     pub(crate) fn remove(&self, multihash: &[u8]) -> Result<(), Error> {
-        self.increment_removals();
+        self.removals.record(multihash);
         let removed = self.call_sled(|| self.blocks.remove(multihash));
-        self.increment_removals();
+        self.removals.record(multihash);
         if removed?.is_some() {
             self.count.fetch_sub(1, Ordering::Relaxed);
         }

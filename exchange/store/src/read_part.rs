@@ -1,17 +1,22 @@
 //! Reading parts of blocks, also without waiting for the disk.
 
+mod buffers;
+
+use std::io;
 use std::ops::Range;
 
 use bytes::Bytes as Buf;
 use pop_dag::Cid;
 use quick_cache::sync::Cache;
 
+use self::buffers::BufferPool;
+use crate::bytes_at::to_usize;
 use crate::error::Error;
 use crate::index::BlockLocation;
 use crate::log::SegmentLog;
 use crate::reachable::{BlockKey, block_key};
 use crate::record::{self, HEADER_LEN, RecordHeader};
-use crate::segment::ReadMode;
+use crate::segment::Segment;
 use crate::store::StoreInner;
 
 /// The number of remembered locations, at about 130 bytes each: enough for 32 GiB in blocks of 1 MiB.
@@ -19,13 +24,16 @@ const MAX_LOCATIONS: usize = 1 << 15;
 
 /// The locations of visible blocks of which a part was recently read. A lookup in the index can wait for the disk.
 ///
-/// Each is stored with the number of removals before its lookup, and is valid until that changes. If the block was moved, the
+/// Each is stored with the number of removals before its lookup, and is valid until the block is removed. If it was moved, the
 /// read finds out.
-pub(crate) struct RecentLocations(Cache<BlockKey, (BlockLocation, u64)>);
+pub(crate) struct RecentLocations {
+    known: Cache<BlockKey, (BlockLocation, u64)>,
+    buffers: BufferPool,
+}
 
 impl Default for RecentLocations {
     fn default() -> Self {
-        Self(Cache::new(MAX_LOCATIONS))
+        Self { known: Cache::new(MAX_LOCATIONS), buffers: BufferPool::default() }
     }
 }
 
@@ -40,40 +48,45 @@ impl StoreInner {
         let (key, removals) = (block_key(cid), self.index.removal_count());
         let read = |entry: &BlockLocation| {
             if entry.refs > 0 {
-                self.recent_locations.0.insert(key.clone(), (*entry, removals));
+                self.recent_locations.known.insert(key.clone(), (*entry, removals));
             }
-            self.log.read_part(entry, &key, range, ReadMode::Blocking)
+            self.log.read_part(entry, &key, range, |segment, at, len| segment.read(at, len).map(Buf::from))
         };
         self.read_located(&key, admit, read)
     }
 
     /// Reads like [`Self::read_part`] if the block is visible, its location is known, and the bytes are in the page cache.
     pub(crate) fn try_read_part(&self, cid: &Cid, range: &Range<u64>) -> Option<Buf> {
-        let key = block_key(cid);
+        let (key, RecentLocations { known, buffers }) = (block_key(cid), &self.recent_locations);
         let (entry, _) =
-            self.recent_locations.0.get(&key).filter(|(_, at)| *at == self.index.removal_count())?;
-        self.log.read_part(&entry, &key, range, ReadMode::CachedOnly).ok()?
+            known.get(&key).filter(|(_, at)| !self.index.removals.is_removed_since(&key, *at))?;
+        let read = |segment: &Segment, at, len| buffers.fill(to_usize(len), |to| segment.read_cached(at, to));
+        self.log.read_part(&entry, &key, range, read).ok()?
     }
 }
 
 impl SegmentLog {
-    /// Reads the bytes of a block that are in `range`. Checks the header of the record, but not its checksum.
+    /// Reads the bytes of a block that are in `range`. Checks the header of the record, but not its checksum. `read` gets
+    /// an offset and a length in the segment.
     fn read_part(
         &self,
         entry: &BlockLocation,
         multihash: &[u8],
         range: &Range<u64>,
-        mode: ReadMode,
+        read: impl Fn(&Segment, u64, u64) -> io::Result<Buf>,
     ) -> Result<Option<Buf>, Error> {
         let Some(segment) = self.table().get(&entry.segment).cloned() else { return Ok(None) };
         let head = u64::try_from(record::payload_offset(multihash.len())).unwrap_or(u64::MAX);
         let [start, end] = [range.start, range.end].map(|at| head.saturating_add(at.min(entry.len.into())));
         let len = record::record_len(multihash.len(), entry.len);
-        let read = segment.read_stable_part(entry.offset, len, head, start..end.max(start), mode);
+        let read = segment.read_consistent(entry.offset, len, || {
+            let head = read(&segment, entry.offset, head)?;
+            Ok((head, read(&segment, entry.offset.saturating_add(start), end.saturating_sub(start))?))
+        });
         let Some((head, part)) = read.map_err(Error::io_error("reading a block"))? else { return Ok(None) };
         let rest = head.get(HEADER_LEN..).unwrap_or_default();
         let header =
             RecordHeader::parse(&head).filter(|header| header.is_block_record(multihash, entry.len, rest));
-        Ok(header.map(|_| Buf::from(part)))
+        Ok(header.map(|_| part))
     }
 }

@@ -3,7 +3,6 @@
 use std::fs::{File, OpenOptions};
 use std::io;
 use std::num::NonZeroU64;
-use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
@@ -30,14 +29,6 @@ pub(crate) struct Segment {
     /// The offset up to which the kernel was asked to write back dirty pages.
     write_back_begun: AtomicU64,
     excluded: AtomicBool,
-}
-
-/// Whether a read may wait for the disk.
-#[derive(Clone, Copy)]
-pub(crate) enum ReadMode {
-    Blocking,
-    /// The read fails unless all bytes are in the page cache.
-    CachedOnly,
 }
 
 /// The number of appended bytes after which write-back is started: often enough that little is left for the final sync,
@@ -199,31 +190,14 @@ impl Segment {
         self.read_consistent(offset, len, || self.read(offset, len))
     }
 
-    /// Like [`Self::read_stable`], but reads only two parts of the record at `offset` with length `len`: its first
-    /// `head` bytes, and the range `part`, relative to the start of the record.
-    pub(crate) fn read_stable_part(
-        &self,
-        offset: u64,
-        len: u64,
-        head: u64,
-        part: Range<u64>,
-        mode: ReadMode,
-    ) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
-        let read = |offset, len| match mode {
-            ReadMode::Blocking => self.read(offset, len),
-            ReadMode::CachedOnly => pop_platform::read_cached(&self.file, offset, to_usize(len)),
-        };
-        self.read_consistent(offset, len, || {
-            let head = read(offset, head.min(len))?;
-            let end = part.end.min(len);
-            let part = read(offset.saturating_add(part.start), end.saturating_sub(part.start))?;
-            Ok((head, part))
-        })
+    /// Fills a buffer with the bytes at `offset`, and fails unless all are in the page cache.
+    pub(crate) fn read_cached(&self, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+        pop_platform::read_cached_into(&self.file, offset, bytes)
     }
 
     /// Calls `read` for a range. Returns `None` if the range is not inside the segment, or if the segment was truncated
     /// in the meantime.
-    fn read_consistent<T>(
+    pub(crate) fn read_consistent<T>(
         &self,
         offset: u64,
         len: u64,

@@ -36,7 +36,16 @@ pub fn start_write_back(file: &File, offset: u64, len: NonZeroU64) {
 /// # Errors
 /// Some are not there, or the system cannot tell, as on macOS.
 pub fn read_cached(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-    system::read_cached(file, offset, len)
+    let mut bytes = vec![0; len];
+    read_cached_into(file, offset, &mut bytes).map(|()| bytes)
+}
+
+/// Fills a buffer like [`read_cached`].
+///
+/// # Errors
+/// As [`read_cached`].
+pub fn read_cached_into(file: &File, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+    system::read_cached(file, offset, bytes)
 }
 
 /// Creates a named pipe that only its owner can use.

@@ -16,10 +16,9 @@ pub(crate) fn start_write_back(file: &File, offset: u64, len: NonZeroU64) {
 }
 
 /// Reads with `RWF_NOWAIT`.
-pub(crate) fn read_cached(file: &File, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; len];
-    let read = rustix::io::preadv2(file, &mut [IoSliceMut::new(&mut bytes)], offset, ReadWriteFlags::NOWAIT)?;
-    if read == len { Ok(bytes) } else { Err(io::ErrorKind::WouldBlock.into()) }
+pub(crate) fn read_cached(file: &File, offset: u64, bytes: &mut [u8]) -> io::Result<()> {
+    let read = rustix::io::preadv2(file, &mut [IoSliceMut::new(bytes)], offset, ReadWriteFlags::NOWAIT)?;
+    if read == bytes.len() { Ok(()) } else { Err(io::ErrorKind::WouldBlock.into()) }
 }
 
 /// Creates a named pipe with `mkfifoat`.

@@ -18,7 +18,7 @@ pub(crate) const DESCRIPTORS: &str = "/dev/fd";
 pub(crate) const fn start_write_back(_: &File, _: u64, _: NonZeroU64) {}
 
 /// Fails, so that the caller reads on a thread that may block.
-pub(crate) fn read_cached(_: &File, _: u64, _: usize) -> io::Result<Vec<u8>> {
+pub(crate) fn read_cached(_: &File, _: u64, _: &mut [u8]) -> io::Result<()> {
     Err(io::ErrorKind::WouldBlock.into())
 }
 

@@ -41,7 +41,7 @@ fn a_cached_read_is_complete_or_fails() {
     // Not every file system can tell what is cached.
     assert!(read_cached(&file, 3, 4).ok().is_none_or(|bytes| bytes == b"tent"));
     assert!(read_cached(&file, 3, 5).is_err());
-    assert_eq!(portable::read_cached(&file, 3, 4).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    assert_eq!(portable::read_cached(&file, 3, &mut [0; 4]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
 }
 
 #[test]

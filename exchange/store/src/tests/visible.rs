@@ -359,6 +359,21 @@ fn removal_count_changes_only_when_blocks_are_removed() {
 }
 
 #[test]
+fn a_removal_is_reported_for_its_block_and_not_for_others() {
+    let repo = tempfile::tempdir().unwrap();
+    let store = open(repo.path());
+    let (removed, kept) = (leaf(1, 100), leaf(2, 100));
+    commit(&store, &[&removed]);
+    commit(&store, &[&kept]);
+    let before = store.removals();
+    assert!(!store.is_removed_since(removed.cid(), before));
+    store.remove(removed.cid()).unwrap();
+    assert!(store.is_removed_since(removed.cid(), before));
+    assert!(!store.is_removed_since(kept.cid(), before));
+    assert!(!store.is_removed_since(removed.cid(), store.removals()));
+}
+
+#[test]
 fn parts_of_a_block_are_visible_only_with_the_block() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());

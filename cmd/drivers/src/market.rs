@@ -35,7 +35,7 @@ pub(crate) struct PublishedFile {
     pub(crate) content_path: String,
     /// The size of all blocks, which the client pays for.
     pub(crate) size: ByteCount,
-    /// The duration of `put` and `commit` together.
+    /// The duration of `add`.
     pub(crate) duration: Duration,
 }
 
@@ -74,8 +74,7 @@ impl Market {
     pub(crate) fn publish(&self, file: PathBuf) -> Result<PublishedFile> {
         let name = file.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let started = Instant::now();
-        self.provider.call(&["put", path_to_str(&file)?])?;
-        let committed = self.provider.call(&["commit", "--cache-rf", "0"])?;
+        let committed = self.provider.call(&["add", "--cache-rf", "0", path_to_str(&file)?])?;
         let duration = started.elapsed();
         let content_path = format!("{}/{name}", string_field(&committed, "root")?);
         Ok(PublishedFile {

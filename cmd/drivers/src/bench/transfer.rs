@@ -27,7 +27,7 @@ const MAX_LIMITED_SIZE: ByteCount = ByteCount::MIB.saturating_mul(256);
 /// A value that is measured in each round: a speed in MiB/s, or a peak memory in MiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum TransferValue {
-    Put,
+    Add,
     /// A paid `get` into the store.
     Paid,
     PaidToFile,
@@ -42,6 +42,8 @@ enum TransferValue {
     ProviderMemory,
     ClientMemory,
     Nginx,
+    /// curl to a new file, and a sync of that file.
+    NginxSynced,
     KuboAdd,
     KuboGet,
     Sendme,
@@ -51,7 +53,7 @@ enum TransferValue {
 type TransferRound = HashMap<TransferValue, f64>;
 
 /// The rows that compare two speeds: the name, the limit, the measured value and its baseline.
-const RATIOS: [(&str, RowLimit, TransferValue, TransferValue); 8] = {
+const RATIOS: [(&str, RowLimit, TransferValue, TransferValue); 11] = {
     use TransferValue::*;
     [
         ("paid `get` into the store ÷ nginx with TLS to curl", AtLeast(0.9), Paid, Nginx),
@@ -60,13 +62,16 @@ const RATIOS: [(&str, RowLimit, TransferValue, TransferValue); 8] = {
         ("paid through a third node ÷ paid with vouchers", AtLeast(0.9), Forwarded, Paid),
         ("10,000 files of 10 KiB ÷ one file of their size", AtLeast(0.3), Tree, FileLikeTree),
         ("free `get` to a file ÷ `sendme receive`", AtLeast(4.0), FreeToFile, Sendme),
-        ("`put` and `commit` ÷ `ipfs add`", AtLeast(1.0 / 0.35), Put, KuboAdd),
-        ("paid `get` to a file ÷ `ipfs get`", AtLeast(1.0 / 0.35), PaidToFile, KuboGet),
+        ("free `get` to a file ÷ nginx with TLS to curl and a sync", AtLeast(1.0), FreeToFile, NginxSynced),
+        ("paid `get` to a file ÷ nginx with TLS to curl and a sync", AtLeast(1.0), PaidToFile, NginxSynced),
+        ("`add` ÷ `ipfs add`", AtLeast(4.0), Add, KuboAdd),
+        ("free `get` to a file ÷ `ipfs get`", AtLeast(4.0), FreeToFile, KuboGet),
+        ("paid `get` to a file ÷ `ipfs get`", AtLeast(4.0), PaidToFile, KuboGet),
     ]
 };
 /// The rows with single values: the name, the limit, the value and its unit.
 const VALUES: [(&str, RowLimit, TransferValue, &str); 5] = [
-    ("`put` and `commit`", RowLimit::None, TransferValue::Put, "MiB/s"),
+    ("`add`", RowLimit::None, TransferValue::Add, "MiB/s"),
     ("paid `get` into the store", RowLimit::None, TransferValue::Paid, "MiB/s"),
     ("paid `get` to a file", RowLimit::None, TransferValue::PaidToFile, "MiB/s"),
     ("peak memory of the provider", AtMost(96.0), TransferValue::ProviderMemory, "MiB"),

@@ -10,7 +10,7 @@ use pop_testkit::{path_to_str, wait_for};
 
 use super::{TransferBench, TransferRound, TransferValue, speed};
 use crate::bench::gateway::servers::{Nginx, TLS_NAME};
-use crate::bench::{flush_disks, touch_page_cache};
+use crate::bench::{delete, touch_page_cache};
 use crate::files;
 use crate::kubo::Kubo;
 use crate::program::{self, KillOnDrop};
@@ -18,13 +18,25 @@ use crate::program::{self, KillOnDrop};
 /// Timeout for `sendme` to hash the file and print its ticket.
 const TICKET_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Downloads the file from nginx with TLS. curl overwrites a file that is in the page cache, and neither verifies nor syncs it.
+/// Downloads the file from nginx with TLS twice: to a new file that is then synced, and over that file, which is in the page
+/// cache, without a sync. curl verifies no content.
 pub(super) fn measure_nginx(bench: &TransferBench, nginx: &Nginx, round: &mut TransferRound) -> Result<()> {
     let (original, copy) = (bench.content.large_file(), bench.content.path("copy"));
-    if !copy.exists() {
-        std::fs::copy(&original, &copy)?;
-    }
-    flush_disks();
+    touch_page_cache(&bench.content.path(""), bench.size)?;
+    let started = Instant::now();
+    run_curl(bench, nginx, File::create_new(&copy)?)?;
+    File::open(&copy)?.sync_all()?;
+    round.insert(TransferValue::NginxSynced, speed(bench.size, started.elapsed().as_secs_f64()));
+    files::check_equal(&original, &copy)?;
+    let started = Instant::now();
+    run_curl(bench, nginx, File::options().write(true).open(&copy)?)?;
+    round.insert(TransferValue::Nginx, speed(bench.size, started.elapsed().as_secs_f64()));
+    files::check_equal(&original, &copy)?;
+    delete(&copy)
+}
+
+/// Downloads the large file to `output`.
+fn run_curl(bench: &TransferBench, nginx: &Nginx, output: File) -> Result<()> {
     let mut curl = Command::new("curl");
     curl.args([
         "--silent",
@@ -37,12 +49,9 @@ pub(super) fn measure_nginx(bench: &TransferBench, nginx: &Nginx, round: &mut Tr
     ]);
     curl.arg("--cacert").arg(bench.content.path("cert.pem"));
     curl.arg(format!("https://{TLS_NAME}:{}/large.bin", nginx.address.tls.port()));
-    curl.stdout(File::options().write(true).open(&copy)?);
-    let started = Instant::now();
-    let status = curl.status()?;
-    round.insert(TransferValue::Nginx, speed(bench.size, started.elapsed().as_secs_f64()));
+    let status = curl.stdout(output).status()?;
     ensure!(status.success(), "curl ended with {status}");
-    files::check_equal(&original, &copy).map(drop)
+    Ok(())
 }
 
 /// Adds the file to a Kubo node, and retrieves it to a file with another one.

@@ -26,7 +26,7 @@ pub(super) fn measure_paid(bench: &TransferBench, folder: &Path, round: &mut Tra
     let total = market.total_balance()?;
     touch_page_cache(folder, bench.size)?;
     let published = market.publish(bench.content.large_file())?;
-    round.insert(TransferValue::Put, speed(bench.size, published.duration.as_secs_f64()));
+    round.insert(TransferValue::Add, speed(bench.size, published.duration.as_secs_f64()));
     let (into_store, got) = get(&market.client, &published, &["--keep-only"])?;
     round.insert(TransferValue::Paid, into_store);
     round.insert(TransferValue::ProviderMemory, to_mib(market.provider.peak_memory()?));

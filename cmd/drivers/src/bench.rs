@@ -33,13 +33,10 @@ use crate::table::{self, MeasurementRow};
 /// target is not a failed check.
 pub(crate) fn run(args: &[&str]) -> Result<bool> {
     // These benchmarks measure work in this process, so it must be a release build.
-    let needs_release = matches!(
-        args.first(),
-        Some(&("gateway" | "hash" | "ilp" | "import" | "ledger" | "money" | "network" | "store"))
-    );
+    let needs_release =
+        matches!(args.first(), Some(&("hash" | "ilp" | "import" | "ledger" | "money" | "network" | "store")));
     if needs_release && cfg!(debug_assertions) {
-        let cargo = ["run", "--quiet", "--release", "--package", "pop-drivers", "--", "bench"];
-        return Ok(Command::new("cargo").args(cargo).args(args).status()?.success());
+        return run_release_build(args);
     }
     match args {
         ["cache", flags @ ..] => cache::run(flags),
@@ -66,6 +63,12 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
             )
         }
     }
+}
+
+/// Runs a benchmark with a release build of this program.
+fn run_release_build(args: &[&str]) -> Result<bool> {
+    let cargo = ["run", "--quiet", "--release", "--package", "pop-drivers", "--", "bench"];
+    Ok(Command::new("cargo").args(cargo).args(args).status()?.success())
 }
 
 /// A measurement of the benchmark `B`, with the name that `--only` accepts.

@@ -63,7 +63,7 @@ usage: cargo drivers COMMAND
       [--salt 0] [--json]
   bench gateway     compare the gateway with nginx; needs `apt-get install nginx-light wrk`
       [--size 1GiB] [--files 1000] [--repeat 5] [--seconds 5] [--readers 1000]
-      [--only plain,tls,small,ranges,first,car,memory] [--pop PATH] [--dir DIR] [--json]
+      [--only plain,tls,small,ranges,first,miss,car,memory] [--pop PATH] [--dir DIR] [--json]
   bench hash        compare SHA-256 of blocks in batches with one block after the other
       [--repeat 7] [--json]
   bench ilp         forward Interledger packets, and compare the connector with `ilp-connector`; needs
@@ -88,8 +88,10 @@ usage: cargo drivers COMMAND
                     `apt-get install nginx-light curl`
       [--size 1GiB] [--price \"0.01 FIL/GiB\"] [--repeat 1] [--provider-limit 100Mbit/s] [--kubo PATH] [--sendme PATH]
       [--only paid,nginx,free,noise,forwarded,tree,providers] [--pop PATH] [--dir DIR] [--json]
-  bench zone        compare a zone with nginx and Varnish, and time deploys; needs `apt-get install nginx-light varnish wrk`
-      [--repeat 5] [--seconds 3] [--only hits,misses,large,memory,deploy] [--pop PATH] [--dir DIR] [--json]
+  bench zone        compare a zone with nginx and Varnish, and measure a site; needs
+                    `apt-get install nginx-light varnish hitch wrk`
+      [--repeat 5] [--seconds 3] [--only hits,hits-tls,hits-1mib,hits-1mib-tls,site,misses,large,memory,deploy]
+      [--pop PATH] [--dir DIR] [--json]
   bitswap           exchange a file and a folder with Kubo and Helia in both directions; needs npm and Node.js 22
       --kubo PATH [--only kubo,helia] [--node PATH] [--modules DIR] [--pop PATH] [--dir DIR]
   clients           read a site with curl, wget, Chromium, @helia/verified-fetch and ipfs-car;

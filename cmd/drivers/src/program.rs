@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use pop_testkit::wait_for;
+use rustix::process::{Pid, Signal, kill_process};
 use tempfile::NamedTempFile;
 
 /// The default timeout: longer than any program takes on a busy machine.
@@ -66,6 +67,17 @@ pub(crate) fn run_with_timeout(command: &mut Command, timeout: Duration) -> Resu
     let last_error = errors.trim().lines().last().unwrap_or_default();
     ensure!(status.success(), "{name} ended with {status}: {} {last_error}", output.trim());
     Ok(output)
+}
+
+/// A server that gets SIGTERM on drop, because it would leave its workers running if it were killed.
+pub(crate) struct TerminateOnDrop(pub(crate) Child);
+
+impl Drop for TerminateOnDrop {
+    fn drop(&mut self) {
+        // Fails if the process has ended.
+        let _ = kill_process(Pid::from_child(&self.0), Signal::TERM);
+        let _ = self.0.wait();
+    }
 }
 
 /// A child process that is killed on drop.

@@ -2,13 +2,16 @@
 //!
 //! Both servers have one worker per processor and read from the page cache, and the same client measures them in turn.
 
-mod connection;
+pub(super) mod connection;
 mod download;
 mod latency;
+mod miss;
+pub(super) mod sample;
 pub(super) mod servers;
 pub(super) mod slow_readers;
 pub(super) mod wrk;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -21,6 +24,7 @@ use crate::{binary, program};
 
 /// The pop node and the nginx server that are compared, and the settings of all measurements.
 struct GatewayBench {
+    binary: PathBuf,
     rounds: u32,
     /// The duration of each run of `wrk`.
     wrk_duration: Duration,
@@ -34,12 +38,13 @@ struct GatewayBench {
 type Measurement = fn(&mut GatewayBench) -> Result<Vec<MeasurementRow>>;
 
 /// The measurements, by the names that `--only` accepts.
-const MEASUREMENTS: [(&str, Measurement); 7] = [
+const MEASUREMENTS: [(&str, Measurement); 8] = [
     ("plain", download::measure_plain),
     ("tls", download::measure_tls),
     ("small", wrk::measure_small_files),
     ("ranges", wrk::measure_ranges),
     ("first", latency::measure_first_byte),
+    ("miss", miss::measure_misses),
     ("car", download::measure_car),
     ("memory", slow_readers::measure_memory),
 ];
@@ -49,6 +54,10 @@ pub(super) fn run(args: &[&str]) -> Result<bool> {
     let with_value = ["--size", "--files", "--repeat", "--seconds", "--readers", "--only", "--pop", "--dir"];
     let flags = Flags::parse(args, &with_value, &["--json"])?;
     let only = flags.selected_names(MEASUREMENTS.map(|(name, _)| name))?;
+    // For these two, the speed of the client in this process matters.
+    if cfg!(debug_assertions) && (only.contains(&"tls") || only.contains(&"first")) {
+        return super::run_release_build(&[&["gateway"], args].concat());
+    }
     let size: ByteCount = flags.parse_value("--size", "1GiB")?;
     ensure!(size >= ByteCount::MIB.saturating_mul(16), "--size must be at least 16MiB");
     let rounds = flags.parse_count("--repeat", "5")?;
@@ -64,6 +73,7 @@ pub(super) fn run(args: &[&str]) -> Result<bool> {
     let nginx = Nginx::start(&content, workers)?;
     eprintln!("{}, {workers} workers each, files of {size} and 4 KiB", nginx.version);
     let mut bench = GatewayBench {
+        binary,
         rounds,
         wrk_duration: Duration::from_secs(flags.parse_value("--seconds", "5")?),
         readers: flags.parse_value("--readers", "1000")?,

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use pop_testkit::http;
+use pop_testkit::json::string_field;
 use rustls::{ClientConnection, StreamOwned};
 
 use super::servers::{BenchContent, HOST, SMALL_SIZE, ServerAddress, TLS_NAME};
@@ -21,13 +22,13 @@ const MAX_HEAD: usize = 16 << 10;
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection with or without TLS.
-pub(super) enum Connection {
+pub(crate) enum Connection {
     Plain(TcpStream),
     Tls(Box<StreamOwned<ClientConnection, TcpStream>>),
 }
 
 /// Opens a TCP connection with a read timeout.
-pub(super) fn connect_tcp(address: SocketAddr) -> Result<TcpStream> {
+pub(crate) fn connect_tcp(address: SocketAddr) -> Result<TcpStream> {
     let stream = TcpStream::connect(address)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(READ_TIMEOUT))?;
@@ -36,12 +37,12 @@ pub(super) fn connect_tcp(address: SocketAddr) -> Result<TcpStream> {
 
 impl Connection {
     /// Connects without TLS.
-    pub(super) fn connect_plain(server: &ServerAddress) -> Result<Self> {
+    pub(crate) fn connect_plain(server: &ServerAddress) -> Result<Self> {
         Ok(Self::Plain(connect_tcp(server.plain)?))
     }
 
     /// Connects with TLS and completes the handshake.
-    pub(super) fn connect_tls(server: &ServerAddress) -> Result<Self> {
+    pub(crate) fn connect_tls(server: &ServerAddress) -> Result<Self> {
         let session = ClientConnection::new(Arc::clone(&server.tls_config), TLS_NAME.try_into()?)?;
         let mut stream = StreamOwned::new(session, connect_tcp(server.tls)?);
         while stream.conn.is_handshaking() {
@@ -55,6 +56,32 @@ impl Connection {
         let request = format!("GET {path} HTTP/1.1\r\nHost: {HOST}\r\n{headers}\r\n");
         self.write_all(request.as_bytes())?;
         Ok(self.flush()?)
+    }
+
+    /// Requests `path` of `host`, and returns the body. Fails unless the response is complete and has the status 200.
+    pub(crate) fn fetch(&mut self, host: &str, path: &str) -> Result<Vec<u8>> {
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n");
+        self.exchange(request.as_bytes(), 200).with_context(|| format!("{host}{path}"))
+    }
+
+    /// Uploads a file to a gateway, and returns its root.
+    pub(super) fn upload(&mut self, bytes: &[u8]) -> Result<String> {
+        let head = format!("POST / HTTP/1.1\r\nHost: {HOST}\r\nContent-Length: {}\r\n\r\n", bytes.len());
+        let body = self.exchange(&[head.as_bytes(), bytes].concat(), 201).context("upload")?;
+        string_field(&serde_json::from_slice(&body)?, "root")
+    }
+
+    /// Sends a request, and returns the body of a response with this status.
+    fn exchange(&mut self, request: &[u8], status: u16) -> Result<Vec<u8>> {
+        self.write_all(request)?;
+        self.flush()?;
+        let (head, start) = self.read_head(Vec::new())?;
+        ensure!(head.status == status, "{}\n{}", head.text, String::from_utf8_lossy(&start));
+        let mut body = vec![0; usize::try_from(head.content_length().context("no length")?)?];
+        let (received, rest) = body.split_at_mut_checked(start.len()).context("the body is too long")?;
+        received.copy_from_slice(&start);
+        self.read_exact(rest)?;
+        Ok(body)
     }
 
     /// Reads the head of a response, and returns it with the start of the body. `received` contains bytes of the response

@@ -1,68 +1,71 @@
 //! Downloads of one large file: without TLS, with TLS, and as a CAR.
 
 use std::io::Read;
-use std::time::Instant;
 
 use anyhow::{Result, bail, ensure};
 
 use super::GatewayBench;
 use super::connection::{Connection, new_buffer, to_u64};
+use super::sample::{Counted, Sample, compare, measure_in_turn};
 use super::servers::ServerAddress;
-use crate::table::{self, MeasurementRow, RowLimit, to_mib};
+use crate::table::{MeasurementRow, RowLimit, to_mib};
 
 /// The header that makes the server close the connection after the response.
 const CLOSE: &str = "Connection: close\r\n";
 
-/// Measures a download that returns its size, and returns the speed in MiB/s.
-fn measure_speed(download: impl FnOnce() -> Result<u64>) -> Result<f64> {
-    let started = Instant::now();
-    let size = download()?;
-    Ok(to_mib(size) / started.elapsed().as_secs_f64())
+/// Measures a download from `server` that returns its size.
+fn measure_speed(server: &ServerAddress, download: impl FnOnce() -> Result<u64>) -> Result<Sample> {
+    Sample::measure(&server.pids, || download().map(to_mib))
+}
+
+/// Measures a download of the large file on an open connection to `server`.
+fn download(bench: &GatewayBench, server: &ServerAddress, mut connection: Connection) -> Result<Sample> {
+    let mut buffer = new_buffer();
+    measure_speed(server, || connection.get(&bench.content.large_path, &mut buffer))
+}
+
+/// Compares the downloads from this node with those from nginx.
+fn compare_with_nginx(
+    bench: &GatewayBench,
+    name: String,
+    limit: RowLimit,
+    download: impl Fn(&ServerAddress) -> Result<Sample>,
+) -> Result<MeasurementRow> {
+    let servers = [&bench.pop.address, &bench.nginx.address];
+    let [pop, nginx] = measure_in_turn(bench.rounds, servers, |server| download(server))?;
+    Ok(compare(name, limit, Counted::Mebibytes, &pop, &nginx))
 }
 
 /// Measures downloads of the large file without TLS.
 pub(super) fn measure_plain(bench: &mut GatewayBench) -> Result<Vec<MeasurementRow>> {
-    let path = &bench.content.large_path;
-    let download = |server: &ServerAddress| {
-        let (mut connection, mut buffer) = (Connection::connect_plain(server)?, new_buffer());
-        measure_speed(|| connection.get(path, &mut buffer))
-    };
-    let (nginx, pop) = (&bench.nginx.address, &bench.pop.address);
-    let pairs = table::measure_pairs(bench.rounds, || download(nginx), || download(pop))?;
     let name = format!("one file of {}, HTTP, cached ÷ nginx", bench.content.size);
-    Ok(vec![MeasurementRow::from_ratios(name, RowLimit::AtLeast(1.0), &pairs, "MiB/s")])
+    let plain = |server: &ServerAddress| download(bench, server, Connection::connect_plain(server)?);
+    Ok(vec![compare_with_nginx(bench, name, RowLimit::AtLeast(1.0), plain)?])
 }
 
 /// Measures downloads of the large file with TLS.
 pub(super) fn measure_tls(bench: &mut GatewayBench) -> Result<Vec<MeasurementRow>> {
     let content = &bench.content;
-    let (nginx, pop) = (&bench.nginx.address, &bench.pop.address);
-    let download_encrypted = |server: &ServerAddress| {
-        download_ciphertext(Connection::connect_tls(server)?, &content.large_path, content.size.get())
-    };
-    let download = |server: &ServerAddress| {
-        let (mut connection, mut buffer) = (Connection::connect_tls(server)?, new_buffer());
-        measure_speed(|| connection.get(&content.large_path, &mut buffer))
-    };
     let encrypted =
-        table::measure_pairs(bench.rounds, || download_encrypted(nginx), || download_encrypted(pop))?;
-    let decrypted = table::measure_pairs(bench.rounds, || download(nginx), || download(pop))?;
+        |server: &ServerAddress| download_ciphertext(server, &content.large_path, content.size.get());
+    let decrypted = |server: &ServerAddress| download(bench, server, Connection::connect_tls(server)?);
     let name = format!("one file of {}, TLS 1.3, cached ÷ nginx", content.size);
     Ok(vec![
-        MeasurementRow::from_ratios(name, RowLimit::AtLeast(0.7), &encrypted, "MiB/s")
+        compare_with_nginx(bench, name, RowLimit::AtLeast(0.7), encrypted)?
             .with_note("AES-128-GCM for both; the client does not decrypt"),
-        MeasurementRow::from_ratios(
-            "the same with a client that decrypts",
+        compare_with_nginx(
+            bench,
+            "the same with a client that decrypts".to_owned(),
             RowLimit::None,
-            &decrypted,
-            "MiB/s",
-        ),
+            decrypted,
+        )?,
     ])
 }
 
-/// Downloads over TLS without decrypting, which would take CPU time from the server. Returns the speed in MiB/s.
-fn download_ciphertext(mut connection: Connection, path: &str, size: u64) -> Result<f64> {
-    measure_speed(|| {
+/// Downloads over TLS without decrypting, which would take CPU time from the server.
+fn download_ciphertext(server: &ServerAddress, path: &str, size: u64) -> Result<Sample> {
+    let mut connection = Connection::connect_tls(server)?;
+    measure_speed(server, || {
         connection.send_request(path, CLOSE)?;
         let Connection::Tls(stream) = &mut connection else { bail!("the connection does not use TLS") };
         let (mut received, mut buffer) = (0, new_buffer());
@@ -81,18 +84,16 @@ fn download_ciphertext(mut connection: Connection, path: &str, size: u64) -> Res
 pub(super) fn measure_car(bench: &mut GatewayBench) -> Result<Vec<MeasurementRow>> {
     let (content, pop) = (&bench.content, &bench.pop.address);
     let car_path = format!("/ipfs/{}?format=car", content.large_cid);
-    let file = || {
-        let (mut connection, mut buffer) = (Connection::connect_plain(pop)?, new_buffer());
-        measure_speed(|| connection.get(&content.large_path, &mut buffer))
-    };
-    let car = || {
-        measure_speed(|| {
-            download_unknown_length(Connection::connect_plain(pop)?, &car_path, content.size.get())
-        })
-    };
-    let pairs = table::measure_pairs(bench.rounds, file, car)?;
+    let [car, file] = measure_in_turn(bench.rounds, [true, false], |&is_car| {
+        let connection = Connection::connect_plain(pop)?;
+        if is_car {
+            measure_speed(pop, || download_unknown_length(connection, &car_path, content.size.get()))
+        } else {
+            download(bench, pop, connection)
+        }
+    })?;
     let name = format!("CAR of a file of {} ÷ the file itself, both from pop", content.size);
-    Ok(vec![MeasurementRow::from_ratios(name, RowLimit::AtLeast(0.9), &pairs, "MiB/s")])
+    Ok(vec![compare(name, RowLimit::AtLeast(0.9), Counted::Mebibytes, &car, &file)])
 }
 
 /// Downloads a response that may have no declared length, checks that it is complete, and returns its size.

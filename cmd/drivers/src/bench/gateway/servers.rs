@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,13 +16,14 @@ use rustls::{ClientConfig, RootCertStore};
 use serde_json::Value;
 
 use crate::files;
+use crate::program::TerminateOnDrop;
 
 /// The host name in the TLS certificate.
 pub(crate) const TLS_NAME: &str = "localhost";
 /// The `Host` header of all requests. With a host name, the gateway would redirect to a subdomain.
-pub(super) const HOST: &str = "127.0.0.1";
+pub(crate) const HOST: &str = "127.0.0.1";
 /// Size of a small file.
-pub(super) const SMALL_SIZE: ByteCount = ByteCount::new(4096);
+pub(crate) const SMALL_SIZE: ByteCount = ByteCount::new(4096);
 /// Timeout for the start of a server.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -33,7 +34,7 @@ pub(crate) struct BenchContent {
     pub(super) size: ByteCount,
     /// Number of small files.
     pub(super) files: u32,
-    pub(super) uses_tls: bool,
+    pub(crate) uses_tls: bool,
     /// The CID of the large file.
     pub(super) large_cid: String,
     /// The URL path of the large file.
@@ -42,11 +43,13 @@ pub(crate) struct BenchContent {
     pub(crate) small_folder_path: String,
 }
 
-/// The addresses and the TLS client configuration of a server.
+/// The addresses, the processes and the TLS client configuration of a server.
 #[derive(Clone)]
 pub(crate) struct ServerAddress {
     pub(crate) plain: SocketAddr,
     pub(crate) tls: SocketAddr,
+    /// The processes whose CPU time counts, with that of their descendants.
+    pub(crate) pids: Vec<u32>,
     /// Trusts the certificate of both servers.
     pub(super) tls_config: Arc<ClientConfig>,
 }
@@ -88,7 +91,7 @@ impl BenchContent {
     }
 
     /// Returns the path of a small file.
-    pub(super) fn small_file(&self, number: u32) -> PathBuf {
+    pub(crate) fn small_file(&self, number: u32) -> PathBuf {
         self.path(&format!("content/small/{number:04}.bin"))
     }
 
@@ -98,7 +101,7 @@ impl BenchContent {
     }
 
     /// Chooses two unused ports for a server.
-    fn new_server_address(&self) -> Result<ServerAddress> {
+    pub(crate) fn new_server_address(&self) -> Result<ServerAddress> {
         let mut roots = RootCertStore::empty();
         roots.add(std::fs::read(self.path("cert.der"))?.into())?;
         // Both servers must use the same cipher.
@@ -108,8 +111,13 @@ impl BenchContent {
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(roots)
             .with_no_client_auth();
-        let unused = || TcpListener::bind("127.0.0.1:0")?.local_addr();
-        Ok(ServerAddress { plain: unused()?, tls: unused()?, tls_config: Arc::new(tls_config) })
+        let (plain, tls) = (TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?);
+        Ok(ServerAddress {
+            plain: plain.local_addr()?,
+            tls: tls.local_addr()?,
+            pids: Vec::new(),
+            tls_config: Arc::new(tls_config),
+        })
     }
 }
 
@@ -151,19 +159,21 @@ impl PopServer {
         content.small_folder_path = format!("/ipfs/{root}/small/");
         std::fs::create_dir_all(content.path("web/ipfs"))?;
         std::os::unix::fs::symlink(content.path("content"), content.path(&format!("web/ipfs/{root}")))?;
-        Ok(Self { node, address })
+        Ok(Self { address: ServerAddress { pids: Vec::from_iter(node.pid()), ..address }, node })
     }
 
     /// Kills the node and starts it again.
     pub(super) fn restart(&mut self) -> Result<()> {
         self.node.kill();
-        self.node.start_daemon()
+        self.node.start_daemon()?;
+        self.address.pids = Vec::from_iter(self.node.pid());
+        Ok(())
     }
 }
 
 /// A running nginx that serves the files. It is stopped on drop.
 pub(crate) struct Nginx {
-    process: Child,
+    _process: TerminateOnDrop,
     pub(crate) address: ServerAddress,
     pub(super) version: String,
 }
@@ -174,37 +184,30 @@ impl Nginx {
         Self::start_with(content, workers, |_| String::new())
     }
 
-    /// Starts nginx with further directives in its `http` block, which `extra` returns for the listen address.
+    /// Starts nginx with further directives in its `http` block, which `extra` returns for its addresses.
     pub(crate) fn start_with(
         content: &BenchContent,
         workers: NonZeroUsize,
-        extra: impl Fn(SocketAddr) -> String,
+        extra: impl Fn(&ServerAddress) -> String,
     ) -> Result<Self> {
         let address = content.new_server_address()?;
         let (folder, config, log) =
             (content.path("nginx"), content.path("nginx.conf"), content.path("nginx.log"));
         std::fs::create_dir_all(&folder)?;
-        std::fs::write(&config, nginx_config(content, &address, workers, &extra(address.plain))?)?;
+        std::fs::write(&config, nginx_config(content, &address, workers, &extra(&address))?)?;
         let log_file = std::fs::File::create(&log)?;
         let mut command = Command::new("nginx");
         command.arg("-p").arg(&folder).arg("-c").arg(&config);
         command.stdin(Stdio::null()).stdout(log_file.try_clone()?).stderr(log_file);
-        let process = command.spawn().context("nginx")?;
+        let process = TerminateOnDrop(command.spawn().context("nginx")?);
+        let address = ServerAddress { pids: vec![process.0.id()], ..address };
         let version = Command::new("nginx").arg("-v").output()?.stderr;
         let version =
             String::from_utf8_lossy(&version).trim().rsplit(' ').next().unwrap_or_default().to_owned();
-        let nginx = Self { process, address, version };
+        let nginx = Self { _process: process, address, version };
         wait_for("nginx", START_TIMEOUT, || Ok(TcpStream::connect(nginx.address.plain).ok()))
             .with_context(|| std::fs::read_to_string(log).unwrap_or_default())?;
         Ok(nginx)
-    }
-}
-
-impl Drop for Nginx {
-    fn drop(&mut self) {
-        // SIGTERM, because a killed master process would leave its workers running.
-        let _ = Command::new("kill").arg(self.process.id().to_string()).status();
-        let _ = self.process.wait();
     }
 }
 
@@ -229,13 +232,12 @@ fn nginx_config(
         events {{ worker_connections 4096; }}
         http {{
             {temporary}
-            access_log off; sendfile on; tcp_nodelay on;
+            access_log off; sendfile on; tcp_nodelay on; open_file_cache max=2000;
             keepalive_timeout 75s; keepalive_requests 100000000; default_type application/octet-stream;
+            ssl_certificate {folder}/cert.pem; ssl_certificate_key {folder}/key.pem; ssl_protocols TLSv1.3;
             server {{
                 listen {plain}; listen {tls} ssl; root {folder}/web;
                 location {small} {{ tcp_nopush on; }}
-                ssl_certificate {folder}/cert.pem; ssl_certificate_key {folder}/key.pem;
-                ssl_protocols TLSv1.3;
             }}
             {extra}
         }}\n"

@@ -1,15 +1,15 @@
 //! Measures many concurrent requests with `wrk`: for small files, and for ranges of the large file.
 
-use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use pop_testkit::path_to_str;
+use pop_units::ByteCount;
 
 use super::GatewayBench;
-use super::servers::{SMALL_SIZE, ServerAddress};
-use crate::table::{self, MeasurementRow, RowLimit, to_f64};
+use super::sample::{Counted, Sample, compare, measure_in_turn};
+use super::servers::{HOST, SMALL_SIZE, ServerAddress};
+use crate::table::{MeasurementRow, RowLimit, to_f64};
 
 /// Number of persistent connections.
 const CONNECTIONS: u32 = 64;
@@ -18,11 +18,8 @@ const RANGE: u64 = 64 << 10;
 /// Upper bound for the size of a response head in bytes.
 const MAX_HEAD: u64 = 2048;
 
-/// The start of all scripts: seeds the random numbers of each thread.
-const INIT: &str = "math.randomseed(tonumber(tostring(wrk.thread):match('0x(%x+)'), 16) or 1)";
-
 /// The end of all scripts: prints the results in one line.
-pub(crate) const PRINT_RESULT: &str = "
+const PRINT_RESULT: &str = "
 done = function(summary, latency, requests)
   local errors = summary.errors
   io.write(string.format('RESULT %d %d %d %d\\n', summary.requests, summary.duration, summary.bytes,
@@ -30,72 +27,141 @@ done = function(summary, latency, requests)
 end
 ";
 
+/// A configuration of OpenSSL with which `wrk` offers only one cipher, so that all servers use the same.
+const OPENSSL_CONFIG: &str = "openssl_conf = init
+[init]
+ssl_conf = ssl
+[ssl]
+system_default = tls
+[tls]
+MinProtocol = TLSv1.3
+Ciphersuites = TLS_AES_128_GCM_SHA256
+";
+
+/// The requests that `wrk` sends, and the responses that it must get.
+pub(crate) struct WrkLoad {
+    /// The path of the script, and without its extension that of other files.
+    pub(crate) script: PathBuf,
+    /// Lua statements that run before the measurement.
+    pub(crate) setup: String,
+    /// Lua statements that return a request.
+    pub(crate) request: String,
+    pub(crate) status: u16,
+    pub(crate) body_size: ByteCount,
+    pub(crate) uses_tls: bool,
+}
+
+impl WrkLoad {
+    /// Returns a load without TLS whose responses have the status 200.
+    pub(crate) fn new(script: &Path, setup: String, request: String, body_size: ByteCount) -> Self {
+        Self { script: script.to_owned(), setup, request, status: 200, body_size, uses_tls: false }
+    }
+
+    /// Returns random requests for `count` files, whose paths are `folder`, four digits and `.bin`.
+    pub(crate) fn of_files(script: &Path, host: &str, folder: &str, count: u32, size: ByteCount) -> Self {
+        let request =
+            format!("wrk.format('GET', string.format('{folder}%04d.bin', n), {{ Host = '{host}' }})");
+        let setup = format!("all = {{}} for n = 0, {count} - 1 do all[n] = {request} end");
+        Self::new(script, setup, format!("return all[math.random(0, {count} - 1)]"), size)
+    }
+
+    /// Fills the caches of a server for a second, and checks the status and the length of each response. That would slow
+    /// down a measurement, which checks only that there is no error and that the sum of all bytes is right.
+    pub(crate) fn warm_up(&self, server: &ServerAddress) -> Result<()> {
+        let (status, size) = (self.status, self.body_size.get());
+        let check = format!(
+            "response = function(status, headers, body)
+              if status ~= {status} or #body ~= {size} then print('status', status, 'length', #body) os.exit(1) end
+            end"
+        );
+        self.run_script(server, 1, &check).map(drop)
+    }
+
+    /// Sends requests for some seconds.
+    pub(crate) fn run(&self, server: &ServerAddress, seconds: u64) -> Result<Sample> {
+        self.run_script(server, seconds.max(1), "")
+    }
+
+    fn run_script(&self, server: &ServerAddress, seconds: u64, extra: &str) -> Result<Sample> {
+        let Self { script, setup, request, .. } = self;
+        let (seed, config) = (rand::random::<u32>(), script.with_extension("cnf"));
+        let init = format!("init = function(args) math.randomseed({seed}) {setup} end");
+        std::fs::write(script, format!("{init}\nrequest = function() {request} end\n{extra}{PRINT_RESULT}"))?;
+        std::fs::write(&config, OPENSSL_CONFIG)?;
+        let mut command = Command::new("wrk");
+        command.args(["-t", "1", "-c", &CONNECTIONS.to_string(), "-d", &format!("{seconds}s")]);
+        command.env("OPENSSL_CONF", config).args(["--timeout", "30s", "-s"]).arg(script);
+        let (scheme, address) = if self.uses_tls { ("https", server.tls) } else { ("http", server.plain) };
+        command.arg(format!("{scheme}://{address}/"));
+        let mut duration = 0.0;
+        let sample = Sample::measure(&server.pids, || {
+            let output = command.output().context("wrk")?;
+            let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+            let (requests, micros) = parse_result(&text, self.body_size.get())
+                .with_context(|| format!("output of wrk:\n{text}"))?;
+            duration = to_f64(micros) / 1e6;
+            Ok(to_f64(requests))
+        })?;
+        Ok(Sample { seconds: duration, ..sample })
+    }
+}
+
+/// Returns the number of responses and the microseconds from the output of `wrk`, if all responses were complete.
+fn parse_result(output: &str, body_size: u64) -> Result<(u64, u64)> {
+    let result = output.lines().find_map(|line| line.strip_prefix("RESULT ")).context("no result")?;
+    let values: Vec<u64> = result.split(' ').map(str::parse).collect::<Result<_, _>>()?;
+    let [requests, micros, bytes, errors] = values[..] else { bail!("invalid result") };
+    ensure!(errors == 0 && requests > 0, "{errors} errors and {requests} responses");
+    // At the end, each connection may have received part of another response.
+    let max_bytes = (requests + u64::from(CONNECTIONS)) * (body_size + MAX_HEAD);
+    ensure!((requests * body_size..max_bytes).contains(&bytes), "{bytes} bytes in {requests} responses");
+    Ok((requests, micros))
+}
+
 /// Compares the request rate for small files with that of nginx.
 pub(super) fn measure_small_files(bench: &mut GatewayBench) -> Result<Vec<MeasurementRow>> {
-    let script = bench.content.path("small.lua");
-    let (path, files) = (&bench.content.small_folder_path, bench.content.files);
-    let text = format!(
-        "local requests = {{}}
-        init = function(args)
-          {INIT}
-          for n = 0, {files} - 1 do requests[n] = wrk.format('GET', string.format('{path}%04d.bin', n)) end
-        end
-        request = function() return requests[math.random(0, {files} - 1)] end
-        {PRINT_RESULT}"
-    );
-    std::fs::write(&script, text)?;
-    let pairs = measure(bench, &script, SMALL_SIZE.get())?;
-    let name = format!("{files} files of 4 KiB, {CONNECTIONS} connections ÷ nginx");
-    Ok(vec![MeasurementRow::from_ratios(name, RowLimit::AtLeast(0.9), &pairs, "requests/s")])
+    let (folder, files) = (&bench.content.small_folder_path, bench.content.files);
+    let load = WrkLoad::of_files(&bench.content.path("wrk"), HOST, folder, files, SMALL_SIZE);
+    measure(bench, &format!("{files} files of 4 KiB"), &load)
 }
 
 /// Compares the request rate for random ranges of the large file with that of nginx.
 pub(super) fn measure_ranges(bench: &mut GatewayBench) -> Result<Vec<MeasurementRow>> {
-    let script = bench.content.path("ranges.lua");
-    let (path, last_start) = (&bench.content.large_path, bench.content.size.get() - RANGE);
-    let text = format!(
-        "init = function(args) {INIT} end
-        request = function()
-          local start = math.random(0, {last_start})
-          local range = 'bytes=' .. start .. '-' .. (start + {RANGE} - 1)
-          return wrk.format('GET', '{path}', {{ ['Range'] = range }})
-        end
-        {PRINT_RESULT}"
+    let (path, size) = (&bench.content.large_path, bench.content.size);
+    let request = format!(
+        "local start = math.random(0, {} - {RANGE})
+        local range = 'bytes=' .. start .. '-' .. (start + {RANGE} - 1)
+        return wrk.format('GET', '{path}', {{ ['Range'] = range }})",
+        size.get()
     );
-    std::fs::write(&script, text)?;
-    let pairs = measure(bench, &script, RANGE)?;
-    let size = bench.content.size;
-    let name = format!("random 64 KiB ranges of a file of {size}, {CONNECTIONS} connections ÷ nginx");
-    Ok(vec![MeasurementRow::from_ratios(name, RowLimit::AtLeast(0.8), &pairs, "requests/s")])
+    let load = WrkLoad::new(&bench.content.path("wrk"), String::new(), request, ByteCount::new(RANGE));
+    measure(bench, &format!("random 64 KiB ranges of a file of {size}"), &WrkLoad { status: 206, ..load })
 }
 
-/// Returns the requests per second of nginx and of this node, as one pair per round. Each response must have a body of `body_size` bytes.
-fn measure(bench: &GatewayBench, script: &Path, body_size: u64) -> Result<Vec<(f64, f64)>> {
-    let run = |server: &ServerAddress, seconds: u64| run_wrk(server.plain, script, seconds, body_size);
-    let (nginx, pop) = (&bench.nginx.address, &bench.pop.address);
-    // The first run is not counted, because it fills the caches.
-    run(nginx, 1)?;
-    run(pop, 1)?;
-    let seconds = bench.wrk_duration.as_secs().max(1);
-    table::measure_pairs(bench.rounds, || run(nginx, seconds), || run(pop, seconds))
+/// Sends the same load to this node and to nginx.
+fn measure(bench: &GatewayBench, name: &str, load: &WrkLoad) -> Result<Vec<MeasurementRow>> {
+    let (servers, seconds) = ([&bench.pop.address, &bench.nginx.address], bench.wrk_duration.as_secs());
+    servers.iter().try_for_each(|server| load.warm_up(server))?;
+    let [pop, nginx] = measure_in_turn(bench.rounds, servers, |server| load.run(server, seconds))?;
+    let name = format!("{name}, {CONNECTIONS} connections ÷ nginx");
+    Ok(vec![compare(name, RowLimit::AtLeast(1.0), Counted::Requests, &pop, &nginx)])
 }
 
-/// Runs `wrk` and returns the number of requests per second.
-pub(crate) fn run_wrk(server: SocketAddr, script: &Path, seconds: u64, body_size: u64) -> Result<f64> {
-    let output = Command::new("wrk")
-        .args(["-t", "1", "-c", &CONNECTIONS.to_string(), "-d", &format!("{seconds}s")])
-        .args(["-s", path_to_str(script)?, &format!("http://{server}/")])
-        .output()
-        .context("wrk")?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    let details = || format!("output of wrk:\n{text}{}", String::from_utf8_lossy(&output.stderr));
-    let result = text.lines().find_map(|line| line.strip_prefix("RESULT ")).with_context(details)?;
-    let values: Vec<u64> = result.split(' ').map(str::parse).collect::<Result<_, _>>()?;
-    let [requests, micros, bytes, errors] = values[..] else { bail!(details()) };
-    ensure!(errors == 0, "{errors} requests failed; {}", details());
-    // At the end, each connection may have received part of another response.
-    let max_bytes = (requests + u64::from(CONNECTIONS)) * (body_size + MAX_HEAD);
-    let is_complete = (requests * body_size..max_bytes).contains(&bytes);
-    ensure!(is_complete, "{bytes} bytes in {requests} responses; {}", details());
-    Ok(to_f64(requests) / (to_f64(micros) / 1e6))
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_and_missing_bytes_fail_a_run() {
+        for (output, expected) in [
+            ("Running\nRESULT 1000 5 4300000 0\n", Some((1000, 5))),
+            ("RESULT 1000 5 4300000 1", None),
+            ("RESULT 1000 5 4000000 0", None),
+            ("RESULT 1000 5 9000000 0", None),
+            ("RESULT 0 5 0 0", None),
+            ("status 301 length 0", None),
+        ] {
+            assert_eq!(parse_result(output, 4096).ok(), expected, "{output}");
+        }
+    }
 }

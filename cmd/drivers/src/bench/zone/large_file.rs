@@ -34,7 +34,7 @@ pub(super) fn measure(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
         ("3 nodes", HOST, nodes.iter().map(Node::gateway).collect::<Result<_>>()?),
         ("nginx", HOST, vec![bench.nginx.address.plain]),
         ("nginx with slices", SLICED_HOST, vec![bench.nginx.address.plain]),
-        ("Varnish", HOST, vec![bench.varnish.0]),
+        ("Varnish", HOST, vec![bench.varnish.address.plain]),
     ];
     let mut rows = Vec::new();
     for (cache, host, servers) in caches {

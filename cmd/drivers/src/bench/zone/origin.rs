@@ -51,6 +51,15 @@ impl Origin {
         self.sent.load(Ordering::Relaxed)
     }
 
+    /// Returns all bytes of `path`.
+    pub(super) fn body(&self, path: &str, size: u64) -> Result<Vec<u8>> {
+        let (mut body, mut offset) = (Vec::new(), 0);
+        while offset < size {
+            offset = self.append(path, offset, size, &mut body)?;
+        }
+        Ok(body)
+    }
+
     /// Appends the bytes of `path` from `start` to `end`, or to the end of the piece. Returns the next offset.
     pub(super) fn append(&self, path: &str, start: u64, end: u64, to: &mut Vec<u8>) -> Result<u64> {
         let (number, before) = (start / PIECE, to.len());

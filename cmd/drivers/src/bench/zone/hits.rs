@@ -1,0 +1,106 @@
+//! Requests for stored objects of a zone, and for the files of a site.
+
+use anyhow::{Context, Result, ensure};
+use pop_testkit::path_to_str;
+use pop_units::ByteCount;
+
+use super::{HOST, OBJECTS, ZoneBench};
+use crate::bench::gateway::connection::Connection;
+use crate::bench::gateway::sample::{Counted, Sample, compare, measure_in_turn};
+use crate::bench::gateway::servers::{self, SMALL_SIZE, ServerAddress};
+use crate::bench::gateway::wrk::WrkLoad;
+use crate::table::{MeasurementRow, RowLimit};
+
+/// The number of objects of 1 MiB: more than fit into the caches of a CPU.
+const LARGE_OBJECTS: u32 = 200;
+
+/// The objects that one server is asked for.
+struct Objects<'a> {
+    server: &'a ServerAddress,
+    host: &'a str,
+    /// The start of their paths.
+    folder: &'a str,
+    load: WrkLoad,
+}
+
+impl<'a> Objects<'a> {
+    fn new(
+        bench: &ZoneBench,
+        server: &'a ServerAddress,
+        host: &'a str,
+        folder: &'a str,
+        size: ByteCount,
+        uses_tls: bool,
+    ) -> Self {
+        let load = WrkLoad::of_files(&bench.content.path("wrk"), host, folder, count(size), size);
+        Self { server, host, folder, load: WrkLoad { uses_tls, ..load } }
+    }
+
+    /// Requests each object twice, as the first time fills a cache, and compares it with what `expected` returns for its
+    /// number and path.
+    fn prepare(&self, expected: impl Fn(u32, &str) -> Result<Vec<u8>>) -> Result<()> {
+        let connect = if self.load.uses_tls { Connection::connect_tls } else { Connection::connect_plain };
+        let (mut connection, count) = (connect(self.server)?, count(self.load.body_size));
+        for number in (0..count).chain(0..count) {
+            let path = format!("{}{number:04}.bin", self.folder);
+            let body = connection.fetch(self.host, &path)?;
+            ensure!(body == expected(number, &path)?, "{path}: the bytes differ");
+        }
+        self.load.warm_up(self.server)
+    }
+
+    fn measure(&self, bench: &ZoneBench) -> Result<Sample> {
+        self.load.run(self.server, bench.seconds)
+    }
+}
+
+/// Returns the number of objects of a size.
+fn count(size: ByteCount) -> u32 {
+    if size == SMALL_SIZE { OBJECTS } else { LARGE_OBJECTS }
+}
+
+/// Compares the hits of a zone with those of nginx and Varnish.
+pub(super) fn measure_zone(
+    bench: &ZoneBench,
+    size: ByteCount,
+    uses_tls: bool,
+) -> Result<Vec<MeasurementRow>> {
+    let folder = format!("/fast/{}/", size.get());
+    let servers = [&bench.pop.address, &bench.nginx.address, &bench.varnish.address];
+    let caches = servers.map(|server| Objects::new(bench, server, HOST, &folder, size, uses_tls));
+    for (objects, name) in caches.iter().zip(["pop", "nginx", "Varnish"]) {
+        objects.prepare(|_, path| bench.origin.body(path, size.get())).context(name)?;
+    }
+    crate::bench::flush_disks();
+    let before = bench.origin.sent();
+    let [pop, nginx, varnish] = measure_in_turn(bench.rounds, caches, |objects| objects.measure(bench))?;
+    ensure!(bench.origin.sent() == before, "some requests were not hits");
+    let (tls, other) = if uses_tls { (", TLS 1.3", "Varnish behind hitch") } else { ("", "Varnish") };
+    let row = |name: &str, least, other| {
+        compare(
+            format!("hits of {size}{tls} ÷ {name}"),
+            RowLimit::AtLeast(least),
+            Counted::Requests,
+            &pop,
+            other,
+        )
+    };
+    Ok(vec![row("nginx", 1.1, &nginx), row(other, 1.0, &varnish)])
+}
+
+/// Compares a site with the same files by their CID, and from nginx.
+pub(super) fn measure_site(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
+    const SITE: &str = "files.test";
+    bench.pop.node.call(&["site", "deploy", SITE, path_to_str(&bench.content.path("content"))?])?;
+    let (pop, by_cid) = (&bench.pop.address, (servers::HOST, bench.content.small_folder_path.as_str()));
+    let all = [(pop, (SITE, "/small/")), (pop, by_cid), (&bench.nginx.address, by_cid)]
+        .map(|(server, (host, folder))| Objects::new(bench, server, host, folder, SMALL_SIZE, false));
+    for objects in &all {
+        objects.prepare(|number, _| Ok(std::fs::read(bench.content.small_file(number))?))?;
+    }
+    let [site, by_cid, nginx] = measure_in_turn(bench.rounds, all, |objects| objects.measure(bench))?;
+    let row = |name: &str, other| {
+        compare(format!("files of 4 KiB of a site ÷ {name}"), RowLimit::None, Counted::Requests, &site, other)
+    };
+    Ok(vec![row("the gateway by CID", &by_cid), row("nginx with files", &nginx)])
+}

@@ -5,6 +5,7 @@
 //! after it has received a significant part of the root. All addresses of an IPv6 network count as one client.
 
 use std::collections::HashMap;
+use std::hash::BuildHasher;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -18,8 +19,11 @@ use tokio_util::sync::CancellationToken;
 
 /// Maximum number of root and client pairs in one flush. Bytes for further pairs are not counted.
 const MAX_PENDING: usize = 4096;
-/// Maximum number of root and client pairs with an hourly window. Further pairs cause no uses until a window expires.
-const MAX_WINDOWS: usize = 65_536;
+/// Maximum number of root and client pairs with an hourly window, at about 50 bytes each. Further pairs cause no uses until
+/// a window expires.
+const MAX_WINDOWS: usize = 200_000;
+/// The minimum time between two searches for expired windows.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval at which the statistics are written to the store.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 /// The period in which a client counts as at most one use of a root.
@@ -42,7 +46,11 @@ pub(super) struct UsageCounter {
 
 /// How much each client has received of each root in the current hour.
 #[derive(Debug, Default)]
-struct UsageWindows(HashMap<RootAndClient, UsageWindow>);
+struct UsageWindows {
+    /// The windows by a hash of the root and the client, whose key clients do not know.
+    by_hash: HashMap<u64, UsageWindow>,
+    swept_at: Option<Instant>,
+}
 
 /// How much one client has received of one root in the current hour.
 #[derive(Clone, Copy, Debug)]
@@ -99,14 +107,16 @@ impl UsageWindows {
     /// received enough of the root, whose total size is `root_size`, to count as one use of it.
     fn add(&mut self, key: RootAndClient, size: ByteCount, root_size: ByteCount, now: Instant) -> bool {
         let is_expired = |window: &UsageWindow| now.saturating_duration_since(window.started_at) >= WINDOW;
-        if self.0.len() >= MAX_WINDOWS && !self.0.contains_key(&key) {
-            self.0.retain(|_, window| !is_expired(window));
-            if self.0.len() >= MAX_WINDOWS {
-                return false;
-            }
+        if self.swept_at.is_none_or(|at| now.saturating_duration_since(at) >= SWEEP_INTERVAL) {
+            self.swept_at = Some(now);
+            self.by_hash.retain(|_, window| !is_expired(window));
+        }
+        let key = self.by_hash.hasher().hash_one(key);
+        if self.by_hash.len() >= MAX_WINDOWS && !self.by_hash.contains_key(&key) {
+            return false;
         }
         let new = UsageWindow { bytes: ByteCount::ZERO, is_counted: false, started_at: now };
-        let window = self.0.entry(key).or_insert(new);
+        let window = self.by_hash.entry(key).or_insert(new);
         if is_expired(window) {
             *window = new;
         }
@@ -204,13 +214,13 @@ mod tests {
         let mut windows = UsageWindows::default();
         let root = *Block::of(Codec::Raw, vec![7; 100].into()).cid();
         let (now, one) = (Instant::now(), ByteCount::new(1));
-        for at in 0..70_000u32 {
+        for at in 0..200_001u32 {
             usage.record(&root, one, IpAddr::V4(at.into()));
             windows.add((root, IpAddr::V4(at.into())), one, one, now);
         }
         assert_eq!(usage.take_pending().len(), MAX_PENDING);
-        assert_eq!(windows.0.len(), MAX_WINDOWS);
-        assert!(windows.add((root, IpAddr::V4(69_999.into())), one, one, now + WINDOW));
-        assert_eq!(windows.0.len(), 1, "expired windows are dropped");
+        assert_eq!(windows.by_hash.len(), MAX_WINDOWS);
+        assert!(windows.add((root, IpAddr::V4(200_000.into())), one, one, now + WINDOW));
+        assert_eq!(windows.by_hash.len(), 1, "expired windows are dropped");
     }
 }

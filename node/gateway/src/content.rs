@@ -43,6 +43,11 @@ pub trait Content: Send + Sync + 'static {
     /// Returns a number that changes whenever blocks may have been removed, which invalidates the gateway's caches.
     fn removal_count(&self) -> u64;
 
+    /// Returns whether a block may have been removed since [`Self::removal_count`] returned `count`. Must not block.
+    fn is_removed_since(&self, _block: &Cid, count: u64) -> bool {
+        self.removal_count() != count
+    }
+
     /// Protects the content below `root` from eviction until the returned guard is dropped. Returns `None` if the node
     /// does not store it permanently, or if the limit for protected content is reached. Blocks the thread.
     fn protect(&self, _root: &Cid) -> Option<ContentGuard> {

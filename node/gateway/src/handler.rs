@@ -6,6 +6,7 @@
 mod content;
 mod hosted;
 mod names;
+mod prepared;
 mod routing_api;
 mod site;
 
@@ -19,6 +20,8 @@ use http_body::Body as _;
 
 use self::hosted::HostRoute;
 use self::names::NameRequest;
+use self::prepared::PlainRequest;
+pub(crate) use self::prepared::PreparedResponses;
 use self::routing_api::RoutingRequest;
 pub(crate) use self::site::SiteCache;
 use crate::error::HttpError;
@@ -33,15 +36,33 @@ use crate::upload::{self, HostCommand};
 /// responses. Sites and zones have their own headers.
 pub(crate) async fn handle(state: Arc<GatewayState>, request: Request<Body>, peer: IpAddr) -> Response<Body> {
     let (head, body) = request.into_parts();
-    if let Some(route) = HostRoute::find(&state, &head, peer) {
-        return route.respond(state, head, body).await;
+    let plain = PlainRequest::new(&state, &head, &body, peer);
+    if let Some(plain) = &plain
+        && let Some(response) = plain.respond(&head).await
+    {
+        return response;
     }
+    let host_route = HostRoute::find(&state, &head, peer);
+    let hosted = host_route.as_ref().map(HostRoute::hosted);
+    let preconditions = plain.as_ref().and_then(|plain| plain.preconditions(&head, hosted));
+    // Boxed, so that the future of a prepared response stays small.
+    let mut response = match host_route {
+        Some(route) => Box::pin(route.respond(Arc::clone(&state), head, body)).await,
+        None => Box::pin(respond(&state, head, body, peer)).await,
+    };
+    if let Some((plain, preconditions)) = plain.zip(preconditions) {
+        plain.insert(preconditions, &mut response);
+    }
+    response
+}
+
+/// Responds to a request that is not for a site or a zone.
+async fn respond(state: &Arc<GatewayState>, head: Parts, body: Body, peer: IpAddr) -> Response<Body> {
     let has_uploads = state.settings.uploads.is_some();
     let is_head = head.method == Method::HEAD;
-    let request_headers = head.headers.clone();
-    let mut response = match route(&state, head, body, peer).await {
+    let mut response = match route(state, &head, body, peer).await {
         Ok(response) => response,
-        Err(error) => error.into_response_for(&request_headers),
+        Err(error) => error.into_response_for(&head.headers),
     };
     headers::add_common_headers(response.headers_mut(), has_uploads);
     if is_head || response.status() == StatusCode::NOT_MODIFIED {
@@ -64,24 +85,24 @@ fn remove_body(mut response: Response<Body>) -> Response<Body> {
 /// Handles a request with the function for its method and path.
 async fn route(
     state: &Arc<GatewayState>,
-    head: Parts,
+    head: &Parts,
     body: Body,
     peer: IpAddr,
 ) -> Result<Response<Body>, HttpError> {
     let has_uploads = state.settings.uploads.is_some();
     request::check_length(&head.uri)?;
     if let Some(https_redirect) = &state.https_redirect {
-        https_redirect.check(&state.settings, &head, peer)?;
+        https_redirect.check(&state.settings, head, peer)?;
     }
-    if let Some(command) = HostCommand::from_request(&head) {
-        return command.respond(state, &head, body).await;
+    if let Some(command) = HostCommand::from_request(head) {
+        return command.respond(state, head, body).await;
     }
-    if let Some(request) = RoutingRequest::find(state, &head, peer) {
+    if let Some(request) = RoutingRequest::find(state, head, peer) {
         return Box::pin(request.respond(body)).await;
     }
     match head.method {
-        Method::GET if request::is_web_socket(&state.settings, &head, peer)? => {
-            return web_socket_response(head);
+        Method::GET if request::is_web_socket(&state.settings, head, peer)? => {
+            return web_socket_response(head.clone());
         }
         Method::GET | Method::HEAD => {}
         Method::OPTIONS => {
@@ -90,20 +111,20 @@ async fn route(
             response.headers_mut().insert(header::ALLOW, headers::allowed_methods(has_uploads));
             return Ok(response);
         }
-        Method::CONNECT if request::is_tunnel(&state.settings, &head) => return Ok(tunnel_response()),
+        Method::CONNECT if request::is_tunnel(&state.settings, head) => return Ok(tunnel_response()),
         Method::POST if has_uploads && head.uri.path() == "/" => {
-            return upload::respond(state, &head, body, peer).await;
+            return upload::respond(state, head, body, peer).await;
         }
         _ => return Err(method_not_allowed_error(has_uploads)),
     }
     if !body.is_end_stream() {
         return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, "a GET request cannot have a body"));
     }
-    if let Some(request) = NameRequest::find(state, &head, peer)? {
+    if let Some(request) = NameRequest::find(state, head, peer)? {
         // Boxed, so that the future of a request by CID stays small.
-        return Box::pin(request.respond(state, &head, peer)).await;
+        return Box::pin(request.respond(state, head, peer)).await;
     }
-    match request::parse(&state.settings, &head, peer)? {
+    match request::parse(&state.settings, head, peer)? {
         ParsedRequest::StartPage(origin) => Ok(start_page_response(state, &origin)),
         ParsedRequest::Content(content_request, format_choice) => {
             let uri = content_request.target.uri();

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// The body of a request or a response. `Body::new` wraps any `http_body::Body`.
 pub use axum::body::Body;
@@ -73,6 +73,32 @@ pub trait ZoneHandler: Send + Sync + 'static {
         request: Request<Body>,
         context: ZoneContext,
     ) -> BoxFuture<'static, Response<Body>>;
+}
+
+/// The request headers by which a [`ReusableResponse`] may vary.
+pub const KEYED_HEADERS: [&str; 3] = ["accept", "accept-encoding", "origin"];
+
+/// An extension of a zone's response, which allows the gateway to send it again without calling the handler.
+///
+/// The gateway does so for a `GET` with the same URL and [`KEYED_HEADERS`] that has no conditions, `Authorization` and
+/// cache directives. A response with status 206 is used for any range.
+#[derive(Clone)]
+pub struct ReusableResponse {
+    /// The root of the stored UnixFS file with the whole body.
+    pub root: Cid,
+    /// The size of this file.
+    pub size: ByteCount,
+    /// The entry of the zone's cache.
+    pub entry: Arc<dyn ReusableEntry>,
+}
+
+/// The entry of a zone's cache behind a [`ReusableResponse`]. Its methods must not block.
+pub trait ReusableEntry: Send + Sync + 'static {
+    /// Returns the value for `Age` if the zone would still send this response. Called before each use.
+    fn age_if_current(&self) -> Option<Duration>;
+
+    /// Counts a use of the response, with the size of its body.
+    fn record_hit(&self, size: ByteCount);
 }
 
 /// What the gateway knows about a request for a zone, and its access to stored files.

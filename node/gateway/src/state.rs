@@ -6,7 +6,7 @@ use crate::content::Content;
 use crate::content::cache::ContentCache;
 use crate::content::read_pool::ReadPool;
 use crate::content::traversal::TraversalLimits;
-use crate::handler::SiteCache;
+use crate::handler::{PreparedResponses, SiteCache};
 use crate::metrics::GatewayMetrics;
 use crate::request::content_lists::ContentLists;
 use crate::request::https_redirect::HttpsRedirect;
@@ -31,6 +31,7 @@ pub(crate) struct GatewayState {
     /// Caches for blocks, paths, file nodes and media types.
     pub(crate) cache: ContentCache,
     pub(crate) sites: SiteCache,
+    pub(crate) prepared: PreparedResponses,
     pub(crate) metrics: GatewayMetrics,
     /// The memory limit for data that is waiting to be sent.
     pub(crate) budget: SendBudget,
@@ -45,6 +46,7 @@ impl GatewayState {
             lists: ContentLists::new(&settings.lists),
             cache: ContentCache::new(),
             sites: SiteCache::new(),
+            prepared: PreparedResponses::new(),
             budget: SendBudget::new(settings.limits.send_memory),
             https_redirect: None,
             metrics: GatewayMetrics::new(),

@@ -74,6 +74,11 @@ impl Content for NodeContent {
         self.node.store.removals()
     }
 
+    /// Returns whether a block may have been removed from the store.
+    fn is_removed_since(&self, block: &Cid, count: u64) -> bool {
+        self.node.store.is_removed_since(block, count)
+    }
+
     /// Protects a root from eviction while its content is being sent.
     fn protect(&self, root: &Cid) -> Option<ContentGuard> {
         self.guards.acquire(root)

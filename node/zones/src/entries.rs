@@ -32,7 +32,7 @@ struct EntryTable {
     /// The keys that differ from the disk, with the number of rows that they had.
     changed: HashMap<Key, u32>,
     memory: usize,
-    /// The number of uses so far.
+    /// The number of uses and changes so far.
     clock: u64,
     invalidated: Vec<SystemTime>,
 }
@@ -42,6 +42,8 @@ struct Variants {
     /// The most recently requested first.
     entries: Vec<Arc<Entry>>,
     last_use: u64,
+    /// The clock at the last change.
+    version: u64,
     rows: u32,
 }
 
@@ -63,7 +65,7 @@ impl Entries {
                 table.changed.insert(key, rows);
             } else {
                 table.memory += memory(&entries);
-                table.by_key.insert(key, Variants { entries, last_use: 0, rows });
+                table.by_key.insert(key, Variants { entries, last_use: 0, version: 0, rows });
             }
         }
         Ok(Self { table: Mutex::new(table), max_memory })
@@ -71,11 +73,17 @@ impl Entries {
 
     /// Returns the entries of a key, the newest first, and counts that as a use.
     pub(crate) fn get(&self, key: &Key) -> Vec<Arc<Entry>> {
-        let table = &mut *self.table.lock();
-        table.clock += 1;
-        let Some(variants) = table.by_key.get_mut(key) else { return Vec::new() };
-        variants.last_use = table.clock;
-        variants.entries.clone()
+        self.table.lock().use_key(key).map(|variants| variants.entries.clone()).unwrap_or_default()
+    }
+
+    /// Returns a number that changes with the entries of a key and with their parts; `None` if there are none.
+    pub(crate) fn version(&self, key: &Key) -> Option<u64> {
+        self.table.lock().by_key.get(key).map(|variants| variants.version)
+    }
+
+    /// Counts a use of a key, and returns whether its entries still have this version.
+    pub(crate) fn use_if_unchanged(&self, key: &Key, version: u64) -> bool {
+        self.table.lock().use_key(key).is_some_and(|variants| variants.version == version)
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Entry>> {
@@ -171,13 +179,22 @@ impl Entries {
 }
 
 impl EntryTable {
+    fn use_key(&mut self, key: &Key) -> Option<&Variants> {
+        self.clock += 1;
+        let variants = self.by_key.get_mut(key)?;
+        variants.last_use = self.clock;
+        Some(variants)
+    }
+
     /// Changes the entries of a key, and keeps the totals.
     fn change(&mut self, key: &Key, change: impl FnOnce(&mut Vec<Arc<Entry>>)) {
+        self.clock += 1;
         let last_use = self.clock;
         let variants =
             self.by_key.entry(*key).or_insert_with(|| Variants { last_use, ..Variants::default() });
         let before = memory(&variants.entries);
         change(&mut variants.entries);
+        variants.version = self.clock;
         self.memory = self.memory - before + memory(&variants.entries);
         if before > 0 || !variants.entries.is_empty() {
             self.changed.entry(*key).or_insert(variants.rows);

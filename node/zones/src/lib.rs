@@ -23,6 +23,7 @@ mod purge;
 mod reader;
 mod request;
 mod response;
+mod reuse;
 mod rules;
 #[cfg(test)]
 mod tests;

@@ -202,6 +202,12 @@ impl PartsState {
         self.parts.iter().filter_map(|(start, part)| root(start, part)).collect()
     }
 
+    /// Returns the root and the size of the body if all of it is in one ref.
+    pub(crate) fn only_ref(&self) -> Option<(Cid, ByteCount)> {
+        let (_, Part { end, source: PartSource::Ref(root) }) = self.part_at(0)? else { return None };
+        (self.size == Some(*end)).then_some((*root, ByteCount::new(*end)))
+    }
+
     /// Replaces the parts in a range by one.
     pub(crate) fn insert(&mut self, range: Range<u64>, source: PartSource) {
         while let Some((&start, _)) = self.parts.range(range.clone()).next() {

@@ -5,6 +5,7 @@ mod collapsing;
 mod large_files;
 mod origins;
 mod requests;
+mod reuse;
 mod storage;
 
 use std::net::Ipv4Addr;

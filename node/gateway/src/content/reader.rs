@@ -40,6 +40,8 @@ struct ReaderState {
     /// The deadline for the response head; `None` if it is too far in the future for an [`Instant`].
     head_deadline: Option<Instant>,
     is_head_complete: AtomicBool,
+    /// Whether nothing is retrieved until the head is complete.
+    needs_stored_head: AtomicBool,
     /// The retrieval for the first missing block, and a second one if the first fetched more than was needed and
     /// failed, or only a part of a file that was not enough.
     retrievals: [OnceCell<Result<Retrieval, RetrievalError>>; 2],
@@ -110,6 +112,12 @@ impl ContentReader {
         Self::with_deadline(gateway, request, policy, deadline)
     }
 
+    /// Creates a reader for a client. Unless it `may_fetch`, missing blocks come only from the backing store.
+    pub(crate) fn for_client(gateway: Arc<GatewayState>, request: RetrievalRequest, may_fetch: bool) -> Self {
+        let may_retrieve = may_fetch || gateway.content.is_in_backing_store(&request.root);
+        Self::new(gateway, RetrievalRequest { only_backing_store: !may_fetch, ..request }, may_retrieve)
+    }
+
     /// Creates a reader for a file of a site, whose missing blocks are retrieved for every client.
     pub(crate) fn for_site(gateway: Arc<GatewayState>, request: RetrievalRequest) -> Self {
         let deadline = Instant::now().checked_add(head_timeout(&gateway));
@@ -129,6 +137,7 @@ impl ContentReader {
             policy,
             head_deadline,
             is_head_complete: AtomicBool::new(false),
+            needs_stored_head: AtomicBool::new(false),
             retrievals: Default::default(),
             is_counted: AtomicBool::new(false),
             guard: OnceLock::new(),
@@ -153,6 +162,16 @@ impl ContentReader {
     /// block is limited.
     pub(crate) fn set_head_complete(&self) {
         self.0.is_head_complete.store(true, Ordering::Relaxed);
+    }
+
+    /// Makes a missing block an error until the response head is complete.
+    pub(crate) fn require_stored_head(&self) {
+        self.0.needs_stored_head.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns what is retrieved if a block is missing.
+    pub(crate) fn request(&self) -> &RetrievalRequest {
+        &self.0.request
     }
 
     /// Returns the gateway's shared state.
@@ -298,7 +317,9 @@ impl ContentReader {
         cid: &Cid,
         slot: &OnceCell<Result<Retrieval, RetrievalError>>,
     ) -> Result<(), HttpError> {
-        if self.0.policy == RetrievalPolicy::Never {
+        let is_too_early = self.0.needs_stored_head.load(Ordering::Relaxed)
+            && !self.0.is_head_complete.load(Ordering::Relaxed);
+        if self.0.policy == RetrievalPolicy::Never || is_too_early {
             return Err(self.not_stored_error(cid));
         }
         let content = &self.0.gateway.content;

@@ -81,6 +81,9 @@ async fn respond_in_format(
     let is_fetched = is_fetched || reader.has_started_retrieval();
     let cache_status = if is_fetched { "pop; fwd=uri-miss; stored" } else { "pop; hit" };
     insert_header(response.headers_mut(), "cache-status", cache_status);
+    if is_fetched || request.target.name.is_some() {
+        response.extensions_mut().remove::<file::SentFile>();
+    }
     if let Some(status) = status {
         *response.status_mut() = status;
         response.headers_mut().insert(header::CONTENT_TYPE, redirects::ERROR_PAGE_TYPE);
@@ -143,11 +146,13 @@ async fn apply_redirects(
 fn content_reader(state: &Arc<GatewayState>, request: &ContentRequest, only_cached: bool) -> ContentReader {
     let RequestTarget { root, segments, .. } = &request.target;
     let cdn_loop = headers::joined(&request.headers, "cdn-loop");
-    let only_backing_store = !request.may_fetch;
-    let may_retrieve = !only_cached && (request.may_fetch || state.content.is_in_backing_store(root));
     let (path, what, bytes) = (segments.clone(), request.what(), request.needed_bytes());
-    let retrieval = RetrievalRequest { root: *root, path, what, bytes, cdn_loop, only_backing_store };
-    ContentReader::new(Arc::clone(state), retrieval, may_retrieve)
+    let retrieval = RetrievalRequest { root: *root, path, what, bytes, cdn_loop, only_backing_store: true };
+    if only_cached {
+        ContentReader::new(Arc::clone(state), retrieval, false)
+    } else {
+        ContentReader::for_client(Arc::clone(state), retrieval, request.may_fetch)
+    }
 }
 
 /// Returns whether the response is an archive of the whole DAG below the path. Fails if the parameters of a CAR are

@@ -41,6 +41,11 @@ impl HostRoute {
         (!is_peer).then_some(Self { host, hosted, peer })
     }
 
+    /// Returns the site or zone.
+    pub(super) fn hosted(&self) -> Hosted {
+        self.hosted.clone()
+    }
+
     /// Returns the response of the site or zone.
     pub(super) async fn respond(self, state: Arc<GatewayState>, head: Parts, body: Body) -> Response<Body> {
         if let Err(error) = self.check(&state, &head) {

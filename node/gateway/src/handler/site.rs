@@ -190,7 +190,8 @@ async fn respond_with_file(
     let copy = if is_negotiated { encoding::find_copy(files, &file, &request.headers).await } else { None };
     // The name of the file determines the media type.
     request.target.segments = file.path;
-    let mut overrides = FileOverrides::default();
+    // An earlier deploy is used only for a time.
+    let (is_current, mut overrides) = (file.root == files.version.root, FileOverrides::default());
     let (encoding, resolved, reader) = match copy {
         Some((encoding, copy)) => {
             let detected = file::detect_content_type(request, &file.resolved, &file.reader, &overrides, true);
@@ -204,6 +205,9 @@ async fn respond_with_file(
     let status = if reader.has_started_retrieval() { "pop; fwd=uri-miss; stored" } else { "pop; hit" };
     response.headers_mut().insert("cache-status", HeaderValue::from_static(status));
     response.headers_mut().insert(header::CACHE_CONTROL, REVALIDATE);
+    if !is_current || reader.has_started_retrieval() || files.has_failed() {
+        response.extensions_mut().remove::<file::SentFile>();
+    }
     Ok((response, is_negotiated.then_some(encoding)))
 }
 

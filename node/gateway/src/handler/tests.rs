@@ -6,6 +6,7 @@ mod formats;
 mod headers;
 mod host_commands;
 mod payment;
+mod prepared;
 mod retrieval;
 mod routing;
 mod sites;

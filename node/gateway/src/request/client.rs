@@ -25,14 +25,14 @@ pub(crate) fn may_retrieve(
 ) -> bool {
     let headers = &head.headers;
     let client = host::client_address(settings, headers, peer);
-    let authority = match host.port {
+    let authority = || match host.port {
         Some(port) => format!("{}:{port}", host.name),
         None => host.name.clone(),
     };
     settings.fetch_for.iter().any(|net| net.contains(&client))
         && is_address_known(settings, headers, peer)
         && !is_cross_site(headers)
-        && !is_cross_origin(headers, &authority)
+        && !(headers.contains_key(header::ORIGIN) && is_cross_origin(headers, &authority()))
         && (!client.is_loopback() || prevents_dns_rebinding(&settings.hosts, &host.name))
 }
 

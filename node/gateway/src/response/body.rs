@@ -1,6 +1,7 @@
 //! Response bodies that are read while they are sent: files and archives.
 //!
-//! A body reads its source in batches on the read pool. For a fast client, it reads the next batch while the previous
+//! A file that is in the page cache is read by the connection's task, one frame at a time. Otherwise, a body reads its
+//! source in batches on the read pool. For a fast client, it reads the next batch while the previous
 //! one is being sent. For a slow client, or if the [`SendBudget`] has no free memory, batches are small and nothing is
 //! read ahead. All data comes from verified blocks. After a failure, the body first returns the data that was already
 //! read and then an error, so that it never looks complete.
@@ -37,6 +38,8 @@ use crate::error::HttpError;
 const FIRST_BATCH: u64 = 64 << 10;
 /// The maximum size of a batch in bytes.
 const MAX_BATCH: u64 = 1 << 20;
+/// The maximum size of a batch that is read from the page cache by the connection's task, in bytes.
+const CACHED_BATCH: u64 = 256 << 10;
 /// A client that takes longer than this to receive a batch is considered slow: nothing is read ahead for it, and the
 /// buffer of a file may be dropped.
 const SLOW: Duration = Duration::from_millis(100);
@@ -81,6 +84,10 @@ pub(crate) struct ReadAheadBody {
     /// The error that ends the body after the buffered data.
     error: Option<HttpError>,
     batch_size: u64,
+    /// Whether the last batch was in the page cache, so that nothing is read ahead.
+    is_cached: bool,
+    /// Whether a job has protected the content from eviction.
+    is_protected: bool,
     /// When the last read job started.
     job_started: Instant,
     /// The time per batch after which the client is considered slow.
@@ -92,6 +99,7 @@ struct ReadResult {
     source: Box<dyn BodySource>,
     len: usize,
     is_last: bool,
+    is_cached: bool,
 }
 
 impl ReadAheadBody {
@@ -140,6 +148,8 @@ impl ReadAheadBody {
             is_finished: false,
             error: None,
             batch_size: FIRST_BATCH,
+            is_cached: false,
+            is_protected: false,
             job_started: Instant::now(),
             slow: SLOW,
         };
@@ -158,7 +168,7 @@ impl ReadAheadBody {
     }
 
     /// Starts a job that reads the data after the buffered data, unless one is running.
-    fn start_job(&mut self, protects_content: bool) {
+    fn start_job(&mut self, needs_protection: bool) {
         let Some(source) = self.source.take() else { return };
         let start = self.buffer.end_and_size().0;
         let size = match self.end {
@@ -166,6 +176,7 @@ impl ReadAheadBody {
             None => self.batch_size,
         };
         let is_droppable = self.end.is_some();
+        let protects_content = needs_protection && !std::mem::replace(&mut self.is_protected, true);
         let job = ReadJob { start, size, is_droppable, protects_content, buffer: Arc::clone(&self.buffer) };
         self.job = Some(job.run(self.reader.clone(), source).boxed());
     }
@@ -186,7 +197,9 @@ impl ReadAheadBody {
             let result = ready!(job.poll_unpin(cx));
             self.job = None;
             match result {
-                Ok(result) => (self.source, self.is_finished) = (Some(result.source), result.is_last),
+                Ok(ReadResult { source, is_last, is_cached, .. }) => {
+                    (self.source, self.is_finished, self.is_cached) = (Some(source), is_last, is_cached);
+                }
                 Err(error) => self.error = Some(error),
             }
         }
@@ -201,6 +214,7 @@ impl ReadAheadBody {
         let limit = self.batch_size.saturating_mul(self.read_ahead_policy().batches);
         if self.source.is_some()
             && has_more
+            && !self.is_cached
             && buffered < limit
             && self.job_started.elapsed() <= self.slow
             && self.reader.state().budget.has_capacity(self.batch_size, self.end.is_some())
@@ -289,10 +303,11 @@ impl ReadJob {
         reader: ContentReader,
         mut source: Box<dyn BodySource>,
     ) -> Result<ReadResult, HttpError> {
-        // Sending the job of a short response to another thread takes longer than reading it from the page cache.
-        if !self.protects_content {
-            let mut source_slot = Some(source);
-            source = match self.fill(&mut source_slot, &RequestBlocks::from_cache(&reader)) {
+        // Another thread would take longer than the page cache, and would leave the data in the cache of another core.
+        if self.is_droppable && !self.protects_content {
+            let (job, mut source_slot) =
+                (Self { size: self.size.min(CACHED_BATCH), ..self.clone() }, Some(source));
+            source = match job.fill(&mut source_slot, &RequestBlocks::from_cache(&reader)) {
                 Ok(result) => return Ok(result),
                 Err(ReadError::Failed(error)) => return Err(error),
                 Err(ReadError::Missing(_)) => source_slot.ok_or_else(repeated_job_error)?,
@@ -332,7 +347,7 @@ impl ReadJob {
         }
         let (len, is_last) = (batch.len(), batch.is_last());
         self.buffer.push(self.start, batch.into_pieces(memory));
-        Ok(ReadResult { source, len, is_last })
+        Ok(ReadResult { source, len, is_last, is_cached: !blocks.may_block() })
     }
 }
 

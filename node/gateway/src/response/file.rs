@@ -5,10 +5,11 @@ use std::ops::Range;
 
 use axum::body::Body;
 use http::{HeaderValue, Response, StatusCode, header};
-use pop_dag::{Buf, Cid, unixfs};
+use pop_dag::{Buf, Cid, DagScope, unixfs};
 use pop_units::{ByteCount, name};
 
 use super::content_range::ContentRange;
+use crate::content::RetrievalRequest;
 use crate::content::media_type::{self, Charset};
 use crate::content::reader::ContentReader;
 use crate::content::request_blocks::RequestBlocks;
@@ -30,6 +31,38 @@ pub(crate) struct FileOverrides {
     pub(crate) tag: Option<Cid>,
     /// The `Content-Type`, instead of the detected one.
     pub(crate) content_type: Option<Cow<'static, str>>,
+}
+
+/// A response extension with the file in the body. It means that the same request gets the same response as long as the
+/// file and its path are stored.
+#[derive(Clone, Debug)]
+pub(crate) struct SentFile {
+    pub(crate) cid: Cid,
+    pub(crate) size: ByteCount,
+    /// The blocks at the segments of the path.
+    pub(crate) path: Vec<Cid>,
+    /// What is retrieved if a part of the file is missing.
+    pub(crate) retrieval: RetrievalRequest,
+}
+
+impl SentFile {
+    /// Describes a file that is its own root, and is never retrieved.
+    pub(crate) const fn stored(root: Cid, size: ByteCount) -> Self {
+        let retrieval = RetrievalRequest {
+            root,
+            path: Vec::new(),
+            what: DagScope::Entity,
+            bytes: None,
+            cdn_loop: String::new(),
+            only_backing_store: true,
+        };
+        Self { cid: root, size, path: Vec::new(), retrieval }
+    }
+
+    /// Returns the blocks of the path and the root of the file.
+    pub(crate) fn blocks(&self) -> impl Iterator<Item = &Cid> {
+        self.path.iter().chain([&self.cid])
+    }
 }
 
 /// Responds with a file, or with the target of a symlink.
@@ -67,6 +100,13 @@ pub(crate) async fn respond(
         range.range.start == 0 && !request.is_head(),
     )
     .await?;
+    // The type of a file whose beginning is missing is only a guess.
+    let sent = known_content_type(request, resolved, &reader, &overrides).is_ok().then(|| SentFile {
+        cid: resolved.cid,
+        size: ByteCount::new(size),
+        path: resolved.roots.clone(),
+        retrieval: reader.request().clone(),
+    });
     let content = if request.is_head() {
         Body::empty()
     } else {
@@ -77,6 +117,9 @@ pub(crate) async fn respond(
     let value = HeaderValue::try_from(&*content_type).expect("media types are ASCII");
     headers.insert(header::CONTENT_TYPE, value);
     add_common_headers(request, resolved, &tag, &mut response);
+    if let Some(sent) = sent {
+        response.extensions_mut().insert(sent);
+    }
     Ok(response)
 }
 
@@ -93,21 +136,10 @@ pub(crate) async fn detect_content_type(
     overrides: &FileOverrides,
     may_wait: bool,
 ) -> Result<Cow<'static, str>, HttpError> {
-    if let Some(content_type) = &overrides.content_type {
-        return Ok(content_type.clone());
-    }
-    let last = request.target.segments.last();
-    let names = [request.query.filename.as_ref(), overrides.name.as_ref(), last];
-    let named = names.into_iter().flatten().find_map(|name| media_type::from_name(name));
-    if let Some(kind) = named
-        && !media_type::needs_charset(kind)
-    {
-        return Ok(kind.into());
-    }
-    let cache = &reader.state().cache;
-    if let Some(detected) = cache.detected_type(&resolved.cid) {
-        return Ok(detected.content_type(named));
-    }
+    let named = match known_content_type(request, resolved, reader, overrides) {
+        Ok(content_type) => return Ok(content_type),
+        Err(named) => named,
+    };
     let cid = resolved.cid;
     let detect = move |blocks: &RequestBlocks<'_>| {
         let (head, is_all) = body::read_head(blocks, &cid, media_type::HEAD)?;
@@ -120,7 +152,7 @@ pub(crate) async fn detect_content_type(
     };
     match detected {
         Ok(detected) => {
-            cache.insert_detected_type(&cid, detected);
+            reader.state().cache.insert_detected_type(&cid, detected);
             Ok(detected.content_type(named))
         }
         // The beginning of the file is not stored. Nearly all text is UTF-8 and starts with ASCII characters.
@@ -132,8 +164,34 @@ pub(crate) async fn detect_content_type(
     }
 }
 
+/// Returns the `Content-Type` of a file if that needs no read, and otherwise the media type for its name, if any.
+fn known_content_type(
+    request: &ContentRequest,
+    resolved: &ResolvedPath,
+    reader: &ContentReader,
+    overrides: &FileOverrides,
+) -> Result<Cow<'static, str>, Option<&'static str>> {
+    if let Some(content_type) = &overrides.content_type {
+        return Ok(content_type.clone());
+    }
+    let last = request.target.segments.last();
+    let names = [request.query.filename.as_ref(), overrides.name.as_ref(), last];
+    let named = names.into_iter().flatten().find_map(|name| media_type::from_name(name));
+    if let Some(kind) = named
+        && !media_type::needs_charset(kind)
+    {
+        return Ok(kind.into());
+    }
+    reader
+        .state()
+        .cache
+        .detected_type(&resolved.cid)
+        .map(|detected| detected.content_type(named))
+        .ok_or(named)
+}
+
 /// Returns the response body for a range of a file, once its first bytes are verified.
-pub(super) async fn file_body(
+pub(crate) async fn file_body(
     cid: Cid,
     reader: ContentReader,
     range: &Range<u64>,

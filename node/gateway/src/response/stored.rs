@@ -6,10 +6,8 @@ use axum::body::Body;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use http::StatusCode;
-use pop_dag::DagScope;
 
-use super::file;
-use crate::content::RetrievalRequest;
+use super::file::{self, SentFile};
 use crate::content::reader::ContentReader;
 use crate::error::HttpError;
 use crate::hosts::{StoredFileError, StoredFiles, StoredRange};
@@ -38,14 +36,7 @@ async fn read_parts(state: Arc<GatewayState>, parts: Vec<StoredRange>) -> Result
 /// Returns the body for a range of a stored file.
 async fn open_part(state: Arc<GatewayState>, part: StoredRange) -> Result<Body, StoredFileError> {
     let StoredRange { root, size, range } = part;
-    let request = RetrievalRequest {
-        root,
-        path: Vec::new(),
-        what: DagScope::Entity,
-        bytes: None,
-        cdn_loop: String::new(),
-        only_backing_store: true,
-    };
+    let request = SentFile::stored(root, size).retrieval;
     Ok(file::file_body(root, ContentReader::new(state, request, false), &range, size.get()).await?)
 }
 

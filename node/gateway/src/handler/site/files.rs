@@ -1,6 +1,7 @@
 //! Lookup of files in the roots of a site.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::StatusCode;
 use pop_dag::walk::ByteRange;
@@ -37,6 +38,7 @@ pub(super) struct SiteFiles<'a> {
     pub(super) version: &'a SiteVersion,
     cdn_loop: String,
     bytes: Option<ByteRange>,
+    has_failed: AtomicBool,
 }
 
 /// A file of a site, with the reader for its blocks.
@@ -64,7 +66,13 @@ impl<'a> SiteFiles<'a> {
             version,
             cdn_loop: headers::joined(&request.headers, "cdn-loop"),
             bytes: request.needed_bytes(),
+            has_failed: AtomicBool::new(false),
         }
+    }
+
+    /// Returns whether a block for a lookup could not be read, so that another request may find another file.
+    pub(super) fn has_failed(&self) -> bool {
+        self.has_failed.load(Ordering::Relaxed)
     }
 
     /// Returns a reader for a path, which retrieves missing blocks for every client.
@@ -131,7 +139,10 @@ impl<'a> SiteFiles<'a> {
             Ok(resolved) if matches!(resolved.kind, ContentKind::File(_)) => {
                 return Ok(Some(SiteFile { root, path: target.segments, resolved, reader }));
             }
-            Err(error) if !redirects::is_path_not_found(&error) => return Err(error),
+            Err(error) if !redirects::is_path_not_found(&error) => {
+                self.has_failed.store(true, Ordering::Relaxed);
+                return Err(error);
+            }
             Ok(_) | Err(_) => self.state.sites.missing.insert(key, ()),
         }
         Ok(None)

@@ -1,0 +1,274 @@
+//! Prepared responses: the finished head of a hit and the place of its body, for CIDs, sites and zones.
+//!
+//! A request that was answered from a stored file leaves its response in a table, so that the next one with the same key
+//! is not parsed, resolved and formatted again. Nothing is ever removed from the table to make a change take effect.
+//! Instead, each use checks all that can have changed: see [`PreparedResponse::is_current`]. In any doubt, the request is
+//! handled in full.
+
+mod key;
+
+use std::net::IpAddr;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+
+use axum::body::Body;
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use http_body::Body as _;
+use pop_dag::{Buf, is_leaf};
+use pop_units::ByteCount;
+use quick_cache::sync::{Cache, DefaultLifecycle};
+use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
+
+use self::key::RequestKey;
+use crate::content::RetrievalRequest;
+use crate::content::reader::ContentReader;
+use crate::content::request_blocks::load_block;
+use crate::hosts::{Hosted, ReusableEntry, ReusableResponse};
+use crate::memory::MemoryBudget;
+use crate::request::client;
+use crate::request::host::{self, RequestHost};
+use crate::request::range::{self, RequestedRange};
+use crate::response::file::{self, SentFile};
+use crate::server::{NoTimeLimit, ServedRoot};
+use crate::state::GatewayState;
+
+/// The memory limit for the table, with the bodies in it.
+const MEMORY: ByteCount = ByteCount::new(32 << 20);
+/// The memory limit for those bodies and for the ones that have left the table, but are still being sent.
+const BODY_MEMORY: ByteCount = ByteCount::new(40 << 20);
+/// The size of the largest body that is kept in memory: one leaf.
+const MAX_BODY: ByteCount = ByteCount::MIB;
+/// The number of locks of the table. Each has its share of the memory, which must hold several large bodies.
+const SHARDS: usize = 4;
+/// The memory of an entry without its key, headers and body, in bytes. A zone's entry stays in memory with it.
+const ENTRY_OVERHEAD: usize = 1024;
+/// The memory of a header without its value, in bytes.
+const HEADER_OVERHEAD: usize = 112;
+
+/// The table of prepared responses.
+pub(crate) struct PreparedResponses {
+    table: Cache<RequestKey, Arc<PreparedResponse>, EntryWeight>,
+    bodies: Arc<MemoryBudget>,
+}
+
+/// A request that may be answered from the table, or leave its response there.
+pub(super) struct PlainRequest<'a> {
+    state: &'a Arc<GatewayState>,
+    key: RequestKey,
+    peer: IpAddr,
+}
+
+/// The state of the gateway from before a request was handled in full.
+pub(super) struct Preconditions {
+    /// The host as the client has written it, and in lower case.
+    host: RequestHost,
+    host_name: String,
+    hosted: Option<Hosted>,
+    removal_count: u64,
+    list_version: u64,
+}
+
+/// A response with status 200, or with status 206 and any range.
+struct PreparedResponse {
+    preconditions: Preconditions,
+    status: StatusCode,
+    headers: HeaderMap,
+    file: SentFile,
+    /// The whole file if it is small, from the first use of the entry on.
+    data: OnceLock<Buf>,
+    served_root: Option<ServedRoot>,
+    zone_entry: Option<Arc<dyn ReusableEntry>>,
+}
+
+#[derive(Clone)]
+struct EntryWeight;
+
+impl PreparedResponses {
+    pub(crate) fn new() -> Self {
+        let mut options = OptionsBuilder::new();
+        options
+            .shards(SHARDS)
+            .weight_capacity(MEMORY.get())
+            .estimated_items_capacity(MEMORY.as_usize() >> 13);
+        let options = options.build().expect("both capacities are set");
+        let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
+        Self {
+            table: Cache::with_options(options, EntryWeight, hasher, lifecycle),
+            bodies: MemoryBudget::new(BODY_MEMORY),
+        }
+    }
+}
+
+impl<'a> PlainRequest<'a> {
+    /// Returns `None` if the request has a body, conditions, or anything else that needs the full handler.
+    pub(super) fn new(state: &'a Arc<GatewayState>, head: &Parts, body: &Body, peer: IpAddr) -> Option<Self> {
+        let key = RequestKey::of(&state.settings, head, peer).filter(|_| body.is_end_stream())?;
+        Some(Self { state, key, peer })
+    }
+
+    /// Returns the prepared response, if there is one that is still right and whose first bytes are stored. Cancel safe.
+    pub(super) async fn respond(&self, head: &Parts) -> Option<Response<Body>> {
+        let prepared = self.state.prepared.table.get(&self.key)?;
+        if !prepared.is_current(self.state, head, self.peer) {
+            return None;
+        }
+        let age = match &prepared.zone_entry {
+            Some(entry) => Some(entry.age_if_current()?),
+            None => None,
+        };
+        let range = prepared.select_range(&head.headers)?;
+        let body = match prepared.data.get() {
+            Some(data) => slice(data, &range),
+            None => Box::pin(self.read_body(&prepared, head, &range)).await?,
+        };
+        let mut response = prepared.to_response(&range, body);
+        if let Some(age) = age {
+            response.headers_mut().insert(header::AGE, age.as_secs().into());
+        }
+        Some(response)
+    }
+
+    /// Returns what [`Self::insert`] needs. Must be called before the request is handled in full.
+    pub(super) fn preconditions(&self, head: &Parts, hosted: Option<Hosted>) -> Option<Preconditions> {
+        let host = host::of_request(&self.state.settings, head, self.peer).ok()?;
+        Some(Preconditions {
+            host_name: host.name.to_ascii_lowercase(),
+            host,
+            hosted,
+            removal_count: self.state.content.removal_count(),
+            list_version: self.state.lists.version(),
+        })
+    }
+
+    /// Keeps a response if it is a hit whose body is one stored file.
+    pub(super) fn insert(self, preconditions: Preconditions, response: &mut Response<Body>) {
+        let (status, extensions) = (response.status(), response.extensions_mut());
+        let (file, zone_entry) = match extensions.remove::<ReusableResponse>() {
+            Some(reusable) => (Some(SentFile::stored(reusable.root, reusable.size)), Some(reusable.entry)),
+            None => (extensions.remove::<SentFile>(), None),
+        };
+        let Some(file) = file.filter(|_| matches!(status, StatusCode::OK | StatusCode::PARTIAL_CONTENT))
+        else {
+            return;
+        };
+        let (served_root, mut headers) = (extensions.get().copied(), response.headers().clone());
+        if let Some(timing) = headers.get_mut("server-timing").filter(|_| preconditions.hosted.is_none()) {
+            *timing = HeaderValue::from_static("resolve;dur=0.0");
+        }
+        let data = OnceLock::new();
+        let prepared =
+            PreparedResponse { preconditions, status, headers, file, data, served_root, zone_entry };
+        self.state.prepared.table.insert(self.key, Arc::new(prepared));
+    }
+
+    /// Opens a body that is not in memory.
+    async fn read_body(&self, prepared: &PreparedResponse, head: &Parts, range: &Range<u64>) -> Option<Body> {
+        let (cid, size, reader) = (prepared.file.cid, prepared.file.size, self.reader(prepared, head));
+        if prepared.fits_in_memory()
+            && let Some(memory) = self.state.prepared.bodies.try_reserve(size)
+        {
+            let data = reader.read_cached(move |blocks| load_block(blocks, &cid)).await.ok();
+            let data = data.filter(|data| ByteCount::of(data) == size)?;
+            return Some(slice(prepared.data.get_or_init(|| memory.attach(data)), range));
+        }
+        let body = file::file_body(cid, reader.clone(), range, size.get()).await.ok()?;
+        reader.set_head_complete();
+        Some(body)
+    }
+
+    /// Returns a reader that retrieves what is missing after the first bytes, under the same rules as the full handler.
+    fn reader(&self, prepared: &PreparedResponse, head: &Parts) -> ContentReader {
+        let (state, Preconditions { host, hosted, .. }) = (self.state, &prepared.preconditions);
+        let bytes = range::requested_bytes(&head.headers);
+        let request = RetrievalRequest { bytes, ..prepared.file.retrieval.clone() };
+        let reader = match hosted {
+            Some(Hosted::Site(_)) => ContentReader::for_site(Arc::clone(state), request),
+            Some(Hosted::Zone(_)) => ContentReader::new(Arc::clone(state), request, false),
+            None => {
+                let may_fetch = client::may_retrieve(&state.settings, head, self.peer, host);
+                ContentReader::for_client(Arc::clone(state), request, may_fetch)
+            }
+        };
+        reader.require_stored_head();
+        reader
+    }
+}
+
+impl PreparedResponse {
+    /// Returns whether the full handler would still give this response: the host means the same, the lists are unchanged,
+    /// the blocks of the path are stored, and the client has neither to pay nor to use HTTPS.
+    fn is_current(&self, state: &GatewayState, head: &Parts, peer: IpAddr) -> bool {
+        let Preconditions { host_name, hosted, removal_count, list_version, .. } = &self.preconditions;
+        let (settings, content) = (&state.settings, &state.content);
+        let is_same_host = match (hosted, content.hosted(host_name, head.uri.path())) {
+            (Some(Hosted::Site(then)), Some(Hosted::Site(now))) => Arc::ptr_eq(then, &now),
+            (Some(Hosted::Zone(then)), Some(Hosted::Zone(now))) => Arc::ptr_eq(then, &now),
+            (None, None) => {
+                content.names().is_none_or(|names| !names.is_dnslink_host(host_name))
+                    && (!content.may_require_payment() || client::is_local(settings, &head.headers, peer))
+            }
+            (Some(Hosted::Site(_) | Hosted::Zone(_)) | None, _) => false,
+        };
+        is_same_host
+            && *list_version == state.lists.version()
+            && !self.file.blocks().any(|cid| content.is_removed_since(cid, *removal_count))
+            && state
+                .https_redirect
+                .as_ref()
+                .is_none_or(|https| https.redirect(settings, head, peer).is_none())
+    }
+
+    /// Returns the bytes that a request asks for; `None` unless that is all of them without `Range`, or one valid range.
+    fn select_range(&self, request: &HeaderMap) -> Option<Range<u64>> {
+        let size = self.file.size.get();
+        let Some(wanted) = request.get(header::RANGE) else { return Some(0..size) };
+        let is_own_tag = |tag: &HeaderValue| {
+            tag.as_bytes().starts_with(b"\"") && self.headers.get(header::ETAG) == Some(tag)
+        };
+        let is_simple = self.status == StatusCode::PARTIAL_CONTENT
+            && !wanted.as_bytes().contains(&b',')
+            && request.get_all(header::IF_RANGE).iter().all(is_own_tag);
+        match range::parse_range_header(request, size) {
+            RequestedRange::Partial(range) if is_simple => Some(range),
+            RequestedRange::Partial(_) | RequestedRange::Full | RequestedRange::Unsatisfiable => None,
+        }
+    }
+
+    fn fits_in_memory(&self) -> bool {
+        self.file.size <= MAX_BODY && is_leaf(&self.file.cid)
+    }
+
+    /// Returns the response with a range of the file as its body, and counts the hit of a zone.
+    fn to_response(&self, range: &Range<u64>, body: Body) -> Response<Body> {
+        let (mut response, length) = (Response::new(body), range.end.saturating_sub(range.start));
+        (*response.status_mut(), *response.headers_mut()) = (self.status, self.headers.clone());
+        if self.status == StatusCode::PARTIAL_CONTENT {
+            let headers = response.headers_mut();
+            headers.insert(header::CONTENT_LENGTH, length.into());
+            headers.insert(header::CONTENT_RANGE, range::content_range(range, self.file.size.get()));
+        }
+        if let Some(root) = self.served_root {
+            response.extensions_mut().insert(root);
+        }
+        if let Some(entry) = &self.zone_entry {
+            entry.record_hit(ByteCount::new(length));
+            response.extensions_mut().insert(NoTimeLimit);
+        }
+        response
+    }
+}
+
+impl Weighter<RequestKey, Arc<PreparedResponse>> for EntryWeight {
+    fn weight(&self, key: &RequestKey, prepared: &Arc<PreparedResponse>) -> u64 {
+        let headers: usize = prepared.headers.values().map(|value| value.len() + HEADER_OVERHEAD).sum();
+        let path = size_of_val(prepared.file.path.as_slice()) * 2;
+        let body = if prepared.fits_in_memory() { prepared.file.size.as_usize() } else { 0 };
+        u64::try_from(ENTRY_OVERHEAD + key.memory() + headers + path + body).unwrap_or(u64::MAX)
+    }
+}
+
+/// Returns a body with a range of a file that is in memory.
+fn slice(data: &Buf, range: &Range<u64>) -> Body {
+    Body::from(data.slice(ByteCount::new(range.start).as_usize()..ByteCount::new(range.end).as_usize()))
+}

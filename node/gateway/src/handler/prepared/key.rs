@@ -1,0 +1,73 @@
+//! The key of a prepared response: everything in a request on which the response depends, as the client has sent it.
+
+use std::net::IpAddr;
+
+use http::request::Parts;
+use http::{Method, Version};
+
+use crate::hosts::KEYED_HEADERS;
+use crate::request::host;
+use crate::server::RequestTransport;
+use crate::settings::GatewaySettings;
+
+/// The maximum length of a key in bytes. Requests with longer URLs or headers are handled in full each time.
+const MAX_LENGTH: usize = 2048;
+
+/// The key of a request. Requests with the same key differ at most in their client and in their range.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct RequestKey(Vec<u8>);
+
+impl RequestKey {
+    /// Returns the key of a request without a body; `None` if it is not a plain `GET`.
+    pub(super) fn of(settings: &GatewaySettings, head: &Parts, peer: IpAddr) -> Option<Self> {
+        if head.method != Method::GET {
+            return None;
+        }
+        let mut key = Vec::with_capacity(256);
+        let flags = [
+            head.version == Version::HTTP_11,
+            head.version == Version::HTTP_2,
+            head.extensions.get::<RequestTransport>().is_some_and(|transport| transport.is_tls),
+            host::is_trusted_proxy(settings, peer),
+        ];
+        key.extend(flags.map(u8::from));
+        // No part can contain a line feed.
+        let mut add = |name: &str, value: &[u8]| {
+            [name.as_bytes(), b":", value, b"\n"].into_iter().for_each(|part| key.extend_from_slice(part));
+        };
+        add(
+            head.uri.scheme_str().unwrap_or(""),
+            head.uri.authority().map_or("", |at| at.as_str()).as_bytes(),
+        );
+        add("", head.uri.path_and_query()?.as_str().as_bytes());
+        for (name, value) in &head.headers {
+            let (name, value) = (name.as_str(), value.as_bytes());
+            match name {
+                "host" | "x-forwarded-host" | "x-forwarded-proto" | "cdn-loop" => add(name, value),
+                // A range of a site's file is never compressed.
+                "range" => add(name, b""),
+                "authorization"
+                | "cache-control"
+                | "pragma"
+                | "service-worker"
+                | "upgrade"
+                | "if-match"
+                | "if-none-match"
+                | "if-modified-since"
+                | "if-unmodified-since" => return None,
+                // A zone ignores the headers that it names.
+                "connection" if !value.eq_ignore_ascii_case(b"keep-alive") && value != b"close" => {
+                    return None;
+                }
+                _ if KEYED_HEADERS.contains(&name) => add(name, value),
+                _ => {}
+            }
+        }
+        (key.len() <= MAX_LENGTH).then_some(Self(key))
+    }
+
+    /// Returns the memory of the key in bytes.
+    pub(super) const fn memory(&self) -> usize {
+        self.0.capacity()
+    }
+}

@@ -6,21 +6,24 @@
 //! evicted ref leaves a ghost with half its use count. When the ref is requested again, it goes straight to the main
 //! segment.
 //!
-//! A use updates only the ref's own record. The ref's key in the ordered index is then only a lower bound, and is
-//! corrected when the ref comes up for eviction.
+//! A cache can have millions of refs, so each ID is stored once, and the queues contain only slot numbers.
 
 mod ghosts;
+mod queue;
 mod restore;
 mod weight;
 
-use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 
 use pop_units::ByteCount;
 
 use crate::aged::ghosts::GhostList;
+use crate::aged::queue::{AgedRefs, RefQueue};
+pub use crate::aged::restore::AgedLoader;
 use crate::aged::weight::usage_score;
 use crate::dirty_rows::DirtyRows;
 use crate::saved::{CacheSegment, Ghost, PolicyCounters, RefRecord, RowChange};
+use crate::slot_map::Slot;
 use crate::{Admission, CacheUsage, Policy, RefId, RevenueWeight};
 
 /// An eighth of the capacity is reserved for probation: if the main segment exceeds the rest, its refs are evicted
@@ -33,17 +36,14 @@ const LARGE_SHARE: u64 = 2;
 /// The maximum number of ghosts per resident ref, and the minimum number of resident refs to assume.
 const GHOSTS: (usize, usize) = (2, 16);
 
-/// The rank and the order number of a ref. The ref with the lowest key is evicted first.
-type MainKey = (u64, u64);
-
 /// The frequency, rank and size of a ref in the cache.
-#[derive(Clone, Debug)]
+#[derive(Clone, Copy, Debug)]
 struct AgedRef {
     size: u64,
     rank: u64,
     order: u64,
-    /// Its key in the ordered index of the main segment, at or below (rank, order).
-    key: MainKey,
+    /// Its position in the queue of its segment.
+    position: u32,
     segment: CacheSegment,
     frequency: u8,
     revenue_weight: RevenueWeight,
@@ -55,9 +55,9 @@ pub struct Aged {
     capacity: u64,
     used: u64,
     main_bytes: u64,
-    refs: HashMap<RefId, AgedRef>,
-    probation: BTreeMap<u64, RefId>,
-    main: BTreeMap<MainKey, RefId>,
+    refs: AgedRefs,
+    probation: RefQueue,
+    main: RefQueue,
     ghosts: GhostList,
     counters: PolicyCounters,
     dirty_rows: DirtyRows,
@@ -81,44 +81,45 @@ impl Aged {
         self.counters.last_probation.saturating_sub(order) < length / YOUNG_SHARE
     }
 
-    /// Adds a ref to the main segment. The ref must not be in any segment yet.
-    fn insert_main(&mut self, id: RefId, size: u64, frequency: u8, revenue_weight: RevenueWeight) {
-        let order = self.next();
-        let rank = self.counters.floor.saturating_add(usage_score(frequency, size, revenue_weight));
-        let key = (rank, order);
-        self.main_bytes = self.main_bytes.saturating_add(size);
-        self.main.insert(key, id.clone());
-        self.refs.insert(
-            id,
-            AgedRef { size, rank, order, key, segment: CacheSegment::Main, frequency, revenue_weight },
-        );
-    }
-
-    /// Adds a new ref to the end of the probation queue.
-    fn insert_probation(&mut self, id: RefId, size: u64, revenue_weight: RevenueWeight) {
-        self.counters.last_probation = self.counters.last_probation.saturating_add(1);
-        let order = self.counters.last_probation;
-        self.probation.insert(order, id.clone());
-        let key = (0, order);
-        let segment = CacheSegment::Probation;
-        self.refs.insert(id, AgedRef { size, rank: 0, order, key, segment, frequency: 0, revenue_weight });
-    }
-
-    /// Removes a ref from its segment of the cache and from the totals, and returns its state.
-    fn detach(&mut self, id: &RefId) -> Option<AgedRef> {
-        let found = self.refs.remove(id)?;
-        self.used = self.used.saturating_sub(found.size);
-        match found.segment {
-            CacheSegment::Probation => {
-                self.probation.remove(&found.order);
-            }
-            CacheSegment::Main => {
-                self.main_bytes = self.main_bytes.saturating_sub(found.size);
-                self.main.remove(&found.key);
-            }
+    /// Returns the queue of a segment, and the refs that it orders.
+    const fn queue(&mut self, segment: CacheSegment) -> (&mut RefQueue, &mut AgedRefs) {
+        match segment {
+            CacheSegment::Probation => (&mut self.probation, &mut self.refs),
+            CacheSegment::Main => (&mut self.main, &mut self.refs),
         }
-        self.dirty_rows.mark_ref(id);
-        Some(found)
+    }
+
+    /// Adds a ref to the queue of its segment and to the totals.
+    fn attach(&mut self, slot: Slot) {
+        let AgedRef { size, segment, .. } = self.refs[slot];
+        self.used = self.used.saturating_add(size);
+        if segment == CacheSegment::Main {
+            self.main_bytes = self.main_bytes.saturating_add(size);
+        }
+        let (queue, refs) = self.queue(segment);
+        queue.push(refs, slot);
+    }
+
+    /// Removes a ref from the queue of its segment and from the totals.
+    fn detach(&mut self, slot: Slot) {
+        let AgedRef { size, segment, .. } = self.refs[slot];
+        self.used = self.used.saturating_sub(size);
+        if segment == CacheSegment::Main {
+            self.main_bytes = self.main_bytes.saturating_sub(size);
+        }
+        let (queue, refs) = self.queue(segment);
+        queue.remove(refs, slot);
+        self.dirty_rows.mark_ref(self.refs.key(slot));
+    }
+
+    /// Adds a ref that is in no queue to the main segment.
+    fn attach_to_main(&mut self, slot: Slot) {
+        let order = self.next();
+        let found = &mut self.refs[slot];
+        let score = usage_score(found.frequency, found.size, found.revenue_weight);
+        (found.segment, found.rank, found.order) =
+            (CacheSegment::Main, self.counters.floor.saturating_add(score), order);
+        self.attach(slot);
     }
 
     /// Adds a ghost for an evicted ref, which remembers how often the ref was used.
@@ -139,59 +140,42 @@ impl Aged {
         }
     }
 
-    /// Returns the lowest-ranked ref of the main segment at or above `from`, and corrects outdated keys that it finds.
-    fn lowest_in_main(&mut self, from: MainKey) -> Option<(MainKey, RefId)> {
+    /// Returns the next ref to evict, and moves the used refs that it passes from probation to the main segment. Refs that
+    /// may not be evicted are moved from their queues to `skipped`.
+    fn find_victim(&mut self, may_evict: &dyn Fn(&RefId) -> bool, skipped: &mut Vec<Slot>) -> Option<Slot> {
         loop {
-            let (key, id) = self.main.range(from..).next().map(|(key, id)| (*key, id.clone()))?;
-            let Some(found) = self.refs.get_mut(&id) else {
-                self.main.remove(&key);
-                continue;
-            };
-            let current = (found.rank, found.order);
-            if key == current {
-                return Some((key, id));
+            let is_full = self.main_bytes > self.capacity - self.capacity / PROBATION_SHARE;
+            let lowest = self.main.first().filter(|_| is_full || self.probation.len() == 0);
+            let slot = lowest.or_else(|| self.probation.first())?;
+            let AgedRef { segment, frequency, .. } = self.refs[slot];
+            if segment == CacheSegment::Probation && frequency > 0 {
+                self.detach(slot);
+                self.attach_to_main(slot);
+            } else if may_evict(self.refs.key(slot)) {
+                return Some(slot);
+            } else {
+                let (queue, refs) = self.queue(segment);
+                queue.remove(refs, slot);
+                skipped.push(slot);
             }
-            found.key = current;
-            self.main.remove(&key);
-            self.main.insert(current, id);
         }
-    }
-
-    /// Returns the lowest-ranked ref of the main segment that may be evicted, and the key at which the search ended.
-    fn find_main_victim(
-        &mut self,
-        mut from: MainKey,
-        may_evict: &dyn Fn(&RefId) -> bool,
-    ) -> (MainKey, Option<RefId>) {
-        while let Some((key, id)) = self.lowest_in_main(from) {
-            if may_evict(&id) {
-                return (key, Some(id));
-            }
-            from = (key.0, key.1.saturating_add(1));
-        }
-        (from, None)
-    }
-
-    /// Evicts a ref from the main segment, raises the floor (the lowest rank for new refs) to its rank, and adds its
-    /// ghost.
-    fn evict_main(&mut self, id: &RefId) {
-        let Some(found) = self.detach(id) else { return };
-        self.counters.floor = self.counters.floor.max(found.rank);
-        self.add_ghost(id, found.frequency / 2);
-    }
-
-    /// Moves a ref from probation to the main segment and returns its new key.
-    fn promote(&mut self, id: &RefId) -> MainKey {
-        let Some(found) = self.detach(id) else { return (0, 0) };
-        self.used = self.used.saturating_add(found.size);
-        self.insert_main(id.clone(), found.size, found.frequency, found.revenue_weight);
-        self.refs.get(id).map_or((0, 0), |found| found.key)
     }
 }
 
 impl AgedRef {
+    /// Returns a ref that is in no queue yet.
+    const fn from_record(record: &RefRecord) -> Self {
+        let RefRecord { segment, frequency, revenue_weight, size, rank, order } = *record;
+        Self { size: size.get(), rank, order, position: 0, segment, frequency, revenue_weight }
+    }
+
+    /// Returns its rank and its order number. The ref with the lowest key in a segment is evicted first.
+    const fn key(&self) -> (u64, u64) {
+        (self.rank, self.order)
+    }
+
     /// Returns the record to save for this ref, so that its rank survives a restart.
-    fn to_record(&self) -> RefRecord {
+    fn to_record(self) -> RefRecord {
         RefRecord {
             segment: self.segment,
             frequency: self.frequency,
@@ -223,74 +207,66 @@ impl Policy for Aged {
     }
 
     fn insert(&mut self, id: &RefId, size: ByteCount, revenue_weight: RevenueWeight) {
-        if self.refs.contains_key(id) {
+        if self.contains(id) {
             return self.resize(id, size);
         }
-        let size = size.get();
-        self.used = self.used.saturating_add(size);
         self.dirty_rows.mark_ref(id);
+        let segment = CacheSegment::Probation;
+        let record = RefRecord { segment, frequency: 0, revenue_weight, size, rank: 0, order: 0 };
+        let slot = self.refs.put(id.clone(), AgedRef::from_record(&record));
         let fingerprint = id.fingerprint();
-        match self.ghosts.take(fingerprint) {
-            Some(frequency) => {
-                self.dirty_rows.mark_ghost(fingerprint);
-                self.insert_main(id.clone(), size, frequency.saturating_add(1), revenue_weight);
-            }
-            None => self.insert_probation(id.clone(), size, revenue_weight),
+        if let Some(frequency) = self.ghosts.take(fingerprint) {
+            self.dirty_rows.mark_ghost(fingerprint);
+            self.refs[slot].frequency = frequency.saturating_add(1);
+            self.attach_to_main(slot);
+        } else {
+            self.counters.last_probation = self.counters.last_probation.saturating_add(1);
+            self.refs[slot].order = self.counters.last_probation;
+            self.attach(slot);
         }
     }
 
     fn record_hit(&mut self, id: &RefId, revenue_weight: RevenueWeight) -> bool {
-        let Some(found) = self.refs.get(id) else { return false };
-        let is_counted = found.segment == CacheSegment::Main || !self.is_newly_added(found.order);
-        let order = if found.segment == CacheSegment::Main { Some(self.next()) } else { None };
-        let floor = self.counters.floor;
-        if let Some(found) = self.refs.get_mut(id) {
-            found.revenue_weight = revenue_weight;
-            if is_counted {
-                found.frequency = found.frequency.saturating_add(1);
-            }
-            if let Some(order) = order {
-                found.order = order;
-                // A lower revenue weight must not move the rank below the key.
-                found.rank = floor
-                    .saturating_add(usage_score(found.frequency, found.size, revenue_weight))
-                    .max(found.rank);
-            }
+        let Some(slot) = self.refs.slot(id) else { return false };
+        let AgedRef { segment, order, .. } = self.refs[slot];
+        if segment == CacheSegment::Main || !self.is_newly_added(order) {
+            self.refs[slot].frequency = self.refs[slot].frequency.saturating_add(1);
+        }
+        self.refs[slot].revenue_weight = revenue_weight;
+        if segment == CacheSegment::Main {
+            let order = self.next();
+            let found = &mut self.refs[slot];
+            let score = usage_score(found.frequency, found.size, revenue_weight);
+            // A lower revenue weight does not lower the rank.
+            (found.rank, found.order) = (self.counters.floor.saturating_add(score).max(found.rank), order);
+            self.main.update(&mut self.refs, slot);
         }
         self.dirty_rows.mark_ref(id);
         true
     }
 
     fn evict(&mut self, may_evict: &dyn Fn(&RefId) -> bool) -> Option<RefId> {
-        let mut main_from = (0, 0);
-        let mut probation_from = 0;
-        loop {
-            let oldest = self.probation.range(probation_from..).next();
-            let oldest = oldest.map(|(order, id)| (*order, id.clone()));
-            let is_full = self.main_bytes > self.capacity - self.capacity / PROBATION_SHARE;
-            if is_full || oldest.is_none() {
-                let (key, victim) = self.find_main_victim(main_from, may_evict);
-                main_from = key;
-                if let Some(id) = victim {
-                    self.evict_main(&id);
-                    return Some(id);
-                }
-            }
-            let (order, id) = oldest?;
-            if self.refs.get(&id).is_some_and(|found| found.frequency > 0) {
-                main_from = main_from.min(self.promote(&id));
-            } else if may_evict(&id) {
-                self.detach(&id);
-                self.add_ghost(&id, 0);
-                return Some(id);
-            } else {
-                probation_from = order.saturating_add(1);
-            }
+        let mut skipped = Vec::new();
+        let victim = self.find_victim(may_evict, &mut skipped);
+        for slot in skipped {
+            let (queue, refs) = self.queue(self.refs[slot].segment);
+            queue.push(refs, slot);
         }
+        let slot = victim?;
+        let (id, AgedRef { rank, frequency, .. }) = (self.refs.key(slot).clone(), self.refs[slot]);
+        self.detach(slot);
+        self.refs.remove(&id);
+        // Both numbers are zero for a victim on probation.
+        self.counters.floor = self.counters.floor.max(rank);
+        self.add_ghost(&id, frequency / 2);
+        Some(id)
     }
 
     fn remove(&mut self, id: &RefId) -> bool {
-        let was_resident = self.detach(id).is_some();
+        if let Some(slot) = self.refs.slot(id) {
+            self.detach(slot);
+        }
+        let was_resident = self.refs.remove(id);
         self.trim_ghosts();
         was_resident
     }
@@ -322,7 +298,7 @@ impl Policy for Aged {
     }
 
     fn contains(&self, id: &RefId) -> bool {
-        self.refs.contains_key(id)
+        self.refs.slot(id).is_some()
     }
 
     fn is_on_probation(&self, id: &RefId) -> bool {
@@ -347,6 +323,16 @@ impl Policy for Aged {
 
     fn restore_changes(&mut self, changes: &[RowChange]) {
         self.dirty_rows.mark_dirty_again(changes);
+    }
+
+    fn rows_at(&self, positions: Range<usize>) -> Option<Vec<RowChange>> {
+        if positions.start >= self.refs.positions().max(self.ghosts.positions()) {
+            return None;
+        }
+        let refs = positions.clone().filter_map(|position| self.refs.at(position));
+        let refs = refs.map(|(id, found)| RowChange::PutRecord(id.clone(), found.to_record()));
+        let ghosts = positions.filter_map(|position| self.ghosts.at(position)).map(RowChange::PutGhost);
+        Some(refs.chain(ghosts).chain([RowChange::PutCounters(self.counters)]).collect())
     }
 }
 

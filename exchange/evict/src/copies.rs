@@ -49,6 +49,15 @@ impl WithCopies {
         self.update_capacity();
     }
 
+    /// Turns all copies into other refs, so that the saved state includes them.
+    pub fn release_copies(&mut self) {
+        let copies = std::mem::replace(&mut self.copies, Ranking::new(self.capacity));
+        for id in copies.queue().values() {
+            self.policy.insert(id, copies.size(id).unwrap_or_default(), RevenueWeight::NEUTRAL);
+        }
+        self.update_capacity();
+    }
+
     /// Records a use of a copy. Returns whether it is now kept like other refs.
     fn use_copy(&mut self, id: &RefId) -> bool {
         self.copies.update_rank(id, |()| ());
@@ -136,6 +145,10 @@ impl Policy for WithCopies {
 
     fn restore_changes(&mut self, changes: &[RowChange]) {
         self.policy.restore_changes(changes);
+    }
+
+    fn rows_at(&self, positions: std::ops::Range<usize>) -> Option<Vec<RowChange>> {
+        self.policy.rows_at(positions)
     }
 }
 

@@ -30,8 +30,9 @@ mod s3_fifo;
 mod saved;
 mod shadows;
 mod sieve;
+mod slot_map;
 
-pub use crate::aged::Aged;
+pub use crate::aged::{Aged, AgedLoader};
 pub use crate::copies::WithCopies;
 pub use crate::lfu::Lfu;
 pub use crate::lru::Lru;
@@ -43,3 +44,4 @@ pub use crate::s3_fifo::S3Fifo;
 pub use crate::saved::{CacheSegment, Ghost, PolicyCounters, RefRecord, ResidentRef, RowChange, SavedPolicy};
 pub use crate::shadows::{HitStats, ShadowPolicies};
 pub use crate::sieve::Sieve;
+pub use crate::slot_map::SlotMap;

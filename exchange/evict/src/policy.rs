@@ -4,6 +4,7 @@
 //! removing one frees fewer bytes than its size, so the store calls [`Policy::evict`] until there is enough space.
 
 use std::fmt;
+use std::ops::Range;
 
 use pop_units::ByteCount;
 
@@ -88,6 +89,13 @@ pub trait Policy: fmt::Debug + Send {
 
     /// Marks changes as unsaved again after a failed write, so that the next [`Policy::take_changes`] returns them.
     fn restore_changes(&mut self, _changes: &[RowChange]) {}
+
+    /// Returns a part of the whole saved state: the current rows at these positions, or `None` if the policy has no
+    /// positions from their start on. A row that does not change keeps its position, so a caller can copy the state in
+    /// steps, together with the changes between them.
+    fn rows_at(&self, _positions: Range<usize>) -> Option<Vec<RowChange>> {
+        None
+    }
 
     /// Simulates a request to a cache that uses only this policy. Returns true on a hit.
     fn simulate_request(&mut self, id: &RefId, size: ByteCount) -> bool {

@@ -1,23 +1,30 @@
 //! Ghosts: fingerprints and use counts of evicted refs, oldest first.
 //!
 //! Their number is limited by the number of resident refs, and so by the size of the disk. There can be more ghosts
-//! than refs, so each is small: two words in the map and two in the queue. Removing a ghost leaves its queue entry,
-//! which is skipped or removed later.
+//! than refs, so each is small: three words, of which one links it to its neighbours.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
+
+use crate::saved::Ghost;
+use crate::slot_map::{Slot, SlotMap};
 
 /// The maximum number of recalled ghosts, whose content is being fetched. There are never more concurrent fetches.
 const MAX_RECALLED: usize = 256;
-/// The queue length above which outdated entries are removed: a number of entries per ghost, plus a constant.
-const QUEUE_LIMIT: (usize, usize) = (2, 64);
+
+/// A ghost in a ring, in which the oldest ghost follows the newest.
+#[derive(Clone, Copy, Debug)]
+struct LinkedGhost {
+    /// Order (56 bits) and frequency (8 bits).
+    word: u64,
+    older: Slot,
+    newer: Slot,
+}
 
 /// The ghosts of an eviction policy: the fingerprints of recently evicted refs, with the frequencies of their use.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GhostList {
-    /// Order (56 bits) and frequency (8 bits) packed into one word, by fingerprint.
-    known: HashMap<u64, u64>,
-    /// Order and fingerprint, in ascending order.
-    queue: VecDeque<(u64, u64)>,
+    known: SlotMap<u64, LinkedGhost>,
+    oldest: Option<Slot>,
     /// Fingerprints and frequencies of ghosts whose content was requested again, until it is inserted.
     recalled: VecDeque<(u64, u8)>,
 }
@@ -41,31 +48,70 @@ impl GhostList {
 
     /// Returns the frequency and order of the ghost with this fingerprint.
     pub(super) fn get(&self, fingerprint: u64) -> Option<(u8, u64)> {
-        let (order, frequency) = self.known.get(&fingerprint).copied().map(unpack)?;
+        let (order, frequency) = unpack(self.known.get(&fingerprint)?.word);
         Some((frequency, order))
     }
 
     /// Adds the ghost of an evicted ref, replacing one with the same fingerprint. `order` must be greater than all
     /// earlier ones.
     pub(super) fn push(&mut self, fingerprint: u64, frequency: u8, order: u64) {
-        self.known.insert(fingerprint, pack(order, frequency));
-        self.queue.push_back((order, fingerprint));
-        let (each, least) = QUEUE_LIMIT;
-        if self.queue.len() > self.known.len().saturating_mul(each).saturating_add(least) {
-            let known = &self.known;
-            self.queue.retain(|&(order, fingerprint)| is_current_entry(known, order, fingerprint));
-        }
+        self.remove(fingerprint);
+        let slot = self.push_unlinked(fingerprint, frequency, order);
+        self.link(slot);
     }
 
     /// Removes the oldest ghost and returns its fingerprint.
     pub(super) fn pop(&mut self) -> Option<u64> {
-        loop {
-            let (order, fingerprint) = self.queue.pop_front()?;
-            if is_current_entry(&self.known, order, fingerprint) {
-                self.known.remove(&fingerprint);
-                return Some(fingerprint);
-            }
-        }
+        let fingerprint = *self.known.key(self.oldest?);
+        self.remove(fingerprint).map(|_| fingerprint)
+    }
+
+    /// Returns the number of positions for [`Self::at`].
+    pub(super) fn positions(&self) -> usize {
+        self.known.positions()
+    }
+
+    /// Returns the ghost at a position, where it stays until it is removed.
+    pub(super) fn at(&self, position: usize) -> Option<Ghost> {
+        let (fingerprint, ghost) = self.known.at(position)?;
+        let (order, frequency) = unpack(ghost.word);
+        Some(Ghost { fingerprint: *fingerprint, frequency, order })
+    }
+
+    /// Adds a ghost that is not in the ring yet.
+    pub(super) fn push_unlinked(&mut self, fingerprint: u64, frequency: u8, order: u64) -> Slot {
+        let (older, newer) = Default::default();
+        self.known.put(fingerprint, LinkedGhost { word: pack(order, frequency), older, newer })
+    }
+
+    /// Removes a ghost that is not in the ring yet.
+    pub(super) fn remove_unlinked(&mut self, fingerprint: u64) {
+        self.known.remove(&fingerprint);
+    }
+
+    /// Returns the orders and slots of all ghosts, sorted by order and fingerprint.
+    pub(super) fn sorted(&self) -> Vec<(u64, Slot)> {
+        let known = &self.known;
+        let mut sorted = Vec::with_capacity(known.len());
+        sorted.extend(known.slots().map(|slot| (unpack(known[slot].word).0, slot)));
+        sorted.sort_unstable_by(|a, b| a.0.cmp(&b.0).then_with(|| known.key(a.1).cmp(known.key(b.1))));
+        sorted
+    }
+
+    /// Adds a restored ghost to the ring as the newest. Returns its fingerprint if `order` differs from the saved one.
+    pub(super) fn link_restored(&mut self, slot: Slot, order: u64) -> Option<u64> {
+        let (saved, frequency) = unpack(self.known[slot].word);
+        self.known[slot].word = pack(order, frequency);
+        self.link(slot);
+        (saved != order).then(|| *self.known.key(slot))
+    }
+
+    /// Adds a ghost to the ring as the newest.
+    fn link(&mut self, slot: Slot) {
+        let oldest = *self.oldest.get_or_insert(slot);
+        let newest = if oldest == slot { slot } else { self.known[oldest].older };
+        (self.known[slot].older, self.known[slot].newer) = (newest, oldest);
+        (self.known[newest].newer, self.known[oldest].older) = (slot, slot);
     }
 
     /// Marks a ghost as recalled: its content was requested again and is being fetched. Returns false for an unknown
@@ -92,13 +138,15 @@ impl GhostList {
 
     /// Removes a ghost that was not recalled, and returns its frequency.
     fn remove(&mut self, fingerprint: u64) -> Option<u8> {
-        self.known.remove(&fingerprint).map(|word| unpack(word).1)
+        let slot = self.known.slot(&fingerprint)?;
+        let LinkedGhost { word, older, newer } = self.known[slot];
+        (self.known[older].newer, self.known[newer].older) = (newer, older);
+        if self.oldest == Some(slot) {
+            self.oldest = (newer != slot).then_some(newer);
+        }
+        self.known.remove(&fingerprint);
+        Some(unpack(word).1)
     }
-}
-
-/// Returns true if the queue entry is not outdated, which means that its ghost was neither removed nor replaced.
-fn is_current_entry(known: &HashMap<u64, u64>, order: u64, fingerprint: u64) -> bool {
-    known.get(&fingerprint).is_some_and(|word| unpack(*word).0 == order)
 }
 
 #[cfg(test)]
@@ -117,13 +165,13 @@ mod tests {
     }
 
     #[test]
-    fn stale_queue_entries_are_removed() {
+    fn renewed_ghosts_need_no_further_memory() {
         let mut ghosts = GhostList::default();
         for order in 1..10_000 {
             ghosts.push(order % 10, 0, order);
         }
         assert_eq!(ghosts.len(), 10);
-        assert!(ghosts.queue.len() <= 84, "{}", ghosts.queue.len());
+        assert_eq!(ghosts.positions(), 10);
     }
 
     #[test]

@@ -123,3 +123,27 @@ fn new_policy_records_no_changes() {
     aged.evict(&|_| true);
     assert!(aged.take_changes().is_empty());
 }
+
+#[test]
+fn a_ref_with_its_id_takes_72_bytes() {
+    assert_eq!(size_of::<(RefId, AgedRef)>(), 72);
+}
+
+#[test]
+fn rows_that_are_copied_in_steps_between_changes_restore_the_same_policy() {
+    let mut aged = Aged::restore(size(200), crate::SavedPolicy::default(), []);
+    let mut numbers = (0..).map(|step| crate::ref_id::mix(step) % 700);
+    numbers.by_ref().take(2000).for_each(|number| _ = aged.simulate_request(&id(number), size(1)));
+    aged.take_changes();
+    let (mut loader, mut start) = (AgedLoader::default(), 0);
+    while let Some(rows) = aged.rows_at(start..start + 16) {
+        numbers.by_ref().take(5).for_each(|number| _ = aged.simulate_request(&id(number), size(1)));
+        rows.into_iter().chain(aged.take_changes()).for_each(|row| loader.apply(row));
+        start += 16;
+    }
+    let mut restored = loader.finish(size(200));
+    assert_eq!(restored.usage(), aged.usage());
+    for id in numbers.take(2000).map(id) {
+        assert_eq!(restored.simulate_request(&id, size(1)), aged.simulate_request(&id, size(1)));
+    }
+}

@@ -42,14 +42,21 @@ impl Store {
     /// # Errors
     /// The state database returns an error.
     pub fn list_annotations(&self, name: &str) -> Result<Vec<(Cid, Vec<u8>)>, Error> {
-        let rows = self.inner.state.scan(TABLE, &[])?.into_iter();
-        let annotation = |(key, value): (Vec<u8>, Vec<u8>)| {
-            let mut rest = key.as_slice();
-            let root = Cid::read_bytes(&mut rest).ok()?;
-            (rest == name.as_bytes()).then_some((root, value))
-        };
-        Ok(rows.filter_map(annotation).collect())
+        Ok(annotations(&self.inner.state, name).collect::<Result<_, _>>()?)
     }
+}
+
+/// Returns the roots and values of the annotations with this name, and reads each when it is needed.
+pub(crate) fn annotations(
+    state: &KeyValueStore,
+    name: &str,
+) -> impl Iterator<Item = Result<(Cid, Vec<u8>), KeyValueError>> {
+    let annotation = move |(key, value): (Vec<u8>, Vec<u8>)| {
+        let mut rest = key.as_slice();
+        let root = Cid::read_bytes(&mut rest).ok()?;
+        (rest == name.as_bytes()).then_some((root, value))
+    };
+    state.rows(TABLE, &[]).filter_map(move |row| row.map(annotation).transpose())
 }
 
 /// Adds the deletion of all annotations of a ref to a batch.

@@ -11,9 +11,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::bytes_at::{replace_file, sync_dir, u32_at};
 
-/// Increment this when the format of the index or of this file changes.
+/// Increment this when the format of this file changes.
 const VERSION: u32 = 1;
 const NAME: &str = "CLEAN";
+/// The folder with the files that are valid only with the marker and its stamp.
+pub(crate) const INDEX_DIR: &str = "index";
 
 /// The content of the CLEAN file: a description of the store when it was closed.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]

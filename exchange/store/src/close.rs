@@ -1,13 +1,15 @@
 //! Closing a store, so that the next open can skip the rebuild.
 
+use std::fs;
+use std::io;
 use std::sync::atomic::Ordering;
 
-use crate::bytes_at::random_generation_id;
-use crate::clean::CleanMarker;
+use crate::bytes_at::{random_generation_id, sync_dir};
+use crate::clean::{CleanMarker, INDEX_DIR};
 use crate::error::Error;
 use crate::staging::{self, StagingState};
-use crate::state::Batch;
 use crate::store::StoreInner;
+use crate::unlisted;
 
 impl StoreInner {
     /// Closes the store and writes the CLEAN file, so that the next start does not have to check everything.
@@ -24,17 +26,16 @@ impl StoreInner {
         drop(self.compaction.lock());
         self.drop_unsaved_blocks()?;
         self.log.sync()?;
-        {
-            let _rows = self.rows.lock();
-            self.apply_with_cache(Batch::new(), &[])?;
-        }
         self.save_withheld()?;
+        let _rows = self.rows.lock();
         self.state.sync()?;
-        let stamp = random_generation_id();
-        self.index.close(stamp)?;
         if self.index.is_stale() {
             return Ok(());
         }
+        let stamp = random_generation_id();
+        // A rebuild by an earlier release would turn unlisted refs into complete ones, which it announces.
+        let has_unlisted = unlisted::is_any_marked(&self.state)?;
+        self.save_index(stamp, has_unlisted).map_err(Error::io_error("saving the index"))?;
         let (next_id, next_seq) = {
             let writer = self.log.lock();
             (writer.next_id, writer.next_seq)
@@ -46,6 +47,21 @@ impl StoreInner {
         clean.segments =
             table.values().map(|segment| (segment.id, segment.len(), segment.live_bytes())).collect();
         clean.write(&self.blocks_dir).map_err(Error::io_error("writing the CLEAN marker"))
+    }
+
+    /// Durably replaces the folder with the index and the summary of the refs.
+    fn save_index(&self, stamp: u64, for_earlier_releases: bool) -> io::Result<()> {
+        let dir = self.blocks_dir.join(INDEX_DIR);
+        if dir.exists() {
+            fs::remove_dir_all(&dir)?;
+        }
+        fs::create_dir(&dir)?;
+        self.index.save(&dir, stamp)?;
+        self.cache.lock().save(&self.blocks_dir, stamp)?;
+        if for_earlier_releases {
+            self.index.save_for_earlier_releases(&dir, stamp)?;
+        }
+        sync_dir(&dir)
     }
 
     /// Drops the staged blocks that would not survive a restart, because they are not reachable from a saved root.

@@ -74,8 +74,7 @@ impl StoreInner {
         let before = |found: &PendingRef| (refs::ref_id(&found.meta.root), found.before.clone());
         *self.committing.lock() = pending.iter().map(before).collect();
         let recorded = self.write_refs(staged, &mut pending, visibility);
-        let outcome =
-            recorded.and_then(|()| pending.iter().try_for_each(|found| self.increment_counts(found)));
+        let outcome = recorded.map(|()| pending.iter().for_each(|found| self.increment_counts(found)));
         self.committing.lock().clear();
         outcome?;
         for found in &pending {
@@ -135,7 +134,8 @@ impl StoreInner {
         let (mut batch, mut rows) = (Batch::new(), Vec::with_capacity(pending.len()));
         for found in &mut *pending {
             // The ref may have been used or pinned since the commit began; other changes need the lock `ops`.
-            let old = refs::load_meta(&self.state, &found.meta.root)?;
+            let is_known = found.before.meta.is_some();
+            let old = if is_known { refs::load_meta(&self.state, &found.meta.root)? } else { None };
             if let Some(old) = &old {
                 found.meta.merge_with(old);
                 found.meta.names = old.names;
@@ -157,8 +157,7 @@ impl StoreInner {
     /// Returns the blocks whose ref counts in the index already include this ref.
     pub(crate) fn already_counted_blocks(&self, meta: &RefMeta) -> Result<HashMap<BlockKey, u32>, Error> {
         if !meta.complete {
-            let members = self.index.ref_blocks(&refs::ref_id(&meta.root))?;
-            return Ok(members.into_iter().map(|(key, len)| (key.into(), len)).collect());
+            return Ok(self.index.ref_blocks(&refs::ref_id(&meta.root)).into_iter().collect());
         }
         let reachable = ReachableBlocks::find(&[meta.root], self)?;
         if reachable.missing.is_some() {
@@ -169,40 +168,35 @@ impl StoreInner {
     }
 
     /// Increments the ref count of each block that the ref did not contain before.
-    fn increment_counts(&self, pending: &PendingRef) -> Result<(), Error> {
+    fn increment_counts(&self, pending: &PendingRef) {
         let id = refs::ref_id(&pending.meta.root);
         for (key, len) in &pending.reached {
             if !pending.counted.contains(key) {
-                self.update_ref_count(key, |refs| refs.saturating_add(1))?;
+                self.update_ref_count(key, |refs| refs.saturating_add(1));
                 if !pending.meta.complete {
-                    self.index.add_ref_block(&id, key, *len)?;
+                    self.index.add_ref_block(&id, key, *len);
                 }
             }
         }
         match &pending.counted {
             AlreadyCounted::These(counted) if pending.meta.complete => {
-                self.remove_ref_blocks(&id, counted.keys())
+                self.remove_ref_blocks(&id, counted.keys());
             }
-            AlreadyCounted::These(_) | AlreadyCounted::All => Ok(()),
+            AlreadyCounted::These(_) | AlreadyCounted::All => {}
         }
     }
 
     /// Removes blocks from the index's list of blocks in an incomplete ref.
-    pub(crate) fn remove_ref_blocks<'a>(
-        &self,
-        id: &[u8],
-        mut keys: impl Iterator<Item = &'a BlockKey>,
-    ) -> Result<(), Error> {
-        keys.try_for_each(|key| self.index.remove_ref_block(id, key))
+    pub(crate) fn remove_ref_blocks<'a>(&self, id: &[u8], keys: impl Iterator<Item = &'a BlockKey>) {
+        keys.for_each(|key| self.index.remove_ref_block(id, key));
     }
 
     /// Changes the number of refs that contain a block.
-    pub(crate) fn update_ref_count(&self, key: &[u8], change: impl Fn(u32) -> u32) -> Result<(), Error> {
+    pub(crate) fn update_ref_count(&self, key: &[u8], change: impl Fn(u32) -> u32) {
         // A compaction may move the block concurrently, so the entry is updated in place.
-        if !self.index.update(key, |entry| BlockLocation { refs: change(entry.refs), ..entry })? {
+        if !self.index.update(key, |entry| BlockLocation { refs: change(entry.refs), ..entry }) {
             self.index.mark_stale();
         }
-        Ok(())
     }
 
     /// Moves all blocks of `other` to `into` and ends `other`.

@@ -92,7 +92,7 @@ impl StoreInner {
     fn move_record(&self, compaction: &mut Compaction, record: &ScannedRecord) -> Result<(), Error> {
         let mut writer = self.log.lock();
         self.check_open()?;
-        let entry = self.index.get(&record.multihash)?;
+        let entry = self.index.get(&record.multihash);
         let is_needed = match &entry {
             Some(entry) => record.kind == PUT && entry.is_at(compaction.source.id, record.offset),
             None => record.kind != PUT && record.seq > compaction.horizon,
@@ -111,7 +111,7 @@ impl StoreInner {
         compaction.written = compaction.written.saturating_add(record.span());
         if record.kind == PUT {
             let segment = target.id;
-            self.index.update(&record.multihash, |entry| BlockLocation { segment, offset, ..entry })?;
+            self.index.update(&record.multihash, |entry| BlockLocation { segment, offset, ..entry });
             compaction.survived = compaction.survived.saturating_add(record.span());
         }
         if compaction.targets.last().is_none_or(|last| last.id != target.id) {

@@ -1,21 +1,22 @@
 //! The index: the location of each block and the number of refs that contain it. It is only a cache of data in the
 //! segments.
 //!
-//! Any call to sled may fail or panic if its files are damaged. Both are converted to errors, after which no CLEAN
-//! marker is written and the next open rebuilds the index.
+//! The index is in memory, with about 70 bytes for each block, so a lookup never waits for the disk. A clean shutdown
+//! saves it.
 
 mod removals;
+mod saved;
 
-use std::cell::Cell;
-use std::fs::File;
-use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::RwLock;
+use pop_evict::SlotMap;
 
 use self::removals::Removals;
 use crate::bytes_at::{len_u64, u32_at, u64_at};
-use crate::error::Error;
+use crate::reachable::BlockKey;
 
 /// The location of a block, and the number of refs whose DAG contains it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,13 +27,22 @@ pub(crate) struct BlockLocation {
     pub(crate) refs: u32,
 }
 
+/// The length of an encoded [`BlockLocation`].
+const LOCATION: usize = 20;
+/// The start of the ID of a ref whose root is a raw block: version and codec.
+const RAW_ID: [u8; 2] = [0x01, 0x55];
+
+/// A multihash of the usual length: a code, a length and 32 bytes.
+type UsualKey = [u8; 34];
+
 impl BlockLocation {
     /// Encodes the location as a row of the index.
-    fn to_bytes(self) -> Vec<u8> {
-        let mut out = self.segment.to_le_bytes().to_vec();
-        out.extend_from_slice(&self.offset.to_le_bytes());
-        out.extend_from_slice(&self.len.to_le_bytes());
-        out.extend_from_slice(&self.refs.to_le_bytes());
+    fn to_bytes(self) -> [u8; LOCATION] {
+        let mut out = [0; LOCATION];
+        out[..4].copy_from_slice(&self.segment.to_le_bytes());
+        out[4..12].copy_from_slice(&self.offset.to_le_bytes());
+        out[12..16].copy_from_slice(&self.len.to_le_bytes());
+        out[16..].copy_from_slice(&self.refs.to_le_bytes());
         out
     }
 
@@ -48,76 +58,77 @@ impl BlockLocation {
     }
 }
 
-/// The index of the stored blocks: the sled database under `blocks/index`.
+/// The entry of a block. It consists of bytes, so that it needs no padding.
+#[derive(Clone, Copy)]
+struct IndexedBlock {
+    location: [u8; LOCATION],
+    /// True if the block is the raw root of an incomplete ref, like each small body of a zone. This replaces its entry
+    /// among the members.
+    is_own_member: bool,
+}
+
+/// The content of the index.
+#[derive(Default)]
+struct IndexTables {
+    usual: SlotMap<UsualKey, IndexedBlock>,
+    others: SlotMap<BlockKey, IndexedBlock>,
+    /// The lengths of the blocks that each incomplete ref contains. The key consists of the length and the ID of the ref,
+    /// and the multihash of the block.
+    members: BTreeMap<Box<[u8]>, u32>,
+}
+
+/// The index of the stored blocks.
 pub(crate) struct Index {
-    db: sled::Db,
-    blocks: sled::Tree,
-    /// The blocks that each incomplete ref contains. The key consists of the length and the ID of the ref, and the
-    /// multihash of the block.
-    members: sled::Tree,
-    file: File,
-    count: AtomicU64,
+    /// No other lock is acquired while this one is held.
+    tables: RwLock<IndexTables>,
     pub(crate) removals: Removals,
     stale: AtomicBool,
 }
 
-/// The size of sled's cache in bytes.
-const CACHE: u64 = 64 << 20;
-const STAMP: &[u8] = b"stamp";
+impl IndexTables {
+    fn get(&self, multihash: &[u8]) -> Option<&IndexedBlock> {
+        match UsualKey::try_from(multihash) {
+            Ok(key) => self.usual.get(&key),
+            Err(_) => self.others.get(multihash),
+        }
+    }
 
-/// Calls a function of sled and converts its panics to errors.
-pub(crate) fn catch_panics<T>(call: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
-    match catch_unwind(AssertUnwindSafe(call)) {
-        Ok(Ok(value)) => Ok(value),
-        Ok(Err(sled::Error::Io(error))) => Err(error),
-        Ok(Err(error)) => Err(io::Error::other(error.to_string())),
-        Err(_) => Err(io::Error::other("the database panicked")),
+    fn get_mut(&mut self, multihash: &[u8]) -> Option<&mut IndexedBlock> {
+        match UsualKey::try_from(multihash) {
+            Ok(key) => self.usual.get_mut(&key),
+            Err(_) => self.others.get_mut(multihash),
+        }
+    }
+
+    fn insert(&mut self, multihash: &[u8], block: IndexedBlock) {
+        match UsualKey::try_from(multihash) {
+            Ok(key) => self.usual.insert(key, block),
+            Err(_) => self.others.insert(multihash.into(), block),
+        }
+    }
+
+    /// Returns the number of positions for [`Self::at`].
+    fn positions(&self) -> usize {
+        self.usual.positions().max(self.others.positions())
+    }
+
+    /// Returns the blocks at a position, where they stay until they are removed.
+    fn at(&self, position: usize) -> impl Iterator<Item = (&[u8], &IndexedBlock)> {
+        let usual = self.usual.at(position).map(|(key, block)| (&key[..], block));
+        usual.into_iter().chain(self.others.at(position).map(|(key, block)| (&key[..], block)))
     }
 }
 
 impl Index {
-    /// Opens the database, creating an empty one if there is none.
-    pub(crate) fn open(dir: &Path) -> io::Result<Self> {
-        let (db, blocks, members) = catch_panics(|| {
-            let config = sled::Config::new().path(dir).cache_capacity(CACHE).use_compression(false);
-            // Nothing has to be durable before the store is closed, and a failed background flush on a full disk would
-            // make the database unusable.
-            let db = config.flush_every_ms(None).open()?;
-            let (blocks, members) = (db.open_tree("blocks")?, db.open_tree("members")?);
-            Ok((db, blocks, members))
-        })?;
-        let file = File::open(dir.join("db"))?;
-        let (count, removals) = (AtomicU64::new(0), Removals::new());
-        Ok(Self { db, blocks, members, file, count, removals, stale: AtomicBool::new(false) })
-    }
-
-    /// Returns true if the database is unchanged since it was closed with this stamp and this number of blocks.
-    ///
-    /// The stamp was the last row written before the final sync, and sled restores rows in the order in which they were
-    /// written. Counting the rows instead would require reading all of them, at a microsecond each.
-    pub(crate) fn matches_marker(&self, stamp: u64, count: u64) -> bool {
-        let holds = catch_panics(|| {
-            let row = self.db.get(STAMP)?;
-            let is_stamped = row.is_some_and(|row| u64_at(&row, 0) == stamp && u64_at(&row, 8) == count);
-            Ok(is_stamped && self.blocks.is_empty() == (count == 0))
-        });
-        self.count.store(count, Ordering::Relaxed);
-        matches!(holds, Ok(true))
-    }
-
-    /// Writes a stamp and flushes everything to disk.
-    pub(crate) fn close(&self, stamp: u64) -> Result<(), Error> {
-        self.call_sled(|| {
-            let row = [stamp.to_le_bytes(), self.block_count().to_le_bytes()].concat();
-            self.db.insert(STAMP, row)?;
-            self.db.flush()?;
-            Ok(self.file.sync_all()?)
-        })
+    /// Returns an empty index.
+    pub(crate) fn new() -> Self {
+        Self { tables: RwLock::default(), removals: Removals::new(), stale: AtomicBool::new(false) }
     }
 
     /// Returns the number of blocks in the index.
     pub(crate) fn block_count(&self) -> u64 {
-        self.count.load(Ordering::Relaxed)
+        let tables = self.tables.read();
+        u64::try_from(tables.usual.len() + tables.others.len()).unwrap_or(u64::MAX)
     }
 
     /// Returns a counter that changes whenever a block becomes invisible to readers.
@@ -135,109 +146,97 @@ impl Index {
         self.stale.store(true, Ordering::Relaxed);
     }
 
-    /// Calls sled and marks the index as stale after an error.
-    fn call_sled<T>(&self, call: impl FnOnce() -> sled::Result<T>) -> Result<T, Error> {
-        catch_panics(call).map_err(|what| {
-            self.mark_stale();
-            Error::Damaged { what: format!("the block index, rebuilt by a restart: {what}") }
-        })
-    }
-
     /// Returns the location of a block; `None` if it is not stored.
-    pub(crate) fn get(&self, multihash: &[u8]) -> Result<Option<BlockLocation>, Error> {
-        self.call_sled(|| Ok(self.blocks.get(multihash)?.map(|value| BlockLocation::from_bytes(&value))))
+    pub(crate) fn get(&self, multihash: &[u8]) -> Option<BlockLocation> {
+        self.tables.read().get(multihash).map(|block| BlockLocation::from_bytes(&block.location))
     }
 
-    /// Adds a block to the index, or replaces its location.
-    pub(crate) fn insert(&self, multihash: &[u8], entry: BlockLocation) -> Result<(), Error> {
-        let old = self.call_sled(|| self.blocks.insert(multihash, entry.to_bytes()))?;
-        if old.is_none() {
-            self.count.fetch_add(1, Ordering::Relaxed);
-        }
-        Ok(())
+    /// Adds a block that is not in the index.
+    pub(crate) fn insert(&self, multihash: &[u8], entry: BlockLocation) {
+        self.tables
+            .write()
+            .insert(multihash, IndexedBlock { location: entry.to_bytes(), is_own_member: false });
     }
 
     /// Atomically changes the location or the ref count of a block. Returns false if the block is not in the index.
-    pub(crate) fn update(
-        &self,
-        multihash: &[u8],
-        change: impl Fn(BlockLocation) -> BlockLocation,
-    ) -> Result<bool, Error> {
-        let hides = Cell::new(false);
-        let changed = |old: Option<&[u8]>| {
-            let old_location = old.map(BlockLocation::from_bytes)?;
-            let new_location = change(old_location);
-            if old_location.refs > 0 && new_location.refs == 0 {
-                self.removals.record(multihash);
-                hides.set(true);
-            }
-            Some(new_location.to_bytes())
-        };
-        let found = self.call_sled(|| self.blocks.fetch_and_update(multihash, changed));
-        if hides.get() {
+    pub(crate) fn update(&self, multihash: &[u8], change: impl Fn(BlockLocation) -> BlockLocation) -> bool {
+        let mut tables = self.tables.write();
+        let Some(block) = tables.get_mut(multihash) else { return false };
+        let old = BlockLocation::from_bytes(&block.location);
+        let new = change(old);
+        if old.refs > 0 && new.refs == 0 {
             self.removals.record(multihash);
         }
-        Ok(found?.is_some())
+        block.location = new.to_bytes();
+        true
     }
 
     /// Removes a block from the index.
-    pub(crate) fn remove(&self, multihash: &[u8]) -> Result<(), Error> {
+    pub(crate) fn remove(&self, multihash: &[u8]) {
+        let mut tables = self.tables.write();
         self.removals.record(multihash);
-        let removed = self.call_sled(|| self.blocks.remove(multihash));
-        self.removals.record(multihash);
-        if removed?.is_some() {
-            self.count.fetch_sub(1, Ordering::Relaxed);
-        }
-        Ok(())
+        match UsualKey::try_from(multihash) {
+            Ok(key) => tables.usual.remove(&key),
+            Err(_) => tables.others.remove(multihash),
+        };
     }
 
     /// Returns the blocks that an incomplete ref contains, with their lengths.
-    pub(crate) fn ref_blocks(&self, root: &[u8]) -> Result<Vec<(Vec<u8>, u32)>, Error> {
-        let prefix = member_key(root, &[]);
-        self.call_sled(|| {
-            let rows = self.members.scan_prefix(&prefix);
-            rows.map(|row| {
-                let (key, value) = row?;
-                Ok((key.get(prefix.len()..).unwrap_or(&[]).to_vec(), u32_at(&value, 0)))
-            })
+    pub(crate) fn ref_blocks(&self, root: &[u8]) -> Vec<(BlockKey, u32)> {
+        let (tables, prefix) = (self.tables.read(), member_key(root, &[]));
+        let own = root.strip_prefix(&RAW_ID).and_then(|multihash| {
+            let block = tables.get(multihash).filter(|block| block.is_own_member)?;
+            Some((multihash.into(), BlockLocation::from_bytes(&block.location).len))
+        });
+        let members = tables.members.range::<[u8], _>((Bound::Included(&prefix[..]), Bound::Unbounded));
+        members
+            .map_while(|(key, len)| Some((key.strip_prefix(&prefix[..])?.into(), *len)))
+            .chain(own)
             .collect()
-        })
     }
 
-    /// Records that an incomplete ref contains a block.
-    pub(crate) fn add_ref_block(&self, root: &[u8], multihash: &[u8], len: u32) -> Result<(), Error> {
-        self.call_sled(|| self.members.insert(member_key(root, multihash), &len.to_le_bytes())).map(drop)
+    /// Records that an incomplete ref contains a block of the index.
+    pub(crate) fn add_ref_block(&self, root: &[u8], multihash: &[u8], len: u32) {
+        self.set_member(root, multihash, Some(len));
     }
 
     /// Records that an incomplete ref no longer contains a block.
-    pub(crate) fn remove_ref_block(&self, root: &[u8], multihash: &[u8]) -> Result<(), Error> {
-        self.call_sled(|| self.members.remove(member_key(root, multihash))).map(drop)
+    pub(crate) fn remove_ref_block(&self, root: &[u8], multihash: &[u8]) {
+        self.set_member(root, multihash, None);
     }
 
-    /// Returns up to `max` blocks whose keys follow `after`, in the order of their keys.
-    pub(crate) fn list_after(
-        &self,
-        after: &[u8],
-        max: usize,
-    ) -> Result<Vec<(Vec<u8>, BlockLocation)>, Error> {
-        let from = (std::ops::Bound::Excluded(after.to_vec()), std::ops::Bound::Unbounded);
-        self.call_sled(|| {
-            let rows = self.blocks.range::<Vec<u8>, _>(from.clone()).take(max);
-            rows.map(|row| row.map(|(key, value)| (key.to_vec(), BlockLocation::from_bytes(&value))))
-                .collect()
+    /// Adds a block with this length to an incomplete ref, or removes it if there is no length.
+    fn set_member(&self, root: &[u8], multihash: &[u8], len: Option<u32>) {
+        let mut tables = self.tables.write();
+        if root.strip_prefix(&RAW_ID) == Some(multihash) {
+            tables.get_mut(multihash).into_iter().for_each(|block| block.is_own_member = len.is_some());
+        } else if let Some(len) = len {
+            tables.members.insert(member_key(root, multihash), len);
+        } else {
+            tables.members.remove(&member_key(root, multihash));
+        }
+    }
+
+    /// Returns all blocks, in no order, without holding a lock between them. Those that are added or removed in the
+    /// meantime may be missing.
+    pub(crate) fn blocks(&self) -> impl Iterator<Item = (Vec<u8>, BlockLocation)> {
+        let positions = self.tables.read().positions();
+        (0..positions).flat_map(|position| -> Vec<_> {
+            let tables = self.tables.read();
+            let blocks = tables.at(position);
+            blocks.map(|(key, block)| (key.to_vec(), BlockLocation::from_bytes(&block.location))).collect()
         })
     }
 
-    /// Returns every block, for comparison with a model in tests.
+    /// Returns every block in the order of the keys, for comparison with a model in tests.
     #[cfg(test)]
     pub(crate) fn all(&self) -> Vec<(Vec<u8>, BlockLocation)> {
-        let rows = self.blocks.iter().map(|row| row.unwrap());
-        rows.map(|(key, value)| (key.to_vec(), BlockLocation::from_bytes(&value))).collect()
+        self.blocks().collect::<BTreeMap<_, _>>().into_iter().collect()
     }
 }
 
-/// Returns the key of the row for a block that an incomplete ref contains.
-fn member_key(root: &[u8], multihash: &[u8]) -> Vec<u8> {
+/// Returns the key for a block that an incomplete ref contains.
+fn member_key(root: &[u8], multihash: &[u8]) -> Box<[u8]> {
     let root_len = u8::try_from(len_u64(root)).unwrap_or(u8::MAX);
-    [&[root_len], root, multihash].concat()
+    [&[root_len], root, multihash].concat().into()
 }

@@ -1,9 +1,9 @@
 //! The block store: append-only segment files, refs that protect blocks from deletion, and durable state for the node.
 //!
-//! The segment files are authoritative. The sled index over them is a cache that is rebuilt whenever it might be wrong.
+//! The segment files are authoritative. The index over them is in memory, and is rebuilt whenever it might be wrong.
 //! The blocks are not stored in sled, because sled loses acknowledged writes in a power failure, keeps every block in
 //! memory and never returns disk space. Other durable data (refs, staging areas, rows of the wallet) is stored in a
-//! second sled database, [`KeyValueStore`], whose commits include a flush and an explicit fsync.
+//! sled database, [`KeyValueStore`], whose commits include a flush and an explicit fsync.
 //!
 //! All calls block the thread, so async callers must use a thread pool. This crate never reads a clock, spawns a task
 //! or prints.
@@ -11,7 +11,8 @@
 //! | file | content |
 //! |---|---|
 //! | `blocks/segs/*.seg`, `*.hint` | blocks (format: module `record`), and lists of the records in sealed segments |
-//! | `blocks/index/` | sled: location and reference count by multihash; can be rebuilt |
+//! | `blocks/index/` | the index and the totals of the refs at the last clean shutdown; can be rebuilt |
+//! | `blocks/policy` | the log of the eviction policy; can be lost |
 //! | `blocks/CLEAN` | exists only after a clean shutdown; without it, the index is rebuilt |
 //! | `blocks/lock` | locked by the process that has the store open |
 //! | `state/` | sled: refs, staging areas and rows of other crates; cannot be rebuilt |
@@ -25,6 +26,7 @@ mod close;
 mod commit;
 mod compact;
 mod completeness;
+mod entry_file;
 mod error;
 mod evict;
 mod eviction_guard;

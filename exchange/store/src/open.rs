@@ -13,11 +13,12 @@ use std::sync::Arc;
 use bytes::Bytes as Buf;
 use parking_lot::Mutex;
 use pop_dag::Cid;
+use pop_evict::PolicyKind;
 use pop_units::ByteCount;
 
 use crate::bytes_at::sync_dir;
 use crate::cache::CacheState;
-use crate::clean::CleanMarker;
+use crate::clean::{CleanMarker, INDEX_DIR};
 use crate::error::{Error, OpenError};
 use crate::eviction_guard::GuardCounts;
 use crate::hint;
@@ -25,7 +26,7 @@ use crate::index::{BlockLocation, Index};
 use crate::log::{SegmentLog, SegmentTable};
 use crate::names;
 use crate::reachable::{BlockKey, BlockLookup, ReachableBlocks};
-use crate::read_part::RecentLocations;
+use crate::read_part::BufferPool;
 use crate::record::{self, PUT};
 use crate::refs;
 use crate::reservation::SizeLimits;
@@ -77,17 +78,24 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
     let state = KeyValueStore::open_with(repo.join("state"), ids.is_empty())?;
     [repo, &blocks].into_iter().try_for_each(sync_dir).map_err(io)?;
     let clean = CleanMarker::take_from(&blocks).map_err(io)?;
-    let index_dir = blocks.join("index");
+    let index_dir = blocks.join(INDEX_DIR);
     let is_first = ids.is_empty() && !index_dir.exists();
+    fs::create_dir_all(&index_dir).map_err(io)?;
     let report = OpenReport { clean: clean.is_some() || is_first, ..OpenReport::default() };
     let mut opener = StoreOpener { segs, index_dir, options, state, report };
-    let trusted = clean.and_then(|clean| opener.open_clean(&clean, &ids));
+    let trusted = clean.as_ref().and_then(|clean| opener.open_clean(clean, &ids));
+    let stamp =
+        clean.filter(|_| trusted.is_some() && options.policy == PolicyKind::Aged).map(|clean| clean.stamp);
     let (log, index, stagings) = match trusted {
         Some(parts) => parts,
         None => opener.rebuild(&ids)?,
     };
     opener.report.blocks = index.block_count();
-    let cache = CacheState::open(&opener.state, options.policy, ByteCount::new(log.sizes().block_capacity))?;
+    let capacity = ByteCount::new(log.sizes().block_capacity);
+    let cache = match stamp.and_then(|stamp| CacheState::load(&blocks, stamp, capacity)) {
+        Some(cache) => cache,
+        None => CacheState::rebuild(&blocks, &opener.state, options.policy, capacity)?,
+    };
     let stagings = Mutex::new(stagings);
     Ok(StoreInner {
         eviction: Mutex::new(()),
@@ -97,7 +105,7 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
         log,
         stagings,
         committing: Mutex::default(),
-        recent_locations: RecentLocations::default(),
+        buffers: BufferPool::default(),
         eviction_guards: GuardCounts::default(),
         expected_size: 0.into(),
         cache: Mutex::new(cache),
@@ -153,10 +161,7 @@ impl StoreOpener<'_> {
             segment.add_live(*live);
             table.insert(*id, segment.into());
         }
-        let index = Index::open(&self.index_dir).ok()?;
-        if !index.matches_marker(clean.stamp, clean.blocks) {
-            return None;
-        }
+        let index = Index::load(&self.index_dir, clean.stamp, clean.blocks)?;
         let log = self.new_log(table, clean.next_id, clean.next_seq);
         if let Some(active) = clean.active {
             log.activate(active);
@@ -183,15 +188,7 @@ impl StoreOpener<'_> {
     /// Rebuilds the index from the segments.
     fn rebuild(&mut self, ids: &[u32]) -> Result<(SegmentLog, Index, StagingAreas), OpenError> {
         self.report.rebuilt = !ids.is_empty();
-        let path = self.index_dir.clone();
-        let io = |source| OpenError::Io { path: path.clone(), source };
-        if path.exists() {
-            fs::remove_dir_all(&path).map_err(io)?;
-        }
-        let index = Index::open(&path).map_err(|what| OpenError::Damaged {
-            path: path.clone(),
-            what: format!("a new index: {what}"),
-        })?;
+        let index = Index::new();
         let io = |source| OpenError::Io { path: self.segs.clone(), source };
         let mut catalog = RecordCatalog::default();
         let (mut table, mut active) = (SegmentTable::new(), None);
@@ -209,7 +206,7 @@ impl StoreOpener<'_> {
         let log = self.new_log(table, next_id, catalog.last_seq.saturating_add(1));
         self.count_refs(&mut catalog, &log, &index)?;
         let stagings = self.restore_stagings(&CatalogBlocks { catalog: &catalog, log: &log })?;
-        self.report.dropped = catalog.write_index(&log, &index, &stagings)?;
+        self.report.dropped = catalog.write_index(&log, &index, &stagings);
         if let Some(active) = active {
             log.activate(active);
         }
@@ -225,7 +222,8 @@ impl StoreOpener<'_> {
         index: &Index,
     ) -> Result<(), Error> {
         let mut batch = Batch::new();
-        for mut found in refs::list_meta(&self.state)? {
+        for found in refs::metas(&self.state) {
+            let mut found = found?;
             let reachable = ReachableBlocks::find(&[found.root], &CatalogBlocks { catalog, log })?;
             for key in reachable.blocks.keys() {
                 if let Some(Some(entry)) = catalog.newest.get_mut(key).map(|(_, entry)| entry.as_mut()) {
@@ -240,9 +238,13 @@ impl StoreOpener<'_> {
             }
             if !found.complete {
                 let id = refs::ref_id(&found.root);
-                reachable.blocks.iter().try_for_each(|(key, len)| index.add_ref_block(&id, key, *len))?;
-            }
-            if !found.complete {
+                for (key, len) in &reachable.blocks {
+                    // The ref counts are not final yet. They are written with those of all other blocks.
+                    if let (None, Some(entry)) = (index.get(key), catalog.location(key)) {
+                        index.insert(key, *entry);
+                    }
+                    index.add_ref_block(&id, key, *len);
+                }
                 names::update_completeness(
                     &self.state,
                     &mut batch,
@@ -318,23 +320,22 @@ impl RecordCatalog {
     }
 
     /// Writes the blocks that refs or staging areas contain to the index, and returns the number of dropped blocks.
-    fn write_index(self, log: &SegmentLog, index: &Index, stagings: &StagingAreas) -> Result<u64, Error> {
+    fn write_index(self, log: &SegmentLog, index: &Index, stagings: &StagingAreas) -> u64 {
         let (table, mut dropped) = (log.table(), 0u64);
-        // In key order, so that each page of the index is written once.
-        let mut newest: Vec<(BlockKey, (u64, Option<BlockLocation>))> = self.newest.into_iter().collect();
-        newest.sort_unstable_by(|left, right| left.0.cmp(&right.0));
-        for (key, (_, entry)) in newest {
+        for (key, (_, entry)) in self.newest {
             let Some(entry) = entry else { continue };
             if entry.refs == 0 && !stagings.values().any(|staged| staged.contains(&key)) {
                 dropped = dropped.saturating_add(1);
                 continue;
             }
-            index.insert(&key, entry)?;
+            if !index.update(&key, |_| entry) {
+                index.insert(&key, entry);
+            }
             if let Some(segment) = table.get(&entry.segment) {
                 segment.add_live(record::record_len(key.len(), entry.len));
             }
         }
-        Ok(dropped)
+        dropped
     }
 }
 
@@ -362,10 +363,10 @@ struct IndexedBlocks<'a> {
 
 impl BlockLookup for IndexedBlocks<'_> {
     fn block_len(&self, key: &[u8]) -> Result<Option<u32>, Error> {
-        Ok(self.index.get(key)?.map(|entry| entry.len))
+        Ok(self.index.get(key).map(|entry| entry.len))
     }
 
     fn block_data(&self, key: &[u8]) -> Result<Option<Buf>, Error> {
-        self.index.get(key)?.map_or(Ok(None), |entry| self.log.read(&entry, key, false))
+        self.index.get(key).map_or(Ok(None), |entry| self.log.read(&entry, key, false))
     }
 }

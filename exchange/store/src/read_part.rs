@@ -7,35 +7,16 @@ use std::ops::Range;
 
 use bytes::Bytes as Buf;
 use pop_dag::Cid;
-use quick_cache::sync::Cache;
 
-use self::buffers::BufferPool;
+pub(crate) use self::buffers::BufferPool;
 use crate::bytes_at::to_usize;
 use crate::error::Error;
 use crate::index::BlockLocation;
 use crate::log::SegmentLog;
-use crate::reachable::{BlockKey, block_key};
+use crate::reachable::block_key;
 use crate::record::{self, HEADER_LEN, RecordHeader};
 use crate::segment::Segment;
 use crate::store::StoreInner;
-
-/// The number of remembered locations, at about 130 bytes each: enough for 32 GiB in blocks of 1 MiB.
-const MAX_LOCATIONS: usize = 1 << 15;
-
-/// The locations of visible blocks of which a part was recently read. A lookup in the index can wait for the disk.
-///
-/// Each is stored with the number of removals before its lookup, and is valid until the block is removed. If it was moved, the
-/// read finds out.
-pub(crate) struct RecentLocations {
-    known: Cache<BlockKey, (BlockLocation, u64)>,
-    buffers: BufferPool,
-}
-
-impl Default for RecentLocations {
-    fn default() -> Self {
-        Self { known: Cache::new(MAX_LOCATIONS), buffers: BufferPool::default() }
-    }
-}
 
 impl StoreInner {
     /// Reads the bytes of a block that are in `range`, without verifying its checksum, if `admit` accepts the block.
@@ -45,22 +26,19 @@ impl StoreInner {
         range: &Range<u64>,
         admit: impl Fn(&[u8], &BlockLocation) -> bool,
     ) -> Result<Option<Buf>, Error> {
-        let (key, removals) = (block_key(cid), self.index.removal_count());
+        let key = block_key(cid);
         let read = |entry: &BlockLocation| {
-            if entry.refs > 0 {
-                self.recent_locations.known.insert(key.clone(), (*entry, removals));
-            }
             self.log.read_part(entry, &key, range, |segment, at, len| segment.read(at, len).map(Buf::from))
         };
         self.read_located(&key, admit, read)
     }
 
-    /// Reads like [`Self::read_part`] if the block is visible, its location is known, and the bytes are in the page cache.
+    /// Reads like [`Self::read_part`] if the block is visible and the bytes are in the page cache.
     pub(crate) fn try_read_part(&self, cid: &Cid, range: &Range<u64>) -> Option<Buf> {
-        let (key, RecentLocations { known, buffers }) = (block_key(cid), &self.recent_locations);
-        let (entry, _) =
-            known.get(&key).filter(|(_, at)| !self.index.removals.is_removed_since(&key, *at))?;
-        let read = |segment: &Segment, at, len| buffers.fill(to_usize(len), |to| segment.read_cached(at, to));
+        let key = block_key(cid);
+        let entry = self.index.get(&key).filter(|entry| entry.refs > 0)?;
+        let read =
+            |segment: &Segment, at, len| self.buffers.fill(to_usize(len), |to| segment.read_cached(at, to));
         self.log.read_part(&entry, &key, range, read).ok()?
     }
 }

@@ -208,9 +208,9 @@ pub(crate) fn load_meta(state: &KeyValueStore, root: &Cid) -> Result<Option<RefM
     state.get(REFS, &ref_id(root))?.map(|row| decode_meta(state, &row)).transpose()
 }
 
-/// Returns the metadata of all refs.
-pub(crate) fn list_meta(state: &KeyValueStore) -> Result<Vec<RefMeta>, KeyValueError> {
-    state.scan(REFS, &[])?.iter().map(|(_, row)| decode_meta(state, row)).collect()
+/// Returns the metadata of all refs, and reads each when it is needed.
+pub(crate) fn metas(state: &KeyValueStore) -> impl Iterator<Item = Result<RefMeta, KeyValueError>> {
+    state.rows(REFS, &[]).map(|row| decode_meta(state, &row?.1))
 }
 
 /// Adds the metadata of a ref to a batch. Its names are not changed.

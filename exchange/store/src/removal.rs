@@ -52,24 +52,17 @@ impl StoreInner {
 
     /// Deletes the rows of refs in one durable step. The caller must hold the locks `eviction`, `ops` and `rows`.
     pub(crate) fn delete_refs(&self, metas: Vec<RefMeta>) -> Result<Vec<DeletedRef>, Error> {
-        let batch = || {
-            let mut batch = Batch::new();
-            metas.iter().try_for_each(|meta| refs::delete(&self.state, &mut batch, &meta.root))?;
-            Ok::<_, Error>(batch)
-        };
+        let mut batch = Batch::new();
+        metas.iter().try_for_each(|meta| refs::delete(&self.state, &mut batch, &meta.root))?;
         let removed: Vec<_> = metas.iter().map(|meta| (Some(meta), None)).collect();
-        match self.apply_with_cache(batch()?, &removed) {
-            // On a full disk the policy's own rows are written later.
-            Err(error) if error.is_full() => self.apply_deletions(batch()?, &removed)?,
-            applied => applied?,
-        }
+        self.apply_with_cache(batch, &removed)?;
         let to_deleted = |meta: RefMeta| {
             if meta.complete {
                 return Ok(DeletedRef { meta, members: None });
             }
             // A later commit of the same root starts a new list.
             let keys: Vec<BlockKey> = self.already_counted_blocks(&meta)?.into_keys().collect();
-            self.remove_ref_blocks(&refs::ref_id(&meta.root), keys.iter())?;
+            self.remove_ref_blocks(&refs::ref_id(&meta.root), keys.iter());
             Ok(DeletedRef { meta, members: Some(keys) })
         };
         let deleted: Result<Vec<DeletedRef>, Error> = metas.into_iter().map(to_deleted).collect();
@@ -93,26 +86,21 @@ impl StoreInner {
             };
             for step in keys.chunks(OPS_STEP) {
                 let _ops = self.ops.lock();
-                let dropped = self.drop_step(step, &mut removed);
-                freed = freed.saturating_add(self.mark_stale_on_error(dropped)?);
+                freed = freed.saturating_add(self.drop_step(step, &mut removed));
             }
         }
         if write_tombstones {
             removed.retain(|(_, entry)| self.log.still_contains(entry));
-            self.write_tombstones(&removed)?;
+            self.write_tombstones(&removed);
         }
         Ok(freed)
     }
 
     /// Drops the next blocks of a deleted ref, and returns the total size of those that no other ref or staging area
     /// contains.
-    fn drop_step(
-        &self,
-        keys: &[BlockKey],
-        removed: &mut Vec<(BlockKey, BlockLocation)>,
-    ) -> Result<ByteCount, Error> {
+    fn drop_step(&self, keys: &[BlockKey], removed: &mut Vec<(BlockKey, BlockLocation)>) -> ByteCount {
         for key in keys {
-            self.update_ref_count(key, |refs| refs.saturating_sub(1))?;
+            self.update_ref_count(key, |refs| refs.saturating_sub(1));
         }
         self.drop_without_tombstones(keys.iter().cloned(), removed)
     }
@@ -128,9 +116,9 @@ impl StoreInner {
     /// Drops the blocks that neither a ref nor a staging area contains, and returns their total size.
     pub(crate) fn drop_unused(&self, keys: impl Iterator<Item = BlockKey>) -> Result<ByteCount, Error> {
         let mut removed = Vec::new();
-        let freed = self.drop_without_tombstones(keys, &mut removed)?;
+        let freed = self.drop_without_tombstones(keys, &mut removed);
         removed.retain(|(_, entry)| self.log.still_contains(entry));
-        self.write_tombstones(&removed)?;
+        self.write_tombstones(&removed);
         Ok(freed)
     }
 
@@ -139,17 +127,17 @@ impl StoreInner {
         &self,
         keys: impl Iterator<Item = BlockKey>,
         removed: &mut Vec<(BlockKey, BlockLocation)>,
-    ) -> Result<ByteCount, Error> {
+    ) -> ByteCount {
         let mut freed = 0u64;
         let mut keys = keys.peekable();
         while keys.peek().is_some() {
             let mut writer = self.log.lock();
             for key in keys.by_ref().take(RELEASE_STEP) {
-                let Some(entry) = self.index.get(&key)?.filter(|entry| entry.refs == 0) else { continue };
+                let Some(entry) = self.index.get(&key).filter(|entry| entry.refs == 0) else { continue };
                 if self.is_staged(&key) {
                     continue;
                 }
-                self.index.remove(&key)?;
+                self.index.remove(&key);
                 self.log.mark_dead(&mut writer, &entry, record::record_len(key.len(), entry.len));
                 freed = freed.saturating_add(entry.len.into());
                 removed.push((key, entry));
@@ -158,24 +146,23 @@ impl StoreInner {
                 self.log.reclaim(&mut writer);
             }
         }
-        Ok(ByteCount::new(freed))
+        ByteCount::new(freed)
     }
 
     /// Writes tombstones for dropped blocks whose bytes are still on disk. Called after all blocks were dropped,
     /// because an earlier tombstone could prevent the truncation of a segment.
-    fn write_tombstones(&self, removed: &[(BlockKey, BlockLocation)]) -> Result<(), Error> {
+    fn write_tombstones(&self, removed: &[(BlockKey, BlockLocation)]) {
         for step in removed.chunks(RELEASE_STEP) {
             let mut writer = self.log.lock();
             for (key, entry) in step {
                 // The block may have been put again in the meantime.
-                if self.index.get(key)?.is_none() {
+                if self.index.get(key).is_none() {
                     // Errors are ignored: without the tombstone (on a full disk), a rebuild finds the block again and
                     // drops it, because no ref contains it.
                     let _ = self.log.append_tombstone(&mut writer, key, entry);
                 }
             }
         }
-        Ok(())
     }
 
     /// Returns true if a staging area contains the block.

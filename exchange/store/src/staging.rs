@@ -253,7 +253,7 @@ impl Staging {
         let mut writer = self.inner.log.lock();
         self.inner.check_open()?;
         self.staged.check_open()?;
-        if self.inner.index.get(key)?.is_none() {
+        if self.inner.index.get(key).is_none() {
             let balance = self.staged.balance.lock().clone();
             let append = |writer: &mut LogWriter| self.inner.log.append(writer, record);
             let entry = match balance {
@@ -262,7 +262,7 @@ impl Staging {
                 }
                 None => append(&mut writer)?,
             };
-            self.inner.index.insert(key, entry)?;
+            self.inner.index.insert(key, entry);
         }
         self.staged.add_block(key.clone(), record.payload_len());
         Ok(())
@@ -279,7 +279,7 @@ impl Staging {
         let _writer = self.inner.log.lock();
         self.inner.check_open()?;
         self.staged.check_open()?;
-        let Some(entry) = self.inner.index.get(&key)? else { return Ok(None) };
+        let Some(entry) = self.inner.index.get(&key) else { return Ok(None) };
         let is_held = entry.refs > 0 || self.staged.contains(&key) || self.inner.is_staged_in(&key, holders);
         if !is_held {
             return Ok(None);
@@ -312,9 +312,9 @@ impl Staging {
     /// Returns true if the block belongs to a ref or is staged here, so that [`Self::get`] would return it.
     ///
     /// # Errors
-    /// The index cannot be read.
+    /// None, as the index is in memory.
     pub fn has(&self, cid: &Cid) -> Result<bool, Error> {
-        let found = self.inner.find_block(cid, |key, entry| entry.refs > 0 || self.staged.contains(key))?;
+        let found = self.inner.find_block(cid, |key, entry| entry.refs > 0 || self.staged.contains(key));
         Ok(found.is_some())
     }
 

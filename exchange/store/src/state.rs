@@ -9,6 +9,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +17,6 @@ use std::time::Duration;
 use crate::bytes_at::{random_generation_id, replace_file, sync_dir, u32_at, u64_at};
 use crate::error::KeyValueError;
 use crate::group_sync::GroupSync;
-use crate::index::catch_panics;
 use crate::reserve_file::ReserveFile;
 
 /// The maximum size of a value. Sixteen values share a page, which stays below 128 KiB including the keys. Sled writes
@@ -25,7 +25,8 @@ pub(crate) const VALUE_LIMIT: usize = 4 << 10;
 /// The maximum size of a key, for the same reason as [`VALUE_LIMIT`].
 const KEY_LIMIT: usize = 2 << 10;
 const TABLE_LIMIT: usize = 64;
-const CACHE: u64 = 64 << 20;
+/// The size of sled's cache. It counts the bytes on disk, and uses about twice as much memory.
+const CACHE: u64 = 24 << 20;
 /// The number of attempts to open the database: two seconds in total, longer than a write takes on a slow disk.
 const OPEN_TRIES: u32 = 100;
 const OPEN_PAUSE: Duration = Duration::from_millis(20);
@@ -221,12 +222,18 @@ impl KeyValueStore {
         prefix: &[u8],
         limit: usize,
     ) -> Result<Vec<Row>, KeyValueError> {
-        let cut = row_key(table, &[]).len();
-        self.call_sled(|db| {
-            let rows = db.scan_prefix(row_key(table, prefix)).take(limit);
-            rows.map(|row| row.map(|(key, value)| (key.get(cut..).unwrap_or(&[]).to_vec(), value.to_vec())))
-                .collect()
-        })
+        self.rows(table, prefix).take(limit).collect()
+    }
+
+    /// Like [`Self::scan`], but reads each row when it is needed. The caller must stop at the first error.
+    pub(crate) fn rows(
+        &self,
+        table: &str,
+        prefix: &[u8],
+    ) -> impl Iterator<Item = Result<Row, KeyValueError>> + use<'_> {
+        let (cut, mut rows) = (row_key(table, &[]).len(), self.inner.db.scan_prefix(row_key(table, prefix)));
+        let rows = std::iter::from_fn(move || self.call_sled(|_| rows.next().transpose()).transpose());
+        rows.map(move |row| row.map(|(key, value)| (key.get(cut..).unwrap_or(&[]).to_vec(), value.to_vec())))
     }
 
     /// Returns the greatest key of a table, or `None` if the table is empty.
@@ -334,6 +341,16 @@ impl KeyValueStore {
     /// Converts an I/O error in the folder of the database.
     fn io_error(&self, source: io::Error) -> KeyValueError {
         KeyValueError::Io { path: self.inner.dir.clone(), source }
+    }
+}
+
+/// Calls a function of sled and converts its panics to errors.
+pub(crate) fn catch_panics<T>(call: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
+    match catch_unwind(AssertUnwindSafe(call)) {
+        Ok(Ok(value)) => Ok(value),
+        Ok(Err(sled::Error::Io(error))) => Err(error),
+        Ok(Err(error)) => Err(io::Error::other(error.to_string())),
+        Err(_) => Err(io::Error::other("the database panicked")),
     }
 }
 

@@ -22,7 +22,7 @@ use crate::log::SegmentLog;
 use crate::names::{self, Names};
 use crate::open::{self, OpenReport};
 use crate::reachable::{self, BlockLookup};
-use crate::read_part::RecentLocations;
+use crate::read_part::BufferPool;
 use crate::refs::{self, PreviousRef, Ref, RefMeta};
 use crate::staging::{Staging, StagingState};
 use crate::state::{Batch, KeyValueStore};
@@ -78,7 +78,7 @@ pub(crate) struct StoreInner {
     /// Changed only while `ops` is held, except for its permits.
     pub(crate) withheld: Mutex<WithheldBlocks>,
     pub(crate) index: Index,
-    pub(crate) recent_locations: RecentLocations,
+    pub(crate) buffers: BufferPool,
     pub(crate) state: KeyValueStore,
     pub(crate) report: OpenReport,
     pub(crate) closed: AtomicBool,
@@ -130,23 +130,23 @@ impl Store {
         self.inner.read_cid(cid, true, |_, entry| entry.refs > 0)
     }
 
-    /// Returns true if [`Self::get`] would return the block.
+    /// Returns true if [`Self::get`] would return the block. Does not access the disk.
     ///
     /// # Errors
-    /// The index cannot be read.
+    /// None, as the index is in memory.
     pub fn has(&self, cid: &Cid) -> Result<bool, Error> {
         Ok(self.size(cid)?.is_some())
     }
 
-    /// Returns the size of a block if a ref contains it, without reading the block.
+    /// Returns the size of a block if a ref contains it, without accessing the disk.
     ///
     /// # Errors
-    /// The index cannot be read.
+    /// None, as the index is in memory.
     pub fn size(&self, cid: &Cid) -> Result<Option<ByteCount>, Error> {
         if let Some(inline) = pop_dag::identity_data(cid) {
             return Ok(Some(ByteCount::of(inline)));
         }
-        let found = self.inner.find_block(cid, |_, entry| entry.refs > 0)?;
+        let found = self.inner.find_block(cid, |_, entry| entry.refs > 0);
         Ok(found.map(|entry| ByteCount::new(entry.len.into())))
     }
 
@@ -216,19 +216,26 @@ impl Store {
     /// # Errors
     /// The state database returns an error.
     pub fn ref_metas(&self) -> Result<Vec<RefMeta>, Error> {
-        let found = refs::list_meta(&self.inner.state)?.into_iter();
-        let last_readable = found.filter_map(|meta| self.inner.last_readable_ref(meta, Names::new()));
-        let mut metas: Vec<RefMeta> = last_readable.map(|(meta, _)| meta).collect();
+        let mut metas = self.scan_ref_metas().collect::<Result<Vec<_>, _>>()?;
         metas.sort_by_key(|found| (found.frequency, found.last_used));
         Ok(metas)
+    }
+
+    /// Returns the metadata of all refs in the order of their roots, and reads each when it is needed. It holds no lock, so
+    /// refs that change in the meantime may be missing. The caller must stop at the first error.
+    pub fn scan_ref_metas(&self) -> impl Iterator<Item = Result<RefMeta, Error>> {
+        let readable = |meta| self.inner.last_readable_ref(meta, Names::new()).map(|(meta, _)| meta);
+        refs::metas(&self.inner.state)
+            .filter_map(move |meta| meta.map(readable).map_err(Error::from).transpose())
     }
 
     /// Durably pins or unpins a ref. Pinned refs are never evicted.
     ///
     /// # Errors
-    /// There is no such ref, or an I/O error occurs.
+    /// There is no such ref, the store is closed, or an I/O error occurs.
     pub fn set_pinned(&self, root: &Cid, pinned: bool) -> Result<(), Error> {
         let _rows = self.inner.rows.lock();
+        self.inner.check_open()?;
         let old = refs::load_meta(&self.inner.state, root)?.ok_or(Error::NoRef { root: *root })?;
         let new = RefMeta { pinned, ..old.clone() };
         let mut batch = Batch::new();
@@ -312,7 +319,7 @@ impl BlockSource for Store {
         self.inner.read_part(cid, &range, |_, entry| entry.refs > 0).map_err(SourceError::new)
     }
 
-    /// Returns a part of a block from the page cache, if a part of the same block was recently read.
+    /// Returns a part of a block from the page cache.
     fn try_read_range(&self, cid: &Cid, range: Range<u64>) -> Option<Buf> {
         self.inner.try_read_part(cid, &range)
     }
@@ -345,9 +352,9 @@ impl StoreInner {
         &self,
         cid: &Cid,
         admit: impl Fn(&[u8], &BlockLocation) -> bool,
-    ) -> Result<Option<BlockLocation>, Error> {
+    ) -> Option<BlockLocation> {
         let key = reachable::block_key(cid);
-        Ok(self.index.get(&key)?.filter(|entry| admit(&key, entry)))
+        self.index.get(&key).filter(|entry| admit(&key, entry))
     }
 
     /// Reads a block if `admit` returns true for its location. If `verify` is true, a checksum mismatch is an error.
@@ -380,7 +387,7 @@ impl StoreInner {
         read: impl Fn(&BlockLocation) -> Result<Option<Buf>, Error>,
     ) -> Result<Option<Buf>, Error> {
         let read_once = || -> Result<_, Error> {
-            let Some(entry) = self.index.get(key)?.filter(|entry| admit(key, entry)) else { return Ok(None) };
+            let Some(entry) = self.index.get(key).filter(|entry| admit(key, entry)) else { return Ok(None) };
             Ok(Some((entry, read(&entry)?)))
         };
         match read_once()? {
@@ -404,7 +411,7 @@ impl StoreInner {
 
 impl BlockLookup for StoreInner {
     fn block_len(&self, key: &[u8]) -> Result<Option<u32>, Error> {
-        Ok(self.index.get(key)?.map(|entry| entry.len))
+        Ok(self.index.get(key).map(|entry| entry.len))
     }
 
     fn block_data(&self, key: &[u8]) -> Result<Option<Buf>, Error> {

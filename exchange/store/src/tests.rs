@@ -8,6 +8,7 @@ mod format;
 mod idle;
 mod model;
 mod refs;
+mod restart;
 mod tail;
 mod unlisted;
 mod verify;

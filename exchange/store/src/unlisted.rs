@@ -5,7 +5,7 @@
 
 use pop_dag::Cid;
 
-use crate::annotations::{TABLE, annotation_key};
+use crate::annotations::{TABLE, annotation_key, annotations};
 use crate::error::{Error, KeyValueError};
 use crate::refs::{self, Ref};
 use crate::staging::Staging;
@@ -38,17 +38,22 @@ impl Store {
     /// not pinned, and is not part of another ref.
     ///
     /// # Errors
-    /// The state database or the index returns an error.
+    /// The state database returns an error.
     pub fn is_unlisted(&self, root: &Cid) -> Result<bool, Error> {
         Ok(is_marked(&self.inner.state, root)?
             && refs::load_meta(&self.inner.state, root)?.is_some_and(|meta| !meta.pinned && !meta.complete)
-            && self.inner.find_block(root, |_, entry| entry.refs > 1)?.is_none())
+            && self.inner.find_block(root, |_, entry| entry.refs > 1).is_none())
     }
 }
 
 /// Returns whether a ref has the annotation.
 pub(crate) fn is_marked(state: &KeyValueStore, root: &Cid) -> Result<bool, KeyValueError> {
     Ok(state.get(TABLE, &annotation_key(root, ANNOTATION))?.is_some())
+}
+
+/// Returns whether any ref has the annotation.
+pub(crate) fn is_any_marked(state: &KeyValueStore) -> Result<bool, KeyValueError> {
+    Ok(annotations(state, ANNOTATION).next().transpose()?.is_some())
 }
 
 /// Adds the change of the annotation to the batch that commits a ref.

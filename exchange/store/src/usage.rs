@@ -62,7 +62,7 @@ impl Store {
     pub fn record_sent_bytes(&self, root: &Cid, bytes: ByteCount) -> Result<bool, Error> {
         let inner = &self.inner;
         let _rows = inner.rows.lock();
-        let Some(old) = refs::load_meta(&inner.state, root)? else { return Ok(false) };
+        let Some(old) = inner.load_used_ref(root)? else { return Ok(false) };
         let new = RefMeta { bytes_served: old.bytes_served.saturating_add(bytes), ..old.clone() };
         inner.cache.lock().update_revenue(&old, &new);
         let mut batch = Batch::new();
@@ -95,10 +95,15 @@ impl Store {
 }
 
 impl StoreInner {
+    /// Returns the ref whose use is to be recorded. A closed store has none, because its summary of the refs is saved.
+    fn load_used_ref(&self, root: &Cid) -> Result<Option<RefMeta>, Error> {
+        if self.check_open().is_ok() { Ok(refs::load_meta(&self.state, root)?) } else { Ok(None) }
+    }
+
     /// Records a transfer, or an access by the user. Returns whether it was counted as a use, or `None` if there is no such ref.
     fn record_ref_use(&self, root: &Cid, delivery: &CompletedTransfer<'_>) -> Result<Option<bool>, Error> {
         let _rows = self.rows.lock();
-        let Some(old) = refs::load_meta(&self.state, root)? else { return Ok(None) };
+        let Some(old) = self.load_used_ref(root)? else { return Ok(None) };
         let mut new = RefMeta {
             last_used: old.last_used.max(delivery.now),
             bytes_served: old.bytes_served.saturating_add(delivery.bytes),

@@ -99,8 +99,6 @@ impl HashBatch {
     }
 }
 
-/// The number of index entries that are read at a time.
-const PAGE: usize = 4096;
 /// The number of bytes after which `progress` is called.
 const PROGRESS_STEP: u64 = 4 << 20;
 
@@ -146,7 +144,7 @@ impl StoreInner {
         let records = ignore_damage(scan::list_records(segment))?.unwrap_or_default();
         for found in &records {
             let record = ignore_damage(scan::read_unchanged(segment, found))?.flatten();
-            let entry = self.index.get(&found.multihash)?;
+            let entry = self.index.get(&found.multihash);
             let entry = entry.filter(|entry| found.kind == PUT && entry.is_at(segment.id, found.offset));
             match (entry, record) {
                 (Some(entry), Some(record)) => batch_to_hash.push_block(found, entry, record)?,
@@ -179,31 +177,16 @@ impl StoreInner {
         // Records with damaged headers are not found by the scan, so the index is searched for blocks that should be
         // there.
         if met_bytes < live || !strays.is_empty() {
-            self.for_each_block(|key, entry| {
+            for (key, entry) in self.index.blocks() {
                 if entry.segment == segment.id && !met.contains(&entry.offset) {
                     strays.remove(&entry.offset);
                     suspects.push((key.into(), entry));
                 }
-                Ok(())
-            })?;
+            }
         }
         let strays = u64::try_from(strays.len()).unwrap_or(u64::MAX);
         verified.dead_damaged = verified.dead_damaged.saturating_add(strays);
         Ok(progress(verified.read))
-    }
-
-    /// Calls `visit` for each block in the index.
-    fn for_each_block(
-        &self,
-        mut visit: impl FnMut(&[u8], BlockLocation) -> Result<(), Error>,
-    ) -> Result<(), Error> {
-        let mut after = Vec::new();
-        loop {
-            let page = self.index.list_after(&after, PAGE)?;
-            let Some((last, _)) = page.last() else { return Ok(()) };
-            after.clone_from(last);
-            page.iter().try_for_each(|(key, entry)| visit(key, *entry))?;
-        }
     }
 
     /// Drops those `suspects` that are confirmed to be damaged, and updates their refs.
@@ -252,7 +235,7 @@ impl StoreInner {
     /// Checks a block again while no block can move, and removes it from the index if it is damaged.
     fn drop_if_damaged(&self, key: &BlockKey, entry: &BlockLocation) -> Result<bool, Error> {
         let mut writer = self.log.lock();
-        let now = self.index.get(key)?;
+        let now = self.index.get(key);
         if !now.is_some_and(|now| now.is_at(entry.segment, entry.offset)) {
             return Ok(false);
         }
@@ -265,7 +248,7 @@ impl StoreInner {
             Err(Error::Io { source, .. }) if is_damage(&source) => {}
             Err(error) => return Err(error),
         }
-        self.index.remove(key)?;
+        self.index.remove(key);
         self.log.mark_dead(&mut writer, entry, record::record_len(key.len(), entry.len));
         self.log.append_tombstone(&mut writer, key, entry)?;
         if let Some(segment) = self.log.table().get(&entry.segment) {
@@ -279,7 +262,8 @@ impl StoreInner {
         let _rows = self.rows.lock();
         let (mut batch, mut pairs) = (Batch::new(), Vec::new());
         let mut counts: HashMap<BlockKey, u32> = HashMap::new();
-        for old in refs::list_meta(&self.state)? {
+        for old in refs::metas(&self.state) {
+            let old = old?;
             let watched = LostBlockTracker { inner: self, lost, met: Mutex::default() };
             let reachable = ReachableBlocks::find(&[old.root], &watched)?;
             let met = watched.met.into_inner();
@@ -325,21 +309,24 @@ impl StoreInner {
         let id = refs::ref_id(&new.root);
         if !old.complete {
             let members = self.already_counted_blocks(old)?;
-            self.remove_ref_blocks(&id, members.keys().filter(|key| !reachable.blocks.contains_key(*key)))?;
+            self.remove_ref_blocks(&id, members.keys().filter(|key| !reachable.blocks.contains_key(*key)));
         }
-        reachable.blocks.iter().try_for_each(|(key, len)| self.index.add_ref_block(&id, key, *len))
+        reachable.blocks.iter().for_each(|(key, len)| self.index.add_ref_block(&id, key, *len));
+        Ok(())
     }
 
     /// Writes the ref counts of all blocks, and drops blocks without refs.
     fn write_ref_counts(&self, counts: &HashMap<BlockKey, u32>) -> Result<(), Error> {
         let mut unheld = Vec::new();
-        self.for_each_block(|key, entry| {
-            let refs = counts.get(key).copied().unwrap_or(0);
+        for (key, entry) in self.index.blocks() {
+            let refs = counts.get(&key[..]).copied().unwrap_or(0);
+            if refs != entry.refs {
+                self.update_ref_count(&key, |_| refs);
+            }
             if refs == 0 {
                 unheld.push(key.into());
             }
-            if refs == entry.refs { Ok(()) } else { self.update_ref_count(key, |_| refs) }
-        })?;
+        }
         self.drop_unused(unheld.into_iter()).map(drop)
     }
 }

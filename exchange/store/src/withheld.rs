@@ -69,7 +69,7 @@ impl Store {
         let own = u32::from(refs::load_meta(&self.inner.state, root)?.is_some());
         let mut below = Vec::new();
         for key in keys {
-            if self.inner.index.get(&key)?.is_none_or(|entry| entry.refs <= own) {
+            if self.inner.index.get(&key).is_none_or(|entry| entry.refs <= own) {
                 below.push(fingerprint(&key));
             }
         }

@@ -25,7 +25,7 @@ impl Removals {
         self.count.load(Ordering::SeqCst)
     }
 
-    /// Counts the removal of a block. Must be called before and after it, so that no concurrent reader caches the block.
+    /// Counts the removal of a block. The index must be locked for it, so that no concurrent reader caches the block.
     pub(crate) fn record(&self, multihash: &[u8]) {
         let count = self.count.fetch_add(1, Ordering::SeqCst).saturating_add(1);
         self.group(multihash).fetch_max(count, Ordering::SeqCst);

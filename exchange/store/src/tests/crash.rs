@@ -67,13 +67,13 @@ fn missing_or_damaged_index_is_rebuilt() {
     type Damage = fn(&Path);
     let cases: [(&str, Damage); 4] = [
         ("deleted", |index| fs::remove_dir_all(index).unwrap()),
-        ("garbage", |index| fs::write(index.join("db"), vec![0xa5; 70_000]).unwrap()),
+        ("garbage", |index| fs::write(index.join("table"), vec![0xa5; 70_000]).unwrap()),
         ("emptied", |index| {
             fs::remove_dir_all(index).unwrap();
             drop(sled::open(index).unwrap());
         }),
         ("cut", |index| {
-            let file = fs::File::options().write(true).open(index.join("db")).unwrap();
+            let file = fs::File::options().write(true).open(index.join("table")).unwrap();
             file.set_len(file.metadata().unwrap().len() / 2).unwrap();
         }),
     ];
@@ -87,10 +87,8 @@ fn missing_or_damaged_index_is_rebuilt() {
     }
 }
 
-/// Damage to the index after a clean shutdown may only be detected by the call that reads the damaged part. This call
-/// fails, and the next open rebuilds the index.
 #[test]
-fn index_is_rebuilt_at_the_next_open_after_damage_was_detected() {
+fn damage_in_any_part_of_the_index_is_detected_at_the_next_open() {
     let repo = tempfile::tempdir().unwrap();
     let leaves: Vec<Block> = (0..3000).map(|n| leaf(n, 20)).collect();
     let links: Vec<&Block> = leaves.iter().collect();
@@ -100,17 +98,13 @@ fn index_is_rebuilt_at_the_next_open_after_damage_was_detected() {
         commit(&store, &[&[&root], &links[..]].concat());
         store.close().unwrap();
     }
-    let db = repo.path().join("blocks/index/db");
+    let db = repo.path().join("blocks/index/table");
     let len = fs::metadata(&db).unwrap().len();
     for at in (0..8).map(|eighth| len / 8 * eighth) {
         let file = fs::File::options().write(true).open(&db).unwrap();
         std::os::unix::fs::FileExt::write_all_at(&file, &[0xa5; 5000], at).unwrap();
         let store = Store::open(repo.path(), crate::Options::default()).unwrap();
-        let all = links.iter().all(|leaf| store.get(leaf.cid()).is_ok_and(|data| data.is_some()));
-        let _ = store.close();
-        drop(store);
-        let store = Store::open(repo.path(), crate::Options::default()).unwrap();
-        assert!(all || store.open_report().rebuilt, "at {at} of {len}");
+        assert!(store.open_report().rebuilt, "at {at} of {len}");
         assert!(contains_all(&store, &links), "at {at} of {len}");
         store.close().unwrap();
     }

@@ -35,7 +35,7 @@ fn test_store_with(options: Options) -> TestStore {
 
 impl TestStore {
     fn entry(&self, block: &Block) -> crate::index::BlockLocation {
-        self.store.inner.index.get(&block.cid().hash().to_bytes()).unwrap().unwrap()
+        self.store.inner.index.get(&block.cid().hash().to_bytes()).unwrap()
     }
 
     /// Changes a byte of a block's record.

@@ -28,7 +28,6 @@ fn parts_are_read_without_waiting_only_while_their_block_is_visible() {
     let store = open(repo.path());
     let a = leaf(1, 100);
     commit(&store, &[&a]);
-    assert_eq!(store.try_read_range(a.cid(), 4..20), None, "the location is unknown");
     assert_eq!(store.read_range(a.cid(), 0..4).unwrap(), Some(a.data().slice(..4)));
     // Some file systems cannot read without waiting.
     assert!(store.try_read_range(a.cid(), 4..20).is_none_or(|part| part == a.data().slice(4..20)));

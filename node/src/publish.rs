@@ -42,8 +42,8 @@ pub(crate) async fn publish_roots(node: NodeState, key: Keypair, stop: Cancellat
 /// Returns the complete roots that the operator has added, or `None` if the store cannot be read.
 async fn pinned_roots(node: &NodeState) -> Option<Vec<Cid>> {
     let store = node.store.clone();
-    let refs = node.pool.run(move || store.refs()).await.ok()?.ok()?;
-    Some(refs.into_iter().filter(|found| found.pinned && found.complete).map(|found| found.root).collect())
+    let refs = node.pool.run(move || store.pinned_ref_metas()).await.ok()?.ok()?;
+    Some(refs.into_iter().filter(|found| found.complete).map(|found| found.root).collect())
 }
 
 /// Publishes all roots that are due to one index.

@@ -156,8 +156,7 @@ impl BackupContent {
 
     /// Adds the pinned roots, and the state of the public store.
     fn add_public(&mut self, store: &Store) -> Result<()> {
-        let pinned: Vec<Cid> =
-            store.ref_metas()?.into_iter().filter(|found| found.pinned).map(|found| found.root).collect();
+        let pinned: Vec<Cid> = store.pinned_ref_metas()?.into_iter().map(|found| found.root).collect();
         self.pinned = pinned.iter().map(ToString::to_string).collect();
         self.tables = read_tables(&store.state())?;
         if self.tables.remove(TX_TABLE).is_some() {

@@ -154,7 +154,7 @@ impl SharedState {
     /// Adds the roots that were pinned or have changed to the index, and removes the others. Blocks the thread.
     fn update(&self, cancel: &Cancel) -> Result<(), pop_store::Error> {
         let deny_version = self.deny.version();
-        let pinned = self.store.ref_metas()?.into_iter().filter(|meta| meta.pinned);
+        let pinned = self.store.pinned_ref_metas()?.into_iter();
         let mut pinned: HashMap<u64, _> =
             pinned.map(|meta| (self.hasher.hash_one(meta.root), (meta.root, meta.size))).collect();
         {

@@ -6,8 +6,14 @@ use pop_store::{Ref, Store};
 
 /// Returns all stored files and directories with this name. Blocks the thread.
 pub fn find_by_name(store: &Store, name: &str) -> Result<Vec<FindResult>> {
-    let refs = store.refs()?;
-    Ok(refs.iter().flat_map(|found| matching_entries(found, name)).collect())
+    let named = store.scan_ref_metas().filter(|meta| !meta.as_ref().is_ok_and(|meta| meta.names == 0));
+    let mut named = named.collect::<std::result::Result<Vec<_>, _>>()?;
+    named.sort_by_key(|meta| (meta.frequency, meta.last_used));
+    let mut results = Vec::new();
+    for meta in named {
+        results.extend(store.get_ref(&meta.root)?.iter().flat_map(|found| matching_entries(found, name)));
+    }
+    Ok(results)
 }
 
 /// Returns the entries of one root that match the name.

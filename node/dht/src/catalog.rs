@@ -61,8 +61,8 @@ impl Catalog {
         if terms == self.terms && totals == self.totals && now.abs_diff(self.checked_at) < CHECK_INTERVAL {
             return Ok(false);
         }
-        let mut roots = self.store.ref_metas()?;
-        roots.retain(|meta| meta.pinned && meta.complete && self.allows(&meta.root));
+        let mut roots = self.store.pinned_ref_metas()?;
+        roots.retain(|meta| meta.complete && self.allows(&meta.root));
         let positions: HashSet<_> = roots.iter().map(|meta| key_of(&meta.root).position).collect();
         if terms != self.terms || !positions.is_superset(&self.listed) {
             schedule.clear_keys(now);

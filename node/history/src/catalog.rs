@@ -113,7 +113,7 @@ impl Summaries {
             Some(known) => known,
             None => {
                 let summarize = |meta: RefMeta| Ok((key(&meta), RootSummary::read(store, &meta, None)?));
-                (store.ref_metas()?.into_iter().map(summarize).collect::<Result<_>>()?, Vec::new())
+                (store.scan_ref_metas().map(|meta| summarize(meta?)).collect::<Result<_>>()?, Vec::new())
             }
         };
         for root in changed {

@@ -52,8 +52,7 @@ pub async fn create(node: &BackupSource<'_>, url: &str, progress: &Reporter) -> 
 async fn copy(node: &BackupSource<'_>, backup: &BackingStore, progress: &Reporter) -> Result<ContentBackup> {
     let listing = backup.list().await?;
     let store = node.store.clone();
-    let refs = node.pool.run(move || store.ref_metas()).await??;
-    let pinned: Vec<RefMeta> = refs.into_iter().filter(|found| found.pinned).collect();
+    let pinned: Vec<RefMeta> = node.pool.run(move || store.pinned_ref_metas()).await??;
     let (complete, incomplete): (Vec<_>, Vec<_>) = pinned.into_iter().partition(|found| found.complete);
     let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     let total = complete.iter().map(|found| found.size.get()).fold(0, u64::saturating_add);

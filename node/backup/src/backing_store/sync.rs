@@ -261,9 +261,8 @@ impl BackedContent {
         let store = self.0.store.clone();
         let read = move || {
             let pinned = store
-                .ref_metas()?
+                .pinned_ref_metas()?
                 .into_iter()
-                .filter(|found| found.pinned)
                 .map(|found| (found.root, PinnedRoot { size: found.size, is_complete: found.complete }));
             let private = private.store().map(Store::ref_metas).transpose()?.unwrap_or_default();
             Ok::<_, SyncError>(LocalRoots {

@@ -67,7 +67,7 @@ pub(crate) async fn fetch_popular(
     budget: &mut CopyQuotas,
 ) -> usize {
     let (reports, reporters) = collect_reports(state).await;
-    let own_uses = incomplete_root_uses(state).await;
+    let own_uses = incomplete_root_uses(state, reporters.keys().copied().collect()).await;
     let (own, mut fetched) = (state.shared.net.local_peer_id(), 0);
     for found in rank_roots(&reports, &own_uses) {
         if !is_wanted(state, &found).await {
@@ -124,13 +124,16 @@ async fn collect_reports(state: &ReplicationState) -> (Vec<PopularityReport>, Re
     (reports, reporters)
 }
 
-/// Returns how often each root was used that this node stores only in part.
-async fn incomplete_root_uses(state: &ReplicationState) -> HashMap<Cid, u64> {
-    let refs = state.shared.with_store(move |store| store.ref_metas()).await;
-    let refs = refs.unwrap_or_else(|_| Ok(Vec::new())).unwrap_or_default();
-    // Retrieving a part is a use that is not counted in the frequency.
-    let partial = refs.into_iter().filter(|found| !found.complete);
-    partial.map(|found| (found.root, found.frequency.saturating_add(1))).collect()
+/// Returns how often each of these roots was used, if this node stores it only in part.
+async fn incomplete_root_uses(state: &ReplicationState, roots: Vec<Cid>) -> HashMap<Cid, u64> {
+    let read = move |store: &Store| {
+        let refs = roots.iter().filter_map(|root| store.ref_meta(root).ok().flatten());
+        // Retrieving a part is a use that is not counted in the frequency.
+        refs.filter(|found| !found.complete)
+            .map(|found| (found.root, found.frequency.saturating_add(1)))
+            .collect()
+    };
+    state.shared.with_store(read).await.unwrap_or_default()
 }
 
 /// Returns whether a popular root is missing and not withheld, and the eviction policy would keep it.

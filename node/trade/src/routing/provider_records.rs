@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use pop_dag::Cid;
 use pop_net::MAX_KEYS_PER_PROVIDER;
-use pop_store::Ref;
+use pop_store::Store;
 use tokio::time::sleep;
 
 use super::publication::PublicationSchedule;
@@ -36,8 +36,7 @@ pub(crate) async fn publish_to_dht(shared: Arc<Shared>) {
 /// Publishes the DHT records that are due, one after the other. Stops if no peer stores them, and continues with the
 /// next call.
 pub(crate) async fn publish_due(shared: &Shared, schedule: &mut PublicationSchedule) {
-    let Ok(Ok(refs)) = shared.with_store(move |store| store.refs()).await else { return };
-    let roots = published_roots(refs);
+    let Ok(Ok(roots)) = shared.with_store(published_roots).await else { return };
     loop {
         let due = schedule.due_roots(&roots, Instant::now());
         if due.is_empty() {
@@ -56,34 +55,34 @@ pub(crate) async fn publish_due(shared: &Shared, schedule: &mut PublicationSched
 }
 
 /// Returns the roots that this node publishes in the distributed hash table: complete ones, first the pinned and then
-/// the last used. Other nodes store a limited number of records for each peer.
-fn published_roots(mut refs: Vec<Ref>) -> Vec<Cid> {
+/// the last used. Other nodes store a limited number of records for each peer. Blocks the thread.
+fn published_roots(store: &Store) -> Result<Vec<Cid>, pop_store::Error> {
+    let mut refs = store.pinned_ref_metas()?;
     refs.retain(|found| found.complete);
-    refs.sort_by_key(|found| Reverse((found.pinned, found.last_used)));
-    refs.into_iter().map(|found| found.root).take(MAX_KEYS_PER_PROVIDER).collect()
+    refs.sort_by_key(|found| Reverse(found.last_used));
+    refs.extend(store.recent_ref_metas(MAX_KEYS_PER_PROVIDER)?);
+    Ok(refs.into_iter().map(|found| found.root).take(MAX_KEYS_PER_PROVIDER).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use pop_dag::{Block, Codec};
+    use pop_store::Ref;
 
     use super::*;
 
     #[test]
     fn pinned_and_recently_used_roots_are_published_first() {
-        let found = |n: u8, pinned, last_used, complete| Ref {
-            pinned,
-            last_used,
-            complete,
-            ..Ref::new(*Block::of(Codec::Raw, vec![n].into()).cid())
-        };
-        let refs = vec![
-            found(1, false, 9, true),
-            found(2, false, 8, true),
-            found(3, true, 1, true),
-            found(4, true, 9, false),
-        ];
-        let expected: Vec<Cid> = [3, 1, 2].map(|n| found(n, true, 0, true).root).to_vec();
-        assert_eq!(published_roots(refs), expected);
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path(), pop_store::Options::default()).unwrap();
+        let block = |n: u8| Block::of(Codec::Raw, vec![n].into());
+        let staging = store.stage("test").unwrap();
+        // The fourth root stays incomplete.
+        (1..=3).for_each(|n| staging.put(&block(n)).unwrap());
+        let found = |(n, pinned, last_used)| Ref { pinned, last_used, ..Ref::new(*block(n).cid()) };
+        staging
+            .commit_all([(1, false, 9), (2, false, 8), (3, true, 1), (4, true, 9)].map(found).into())
+            .unwrap();
+        assert_eq!(published_roots(&store).unwrap(), [3, 1, 2].map(|n| *block(n).cid()));
     }
 }

@@ -8,7 +8,7 @@ pub mod process;
 use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
-use std::os::fd::OwnedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use rustix::fs::{Mode, RawMode};
@@ -62,6 +62,11 @@ pub fn create_fifo(path: &Path) -> io::Result<()> {
 /// The system does not have this kind of socket, or no free descriptor.
 pub fn open_socket(family: AddressFamily, kind: SocketType) -> io::Result<OwnedFd> {
     system::open_socket(family, kind)
+}
+
+/// Limits the bytes in a TCP socket that are not yet on their way. Does nothing on macOS, or if the system refuses.
+pub fn limit_unsent_bytes(socket: BorrowedFd<'_>, limit: u32) {
+    system::limit_unsent_bytes(socket, limit);
 }
 
 /// Returns the host name of this machine, or `None` if the system does not provide it.

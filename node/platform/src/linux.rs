@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, IoSliceMut};
 use std::num::NonZeroU64;
-use std::os::fd::OwnedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use rustix::fs::{Advice, CWD, Mode};
@@ -29,6 +29,11 @@ pub(crate) fn create_fifo(path: &Path) -> io::Result<()> {
 /// Opens a socket with `SOCK_CLOEXEC`.
 pub(crate) fn open_socket(family: AddressFamily, kind: SocketType) -> io::Result<OwnedFd> {
     Ok(rustix::net::socket_with(family, kind, SocketFlags::CLOEXEC, None)?)
+}
+
+/// Sets `TCP_NOTSENT_LOWAT`.
+pub(crate) fn limit_unsent_bytes(socket: BorrowedFd<'_>, limit: u32) {
+    let _ = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(limit);
 }
 
 /// Reads the host name from `/proc`, as an image may contain no other program.

@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io;
 use std::num::NonZeroU64;
-use std::os::fd::OwnedFd;
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::path::Path;
 use std::process::Command;
 
@@ -21,6 +21,9 @@ pub(crate) const fn start_write_back(_: &File, _: u64, _: NonZeroU64) {}
 pub(crate) fn read_cached(_: &File, _: u64, _: &mut [u8]) -> io::Result<()> {
     Err(io::ErrorKind::WouldBlock.into())
 }
+
+/// Does nothing.
+pub(crate) fn limit_unsent_bytes(_: BorrowedFd<'_>, _: u32) {}
 
 /// Runs `mkfifo`, because `rustix` has no such call for macOS.
 pub(crate) fn create_fifo(path: &Path) -> io::Result<()> {

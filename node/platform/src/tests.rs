@@ -80,3 +80,12 @@ fn modes_keep_their_type_and_permissions() {
     assert_eq!(to_raw_mode(0o120_755), 0o120_755);
     assert_eq!(mode_bits(Mode::from_raw_mode(to_raw_mode(0o027))), 0o027);
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn only_linux_limits_the_unsent_bytes() {
+    let socket = open_socket(AddressFamily::INET, SocketType::STREAM).unwrap();
+    limit_unsent_bytes(std::os::fd::AsFd::as_fd(&socket), 4096);
+    portable::limit_unsent_bytes(std::os::fd::AsFd::as_fd(&socket), 1);
+    assert_eq!(socket2::SockRef::from(&socket).tcp_notsent_lowat().unwrap(), 4096);
+}

@@ -4,6 +4,7 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
@@ -42,8 +43,6 @@ struct Variants {
     /// The most recently requested first.
     entries: Vec<Arc<Entry>>,
     last_use: u64,
-    /// The clock at the last change.
-    version: u64,
     rows: u32,
 }
 
@@ -65,7 +64,7 @@ impl Entries {
                 table.changed.insert(key, rows);
             } else {
                 table.memory += memory(&entries);
-                table.by_key.insert(key, Variants { entries, last_use: 0, version: 0, rows });
+                table.by_key.insert(key, Variants { entries, last_use: 0, rows });
             }
         }
         Ok(Self { table: Mutex::new(table), max_memory })
@@ -73,17 +72,16 @@ impl Entries {
 
     /// Returns the entries of a key, the newest first, and counts that as a use.
     pub(crate) fn get(&self, key: &Key) -> Vec<Arc<Entry>> {
-        self.table.lock().use_key(key).map(|variants| variants.entries.clone()).unwrap_or_default()
+        let table = &mut *self.table.lock();
+        table.clock += 1;
+        let Some(variants) = table.by_key.get_mut(key) else { return Vec::new() };
+        variants.last_use = table.clock;
+        variants.entries.clone()
     }
 
-    /// Returns a number that changes with the entries of a key and with their parts; `None` if there are none.
-    pub(crate) fn version(&self, key: &Key) -> Option<u64> {
-        self.table.lock().by_key.get(key).map(|variants| variants.version)
-    }
-
-    /// Counts a use of a key, and returns whether its entries still have this version.
-    pub(crate) fn use_if_unchanged(&self, key: &Key, version: u64) -> bool {
-        self.table.lock().use_key(key).is_some_and(|variants| variants.version == version)
+    /// Returns a number that is less than [`Entry::changed_at`] after the next change of an entry.
+    pub(crate) fn clock(&self) -> u64 {
+        self.table.lock().clock
     }
 
     pub(crate) fn all(&self) -> Vec<Arc<Entry>> {
@@ -179,13 +177,6 @@ impl Entries {
 }
 
 impl EntryTable {
-    fn use_key(&mut self, key: &Key) -> Option<&Variants> {
-        self.clock += 1;
-        let variants = self.by_key.get_mut(key)?;
-        variants.last_use = self.clock;
-        Some(variants)
-    }
-
     /// Changes the entries of a key, and keeps the totals.
     fn change(&mut self, key: &Key, change: impl FnOnce(&mut Vec<Arc<Entry>>)) {
         self.clock += 1;
@@ -193,8 +184,8 @@ impl EntryTable {
         let variants =
             self.by_key.entry(*key).or_insert_with(|| Variants { last_use, ..Variants::default() });
         let before = memory(&variants.entries);
+        variants.entries.iter().for_each(|entry| entry.changed_at.store(self.clock, Ordering::Release));
         change(&mut variants.entries);
-        variants.version = self.clock;
         self.memory = self.memory - before + memory(&variants.entries);
         if before > 0 || !variants.entries.is_empty() {
             self.changed.entry(*key).or_insert(variants.rows);

@@ -39,6 +39,8 @@ pub(crate) struct Entry {
     pub(crate) memory: usize,
     /// The last state of the records in which no purge applied to this entry.
     pub(crate) unpurged_at: AtomicU64,
+    /// The clock of the table when this entry was removed, or when its parts or the other entries of its key last changed.
+    pub(crate) changed_at: AtomicU64,
 }
 
 /// An entry as it is written to disk.
@@ -77,6 +79,7 @@ impl Entry {
             selector: Selector::new(headers, &request.headers),
             memory: memory(request.target.as_str(), &head, &parts),
             unpurged_at: AtomicU64::new(u64::MAX),
+            changed_at: AtomicU64::new(0),
             status,
             head,
             freshness,
@@ -98,6 +101,7 @@ impl Entry {
             freshness: Freshness::admit(RequestTraits::default(), status, &headers, times).ok()?,
             memory: memory(&target, &head, &parts),
             unpurged_at: AtomicU64::new(u64::MAX),
+            changed_at: AtomicU64::new(0),
             key,
             zone,
             target,

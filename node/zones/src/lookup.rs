@@ -13,7 +13,7 @@ use crate::fetch::{Fetch, FetchOutcome, Fetched};
 use crate::flights::{Flight, FlightKey};
 use crate::request::ZoneRequest;
 use crate::response::{self, Planned};
-use crate::reuse::FreshHit;
+use crate::reuse;
 use crate::rules::freshness::Reuse;
 
 /// The number of fetches that a request waits for: one that shows the `Vary`, one that fails, and one for its variant.
@@ -64,14 +64,14 @@ impl<'a> Lookup<'a> {
     /// Returns the response. If the future is dropped, fetches go on.
     pub(crate) async fn respond(&mut self) -> Result<Response<Body>, Failure> {
         for _ in 0..MAX_ROUNDS {
-            let version = self.cache.entries.version(&self.request.key);
+            let clock = self.cache.entries.clock();
             let found = self.find();
             let reuse = found
                 .entry
                 .as_ref()
                 .map(|entry| (entry, entry.freshness.reuse(self.request.traits, found.at)));
             let result = match reuse {
-                Some((entry, Reuse::Fresh)) => self.fresh_hit(entry, version).await.map(Some),
+                Some((entry, Reuse::Fresh)) => self.fresh_hit(entry, clock).await.map(Some),
                 Some((entry, Reuse::WhileRevalidating)) => {
                     self.fetch_in_background(&found);
                     self.trace.is_stale = true;
@@ -118,17 +118,12 @@ impl<'a> Lookup<'a> {
         }
     }
 
-    /// Answers from a fresh entry, and lets the gateway repeat a plain hit. `version` is from before the entry was found.
-    async fn fresh_hit(
-        &mut self,
-        entry: &Arc<Entry>,
-        version: Option<u64>,
-    ) -> Result<Response<Body>, Failure> {
+    /// Answers from a fresh entry, and lets the gateway repeat a plain hit. `clock` is from before the entry was found.
+    async fn fresh_hit(&mut self, entry: &Arc<Entry>, clock: u64) -> Result<Response<Body>, Failure> {
         let mut response = self.hit(entry).await?;
-        let (cache, zone, entry) =
-            (Arc::clone(self.cache), Arc::clone(&self.request.zone), Arc::clone(entry));
-        if let Some(version) = version.filter(|_| self.trace.forward.is_none() && !self.trace.is_stale)
-            && let Some(reusable) = (FreshHit { cache, zone, entry, version }).into_reusable()
+        if self.trace.forward.is_none()
+            && !self.trace.is_stale
+            && let Some(reusable) = reuse::offer(self.cache, &self.request.zone, entry, clock)
         {
             response.extensions_mut().insert(reusable);
         }

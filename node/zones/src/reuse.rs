@@ -1,6 +1,7 @@
 //! Hits that the gateway sends again by itself, and the check before each of these uses.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use http::StatusCode;
@@ -14,46 +15,52 @@ use crate::purge;
 use crate::rules::freshness::{RequestTraits, Reuse};
 use crate::zone::ActiveZone;
 
-/// A fresh entry that has answered a request.
-pub(crate) struct FreshHit {
-    pub(crate) cache: Arc<Cache>,
-    pub(crate) zone: Arc<ActiveZone>,
-    pub(crate) entry: Arc<Entry>,
-    /// The version of the entries of its key when it was selected among them.
-    pub(crate) version: u64,
-}
-
-/// A [`FreshHit`] whose body is one ref.
+/// A fresh entry that has answered a request, and whose body is one ref.
 struct StoredHit {
-    hit: FreshHit,
+    cache: Arc<Cache>,
+    zone: Arc<ActiveZone>,
+    entry: Arc<Entry>,
     root: Cid,
+    /// The clock of the table from before the entry was selected among those of its key.
+    clock: u64,
+    /// The age in seconds at which the last use was counted for eviction. One in a second is all that counts.
+    used_at: AtomicU64,
 }
 
-impl FreshHit {
-    /// Returns the permission to send the response again, if its body is one ref and the gateway can tell its variants apart.
-    pub(crate) fn into_reusable(self) -> Option<ReusableResponse> {
-        let is_keyed = self.entry.selector.names.iter().all(|name| KEYED_HEADERS.contains(&name.as_str()));
-        let (root, size) = self.entry.parts.state.lock().only_ref()?;
-        (is_keyed && self.entry.status == StatusCode::OK).then(|| ReusableResponse {
-            root,
-            size,
-            entry: Arc::new(StoredHit { hit: self, root }),
-        })
-    }
+/// Returns the permission to send a hit again, if its body is one ref and the gateway can tell its variants apart.
+pub(crate) fn offer(
+    cache: &Arc<Cache>,
+    zone: &Arc<ActiveZone>,
+    entry: &Arc<Entry>,
+    clock: u64,
+) -> Option<ReusableResponse> {
+    let is_keyed = entry.selector.names.iter().all(|name| KEYED_HEADERS.contains(&name.as_str()));
+    let (root, size) =
+        entry.parts.state.lock().only_ref().filter(|_| is_keyed && entry.status == StatusCode::OK)?;
+    let (cache, zone, entry) = (Arc::clone(cache), Arc::clone(zone), Arc::clone(entry));
+    let hit = StoredHit { cache, zone, entry, root, clock, used_at: AtomicU64::new(u64::MAX) };
+    Some(ReusableResponse { root, size, entry: Arc::new(hit) })
 }
 
 impl ReusableEntry for StoredHit {
     fn age_if_current(&self) -> Option<Duration> {
-        let (FreshHit { cache, zone, entry, version }, now) = (&self.hit, SystemTime::now());
-        let is_current = entry.freshness.reuse(RequestTraits::default(), now) == Reuse::Fresh
-            && cache.entries.use_if_unchanged(&entry.key, *version)
-            && !purge::is_purged(&cache.records, &zone.config, entry);
-        is_current.then(|| entry.freshness.age(now))
+        let (Self { cache, zone, entry, .. }, now) = (self, SystemTime::now());
+        if entry.freshness.reuse(RequestTraits::default(), now) != Reuse::Fresh
+            || entry.changed_at.load(Ordering::Acquire) > self.clock
+            || purge::is_purged(&cache.records, &zone.config, entry)
+        {
+            return None;
+        }
+        let age = entry.freshness.age(now);
+        if self.used_at.swap(age.as_secs(), Ordering::Relaxed) != age.as_secs() {
+            cache.entries.get(&entry.key);
+            cache.record_use(self.root);
+        }
+        Some(age)
     }
 
     fn record_hit(&self, size: ByteCount) {
-        self.hit.cache.record_use(self.root);
-        let stats = &mut *self.hit.zone.stats.lock();
+        let stats = &mut *self.zone.stats.lock();
         (stats.requests, stats.hits) = (stats.requests + 1, stats.hits + 1);
         stats.saved = stats.saved.saturating_add(size);
     }

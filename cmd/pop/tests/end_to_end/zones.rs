@@ -180,3 +180,29 @@ fn mistakes_change_nothing_and_a_missing_gateway_is_named() {
     }
     assert_eq!(node.call(&["zone", "list"]).unwrap().as_array().unwrap().len(), 1);
 }
+
+#[test]
+fn repeated_hits_are_counted_and_end_with_a_purge_a_removal_or_a_new_setting() {
+    let (first, second, mut node) = (start_origin("a"), start_origin("b"), Node::start(&GATEWAY).unwrap());
+    node.call(&["zone", "add", "a.example", "--origin", &first.url()]).unwrap();
+    let paths = ["/purged", "/removed", "/moved"];
+    let bodies = paths.map(|path| get(&node, path));
+    // All bodies are stored afterwards.
+    node.stop().unwrap();
+    node.start_daemon().unwrap();
+    for _ in 0..4 {
+        assert_eq!(paths.map(|path| get(&node, path)), bodies);
+    }
+    let listed = &node.call(&["zone", "list"]).unwrap()[0];
+    assert_eq!([&listed["requests"], &listed["hits"], &listed["saved"]], [12, 12, 4 * bodies.concat().len()]);
+
+    node.call(&["zone", "purge", "a.example", "/purged"]).unwrap();
+    assert_eq!(get(&node, "/purged"), "a /purged 4");
+    let root = pop_dag::Block::of(pop_dag::Codec::Raw, bodies[1].clone().into()).cid().to_string();
+    let by_cid = || request(&node, &format!("GET /ipfs/{root}"), "host: 127.0.0.1").head.status;
+    assert_eq!([by_cid(), by_cid(), by_cid()], [200; 3]);
+    node.call(&["rm", &root]).unwrap();
+    assert_eq!((by_cid(), get(&node, "/removed").as_str()), (404, "a /removed 5"));
+    node.call(&["zone", "add", "a.example", "--origin", &second.url()]).unwrap();
+    assert_eq!(get(&node, "/moved"), "b /moved 1");
+}

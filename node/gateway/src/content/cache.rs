@@ -17,7 +17,7 @@ use crate::content::media_type::DetectedType;
 use crate::content::resolve::ResolvedPath;
 
 /// The maximum size of a cached block. Larger blocks are rarely read, and the disk read dominates their cost.
-const MAX_BLOCK: ByteCount = ByteCount::new(64 << 10);
+pub(super) const MAX_BLOCK: ByteCount = ByteCount::new(64 << 10);
 /// The memory limit for cached blocks.
 const BLOCK_MEMORY: ByteCount = ByteCount::new(24 << 20);
 /// The memory limit for resolved paths.

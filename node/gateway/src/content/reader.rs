@@ -118,6 +118,19 @@ impl ContentReader {
         Self::new(gateway, RetrievalRequest { only_backing_store: !may_fetch, ..request }, may_retrieve)
     }
 
+    /// Creates a reader for a stored file that is its own root. Nothing is retrieved.
+    pub(crate) fn for_stored(gateway: Arc<GatewayState>, root: Cid) -> Self {
+        let request = RetrievalRequest {
+            root,
+            path: Vec::new(),
+            what: DagScope::Entity,
+            bytes: None,
+            cdn_loop: String::new(),
+            only_backing_store: true,
+        };
+        Self::with_deadline(gateway, request, RetrievalPolicy::Never, None)
+    }
+
     /// Creates a reader for a file of a site, whose missing blocks are retrieved for every client.
     pub(crate) fn for_site(gateway: Arc<GatewayState>, request: RetrievalRequest) -> Self {
         let deadline = Instant::now().checked_add(head_timeout(&gateway));

@@ -7,9 +7,10 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use pop_dag::{BlockSource, Buf, Cid, SourceError, identity_data};
+use pop_dag::{Block, BlockSource, Buf, Cid, SourceError, identity_data};
 use pop_units::ByteCount;
 
+use crate::content::cache;
 use crate::content::reader::{ContentReader, ReadError};
 use crate::error::HttpError;
 use crate::state::GatewayState;
@@ -49,7 +50,7 @@ impl<'a> RequestBlocks<'a> {
         Self { reader, source: Some(source), uses_cache: false, is_cancelled: None, quota }
     }
 
-    /// Creates a source that contains only the cached blocks, and the parts of blocks that can be read without waiting.
+    /// Creates a source that contains only the cached blocks, and the small blocks and parts that can be read without waiting.
     pub(crate) const fn from_cache(reader: &'a ContentReader) -> Self {
         let quota = Cell::new((MAX_BLOCKS, MAX_BYTES));
         Self { reader, source: None, uses_cache: true, is_cancelled: None, quota }
@@ -119,13 +120,24 @@ impl<'a> RequestBlocks<'a> {
         if let Some(block) = state.cache.block(cid, version) {
             return Ok(Some(block));
         }
-        let Some(source) = self.source else { return Ok(None) };
-        let block = source.block(cid)?;
+        let block = match self.source {
+            Some(source) => source.block(cid)?,
+            None => read_small_block(&*state.content.blocks(), cid),
+        };
         if let Some(block) = &block {
             state.cache.insert_block(cid, block, version);
         }
         Ok(block)
     }
+}
+
+/// Returns a stored block if it is small and can be read without waiting.
+fn read_small_block(blocks: &dyn BlockSource, cid: &Cid) -> Option<Buf> {
+    let data = blocks
+        .try_read_range(cid, 0..cache::MAX_BLOCK.get())
+        .filter(|part| ByteCount::of(part) < cache::MAX_BLOCK)?;
+    // The store does not check a part.
+    Block::verify(*cid, data).ok().map(|block| block.data().clone())
 }
 
 /// Returns a block, or an error if it is missing. The block of an identity CID is decoded from the CID itself.
@@ -169,7 +181,7 @@ impl BlockSource for RequestBlocks<'_> {
 
 #[cfg(test)]
 mod tests {
-    use pop_dag::{Block, Codec, MemoryBlocks};
+    use pop_dag::{Codec, MemoryBlocks};
 
     use super::*;
     use crate::settings::{GatewaySettings, ListSettings};
@@ -187,6 +199,27 @@ mod tests {
             let [start, end] = [range.start, range.end].map(|at| usize::try_from(at).unwrap());
             Ok(Some(self.0.data().slice(start..end)))
         }
+    }
+
+    /// A source that has the same bytes in the page cache for each CID.
+    struct Cached(Buf);
+
+    impl BlockSource for Cached {
+        fn block(&self, _: &Cid) -> Result<Option<Buf>, SourceError> {
+            Err(SourceError::new("this would block"))
+        }
+
+        fn try_read_range(&self, _: &Cid, range: Range<u64>) -> Option<Buf> {
+            Some(self.0.slice(..self.0.len().min(range.end.try_into().unwrap())))
+        }
+    }
+
+    #[test]
+    fn only_small_and_undamaged_blocks_are_read_without_waiting() {
+        let [small, large] = [100, 100_000].map(|size| Block::of(Codec::Raw, vec![1; size].into()));
+        assert_eq!(read_small_block(&Cached(small.data().clone()), small.cid()).as_ref(), Some(small.data()));
+        assert_eq!(read_small_block(&Cached(vec![2; 100].into()), small.cid()), None);
+        assert_eq!(read_small_block(&Cached(large.data().clone()), large.cid()), None);
     }
 
     #[test]

@@ -29,6 +29,7 @@ use crate::memory::MemoryBudget;
 use crate::request::client;
 use crate::request::host::{self, RequestHost};
 use crate::request::range::{self, RequestedRange};
+use crate::response::body;
 use crate::response::file::{self, SentFile};
 use crate::server::{NoTimeLimit, ServedRoot};
 use crate::state::GatewayState;
@@ -45,6 +46,9 @@ const SHARDS: usize = 4;
 const ENTRY_OVERHEAD: usize = 1024;
 /// The memory of a header without its value, in bytes.
 const HEADER_OVERHEAD: usize = 112;
+
+/// The length of the longest header value that is copied for an entry. The longer ones are mostly the same for all.
+const MAX_PACKED: usize = 200;
 
 /// The table of prepared responses.
 pub(crate) struct PreparedResponses {
@@ -118,8 +122,13 @@ impl<'a> PlainRequest<'a> {
             None => None,
         };
         let range = prepared.select_range(&head.headers)?;
-        let body = match prepared.data.get() {
-            Some(data) => slice(data, &range),
+        let data = match prepared.data.get() {
+            Some(data) => Some(slice(data, &range)),
+            None if prepared.fits_in_memory() => None,
+            None => body::read_short_range(self.state, &prepared.file.cid, range.clone()),
+        };
+        let body = match data {
+            Some(data) => Body::from(data),
             None => Box::pin(self.read_body(&prepared, head, &range)).await?,
         };
         let mut response = prepared.to_response(&range, body);
@@ -145,14 +154,16 @@ impl<'a> PlainRequest<'a> {
     pub(super) fn insert(self, preconditions: Preconditions, response: &mut Response<Body>) {
         let (status, extensions) = (response.status(), response.extensions_mut());
         let (file, zone_entry) = match extensions.remove::<ReusableResponse>() {
-            Some(reusable) => (Some(SentFile::stored(reusable.root, reusable.size)), Some(reusable.entry)),
+            Some(ReusableResponse { root, size, entry }) => {
+                (Some(SentFile { cid: root, size, path: Vec::new(), retrieval: None }), Some(entry))
+            }
             None => (extensions.remove::<SentFile>(), None),
         };
         let Some(file) = file.filter(|_| matches!(status, StatusCode::OK | StatusCode::PARTIAL_CONTENT))
         else {
             return;
         };
-        let (served_root, mut headers) = (extensions.get().copied(), response.headers().clone());
+        let (served_root, mut headers) = (extensions.get().copied(), pack(response.headers()));
         if let Some(timing) = headers.get_mut("server-timing").filter(|_| preconditions.hosted.is_none()) {
             *timing = HeaderValue::from_static("resolve;dur=0.0");
         }
@@ -170,7 +181,7 @@ impl<'a> PlainRequest<'a> {
         {
             let data = reader.read_cached(move |blocks| load_block(blocks, &cid)).await.ok();
             let data = data.filter(|data| ByteCount::of(data) == size)?;
-            return Some(slice(prepared.data.get_or_init(|| memory.attach(data)), range));
+            return Some(slice(prepared.data.get_or_init(|| memory.attach(data)), range).into());
         }
         let body = file::file_body(cid, reader.clone(), range, size.get()).await.ok()?;
         reader.set_head_complete();
@@ -180,15 +191,15 @@ impl<'a> PlainRequest<'a> {
     /// Returns a reader that retrieves what is missing after the first bytes, under the same rules as the full handler.
     fn reader(&self, prepared: &PreparedResponse, head: &Parts) -> ContentReader {
         let (state, Preconditions { host, hosted, .. }) = (self.state, &prepared.preconditions);
-        let bytes = range::requested_bytes(&head.headers);
-        let request = RetrievalRequest { bytes, ..prepared.file.retrieval.clone() };
-        let reader = match hosted {
-            Some(Hosted::Site(_)) => ContentReader::for_site(Arc::clone(state), request),
-            Some(Hosted::Zone(_)) => ContentReader::new(Arc::clone(state), request, false),
-            None => {
-                let may_fetch = client::may_retrieve(&state.settings, head, self.peer, host);
-                ContentReader::for_client(Arc::clone(state), request, may_fetch)
-            }
+        let Some(request) = prepared.file.retrieval.as_deref() else {
+            return ContentReader::for_stored(Arc::clone(state), prepared.file.cid);
+        };
+        let request = RetrievalRequest { bytes: range::requested_bytes(&head.headers), ..request.clone() };
+        let reader = if hosted.is_some() {
+            ContentReader::for_site(Arc::clone(state), request)
+        } else {
+            let may_fetch = client::may_retrieve(&state.settings, head, self.peer, host);
+            ContentReader::for_client(Arc::clone(state), request, may_fetch)
         };
         reader.require_stored_head();
         reader
@@ -212,7 +223,8 @@ impl PreparedResponse {
         };
         is_same_host
             && *list_version == state.lists.version()
-            && !self.file.blocks().any(|cid| content.is_removed_since(cid, *removal_count))
+            && (*removal_count == content.removal_count()
+                || !self.file.blocks().any(|cid| content.is_removed_since(cid, *removal_count)))
             && state
                 .https_redirect
                 .as_ref()
@@ -268,7 +280,21 @@ impl Weighter<RequestKey, Arc<PreparedResponse>> for EntryWeight {
     }
 }
 
-/// Returns a body with a range of a file that is in memory.
-fn slice(data: &Buf, range: &Range<u64>) -> Body {
-    Body::from(data.slice(ByteCount::new(range.start).as_usize()..ByteCount::new(range.end).as_usize()))
+/// Returns a range of a file that is in memory.
+fn slice(data: &Buf, range: &Range<u64>) -> Buf {
+    data.slice(ByteCount::new(range.start).as_usize()..ByteCount::new(range.end).as_usize())
+}
+
+/// Returns a copy of headers whose short values are in one allocation. Each further one is a cache miss for every hit.
+fn pack(headers: &HeaderMap) -> HeaderMap {
+    let (mut packed, is_short) = (headers.clone(), |value: &HeaderValue| value.len() <= MAX_PACKED);
+    let values: Vec<_> =
+        headers.values().filter(|value| is_short(value)).map(HeaderValue::as_bytes).collect();
+    let mut values = Buf::from(values.concat());
+    for value in packed.values_mut().filter(|value| is_short(value)) {
+        if let Ok(copy) = HeaderValue::from_maybe_shared(values.split_to(value.len())) {
+            *value = copy;
+        }
+    }
+    packed
 }

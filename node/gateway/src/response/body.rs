@@ -33,6 +33,7 @@ pub(crate) use self::file::read_file;
 use crate::content::reader::{ContentReader, ReadError};
 use crate::content::request_blocks::RequestBlocks;
 use crate::error::HttpError;
+use crate::state::GatewayState;
 
 /// The size of the first batch in bytes: enough for the ranges that media players request, and quick to read.
 const FIRST_BATCH: u64 = 64 << 10;
@@ -354,6 +355,19 @@ impl ReadJob {
 /// Returns the error for a job that runs again after it has returned its source.
 fn repeated_job_error() -> HttpError {
     HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, "a read job was repeated after its end")
+}
+
+/// Returns a range of a stored file if it is short and in the page cache, and memory is free for it. Does not block.
+pub(crate) fn read_short_range(state: &Arc<GatewayState>, cid: &Cid, range: Range<u64>) -> Option<Buf> {
+    let len = range.end.checked_sub(range.start).filter(|len| (1..=FIRST_BATCH).contains(len))?;
+    let memory = state.budget.reserve(len, true).0?;
+    let (reader, mut batch) =
+        (ContentReader::for_stored(Arc::clone(state), *cid), BodyBatch::new(range.start, len, true));
+    read_file(&RequestBlocks::from_cache(&reader), cid, range, &mut batch)
+        .ok()
+        .filter(|read| *read == len)?;
+    let mut pieces = batch.into_pieces(None);
+    Some(memory.attach(if pieces.len() == 1 { pieces.pop()? } else { pieces.concat().into() }))
 }
 
 /// Reads a range of a file and returns one piece for each block.

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use axum::body::Body;
 use http::{HeaderValue, Response, StatusCode, header};
-use pop_dag::{Buf, Cid, DagScope, unixfs};
+use pop_dag::{Buf, Cid, unixfs};
 use pop_units::{ByteCount, name};
 
 use super::content_range::ContentRange;
@@ -41,24 +41,11 @@ pub(crate) struct SentFile {
     pub(crate) size: ByteCount,
     /// The blocks at the segments of the path.
     pub(crate) path: Vec<Cid>,
-    /// What is retrieved if a part of the file is missing.
-    pub(crate) retrieval: RetrievalRequest,
+    /// What is retrieved if a part of the file is missing; `None` for the body of a zone.
+    pub(crate) retrieval: Option<Box<RetrievalRequest>>,
 }
 
 impl SentFile {
-    /// Describes a file that is its own root, and is never retrieved.
-    pub(crate) const fn stored(root: Cid, size: ByteCount) -> Self {
-        let retrieval = RetrievalRequest {
-            root,
-            path: Vec::new(),
-            what: DagScope::Entity,
-            bytes: None,
-            cdn_loop: String::new(),
-            only_backing_store: true,
-        };
-        Self { cid: root, size, path: Vec::new(), retrieval }
-    }
-
     /// Returns the blocks of the path and the root of the file.
     pub(crate) fn blocks(&self) -> impl Iterator<Item = &Cid> {
         self.path.iter().chain([&self.cid])
@@ -105,7 +92,7 @@ pub(crate) async fn respond(
         cid: resolved.cid,
         size: ByteCount::new(size),
         path: resolved.roots.clone(),
-        retrieval: reader.request().clone(),
+        retrieval: Some(Box::new(reader.request().clone())),
     });
     let content = if request.is_head() {
         Body::empty()

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use http::StatusCode;
 
-use super::file::{self, SentFile};
+use super::file;
 use crate::content::reader::ContentReader;
 use crate::error::HttpError;
 use crate::hosts::{StoredFileError, StoredFiles, StoredRange};
@@ -36,8 +36,7 @@ async fn read_parts(state: Arc<GatewayState>, parts: Vec<StoredRange>) -> Result
 /// Returns the body for a range of a stored file.
 async fn open_part(state: Arc<GatewayState>, part: StoredRange) -> Result<Body, StoredFileError> {
     let StoredRange { root, size, range } = part;
-    let request = SentFile::stored(root, size).retrieval;
-    Ok(file::file_body(root, ContentReader::new(state, request, false), &range, size.get()).await?)
+    Ok(file::file_body(root, ContentReader::for_stored(state, root), &range, size.get()).await?)
 }
 
 impl From<HttpError> for StoredFileError {

@@ -21,8 +21,9 @@ impl StoreInner {
         let deleted = {
             let _ops = self.ops.lock();
             self.check_open()?;
-            // Eviction guards are created under this lock, so a chosen ref cannot be guarded before it is deleted.
             let _rows = self.rows.lock();
+            // Eviction guards are created under this lock, so a chosen ref cannot be guarded before it is deleted.
+            let _choosing = self.eviction_guards.choosing.lock();
             let mut victims = Vec::new();
             let chosen = self.select_victims(min_size, &mut victims);
             if chosen.is_ok() && victims.is_empty() {

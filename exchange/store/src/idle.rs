@@ -49,11 +49,12 @@ impl Staging {
     /// The staging area is closed, or an I/O error occurs.
     pub fn set_discardable(&self, now: u64) -> Result<(), Error> {
         let (inner, staged) = self.store_and_staging();
-        let _ops = inner.ops.lock();
+        // Without roots there is no row, so a retrieval does not have to wait for the commits of others.
+        let ops = (!staged.roots().is_empty()).then(|| inner.ops.lock());
         inner.check_open()?;
         staged.check_open()?;
         staged.set_last_used(now);
-        if staged.roots().is_empty() {
+        if ops.is_none() || staged.roots().is_empty() {
             return Ok(());
         }
         let mut batch = Batch::new();
@@ -127,4 +128,26 @@ impl StoreInner {
 /// Returns true if a staging area may be discarded: it has no handles, so only the map of staging areas refers to it.
 pub(crate) fn is_idle(staged: &Arc<StagingState>) -> bool {
     Arc::strong_count(staged) == 1 && staged.last_used().is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use pop_dag::{Block, Codec};
+
+    use crate::{Options, Store};
+
+    #[test]
+    fn a_retrieval_stages_blocks_while_a_commit_holds_its_locks() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path(), Options::default()).unwrap();
+        let (other, (sender, staged)) = (store.clone(), std::sync::mpsc::channel());
+        let _locks = (store.inner.ops.lock(), store.inner.rows.lock());
+        std::thread::spawn(move || {
+            let block = Block::of(Codec::Raw, vec![1].into());
+            let (_guard, staging) = (other.protect(block.cid()), other.stage("fetch").unwrap());
+            staging.set_discardable(1).and_then(|()| staging.put(&block)).unwrap();
+            sender.send(staging.get_checked(block.cid()).unwrap()).unwrap();
+        });
+        assert_eq!(staged.recv_timeout(std::time::Duration::from_secs(120)), Ok(Some(vec![1].into())));
+    }
 }

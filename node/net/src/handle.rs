@@ -228,6 +228,12 @@ impl NetHandle {
         self.priorities.prioritize(peer)
     }
 
+    /// Gives the connections of a peer priority for a second, because this node transfers content with it without a deal. Unlike
+    /// [`Self::prioritize`], this does not slow down other peers.
+    pub fn prioritize_briefly(&self, peer: PeerId) {
+        self.priorities.prioritize_briefly(peer, Instant::now());
+    }
+
     /// Returns whether a guard of [`Self::prioritize`] exists, so that other work should wait.
     pub fn has_deals(&self) -> bool {
         self.priorities.has_deals()
@@ -292,11 +298,21 @@ impl NetHandle {
         size: ByteCount,
     ) -> Result<Stream, OpenError> {
         if size >= LARGE_TRANSFER {
-            let dialled = self.send_command(|reply| NetCommand::DialTcp { peer, reply });
-            // After a failure, the existing connection is used.
-            let _ = tokio::time::timeout(TCP_TIMEOUT, dialled).await;
+            self.prefer_tcp(peer).await;
         }
         self.open_stream(peer, protocol).await
+    }
+
+    /// Connects over TCP to a peer that is near and connected only over QUIC, so that later streams use TCP. Waits at most half a
+    /// second, and does not try again after a failure. An attempt that has begun continues if the future is dropped.
+    pub async fn prefer_tcp(&self, peer: PeerId) {
+        let dial = async {
+            // The peer's TCP port is unknown before that.
+            self.identity(peer).await?;
+            self.send_command(|reply| NetCommand::DialTcp { peer, reply }).await.ok()
+        };
+        // After a failure, the existing connection is used.
+        let _ = tokio::time::timeout(TCP_TIMEOUT, dial).await;
     }
 
     /// Measures the round-trip time to a peer, dialling it first if necessary. Cancel safe.

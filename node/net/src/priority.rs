@@ -29,6 +29,8 @@ const MAX_STEP: Duration = Duration::from_millis(10);
 /// How long a peer keeps its priority after a deal, if [`PriorityGuard::keep`] was called. The search for the next content comes
 /// before its deal.
 const LIFETIME: Duration = Duration::from_secs(600);
+/// How long a peer has priority after [`PeerPriorities::prioritize_briefly`]: long enough for the next request of a sequence.
+const BRIEF: Duration = Duration::from_secs(1);
 /// How long after a deal the other connections are still limited.
 const BUSY: Duration = Duration::from_secs(10);
 /// The time that a connection uses before it is limited, so that short messages are never delayed.
@@ -77,6 +79,8 @@ struct PeerDeals {
     running: usize,
     /// The end of the last deal after which the peer keeps its priority.
     last_kept: Option<Instant>,
+    /// The time of the last transfer without a deal.
+    last_brief: Option<Instant>,
 }
 
 /// A guard that gives the connections of a peer priority during a deal. Dropping it ends the deal.
@@ -100,14 +104,14 @@ impl PeerPriorities {
     pub(super) fn prioritize(&self, peer: PeerId) -> PriorityGuard {
         let mut table = self.table();
         table.running = table.running.saturating_add(1);
-        if table.peers.len() >= MAX_PEERS && !table.peers.contains_key(&peer) {
-            let idle = table.peers.iter().filter(|(_, deals)| deals.running == 0);
-            let oldest = idle.min_by_key(|(_, deals)| deals.last_kept).map(|(peer, _)| *peer);
-            oldest.and_then(|oldest| table.peers.remove(&oldest));
-        }
-        let deals = table.peers.entry(peer).or_default();
+        let deals = table.entry(peer);
         deals.running = deals.running.saturating_add(1);
         PriorityGuard { priorities: self.clone(), peer, is_kept: false }
+    }
+
+    /// Gives the connections of a peer priority for [`BRIEF`], without limiting other connections.
+    pub(super) fn prioritize_briefly(&self, peer: PeerId, now: Instant) {
+        self.table().entry(peer).last_brief = Some(now);
     }
 
     /// Returns whether a deal is running.
@@ -131,13 +135,26 @@ impl PeerPriorities {
 }
 
 impl Table {
+    /// Returns the deals with a peer, and adds the peer if it is new.
+    fn entry(&mut self, peer: PeerId) -> &mut PeerDeals {
+        if self.peers.len() >= MAX_PEERS && !self.peers.contains_key(&peer) {
+            let idle = self.peers.iter().filter(|(_, deals)| deals.running == 0);
+            let oldest =
+                idle.min_by_key(|(_, deals)| (deals.last_kept, deals.last_brief)).map(|(peer, _)| *peer);
+            oldest.and_then(|oldest| self.peers.remove(&oldest));
+        }
+        self.peers.entry(peer).or_default()
+    }
+
     /// Returns whether the connections of a peer may use the processor without pauses: if there are no deals, or if the
     /// peer has or had one.
     fn has_priority(&self, peer: &PeerId, now: Instant) -> bool {
         let is_recent = |time: Instant, limit| now.saturating_duration_since(time) < limit;
         let is_busy = self.running > 0 || self.last_end.is_some_and(|end| is_recent(end, BUSY));
         let has_dealt = |deals: &PeerDeals| {
-            deals.running > 0 || deals.last_kept.is_some_and(|end| is_recent(end, LIFETIME))
+            deals.running > 0
+                || deals.last_kept.is_some_and(|end| is_recent(end, LIFETIME))
+                || deals.last_brief.is_some_and(|time| is_recent(time, BRIEF))
         };
         !is_busy || self.peers.get(peer).is_some_and(has_dealt)
     }
@@ -152,7 +169,7 @@ impl Drop for PriorityGuard {
         if let Some(deals) = table.peers.get_mut(&self.peer) {
             deals.running = deals.running.saturating_sub(1);
             deals.last_kept = if self.is_kept { Some(now) } else { deals.last_kept };
-            if deals.running == 0 && deals.last_kept.is_none() {
+            if deals.running == 0 && deals.last_kept.is_none() && deals.last_brief.is_none() {
                 table.peers.remove(&self.peer);
             }
         }
@@ -233,6 +250,17 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
+
+    #[test]
+    fn a_brief_priority_expires_and_limits_no_other_peer() {
+        let (priorities, [peer, other]) = (PeerPriorities::default(), [PeerId::random(), PeerId::random()]);
+        let now = Instant::now();
+        let has_priority = |peer, time| priorities.table().has_priority(&peer, time);
+        priorities.prioritize_briefly(peer, now);
+        assert!(has_priority(other, now));
+        let _deal = priorities.prioritize(PeerId::random());
+        assert!(has_priority(peer, now) && !has_priority(other, now) && !has_priority(peer, now + BRIEF));
+    }
 
     #[test]
     fn while_there_are_deals_all_other_peers_share_a_part_of_a_processor() {

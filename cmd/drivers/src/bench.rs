@@ -12,6 +12,7 @@ mod ipfs;
 mod ledger;
 mod money;
 mod network;
+mod roots;
 mod routing;
 mod store;
 mod trace;
@@ -51,6 +52,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["ledger", flags @ ..] => ledger::run(flags),
         ["money", flags @ ..] => money::run(flags),
         ["network", flags @ ..] => network::run(flags),
+        ["roots", flags @ ..] => roots::run(flags),
         ["routing", flags @ ..] => routing::run(flags),
         ["store", flags @ ..] => store::run(flags),
         ["store-process", args @ ..] => store::run_process(args),
@@ -59,7 +61,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         _ => {
             bail!(
                 "bench needs one of: cache, cluster, evict, gateway, hash, ilp, import, ipfs, ledger, money, network, \
-                 routing, store, transfer, zone"
+                 roots, routing, store, transfer, zone"
             )
         }
     }

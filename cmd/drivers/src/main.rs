@@ -35,6 +35,7 @@ mod load;
 mod market;
 mod program;
 mod raw_http;
+mod soak;
 mod store_contents;
 mod table;
 
@@ -79,6 +80,8 @@ usage: cargo drivers COMMAND
       [--repeat 5] [--vouchers 20000] [--closed 100000] [--open 1000] [--dir DIR] [--json]
   bench network     compare a stream with plain TCP; measure small blocks, and the memory of idle connections
       [--size 1GiB] [--repeat 5] [--only stream,block,idle] [--pop PATH] [--dir DIR] [--json]
+  bench roots       measure the memory, the start and the hits of a node with very many small roots; needs wrk
+      [--roots 1000000] [--repeat 5] [--seconds 3] [--keep DIR] [--pop PATH] [--dir DIR] [--json]
   bench routing     measure the time from a query to the first offer among 8 and 32 nodes
       [--repeat 5] [--json]
   bench store       compare the block store with plain files on the same disk
@@ -111,11 +114,14 @@ usage: cargo drivers COMMAND
   load              let nodes publish and fetch content by themselves, mostly the same popular files
       [--nodes 4] [--seconds 60] [--sizes 4KiB,64KiB,1MiB,16MiB] [--copies 1] [--pop PATH]
       [--dir DIR] [--json]
+  soak              run a cluster with a zone, a site, paid transfers and evictions, and kill its nodes in turn
+      [--minutes 30] [--kill-seconds 60] [--pace 1] [--seed 1] [--pop PATH] [--dir DIR] [--json]
 
 --pop PATH      use this `pop` program instead of building a release
 --weed PATH     use this program of SeaweedFS
 --kubo PATH     run the same with this `ipfs` program of Kubo for comparison
 --dir DIR       directory for temporary repos and files
+--keep DIR      directory that keeps a filled repo for later runs
 --modules DIR   directory with a node_modules folder where the npm packages are installed
 --out DIR       directory for screenshots";
 
@@ -133,6 +139,7 @@ fn main() -> ExitCode {
         ["filecoin", flags @ ..] => filecoin::run(flags),
         ["ipfs", flags @ ..] => ipfs::run(flags),
         ["load", flags @ ..] => load::run(flags),
+        ["soak", flags @ ..] => soak::run(flags),
         _ => {
             eprintln!("{USAGE}");
             return ExitCode::from(2);

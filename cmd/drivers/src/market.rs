@@ -100,38 +100,6 @@ impl Market {
         )?)
     }
 
-    /// Submits vouchers for every channel, then settles and collects it. Advances the ledger to skip the settlement
-    /// period.
-    pub(crate) fn settle_channels(&self) -> Result<()> {
-        for channel in channels(&self.provider)?.iter().filter(|channel| !is_closed(channel)) {
-            let address = string_field(channel, "channel")?;
-            self.provider.call(&["pay", "submit", &address])?;
-            self.provider.call(&["pay", "settle", &address])?;
-            let settles_at = wait_for("settlement", CHANNEL_TIMEOUT, || {
-                let epoch = self.find_channel(&address)?.get("settles_at").and_then(Value::as_u64);
-                Ok(epoch.filter(|epoch| *epoch > 0))
-            })?;
-            let epoch = u64_field(&self.provider.call(&["chain", "status"])?, "epoch")?;
-            let missing = settles_at.saturating_sub(epoch) + 1;
-            self.provider.call(&["chain", "advance", &missing.to_string()])?;
-            // This fails if the node has already collected the channel itself.
-            let collected = self.provider.call(&["pay", "collect", &address]);
-            wait_for("closed channel", CHANNEL_TIMEOUT, || {
-                Ok(is_closed(&self.find_channel(&address)?).then_some(()))
-            })
-            .with_context(|| format!("`pay collect` returned {collected:?}"))?;
-        }
-        Ok(())
-    }
-
-    /// Returns the payment channel with this address, as the provider lists it.
-    fn find_channel(&self, address: &str) -> Result<Value> {
-        let mut channels = channels(&self.provider)?.into_iter();
-        let found =
-            channels.find(|channel| string_field(channel, "channel").is_ok_and(|known| known == address));
-        found.with_context(|| format!("the provider does not list the channel {address}"))
-    }
-
     /// Stops both nodes gracefully.
     pub(crate) fn stop(mut self) -> Result<()> {
         self.client.stop()?;
@@ -153,6 +121,37 @@ impl PublishedFile {
     }
 }
 
+/// Submits vouchers for every channel that pays `payee`, then settles and collects it. Advances the ledger
+/// of the node `ledger` to skip the settlement period.
+pub(crate) fn settle_channels(payee: &Node, ledger: &Node) -> Result<()> {
+    for channel in inbound_channels(payee)?.iter().filter(|channel| !is_closed(channel)) {
+        let address = string_field(channel, "channel")?;
+        payee.call(&["pay", "submit", &address])?;
+        payee.call(&["pay", "settle", &address])?;
+        let settles_at = wait_for("settlement", CHANNEL_TIMEOUT, || {
+            let epoch = find_channel(payee, &address)?.get("settles_at").and_then(Value::as_u64);
+            Ok(epoch.filter(|epoch| *epoch > 0))
+        })?;
+        let epoch = u64_field(&ledger.call(&["chain", "status"])?, "epoch")?;
+        let missing = settles_at.saturating_sub(epoch) + 1;
+        ledger.call(&["chain", "advance", &missing.to_string()])?;
+        // This fails if the node has already collected the channel itself.
+        let collected = payee.call(&["pay", "collect", &address]);
+        wait_for("closed channel", CHANNEL_TIMEOUT, || {
+            Ok(is_closed(&find_channel(payee, &address)?).then_some(()))
+        })
+        .with_context(|| format!("`pay collect` returned {collected:?}"))?;
+    }
+    Ok(())
+}
+
+/// Returns the payment channel with this address, as its payee lists it.
+fn find_channel(payee: &Node, address: &str) -> Result<Value> {
+    let mut channels = channels(payee)?.into_iter();
+    let found = channels.find(|channel| string_field(channel, "channel").is_ok_and(|known| known == address));
+    found.with_context(|| format!("the payee does not list the channel {address}"))
+}
+
 /// Returns the sum of the best vouchers of all channels of a node.
 pub(crate) fn total_vouchers(node: &Node) -> Result<AttoFil> {
     let channels = channels(node)?;
@@ -166,13 +165,18 @@ pub(crate) fn parse_price(text: &str) -> Result<PricePerByte> {
 }
 
 /// Returns all payment channels of a node.
-fn channels(node: &Node) -> Result<Vec<Value>> {
+pub(crate) fn channels(node: &Node) -> Result<Vec<Value>> {
     let list = node.call(&["pay", "list"])?;
     list.as_array().cloned().with_context(|| format!("`pay list` did not return a list: {list}"))
 }
 
+/// Returns the payment channels that pay a node.
+pub(crate) fn inbound_channels(node: &Node) -> Result<Vec<Value>> {
+    Ok(channels(node)?.into_iter().filter(|channel| channel["direction"] == "inbound").collect())
+}
+
 /// Returns whether a channel is closed or could not be created, so that it contains no money.
-fn is_closed(channel: &Value) -> bool {
+pub(crate) fn is_closed(channel: &Value) -> bool {
     string_field(channel, "state")
         .is_ok_and(|state| matches!(state.to_lowercase().as_str(), "closed" | "failed"))
 }

@@ -19,7 +19,7 @@ use self::varnish::Varnish;
 use super::gateway::sample::{Counted, compare, measure_in_turn};
 use super::gateway::servers::{BenchContent, Nginx, PopServer, SMALL_SIZE, ServerAddress};
 use super::gateway::slow_readers;
-use super::gateway::wrk::WrkLoad;
+use super::gateway::wrk::{WrkLoad, WrkTarget};
 use super::{Measurement, run_measurements};
 use crate::flags::Flags;
 use crate::table::{MeasurementRow, RowLimit, to_mib};
@@ -119,7 +119,7 @@ fn measure_misses(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
         let path = format!("'/fast/{}/{}-' .. n", SMALL_SIZE.get(), rand::random::<u64>());
         let request = format!("n = n + 1 return wrk.format('GET', {path}, {{ Host = '{HOST}' }})");
         WrkLoad::new(&bench.content.path("wrk"), "n = 0".to_owned(), request, SMALL_SIZE)
-            .run(server, bench.seconds)
+            .run(&WrkTarget::new(server, false), bench.seconds)
     })?;
     Ok(vec![
         compare("misses of 4 KiB ÷ nginx", RowLimit::AtLeast(0.5), Counted::Requests, &pop, &nginx),

@@ -22,8 +22,8 @@ const MAX_HEAD: u64 = 2048;
 const PRINT_RESULT: &str = "
 done = function(summary, latency, requests)
   local errors = summary.errors
-  io.write(string.format('RESULT %d %d %d %d\\n', summary.requests, summary.duration, summary.bytes,
-    errors.connect + errors.read + errors.write + errors.status + errors.timeout))
+  io.write(string.format('RESULT %d %d %d %d %d\\n', summary.requests, summary.duration, summary.bytes,
+    errors.status, errors.connect + errors.read + errors.write + errors.timeout))
 end
 ";
 
@@ -48,13 +48,28 @@ pub(crate) struct WrkLoad {
     pub(crate) request: String,
     pub(crate) status: u16,
     pub(crate) body_size: ByteCount,
-    pub(crate) uses_tls: bool,
+    /// Whether responses may be 404, because content is evicted. They do not count as requests.
+    pub(crate) allows_missing: bool,
+}
+
+/// The server that `wrk` measures.
+pub(crate) struct WrkTarget {
+    pub(crate) url: String,
+    /// The processes whose CPU time counts.
+    pub(crate) pids: Vec<u32>,
+}
+
+impl WrkTarget {
+    pub(crate) fn new(server: &ServerAddress, uses_tls: bool) -> Self {
+        let (scheme, address) = if uses_tls { ("https", server.tls) } else { ("http", server.plain) };
+        Self { url: format!("{scheme}://{address}/"), pids: server.pids.clone() }
+    }
 }
 
 impl WrkLoad {
-    /// Returns a load without TLS whose responses have the status 200.
+    /// Returns a load whose responses have the status 200.
     pub(crate) fn new(script: &Path, setup: String, request: String, body_size: ByteCount) -> Self {
-        Self { script: script.to_owned(), setup, request, status: 200, body_size, uses_tls: false }
+        Self { script: script.to_owned(), setup, request, status: 200, body_size, allows_missing: false }
     }
 
     /// Returns random requests for `count` files, whose paths are `folder`, four digits and `.bin`.
@@ -67,10 +82,11 @@ impl WrkLoad {
 
     /// Fills the caches of a server for a second, and checks the status and the length of each response. That would slow
     /// down a measurement, which checks only that there is no error and that the sum of all bytes is right.
-    pub(crate) fn warm_up(&self, server: &ServerAddress) -> Result<()> {
-        let (status, size) = (self.status, self.body_size.get());
+    pub(crate) fn warm_up(&self, server: &WrkTarget) -> Result<()> {
+        let (status, size, allows_missing) = (self.status, self.body_size.get(), self.allows_missing);
         let check = format!(
             "response = function(status, headers, body)
+              if status == 404 and {allows_missing} then return end
               if status ~= {status} or #body ~= {size} then print('status', status, 'length', #body) os.exit(1) end
             end"
         );
@@ -78,11 +94,11 @@ impl WrkLoad {
     }
 
     /// Sends requests for some seconds.
-    pub(crate) fn run(&self, server: &ServerAddress, seconds: u64) -> Result<Sample> {
+    pub(crate) fn run(&self, server: &WrkTarget, seconds: u64) -> Result<Sample> {
         self.run_script(server, seconds.max(1), "")
     }
 
-    fn run_script(&self, server: &ServerAddress, seconds: u64, extra: &str) -> Result<Sample> {
+    fn run_script(&self, server: &WrkTarget, seconds: u64, extra: &str) -> Result<Sample> {
         let Self { script, setup, request, .. } = self;
         let (seed, config) = (rand::random::<u32>(), script.with_extension("cnf"));
         let init = format!("init = function(args) math.randomseed({seed}) {setup} end");
@@ -91,13 +107,12 @@ impl WrkLoad {
         let mut command = Command::new("wrk");
         command.args(["-t", "1", "-c", &CONNECTIONS.to_string(), "-d", &format!("{seconds}s")]);
         command.env("OPENSSL_CONF", config).args(["--timeout", "30s", "-s"]).arg(script);
-        let (scheme, address) = if self.uses_tls { ("https", server.tls) } else { ("http", server.plain) };
-        command.arg(format!("{scheme}://{address}/"));
+        command.arg(&server.url);
         let mut duration = 0.0;
         let sample = Sample::measure(&server.pids, || {
             let output = command.output().context("wrk")?;
             let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-            let (requests, micros) = parse_result(&text, self.body_size.get())
+            let (requests, micros) = parse_result(&text, self.body_size.get(), self.allows_missing)
                 .with_context(|| format!("output of wrk:\n{text}"))?;
             duration = to_f64(micros) / 1e6;
             Ok(to_f64(requests))
@@ -106,14 +121,16 @@ impl WrkLoad {
     }
 }
 
-/// Returns the number of responses and the microseconds from the output of `wrk`, if all responses were complete.
-fn parse_result(output: &str, body_size: u64) -> Result<(u64, u64)> {
+/// Returns the number of successful responses and the microseconds from the output of `wrk`, if all responses were complete.
+fn parse_result(output: &str, body_size: u64, allows_missing: bool) -> Result<(u64, u64)> {
     let result = output.lines().find_map(|line| line.strip_prefix("RESULT ")).context("no result")?;
     let values: Vec<u64> = result.split(' ').map(str::parse).collect::<Result<_, _>>()?;
-    let [requests, micros, bytes, errors] = values[..] else { bail!("invalid result") };
+    let [responses, micros, bytes, refused, errors] = values[..] else { bail!("invalid result") };
+    let (requests, errors) =
+        (responses.saturating_sub(refused), errors + if allows_missing { 0 } else { refused });
     ensure!(errors == 0 && requests > 0, "{errors} errors and {requests} responses");
     // At the end, each connection may have received part of another response.
-    let max_bytes = (requests + u64::from(CONNECTIONS)) * (body_size + MAX_HEAD);
+    let max_bytes = (responses + u64::from(CONNECTIONS)) * (body_size + MAX_HEAD);
     ensure!((requests * body_size..max_bytes).contains(&bytes), "{bytes} bytes in {requests} responses");
     Ok((requests, micros))
 }
@@ -140,7 +157,8 @@ pub(super) fn measure_ranges(bench: &mut GatewayBench) -> Result<Vec<Measurement
 
 /// Sends the same load to this node and to nginx.
 fn measure(bench: &GatewayBench, name: &str, load: &WrkLoad) -> Result<Vec<MeasurementRow>> {
-    let (servers, seconds) = ([&bench.pop.address, &bench.nginx.address], bench.wrk_duration.as_secs());
+    let servers = [&bench.pop.address, &bench.nginx.address].map(|server| WrkTarget::new(server, false));
+    let seconds = bench.wrk_duration.as_secs();
     servers.iter().try_for_each(|server| load.warm_up(server))?;
     let [pop, nginx] = measure_in_turn(bench.rounds, servers, |server| load.run(server, seconds))?;
     let name = format!("{name}, {CONNECTIONS} connections ÷ nginx");
@@ -153,15 +171,17 @@ mod tests {
 
     #[test]
     fn errors_and_missing_bytes_fail_a_run() {
-        for (output, expected) in [
-            ("Running\nRESULT 1000 5 4300000 0\n", Some((1000, 5))),
-            ("RESULT 1000 5 4300000 1", None),
-            ("RESULT 1000 5 4000000 0", None),
-            ("RESULT 1000 5 9000000 0", None),
-            ("RESULT 0 5 0 0", None),
-            ("status 301 length 0", None),
+        for (output, allows_missing, expected) in [
+            ("Running\nRESULT 1000 5 4300000 0 0\n", false, Some((1000, 5))),
+            ("RESULT 1000 5 4300000 0 1", true, None),
+            ("RESULT 1000 5 4300000 1 0", false, None),
+            ("RESULT 1000 5 4300000 1 0", true, Some((999, 5))),
+            ("RESULT 1000 5 4000000 0 0", false, None),
+            ("RESULT 1000 5 9000000 0 0", false, None),
+            ("RESULT 0 5 0 0 0", false, None),
+            ("status 301 length 0", false, None),
         ] {
-            assert_eq!(parse_result(output, 4096).ok(), expected, "{output}");
+            assert_eq!(parse_result(output, 4096, allows_missing).ok(), expected, "{output}");
         }
     }
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::{TransferBench, TransferRound, TransferValue, speed};
 use crate::bench::touch_page_cache;
 use crate::files;
-use crate::market::{Market, PublishedFile, amount_field, parse_price};
+use crate::market::{Market, PublishedFile, amount_field, parse_price, settle_channels};
 use crate::table::to_mib;
 
 /// The number and the size of the small files.
@@ -43,7 +43,7 @@ pub(super) fn measure_paid(bench: &TransferBench, folder: &Path, round: &mut Tra
         with_deposits == total,
         "the sum of balances and deposits changed from {total} to {with_deposits}"
     );
-    market.settle_channels()?;
+    settle_channels(&market.provider, &market.provider)?;
     let settled = market.total_balance()?;
     ensure!(settled == total, "the sum of all balances changed from {total} to {settled}");
     market.stop()

@@ -8,7 +8,7 @@ use super::{HOST, OBJECTS, ZoneBench};
 use crate::bench::gateway::connection::Connection;
 use crate::bench::gateway::sample::{Counted, Sample, compare, measure_in_turn};
 use crate::bench::gateway::servers::{self, SMALL_SIZE, ServerAddress};
-use crate::bench::gateway::wrk::WrkLoad;
+use crate::bench::gateway::wrk::{WrkLoad, WrkTarget};
 use crate::table::{MeasurementRow, RowLimit};
 
 /// The number of objects of 1 MiB: more than fit into the caches of a CPU.
@@ -20,6 +20,7 @@ struct Objects<'a> {
     host: &'a str,
     /// The start of their paths.
     folder: &'a str,
+    uses_tls: bool,
     load: WrkLoad,
 }
 
@@ -33,24 +34,24 @@ impl<'a> Objects<'a> {
         uses_tls: bool,
     ) -> Self {
         let load = WrkLoad::of_files(&bench.content.path("wrk"), host, folder, count(size), size);
-        Self { server, host, folder, load: WrkLoad { uses_tls, ..load } }
+        Self { server, host, folder, uses_tls, load }
     }
 
     /// Requests each object twice, as the first time fills a cache, and compares it with what `expected` returns for its
     /// number and path.
     fn prepare(&self, expected: impl Fn(u32, &str) -> Result<Vec<u8>>) -> Result<()> {
-        let connect = if self.load.uses_tls { Connection::connect_tls } else { Connection::connect_plain };
+        let connect = if self.uses_tls { Connection::connect_tls } else { Connection::connect_plain };
         let (mut connection, count) = (connect(self.server)?, count(self.load.body_size));
         for number in (0..count).chain(0..count) {
             let path = format!("{}{number:04}.bin", self.folder);
             let body = connection.fetch(self.host, &path)?;
             ensure!(body == expected(number, &path)?, "{path}: the bytes differ");
         }
-        self.load.warm_up(self.server)
+        self.load.warm_up(&WrkTarget::new(self.server, self.uses_tls))
     }
 
     fn measure(&self, bench: &ZoneBench) -> Result<Sample> {
-        self.load.run(self.server, bench.seconds)
+        self.load.run(&WrkTarget::new(self.server, self.uses_tls), bench.seconds)
     }
 }
 

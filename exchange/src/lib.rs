@@ -13,3 +13,4 @@ pub mod interest;
 pub mod offer;
 pub mod replicate;
 pub mod route;
+pub mod small;

@@ -18,6 +18,7 @@ pub mod limit;
 pub mod offer;
 pub mod query;
 mod signature;
+pub mod small;
 pub mod summary;
 mod text;
 pub mod transfer;
@@ -35,6 +36,8 @@ pub const TRANSFER: &str = "/pop/transfer/1.0.0";
 /// The protocol ID for offers. A substream carries one offer, or one direct query and its response, as
 /// [`offer::OfferMessage`].
 pub const OFFER: &str = "/pop/offer/1.0.0";
+/// The protocol ID for a few free blocks, with one request per substream and [`small::SmallMessage`] in both directions.
+pub const SMALL: &str = "/pop/small/1.0.0";
 /// The protocol ID for requests to store a copy, with one request per substream and [`dispatch::DispatchMessage`] in
 /// both directions.
 pub const DISPATCH: &str = "/pop/dispatch/1.0.0";

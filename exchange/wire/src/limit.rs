@@ -42,6 +42,13 @@ pub const HELD_RUNS: usize = 8 << 10;
 pub const CREDIT_WINDOW: ByteCount = ByteCount::new(16 << 20);
 /// The maximum unused credit of a deal: four windows.
 pub const CREDIT_MAX: ByteCount = ByteCount::new(64 << 20);
+/// The maximum total size of the blocks that are sent without a deal: enough for most files of a web page. Several nodes may send
+/// them at once.
+pub const SMALL_SIZE: ByteCount = ByteCount::new(128 << 10);
+/// The maximum number of these blocks: enough for a deep path through sharded directories.
+pub const SMALL_BLOCKS: u8 = 32;
+/// The maximum number of blocks in the runs of a request for them. The provider traverses these before it sends anything.
+pub const SMALL_LISTED: u64 = 64;
 /// The number of blocks allowed in a transfer of any size: enough for tens of thousands of tiny files.
 const BLOCKS: u64 = 1 << 16;
 /// The number of payload bytes that allow one more block. A link takes about 60 bytes in its directory, so trees whose

@@ -4,6 +4,7 @@ use pop_dag::{Block, Cid, Codec, DagScope, Scope};
 use pop_keys::Address;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -11,6 +12,7 @@ use crate::access::{AccessClaim, AccessRequest};
 use crate::cluster::{ClusterMessage, MemberStats, RetrievalTerms};
 use crate::offer::{Offer, SignedOffer};
 use crate::query::Query;
+use crate::small::{SmallMessage, SmallRequest};
 use crate::summary::{SignedSummary, Summary, SummaryMessage, SummaryRoot};
 use crate::transfer::{
     AdvanceTerms, ClientMessage, DealPayer, DealRequest, Grant, ProviderMessage, RefusalCode,
@@ -213,6 +215,54 @@ fn encoded_messages_match_the_golden_files() {
     let summary = SignedSummary::sign(sample_summary(1), &key()).unwrap();
     golden_frame("summary.summary", &SummaryMessage::Summary(Box::new(summary)));
     golden("block", &BlockHeader::new(&root(), 3, 9).encode());
+}
+
+fn sample_small() -> SmallRequest {
+    SmallRequest {
+        root: root(),
+        scope: scope(),
+        held: [(true, 2), (false, 1), (true, 3)].into_iter().collect(),
+    }
+}
+
+#[test]
+fn messages_for_small_content_match_the_golden_files() {
+    golden_frame("small.get", &SmallMessage::Get(Box::new(sample_small())));
+    golden_frame("small.blocks", &SmallMessage::Blocks { count: 3 });
+    golden_frame("small.declined", &SmallMessage::Declined);
+    golden_frame("small.received", &SmallMessage::Received);
+}
+
+#[test]
+fn requests_for_small_content_over_the_limits_are_rejected() {
+    assert_eq!(sample_small().check(), Ok(()));
+    let cases: [InvalidCase<SmallRequest>; 4] = [
+        ("path", |r| r.scope.path = vec!["x".into(); limit::PATH_SEGMENTS + 1]),
+        ("held blocks", |r| r.held.push_run(true, limit::SMALL_LISTED)),
+        ("overflow", |r| r.held.push_run(false, u64::MAX)),
+        ("some blocks", |r| r.held.wanted = crate::transfer::Wanted::ListedBlocks),
+    ];
+    for (name, change) in cases {
+        let mut bad = sample_small();
+        change(&mut bad);
+        assert!(bad.check().is_err(), "{name}");
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(7), ..ProptestConfig::with_cases(2000) })]
+
+    #[test]
+    fn a_damaged_request_for_small_content_is_rejected_or_round_trips(at: prop::sample::Index, to: u8) {
+        let mut body = serde_ipld_dagcbor::to_vec(&SmallMessage::Get(Box::new(sample_small()))).unwrap();
+        *at.get_mut(&mut body) = to;
+        if let Ok(message) = decode::<SmallMessage>(&body) {
+            if let SmallMessage::Get(request) = &message && request.check().is_ok() {
+                prop_assert!(request.held.runs().map(|(_, count)| count).sum::<u64>() <= limit::SMALL_LISTED);
+            }
+            prop_assert_eq!(decode(&serde_ipld_dagcbor::to_vec(&message).unwrap()), Ok(message));
+        }
+    }
 }
 
 /// The first parts of the names of golden files, each with the protocol ID that the releases have and the present one.

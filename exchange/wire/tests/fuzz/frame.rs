@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 
 use pop_wire::query::Query;
-use pop_wire::{Frame, FrameDecoder, WireError, decode, dispatch, encode, offer, summary, transfer};
+use pop_wire::{Frame, FrameDecoder, WireError, decode, dispatch, encode, offer, small, summary, transfer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -44,6 +44,9 @@ fn check_message(body: &[u8]) {
     }
     again::<transfer::ProviderMessage>(body);
     again::<offer::OfferMessage>(body);
+    if let Some(small::SmallMessage::Get(request)) = again(body) {
+        let _ = request.check();
+    }
     again::<dispatch::DispatchMessage>(body);
     if let Some(summary::SummaryMessage::Summary(signed)) = again(body) {
         let _ = signed.verify();

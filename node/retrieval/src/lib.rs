@@ -4,6 +4,7 @@
 //! staging area, which it commits. Its decisions are the state machine in `plan`.
 
 mod attempt;
+mod commit_group;
 mod error;
 mod health;
 mod plan;

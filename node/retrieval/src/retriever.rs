@@ -5,13 +5,14 @@ mod run;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
 use pop_dag::Cid;
 use pop_net::Multiaddr;
 use pop_rpc::Reporter;
 use pop_task::NameLocks;
 
+pub(crate) use self::run::UncommittedRetrieval;
 use crate::attempt::lock;
 use crate::error::SourceFailure;
 use crate::health::{Health, HealthRecords};
@@ -92,6 +93,11 @@ impl RetrievalJob {
     pub fn new(request: FetchRequest, choice: SourceChoice) -> Self {
         Self { request, choice, is_for_member: false, progress: Reporter::mute(), observer: None }
     }
+
+    /// Returns the root, unless the content is private.
+    fn public_root(&self) -> Option<Cid> {
+        self.request.private.is_none().then_some(self.request.root)
+    }
 }
 
 impl Retriever {
@@ -158,15 +164,23 @@ impl Retriever {
     /// # Errors
     /// No source delivers the content in time and on these terms, the path does not exist, or the store fails.
     pub fn retrieve(&self, job: RetrievalJob) -> BoxFuture<'_, Result<Retrieved, SourceFailure>> {
-        let root = job.request.private.is_none().then_some(job.request.root);
-        let report = move |result: &Result<Retrieved, SourceFailure>| {
-            if let (Err(failure), Some(observer)) = (result, self.on_failure.get())
-                && !failure.is_missing_path()
-            {
-                observer(root, pop_api_error::ApiError::from(failure.clone()).0.code);
-            }
-        };
-        run::retrieve(self, job).inspect(report).boxed()
+        async move { self.receive(job).await?.commit().await }.boxed()
+    }
+
+    /// Like [`Self::retrieve`], but leaves the commit to the caller.
+    pub(crate) fn receive(
+        &self,
+        job: RetrievalJob,
+    ) -> BoxFuture<'_, Result<UncommittedRetrieval<'_>, SourceFailure>> {
+        let root = job.public_root();
+        run::receive(self, job).inspect_err(move |failure| self.report_failure(root, failure)).boxed()
+    }
+
+    /// Tells the observer of failures that a retrieval has failed.
+    fn report_failure(&self, root: Option<Cid>, failure: &SourceFailure) {
+        if let Some(observer) = self.on_failure.get().filter(|_| !failure.is_missing_path()) {
+            observer(root, pop_api_error::ApiError::from(failure.clone()).0.code);
+        }
     }
 
     pub(crate) const fn stagings(&self) -> &Stagings {

@@ -9,9 +9,10 @@ mod blocks;
 mod policy;
 
 use std::collections::HashMap;
+use std::num::NonZeroU32;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt;
 use pop_config::Config;
@@ -19,6 +20,7 @@ use pop_dag::unixfs::{self, EntryKind, ResolveError};
 use pop_dag::walk::ByteRange;
 use pop_dag::{Cid, DagScope};
 use pop_gateway::{Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks};
+use pop_limiter::RateLimiter;
 use pop_store::{Staging, Store};
 use pop_task::Pool;
 use pop_units::{AttoFil, ByteCount};
@@ -31,12 +33,20 @@ use tracing::Instrument;
 use self::blocks::RetrievalBlocks;
 use self::policy::FetchPolicy;
 use crate::request::{FetchObserver, FetchRequest};
-use crate::retriever::{RetrievalJob, Retriever, SourceChoice};
+use crate::retriever::{RetrievalJob, Retriever, SourceChoice, UncommittedRetrieval};
 use crate::staging::Stagings;
 use crate::upstream::is_from_node;
 
 /// Maximum number of concurrent retrievals. Each may keep a batch of blocks in memory and a deal open.
 const MAX_RETRIEVALS: usize = 64;
+/// Maximum number of retrievals including those that only wait for their commit. Further ones wait, so clients slow down to the
+/// speed of the disk.
+const MAX_UNCOMMITTED: usize = 512;
+/// Maximum number of retrievals per second that commit at once. Further ones wait for the same instant, and so share a commit:
+/// that of a small root costs more processor time than its transfer.
+const COMMIT_RATE: NonZeroU32 = NonZeroU32::new(20).expect("not zero");
+/// The rate allows bursts of as many commits as in this time.
+const COMMIT_BURST: Duration = Duration::from_secs(5);
 /// How long an abandoned retrieval waits for its final progress report. A response may have read the last block before
 /// that report arrives.
 const LAST_REPORT: Duration = Duration::from_millis(250);
@@ -115,6 +125,8 @@ pub struct RetrievalManager {
     pool: Pool,
     config: watch::Receiver<Config>,
     permits: Arc<Semaphore>,
+    uncommitted: Semaphore,
+    commit_rate: RateLimiter<()>,
     running: Mutex<HashMap<RetrievalKey, Weak<SharedRetrieval>>>,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -144,6 +156,8 @@ impl RetrievalManager {
             pool,
             config,
             permits: Arc::new(Semaphore::new(MAX_RETRIEVALS)),
+            uncommitted: Semaphore::new(MAX_UNCOMMITTED),
+            commit_rate: RateLimiter::new(COMMIT_RATE, COMMIT_BURST),
             running: Mutex::default(),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
@@ -222,10 +236,9 @@ impl RetrievalManager {
         let span = tracing::info_span!("retrieval", root = %key.root);
         let (manager, task_blocks, abandoned) = (Arc::clone(self), Arc::clone(&blocks), cancel.clone());
         let task = async move {
-            let _permit = permit;
             let progress = Arc::new(sender);
             let task = RetrievalTask { key, cdn_loop, blocks: task_blocks, progress, abandoned };
-            let result = manager.run_while_needed(&task).await;
+            let result = manager.run_while_needed(&task, permit).await;
             tracing::debug!(path = task.key.path.join("/"), ?result, "retrieval ended");
             task.progress.send_modify(|progress| progress.result = Some(result));
         };
@@ -235,8 +248,12 @@ impl RetrievalManager {
 
     /// Runs a retrieval until it ends or no request waits for it any more. In the latter case, if all blocks have been
     /// received, it still pays for them and commits them.
-    async fn run_while_needed(&self, task: &RetrievalTask) -> Result<(), RetrievalError> {
-        let mut run = std::pin::pin!(self.run(task));
+    async fn run_while_needed(
+        &self,
+        task: &RetrievalTask,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<(), RetrievalError> {
+        let mut run = std::pin::pin!(self.run(task, permit));
         tokio::select! {
             result = &mut run => return result,
             () = task.abandoned.cancelled() => {}
@@ -254,23 +271,56 @@ impl RetrievalManager {
         }
     }
 
-    /// Fetches the content of a task, including the index page if it is a directory.
-    async fn run(&self, task: &RetrievalTask) -> Result<(), RetrievalError> {
+    /// Fetches the content of a task, including the index page if it is a directory. Releases `permit` when all blocks have arrived.
+    async fn run(&self, task: &RetrievalTask, permit: OwnedSemaphorePermit) -> Result<(), RetrievalError> {
+        let _uncommitted = self.uncommitted.acquire().await.map_err(|_| RetrievalError::Stopped)?;
         let (store, key) = (self.store.clone(), &task.key);
         let root = key.root;
         let eviction_guard =
             self.pool.run(move || store.protect(&root)).await.map_err(|_| RetrievalError::Stopped)?;
         // Cannot fail, because it is only set here.
         let _ = task.blocks.eviction_guard.set(eviction_guard);
-        let spent = match self.fetch_part(task, key, key.what, AttoFil::ZERO).await {
+        let received = match self.receive_part(task, key, key.what, AttoFil::ZERO).await {
             Err(not_found @ RetrievalError::NotFound { .. }) => {
                 return Err(self.explain_not_found(task, not_found).await);
             }
             fetched => fetched?,
         };
+        let spent = received.retrieved.fetched.spent;
+        // The response waits for the index page, which therefore does not wait for the commit of its directory.
+        let (committed, index_page) =
+            tokio::join!(biased; self.commit(task, received), self.fetch_index_page(task, spent, permit));
+        committed?;
+        index_page
+    }
+
+    /// Commits content that the requests can already read. Waits for others if there are many.
+    async fn commit(
+        &self,
+        task: &RetrievalTask,
+        received: UncommittedRetrieval<'_>,
+    ) -> Result<(), RetrievalError> {
+        task.blocks.set_complete();
+        if let Err(wait) = self.commit_rate.check((), Instant::now()) {
+            tokio::time::sleep(wait).await;
+        }
+        received.commit().await?;
+        Ok(())
+    }
+
+    /// Retrieves the index page if the content of a task is a directory that has one. Releases `permit` before the commit.
+    async fn fetch_index_page(
+        &self,
+        task: &RetrievalTask,
+        spent: AttoFil,
+        permit: OwnedSemaphorePermit,
+    ) -> Result<(), RetrievalError> {
+        let key = &task.key;
         if key.what == DagScope::Entity && !task.abandoned.is_cancelled() && self.has_index_page(task).await?
         {
-            self.fetch_part(task, &key.for_child(INDEX_PAGE), DagScope::Entity, spent).await?;
+            let page = self.receive_part(task, &key.for_child(INDEX_PAGE), DagScope::Entity, spent).await?;
+            drop(permit);
+            self.commit(task, page).await?;
         }
         Ok(())
     }
@@ -314,6 +364,20 @@ impl RetrievalManager {
         what: DagScope,
         spent: AttoFil,
     ) -> Result<AttoFil, RetrievalError> {
+        let paid = self.receive_part(task, key, what, spent).await?.commit().await?.fetched.spent;
+        spent
+            .checked_add(paid)
+            .map_err(|_| RetrievalError::Rejected { why: "the sum is too large".to_owned() })
+    }
+
+    /// Like [`Self::fetch_part`], but leaves the commit to the caller.
+    async fn receive_part(
+        &self,
+        task: &RetrievalTask,
+        key: &RetrievalKey,
+        what: DagScope,
+        spent: AttoFil,
+    ) -> Result<UncommittedRetrieval<'_>, RetrievalError> {
         let policy = key
             .member_terms
             .as_ref()
@@ -342,10 +406,7 @@ impl RetrievalManager {
             observer: Some(observer),
             ..RetrievalJob::new(request, choice)
         };
-        let paid = self.retriever.retrieve(job).await?.fetched.spent;
-        spent
-            .checked_add(paid)
-            .map_err(|_| RetrievalError::Rejected { why: "the sum is too large".to_owned() })
+        Ok(self.retriever.receive(job).await?)
     }
 
     /// Returns whether the path resolves to a directory with an index page.

@@ -19,7 +19,7 @@ use crate::attempt::{Attempt, AttemptTerms, lock};
 use crate::error::{FailureKind, SourceFailure};
 use crate::plan::{Plan, Step};
 use crate::request::{DEFAULT_BUDGET, FetchRequest, Fetched};
-use crate::source::{Provider, Retrieved, SourceKind};
+use crate::source::{ContentSource, Provider, Retrieved, SourceKind};
 use crate::staging::{StagedRetrieval, staging_name};
 use crate::upstream::is_from_node;
 
@@ -61,8 +61,34 @@ struct Run<'a> {
     fetched: Fetched,
 }
 
-/// Retrieves and commits the content of a job.
-pub(super) async fn retrieve(retriever: &Retriever, job: RetrievalJob) -> Result<Retrieved, SourceFailure> {
+/// A retrieval whose blocks are all staged. Other retrievals can use them already.
+pub(crate) struct UncommittedRetrieval<'a> {
+    retriever: &'a Retriever,
+    public_root: Option<Cid>,
+    staged: Arc<StagedRetrieval>,
+    sources: Vec<Arc<dyn ContentSource>>,
+    /// The block that the path resolves to.
+    target: Option<Cid>,
+    pub(crate) retrieved: Retrieved,
+}
+
+impl UncommittedRetrieval<'_> {
+    /// Commits the content, and tells the sources. A commit that has begun continues if the future is dropped.
+    pub(crate) async fn commit(self) -> Result<Retrieved, SourceFailure> {
+        let committed = self.staged.commit(self.target).await.map_err(SourceFailure::from);
+        committed.inspect_err(|failure| self.retriever.report_failure(self.public_root, failure))?;
+        for source in &self.sources {
+            source.on_commit(&self.retrieved).await;
+        }
+        Ok(self.retrieved)
+    }
+}
+
+/// Retrieves the content of a job into a staging area.
+pub(super) async fn receive(
+    retriever: &Retriever,
+    job: RetrievalJob,
+) -> Result<UncommittedRetrieval<'_>, SourceFailure> {
     let request = &job.request;
     let candidates = retriever.candidates(&job, now());
     // Requests of other nodes do not wait for those of this one, which may be waiting for that node.
@@ -70,13 +96,19 @@ pub(super) async fn retrieve(retriever: &Retriever, job: RetrievalJob) -> Result
     let needs_turn = candidates.first().is_some_and(|first| first.terms.kind != SourceKind::Peers);
     let turn = OptionFuture::from(needs_turn.then(|| timeout(request.timeout, retriever.turns.lock(&name))));
     let turn = turn.await.and_then(Result::ok);
-    let staged = retriever.stagings.open(request, job.progress.clone(), job.observer.clone()).await?;
+    let staged = retriever.stagings.open_unsaved(request, job.progress.clone(), job.observer.clone()).await?;
+    let staged = Arc::new(staged);
+    // Nodes send small content faster than the root can be saved during another commit.
+    let is_node = |first: &Candidate| matches!(first.terms.kind, SourceKind::Cluster | SourceKind::Peers);
+    if !candidates.first().is_some_and(is_node) {
+        staged.save_root().await?;
+    }
     let (found, providers) = mpsc::channel(MAX_FOUND);
     let mut run = Run {
         retriever,
         plan: Plan::new(request.timeout, now()),
         job,
-        staged: Arc::new(staged),
+        staged: Arc::clone(&staged),
         slots: Vec::new(),
         wake: Arc::default(),
         turn,
@@ -87,7 +119,11 @@ pub(super) async fn retrieve(retriever: &Retriever, job: RetrievalJob) -> Result
         fetched: Fetched::default(),
     };
     candidates.into_iter().for_each(|candidate| run.add(candidate));
-    let result = run.follow_plan(providers).await;
+    let result = tokio::select! {
+        biased;
+        result = run.follow_plan(providers) => result,
+        error = staged.save_root_when_large() => Err(error.into()),
+    };
     run.slots.iter_mut().for_each(|slot| slot.running = None);
     let (retrieved, target) = match result {
         Ok(done) => done,
@@ -96,11 +132,15 @@ pub(super) async fn retrieve(retriever: &Retriever, job: RetrievalJob) -> Result
             return Err(error);
         }
     };
-    run.staged.commit(target).await?;
-    for slot in run.slots {
-        slot.candidate.source.on_commit(&retrieved).await;
-    }
-    Ok(retrieved)
+    let sources = run.slots.into_iter().map(|slot| slot.candidate.source).collect();
+    Ok(UncommittedRetrieval {
+        retriever,
+        public_root: run.job.public_root(),
+        staged,
+        sources,
+        target,
+        retrieved,
+    })
 }
 
 /// Returns the time of the runtime, which tests can pause.

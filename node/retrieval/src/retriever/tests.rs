@@ -224,3 +224,57 @@ async fn retries_share_one_spending_limit() {
         fixture.run(FetchRequest { max_price, max_spend, ..request(file().0) }, SourceChoice::All).await;
     assert_eq!((result, asked.as_str()), (Err(ErrorCode::Refused), "peers peers peers"));
 }
+
+/// Returns a fixture whose peers have `count` roots of one block, and these roots.
+fn with_small_roots(count: u8) -> (Fixture, Vec<Cid>) {
+    let mut blocks = Blocks::default();
+    (0..count).for_each(|n| blocks.accept(Block::of(pop_dag::Codec::Raw, vec![n; 100].into())).unwrap());
+    let roots = blocks.0.keys().copied().collect();
+    (Fixture::new(vec![("peers", SourceKind::Peers, Behaviour::Has(blocks))]), roots)
+}
+
+#[tokio::test]
+async fn small_retrievals_are_committed_together_and_a_withheld_one_fails_alone() {
+    for is_withheld in [false, true] {
+        let (Fixture { retriever, store, _folder, .. }, roots) = with_small_roots(20);
+        let jobs =
+            roots.iter().map(|root| retriever.receive(RetrievalJob::new(request(*root), SourceChoice::All)));
+        let received = futures::future::try_join_all(jobs).await.unwrap();
+        if is_withheld {
+            store.withhold(&roots[9], &store).unwrap();
+        }
+        let results = futures::future::join_all(received.into_iter().map(UncommittedRetrieval::commit)).await;
+        for (root, result) in roots.iter().zip(results) {
+            let is_expected = !is_withheld || *root != roots[9];
+            let is_complete = store.ref_meta(root).unwrap().is_some_and(|found| found.complete);
+            assert_eq!([result.is_ok(), is_complete, store.has(root).unwrap()], [is_expected; 3]);
+        }
+        assert_eq!(store.staging_names(), [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn a_retrieval_uses_the_blocks_of_one_that_is_not_committed_yet() {
+    let (fixture, roots) = with_small_roots(1);
+    let receive = || fixture.retriever.receive(RetrievalJob::new(request(roots[0]), SourceChoice::All));
+    let (first, second) = (receive().await.unwrap(), receive().await.unwrap());
+    assert_eq!(
+        (first.retrieved.source.as_deref(), second.retrieved.source.as_deref()),
+        (Some("peers"), None)
+    );
+    drop(first);
+    second.commit().await.unwrap();
+    assert!(fixture.store.has(&roots[0]).unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_root_of_a_retrieval_is_saved_once_it_is_large() {
+    let (fixture, roots) = with_small_roots(1);
+    let (stagings, request) = (fixture.retriever.stagings(), request(roots[0]));
+    let staged = stagings.open_unsaved(&request, Reporter::mute(), None).await.unwrap();
+    for (size, expected) in [(pop_wire::limit::SMALL_SIZE.as_usize(), &[][..]), (1, &roots[..])] {
+        staged.staging.put(&Block::of(pop_dag::Codec::Raw, vec![0; size].into())).unwrap();
+        assert!(tokio::time::timeout(Duration::from_secs(5), staged.save_root_when_large()).await.is_err());
+        assert_eq!(staged.staging.roots().unwrap(), expected);
+    }
+}

@@ -12,11 +12,16 @@ pub(crate) mod retrieval;
 pub(crate) mod scope_lock;
 pub(crate) mod source;
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+use pop_exchange::small::SmallProviders;
+use pop_limiter::RateLimiter;
 use pop_net::NetEvent;
 use pop_retrieval::staging::Stagings;
+use pop_wire::SMALL;
 use tokio::sync::{Notify, Semaphore, watch};
 
 use self::open_searches::OpenSearches;
@@ -31,6 +36,9 @@ const BUYS: usize = 16;
 /// Maximum number of these deals with a credit window of 32 MiB, which use another 32 MiB in total. So the provider does not
 /// have to wait for short delays of the disk, of other work on the processors, or of a long distance.
 const LARGE_WINDOWS: usize = 2;
+/// Maximum number of queries per second that are published while neighbours may still send the content without a deal. It is half
+/// of what a neighbour accepts. Further queries wait for the answers.
+const EARLY_QUERY_RATE: NonZeroU32 = NonZeroU32::new(32).expect("not zero");
 
 /// The state of this node as a client.
 pub(crate) struct ClientState {
@@ -45,6 +53,8 @@ pub(crate) struct ClientState {
     pub(crate) stagings: Stagings,
     buys: Semaphore,
     large_windows: Semaphore,
+    pub(crate) small_providers: Mutex<SmallProviders>,
+    early_queries: RateLimiter<()>,
 }
 
 impl ClientState {
@@ -63,16 +73,21 @@ impl ClientState {
             stagings,
             buys,
             large_windows,
+            small_providers: Mutex::default(),
+            early_queries: RateLimiter::new(EARLY_QUERY_RATE, Duration::from_secs(2)),
         })
     }
 
-    /// Registers for the subscriptions of peers, for which searches wait.
-    pub(crate) fn register(&self, router: &mut Router) {
-        let subscribed = self.peer_subscribed.clone();
-        router.observe(move |event| {
-            if matches!(event, NetEvent::Subscribed { .. }) {
-                subscribed.send_replace(());
+    /// Registers for the subscriptions of peers, for which searches wait, and for the protocols that peers have.
+    pub(crate) fn register(self: &Arc<Self>, router: &mut Router) {
+        let state = Arc::clone(self);
+        router.observe(move |event| match event {
+            NetEvent::Subscribed { .. } => state.peer_subscribed.send_replace(()),
+            NetEvent::Identified { peer, protocols, .. } if protocols.iter().any(|id| id == SMALL) => {
+                state.small_providers.lock().on_capable(*peer);
             }
+            NetEvent::Disconnected { peer } => state.small_providers.lock().remove(peer),
+            _ => {}
         });
     }
 }

@@ -10,6 +10,7 @@ mod record_sync;
 mod serve;
 pub(crate) mod source;
 
+use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use pop_exchange::cluster::Cluster;
 use pop_gateway::{Retrieval, RetrievalError, RetrievalRequest};
 use pop_net::{NetEvent, PeerId, Stream};
+use pop_task::KeyedSemaphore;
 use pop_units::ByteCount;
 use pop_wire::cluster::{ClusterMessage, MemberStats, RetrievalTerms};
 use pop_wire::{CLUSTER, TRANSFER};
@@ -36,8 +38,12 @@ use crate::shared::{ANSWER_TIMEOUT, RemotePeer, StreamLimits, request, send_last
 const DEALS: usize = 32;
 /// Maximum number of concurrent substreams of other members of the cluster, for all protocols. Strangers do not use them up.
 const MEMBERS: StreamLimits = StreamLimits { total: 1024, per_network: 1024, per_peer: 256 };
+/// Maximum number of deals of one member per second on average. A member forwards the misses of all its clients.
+const MEMBER_RATE: NonZeroU32 = NonZeroU32::new(4096).expect("not zero");
 /// The timeout for the statistics of a member. Others are shown without it.
 const STATS_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a transfer waits for a TCP connection, including its turn. A firewall may drop the packets.
+const TCP_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A trait for the part of the node that serves other members of its cluster.
 pub trait ClusterHost: Send + Sync {
@@ -61,6 +67,8 @@ pub struct SharedCache {
     /// other at the same time cannot block each other.
     stored: DealPermits,
     retrieved: DealPermits,
+    /// One permit for each member, so that all transfers wait for the same TCP connection.
+    tcp_turns: Arc<KeyedSemaphore<PeerId>>,
     /// Where the content of requests came from.
     pub counters: CacheCounters,
 }
@@ -126,7 +134,8 @@ impl SharedCache {
         let (client, provider, (host, counters)) =
             (Arc::clone(client), Arc::clone(provider), Default::default());
         let members = Mutex::new(Cluster::new(local, allowed.iter().copied()));
-        Self { client, provider, allowed, members, host, stored: permits(), retrieved: permits(), counters }
+        let (stored, retrieved, tcp_turns) = (permits(), permits(), KeyedSemaphore::new(1));
+        Self { client, provider, allowed, members, host, stored, retrieved, tcp_turns, counters }
     }
 
     /// Registers the protocols that members use. This must come before the provider, which serves the deals of all other peers.
@@ -134,7 +143,7 @@ impl SharedCache {
         let (filter, observer) = (Arc::clone(self), Arc::clone(self));
         let protocol = InboundProtocol::new(CLUSTER, MEMBERS)
             .only_for(move |peer| filter.members.lock().is_member(peer));
-        router.serve(protocol.with_id(TRANSFER), self, serve::serve_deal);
+        router.serve(protocol.with_id(TRANSFER).with_rate(MEMBER_RATE), self, serve::serve_deal);
         router.serve(protocol, self, send_stats);
         router.observe(move |event| match event {
             NetEvent::Connected { peer, .. } => observer.members.lock().on_connected(*peer),
@@ -172,6 +181,17 @@ impl SharedCache {
             self.members.lock().connected().chain([self.client.shared.net.local_peer_id()]).collect();
         let all = (0..).zip(self.allowed.iter().copied());
         all.filter(|(_, peer)| connected.contains(peer)).collect()
+    }
+
+    /// Connects to a member over TCP if it is connected only over QUIC. The size of a member's content is not known in advance, so
+    /// this comes before every transfer. Cancel safe.
+    async fn prefer_tcp(&self, member: PeerId) {
+        let dial = async {
+            let _turn = self.tcp_turns.acquire(member).await;
+            self.client.shared.net.prefer_tcp(member).await;
+        };
+        // The transfer then uses the existing connection.
+        let _ = timeout(TCP_TIMEOUT, dial).await;
     }
 
     /// Returns the part of the node that serves other members, unless the node is starting or stopping.

@@ -35,7 +35,9 @@ use pop_task::{Pool, error_chain, unix_seconds};
 use pop_units::{AttoFil, ByteCount};
 use pop_wallet::{Wallet, WalletError};
 use pop_wire::cluster::MemberStats;
-use pop_wire::{CLUSTER, DISPATCH, INTERLEDGER, MEMBER_HTTP, OFFER, RECORDS, SUMMARY, TRANSFER, query_topic};
+use pop_wire::{
+    CLUSTER, DISPATCH, INTERLEDGER, MEMBER_HTTP, OFFER, RECORDS, SMALL, SUMMARY, TRANSFER, query_topic,
+};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -94,7 +96,7 @@ pub fn topics(regions: &[impl AsRef<str>]) -> Vec<String> {
 
 /// Returns the protocols that a node serves.
 pub fn protocols() -> Vec<String> {
-    [TRANSFER, OFFER, DISPATCH, SUMMARY, CLUSTER, RECORDS, MEMBER_HTTP, INTERLEDGER]
+    [TRANSFER, OFFER, SMALL, DISPATCH, SUMMARY, CLUSTER, RECORDS, MEMBER_HTTP, INTERLEDGER]
         .map(str::to_owned)
         .to_vec()
 }

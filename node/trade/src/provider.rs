@@ -8,6 +8,7 @@ pub(crate) mod deal_pool;
 pub(crate) mod debts;
 pub(crate) mod earlier_payments;
 pub(crate) mod offers;
+mod small;
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -19,7 +20,7 @@ use parking_lot::Mutex;
 use pop_exchange::replicate::PullTokens;
 use pop_limiter::RateLimiter;
 use pop_net::PeerId;
-use pop_wire::TRANSFER;
+use pop_wire::{SMALL, TRANSFER};
 
 use self::aborted::DealAborted;
 use self::deal_pool::DealPool;
@@ -31,6 +32,10 @@ use crate::shared::{BURST, FairSemaphore, Shared, StreamLimits};
 
 /// Maximum number of concurrent substreams for deals, in total and for each peer.
 const TRANSFERS: StreamLimits = StreamLimits::new(1024, 32);
+/// The same for requests for small content. Their blocks need up to 64 MiB in total.
+const SMALL_REQUESTS: StreamLimits = StreamLimits::new(512, 128);
+/// Maximum number of these requests of one peer per second on average. Each costs less than a tenth of an offer and a deal.
+const SMALL_RATE: NonZeroU32 = NonZeroU32::new(2048).expect("not zero");
 /// Maximum number of free deals served concurrently. Each has two batches of blocks in memory, 128 MiB in total. Half of
 /// them are enough for all deals of a single client.
 pub(crate) const FREE_DEALS: usize = 32;
@@ -82,9 +87,10 @@ impl ProviderState {
         })
     }
 
-    /// Registers the protocol for deals.
+    /// Registers the protocols for deals and for small content.
     pub(crate) fn register(self: &Arc<Self>, router: &mut Router) {
         router.serve(InboundProtocol::new(TRANSFER, TRANSFERS), self, deal::serve_deal);
+        router.serve(InboundProtocol::new(SMALL, SMALL_REQUESTS).with_rate(SMALL_RATE), self, small::serve);
     }
 
     /// Returns whether clients are paying this node at the moment, so that it must slow down its work for other peers.

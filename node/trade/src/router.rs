@@ -2,6 +2,7 @@
 //!
 //! Each substream and each gossip message gets a task of its own, within the limits of its peer.
 
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -11,7 +12,7 @@ use pop_limiter::client_network;
 use pop_net::{MessageId, NetEvent, PeerId, Stream};
 use tokio::sync::mpsc;
 
-use crate::shared::{GossipSource, PeerLimits, RemotePeer, Shared, StreamLimiter, StreamLimits};
+use crate::shared::{GossipSource, PeerLimits, RemotePeer, Shared, StreamLimiter, StreamLimits, StreamPacer};
 
 /// A function that starts the work for a substream or a gossip message.
 type Handler<T> = Box<dyn Fn(T) -> BoxFuture<'static, ()> + Send + Sync>;
@@ -27,6 +28,8 @@ pub struct InboundProtocol {
     limiter: StreamLimiter,
     is_allowed: PeerFilter,
     is_paced: bool,
+    /// Replaces the limit on the rate that the other protocols share.
+    own_pacer: Option<Arc<StreamPacer>>,
 }
 
 /// A gossip message from another node, with its author and the neighbour that has forwarded it.
@@ -41,7 +44,7 @@ pub(crate) struct GossipMessage {
 /// The registered protocols of a node.
 pub struct Router {
     shared: Arc<Shared>,
-    limits: Arc<PeerLimits>,
+    limits: PeerLimits,
     routes: Vec<(InboundProtocol, Handler<(RemotePeer, Stream)>)>,
     observers: Vec<Observer>,
     gossip: Option<Handler<GossipMessage>>,
@@ -50,13 +53,24 @@ pub struct Router {
 impl InboundProtocol {
     /// Creates a protocol that all peers may use within `limits`. Substreams wait if their peer opens too many per second.
     pub fn new(id: &'static str, limits: StreamLimits) -> Self {
-        Self { id, limiter: StreamLimiter::new(limits), is_allowed: Arc::new(|_| true), is_paced: true }
+        Self {
+            id,
+            limiter: StreamLimiter::new(limits),
+            is_allowed: Arc::new(|_| true),
+            is_paced: true,
+            own_pacer: None,
+        }
     }
 
     /// Leaves the limit on the rate to the handler. Such substreams are rejected during the shutdown, which waits for their tasks.
     #[must_use]
     pub fn unpaced(self) -> Self {
         Self { is_paced: false, ..self }
+    }
+
+    /// Lets each peer open this many substreams per second, which do not count for other protocols.
+    pub(crate) fn with_rate(self, per_second: NonZeroU32) -> Self {
+        Self { own_pacer: Some(StreamPacer::new(per_second)), ..self }
     }
 
     /// Restricts the protocol to some peers. Others get the handler that is registered next for the same ID.
@@ -72,7 +86,7 @@ impl InboundProtocol {
 
 impl Router {
     pub(crate) fn new(shared: &Arc<Shared>) -> Self {
-        let (shared, limits) = (Arc::clone(shared), Arc::new(PeerLimits::new()));
+        let (shared, limits) = (Arc::clone(shared), PeerLimits::new());
         Self { shared, limits, routes: Vec::new(), observers: Vec::new(), gossip: None }
     }
 
@@ -131,10 +145,11 @@ impl Router {
         let (protocol, handler) = self.routes.iter().find(|(protocol, _)| is_match(protocol))?;
         let is_open = protocol.is_paced || !self.shared.draining.is_cancelled();
         let permit = protocol.limiter.try_acquire(&peer).filter(|_| is_open)?;
-        let (pacing, work) = (protocol.is_paced.then(|| Arc::clone(&self.limits)), handler((peer, stream)));
+        let pacer = protocol.own_pacer.as_ref().unwrap_or(&self.limits.streams);
+        let (pacer, work) = (protocol.is_paced.then(|| Arc::clone(pacer)), handler((peer, stream)));
         self.shared.spawn(async move {
-            if let Some(limits) = pacing {
-                limits.wait_for_stream_rate(peer.id).await;
+            if let Some(pacer) = pacer {
+                pacer.wait(peer.id).await;
             }
             work.await;
             drop(permit);

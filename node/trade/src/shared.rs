@@ -20,6 +20,7 @@ use pop_net::{Keypair, NetHandle, PeerId};
 use pop_store::Store;
 use pop_task::{Pool, PoolClosed};
 use pop_units::ByteCount;
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -33,7 +34,9 @@ pub(crate) use self::frames::{
     split_block_stream, split_stream,
 };
 pub(crate) use self::legacy::{Received, is_legacy, read_either};
-pub(crate) use self::peer_limits::{BURST, GossipSource, PeerLimits, StreamLimiter, wait_for_rate};
+pub(crate) use self::peer_limits::{
+    BURST, GossipSource, PeerLimits, StreamLimiter, StreamPacer, wait_for_rate,
+};
 
 /// Maximum number of peers with a record of their deals.
 const RECORDS: usize = 4096;
@@ -54,6 +57,8 @@ pub(crate) struct Shared {
     pub(crate) tasks: TaskTracker,
     /// The running deals in both directions.
     pub(crate) active_deals: Arc<ActiveDeals>,
+    /// One permit for recording the use of a root. That waits for commits, and must not take all threads of the pool.
+    pub(crate) usage_turn: Semaphore,
     records: Mutex<HashMap<PeerId, PeerRecord>>,
 }
 
@@ -89,6 +94,7 @@ impl Shared {
             draining,
             tasks,
             active_deals,
+            usage_turn: Semaphore::new(1),
             records,
         })
     }

@@ -62,6 +62,7 @@ mod replication;
 mod routing;
 mod several;
 mod slow_links;
+mod small;
 
 /// Generous, because these tests may run alongside a compiler.
 const DEADLINE: Duration = Duration::from_secs(180);

@@ -39,15 +39,37 @@ pub(super) fn adopt_local_blocks(
     survey: &mut LocalBlockScan,
     holders: BlockHolders,
 ) -> Result<(), FetchError> {
-    while let Some(cid) = survey.want().copied() {
-        let Some(size) = staging.adopt(&cid, holders)? else { break };
-        if is_leaf(&cid) && survey.on_leaf_found(size).is_ok() {
-            continue;
+    while adopt_next_block(staging, survey, holders)? {}
+    Ok(())
+}
+
+/// Ends a scan, and returns the missing blocks. Returns `None` if more than `limit` blocks are left. Blocks the thread.
+pub(super) fn find_missing_within(
+    staging: &Staging,
+    mut survey: LocalBlockScan,
+    limit: u64,
+) -> Result<Option<MissingBlocks>, FetchError> {
+    for _ in 0..limit {
+        if survey.want().is_some() && !adopt_next_block(staging, &mut survey, BlockHolders::Retrieved)? {
+            survey.on_missing()?;
         }
-        let Some(data) = staging.get_checked(&cid)? else { break };
+    }
+    Ok(survey.want().is_none().then(|| survey.finish()).transpose()?)
+}
+
+/// Adds the next block of a scan to the staging area. Returns false if it is missing, or if the scan has ended.
+fn adopt_next_block(
+    staging: &Staging,
+    survey: &mut LocalBlockScan,
+    holders: BlockHolders,
+) -> Result<bool, FetchError> {
+    let Some(cid) = survey.want().copied() else { return Ok(false) };
+    let Some(size) = staging.adopt(&cid, holders)? else { return Ok(false) };
+    if !is_leaf(&cid) || survey.on_leaf_found(size).is_err() {
+        let Some(data) = staging.get_checked(&cid)? else { return Ok(false) };
         survey.on_found(&data)?;
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Returns the sizes of missing leaves according to the blocks that link to them, or the largest possible size if they do not

@@ -11,21 +11,27 @@ mod levels;
 mod payment;
 mod portion;
 mod retry;
+mod small;
 mod totals;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pop_dag::Cid;
+use pop_exchange::deal::LocalBlockScan;
 use pop_retrieval::staging::StagedRetrieval;
 use pop_retrieval::{FetchObserver, FetchRequest, Fetched};
 use pop_rpc::Reporter;
+use pop_wire::limit;
+use pop_wire::offer::SignedOffer;
 
 use self::attempt::{AttemptOutcome, Buyer};
 use self::context::RetrievalContext;
-use self::join::{PATIENCE, Surveyor};
+use self::join::{PATIENCE, ScopeLock, Surveyor};
 use self::levels::Levels;
 use self::retry::Retry;
+use self::small::FirstAnswer;
 use super::ClientState;
 use super::error::FetchError;
 use super::offer_search::OfferSearch;
@@ -63,7 +69,7 @@ pub(crate) async fn buy(
 ) -> (Fetched, Result<Option<Cid>, FetchError>) {
     let root = request.root;
     let mut retrieval = RunningRetrieval::new(RetrievalContext::new(state, request, staged));
-    let result = retrieval.fetch_missing(on_offer).await;
+    let result = retrieval.fetch_missing(staged, on_offer).await;
     let totals = retrieval.buyer.totals.into_fetched();
     if let (Ok(_), Fetched { routing, transfer, vouchers, .. }) = (&result, &totals) {
         tracing::debug!(%root, ?routing, ?transfer, vouchers, "content retrieved");
@@ -88,11 +94,15 @@ impl<'a> RunningRetrieval<'a> {
     }
 
     /// Finds out which blocks are missing, searches for offers, and buys blocks until the content is complete.
-    async fn fetch_missing(&mut self, on_offer: &(dyn Fn() + Sync)) -> Result<Option<Cid>, FetchError> {
+    async fn fetch_missing(
+        &mut self,
+        staged: &StagedRetrieval,
+        on_offer: &(dyn Fn() + Sync),
+    ) -> Result<Option<Cid>, FetchError> {
         let context = self.buyer.context.clone();
         // A player that seeks must not wait for the rest of the file.
         let mut patience = Some(if context.request.bytes.is_some() { Duration::ZERO } else { PATIENCE });
-        let (mut search, mut reused_offer) = (None::<OfferSearch>, None);
+        let (mut search, mut reused_offer, mut is_first) = (None::<OfferSearch>, None, true);
         loop {
             // Blocks that other retrievals are buying are reused without paying again.
             let (surveyor, totals) = (&mut self.surveyor, &mut self.buyer.totals);
@@ -106,7 +116,16 @@ impl<'a> RunningRetrieval<'a> {
                 OfferSearch::new(context.state, context.offer_request(), context.progress.clone())
             });
             context.progress.report("route", 0, None);
-            let offer = if reused_offer.is_some() { reused_offer.take() } else { offers.next().await? };
+            let offer = if std::mem::take(&mut is_first) {
+                match small::first_answer(&context, &survey, offers, totals, on_offer).await? {
+                    FirstAnswer::Staged(target) => return Ok(target),
+                    FirstAnswer::Offer(offer) => offer.map(|offer| *offer),
+                }
+            } else if reused_offer.is_some() {
+                reused_offer.take()
+            } else {
+                offers.next().await?
+            };
             (totals.routing, totals.offers) =
                 (totals.routing.saturating_add(begun.elapsed()), offers.offer_count());
             let Some(signed) = offer else {
@@ -117,6 +136,9 @@ impl<'a> RunningRetrieval<'a> {
                 return Err(self.failure(offers).await);
             };
             on_offer();
+            if !signed.offer.price.is_free() || signed.offer.size > limit::SMALL_SIZE {
+                staged.save_root().await?;
+            }
             if signed.offer.scope != surveyor.scope {
                 // This provider offers the whole file, or the next one only the requested part of it.
                 (surveyor.scope, surveyor.lock, reused_offer) =
@@ -128,20 +150,15 @@ impl<'a> RunningRetrieval<'a> {
                 continue;
             };
             totals.stored = survey.found_bytes();
-            let outcome = if self.should_divide(&signed.offer, offers) {
-                // Its state is much larger than that of a single deal.
-                Box::pin(self.try_several_offers(&signed, survey, offers, &lock)).await?
-            } else {
-                let is_level = self.levels.should_buy_level(&survey, &signed.offer, &lock);
-                let missing =
-                    if is_level { survey.finish_without_descendants()? } else { survey.finish()? };
-                if missing.walk.want().is_none() {
-                    return Ok(missing.walk.target().copied());
-                }
-                self.try_offer_alone(&signed, missing, offers, &lock).await
+            let outcome = match self.buy_missing(&signed, survey, offers, &lock).await? {
+                ControlFlow::Continue(outcome) => outcome,
+                ControlFlow::Break(target) => return Ok(target),
             };
             match outcome {
-                AttemptOutcome::Whole(target) => return Ok(Some(target)),
+                AttemptOutcome::Whole(target) => {
+                    small::on_deal(&context, &signed.offer, self.buyer.totals.bought.bytes);
+                    return Ok(Some(target));
+                }
                 AttemptOutcome::Part => search = None,
                 AttemptOutcome::Level => {
                     reused_offer = Some(signed);
@@ -152,6 +169,29 @@ impl<'a> RunningRetrieval<'a> {
                 AttemptOutcome::Failed(Retry::GiveUp) => return Err(self.failure(offers).await),
             }
         }
+    }
+
+    /// Buys the missing blocks of a survey, or its next level, with one offer or with several. Breaks with the block that the path
+    /// resolves to if no block is missing.
+    async fn buy_missing(
+        &mut self,
+        signed: &SignedOffer,
+        survey: LocalBlockScan,
+        offers: &mut OfferSearch,
+        lock: &ScopeLock,
+    ) -> Result<ControlFlow<Option<Cid>, AttemptOutcome>, FetchError> {
+        if self.should_divide(&signed.offer, offers) {
+            // Its state is much larger than that of a single deal.
+            return Ok(ControlFlow::Continue(
+                Box::pin(self.try_several_offers(signed, survey, offers, lock)).await?,
+            ));
+        }
+        let is_level = self.levels.should_buy_level(&survey, &signed.offer, lock);
+        let missing = if is_level { survey.finish_without_descendants()? } else { survey.finish()? };
+        if missing.walk.want().is_none() {
+            return Ok(ControlFlow::Break(missing.walk.target().copied()));
+        }
+        Ok(ControlFlow::Continue(self.try_offer_alone(signed, missing, offers, lock).await))
     }
 
     /// Returns the reason why no offer was of use.

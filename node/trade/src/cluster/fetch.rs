@@ -135,6 +135,7 @@ impl MemberFetch<'_> {
 
     /// Opens a substream to a member of the cluster. If that fails, the member is not asked again for a while.
     async fn open(&self, member: PeerId) -> Result<Stream, DealError> {
+        self.cache.prefer_tcp(member).await;
         let opened = timeout(PING_TIMEOUT, self.state.shared.net.open_stream(member, TRANSFER)).await;
         let why = match opened {
             Ok(Ok(stream)) => return Ok(stream),

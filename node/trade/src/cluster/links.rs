@@ -236,6 +236,7 @@ impl MemberLinks {
         if let Some(sender) = shared.as_ref().filter(|sender| !sender.is_closed()) {
             return Ok(sender.clone());
         }
+        self.0.cache.prefer_tcp(member).await;
         let stream = self.0.cache.client.shared.net.open_stream(member, MEMBER_HTTP).await;
         let (sender, connection) = hyper::client::conn::http2::Builder::new(self.0.spawner.clone())
             .timer(TokioTimer::new())

@@ -77,7 +77,9 @@ async fn serve_member(
     let provider = served.into_provider();
     tracing::debug!(peer = %peer.id, root = %open.root, sent = %provider.sent(), "deal with a member ended");
     result?;
-    record_delivery(state, shared.store.clone(), peer.id, open.root, &provider).await.map(|()| active)
+    record_delivery(state, shared.store.clone(), peer.id, open.root, provider.sent(), provider.paid())
+        .await
+        .map(|()| active)
 }
 
 /// Starts the retrieval of the content that another member of the cluster has requested, or joins a running one.

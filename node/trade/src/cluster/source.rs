@@ -40,9 +40,9 @@ impl ContentSource for MemberSource {
         cache.counters.on_fetched_from_member();
         let (store, root) = (shared.store.clone(), retrieved.root);
         let retention = cache.members.lock().retention(&root, Instant::now());
-        if let Retention::Copy(keep_after) = retention
-            && let Ok(Err(error)) = shared.pool.run(move || store.mark_copy(&root, keep_after)).await
-        {
+        let Retention::Copy(keep_after) = retention else { return };
+        let _turn = shared.usage_turn.acquire().await;
+        if let Ok(Err(error)) = shared.pool.run(move || store.mark_copy(&root, keep_after)).await {
             tracing::warn!(%root, error = %error_chain(&error), "cannot mark content of a member as a copy");
         }
     }

@@ -17,7 +17,7 @@ use pop_keys::Address;
 use pop_net::{PeerId, Stream};
 use pop_store::{CompletedTransfer, Store};
 use pop_task::{error_chain, unix_seconds};
-use pop_units::ByteCount;
+use pop_units::{AttoFil, ByteCount};
 use pop_wallet::SaleDetails;
 use pop_wire::legacy::{LegacyAccept, LegacyOpen};
 use pop_wire::transfer::{ClientMessage, DealRequest, Grant, ProviderMessage, RefusalCode, Wanted};
@@ -149,7 +149,7 @@ pub(crate) async fn run_deal(
         sent = %provider.sent(), paid = %provider.paid(), "deal ended",
     );
     result?;
-    record_delivery(state, store, peer.id, open.root, &provider).await.map(|()| active)
+    record_delivery(state, store, peer.id, open.root, provider.sent(), provider.paid()).await.map(|()| active)
 }
 
 /// Reads and checks the first message of a deal. For a client of the first release, also returns the sequence number that it
@@ -189,13 +189,14 @@ pub(crate) async fn record_delivery(
     store: Store,
     peer: PeerId,
     root: Cid,
-    provider: &Provider,
+    bytes: ByteCount,
+    revenue: AttoFil,
 ) -> Result<()> {
-    let (bytes, revenue) = (provider.sent(), provider.paid());
     // The client already had all blocks.
     if bytes.is_zero() {
         return Ok(());
     }
+    let _turn = state.shared.usage_turn.acquire().await;
     let recorded = state.shared.pool.run(move || {
         let peer = peer.to_bytes();
         store.record_delivery(&root, CompletedTransfer { peer: &peer, bytes, revenue, now: unix_seconds() })

@@ -81,14 +81,19 @@ impl GossipSource {
 /// The limits on the rate of substreams, and on gossip messages.
 pub(crate) struct PeerLimits {
     gossip: Arc<KeyedLimiter<GossipSource>>,
-    stream_rate: RateLimiter<PeerId>,
-    /// Only one substream of each peer waits for `stream_rate`. Otherwise, all of them would wake up for each that may
-    /// start.
-    stream_turns: Arc<KeyedSemaphore<PeerId>>,
+    /// The rate of the substreams of all protocols that have none of their own.
+    pub(crate) streams: Arc<StreamPacer>,
     gossip_rate: RateLimiter<PeerId>,
     query_rate: RateLimiter<PeerId>,
     flood_rate: RateLimiter<PeerId>,
     disconnects: Arc<KeyedLimiter<PeerId>>,
+}
+
+/// A limit on the rate at which the substreams of each peer are served.
+pub(crate) struct StreamPacer {
+    rate: RateLimiter<PeerId>,
+    /// Only one substream of each peer waits for `rate`. Otherwise, all of them would wake up for each that may start.
+    turns: Arc<KeyedSemaphore<PeerId>>,
 }
 
 /// A limiter for the substreams that peers open for a protocol. Clones share the limits.
@@ -127,8 +132,7 @@ impl PeerLimits {
     pub(crate) fn new() -> Self {
         Self {
             gossip: KeyedLimiter::new(GOSSIP, GOSSIP_PER_SOURCE),
-            stream_rate: RateLimiter::new(STREAM_RATE, BURST),
-            stream_turns: KeyedSemaphore::new(1),
+            streams: StreamPacer::new(STREAM_RATE),
             gossip_rate: RateLimiter::new(GOSSIP_RATE, BURST),
             query_rate: RateLimiter::new(QUERY_RATE, BURST),
             flood_rate: RateLimiter::new(FLOOD_RATE, BURST),
@@ -153,11 +157,17 @@ impl PeerLimits {
         let is_flood = source.is_author && self.flood_rate.check(source.neighbour, now).is_err();
         if is_flood { self.disconnects.try_acquire(source.neighbour).ok() } else { None }
     }
+}
+
+impl StreamPacer {
+    pub(crate) fn new(per_second: NonZeroU32) -> Arc<Self> {
+        Arc::new(Self { rate: RateLimiter::new(per_second, BURST), turns: KeyedSemaphore::new(1) })
+    }
 
     /// Waits until the rate limit of a peer allows another substream. Cancel safe.
-    pub(crate) async fn wait_for_stream_rate(&self, peer: PeerId) {
-        let _turn = self.stream_turns.acquire(peer).await;
-        wait_for_rate(&self.stream_rate, peer).await;
+    pub(crate) async fn wait(&self, peer: PeerId) {
+        let _turn = self.turns.acquire(peer).await;
+        wait_for_rate(&self.rate, peer).await;
     }
 }
 

@@ -54,3 +54,29 @@ async fn a_node_that_stops_still_sends_stored_content_to_members() {
     let stranger = Node::start(Setup { key: None, ..Setup::member(2, price(), &bank) });
     assert!(matches!(ask(&stranger, &provider, root).await, ProviderMessage::Refused { .. }));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_that_are_connected_over_quic_fetch_over_tcp() {
+    let both: fn(&mut NetConfig) =
+        |config| config.listen.push("/ip4/127.0.0.1/udp/0/quic-v1".parse().unwrap());
+    let start =
+        |ordinal| Node::start(Setup { network: both, ..Setup::member(ordinal, price(), &Arc::default()) });
+    let (provider, member) = (start(0), start(1));
+    let addresses = within(provider.shared.net.listeners()).await.unwrap();
+    let quic = addresses.into_iter().find(|address| address.to_string().contains("quic")).unwrap();
+    member.join_at(&provider, quic).await;
+    // On a busy machine, the connection can take longer than the first transfer waits for it.
+    within(async {
+        for seed in (1..).step_by(2) {
+            let request = request(provider.add_file(1000, seed).0);
+            let job = pop_retrieval::RetrievalJob::new(request, pop_retrieval::SourceChoice::WithoutPeers);
+            let retrieved = member.trade.retriever().retrieve(job).await;
+            if retrieved
+                .is_ok_and(|retrieved| retrieved.fetched.transport == Some(pop_net::TransportKind::Tcp))
+            {
+                break;
+            }
+        }
+    })
+    .await;
+}

@@ -3,18 +3,21 @@
 //! Readers take no lock, because the table of segments is replaced as a whole. Appending needs the writer lock, which
 //! callers also hold during the related index lookup.
 
+mod seal;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes as Buf;
 use parking_lot::{Mutex, MutexGuard};
 use pop_units::ByteCount;
 
+use self::seal::UnsealedSegments;
 use crate::bytes_at::sync_dir;
 use crate::error::{Error, SpaceLimit};
 use crate::group_sync::GroupSync;
@@ -23,7 +26,7 @@ use crate::index::BlockLocation;
 use crate::recent_records::RecentRecords;
 use crate::record::{self, HEADER_LEN, NewRecord, PUT, RecordHeader};
 use crate::reservation::SizeLimits;
-use crate::scan::{self, ScannedRecord};
+use crate::scan::ScannedRecord;
 use crate::segment::Segment;
 
 pub(crate) type SegmentTable = BTreeMap<u32, Arc<Segment>>;
@@ -51,6 +54,9 @@ pub(crate) struct SegmentLog {
     /// The segment to which compactions move records. They are kept apart from new records, which are more likely to be
     /// deleted soon.
     cold: ArcSwapOption<Segment>,
+    unsealed: UnsealedSegments,
+    /// Whether the folder may have a segment whose name is not durable.
+    has_unsynced_name: AtomicBool,
     used: AtomicU64,
     /// The space reserved for incoming content. It is increased only under the writer lock.
     reserved: AtomicU64,
@@ -61,7 +67,7 @@ pub(crate) struct SegmentLog {
     writer: Mutex<LogWriter>,
     group: GroupSync,
     #[cfg(test)]
-    pub(crate) fault: std::sync::atomic::AtomicBool,
+    pub(crate) fault: AtomicBool,
     #[cfg(test)]
     pub(crate) on_step: Mutex<Option<Box<dyn FnMut() + Send>>>,
 }
@@ -82,6 +88,9 @@ impl SegmentLog {
             table: ArcSwap::from_pointee(table),
             active: ArcSwapOption::empty(),
             cold: ArcSwapOption::empty(),
+            unsealed: UnsealedSegments::default(),
+            // A killed process may have created the last segments.
+            has_unsynced_name: AtomicBool::new(used > 0),
             used: AtomicU64::new(used),
             reserved: AtomicU64::new(0),
             written: AtomicU64::new(0),
@@ -232,7 +241,7 @@ impl SegmentLog {
         Ok(BlockLocation { segment: segment.id, offset, len: record.payload_len(), refs: 0 })
     }
 
-    /// Returns a segment with enough space for the record, sealing the active one if it is full.
+    /// Returns a segment with enough space for the record, which is a new one if the active one is full.
     fn segment_for(&self, writer: &mut LogWriter, record: &NewRecord<'_>) -> Result<Arc<Segment>, Error> {
         let active = self.active.load_full();
         if let Some(segment) = active {
@@ -245,7 +254,9 @@ impl SegmentLog {
                 return Ok(segment);
             }
             self.check_disk_for(record)?;
-            self.seal(&segment)?;
+            if self.deactivate(segment) {
+                self.seal_full(writer)?;
+            }
         } else {
             self.check_disk_for(record)?;
         }
@@ -258,11 +269,10 @@ impl SegmentLog {
 
     /// Creates a segment and adds it to the table.
     fn create(&self, writer: &mut LogWriter) -> Result<Arc<Segment>, Error> {
-        let create = || {
-            let segment = Segment::create(&self.dir, writer.next_id)?;
-            sync_dir(&self.dir).map(|()| Arc::new(segment))
-        };
-        let segment = create().map_err(Error::io_error("creating a segment"))?;
+        let segment =
+            Segment::create(&self.dir, writer.next_id).map_err(Error::io_error("creating a segment"))?;
+        let segment = Arc::new(segment);
+        self.has_unsynced_name.store(true, Ordering::SeqCst);
         writer.next_id = writer.next_id.saturating_add(1);
         self.change_table(|table| drop(table.insert(segment.id, segment.clone())));
         Ok(segment)
@@ -287,6 +297,7 @@ impl SegmentLog {
                     self.write_hint(&full);
                 }
                 let cold = self.create(writer)?;
+                self.sync_dir()?;
                 self.cold.store(Some(cold.clone()));
                 cold
             }
@@ -324,9 +335,9 @@ impl SegmentLog {
             return Ok(None);
         };
         if self.active() == Some(source.id) {
-            self.seal(&source)?;
-            self.active.store(None);
+            self.deactivate(Arc::clone(&source));
         }
+        self.seal_full(writer)?;
         if self.cold.load().as_ref().is_some_and(|cold| cold.id == source.id) {
             self.cold.store(None);
         }
@@ -366,27 +377,6 @@ impl SegmentLog {
         Ok(())
     }
 
-    /// Completes a segment: syncs its records and writes its hint.
-    fn seal(&self, segment: &Segment) -> Result<(), Error> {
-        self.sync()?;
-        self.write_hint(segment);
-        Ok(())
-    }
-
-    /// Writes the hint of a segment. Errors are ignored: without a hint, the next rebuild scans the segment.
-    fn write_hint(&self, segment: &Segment) {
-        if let Ok(Some(found)) = scan::read_headers(segment) {
-            let _ = hint::write_hint(&self.dir, segment.id, segment.len(), &found);
-        }
-    }
-
-    /// Makes all records that were appended before this call durable.
-    pub(crate) fn sync(&self) -> Result<(), Error> {
-        // Sealed segments were synced when they were sealed.
-        let sync = || self.active.load_full().map_or(Ok(()), |segment| segment.sync());
-        self.group.sync(sync).map_err(Error::io_error("syncing a segment"))
-    }
-
     /// Appends a tombstone for a block that was deleted.
     pub(crate) fn append_tombstone(
         &self,
@@ -420,7 +410,7 @@ impl SegmentLog {
         for (id, offset) in writer.recent.truncation_offsets() {
             let Some(segment) = table.get(&id) else { continue };
             let freed = segment.len().saturating_sub(offset);
-            let cut = if active == Some(id) {
+            let cut = if active == Some(id) || self.unsealed.is_unsynced(id) {
                 segment.truncate(offset)
             } else {
                 self.truncate_sealed(segment, offset)
@@ -442,7 +432,7 @@ impl SegmentLog {
             Ok(()) | Err(_) => sync_dir(&self.dir)?,
         }
         segment.truncate(len)?;
-        // Later syncs cover only the active segment. After an error here, the next rebuild scans the segment.
+        // Later syncs do not cover this segment. After an error here, the next rebuild scans the segment.
         if segment.sync().is_ok() {
             self.write_hint(segment);
         }
@@ -471,6 +461,7 @@ impl SegmentLog {
         self.change_table(|table| table.retain(|id, _| !dead.iter().any(|segment| segment.id == *id)));
         for segment in dead {
             self.used.fetch_sub(segment.len(), Ordering::Relaxed);
+            self.unsealed.remove(segment.id);
             // A leftover file contains no live block; the next rebuild deletes it.
             let _ = fs::remove_file(hint::hint_path(&self.dir, segment.id));
             let _ = fs::remove_file(Segment::segment_path(&self.dir, segment.id));

@@ -33,7 +33,7 @@ pub(crate) struct Segment {
 
 /// The number of appended bytes after which write-back is started: often enough that little is left for the final sync,
 /// and rarely enough that the cost is negligible.
-const WRITE_BACK: u64 = 8 << 20;
+const WRITE_BACK: u64 = 4 << 20;
 const PAGE: u64 = 4 << 10;
 
 impl Segment {
@@ -247,8 +247,13 @@ impl Segment {
         }
         let end = offset.saturating_add(span);
         self.len.store(end, Ordering::Release);
-        self.start_write_back(end);
+        self.start_write_back(end, WRITE_BACK);
         Ok(offset)
+    }
+
+    /// Starts the write-back of the last records of a full segment.
+    pub(crate) fn write_back_rest(&self) {
+        self.start_write_back(self.len(), 0);
     }
 
     /// Makes the kernel start to write appended data to disk while the caller hashes the next block. Otherwise, the
@@ -258,10 +263,9 @@ impl Segment {
     /// This starts the write-back of dirty pages without waiting for it. It also drops clean pages from the
     /// cache, so only full pages are passed, and each only once: at that time, nearly all of them are dirty and stay
     /// cached.
-    fn start_write_back(&self, end: u64) {
+    fn start_write_back(&self, end: u64, min_len: u64) {
         let (begun, whole) = (self.write_back_begun.load(Ordering::Relaxed), end / PAGE * PAGE);
-        if let Some(len) = whole.checked_sub(begun).filter(|len| *len >= WRITE_BACK).and_then(NonZeroU64::new)
-        {
+        if let Some(len) = whole.checked_sub(begun).filter(|len| *len >= min_len).and_then(NonZeroU64::new) {
             pop_platform::start_write_back(&self.file, begun, len);
             self.write_back_begun.store(whole, Ordering::Relaxed);
         }

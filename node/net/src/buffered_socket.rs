@@ -3,6 +3,7 @@
 //! rustls reads at most 4 KiB at a time, and yamux writes the header and the payload of each frame separately. The buffers exist
 //! only while they contain data, so idle connections need no memory for them.
 
+use std::cell::Cell;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -15,6 +16,12 @@ const FIRST_READ: usize = 4 * 1024;
 const LARGE_READ: usize = 128 * 1024;
 /// The maximum number of bytes that wait for a flush: a small block with its headers. Larger writes are not copied.
 const MAX_UNSENT: usize = 32 * 1024;
+
+thread_local! {
+    /// The last buffer of [`LARGE_READ`] bytes that a socket has released on this thread. A busy socket is empty thousands of
+    /// times a second, and a new buffer would have to be zeroed each time.
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
 
 /// A socket that reads ahead, and collects small writes until it is flushed.
 pub(super) struct BufferedSocket<C> {
@@ -67,11 +74,15 @@ impl<C: AsyncRead + AsyncWrite + Unpin> AsyncRead for BufferedSocket<C> {
         if this.unread.is_empty() {
             if this.received.is_empty() {
                 this.received = vec![0; FIRST_READ];
-            } else if this.unread.end == FIRST_READ {
+            } else if this.unread.end == FIRST_READ && this.received.len() == FIRST_READ {
+                this.received = SPARE.take();
                 this.received.resize(LARGE_READ, 0);
             }
             let Poll::Ready(count) = Pin::new(&mut this.inner).poll_read(context, &mut this.received)? else {
-                this.received = Vec::new();
+                let released = std::mem::take(&mut this.received);
+                if released.len() == LARGE_READ {
+                    SPARE.set(released);
+                }
                 return Poll::Pending;
             };
             this.unread = 0..count;

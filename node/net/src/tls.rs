@@ -13,8 +13,8 @@ use libp2p::PeerId;
 use libp2p::identity::Keypair;
 use libp2p::tls::{certificate, make_client_config, make_server_config};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
+use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{
@@ -36,6 +36,12 @@ const SEND_BUFFER: usize = super::muxer::FRAME_SIZE + 4096;
 static AES_FIRST: &[SupportedCipherSuite] = &[
     cipher_suite::TLS13_AES_128_GCM_SHA256,
     cipher_suite::TLS13_AES_256_GCM_SHA384,
+    cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
+];
+/// The same ciphers for processors on which [ring is faster](is_ring_faster).
+static RING_AES_FIRST: &[SupportedCipherSuite] = &[
+    ring::cipher_suite::TLS13_AES_128_GCM_SHA256,
+    ring::cipher_suite::TLS13_AES_256_GCM_SHA384,
     cipher_suite::TLS13_CHACHA20_POLY1305_SHA256,
 ];
 /// The ciphers for other processors. As a client, they offer nothing else, because a server with AES instructions would
@@ -79,6 +85,7 @@ impl TlsHandshake {
     /// Prepares handshakes that propose AES or ChaCha20 first.
     fn with_preference(keypair: &Keypair, prefers_aes: bool) -> Result<Self, TlsError> {
         let (server_suites, client_suites) = match prefers_aes {
+            true if is_ring_faster() => (RING_AES_FIRST, RING_AES_FIRST),
             true => (AES_FIRST, AES_FIRST),
             false => (CHACHA20_FIRST, &CHACHA20_FIRST[..1]),
         };
@@ -151,6 +158,17 @@ fn has_fast_aes() -> bool {
     #[cfg(target_arch = "aarch64")]
     return std::arch::is_aarch64_feature_detected!("aes");
     #[cfg(not(any(target_arch = "x86", target_arch = "x86_64", target_arch = "aarch64")))]
+    return false;
+}
+
+/// Returns whether this processor has AES instructions for vectors of 256 bits, but no AVX-512. ring uses them, and AWS-LC
+/// only those for 128 and 512 bits.
+fn is_ring_faster() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return std::arch::is_x86_feature_detected!("vaes")
+        && std::arch::is_x86_feature_detected!("vpclmulqdq")
+        && !std::arch::is_x86_feature_detected!("avx512f");
+    #[cfg(not(target_arch = "x86_64"))]
     return false;
 }
 

@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use pop_api_error::{ApiError, Cancelled, Result, file_error};
 use pop_dag::unixfs::{
@@ -24,6 +25,9 @@ use super::survey::{Survey, secret_error};
 
 /// The name prefix of staging areas for added files.
 pub(super) const PUT: &str = "put:";
+
+/// The time between two reports of progress. Each one wakes the client, which takes as long as hashing 100 KiB.
+const REPORT_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The files and options of a `put` or `add`, from validated parameters.
 #[derive(Debug)]
@@ -209,10 +213,14 @@ impl PutJob {
 
 /// Returns a function that adds up the sizes of chunks, and reports the sum as the progress of a stage.
 fn report_chunks(progress: &Reporter, stage: &str, total: Option<ByteCount>) -> impl FnMut(ByteCount) {
-    let mut done = ByteCount::ZERO;
+    let (mut done, mut due) = (ByteCount::ZERO, Instant::now());
     move |size| {
         done = done.saturating_add(size);
-        progress.report(stage, done.get(), total.map(ByteCount::get));
+        // Without a total, the input is a pipe, which can stall after any chunk.
+        if total.is_none_or(|total| done >= total) || Instant::now() >= due {
+            due = Instant::now() + REPORT_INTERVAL;
+            progress.report(stage, done.get(), total.map(ByteCount::get));
+        }
     }
 }
 

@@ -45,7 +45,7 @@ pub use self::profile::{MAX_CHUNK, Profile, SizeEstimate};
 pub use self::read::{EntryKind, ResolveError, Resolved, resolve, symlink_target};
 pub use self::reader::{FileReader, MAX_FILE_DEPTH, read_range, write_file};
 pub use self::tree::{AddOptions, SkippedEntries, SourceTree, add_path, add_tree};
-pub use self::write::write_tree;
+pub use self::write::{PendingTree, write_tree};
 
 use crate::Cid;
 use crate::codec::CodecError;

@@ -17,8 +17,8 @@ use pop_units::ByteCount;
 
 use super::output::PendingFile;
 
-/// The size of the write buffer in bytes, enough for a whole leaf.
-const BUFFER: usize = 1 << 20;
+/// The size of the write buffer in bytes. Leaves of the usual sizes are at least as large, and are written without a copy.
+const BUFFER: usize = 256 << 10;
 
 /// The number of characters of an overlong name that an error shows.
 const NAME_START: usize = 40;
@@ -127,9 +127,8 @@ pub fn write_to_disk(
     destination: Destination<'_>,
     progress: &Reporter,
 ) -> Result<u64> {
-    let output = destination.path();
     let resolved = unixfs::resolve(&target.cid, &target.path, store)?;
-    let range = absolute_range(&resolved, bytes)?;
+    absolute_range(&resolved, bytes)?;
     let mut done = ByteCount::ZERO;
     let mut on_piece = |size| {
         done = done.saturating_add(size);
@@ -137,42 +136,62 @@ pub fn write_to_disk(
     };
     match resolved.kind {
         EntryKind::Directory | EntryKind::Symlink => {
-            let options =
-                TreeOptions { overwrite: true, outside: OutsideSymlinks::LeaveOut, ..TreeOptions::default() };
-            let tree = destination.write_tree(&resolved.cid, store, &options, &mut on_piece)?;
+            let tree = destination.write_tree(&resolved.cid, store, &tree_options(), &mut on_piece)?;
             if resolved.kind == EntryKind::Symlink {
-                let target = fs::read_link(output).unwrap_or_default();
+                let target = fs::read_link(destination.path()).unwrap_or_default();
                 progress.note("write", format!("the content is a symlink to {}", target.display()));
             }
-            for (link, target) in &tree.left_out_first {
-                let note = format!(
-                    "skipped: the symlink {} leads outside of the tree, to {target:?}",
-                    link.display()
-                );
-                progress.note("write", note);
-            }
-            return long_name_error(&tree).map_or(Ok(tree.left_out), Err);
+            return report_skipped(&tree, progress);
         }
         EntryKind::File | EntryKind::Raw => {
-            let has_attributes = !is_leaf(&resolved.cid) && bytes.is_none();
-            let root = if has_attributes { store.block(&resolved.cid)? } else { None };
-            let stored = root.map_or(Attributes::NONE, |root| unixfs::read_attributes(&resolved.cid, &root));
-            let pending = PendingFile::create(destination, stored)?;
-            let mut out = BufWriter::with_capacity(BUFFER, pending.reopen()?);
-            unixfs::read_range(&resolved.cid, range, store, &mut out, &mut on_piece)?;
-            out.flush().map_err(|io| file_error(output, "written", &io))?;
-            drop(out);
-            pending.persist()?;
+            prepare_file(store, &resolved, bytes, destination, &mut on_piece)?.persist()?;
         }
         EntryKind::Value => {
             let pending = PendingFile::create(destination, Attributes::NONE)?;
             let data = store.block(&resolved.cid)?;
             let written = pending.reopen()?.write_all(&data.unwrap_or_default());
-            written.map_err(|io| file_error(output, "written", &io))?;
+            written.map_err(|io| file_error(destination.path(), "written", &io))?;
             pending.persist()?;
         }
     }
     Ok(0)
+}
+
+/// Returns the options with which `get` writes directories.
+pub(crate) fn tree_options() -> TreeOptions {
+    TreeOptions { overwrite: true, outside: OutsideSymlinks::LeaveOut, ..TreeOptions::default() }
+}
+
+/// Writes the needed bytes of a file under a temporary name. Blocks the thread.
+pub(crate) fn prepare_file(
+    store: &dyn BlockSource,
+    file: &Resolved,
+    bytes: Option<ByteRange>,
+    destination: Destination<'_>,
+    on_piece: &mut dyn FnMut(ByteCount),
+) -> Result<PendingFile> {
+    let range = absolute_range(file, bytes)?;
+    let has_attributes = !is_leaf(&file.cid) && bytes.is_none();
+    let root = if has_attributes { store.block(&file.cid)? } else { None };
+    let stored = root.map_or(Attributes::NONE, |root| unixfs::read_attributes(&file.cid, &root));
+    let pending = PendingFile::create(destination, stored)?;
+    let mut out = BufWriter::with_capacity(BUFFER, pending.reopen()?);
+    unixfs::read_range(&file.cid, range, store, &mut out, on_piece)?;
+    out.flush().map_err(|io| file_error(destination.path(), "written", &io))?;
+    Ok(pending)
+}
+
+/// Reports the symlinks that were left out of a written tree, and returns their number.
+///
+/// # Errors
+/// Entries were left out because their names are too long.
+pub(crate) fn report_skipped(tree: &TreeStats, progress: &Reporter) -> Result<u64> {
+    for (link, target) in &tree.left_out_first {
+        let note =
+            format!("skipped: the symlink {} leads outside of the tree, to {target:?}", link.display());
+        progress.note("write", note);
+    }
+    long_name_error(tree).map_or(Ok(tree.left_out), Err)
 }
 
 /// Returns the error for exported entries whose names are too long for the file system, or `None` if there are none.

@@ -5,6 +5,7 @@
 pub mod add;
 pub mod archive;
 pub mod commit;
+pub mod early_output;
 pub mod find;
 mod framed;
 pub mod get;

@@ -15,6 +15,16 @@ use pop_units::ByteCount;
 /// The name prefix of an [`OutputRecord`], which the process ID follows.
 const RECORD: &str = "output-";
 
+/// Fails if the path already exists.
+pub fn check_path_unused(path: &Path) -> Result<()> {
+    match path.symlink_metadata() {
+        Ok(_) => Err(ApiError::new(ErrorCode::Refused, format!("{} already exists", path.display()))
+            .with_hint("choose another path, or allow to replace the file")),
+        // Other errors occur again when the file is written.
+        Err(_) => Ok(()),
+    }
+}
+
 /// Fails if nothing can be written to `output`, so that no content is retrieved in vain. Blocks the thread.
 pub fn check_writable(output: &Path) -> Result<()> {
     let entry = if output.is_dir() { partial_path(&output.join("entry")) } else { output.to_owned() };
@@ -87,7 +97,7 @@ impl Drop for PendingFile {
 }
 
 /// Returns the file that is replaced for `output`: the target if it is a symlink.
-fn follow_link(output: &Path) -> PathBuf {
+pub(crate) fn follow_link(output: &Path) -> PathBuf {
     fs::canonicalize(output).unwrap_or_else(|_| output.to_owned())
 }
 

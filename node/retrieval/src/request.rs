@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use pop_dag::walk::ByteRange;
-use pop_dag::{Cid, DagScope, Scope};
+use pop_dag::{Block, Cid, DagScope, Scope};
 use pop_exchange::offer::OfferStrategy;
 use pop_net::{Multiaddr, PeerId, TransportKind};
 use pop_store::{Staging, Store};
@@ -105,6 +105,9 @@ pub trait FetchObserver: Send + Sync {
     /// Receives the progress of the retrieval. `stored` is the total size of the requested blocks that are stored
     /// locally, and `total` that of all requested blocks according to the offer.
     fn on_progress(&self, stored: ByteCount, total: Option<ByteCount>);
+
+    /// Receives verified blocks that are about to be staged, which saves reading them again. Not all sources call it.
+    fn on_blocks(&self, _blocks: &[Block]) {}
 }
 
 /// What a retrieval has received from one provider, and what it has paid.

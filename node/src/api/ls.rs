@@ -20,7 +20,7 @@ pub(super) async fn ls(node: &NodeState, params: LsParams, progress: Reporter) -
         if let Some(listed) = list_local(node, &wanted).await? {
             return Ok(listed);
         }
-        retrieve(node, &wanted, what, &progress).await?;
+        retrieve(node, &wanted, what, &progress, None).await?;
     }
     let listed = list_local(node, &wanted).await?;
     listed.ok_or_else(|| {

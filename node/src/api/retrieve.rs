@@ -1,27 +1,28 @@
 //! `get`: from the parameters of a call to a job for the retriever, and from its result to a file or a stream.
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use pop_api_error::{ApiError, Result};
-use pop_content::output::{OutputRecord, check_writable};
+use pop_content::early_output::{ArrivingBlocks, OutputJob};
+use pop_content::output::{check_path_unused, check_writable};
 use pop_content::{CancellableStore, get as getting};
-use pop_dag::unixfs::Destination;
 use pop_dag::walk::{ByteRange, ParseByteRangeError};
-use pop_dag::{Buf, DagScope, Scope, unixfs};
+use pop_dag::{Block, Buf, DagScope, Scope, unixfs};
 use pop_exchange::offer::OfferStrategy;
 use pop_limiter::TrafficCapReached;
 use pop_net::{Multiaddr, PeerId};
 use pop_retrieval::{
-    DEFAULT_PROVIDERS, FetchRequest, PrivateRetrieval, Purchase, RetrievalJob, Retrieved, SourceChoice,
-    SourceKind,
+    DEFAULT_PROVIDERS, FetchObserver, FetchRequest, PrivateRetrieval, Purchase, RetrievalJob, Retrieved,
+    SourceChoice, SourceKind,
 };
 use pop_rpc::{
     ErrorCode, Extended, GetParams, GetResult, OutputOptions, ProviderShare, Reporter, Source, Ticket,
     TicketAccess,
 };
-use pop_store::Store;
+use pop_store::{Staging, Store};
 use pop_task::Cancel;
 use pop_units::{AttoFil, ByteCount};
 use pop_upstream::BaseUrl;
@@ -35,13 +36,20 @@ use crate::node::NodeState;
 /// The size in bytes of the pieces of a stream, which is that of a leaf.
 const PIECE: u64 = 1 << 20;
 
-/// Fails if the path already exists.
-fn check_path_unused(path: &std::path::Path) -> Result<()> {
-    match path.symlink_metadata() {
-        Ok(_) => Err(ApiError::new(ErrorCode::Refused, format!("{} already exists", path.display()))
-            .with_hint("choose another path, or allow to replace the file")),
-        // Other errors occur again when the file is written.
-        Err(_) => Ok(()),
+/// An observer that passes the progress of a retrieval to the writer of its output.
+struct OutputObserver(Arc<ArrivingBlocks>);
+
+impl FetchObserver for OutputObserver {
+    fn on_staging(&self, staging: &Staging) {
+        self.0.set_staging(staging);
+    }
+
+    fn on_progress(&self, stored: ByteCount, _: Option<ByteCount>) {
+        self.0.on_progress(stored);
+    }
+
+    fn on_blocks(&self, blocks: &[Block]) {
+        self.0.on_blocks(blocks);
     }
 }
 
@@ -71,31 +79,32 @@ pub(super) async fn get(
     }
     // The owner asks for it, so it may be content that was removed.
     let _permit = node.store.permit_retrieval(&root);
-    let mut got = match is_local {
-        true => get_local(node, &params).await?,
-        false => retrieve(node, &params, wanted.what, &progress).await?,
+    let job = output.clone().map(|path| OutputJob {
+        target: params.cid.clone(),
+        bytes,
+        path,
+        umask: call.options.umask,
+        replace: params.replace,
+        tmp: node.repo.join("tmp"),
+        progress: progress.clone(),
+    });
+    let (mut got, written) = match &job {
+        _ if is_local => (get_local(node, &params).await?, None),
+        None => (retrieve(node, &params, wanted.what, &progress, None).await?, None),
+        Some(job) => {
+            let blocks = Arc::<ArrivingBlocks>::default();
+            let observer = Arc::new(OutputObserver(Arc::clone(&blocks)));
+            let retrieval = Box::pin(retrieve(node, &params, wanted.what, &progress, Some(observer)));
+            job.write_during(retrieval, blocks, &node.pool).await?
+        }
     };
-    got.path.clone_from(&output);
-    let (target, replace, tmp) = (params.cid.clone(), params.replace, node.repo.join("tmp"));
+    got.path = output;
     let cancel = Cancel::default();
     let _guard = cancel.cancel_on_drop();
     let (cid, size, left_out) = blocking_for(node, &params, move |store| {
-        let left_out = match &output {
-            Some(output) => {
-                // The path may have been created during the retrieval.
-                if !replace {
-                    check_path_unused(output)?;
-                }
-                let _record = OutputRecord::create(&tmp, output);
-                getting::write_to_disk(
-                    &CancellableStore { store, cancel: &cancel },
-                    &target,
-                    bytes,
-                    Destination::new(output, call.options.umask),
-                    &progress,
-                )?
-            }
-            None => 0,
+        let left_out = match job.filter(|_| written.is_none()) {
+            Some(job) => job.write(&CancellableStore { store, cancel: &cancel })?,
+            None => written.unwrap_or_default(),
         };
         getting::target_and_size(store, &root, &wanted).map(|(cid, size)| (cid, size, left_out))
     })
@@ -148,6 +157,7 @@ pub(super) async fn retrieve(
     params: &GetParams,
     what: DagScope,
     progress: &Reporter,
+    observer: Option<Arc<dyn FetchObserver>>,
 ) -> Result<GetResult> {
     if node.traffic.shaper().is_cap_reached() {
         return Err(ApiError::new(ErrorCode::Refused, TrafficCapReached.to_string())
@@ -155,6 +165,7 @@ pub(super) async fn retrieve(
     }
     let mut job = RetrievalJob {
         progress: progress.clone(),
+        observer,
         ..RetrievalJob::new(build_fetch_request(node, params, what)?, SourceChoice::All)
     };
     if let Some(ticket) = &params.ticket {

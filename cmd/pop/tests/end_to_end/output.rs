@@ -4,10 +4,11 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::process::Command;
 
-use pop_testkit::{Node, http};
+use pop_testkit::{Node, http, random_bytes, wait_for};
 use serde_json::json;
 
-use crate::UNKNOWN;
+use crate::daemon::TIMEOUT;
+use crate::{MIB, UNKNOWN};
 
 /// Runs a command with a umask.
 fn run_with_umask(node: &Node, umask: &str, args: &[&str]) {
@@ -74,6 +75,46 @@ fn the_next_start_deletes_what_a_killed_daemon_was_writing() {
     node.start_daemon().unwrap();
     // On a busy machine, the file may have been completed.
     assert!(left(&node).iter().all(|name| name == "zeros"), "{:?}", left(&node));
+}
+
+#[test]
+fn an_output_grows_during_the_transfer_and_replaces_the_target_only_when_it_is_complete() {
+    let [slow, fast, mut receiver] =
+        [&["--up-limit", "4MiB/s"][..], &[], &[]].map(|flags| Node::start(flags).unwrap());
+    let content = random_bytes(96 * MIB, 1);
+    let file = format!("{}/film", slow.publish_bytes("film", &content).unwrap());
+    let (out, target) = (receiver.file("out"), receiver.file("out/film"));
+    fs::create_dir(&out).unwrap();
+    fs::write(&target, "old").unwrap();
+    let partial_sizes = || -> Vec<u64> {
+        let entries = fs::read_dir(&out).unwrap().flatten().filter(|entry| entry.file_name() != "film");
+        entries.filter_map(|entry| Some(entry.metadata().ok()?.len())).collect()
+    };
+    let start = |receiver: &Node| {
+        let get =
+            receiver.spawn(&["get", &file, "-o", "out/film", "--peer", &slow.address().unwrap()]).unwrap();
+        wait_for("partial output", TIMEOUT, || Ok(partial_sizes().into_iter().find(|size| *size > 0)))
+            .unwrap();
+        get
+    };
+
+    let get = start(&receiver);
+    get.interrupt().unwrap();
+    get.wait_for_result().unwrap_err().assert_code(130);
+    wait_for("deletion of the partial output", TIMEOUT, || Ok(partial_sizes().is_empty().then_some(())))
+        .unwrap();
+    assert_eq!(fs::read(&target).unwrap(), b"old");
+
+    let get = start(&receiver);
+    receiver.kill();
+    get.wait_for_result().unwrap_err();
+    receiver.start_daemon().unwrap();
+    assert!(partial_sizes().is_empty());
+    assert_eq!(fs::read(&target).unwrap(), b"old");
+
+    fast.publish_bytes("film", &content).unwrap();
+    receiver.call(&["get", &file, "-o", "out/film", "--peer", &fast.address().unwrap()]).unwrap();
+    assert!(fs::read(&target).unwrap() == content && partial_sizes().is_empty());
 }
 
 #[test]

@@ -21,7 +21,7 @@ use super::ExportError;
 use super::attributes::Attributes;
 use super::destination::{Destination, partial_path};
 use super::export::{FileBody, TreeExporter, TreeOptions, TreeStats};
-use super::read::load_block;
+use super::read::{EntryKind, kind_and_size, load_block};
 use super::reader::FileReader;
 use crate::Cid;
 use crate::source::BlockSource;
@@ -64,9 +64,50 @@ impl Destination<'_> {
         options: &TreeOptions,
         progress: &mut dyn FnMut(ByteCount),
     ) -> Result<TreeStats, ExportError> {
-        let (overwrite, directories) = (options.overwrite, Vec::new());
-        let mut writer = DiskWriter { destination: self, source, overwrite, progress, directories };
+        let mut writer = DiskWriter::new(self, source, options, progress);
         TreeExporter::new(self.path, source, options).export(root, &mut writer)
+    }
+
+    /// Writes a directory tree under a temporary name, and changes nothing at the destination.
+    ///
+    /// # Errors
+    /// The root is not a directory, or as for [`write_tree`].
+    pub fn prepare_tree(
+        self,
+        root: &Cid,
+        source: &dyn BlockSource,
+        options: &TreeOptions,
+        progress: &mut dyn FnMut(ByteCount),
+    ) -> Result<PendingTree, ExportError> {
+        let wrong_kind = || ExportError::Kind { cid: *root, wanted: "directory" };
+        if !matches!(kind_and_size(root, &load_block(root, source)?), Ok((EntryKind::Directory, _))) {
+            return Err(wrong_kind());
+        }
+        let mut writer =
+            DiskWriter { keeps_root_pending: true, ..DiskWriter::new(self, source, options, progress) };
+        let stats = TreeExporter::new(self.path, source, options).export(root, &mut writer)?;
+        let (parent, _) = writer.open_parent(self.path)?;
+        let temporary = writer.pending_root.ok_or_else(wrong_kind)?;
+        Ok(PendingTree { temporary, parent, path: self.path.to_owned(), stats })
+    }
+}
+
+/// A complete directory tree with a temporary name. Dropping it deletes the tree.
+pub struct PendingTree {
+    temporary: TemporaryEntry,
+    parent: Rc<OwnedFd>,
+    path: PathBuf,
+    stats: TreeStats,
+}
+
+impl PendingTree {
+    /// Renames the tree to its destination.
+    ///
+    /// # Errors
+    /// The destination exists, or the file system returns an error. The tree is then deleted.
+    pub fn persist(self) -> Result<TreeStats, ExportError> {
+        self.temporary.rename_to(&self.parent, &self.path, false)?;
+        Ok(self.stats)
     }
 }
 
@@ -78,6 +119,9 @@ pub(super) struct DiskWriter<'a> {
     progress: &'a mut dyn FnMut(ByteCount),
     /// The open directories, starting with the destination.
     directories: Vec<TargetDirectory>,
+    /// Whether the root is a new directory that keeps its temporary name when it is complete.
+    keeps_root_pending: bool,
+    pending_root: Option<TemporaryEntry>,
 }
 
 /// An open directory on disk into which an export writes.
@@ -92,7 +136,25 @@ struct TargetDirectory {
     unused: HashSet<OsString>,
 }
 
-impl DiskWriter<'_> {
+impl<'a> DiskWriter<'a> {
+    fn new(
+        destination: Destination<'a>,
+        source: &'a dyn BlockSource,
+        options: &TreeOptions,
+        progress: &'a mut dyn FnMut(ByteCount),
+    ) -> Self {
+        let (overwrite, directories) = (options.overwrite, Vec::new());
+        Self {
+            destination,
+            source,
+            overwrite,
+            progress,
+            directories,
+            keeps_root_pending: false,
+            pending_root: None,
+        }
+    }
+
     /// Returns the open directory that contains `path`, and whether the export has created it.
     fn open_parent(&self, path: &Path) -> Result<(Rc<OwnedFd>, bool), ExportError> {
         if let Some(parent) = self.directories.last() {
@@ -206,7 +268,7 @@ impl DiskWriter<'_> {
 impl DiskWriter<'_> {
     /// Opens or creates a directory. All further entries are written to it until [`Self::leave_directory`] is called.
     pub(super) fn enter_directory(&mut self, path: &Path) -> Result<(), ExportError> {
-        if self.directories.last().is_none_or(|parent| !parent.new) {
+        if self.directories.last().map_or(!self.keeps_root_pending, |parent| !parent.new) {
             self.claim_name(path)?;
             if let Some(fd) = self.open_existing(path)? {
                 let unused = list_names(&fd).map_err(|errno| write_error(path, errno.into()))?;
@@ -247,7 +309,9 @@ impl DiskWriter<'_> {
             let directory = fd.try_clone().map_err(|error| write_error(path, error))?;
             self.destination.finish_directory(attributes, &directory.into());
         }
-        if let Some(temporary) = temporary {
+        if self.keeps_root_pending && self.directories.is_empty() {
+            self.pending_root = temporary;
+        } else if let Some(temporary) = temporary {
             let (parent, _) = self.open_parent(path)?;
             temporary.rename_to(&parent, path, false)?;
         }

@@ -11,6 +11,7 @@ use pop_content::hash::processors;
 use pop_dag::hash::Hasher;
 use pop_dag::{Block, Cid};
 use pop_exchange::deal::TransferError;
+use pop_retrieval::FetchObserver;
 use pop_store::Staging;
 use pop_task::Pool;
 use pop_units::ByteCount;
@@ -58,12 +59,15 @@ pub(crate) struct BlockPipeline {
     pool: Pool,
     /// Slows the deal down while this node serves clients that pay. `None` for deals that a user waits for.
     throttle: Option<Arc<Background>>,
+    observer: Option<Arc<dyn FetchObserver>>,
     /// The number of bytes that are hashed together.
     hash_batch: ByteCount,
     arrived: Vec<ReceivedBlock>,
     arrived_size: ByteCount,
     /// When the blocks in `arrived` are hashed, even if they are few.
     due: Option<Instant>,
+    /// Whether no block has arrived since the last flush.
+    is_flushed: bool,
     /// Whether the first batch was hashed or is being hashed.
     has_hashed: bool,
     verifying: FuturesOrdered<BoxFuture<'static, Result<VerifiedBatch, DealError>>>,
@@ -84,16 +88,23 @@ impl BlockPipeline {
             staging,
             pool: throttle.as_ref().map_or(pool, |background| &background.pool).clone(),
             throttle,
+            observer: None,
             // While some batches are hashed, others must be able to arrive.
             hash_batch: Hasher::default().batch.min(ByteCount::new(window.get() / 4)),
             arrived: Vec::new(),
             arrived_size: ByteCount::ZERO,
             due: None,
+            is_flushed: false,
             has_hashed: false,
             verifying: FuturesOrdered::new(),
             verified: Vec::new(),
             staging_batch: None,
         }
+    }
+
+    /// Makes the pipeline pass verified blocks to an observer.
+    pub(crate) fn with_observer(self, observer: Option<Arc<dyn FetchObserver>>) -> Self {
+        Self { observer, ..self }
     }
 
     /// Returns whether no more blocks can be added at the moment.
@@ -113,6 +124,7 @@ impl BlockPipeline {
     pub(crate) fn push(&mut self, block: ReceivedBlock, now: Instant) {
         self.arrived_size = self.arrived_size.saturating_add(ByteCount::of(&block.data));
         self.arrived.push(block);
+        self.is_flushed = false;
         // The user may be waiting for the first blocks.
         self.due.get_or_insert(if self.has_hashed { now + MAX_DELAY } else { now });
     }
@@ -120,7 +132,7 @@ impl BlockPipeline {
     /// Starts to verify the blocks that have arrived without waiting for more, because the provider may be waiting too.
     pub(crate) fn flush(&mut self, now: Instant) {
         if !self.arrived.is_empty() {
-            self.due = Some(now);
+            (self.due, self.is_flushed) = (Some(now), true);
         }
     }
 
@@ -151,6 +163,9 @@ impl BlockPipeline {
             self.has_hashed = true;
             if self.arrived.is_empty() {
                 self.due = None;
+            } else if !self.is_flushed {
+                // The remaining blocks have just arrived, or have waited for a processor.
+                self.due = Some(Instant::now() + MAX_DELAY);
             }
             let pool = self.pool.clone();
             let verify = async move { Ok(pool.run(move || verify_batch(batch)).await?) };
@@ -158,6 +173,9 @@ impl BlockPipeline {
         }
         if self.staging_batch.is_none() && !self.verified.is_empty() {
             let batch = take_batch(&mut self.verified, STAGING_BATCH, MAX_QUEUED, Block::size);
+            if let Some(observer) = &self.observer {
+                observer.on_blocks(&batch);
+            }
             let (pool, staging, throttle) = (self.pool.clone(), self.staging.clone(), self.throttle.clone());
             self.staging_batch = Some(Box::pin(async move {
                 pool.run(move || stage_batch(&staging, &batch, throttle.as_deref())).await?

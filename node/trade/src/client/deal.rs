@@ -12,6 +12,7 @@ use pop_exchange::deal::{Client, MissingBlocks, TransferError, Unpaid};
 use pop_interledger::UNIT;
 use pop_ledger::AccountId;
 use pop_net::{Stream, TransportKind};
+use pop_retrieval::FetchObserver;
 use pop_store::Staging;
 use pop_task::{PoolClosed, error_chain};
 use pop_units::{AttoFil, ByteCount, PricePerByte};
@@ -45,6 +46,8 @@ pub(crate) struct PurchaseParams {
     pub(crate) stop: CancellationToken,
     /// Set if the deal is slowed down while this node serves clients that pay.
     pub(crate) background: Option<Arc<Background>>,
+    /// The reader of arriving blocks.
+    pub(crate) observer: Option<Arc<dyn FetchObserver>>,
     /// The peer, the root and the expected size for the table of running deals.
     pub(crate) label: DealLabel,
 }
@@ -86,7 +89,7 @@ impl PurchaseParams {
             can_wait: matches!(grant, Grant::Member { .. }),
         };
         let (payment, stop) = Default::default();
-        Self { terms, grant, payment, staging, missing, stop, background: None, label }
+        Self { terms, grant, payment, staging, missing, stop, background: None, observer: None, label }
     }
 }
 
@@ -126,7 +129,8 @@ pub(crate) async fn run_client(
     progress: &mut (dyn FnMut(&Client) + Send),
 ) -> (DealTotals, Result<(), DealError>) {
     let (reader, writer) = split_block_stream(stream);
-    let PurchaseParams { terms, grant, mut payment, staging, missing, stop, background, label } = purchase;
+    let PurchaseParams { terms, grant, mut payment, staging, missing, stop, background, observer, label } =
+        purchase;
     // Few deals at a time have a large credit window.
     let is_large = background.is_none() && terms.size > LARGE_WINDOW;
     let permit = if is_large { state.large_windows.try_acquire().ok() } else { None };
@@ -135,7 +139,8 @@ pub(crate) async fn run_client(
     if payment.forwarded.is_some() {
         client = client.paying_in_advance(UNIT);
     }
-    let blocks = BlockPipeline::new(staging.clone(), &state.shared.pool, background, window);
+    let blocks =
+        BlockPipeline::new(staging.clone(), &state.shared.pool, background, window).with_observer(observer);
     let fees = payment.spending.as_ref().map(|spending| spending.paid_fees()).unwrap_or_default();
     let open = client.open_message(grant, payment.payer.take());
     let mut buyer = ClientDeal {
@@ -235,11 +240,9 @@ impl ClientDeal<'_> {
     /// resulting steps. Queues received blocks for verification.
     async fn handle_frame(&mut self, frame: Option<Frame>) -> Result<(), DealError> {
         let now = Instant::now();
-        if !matches!(frame, Some(Frame::Block(..))) {
-            self.blocks.flush(now);
-        }
         let steps = match frame {
             None => {
+                self.blocks.flush(now);
                 self.is_closed = true;
                 self.client.on_closed()?
             }
@@ -258,6 +261,10 @@ impl ClientDeal<'_> {
             Some(control @ Frame::Control(_)) => {
                 let message: ProviderMessage = decode_message(&control).map_err(TransferError::from)?;
                 message.check().map_err(TransferError::from)?;
+                // The payment that is under way lets the provider send the blocks that complete a batch.
+                if self.paying.is_none() || !matches!(message, ProviderMessage::PaymentDue { .. }) {
+                    self.blocks.flush(now);
+                }
                 self.client.on_frame(message, now)?
             }
         };

@@ -204,6 +204,7 @@ impl<'a> Buyer<'a> {
             missing,
             stop,
             background: None,
+            observer: context.observer.clone(),
             label: DealLabel::receive(offer.root, offer.provider, &stream, is_size_known.then_some(size)),
         };
         let mut on_progress = |client: &Client| {

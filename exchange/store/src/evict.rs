@@ -18,14 +18,16 @@ impl StoreInner {
     /// Evicts refs with a total size of at least `min_size` bytes, or as many as possible. Returns false if none was
     /// evicted. The caller must hold the lock `eviction`.
     pub(crate) fn evict_refs(&self, min_size: u64) -> Result<bool, Error> {
+        let _dropping = self.eviction_guards.dropping.lock();
         let deleted = {
             let _ops = self.ops.lock();
             self.check_open()?;
             let _rows = self.rows.lock();
             // Eviction guards are created under this lock, so a chosen ref cannot be guarded before it is deleted.
-            let _choosing = self.eviction_guards.choosing.lock();
+            let mut choosing = self.eviction_guards.choosing.lock();
             let mut victims = Vec::new();
             let chosen = self.select_victims(min_size, &mut victims);
+            *choosing = victims.iter().map(|meta| refs::ref_id(&meta.root)).collect();
             if chosen.is_ok() && victims.is_empty() {
                 return Ok(false);
             }

@@ -15,7 +15,10 @@ use crate::store::{Store, StoreInner};
 pub(crate) struct GuardCounts {
     counts: Mutex<BTreeMap<Vec<u8>, u32>>,
     /// Held by an eviction from the choice of its refs until they are deleted. It comes after the lock `rows`.
-    pub(crate) choosing: Mutex<()>,
+    /// Contains the IDs of the refs that the latest eviction has chosen.
+    pub(crate) choosing: Mutex<HashSet<Vec<u8>>>,
+    /// Held by an eviction until the blocks of these refs are dropped too. It comes before the lock `ops`.
+    pub(crate) dropping: Mutex<()>,
 }
 
 /// A guard that protects a root from eviction until the guard is dropped. The root does not have to be in the store.
@@ -26,9 +29,15 @@ pub struct EvictionGuard {
 
 impl Store {
     /// Protects a root from eviction until the guard is dropped, even if it is not stored yet. [`Store::remove`] can
-    /// still delete it.
+    /// still delete it. If the root is being evicted, waits until that is complete, so that a reader does not begin with
+    /// blocks that are about to disappear.
     pub fn protect(&self, root: &Cid) -> EvictionGuard {
-        EvictionGuard::new(&self.inner, root)
+        let (guard, guards) = (EvictionGuard::new(&self.inner, root), &self.inner.eviction_guards);
+        let was_chosen = guards.choosing.lock().contains(&guard.id);
+        if was_chosen {
+            drop(guards.dropping.lock());
+        }
+        guard
     }
 }
 
@@ -71,5 +80,36 @@ impl StoreInner {
             protected.extend(staged.roots().iter().map(refs::ref_id));
         }
         protected
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pop_dag::{Block, Cid, Codec};
+
+    use crate::{Options, Ref, Store};
+
+    #[test]
+    fn a_root_that_is_protected_too_late_has_no_blocks_left() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = Store::open(dir.path(), Options::default()).unwrap();
+        let leaves: Vec<_> =
+            (0..2000_u32).map(|n| Block::of(Codec::Raw, n.to_le_bytes().to_vec().into())).collect();
+        let links: Vec<Cid> = leaves.iter().map(|leaf| *leaf.cid()).collect();
+        let root = Block::of(Codec::DagCbor, serde_ipld_dagcbor::to_vec(&links).unwrap().into());
+        let staging = store.stage("fetch").unwrap();
+        leaves.iter().chain([&root]).for_each(|block| staging.put(block).unwrap());
+        staging.commit(Ref { complete: true, ..Ref::new(*root.cid()) }).unwrap();
+        std::thread::scope(|scope| {
+            let eviction = scope.spawn(|| {
+                let _eviction = store.inner.eviction.lock();
+                assert!(store.inner.evict_refs(1).unwrap());
+            });
+            while store.ref_meta(root.cid()).unwrap().is_some() && !eviction.is_finished() {
+                std::thread::yield_now();
+            }
+            let _guard = store.protect(root.cid());
+            assert!(links.iter().all(|leaf| !store.has(leaf).unwrap()));
+        });
     }
 }

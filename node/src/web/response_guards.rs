@@ -50,9 +50,10 @@ impl ResponseGuards {
     /// `None` if the store has no ref for the root, or if the guards would cover too much of the store. Blocks the
     /// thread.
     pub(super) fn acquire(&self, root: &Cid) -> Option<ContentGuard> {
-        let guard = match self.0.find_guard(root) {
-            Some(guard) => guard,
-            None => self.0.add_guard(root)?,
+        let Some(guard) = self.0.find_guard(root).or_else(|| self.0.add_guard(root)) else {
+            // If the ref is being evicted, this waits for its blocks, so that the response fails before its head.
+            drop(self.0.store.protect(root));
+            return None;
         };
         // Not under the lock, because this waits for commits and evictions that are being written.
         guard.eviction_guard.get_or_init(|| self.0.store.protect(root));

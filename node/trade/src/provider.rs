@@ -34,7 +34,7 @@ use crate::shared::{BURST, FairSemaphore, Shared, StreamLimits};
 const TRANSFERS: StreamLimits = StreamLimits::new(1024, 32);
 /// The same for requests for small content. Their blocks need up to 64 MiB in total.
 const SMALL_REQUESTS: StreamLimits = StreamLimits::new(512, 128);
-/// Maximum number of these requests of one peer per second on average. Each costs less than a tenth of an offer and a deal.
+/// Maximum number of these requests of one peer per second on average. They need no signatures.
 const SMALL_RATE: NonZeroU32 = NonZeroU32::new(2048).expect("not zero");
 /// Maximum number of free deals served concurrently. Each has two batches of blocks in memory, 128 MiB in total. Half of
 /// them are enough for all deals of a single client.

@@ -35,7 +35,11 @@ impl StoreInner {
         let stamp = random_generation_id();
         // A rebuild by an earlier release would turn unlisted refs into complete ones, which it announces.
         let has_unlisted = unlisted::is_any_marked(&self.state)?;
-        self.save_index(stamp, has_unlisted).map_err(Error::io_error("saving the index"))?;
+        if let Err(error) = self.save_index(stamp, has_unlisted) {
+            // The files are of no use, and may have taken the space that the next open needs.
+            let _ = fs::remove_dir_all(self.blocks_dir.join(INDEX_DIR));
+            return Err(Error::io_error("saving the index")(error));
+        }
         let (next_id, next_seq) = {
             let writer = self.log.lock();
             (writer.next_id, writer.next_seq)

@@ -76,7 +76,11 @@ impl PolicyLog {
             }
             self.file.as_mut().map_or(Ok(()), EntryWriter::sync)
         });
-        self.file.take_if(|_| written.is_err());
+        if written.is_err() {
+            // The copy may have taken the last space of the disk.
+            self.file = None;
+            let _ = fs::remove_file(self.dir.join(CURRENT));
+        }
         written.ok().map(|()| self.entries)
     }
 

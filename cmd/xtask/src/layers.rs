@@ -61,7 +61,15 @@ const CRATES: &[Crate] = &[
     Crate {
         name: "pop-gateway",
         layer: 5,
-        may_use: &["pop-http-client", "pop-text", "pop-units", "pop-limiter", "pop-dag", "pop-store"],
+        may_use: &[
+            "pop-http-client",
+            "pop-text",
+            "pop-units",
+            "pop-limiter",
+            "pop-platform",
+            "pop-dag",
+            "pop-store",
+        ],
     },
     Crate { name: "pop-net", layer: 5, may_use: &["pop-units", "pop-limiter"] },
     Crate {

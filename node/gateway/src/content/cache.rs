@@ -18,8 +18,8 @@ use crate::content::resolve::ResolvedPath;
 
 /// The maximum size of a cached block. Larger blocks are rarely read, and the disk read dominates their cost.
 pub(super) const MAX_BLOCK: ByteCount = ByteCount::new(64 << 10);
-/// The memory limit for cached blocks.
-const BLOCK_MEMORY: ByteCount = ByteCount::new(24 << 20);
+/// The memory limit for cached blocks. Popular files are in the table of prepared responses.
+const BLOCK_MEMORY: ByteCount = ByteCount::new(8 << 20);
 /// The memory limit for resolved paths.
 const PATH_MEMORY: ByteCount = ByteCount::new(4 << 20);
 /// The memory limit for file nodes. They use about 50 bytes per leaf, so this is enough for 300 GiB in leaves of 1 MiB.

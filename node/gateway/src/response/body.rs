@@ -1,7 +1,7 @@
 //! Response bodies that are read while they are sent: files and archives.
 //!
-//! A file that is in the page cache is read by the connection's task, one frame at a time. Otherwise, a body reads its
-//! source in batches on the read pool. For a fast client, it reads the next batch while the previous
+//! The connection's task reads a file that is in the page cache itself, except for long and fast downloads. Otherwise, a
+//! body reads its source in batches on the read pool. For a fast client, it reads the next batch while the previous
 //! one is being sent. For a slow client, or if the [`SendBudget`] has no free memory, batches are small and nothing is
 //! read ahead. All data comes from verified blocks. After a failure, the body first returns the data that was already
 //! read and then an error, so that it never looks complete.
@@ -178,7 +178,18 @@ impl ReadAheadBody {
         };
         let is_droppable = self.end.is_some();
         let protects_content = needs_protection && !std::mem::replace(&mut self.is_protected, true);
-        let job = ReadJob { start, size, is_droppable, protects_content, buffer: Arc::clone(&self.buffer) };
+        // A long and fast download gains from a second core that reads ahead.
+        let is_long =
+            self.batch_size == MAX_BATCH && self.end.is_some_and(|end| end.saturating_sub(start) > MAX_BATCH);
+        let tries_cache = is_droppable && !protects_content && !is_long;
+        let job = ReadJob {
+            start,
+            size,
+            is_droppable,
+            protects_content,
+            tries_cache,
+            buffer: Arc::clone(&self.buffer),
+        };
         self.job = Some(job.run(self.reader.clone(), source).boxed());
     }
 
@@ -294,6 +305,8 @@ struct ReadJob {
     is_droppable: bool,
     /// Whether to protect the content from eviction until the response has ended.
     protects_content: bool,
+    /// Whether the connection's task reads the batch itself if it is in the page cache.
+    tries_cache: bool,
     buffer: Arc<SendBuffer>,
 }
 
@@ -305,7 +318,7 @@ impl ReadJob {
         mut source: Box<dyn BodySource>,
     ) -> Result<ReadResult, HttpError> {
         // Another thread would take longer than the page cache, and would leave the data in the cache of another core.
-        if self.is_droppable && !self.protects_content {
+        if self.tries_cache {
             let (job, mut source_slot) =
                 (Self { size: self.size.min(CACHED_BATCH), ..self.clone() }, Some(source));
             source = match job.fill(&mut source_slot, &RequestBlocks::from_cache(&reader)) {

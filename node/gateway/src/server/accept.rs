@@ -36,7 +36,7 @@ const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The number of bytes in a socket that may wait for the network. With megabytes, they would have left the processor's
 /// caches when they are sent, and each slow client would hold them in the kernel.
-const MAX_UNSENT: u32 = 128 << 10;
+const MAX_UNSENT: u32 = 512 << 10;
 
 /// The response to a rejected connection.
 const TOO_MANY_CONNECTIONS: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\n\

@@ -141,7 +141,7 @@ async fn a_file_replaces_the_old_one_only_after_the_commit_and_keeps_its_mode() 
 #[tokio::test]
 async fn a_range_is_written_early() {
     let mut fixture = Fixture::new("tree/large");
-    fixture.job.bytes = Some("1000-".parse().unwrap());
+    fixture.job.bytes = Some("1000:*".parse().unwrap());
     assert_eq!(fixture.run_with(|path| assert!(!path.exists())).await, Some(0));
     assert!(fs::read(&fixture.job.path).unwrap() == large_file()[1000..]);
 }

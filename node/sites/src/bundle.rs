@@ -7,7 +7,7 @@ use pop_dag::unixfs::{Entry, ImportedRoot, ListingCursor, Profile, read_range, w
 use pop_dag::{BlockSource, Cid};
 use pop_gateway::hosts::{HeaderRules, validate_redirects};
 use pop_rpc::{ErrorCode, Reporter};
-use pop_store::{Ref, Store};
+use pop_store::{EvictionGuard, Ref, Store};
 use pop_task::Cancel;
 
 use crate::history::Bundle;
@@ -38,8 +38,8 @@ pub(crate) fn check(blocks: &dyn BlockSource, root: &Cid) -> Result<Vec<String>>
     Ok(warnings)
 }
 
-/// Commits the bundle for stored files, without a pin. `previous` is a stored bundle whose variants can be used again.
-/// Blocks the thread.
+/// Commits the bundle for stored files, without a pin, but protected from eviction from its first moment. `previous` is a
+/// stored bundle whose variants can be used again. Blocks the thread.
 pub(crate) fn pack(
     store: &Store,
     site: &str,
@@ -47,7 +47,7 @@ pub(crate) fn pack(
     previous: Option<Bundle>,
     cancel: &Cancel,
     progress: &Reporter,
-) -> Result<Bundle> {
+) -> Result<(Bundle, EvictionGuard)> {
     commit_new(store, |staging| {
         let previous =
             previous.map(|bundle| PreviousTree { files: bundle.root.0, variants: Some(bundle.variants.0) });
@@ -65,7 +65,7 @@ pub(crate) fn pack(
             variants: (*variants.cid()).into(),
             size: files.size,
         };
-        Ok((Ref { keys: ref_entries(&cid, staging), ..Ref::new(cid) }, bundle))
+        Ok((Ref { keys: ref_entries(&cid, staging), ..Ref::new(cid) }, (bundle, store.protect(&cid))))
     })
 }
 

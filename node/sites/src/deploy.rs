@@ -77,8 +77,9 @@ impl Sites {
                 |bundle: &&Bundle| matches!(store.ref_meta(&bundle.cid.0), Ok(Some(found)) if found.complete);
             let stored: Vec<_> = kept.iter().filter(is_stored).copied().collect();
             let previous = stored.iter().find(|bundle| bundle.root.0 == files.root.cid).or(stored.first());
-            let bundle = bundle::pack(store, lock.name(), files.root, previous.copied(), &cancel, &reporter)?;
-            Ok((bundle, store.protect(&bundle.cid.0), lock))
+            let (bundle, guard) =
+                bundle::pack(store, lock.name(), files.root, previous.copied(), &cancel, &reporter)?;
+            Ok((bundle, guard, lock))
         };
         let (bundle, _bundle_guard, lock) = self.with_store(pack).await?;
         self.pin(&site, bundle).await?;

@@ -45,7 +45,7 @@ impl ComparedResponse {
     /// timeout.
     pub(super) fn check_interrupted(&self) -> Result<()> {
         ensure!(!self.is_success(), "an incomplete response looks complete: {self:?}");
-        ensure!(self.is_equal, "the body differs from the file: {self:?}");
+        ensure!(self.status != 200 || self.is_equal, "the body differs from the file: {self:?}");
         ensure!(self.end != ResponseEnd::TimedOut, "the connection stayed open: {self:?}");
         ensure!(matches!(self.status, 0 | 200 | 404 | 502 | 504), "unexpected status: {self:?}");
         Ok(())

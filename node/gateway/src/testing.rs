@@ -11,10 +11,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use axum::body::Body;
 use http::{HeaderMap, Request, Response, StatusCode};
-use pop_dag::{Cid, DagScope, MemoryBlocks};
+use pop_dag::{Cid, MemoryBlocks};
 
 use crate::content::reader::ContentReader;
-use crate::content::{Content, ContentGuard, ContentOffer, PriceUnknown, RetrievalRequest, SharedBlocks};
+use crate::content::{Content, ContentGuard, ContentOffer, PriceUnknown, SharedBlocks};
 use crate::server::RequestTransport;
 use crate::settings::{GatewaySettings, Limits, ListSettings, ServedFormats};
 use crate::state::GatewayState;
@@ -117,13 +117,5 @@ pub(crate) async fn get(
 
 /// Returns a reader for the content of a root, which does not retrieve missing blocks.
 pub(crate) fn reader(gateway: &Arc<GatewayState>, root: Cid) -> ContentReader {
-    let request = RetrievalRequest {
-        root,
-        path: Vec::new(),
-        what: DagScope::Entity,
-        bytes: None,
-        cdn_loop: String::new(),
-        only_backing_store: false,
-    };
-    ContentReader::new(Arc::clone(gateway), request, false)
+    ContentReader::for_stored(Arc::clone(gateway), root)
 }

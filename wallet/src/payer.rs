@@ -173,6 +173,21 @@ impl Wallet {
         }
     }
 
+    /// Reads the channel of a reserved lane from the chain, and returns whether it is settling or closed. Then
+    /// [`Self::reserve_lane`] uses another one. Cancel safe.
+    ///
+    /// # Errors
+    /// The chain does not respond.
+    pub async fn has_channel_ended(&self, reservation: &LaneReservation) -> Result<bool, WalletError> {
+        let Some(channel_id) = self.lock_records().find_live_channel(&reservation.channel) else {
+            return Ok(true);
+        };
+        self.refresh_channel(channel_id).await?;
+        let records = self.lock_records();
+        let channel = records.channels.get(&channel_id);
+        Ok(channel.is_none_or(|channel| channel.row.stage != ChannelStage::Open || channel.is_settling()))
+    }
+
     /// Reserves a lane of a payment channel for a deal, or returns what must happen on-chain first.
     fn next_step(
         &self,

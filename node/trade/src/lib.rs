@@ -197,7 +197,7 @@ impl Trade {
     }
 
     /// Retrieves content and commits it. If the future is dropped, verified blocks stay staged, and the next call for
-    /// the same content continues from there.
+    /// the same content continues from there. Asks only other nodes; a node uses its `Retriever`, which has all sources.
     ///
     /// # Errors
     /// No peer has the content or offers it on these terms, or this node cannot store it.

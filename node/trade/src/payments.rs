@@ -160,6 +160,10 @@ pub(crate) trait Payments: Send + Sync + 'static {
     /// Releases a reserved lane of a payment channel.
     fn release_lane(&self, lane: &LaneReservation);
 
+    /// Returns whether the chain says that the channel of a reserved lane is settling or closed. Then the next lane is one of
+    /// another channel.
+    async fn has_channel_ended(&self, lane: &LaneReservation) -> bool;
+
     /// Signs a message with the key that owns the channel of a reserved lane, and returns the address of this key and the
     /// signature. Blocks the thread.
     ///

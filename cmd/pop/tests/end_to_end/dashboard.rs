@@ -104,14 +104,15 @@ fn the_demo_keeps_trading_until_it_is_interrupted() {
     let folder = Node::new(&[]).unwrap();
     let mut command = folder.command(&["--json", "--quiet", "demo", "--size", "1MiB", "--dashboard"]);
     let mut demo = command.stdout(Stdio::piped()).spawn().unwrap();
-    let mut line = String::new();
-    BufReader::new(demo.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
+    let (mut stdout, mut line) = (BufReader::new(demo.stdout.take().unwrap()), String::new());
+    stdout.read_line(&mut line).unwrap();
     let traded = std::panic::catch_unwind(|| {
         let login = Login::new(&serde_json::from_str::<Value>(&line).unwrap()["dashboard"]);
         wait_for("a sale", TIMEOUT, || Ok(login.number_after("money", ">podcast.mp3<"))).unwrap();
     });
     let pid = rustix::process::Pid::from_child(&demo);
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();
+    stdout.read_to_string(&mut line).unwrap();
     assert!(demo.wait().unwrap().success() && traded.is_ok(), "{line}");
 }
 

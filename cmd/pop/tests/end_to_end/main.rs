@@ -7,6 +7,7 @@
 
 mod backing_store;
 mod backups;
+mod channels;
 mod cluster;
 mod connector;
 mod daemon;

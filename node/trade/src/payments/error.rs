@@ -107,6 +107,9 @@ pub(crate) enum DealError {
     /// again.
     #[error("local payment records lacked {missing} that the provider has received")]
     OutdatedRecords { missing: AttoFil },
+    /// The payment channel is settling or closed. The wallet knows that now, so the next deal opens another one.
+    #[error("payment channel {0} is settling or closed, so a new one is needed")]
+    ChannelEnded(Box<Address>),
     /// Other nodes did not forward a payment.
     #[error("the payment through {next_hop} failed: {why}")]
     Forwarding { next_hop: pop_ledger::AccountId, why: String },

@@ -7,9 +7,9 @@ use pop_units::AttoFil;
 use pop_wallet::LaneReservation;
 use pop_wire::DealId;
 use pop_wire::offer::SignedOffer;
-use pop_wire::transfer::DealPayer;
+use pop_wire::transfer::{DealPayer, RefusalCode};
 
-use super::error::DealError;
+use super::error::{DealError, PaymentError};
 use super::spending::SpendingReservation;
 use super::{PaymentState, Result};
 
@@ -42,6 +42,23 @@ impl<'a> LaneGuard<'a> {
         let (address, signature) =
             self.state.with_wallet(move |wallet| wallet.sign_as_payer(&lane, &message)).await??;
         Ok(DealPayer { channel, address, signature })
+    }
+
+    /// Returns the true reason why a deal has failed. The provider can settle the channel at any time, and this node reads it
+    /// only at intervals.
+    pub(crate) async fn explain(&self, error: DealError) -> DealError {
+        let is_about_payment = matches!(
+            error,
+            DealError::Payments(PaymentError::Unacceptable(_))
+                | DealError::Peer(TransferError::Refused {
+                    code: RefusalCode::Channel | RefusalCode::Voucher | RefusalCode::Funds,
+                    ..
+                })
+        );
+        if is_about_payment && self.state.wallet.has_channel_ended(&self.reservation).await {
+            return DealError::ChannelEnded(Box::new(self.reservation.channel));
+        }
+        error
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct WalletPayments {
     wallet: Wallet,
     /// A separate pool for deposits, which wait for minutes until the chain confirms them.
     deposit_pool: Pool,
-    /// A separate pool for checks of clients' channels, so that neither deposits nor disk operations delay them.
+    /// A separate pool for checks of channels, so that neither deposits nor disk operations delay them.
     check_pool: Pool,
 }
 
@@ -132,6 +132,12 @@ impl Payments for WalletPayments {
 
     fn release_lane(&self, lane: &LaneReservation) {
         self.wallet.release_lane(lane);
+    }
+
+    async fn has_channel_ended(&self, lane: &LaneReservation) -> bool {
+        let (wallet, lane) = (self.wallet.clone(), lane.clone());
+        let read = move || Handle::current().block_on(wallet.has_channel_ended(&lane));
+        matches!(self.check_pool.run(read).await, Ok(Ok(true)))
     }
 
     fn sign_as_payer(&self, lane: &LaneReservation, message: &[u8]) -> Result<(Address, Signature)> {

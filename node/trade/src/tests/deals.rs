@@ -53,6 +53,16 @@ async fn nothing_is_sold_while_the_chain_is_stuck() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_provider_whose_chain_limits_the_rate_is_busy() {
+    let bank = Arc::<Bank>::default();
+    let (seller, buyer) = (Node::start(Setup::at(price(), &bank)), Node::start(Setup::at(price(), &bank)));
+    let ((root, _), address) = (seller.add_file(1000, 74), seller.address().await);
+    bank.limited_checks.store(u32::MAX, Ordering::Relaxed);
+    let error = buyer.fetch(root, |request| request.peers = vec![address]).await.unwrap_err();
+    assert!(matches!(&error, FetchError::TimedOut(why) if why.contains("is busy")), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn offers_are_accepted_despite_clock_skew() {
     const APART: u64 = 20 * 60;
     let now = unix_seconds();

@@ -13,6 +13,8 @@ pub(crate) struct Bank {
     /// The fees that were added to pending deposits.
     pub(super) raised_fees: Mutex<AttoFil>,
     pub(super) is_chain_stuck: AtomicBool,
+    /// The number of the first lookups of channels that the rate limit of the chain refuses.
+    pub(super) limited_checks: AtomicU32,
     /// The amounts that were spent and earned through other nodes.
     pub(super) forwarded: Mutex<(AttoFil, AttoFil)>,
     /// Whether the chain confirms only deposits for the first payee.
@@ -158,6 +160,10 @@ impl Payments for FakePayments {
 
     fn release_lane(&self, _: &LaneReservation) {}
 
+    async fn has_channel_ended(&self, _: &LaneReservation) -> bool {
+        false
+    }
+
     fn record_served(&self, _: Option<&Address>, _: ByteCount) {}
 
     fn sign_as_payer(
@@ -178,7 +184,11 @@ impl Payments for FakePayments {
     }
 
     async fn check_channel(&self, payer: &DealPayer) -> Result<AttoFil, PaymentError> {
-        self.bank.checks.fetch_add(1, Ordering::Relaxed);
+        if self.bank.checks.fetch_add(1, Ordering::Relaxed) < self.bank.limited_checks.load(Ordering::Relaxed)
+        {
+            let limited = pop_payments::ChainError::Unreachable("status 429".to_owned());
+            return Err(PaymentError::Failed(Box::new(pop_wallet::WalletError::Chain(limited))));
+        }
         match payer.channel == address(1000) && payer.address == payer_key().address() {
             true => Ok(self.funds),
             false => Err(PaymentError::Unacceptable("no such channel".into())),

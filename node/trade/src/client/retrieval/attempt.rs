@@ -191,7 +191,7 @@ impl<'a> Buyer<'a> {
             Ok(reserved)
         };
         let (reserved, fees) = (reserve.await, spending.paid_fees());
-        let (payment, _lane) = match reserved {
+        let (payment, lane) = match reserved {
             Ok(reserved) => reserved,
             Err(error) => return Ok((DealTotals::from_fees(fees), Err(error))),
         };
@@ -215,7 +215,10 @@ impl<'a> Buyer<'a> {
                 .report_transfer(|| self.transfer_state(done.get(), offer.size.max(done).get(), fees));
             context.report_progress(done, Some(offer.size));
         };
-        Ok(run_client(state, stream, purchase, &mut on_progress).await)
+        Ok(match (run_client(state, stream, purchase, &mut on_progress).await, lane) {
+            ((bought, Err(error)), Some(lane)) => (bought, Err(lane.explain(error).await)),
+            (ended, _) => ended,
+        })
     }
 
     /// Returns a progress report with the providers and the cost of the running deals. `fees` were paid for them.

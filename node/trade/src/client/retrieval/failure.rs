@@ -61,7 +61,7 @@ impl Failures {
             DealError::TooExpensive { .. } | DealError::Fee { .. } => {
                 FetchError::Refused { why: error.to_string(), quote: quote.await }
             }
-            DealError::OutdatedRecords { .. } | DealError::TooLarge { .. } => {
+            DealError::OutdatedRecords { .. } | DealError::ChannelEnded(_) | DealError::TooLarge { .. } => {
                 FetchError::Refused { why: error.to_string(), quote: None }
             }
             DealError::Forwarding { .. } | DealError::NoWayToPay { .. } => {

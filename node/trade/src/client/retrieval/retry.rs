@@ -28,6 +28,8 @@ pub(super) struct Retries {
     outdated: Option<PeerId>,
     /// Whether a provider has asked for a larger deposit, because it counts content of earlier deals as unpaid.
     pub(super) covers_unpaid: bool,
+    /// Whether a provider has ended its payment channel. Each new one costs a fee.
+    has_lost_channel: bool,
     /// The number of offers that did not fit in the store.
     full_store_errors: u32,
 }
@@ -46,6 +48,7 @@ impl Retries {
             std::mem::replace(&mut self.outdated, is_outdated.then_some(provider)) == Some(provider);
         let can_help = match error {
             DealError::OutdatedRecords { .. } => !is_second,
+            DealError::ChannelEnded(_) => !std::mem::replace(&mut self.has_lost_channel, true),
             DealError::Peer(TransferError::Refused { code: RefusalCode::Funds, .. }) => {
                 !std::mem::replace(&mut self.covers_unpaid, true)
             }
@@ -79,6 +82,7 @@ mod tests {
         let refused = |code| TransferError::Refused { code, why: Reason::new("no") }.into();
         match name {
             "outdated" => DealError::OutdatedRecords { missing: AttoFil::new(1) },
+            "ended" => DealError::ChannelEnded(Box::new("f07".parse().unwrap())),
             "funds" => refused(RefusalCode::Funds),
             "busy" => refused(RefusalCode::Busy),
             "closed" => TransferError::Closed.into(),
@@ -110,6 +114,7 @@ mod tests {
             vec![(0, "closed", MIB - 1, false, NextOffer), (0, "silent", 0, false, NextOffer)],
             vec![(0, "closed", MIB, false, SameOffer), (0, "silent", MIB, false, SameOffer)],
             vec![(0, "slow", 0, false, SameOffer), (0, "forwarding", 0, false, SameOffer)],
+            vec![(0, "ended", 0, true, SameOffer), (0, "ended", MIB, true, NextOffer)],
             vec![(0, "funds", 0, false, SameOffer), (1, "funds", 0, false, NextOffer)],
             vec![(0, "outdated", 0, true, SameOffer), (0, "outdated", 0, true, NextOffer)],
             vec![(0, "outdated", 0, false, SameOffer), (1, "outdated", 0, false, SameOffer)],

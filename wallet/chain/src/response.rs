@@ -34,9 +34,10 @@ impl From<CallError> for ChainError {
 
 /// Returns the error with which the message pool has answered `MpoolPush`. Fails if the call has not reached the pool.
 pub(crate) fn pool_error(error: CallError) -> Result<RpcErrorObject, ChainError> {
-    const UNKNOWN_METHOD: i64 = -32601;
+    // An unknown method, and the codes of Forest for a bad token and for a method in its filter list.
+    const NO_ACCESS: [i64; 3] = [-32601, 401, 403];
     match error {
-        CallError::Rpc(fault) if fault.code == UNKNOWN_METHOD || fault.message.contains("permission") => {
+        CallError::Rpc(fault) if NO_ACCESS.contains(&fault.code) || fault.message.contains("permission") => {
             Err(ChainError::ReadOnly(fault.message))
         }
         CallError::Rpc(fault) => Ok(fault),

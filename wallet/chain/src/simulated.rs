@@ -63,6 +63,10 @@ pub struct SimulatedNode {
 pub enum NodeFault {
     /// The client's token lacks the permission to push messages.
     ReadOnly,
+    /// The filter list of Forest refuses this method.
+    Filtered(&'static str),
+    /// A search for a message fails if it goes back more than this number of epochs, as on a slow disk.
+    SlowSearch(i64),
     /// The node is still syncing, and its newest tipset is this old.
     Behind(Duration),
     /// The client uses the path of version 0 of the API.

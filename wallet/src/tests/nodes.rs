@@ -51,6 +51,7 @@ async fn the_check_names_what_prevents_collecting() {
         assert_eq!(wallet.collection_obstacle(&payee, start), Some(Obstacle::NoAnswer));
         for (fault, expected) in [
             (Some(NodeFault::ReadOnly), Some("read_only")),
+            (Some(NodeFault::Filtered("Filecoin.MpoolPush")), Some("read_only")),
             (Some(NodeFault::Behind(Duration::from_secs(15 * 3600))), Some("behind")),
             (Some(NodeFault::Behind(Duration::from_secs(120))), None),
             (Some(NodeFault::Busy(1)), None),
@@ -118,6 +119,21 @@ async fn a_token_without_permission_leaves_one_message_and_loses_none() {
     world.node.set_fault(None);
     world.run(20, 1).await;
     assert_eq!(world.node.balance(&payee), AttoFil::from_fil(11));
+}
+
+#[tokio::test]
+async fn a_message_is_searched_only_as_far_as_its_age_and_is_pushed_if_that_fails() {
+    for (max_lookback, pending) in [(60, 0), (0, 1)] {
+        let world = Filecoin::new(NodeKind::Lotus).await;
+        let (wallet, payee) = (world.payer.wallet(), world.payee.address());
+        world.run(200, 100).await;
+        wallet.pay(&world.payer.address(), &payee, AttoFil::from_fil(1)).await.unwrap();
+        world.node.clear_pool();
+        world.node.set_fault(Some(NodeFault::SlowSearch(max_lookback)));
+        world.run(30, 1).await;
+        assert_eq!(world.node.balance(&payee), AttoFil::from_fil(11));
+        assert_eq!(wallet.lock_records().outbox.len(), pending, "{max_lookback}");
+    }
 }
 
 #[tokio::test]

@@ -53,6 +53,9 @@ impl SimulatedNode {
                 "missing permission to invoke 'MpoolPush' (need 'write')".to_owned(),
                 "missing permission to invoke 'Filecoin.MpoolPush' (need 'write')",
             )),
+            (Some(NodeFault::Filtered(filtered)), _) if filtered == method => {
+                Err(RpcErrorObject::new(403, "Forbidden"))
+            }
             (Some(NodeFault::OldApi), "Filecoin.StateSearchMsg") => {
                 Err(RpcErrorObject::new(BAD_PARAMS, format!("wrong param count (method '{method}'): 4 != 1")))
             }
@@ -209,6 +212,10 @@ impl SimulatedNode {
 
     /// Returns the receipt of a message, searching at most `lookback` epochs.
     fn search(&self, network: &Network, cid: &Cid, lookback: i64) -> RpcResult {
+        if matches!(self.api.lock().fault, Some(NodeFault::SlowSearch(max)) if !(0..=max).contains(&lookback))
+        {
+            return Err(RpcErrorObject::new(ERROR, "context deadline exceeded"));
+        }
         match network.search(cid, lookback) {
             SearchResult::Unknown => {
                 let message = format!("failed to load message: ipld: could not find {cid}");

@@ -191,7 +191,9 @@ pub(crate) async fn check_running(node: &NodeState) -> Diagnosis {
     if node.money.chain.id().is_filecoin()
         && let Ok(obstacle) = node.wallet.check_collection().await
     {
-        rules::add_collection(&mut diagnosis, obstacle, node.price.is_free());
+        let is_owed = node.trade.interledger().is_some_and(|interledger| interledger.has_accounts())
+            || node.wallet.has_uncollected_vouchers().await.unwrap_or(false);
+        rules::add_collection(&mut diagnosis, obstacle, node.price.is_free(), is_owed);
     }
     for finding in &mut diagnosis.findings {
         for text in finding.next_step.iter_mut().chain([&mut finding.message]) {

@@ -1,4 +1,5 @@
-//! The check whether the wallet could collect the money of new vouchers. A node makes priced offers only while it could.
+//! The check whether the wallet could collect the money of new vouchers. A node sells, and accepts payments of debts, only
+//! while it could.
 
 use pop_keys::Address;
 use pop_payments::paych::method;
@@ -73,7 +74,6 @@ impl Obstacle {
 
 /// The result of a check for one payee.
 pub(crate) struct CollectionCheck {
-    payee: Address,
     unix_seconds: u64,
     obstacle: Option<Obstacle>,
 }
@@ -86,9 +86,10 @@ impl Wallet {
             return None;
         }
         let records = self.lock_records();
-        let recent = records.collection.as_ref().filter(|check| {
-            check.payee == *payee && unix_seconds.saturating_sub(check.unix_seconds) < VALIDITY
-        });
+        let recent = records
+            .collection
+            .get(payee)
+            .filter(|check| unix_seconds.saturating_sub(check.unix_seconds) < VALIDITY);
         recent.map_or(Some(Obstacle::NoAnswer), |check| check.obstacle.clone())
     }
 
@@ -103,7 +104,7 @@ impl Wallet {
             }
             Err(error) => Some(Obstacle::Failed(error.to_string())),
         };
-        self.lock_records().collection = Some(CollectionCheck { payee: *payee, unix_seconds, obstacle });
+        self.lock_records().collection.insert(*payee, CollectionCheck { unix_seconds, obstacle });
         self.collection_obstacle(payee, unix_seconds)
     }
 

@@ -234,8 +234,8 @@ pub(crate) struct Records {
     pub(crate) last_progress: Option<Hour>,
     /// The fees that were added to pending deposits, and that [`Wallet::take_raised_fees`](crate::Wallet) has not returned.
     pub(crate) raised_fees: AttoFil,
-    /// The result of the last [`Wallet::check_collection`](crate::Wallet::check_collection) that the chain has answered.
-    pub(crate) collection: Option<CollectionCheck>,
+    /// For each payee, the last [`Wallet::check_collection`](crate::Wallet::check_collection) that the chain has answered.
+    pub(crate) collection: BTreeMap<Address, CollectionCheck>,
     reads: u64,
     /// Message IDs are not reused while the process is running, because the response for an old message can arrive
     /// late.

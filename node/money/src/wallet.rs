@@ -128,6 +128,15 @@ impl WalletHandle {
         .await
     }
 
+    /// Returns whether the wallet has received vouchers that are neither collected nor lost.
+    pub async fn has_uncollected_vouchers(&self) -> Result<bool> {
+        self.call_wallet(|wallet| async move {
+            let totals = wallet.total_earnings()?;
+            Ok(totals.earned.saturating_sub(totals.collected) > wallet.lost()?)
+        })
+        .await
+    }
+
     /// Wakes up the task that submits vouchers and collects channels, so that it checks the chain immediately.
     pub fn wake_collector(&self) {
         self.0.collect_now.notify_one();
@@ -336,10 +345,19 @@ async fn collect(wallet: &Wallet, chain: &dyn Chain, channel: &Address) -> Resul
         let known = wallet.channels()?.into_iter().find(|known| known.channel == *channel);
         match known.map(|known| known.state) {
             Some(ChannelPhase::Closed) => return Ok(()),
-            // Another call may be collecting the channel at the same time.
-            Some(ChannelPhase::Collectable) => chain.sleep(pause).await,
+            // Another call or the other party may be collecting the channel at the same time.
+            Some(ChannelPhase::Collectable) => {
+                chain.sleep(pause).await;
+                if !chain.id().is_filecoin() {
+                    // This fails if the channel is closed by now, which the next check sees.
+                    let _ = wallet.track_channel(channel).await;
+                }
+            }
             _ => return Err(error),
         }
     }
     Err(error)
 }
+
+#[cfg(test)]
+mod tests;

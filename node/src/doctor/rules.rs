@@ -247,7 +247,13 @@ pub(super) fn check_ledger(config: &Config) -> Option<Finding> {
 }
 
 /// Adds what the Filecoin node and the wallet lack for collecting money. A fault of the node also prevents purchases.
-pub(super) fn add_collection(diagnosis: &mut Diagnosis, obstacle: Option<Obstacle>, is_free: bool) {
+/// `is_owed` means that the node has vouchers to collect, or accounts whose debts are paid with vouchers.
+pub(super) fn add_collection(
+    diagnosis: &mut Diagnosis,
+    obstacle: Option<Obstacle>,
+    is_free: bool,
+    is_owed: bool,
+) {
     let is_chain_fault = matches!(obstacle, Some(Obstacle::Behind { .. } | Obstacle::ReadOnly));
     if is_chain_fault {
         diagnosis.findings.retain(|finding| finding.check != "chain");
@@ -257,6 +263,10 @@ pub(super) fn add_collection(diagnosis: &mut Diagnosis, obstacle: Option<Obstacl
         (None, false) => Some(ok_finding(check, "the money of sales can be collected")),
         (Some(obstacle), false) => {
             Some(error_finding(check, format!("nothing is sold, because {obstacle}"), obstacle.next_step()))
+        }
+        (Some(obstacle), true) if is_owed => {
+            let message = format!("payments of other nodes cannot be collected, because {obstacle}");
+            Some(error_finding(check, message, obstacle.next_step()))
         }
         (Some(obstacle), true) if is_chain_fault => Some(warning_finding(
             check,

@@ -120,6 +120,16 @@ fn a_seller_makes_offers_only_while_it_could_collect() {
 }
 
 #[test]
+fn doctor_names_missing_gas_if_debts_are_paid_to_a_node_without_a_price() {
+    let runtime = Runtime::new().unwrap();
+    let node = start(&serve_chain(&runtime, NodeKind::Lotus).1, &[]);
+    assert_eq!(problems(&node), [""; 0]);
+    node.call(&["limit", "12D3KooWLF1WmYfEyBoWRjpgUUJQsJ6nz2BpgM1xWkAyXJhM8un3", "1 FIL"]).unwrap();
+    let found = problems(&node);
+    assert!(matches!(&found[..], [one] if one.contains("send 0.2 FIL to t1")), "{found:?}");
+}
+
+#[test]
 fn version_0_of_the_api_is_refused_at_the_start() {
     let runtime = Runtime::new().unwrap();
     let (chain, url) = serve_chain(&runtime, NodeKind::Lotus);

@@ -32,7 +32,8 @@ fn keys_that_are_needed_are_not_deleted() {
     let default = node.wallet_address().unwrap();
     node.call(&["wallet", "rm", &default, "--force"]).unwrap_err().assert_code(6);
     let rich = node.call(&["wallet", "new"]).unwrap()["address"].as_str().unwrap().to_owned();
-    node.call(&["wallet", "pay", &default, &rich, "1 FIL"]).unwrap();
+    let sent = node.command(&["wallet", "pay", &default, &rich, "1 FIL"]).output().unwrap();
+    assert!(sent.stdout.starts_with(b"sent 1 FIL to "), "{sent:?}");
     let message = node.call(&["wallet", "rm", &rich]).unwrap_err().assert_code(6);
     assert!(message.ends_with("it has 1 FIL"), "{message}");
     node.call(&["wallet", "rm", &rich, "--force"]).unwrap();

@@ -1,6 +1,7 @@
 //! Tests with a ledger in memory, simulated time, and other parties that lose requests and responses.
 
 mod accounts;
+mod collection;
 mod delivery;
 mod http;
 mod payees;

@@ -19,9 +19,10 @@ use parking_lot::Mutex;
 use pop_connector::Clock;
 use pop_keys::Address;
 use pop_ledger::{AccountId, LedgerDatabase, PostError, Transaction};
+use pop_payments::payee::ChannelView;
 use pop_payments::payer::SETTLEMENT_LANE;
 use pop_units::AttoFil;
-use pop_wallet::{Hour, SettledDebts, UnconfirmedVoucher, VoucherTerms, Wallet, WalletError};
+use pop_wallet::{Hour, Obstacle, SettledDebts, UnconfirmedVoucher, VoucherTerms, Wallet, WalletError};
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 use tracing::{info, warn};
@@ -269,10 +270,19 @@ impl<L: LedgerDatabase + 'static, A: SettlementApi, C: Clock> VoucherEngine<L, A
     /// the voucher arrives too early after another one.
     async fn accept(&self, account: &AccountId, voucher: &str) -> Result<Option<AttoFil>, DeliveryError> {
         let voucher: pop_payments::Voucher = voucher.parse()?;
-        let channel = self.wallet.load_inbound_channel(&voucher.channel, None).await?.channel;
+        let ChannelView { channel, to, .. } =
+            self.wallet.load_inbound_channel(&voucher.channel, None).await?;
+        let obstacle = self.find_obstacle(&to).await;
         let mut accepting = self.accepting.lock().await;
         let best = self.wallet.best_voucher(&channel, SETTLEMENT_LANE);
         let is_new = best.is_none_or(|best| voucher.amount > best.amount);
+        // The debt remains, and the other node sends the voucher again.
+        if let Some(obstacle) = obstacle.filter(|_| is_new) {
+            let name = obstacle.name();
+            return Err(
+                format!("the payee could not collect the money ({name}); run `pop doctor` there").into()
+            );
+        }
         let last = accepting.get(account).and_then(|last| last.accepted_at);
         if is_new && is_recent(last, self.clock.instant()) {
             return Ok(None);
@@ -298,6 +308,13 @@ impl<L: LedgerDatabase + 'static, A: SettlementApi, C: Clock> VoucherEngine<L, A
         }
         self.record_received(&channel).await?;
         Ok(Some(accepted.total))
+    }
+
+    /// Returns why vouchers to `payee` could not be collected. Asks the chain unless a recent check has succeeded.
+    async fn find_obstacle(&self, payee: &Address) -> Option<Obstacle> {
+        let now = self.clock.now().unix_ms() / 1000;
+        self.wallet.collection_obstacle(payee, now)?;
+        self.wallet.check_collection(payee, now).await
     }
 
     /// Logs why a voucher was rejected, at most every few seconds for each account.

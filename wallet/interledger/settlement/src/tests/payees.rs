@@ -24,7 +24,7 @@ type Engine = VoucherEngine<MemoryLedger, Peers, TestClock>;
 
 /// The other nodes, as the engine of one node sees them.
 #[derive(Default)]
-struct Peers {
+pub(super) struct Peers {
     /// Alice's engines with her old and her new wallet, if this belongs to the payer.
     alice: Vec<Arc<Engine>>,
     has_new_wallet: AtomicBool,

@@ -184,7 +184,9 @@ pub(super) async fn connect(chain: &Arc<EmbeddedChain>) -> Arc<dyn Chain> {
 pub(super) fn open_wallet(dir: &TempDir, key: &SecretKey, chain: &Arc<dyn Chain>) -> Wallet {
     let state = KeyValueStore::open(dir.path().join("state")).unwrap();
     let keys = dir.path().join("keystore");
-    let keystore = Keystore::open(&keys, chain.id().clone(), KeyProtection::Plain).unwrap();
+    let passphrase = chain.id().is_filecoin().then(|| "test".to_owned().into());
+    let protection = passphrase.map_or(KeyProtection::Plain, KeyProtection::Passphrase);
+    let keystore = Keystore::open(&keys, chain.id().clone(), protection).unwrap();
     if !keystore.contains(&key.address()) {
         keystore.insert(key.clone()).unwrap();
     }

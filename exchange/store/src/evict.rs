@@ -13,11 +13,30 @@ use crate::store::StoreInner;
 /// The maximum number of refs evicted in one step. It limits the size of the batch, and how much a crash can leave
 /// unfinished.
 const MAX_VICTIMS: usize = 256;
+/// The limit for [`Index::excess_members`](crate::index::Index::excess_members), at about 125 bytes each.
+pub(crate) const MAX_EXCESS_MEMBERS: usize = if cfg!(test) { 1000 } else { 1 << 19 };
 
 impl StoreInner {
+    /// Evicts incomplete refs while the lists of their blocks need too much memory. Refs that share blocks need no space on the
+    /// disk for them, so the capacity does not limit these lists.
+    pub(crate) fn limit_incomplete_refs(&self) -> Result<(), Error> {
+        while self.index.excess_members() > MAX_EXCESS_MEMBERS {
+            let _eviction = self.eviction.lock();
+            if !self.evict_matching(1, &|id| self.index.has_members(id.as_bytes()))? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
     /// Evicts refs with a total size of at least `min_size` bytes, or as many as possible. Returns false if none was
     /// evicted. The caller must hold the lock `eviction`.
     pub(crate) fn evict_refs(&self, min_size: u64) -> Result<bool, Error> {
+        self.evict_matching(min_size, &|_| true)
+    }
+
+    /// Like [`Self::evict_refs`], but only for the refs that `is_wanted` accepts.
+    fn evict_matching(&self, min_size: u64, is_wanted: &dyn Fn(&RefId) -> bool) -> Result<bool, Error> {
         let _dropping = self.eviction_guards.dropping.lock();
         let deleted = {
             let _ops = self.ops.lock();
@@ -26,7 +45,7 @@ impl StoreInner {
             // Eviction guards are created under this lock, so a chosen ref cannot be guarded before it is deleted.
             let mut choosing = self.eviction_guards.choosing.lock();
             let mut victims = Vec::new();
-            let chosen = self.select_victims(min_size, &mut victims);
+            let chosen = self.select_victims(min_size, is_wanted, &mut victims);
             *choosing = victims.iter().map(|meta| refs::ref_id(&meta.root)).collect();
             if chosen.is_ok() && victims.is_empty() {
                 return Ok(false);
@@ -50,9 +69,14 @@ impl StoreInner {
 
     /// Selects refs to evict with a total size of at least `min_size` bytes, or up to [`MAX_VICTIMS`] refs: removes
     /// them from the policy and adds their metadata to `victims`.
-    fn select_victims(&self, min_size: u64, victims: &mut Vec<RefMeta>) -> Result<(), Error> {
+    fn select_victims(
+        &self,
+        min_size: u64,
+        is_wanted: &dyn Fn(&RefId) -> bool,
+        victims: &mut Vec<RefMeta>,
+    ) -> Result<(), Error> {
         let protected = self.protected_ids();
-        let may_evict = |id: &RefId| !protected.contains(id.as_bytes());
+        let may_evict = |id: &RefId| !protected.contains(id.as_bytes()) && is_wanted(id);
         let mut size = 0u64;
         while size < min_size.max(1) && victims.len() < MAX_VICTIMS {
             let Some(id) = self.cache.lock().policy.evict(&may_evict) else { break };

@@ -195,6 +195,19 @@ impl Index {
             .collect()
     }
 
+    /// Returns how many more entries the incomplete refs have together than there are blocks.
+    pub(crate) fn excess_members(&self) -> usize {
+        let tables = self.tables.read();
+        tables.members.len().saturating_sub(tables.usual.len() + tables.others.len())
+    }
+
+    /// Returns true if a ref has entries that count for [`Self::excess_members`].
+    pub(crate) fn has_members(&self, root: &[u8]) -> bool {
+        let (tables, prefix) = (self.tables.read(), member_key(root, &[]));
+        let mut members = tables.members.range::<[u8], _>((Bound::Included(&prefix[..]), Bound::Unbounded));
+        members.next().is_some_and(|(key, _)| key.starts_with(&prefix))
+    }
+
     /// Records that an incomplete ref contains a block of the index.
     pub(crate) fn add_ref_block(&self, root: &[u8], multihash: &[u8], len: u32) {
         self.set_member(root, multihash, Some(len));

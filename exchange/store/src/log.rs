@@ -82,6 +82,8 @@ impl SegmentLog {
         next_seq: u64,
     ) -> Self {
         let used = table.values().map(|segment| segment.len()).sum();
+        // A killed process may have created the last segments.
+        let has_unsynced_name = AtomicBool::new(!table.is_empty());
         Self {
             dir: dir.to_owned(),
             sizes: ArcSwap::from_pointee(sizes),
@@ -89,8 +91,7 @@ impl SegmentLog {
             active: ArcSwapOption::empty(),
             cold: ArcSwapOption::empty(),
             unsealed: UnsealedSegments::default(),
-            // A killed process may have created the last segments.
-            has_unsynced_name: AtomicBool::new(used > 0),
+            has_unsynced_name,
             used: AtomicU64::new(used),
             reserved: AtomicU64::new(0),
             written: AtomicU64::new(0),

@@ -168,6 +168,15 @@ mod tests {
     }
 
     #[test]
+    fn the_name_of_an_empty_segment_of_a_killed_process_is_synced() {
+        let repo = tempfile::tempdir().unwrap();
+        open(repo.path()).close().unwrap();
+        fs::remove_file(repo.path().join("blocks/CLEAN")).unwrap();
+        fs::write(segments(repo.path()).join("00000000.seg"), "").unwrap();
+        assert!(open(repo.path()).inner.log.has_unsynced_name.load(Ordering::SeqCst));
+    }
+
+    #[test]
     fn deleted_segments_get_no_hint() {
         let repo = tempfile::tempdir().unwrap();
         let store = open(repo.path());

@@ -566,3 +566,24 @@ fn concurrent_operations_never_lose_blocks_of_listed_refs() {
     };
     assert_eq!(places(store.inner.index.all()), places(all), "the ref counts must match those of a rebuild");
 }
+
+#[test]
+fn incomplete_refs_that_share_blocks_are_evicted_before_they_fill_the_memory() {
+    let repo = tempfile::tempdir().unwrap();
+    let store = open(repo.path());
+    let leaves: Vec<_> = (0..200).map(|seed| leaf(seed, 8)).collect();
+    let leaves: Vec<_> = leaves.iter().collect();
+    let shared = node(&leaves);
+    commit(&store, &[&[&shared], &leaves[..]].concat());
+    let roots: Vec<_> = (1000..1020).map(|seed| node(&[&shared, &leaf(seed, 8)])).collect();
+    for (index, root) in roots.iter().enumerate() {
+        let staging = store.stage("partial").unwrap();
+        staging.put(root).unwrap();
+        staging.commit(Ref { pinned: index == 0, ..Ref::new(*root.cid()) }).unwrap();
+        assert!(store.inner.index.excess_members() <= crate::evict::MAX_EXCESS_MEMBERS + 202);
+    }
+    let is_kept = |root: &Block| store.ref_meta(root.cid()).unwrap().is_some();
+    assert!(is_kept(&shared) && is_kept(&roots[0]) && is_kept(&roots[19]));
+    assert_eq!(roots.iter().filter(|root| is_kept(root)).count(), 6);
+    assert!(contains_all(&store, &leaves));
+}

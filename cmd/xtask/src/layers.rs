@@ -71,7 +71,7 @@ const CRATES: &[Crate] = &[
             "pop-store",
         ],
     },
-    Crate { name: "pop-net", layer: 5, may_use: &["pop-units", "pop-limiter"] },
+    Crate { name: "pop-net", layer: 5, may_use: &["pop-platform", "pop-units", "pop-limiter"] },
     Crate {
         name: "pop-upstream",
         layer: 5,

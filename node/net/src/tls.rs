@@ -12,6 +12,7 @@ use futures_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use libp2p::PeerId;
 use libp2p::identity::Keypair;
 use libp2p::tls::{certificate, make_client_config, make_server_config};
+use pop_platform::processor::{MAX_TLS_RECORD, has_fast_aes, is_ring_faster};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs::{cipher_suite, default_provider};
 use rustls::crypto::{CryptoProvider, ring};
@@ -25,10 +26,6 @@ use rustls::{
 /// The name of the protocol in the TLS handshake.
 const ALPN: &[u8] = b"libp2p";
 
-/// The maximum size of a record with its header of five bytes. It is 64 bytes below the limit of TLS, so that the records of a
-/// frame begin at different offsets in their memory pages. rustls copies each to five bytes after the start of a page, which
-/// AMD's processors do twenty times slower if the source is at the start of one (bug 30994 of glibc).
-const MAX_RECORD: usize = 16 * 1024 - 64 + 5;
 /// The number of encrypted bytes that can wait for the socket: one frame of the muxer, which one system call then sends.
 const SEND_BUFFER: usize = super::muxer::FRAME_SIZE + 4096;
 
@@ -101,7 +98,7 @@ impl TlsHandshake {
         // Clients with libp2p's own TLS list ChaCha20 first on all processors. And if one side has no instructions for AES, the
         // other one needs less time for ChaCha20 than that side for AES.
         server.ignore_client_order = true;
-        server.max_fragment_size = Some(MAX_RECORD);
+        server.max_fragment_size = Some(MAX_TLS_RECORD);
 
         let mut client = ClientConfig::builder_with_provider(provider(client_suites))
             .with_protocol_versions(versions)?
@@ -109,7 +106,7 @@ impl TlsHandshake {
             .with_custom_certificate_verifier(Arc::new(IdentityVerifier))
             .with_client_cert_resolver(make_client_config(keypair, None)?.client_auth_cert_resolver);
         client.alpn_protocols = vec![ALPN.to_vec()];
-        client.max_fragment_size = Some(MAX_RECORD);
+        client.max_fragment_size = Some(MAX_TLS_RECORD);
         Ok(Self { server: Arc::new(server), client: Arc::new(client) })
     }
 
@@ -149,27 +146,6 @@ fn flush_alert(error: io::Error, mut socket: impl AsyncWrite + Unpin) -> io::Err
     // Without the alert, the peer only sees the end of the connection.
     let _ = socket.flush().now_or_never();
     error
-}
-
-/// Returns whether this processor has instructions for AES.
-fn has_fast_aes() -> bool {
-    #[cfg(any(target_arch = "x86", target_arch = "x86_64"))]
-    return std::arch::is_x86_feature_detected!("aes") && std::arch::is_x86_feature_detected!("pclmulqdq");
-    #[cfg(target_arch = "aarch64")]
-    return std::arch::is_aarch64_feature_detected!("aes");
-    #[cfg(not(any(target_arch = "x86", target_arch = "x86_64", target_arch = "aarch64")))]
-    return false;
-}
-
-/// Returns whether this processor has AES instructions for vectors of 256 bits, but no AVX-512. ring uses them, and AWS-LC
-/// only those for 128 and 512 bits.
-fn is_ring_faster() -> bool {
-    #[cfg(target_arch = "x86_64")]
-    return std::arch::is_x86_feature_detected!("vaes")
-        && std::arch::is_x86_feature_detected!("vpclmulqdq")
-        && !std::arch::is_x86_feature_detected!("avx512f");
-    #[cfg(not(target_arch = "x86_64"))]
-    return false;
 }
 
 /// Reads the peer's identity from its certificate, which was verified in the handshake.

@@ -1,9 +1,11 @@
-//! The system calls and the files in `/proc` that only Linux has, with what replaces them on macOS.
+//! The system calls and the files in `/proc` that only Linux has, with what replaces them on macOS, and the
+//! features of the processor.
 //!
 //! Syncs are not here: on macOS, [`File::sync_all`] and [`File::sync_data`] already use `F_FULLFSYNC`, which unlike `fsync`
 //! also empties the cache of the drive. So durable writes use these methods, and never `fsync` itself.
 
 pub mod process;
+pub mod processor;
 
 use std::fs::File;
 use std::io;

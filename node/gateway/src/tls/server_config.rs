@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use pop_platform::processor::{MAX_TLS_RECORD, is_ring_faster};
 use rustls::crypto::aws_lc_rs::cipher_suite as suite;
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::crypto::{CryptoProvider, aws_lc_rs, ring};
 use rustls::server::{ClientHello, ResolvesServerCert, ServerConfig};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{CipherSuite, SupportedCipherSuite};
@@ -27,9 +28,14 @@ const CIPHER_SUITES: [SupportedCipherSuite; 9] = [
     suite::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 ];
 
-/// Returns the cryptography provider. The node's other TLS connections use the same library.
+/// Returns the cryptography provider. The node's other TLS connections use the same libraries.
 pub(super) fn crypto_provider() -> Arc<CryptoProvider> {
-    Arc::new(CryptoProvider { cipher_suites: CIPHER_SUITES.to_vec(), ..aws_lc_rs::default_provider() })
+    let mut cipher_suites = CIPHER_SUITES;
+    if is_ring_faster() {
+        cipher_suites[0] = ring::cipher_suite::TLS13_AES_128_GCM_SHA256;
+        cipher_suites[1] = ring::cipher_suite::TLS13_AES_256_GCM_SHA384;
+    }
+    Arc::new(CryptoProvider { cipher_suites: cipher_suites.to_vec(), ..aws_lc_rs::default_provider() })
 }
 
 /// The TLS server configurations, one of which is selected for each handshake.
@@ -123,9 +129,10 @@ fn server_config(
     provider: &Arc<CryptoProvider>,
     certificates: Arc<dyn ResolvesServerCert>,
 ) -> Result<ServerConfig, rustls::Error> {
-    let config = ServerConfig::builder_with_provider(Arc::clone(provider))
+    let mut config = ServerConfig::builder_with_provider(Arc::clone(provider))
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_cert_resolver(certificates);
+    config.max_fragment_size = Some(MAX_TLS_RECORD);
     Ok(config)
 }

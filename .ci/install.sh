@@ -37,7 +37,7 @@ can_emulate_networks() {
 
 # Installs what the build needs.
 install_basics() {
-    need cc=build-essential cmake=cmake git=git
+    need cc=build-essential cmake=cmake curl=curl git=git
     python3 -c 'import ensurepip' 2>/dev/null || apt_install python3-venv
     command -v cargo >/dev/null || command -v rustup >/dev/null || fail "cargo (get rustup from https://rustup.rs)"
     if cargo fmt --version >/dev/null 2>&1 && cargo clippy --version >/dev/null 2>&1; then
@@ -55,15 +55,26 @@ install_for_ignored_tests() {
     [ -n "${POP_VECTORS:-}" ] || fail "POP_VECTORS, the folder with the test sets that testdata/README.md lists"
     need_postgres
     need ip=iproute2 nft=nftables miniupnpd=miniupnpd-nftables mkfs.ext4=e2fsprogs mount=mount \
-        node=nodejs npm=npm go=golang-go shellcheck=shellcheck /usr/sbin/dnsmasq=dnsmasq-base
+        node=nodejs npm=npm shellcheck=shellcheck /usr/sbin/dnsmasq=dnsmasq-base
     can_emulate_networks || fail "network namespaces and /dev/net/tun, for the tests with NATs"
-    (cd "${go_peer:?}" && go build -o /dev/null .) || fail "Go 1.23 or newer, and the modules of $go_peer"
+    need_go
+    (cd "${go_peer:?}" && go build -o /dev/null .) || fail "the modules of $go_peer"
     [ -n "${POP_ILP_MODULES:-}" ] || install_npm_peers
     need_javascript_tools || fail "the tools that check JavaScript"
     need_browser || fail "Chromium, for the test of the dashboard"
     [ -n "${POP_KUBO:-}" ] || install_kubo
     [ -n "${POP_PEBBLE:-}" ] || build_pebble
     [ -n "${POP_RELEASED:-}" ] || build_first_release
+}
+
+# Installs Go from conda-forge, unless a version that builds pebble is there. That of Debian 12 is too old.
+need_go() {
+    local version
+    export PATH=${cache:?}/go/bin:$PATH
+    version=$(go env GOVERSION 2>/dev/null) || version=go0
+    printf '%s\n' go1.25 "$version" | sort --check=quiet --version-sort ||
+        micromamba create -y -q -p "$cache/go" -c conda-forge --override-channels 'go-nocgo>=1.25' ||
+        fail "micromamba, or Go 1.25"
 }
 
 # Installs the Interledger packages of other projects.
@@ -103,7 +114,7 @@ need_browser() {
 # Installs Kubo from conda-forge, once.
 install_kubo() {
     export POP_KUBO=${cache:?}/kubo/bin/ipfs
-    [ -x "$POP_KUBO" ] || micromamba create -y -q -p "$cache/kubo" -c conda-forge --override-channels kubo ||
+    [ -x "$POP_KUBO" ] || micromamba create -y -q -p "$cache/kubo" -c conda-forge --override-channels kubo=0.40 ||
         fail "micromamba, or the program of Kubo in POP_KUBO"
 }
 

@@ -28,7 +28,7 @@ jobs:
           rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt
           rustup default 1.95
           sudo apt-get update
-          sudo apt-get install -y --no-install-recommends postgresql python3-venv shellcheck
+          sudo apt-get install -y --no-install-recommends postgresql pgbouncer python3-venv shellcheck
           "$CONDA/bin/conda" create -y -q -p "$RUNNER_TEMP/tools" -c conda-forge --override-channels micromamba
           echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
       - run: .ci/run

@@ -2,6 +2,7 @@ use pop_rpc::{SharePrivateParams, Source};
 use pop_testkit::random_bytes;
 
 use super::*;
+use crate::source::{Attempt, Cid, Provider, SourceFailure, async_trait};
 
 fn builder(repo: &Path) -> NodeBuilder {
     Node::builder(repo).set("listen", "/ip4/127.0.0.1/tcp/0").set("mdns", "off").set("upnp", "off")
@@ -25,7 +26,7 @@ async fn content_moves_between_nodes_in_one_process_and_survives_a_restart() {
         content = alice.add(path(&name)).await.unwrap();
         assert!(read(&bob, &content).await.unwrap() == bytes, "{size}");
     }
-    assert!(!path("alice/api.sock").exists());
+    assert!(!path("alice/api.sock").exists() && !path("alice/api").exists());
     let mut transfers = bob.watch(Duration::from_millis(1));
     assert!(transfers.next().await.is_some());
     alice.shutdown().await.unwrap();
@@ -52,6 +53,51 @@ async fn a_private_ticket_is_streamed() {
     let cid = alice.add(path("secret")).await.unwrap().parse().unwrap();
     let shared = alice.api().await.unwrap().share_private(SharePrivateParams { cid, to: Vec::new() }).await;
     assert_eq!(read(&bob, &shared.unwrap().ticket.to_string()).await.unwrap(), b"for Bob");
+}
+
+/// A source that has one block, and a finder that knows this source.
+struct Hello;
+
+#[async_trait]
+impl ContentSource for Hello {
+    fn name(&self) -> String {
+        "source".to_owned()
+    }
+
+    async fn fetch(&self, attempt: &Attempt) -> Result<(), SourceFailure> {
+        for cid in attempt.missing_blocks().await? {
+            attempt.store(cid, b"hello world".to_vec()).await?;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl ProviderFinder for Hello {
+    fn name(&self) -> String {
+        "finder".to_owned()
+    }
+
+    async fn find(
+        &self,
+        _: Cid,
+        _: Duration,
+        found: &(dyn Fn(Provider) + Send + Sync),
+    ) -> Result<(), SourceFailure> {
+        found(Provider::Source(Arc::new(Self)));
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_own_source_is_used_directly_or_through_an_own_finder() {
+    const HELLO: &str = "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e";
+    for add in [NodeBuilder::source, NodeBuilder::finder] {
+        let repo = tempfile::tempdir().unwrap();
+        let node = add(builder(repo.path()), Hello).start().await.unwrap();
+        assert_eq!(read(&node, HELLO).await.unwrap(), b"hello world");
+        node.shutdown().await.unwrap();
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

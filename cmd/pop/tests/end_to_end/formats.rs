@@ -120,7 +120,8 @@ fn programs_that_do_not_check_cannot_damage_a_later_format() {
         &["connector"],
         &["restore", "backup", "--passphrase-file", "secret"],
     ] {
-        released.call(command).unwrap_err();
+        let refused = released.call(command).unwrap_err();
+        assert!(refused.code.is_some(), "the program did not run: {refused}");
         assert!(files_below(node.repo()) == before, "{command:?} has changed the repo");
     }
 }

@@ -93,8 +93,10 @@ fn an_output_grows_during_the_transfer_and_replaces_the_target_only_when_it_is_c
     let start = |receiver: &Node| {
         let get =
             receiver.spawn(&["get", &file, "-o", "out/film", "--peer", &slow.address().unwrap()]).unwrap();
-        wait_for("partial output", TIMEOUT, || Ok(partial_sizes().into_iter().find(|size| *size > 0)))
-            .unwrap();
+        wait_for("partial output, which needs 1 GiB of free space,", TIMEOUT, || {
+            Ok(partial_sizes().into_iter().find(|size| *size > 0))
+        })
+        .unwrap();
         get
     };
 

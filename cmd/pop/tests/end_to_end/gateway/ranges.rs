@@ -42,7 +42,11 @@ fn a_range_near_the_end_of_a_film_needs_only_its_blocks() {
     assert_eq!(list["complete"], false, "{list}");
     drop(provider);
     assert!(get_range(&reader, &path, (60 * MIB, 62 * MIB)).body == film[60 * MIB..62 * MIB]);
-    let whole = send(&reader, &path, "Cache-Control: only-if-cached\r\n").read_response().unwrap();
+    let whole = wait_for("the commit of the first leaf", TIMEOUT, || {
+        let response = send(&reader, &path, "Cache-Control: only-if-cached\r\n").read_response()?;
+        Ok((response.head.status == 200).then_some(response))
+    });
+    let whole = whole.unwrap();
     assert!(!whole.is_complete, "{} bytes of a film that is not complete", whole.body.len());
 }
 

@@ -266,7 +266,7 @@ pub(super) fn add_collection(
         }
         (Some(obstacle), true) if is_owed => {
             let message = format!("payments of other nodes cannot be collected, because {obstacle}");
-            Some(error_finding(check, message, obstacle.next_step()))
+            Some(warning_finding(check, message, obstacle.next_step()))
         }
         (Some(obstacle), true) if is_chain_fault => Some(warning_finding(
             check,

@@ -21,7 +21,6 @@ mod memory;
 mod metrics;
 pub mod names;
 mod pages;
-mod reloading_file;
 mod request;
 mod response;
 mod server;

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use pop_text::internal::FileError;
 use pop_units::ByteCount;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -31,7 +32,6 @@ use self::certificate_store::CertificateStore;
 use self::server_config::ServerConfigs;
 pub use self::status::{CertificateState, CertificateStatus, Certificates};
 use crate::hosts::HostNames;
-use crate::reloading_file::FileError;
 use crate::settings::{AcmeOptions, CertificateSource};
 
 /// The maximum size of a file with certificates or keys, enough for thousands of them.

@@ -8,6 +8,7 @@
 //! `InvalidData` and name the line, or the kind `FileTooLarge`. They never quote the content, which may be a secret.
 
 mod lines;
+mod reloading_file;
 mod secret;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,14 @@ use std::path::Path;
 
 pub use crate::lines::{Line, LineReader};
 pub use crate::secret::{MAX_SECRET_FILE, Passphrase, read_token};
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::reloading_file::{
+        FileError, ReloadPolicy, ReloadResult, ReloadingFile, is_world_accessible, read_file,
+    };
+}
 
 /// An input that fails when it has more bytes than its limit.
 #[derive(Debug)]

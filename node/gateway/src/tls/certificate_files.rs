@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use pop_text::internal::{ReloadPolicy, ReloadResult, ReloadingFile, is_world_accessible, read_file};
 use rustls::crypto::CryptoProvider;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -16,7 +17,6 @@ use super::certificate_store::CertificateStore;
 use super::status::{Certificates, Problem};
 use super::{MAX_FILE, TlsError};
 use crate::error::error_chain;
-use crate::reloading_file::{ReloadPolicy, ReloadResult, ReloadingFile, is_world_accessible, read_file};
 
 /// The interval between checks for changed files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -132,7 +132,7 @@ impl CertificateFiles {
 
 /// Reads the certificate file and the key file.
 fn read_certificate([chain, key]: &[PathBuf; 2], provider: &CryptoProvider) -> Result<Certificate, TlsError> {
-    let (chain_pem, key_pem) = (read_file(chain, MAX_FILE)?, read_file(key, MAX_FILE)?);
+    let (chain_pem, key_pem) = (read_file(chain, MAX_FILE.get())?, read_file(key, MAX_FILE.get())?);
     let chain = PemFile { path: chain, content: &chain_pem };
     Certificate::parse(chain, PemFile { path: key, content: &key_pem }, provider)
 }

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use pop_text::Line;
+use pop_text::internal::{ReloadPolicy, ReloadResult, ReloadingFile, is_world_accessible};
 use pop_units::ByteCount;
 use subtle::ConstantTimeEq;
 
 use crate::hosts;
-use crate::reloading_file::{self, ReloadPolicy, ReloadResult, ReloadingFile};
 
 /// The maximum size of the token file, more than enough for a thousand tokens.
 const MAX_SIZE: ByteCount = ByteCount::MIB;
@@ -129,7 +129,7 @@ impl UploadTokens {
         match loaded.file.check(|[path]| read_uploaders(path)) {
             ReloadResult::Unchanged | ReloadResult::Pending => {}
             ReloadResult::Loaded(uploaders) => {
-                if reloading_file::is_world_accessible(&path) {
+                if is_world_accessible(&path) {
                     tracing::warn!(path = %path.display(), "every user of this machine can read the upload tokens; restrict the file mode to 600");
                 }
                 loaded.uploaders = uploaders.into();

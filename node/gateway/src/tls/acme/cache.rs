@@ -6,11 +6,11 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use pop_text::internal::{FileError, read_file};
 use sha2::{Digest as _, Sha256};
 
 use super::super::{MAX_FILE, TlsError};
 use super::config::AcmeConfig;
-use crate::reloading_file::{FileError, read_file};
 
 /// The end of the names of the files with certificates.
 const CERTIFICATE: &str = "certificate.pem";
@@ -125,7 +125,7 @@ impl AcmeCache {
     pub(super) fn read_all_certificates(&self) -> impl Iterator<Item = Vec<u8>> {
         let files = std::fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let files = files.filter(|file| file.file_name().to_string_lossy().ends_with(CERTIFICATE));
-        files.filter_map(|file| read_file(&file.path(), MAX_FILE).ok())
+        files.filter_map(|file| read_file(&file.path(), MAX_FILE.get()).ok())
     }
 
     /// Stores the ACME account.
@@ -158,7 +158,7 @@ fn folder_name(directory: &str) -> String {
 
 /// Reads a file; `None` if it does not exist.
 fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
-    match read_file(path, MAX_FILE) {
+    match read_file(path, MAX_FILE.get()) {
         Ok(content) => Ok(Some(content)),
         Err(FileError { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error.into()),

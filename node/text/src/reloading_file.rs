@@ -5,21 +5,22 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use pop_text::Limited;
-use pop_units::ByteCount;
+use crate::Limited;
 
 /// An error from reading a file.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read {}", .path.display())]
-pub(crate) struct FileError {
-    pub(crate) path: PathBuf,
+pub struct FileError {
+    /// The file.
+    pub path: PathBuf,
+    /// The cause.
     #[source]
-    pub(crate) source: io::Error,
+    pub source: io::Error,
 }
 
 /// When a changed file is loaded again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReloadPolicy {
+pub enum ReloadPolicy {
     /// At the first check that detects the change.
     Immediately,
     /// At the first check that detects the change. An error is returned only if the next check finds the same versions,
@@ -31,7 +32,7 @@ pub(crate) enum ReloadPolicy {
 
 /// The result of a check whether a file has changed.
 #[derive(Debug)]
-pub(crate) enum ReloadResult<T, E> {
+pub enum ReloadResult<T, E> {
     /// The files have not changed, or their error was already returned.
     Unchanged,
     /// The files have changed and will be loaded by a later check.
@@ -44,7 +45,7 @@ pub(crate) enum ReloadResult<T, E> {
 
 /// A file, or a group of `N` files, that is loaded again after a change.
 #[derive(Debug)]
-pub(crate) struct ReloadingFile<const N: usize = 1> {
+pub struct ReloadingFile<const N: usize = 1> {
     paths: [PathBuf; N],
     policy: ReloadPolicy,
     /// The file versions of the last loaded value.
@@ -80,12 +81,12 @@ impl From<&Metadata> for FileVersion {
 
 impl<const N: usize> ReloadingFile<N> {
     /// Creates a reloading file without loading it.
-    pub(crate) fn new(paths: [PathBuf; N], policy: ReloadPolicy) -> Self {
+    pub fn new(paths: [PathBuf; N], policy: ReloadPolicy) -> Self {
         Self { paths, policy, loaded: None, failed: None, last_seen: None }
     }
 
     /// Returns the path of the first of the files, which names them in error messages.
-    pub(crate) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         self.paths.first().map_or(Path::new(""), PathBuf::as_path)
     }
 
@@ -93,7 +94,7 @@ impl<const N: usize> ReloadingFile<N> {
     ///
     /// # Errors
     /// `read` fails.
-    pub(crate) fn load<T, E: From<FileError>>(
+    pub fn load<T, E: From<FileError>>(
         &mut self,
         read: impl FnOnce(&[PathBuf; N]) -> Result<T, E>,
     ) -> Result<T, E> {
@@ -108,10 +109,7 @@ impl<const N: usize> ReloadingFile<N> {
     }
 
     /// Checks the files, and calls `read` if they have changed. Blocks the thread.
-    pub(crate) fn check<T, E>(
-        &mut self,
-        read: impl FnOnce(&[PathBuf; N]) -> Result<T, E>,
-    ) -> ReloadResult<T, E> {
+    pub fn check<T, E>(&mut self, read: impl FnOnce(&[PathBuf; N]) -> Result<T, E>) -> ReloadResult<T, E> {
         let versions = self.current_versions();
         let is_stable = self.last_seen.replace(versions) == Some(versions);
         if self.loaded == Some(versions) {
@@ -146,17 +144,17 @@ impl<const N: usize> ReloadingFile<N> {
     }
 }
 
-/// Reads a whole file of at most `max_size`, without changing its bytes.
+/// Reads a whole file of at most `limit` bytes, without changing them.
 ///
 /// # Errors
 /// The file cannot be read or is larger.
-pub(crate) fn read_file(path: &Path, max_size: ByteCount) -> Result<Vec<u8>, FileError> {
-    let content = pop_text::open(path, max_size.get()).and_then(Limited::into_bytes);
+pub fn read_file(path: &Path, limit: u64) -> Result<Vec<u8>, FileError> {
+    let content = crate::open(path, limit).and_then(Limited::into_bytes);
     content.map_err(|source| FileError { path: path.to_owned(), source })
 }
 
 /// Returns whether a file's mode grants any permissions to users other than the owner and the group.
-pub(crate) fn is_world_accessible(path: &Path) -> bool {
+pub fn is_world_accessible(path: &Path) -> bool {
     std::fs::metadata(path).is_ok_and(|file| file.mode() & 0o007 != 0)
 }
 
@@ -180,7 +178,7 @@ mod tests {
     /// Checks a file that contains a number, and returns a short description of the result.
     fn check(file: &mut ReloadingFile) -> String {
         let parse = |[path]: &[PathBuf; 1]| {
-            let text = String::from_utf8(read_file(path, ByteCount::new(10))?).unwrap();
+            let text = String::from_utf8(read_file(path, 10)?).unwrap();
             let source = || io::Error::other("no number");
             text.parse::<u32>().map_err(|_| FileError { path: PathBuf::new(), source: source() })
         };

@@ -1,5 +1,5 @@
 # Builds the archives of a tag like v0.1.0, and attaches them to a draft release. The signing key stays with its owner, who signs
-# manifest.json before publishing the draft: see docs/updates.md.
+# manifest.json before publishing the draft: see docs/guides/updates.md.
 name: Release
 
 on:

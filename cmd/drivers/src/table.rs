@@ -112,7 +112,7 @@ pub(crate) fn rows_to_json(rows: &[MeasurementRow]) -> Value {
     rows.iter().map(MeasurementRow::to_json).collect()
 }
 
-/// Prints rows as a Markdown table, as in `docs/benchmarks.md`, or as JSON.
+/// Prints rows as a Markdown table, as in `docs/internals/benchmarks.md`, or as JSON.
 pub(crate) fn print_rows(rows: &[MeasurementRow], as_json: bool) {
     if as_json {
         println!("{}", rows_to_json(rows));

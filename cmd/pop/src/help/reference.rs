@@ -1,7 +1,7 @@
 //! Tests that the reference pages are those that the commands and settings generate. `POP_BLESS=1` writes them.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::{Arg, Command, CommandFactory};
 use pop_node::config::SETTINGS;
@@ -57,9 +57,9 @@ fn describe(parent: &str, command: &Command) -> String {
     )
 }
 
-/// Compares a page in `docs` with its generated text.
+/// Compares a page in `docs/reference` with its generated text.
 fn compare(name: &str, text: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs").join(name);
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference").join(name);
     let text = format!("<!-- Generated: POP_BLESS=1 cargo test -p pop reference -->\n{text}");
     if std::env::var_os("POP_BLESS").is_some() {
         fs::write(&path, &text).unwrap();
@@ -81,18 +81,18 @@ fn the_pages_list_all_commands() {
         };
         groups.map(group).collect()
     };
-    let others = "`start` and `relay` also take each [setting](settings.md) as an option. See also the [commands for money](money-commands.md).";
-    compare("commands.md", &format!("# Commands\n\n{others}\n{}", groups(false)));
+    let others = "`start` and `relay` also take each [setting](../settings.md) as an option. See also the [commands for money](money.md).";
+    compare("commands/README.md", &format!("# Commands\n\n{others}\n{}", groups(false)));
     compare(
-        "money-commands.md",
-        &format!("# Commands for money\n\nSee also the [other commands](commands.md).\n{}", groups(true)),
+        "commands/money.md",
+        &format!("# Commands for money\n\nSee also the [other commands](README.md).\n{}", groups(true)),
     );
 }
 
 #[test]
 fn the_page_lists_all_settings() {
     let mut text =
-        "# Settings\n\n[Change settings](configuration.md) explains the options, variables and units.\n"
+        "# Settings\n\n[Change settings](../guides/configuration.md) explains the options, variables and units.\n"
             .to_owned();
     for row in SETTINGS {
         if let Some((_, heading)) = HEADINGS.iter().find(|(first, _)| *first == row.key) {
@@ -104,11 +104,16 @@ fn the_page_lists_all_settings() {
     compare("settings.md", &text);
 }
 
+/// Returns the Markdown files in a folder and below it.
+fn pages(folder: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+    let files = paths.flat_map(|path| if path.is_dir() { pages(&path) } else { vec![path] });
+    files.filter(|path| path.extension().is_some_and(|end| end == "md")).collect()
+}
+
 #[test]
-fn no_page_of_the_reference_or_the_guides_is_too_long() {
-    let pages =
-        fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs")).unwrap().map(Result::unwrap);
-    let pages: Vec<_> = pages.filter(|page| page.path().extension().is_some_and(|end| end == "md")).collect();
+fn no_page_of_the_manual_is_too_long() {
+    let pages = pages(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs"));
     let long: Vec<_> = pages.iter().filter(|page| page.metadata().unwrap().len() > MAX_PAGE).collect();
     assert!(!pages.is_empty() && long.is_empty(), "split {long:?}");
 }

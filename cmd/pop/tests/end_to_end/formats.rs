@@ -105,7 +105,7 @@ fn a_backup_or_content_of_a_newer_format_is_refused_untouched() {
 fn programs_that_do_not_check_cannot_damage_a_later_format() {
     let program = PathBuf::from(std::env::var_os("POP_RELEASED").unwrap());
     let node = stopped_node();
-    // The first two steps of every migration in docs/store-format.md.
+    // The first two steps of every migration in docs/internals/store-format.md.
     fs::write(node.repo().join("format"), NEWER).unwrap();
     std::os::unix::fs::symlink(".", node.repo().join("lock.new")).unwrap();
     fs::rename(node.repo().join("lock.new"), node.repo().join("lock")).unwrap();

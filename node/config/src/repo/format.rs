@@ -1,4 +1,4 @@
-//! The version of the format of a repo. `docs/store-format.md` has the rules for changing it.
+//! The version of the format of a repo. `docs/internals/store-format.md` has the rules for changing it.
 
 use std::fs::File;
 use std::io::{self, Read};

@@ -111,7 +111,7 @@ async fn a_newer_format_is_refused_untouched() {
     let running = PostgresLedger::open(&connection).await.unwrap();
     let (client, driver) = tokio_postgres::connect(&connection, tokio_postgres::NoTls).await.unwrap();
     tokio::spawn(driver);
-    // The layout of a later format, as docs/store-format.md requires it.
+    // The layout of a later format, as docs/internals/store-format.md requires it.
     let migration = "
         UPDATE pop_format SET format = 2, version = '7.1.0';
         ALTER TABLE pop_ledger RENAME TO pop_ledger_2;

@@ -13,11 +13,10 @@
 //! Other modules read the blocks, wallet keys and settings; this module only provides their paths.
 
 mod format;
-mod group;
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read, Seek, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -27,7 +26,7 @@ use rustix::fs::{FlockOperation, flock};
 
 pub use format::FORMAT_FILE;
 pub use format::{FORMAT, check_format, read_format};
-pub use group::SystemGroup;
+pub use pop_platform::internal::{SystemGroup, write_private_file};
 
 /// Maximum number of attempts to lock the repository. Commands lock it briefly to detect a running daemon.
 const LOCK_ATTEMPTS: u32 = 10;
@@ -315,46 +314,6 @@ impl Repo {
     }
 }
 
-/// Writes a file atomically and durably. Only its owner can read it.
-///
-/// # Errors
-/// The file cannot be written, synced or renamed.
-pub fn write_private_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    match replace_private_file(path, bytes) {
-        Err(error) if error.kind() == io::ErrorKind::StorageFull && release_reserve(path, bytes).is_ok() => {
-            replace_private_file(path, bytes)
-        }
-        outcome => outcome,
-    }
-}
-
-/// Frees the space for a file directly in a repo, by shortening the reserve that the store keeps for a full disk.
-fn release_reserve(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    /// Enough for the last block of the file, and for the metadata of any file system.
-    const MARGIN: usize = 128 << 10;
-    let reserve = OpenOptions::new().write(true).open(path.with_file_name("state").join("BALLAST"))?;
-    let needed = u64::try_from(bytes.len() + MARGIN).unwrap_or(u64::MAX);
-    reserve.set_len(reserve.metadata()?.len().saturating_sub(needed))?;
-    reserve.sync_all()
-}
-
-fn replace_private_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    // The random name keeps processes that write the same file at the same time apart.
-    let temporary = path.with_extension(format!("new-{:016x}", rand::random::<u64>()));
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let written =
-        file.write_all(bytes).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&temporary, path));
-    if let Err(error) = written {
-        // If this fails too, an incomplete file without use remains.
-        let _ = fs::remove_file(&temporary);
-        return Err(error);
-    }
-    if let Some(parent) = path.parent() {
-        File::open(parent)?.sync_all()?;
-    }
-    Ok(())
-}
-
 /// Removes all permissions of other users from a directory, if it exists.
 fn restrict_to_owner(dir: &Path) {
     let is_open = |found: fs::Metadata| found.mode() & 0o077 != 0;
@@ -368,20 +327,6 @@ fn restrict_to_owner(dir: &Path) {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn concurrent_writes_of_a_private_file_leave_one_complete_version() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = &dir.path().join("config.toml");
-        let versions = [vec![b'a'; 100_000], vec![b'b'; 200_000]];
-        std::thread::scope(|threads| {
-            for version in versions.iter().cycle().take(8) {
-                threads.spawn(move || write_private_file(path, version).unwrap());
-            }
-        });
-        assert!(versions.contains(&fs::read(path).unwrap()));
-        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "temporary files remain");
-    }
 
     #[test]
     fn the_identity_is_created_once_with_private_permissions() {

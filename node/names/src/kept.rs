@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use libp2p_identity::{Keypair, PeerId};
 use parking_lot::{Mutex, RwLock};
-use pop_config::repo::write_private_file;
+use pop_platform::internal::{sync_parent, write_private_file};
 use pop_store::{Batch, KeyValueStore};
 use prost::Message;
 
@@ -175,7 +175,7 @@ impl KeptNames {
             DirBuilder::new().recursive(true).mode(0o700).create(&self.key_folder)?;
             write_private_file(&path, &keypair.to_protobuf_encoding().map_err(io::Error::other)?)?;
             // The folder itself may be new.
-            self.key_folder.parent().map_or(Ok(()), |parent| std::fs::File::open(parent)?.sync_all())?;
+            sync_parent(&self.key_folder)?;
             Ok(keypair)
         };
         let loaded = match pop_text::open(&path, pop_text::MAX_SECRET_FILE).and_then(|file| file.into_bytes())

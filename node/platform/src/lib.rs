@@ -1,9 +1,11 @@
-//! The system calls and the files in `/proc` that only Linux has, with what replaces them on macOS, and the
-//! features of the processor.
+//! The system calls and the files in `/proc` that only Linux has, with what replaces them on macOS; the features of the
+//! processor; the groups of the system; and the durable replacement of files.
 //!
-//! Syncs are not here: on macOS, [`File::sync_all`] and [`File::sync_data`] already use `F_FULLFSYNC`, which unlike `fsync`
-//! also empties the cache of the drive. So durable writes use these methods, and never `fsync` itself.
+//! On macOS, [`File::sync_all`] and [`File::sync_data`] use `F_FULLFSYNC`, which unlike `fsync` also empties the cache of
+//! the drive. So durable writes use these methods, and never `fsync` itself.
 
+mod durable_file;
+mod group;
 pub mod process;
 pub mod processor;
 
@@ -26,6 +28,15 @@ mod portable;
 use self::linux as system;
 #[cfg(not(target_os = "linux"))]
 use self::portable as system;
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::durable_file::{
+        DEFAULT_MODE, PRIVATE_MODE, replace_file, sync_parent, write_private_file,
+    };
+    pub use crate::group::SystemGroup;
+}
 
 /// Starts to write a range of a file to disk, without waiting. Pages that are already written leave the page cache. Does
 /// nothing on macOS. Errors are ignored, as the next sync reports them.

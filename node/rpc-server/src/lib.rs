@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jsonrpsee::Methods;
+use pop_platform::internal::SystemGroup;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -26,7 +27,6 @@ pub use browser::BrowserListenOptions;
 use bearer_token::BearerToken;
 use browser::BrowserRules;
 use connections::{BrowserListener, Connections};
-use pop_config::repo::SystemGroup;
 
 /// How long running calls may continue during a shutdown before their connections are closed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -28,7 +28,7 @@ const CRATES: &[Crate] = &[
     Crate { name: "pop-limiter", layer: 1, may_use: &["pop-units"] },
     Crate { name: "pop-dag", layer: 1, may_use: &["pop-platform", "pop-text", "pop-units"] },
     Crate { name: "pop-evict", layer: 1, may_use: &["pop-units"] },
-    Crate { name: "pop-keys", layer: 1, may_use: &["pop-units"] },
+    Crate { name: "pop-keys", layer: 1, may_use: &["pop-platform", "pop-units"] },
     Crate { name: "pop-rpc", layer: 1, may_use: &["pop-units"] },
     Crate { name: "pop-ilp", layer: 1, may_use: &[] },
     Crate { name: "pop-store", layer: 2, may_use: &["pop-platform", "pop-units", "pop-dag", "pop-evict"] },

@@ -1,7 +1,7 @@
 //! Reading fixed-size fields from buffers, and crash-safe file operations.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
+use std::fs::File;
+use std::io;
 use std::path::Path;
 
 /// Returns the `N` bytes that start at index `at`, or zeros if the buffer is too short.
@@ -33,16 +33,6 @@ pub(crate) fn len_u64(bytes: &[u8]) -> u64 {
 /// Syncs a directory, so that created, renamed or removed files in it survive a power failure.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
-}
-
-/// Replaces a file atomically: after a crash it has either the old or the new content.
-pub(crate) fn replace_file(path: &Path, content: &[u8]) -> io::Result<()> {
-    let temporary = path.with_extension("tmp");
-    let mut file = File::create(&temporary)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    path.parent().map_or(Ok(()), sync_dir)
 }
 
 /// Returns a random number that identifies a new generation of files, to detect that files do not belong together.

@@ -7,9 +7,10 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
+use pop_platform::internal::{DEFAULT_MODE, replace_file};
 use serde::{Deserialize, Serialize};
 
-use crate::bytes_at::{replace_file, sync_dir, u32_at};
+use crate::bytes_at::{sync_dir, u32_at};
 
 /// Increment this when the format of this file changes.
 const VERSION: u32 = 1;
@@ -52,7 +53,7 @@ impl CleanMarker {
     pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
         let mut out = serde_ipld_dagcbor::to_vec(self).map_err(io::Error::other)?;
         out.extend_from_slice(&crc_fast::crc32_iscsi(&out).to_le_bytes());
-        replace_file(&dir.join(NAME), &out)
+        replace_file(&dir.join(NAME), &out, DEFAULT_MODE)
     }
 
     /// Deletes the CLEAN file, and returns its content if it is valid. Returns `None` if the store was not closed

@@ -11,7 +11,9 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use crate::bytes_at::{array_at, replace_file, to_usize, u32_at, u64_at};
+use pop_platform::internal::{DEFAULT_MODE, replace_file};
+
+use crate::bytes_at::{array_at, to_usize, u32_at, u64_at};
 use crate::scan::ScannedRecord;
 
 const MAGIC: [u8; 8] = *b"POPH\x01\0\0\0";
@@ -37,7 +39,7 @@ pub(crate) fn write_hint(dir: &Path, id: u32, len: u64, records: &[ScannedRecord
         out.extend_from_slice(&entry.multihash);
     }
     out.extend_from_slice(&crc_fast::crc32_iscsi(&out).to_le_bytes());
-    replace_file(&hint_path(dir, id), &out)
+    replace_file(&hint_path(dir, id), &out, DEFAULT_MODE)
 }
 
 /// Returns whether a segment with a length of `len` bytes has a hint file of this version. Reads only its start.

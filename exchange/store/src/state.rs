@@ -15,7 +15,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::bytes_at::{random_generation_id, replace_file, sync_dir, u32_at, u64_at};
+use pop_platform::internal::{DEFAULT_MODE, replace_file};
+
+use crate::bytes_at::{random_generation_id, sync_dir, u32_at, u64_at};
 use crate::error::KeyValueError;
 use crate::group_sync::GroupSync;
 use crate::reserve_file::{ReserveFile, Urgency};
@@ -214,7 +216,7 @@ impl KeyValueStore {
         let dir = &self.inner.dir;
         let write = || {
             sync_dir(dir)?;
-            replace_file(&dir.join(MARKER), &marker)?;
+            replace_file(&dir.join(MARKER), &marker, DEFAULT_MODE)?;
             dir.parent().map_or(Ok(()), sync_dir)
         };
         write().map_err(|source| self.io_error(source))

@@ -3,6 +3,7 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
+use pop_platform::internal::{DEFAULT_MODE, replace_file};
 use pop_task::Pool;
 
 use crate::wire::WirePeer;
@@ -51,9 +52,7 @@ pub(crate) fn load<T: prost::Message + Default>(path: &Path) -> T {
 /// Replaces a file, and logs a failure. The write continues if the future is dropped.
 pub(crate) async fn save(pool: &Pool, path: PathBuf, bytes: Vec<u8>) {
     let write = move || {
-        let temporary = path.with_extension("new");
-        if let Err(error) = std::fs::write(&temporary, bytes).and_then(|()| std::fs::rename(temporary, &path))
-        {
+        if let Err(error) = replace_file(&path, &bytes, DEFAULT_MODE) {
             tracing::warn!(%error, path = %path.display(), "cannot write a file of the IPFS DHT");
         }
     };

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
+use pop_platform::internal::{DEFAULT_MODE, replace_file};
 
 use super::address::is_relayed;
 use super::bootstrap::peer_id_of;
@@ -54,9 +55,7 @@ pub(super) fn read_peers(path: &Path) -> io::Result<Vec<(PeerId, Multiaddr)>> {
 /// Replaces the file with the saved peer addresses.
 pub(super) fn write_peers(path: &Path, addresses: &[Multiaddr]) -> io::Result<()> {
     let text: String = addresses.iter().map(|address| format!("{address}\n")).collect();
-    let temporary = path.with_extension("new");
-    fs::write(&temporary, text)?;
-    fs::rename(temporary, path)
+    replace_file(path, text.as_bytes(), DEFAULT_MODE)
 }
 
 #[cfg(test)]

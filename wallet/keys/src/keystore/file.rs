@@ -1,10 +1,11 @@
 //! Key files: JSON with an address, its chain, and the secret key, which may be encrypted.
 
-use std::fs::{DirBuilder, File, OpenOptions};
-use std::io::{ErrorKind, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::fs::{DirBuilder, File};
+use std::io::{ErrorKind, Read};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
 
+use pop_platform::internal::{PRIVATE_MODE, replace_file, sync_parent};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -142,18 +143,8 @@ pub(super) fn read_small_file(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>,
 
 /// Replaces a file atomically and durably. Only the owner can access it.
 pub(super) fn write_private_file(path: &Path, bytes: &[u8]) -> Result<(), KeystoreError> {
-    let io = |source| KeystoreError::Io { path: path.to_owned(), source };
-    let mut new = path.as_os_str().to_owned();
-    new.push(".new");
-    let new = PathBuf::from(new);
-    // A file left behind by a crash may have other permissions.
-    match std::fs::remove_file(&new) {
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(io(error)),
-        Ok(()) | Err(_) => {}
-    }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new).map_err(io)?;
-    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(io)?;
-    std::fs::rename(&new, path).and_then(|()| sync_parent_dir(path)).map_err(io)
+    replace_file(path, bytes, PRIVATE_MODE)
+        .map_err(|source| KeystoreError::Io { path: path.to_owned(), source })
 }
 
 /// Deletes a file durably, if it exists.
@@ -161,12 +152,6 @@ pub(super) fn remove_file(path: &Path) -> Result<(), KeystoreError> {
     let io = |source| KeystoreError::Io { path: path.to_owned(), source };
     match std::fs::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        removed => removed.and_then(|()| sync_parent_dir(path)).map_err(io),
+        removed => removed.and_then(|()| sync_parent(path)).map_err(io),
     }
-}
-
-/// Flushes the parent directory of a file to disk.
-fn sync_parent_dir(path: &Path) -> std::io::Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(parent.unwrap_or(Path::new("."))).and_then(|dir| dir.sync_all())
 }

@@ -2,10 +2,11 @@
 //! atomically. Several nodes can share the files: only the one with the lock for orders writes them.
 
 use std::fs::{File, TryLockError};
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use pop_platform::internal::{PRIVATE_MODE, replace_file, sync_parent};
 use pop_text::internal::{FileError, read_file};
 use sha2::{Digest as _, Sha256};
 
@@ -167,28 +168,8 @@ fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
 
 /// Writes a new file and renames it, so that readers see either the old or the new content, also after a power cut.
 fn write_atomically(path: &Path, content: &[u8]) -> Result<(), TlsError> {
-    let new = path.with_extension("new");
-    let write = || {
-        // The file may be left over from a crash, possibly with different permissions.
-        match std::fs::remove_file(&new) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
-        let mut file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-        file.write_all(content)?;
-        file.sync_all()?;
-        std::fs::rename(&new, path)?;
-        sync_parent(path)
-    };
-    write().map_err(|source| TlsError::File { path: path.to_owned(), source })
-}
-
-/// Makes the entry of a file or folder durable. Some network file systems cannot sync folders, and do not need to.
-fn sync_parent(path: &Path) -> std::io::Result<()> {
-    match path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all()) {
-        Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
-        synced => synced,
-    }
+    replace_file(path, content, PRIVATE_MODE)
+        .map_err(|source| TlsError::File { path: path.to_owned(), source })
 }
 
 #[cfg(test)]
@@ -206,7 +187,7 @@ mod tests {
         assert!(cache.read_account().unwrap().is_none());
         cache.store_account(b"{}").unwrap();
         cache.store_certificate("one").unwrap();
-        std::fs::write(cache.certificate_path().with_extension("new"), "left over").unwrap();
+        std::fs::write(cache.certificate_path().with_added_extension("new"), "left over").unwrap();
         cache.store_certificate("two").unwrap();
         assert_eq!(cache.read_certificate().unwrap().unwrap(), b"two");
         let mode = |path: &Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;

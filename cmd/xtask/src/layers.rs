@@ -71,7 +71,11 @@ const CRATES: &[Crate] = &[
             "pop-store",
         ],
     },
-    Crate { name: "pop-net", layer: 5, may_use: &["pop-platform", "pop-units", "pop-limiter"] },
+    Crate {
+        name: "pop-net",
+        layer: 5,
+        may_use: &["pop-http-client", "pop-platform", "pop-units", "pop-limiter"],
+    },
     Crate {
         name: "pop-upstream",
         layer: 5,
@@ -88,7 +92,11 @@ const CRATES: &[Crate] = &[
         layer: 5,
         may_use: &["pop-http-client", "pop-units", "pop-limiter", "pop-ilp", "pop-ledger", "pop-connector"],
     },
-    Crate { name: "pop-postgres", layer: 5, may_use: &["pop-text", "pop-units", "pop-ledger"] },
+    Crate {
+        name: "pop-postgres",
+        layer: 5,
+        may_use: &["pop-http-client", "pop-text", "pop-units", "pop-ledger"],
+    },
     Crate { name: "pop-influx", layer: 5, may_use: &["pop-http-client"] },
     Crate {
         name: "pop-settlement",

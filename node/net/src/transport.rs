@@ -11,6 +11,7 @@ use libp2p::core::transport::{Boxed, Transport};
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade, UpgradeInfo, Version};
 use libp2p::identity::Keypair;
 use libp2p::{PeerId, noise, quic, relay, tcp, websocket};
+use pop_http_client::internal::TrustedAuthorities;
 
 use super::buffered_socket::BufferedSocket;
 use super::config::{Encryption, NetConfig};
@@ -74,7 +75,7 @@ where
     // The common authorities are built in. Reading those of the system takes time, so only a choice of the user counts.
     if ["SSL_CERT_FILE", "SSL_CERT_DIR"].iter().any(|name| std::env::var_os(name).is_some()) {
         let mut tls = websocket::tls::Config::builder();
-        for certificate in rustls_native_certs::load_native_certs().certs {
+        for certificate in TrustedAuthorities::load().certificates {
             if let Err(error) = tls.add_trust(&websocket::tls::Certificate::new(certificate.to_vec())) {
                 tracing::debug!(%error, "unusable certificate of an authority");
             }

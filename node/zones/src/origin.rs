@@ -11,8 +11,9 @@ use hyper_util::client::legacy::{Client, Error};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::{Mutex, RwLock};
 use pop_gateway::hosts::Body;
+use pop_http_client::internal::TrustedAuthorities;
 use pop_limiter::{Meter, RemoteEndpoint, ShapedBody, Shaper};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::ClientConfig;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -212,15 +213,10 @@ fn to_failure(zone: &ActiveZone, error: &Error) -> Failure {
 
 /// Returns a configuration that trusts the authorities of the system, or those of Mozilla if it has none. Blocks the thread.
 fn tls_config() -> ClientConfig {
-    let mut authorities = RootCertStore::empty();
-    authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    if authorities.is_empty() {
-        authorities.add_parsable_certificates(webpki_root_certs::TLS_SERVER_ROOT_CERTS.iter().cloned());
-    }
     ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("the default provider supports the default versions")
-        .with_root_certificates(authorities)
+        .with_root_certificates(TrustedAuthorities::load().into_store())
         .with_no_client_auth()
 }
 

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use pop_http_client::internal::TrustedAuthorities;
 use rustls::ClientConfig;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;
@@ -118,7 +119,11 @@ impl TlsOptions {
         let roots = match &self.authorities {
             Authorities::None => None,
             Authorities::File(file) => Some(read_pem("sslrootcert", file, "certificate")?),
-            Authorities::System => Some(rustls_native_certs::load_native_certs().certs),
+            Authorities::System => {
+                let system = TrustedAuthorities::load();
+                // `system` means the same as for libpq, which has no built-in authorities.
+                Some(if system.is_built_in { Vec::new() } else { system.certificates })
+            }
         };
         if roots.as_ref().is_some_and(Vec::is_empty) {
             return Err(invalid("the system has no root certificates: set sslrootcert to a file".to_owned()));

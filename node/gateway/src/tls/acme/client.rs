@@ -13,6 +13,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use instant_acme::{BodyWrapper, BytesResponse, HttpClient};
+use pop_http_client::internal::TrustedAuthorities;
 use rustls::crypto::CryptoProvider;
 use rustls::{ClientConfig, RootCertStore};
 
@@ -32,20 +33,15 @@ pub(super) struct AuthorityClient {
 }
 
 impl AuthorityClient {
-    /// Creates a client that trusts these root certificates, or those of the system.
+    /// Creates a client that trusts these root certificates, or else the authorities that all clients trust.
     pub(super) fn new(roots: Option<RootCertStore>, provider: &Arc<CryptoProvider>) -> std::io::Result<Self> {
-        let connector = HttpsConnectorBuilder::new();
         // The library's default client needs a process-wide cryptography provider, which only the binary may choose.
-        let connector = match roots {
-            Some(roots) => connector.with_tls_config(
-                ClientConfig::builder_with_provider(Arc::clone(provider))
-                    .with_safe_default_protocol_versions()
-                    .map_err(std::io::Error::other)?
-                    .with_root_certificates(roots)
-                    .with_no_client_auth(),
-            ),
-            None => connector.with_provider_and_platform_verifier(Arc::clone(provider))?,
-        };
+        let tls = ClientConfig::builder_with_provider(Arc::clone(provider))
+            .with_safe_default_protocol_versions()
+            .map_err(std::io::Error::other)?
+            .with_root_certificates(roots.unwrap_or_else(|| TrustedAuthorities::load().into_store()))
+            .with_no_client_auth();
+        let connector = HttpsConnectorBuilder::new().with_tls_config(tls);
         let connector = connector.https_only().enable_http1().enable_http2().build();
         Ok(Self { client: Client::builder(TokioExecutor::new()).build(connector), pause: Arc::default() })
     }

@@ -13,8 +13,9 @@ use crate::modules::Workspace;
 use crate::released::Releases;
 use crate::{arguments, circles, manifest, source};
 
-/// Crates in lower layers that may also do so: one polls an external service, one runs processes for tests.
-const TASK_EXCEPTIONS: [&str; 2] = ["pop-chain", "pop-testkit"];
+/// Crates in lower layers that may read clocks and start tasks: one polls an external service, one has the accept loop of
+/// its server, and one runs processes for tests.
+const TASK_EXCEPTIONS: [&str; 3] = ["pop-chain", "pop-http-server", "pop-testkit"];
 
 /// Test data from other projects, to which the rules for text do not apply.
 const TEST_DATA: &str = "testdata/";

@@ -25,6 +25,7 @@ const CRATES: &[Crate] = &[
     Crate { name: "pop-http-client", layer: 0, may_use: &[] },
     Crate { name: "pop-platform", layer: 0, may_use: &[] },
     Crate { name: "pop-text", layer: 0, may_use: &[] },
+    Crate { name: "pop-http-server", layer: 1, may_use: &["pop-platform", "pop-text"] },
     Crate { name: "pop-limiter", layer: 1, may_use: &["pop-units"] },
     Crate { name: "pop-dag", layer: 1, may_use: &["pop-platform", "pop-text", "pop-units"] },
     Crate { name: "pop-evict", layer: 1, may_use: &["pop-units"] },
@@ -38,7 +39,7 @@ const CRATES: &[Crate] = &[
     Crate {
         name: "pop-chain",
         layer: 3,
-        may_use: &["pop-http-client", "pop-units", "pop-keys", "pop-payments"],
+        may_use: &["pop-http-server", "pop-http-client", "pop-units", "pop-keys", "pop-payments"],
     },
     Crate {
         name: "pop-connector",
@@ -62,6 +63,7 @@ const CRATES: &[Crate] = &[
         name: "pop-gateway",
         layer: 5,
         may_use: &[
+            "pop-http-server",
             "pop-http-client",
             "pop-text",
             "pop-units",
@@ -90,7 +92,15 @@ const CRATES: &[Crate] = &[
     Crate {
         name: "pop-links",
         layer: 5,
-        may_use: &["pop-http-client", "pop-units", "pop-limiter", "pop-ilp", "pop-ledger", "pop-connector"],
+        may_use: &[
+            "pop-http-server",
+            "pop-http-client",
+            "pop-units",
+            "pop-limiter",
+            "pop-ilp",
+            "pop-ledger",
+            "pop-connector",
+        ],
     },
     Crate {
         name: "pop-postgres",
@@ -102,6 +112,7 @@ const CRATES: &[Crate] = &[
         name: "pop-settlement",
         layer: 5,
         may_use: &[
+            "pop-http-server",
             "pop-http-client",
             "pop-units",
             "pop-limiter",
@@ -123,7 +134,11 @@ const CRATES: &[Crate] = &[
     Crate { name: "pop-money", layer: 7, may_use: &[ANY_LOWER] },
     Crate { name: "pop-interledger", layer: 7, may_use: &[ANY_LOWER] },
     Crate { name: "pop-rpc-server", layer: 7, may_use: &[ANY_LOWER] },
-    Crate { name: "pop-dashboard", layer: 7, may_use: &["pop-units", "pop-rpc", "pop-task", "pop-config"] },
+    Crate {
+        name: "pop-dashboard",
+        layer: 7,
+        may_use: &["pop-http-server", "pop-units", "pop-rpc", "pop-task", "pop-config"],
+    },
     Crate { name: "pop-retrieval", layer: 8, may_use: &[ANY_LOWER] },
     Crate { name: "pop-names", layer: 8, may_use: &[ANY_LOWER] },
     Crate { name: "pop-zones", layer: 8, may_use: &[ANY_LOWER] },
@@ -139,6 +154,7 @@ const CRATES: &[Crate] = &[
         name: "pop",
         layer: 12,
         may_use: &[
+            "pop-http-server",
             "pop-platform",
             "pop-text",
             "pop-units",
@@ -243,7 +259,7 @@ const RESTRICTED: &[RestrictedCrate] = &[
     },
     RestrictedCrate {
         name: "tokio",
-        only: &["pop-rpc", "pop-chain", TASK_LAYERS],
+        only: &["pop-http-server", "pop-rpc", "pop-chain", TASK_LAYERS],
         reason: "lower layers are state machines without I/O",
     },
 ];

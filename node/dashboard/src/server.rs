@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use pop_http_server::internal::Server as HttpServer;
 use pop_rpc::{Error, ErrorCode};
 use pop_task::unix_seconds;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::login_file::LoginFile;
@@ -26,8 +24,6 @@ const MAX_CONNECTIONS: usize = 128;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a connection may last. It carries one request, and a rollback waits for the members of the cluster.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
-/// The pause after a failure to accept, such as a lack of file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 
 const HTML: &str = "text/html; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -63,37 +59,18 @@ pub(crate) struct Server {
 impl Server {
     /// Serves connections until `stop` is cancelled, and then closes them.
     pub(crate) async fn serve(self, listener: TcpListener, stop: CancellationToken) {
-        let (server, mut connections) = (Arc::new(self), JoinSet::new());
+        let http = HttpServer::new("dashboard", MAX_CONNECTIONS, REQUEST_TIMEOUT, stop.clone())
+            .with_max_age(CONNECTION_TIMEOUT)
+            .with_max_buffer(1 << 16)
+            .without_keep_alive();
+        let server = Arc::new(self);
         let preparing = Arc::clone(&server);
-        connections.spawn(async move { preparing.source.prepare().await });
-        loop {
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => break,
-                Some(_) = connections.join_next() => {}
-                stream = accept(&listener), if connections.len() < MAX_CONNECTIONS => {
-                    connections.spawn(server.clone().serve_connection(stream));
-                }
-            }
-        }
-        connections.shutdown().await;
-    }
-
-    async fn serve_connection(self: Arc<Self>, stream: TcpStream) {
-        let service = hyper::service::service_fn(|request: Request<hyper::body::Incoming>| {
-            let (server, head) = (self.clone(), request.into_parts().0);
+        let service = hyper::service::service_fn(move |request: Request<hyper::body::Incoming>| {
+            let (server, head) = (server.clone(), request.into_parts().0);
             async move { Ok::<_, Infallible>(server.respond(&head).await) }
         });
-        let mut builder = http1::Builder::new();
-        builder
-            .keep_alive(false)
-            .timer(TokioTimer::new())
-            .header_read_timeout(REQUEST_TIMEOUT)
-            .max_buf_size(1 << 16);
-        // A client that fails or is too slow affects only itself.
         let _ =
-            tokio::time::timeout(CONNECTION_TIMEOUT, builder.serve_connection(TokioIo::new(stream), service))
-                .await;
+            tokio::join!(stop.run_until_cancelled(preparing.source.prepare()), http.serve(listener, service));
     }
 
     /// Answers a request. No request has a body.
@@ -157,16 +134,6 @@ impl Server {
             tracing::warn!(%error, "a login ends when the node stops");
         }
         text(StatusCode::OK, &token)
-    }
-}
-
-/// Waits for the next connection. Cancel safe.
-async fn accept(listener: &TcpListener) -> TcpStream {
-    loop {
-        match listener.accept().await {
-            Ok((stream, _)) => return stream,
-            Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
-        }
     }
 }
 

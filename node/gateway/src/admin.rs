@@ -18,13 +18,10 @@ use futures::future::BoxFuture;
 use http::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, VARY, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::Full;
-use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use pop_http_server::internal::Server;
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 pub use crate::metrics::Sample;
 use crate::metrics::{self, GatewayMetrics};
@@ -38,9 +35,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The maximum lifetime of a connection, so that idle ones cannot block a health check.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
-
-/// The delay after a failed accept, for example when the process is out of file descriptors.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The status of the node, for the admin listener. The methods are called for every request and must not block.
 pub trait NodeStatus: Send + Sync + 'static {
@@ -82,8 +76,7 @@ impl AdminServer {
         self.listener.local_addr()
     }
 
-    /// Serves requests until `stop` is cancelled, then closes all connections. If the future is dropped, open
-    /// connections stay open until they time out.
+    /// Serves requests until `stop` is cancelled, then closes all connections. Dropping the future closes them too.
     pub fn run(self, stop: CancellationToken) -> BoxFuture<'static, ()> {
         // Boxed so that the future is compiled in this crate and not in the crate that awaits it.
         self.serve(stop).boxed()
@@ -92,30 +85,12 @@ impl AdminServer {
     async fn serve(self, stop: CancellationToken) {
         let Self { listener, node, gateway } = self;
         let state = Arc::new(AdminState { node, gateway });
-        let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
-        let tasks = TaskTracker::new();
-        let accept = async {
-            loop {
-                let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
-                match listener.accept().await {
-                    Ok((stream, _)) => {
-                        let serve = serve_connection(Arc::clone(&state), stream);
-                        let stop = stop.clone();
-                        let serve = async move {
-                            let _permit = permit;
-                            let _ = stop
-                                .run_until_cancelled(tokio::time::timeout(CONNECTION_TIMEOUT, serve))
-                                .await;
-                        };
-                        tasks.spawn(serve.boxed());
-                    }
-                    Err(_) => tokio::time::sleep(ACCEPT_RETRY_DELAY).await,
-                }
-            }
-        };
-        let _ = stop.run_until_cancelled(accept).await;
-        tasks.close();
-        tasks.wait().await;
+        let service = service_fn(move |request: Request<hyper::body::Incoming>| {
+            let response = state.respond(request.method(), request.uri().path(), request.headers());
+            std::future::ready(Ok::<_, Infallible>(response))
+        });
+        let server = Server::new("admin", MAX_CONNECTIONS, IDLE_TIMEOUT, stop);
+        server.with_max_age(CONNECTION_TIMEOUT).with_max_buffer(16 * 1024).serve(listener, service).await;
     }
 }
 
@@ -123,16 +98,6 @@ impl AdminServer {
 struct AdminState {
     node: Arc<dyn NodeStatus>,
     gateway: Option<GatewayMetrics>,
-}
-
-async fn serve_connection(state: Arc<AdminState>, stream: TcpStream) {
-    let service = service_fn(|request: Request<hyper::body::Incoming>| {
-        let response = state.respond(request.method(), request.uri().path(), request.headers());
-        std::future::ready(Ok::<_, Infallible>(response))
-    });
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(IDLE_TIMEOUT).max_buf_size(16 * 1024);
-    let _ = http.serve_connection(TokioIo::new(stream), service).await;
 }
 
 impl AdminState {

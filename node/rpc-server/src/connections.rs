@@ -1,26 +1,22 @@
 //! The connections of the control API: accepting, authenticating, limiting and serving them.
 
 use std::io;
-use std::pin::pin;
+use std::task::{Context, Poll};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Response, StatusCode, header};
 use hyper::body::{Body, Incoming};
-use hyper::server::conn::http1;
-use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use jsonrpsee::Methods;
-use jsonrpsee::core::BoxError;
 use jsonrpsee::core::middleware::RpcServiceBuilder;
 use jsonrpsee::server::{
     BatchRequestConfig, HttpBody, ServerConfig, ServerHandle, StopHandle, TowerServiceBuilder, stop_channel,
 };
+use pop_http_server::internal::{Listener, Server};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 use tower::util::BoxCloneService;
 use tower::{Service, service_fn};
 use tracing::{debug, warn};
@@ -48,8 +44,6 @@ const MAX_SUBSCRIPTIONS: u32 = 32;
 const MAX_BATCH: u32 = 256;
 /// Maximum number of queued messages for a client that does not read them.
 const MAX_QUEUED_MESSAGES: u32 = 256;
-/// The delay after a failed `accept`, so that running out of file descriptors does not cause a busy loop.
-const ACCEPT_PAUSE: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// A builder of HTTP services, one for each connection.
 type HttpServiceBuilder = TowerServiceBuilder<
@@ -64,7 +58,32 @@ pub(super) struct BrowserListener {
     pub(super) methods: Methods,
 }
 
-/// The open connections to the control API, and the services for new ones.
+/// The Unix socket and the TCP listener of the control API, which share a limit on connections.
+struct ControlListener {
+    unix: UnixListener,
+    tcp: Option<TcpListener>,
+}
+
+/// A connection of a [`ControlListener`].
+enum ControlStream {
+    Unix(UnixStream),
+    Tcp(TcpStream),
+}
+
+impl Listener for ControlListener {
+    type Connection = ControlStream;
+
+    fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<ControlStream>> {
+        match (self.unix.poll_accept(context), &self.tcp) {
+            (Poll::Pending, Some(tcp)) => {
+                tcp.poll_accept(context).map_ok(|(stream, _)| ControlStream::Tcp(stream))
+            }
+            (unix, _) => unix.map_ok(|(stream, _)| ControlStream::Unix(stream)),
+        }
+    }
+}
+
+/// The servers of the control API, and the services for their connections.
 pub(super) struct Connections {
     methods: Methods,
     builder: HttpServiceBuilder,
@@ -78,9 +97,8 @@ pub(super) struct Connections {
     stop: CancellationToken,
     stopping: StopHandle,
     handle: ServerHandle,
-    connections: JoinSet<Result<(), BoxError>>,
-    handshakes: JoinSet<Result<(), BoxError>>,
-    sessions: TaskTracker,
+    server: Server,
+    browser_server: Server,
 }
 
 impl Connections {
@@ -91,6 +109,9 @@ impl Connections {
         is_for_group: bool,
     ) -> Self {
         let (stopping, handle) = stop_channel();
+        let server = |name, limit| {
+            Server::new(name, limit, IDLE_TIMEOUT, stop.clone()).closing_at_limit().with_grace(STOP_TIMEOUT)
+        };
         Self {
             methods,
             builder: service_builder(MAX_CONNECTIONS, MAX_REQUEST),
@@ -98,100 +119,60 @@ impl Connections {
             browser_builder: service_builder(MAX_BROWSER_CONNECTIONS, MAX_REQUEST),
             token,
             is_for_group,
+            server: server("control API", MAX_CONNECTIONS),
+            browser_server: server("control API for web pages", MAX_BROWSER_CONNECTIONS),
             stop,
             stopping,
             handle,
-            connections: JoinSet::new(),
-            handshakes: JoinSet::new(),
-            sessions: TaskTracker::new(),
         }
     }
 
     /// Accepts connections to the control API until `stop` is cancelled, then waits for the open ones to close.
     pub(super) async fn run(
-        mut self,
+        self,
         unix: UnixListener,
         tcp: Option<TcpListener>,
         pages: Option<BrowserListener>,
     ) {
-        loop {
-            tokio::select! {
-                biased;
-                () = self.stop.cancelled() => break,
-                Some(ended) = self.connections.join_next() => log_connection_error(ended),
-                Some(ended) = self.handshakes.join_next() => log_connection_error(ended),
-                accepted = unix.accept() => self.serve_unix(accepted.map(|(stream, _)| stream)).await,
-                accepted = accept_tcp(tcp.as_ref()) => self.serve_tcp(accepted).await,
-                (accepted, pages) = accept_browser(pages.as_ref()) => self.serve_web_page(accepted, pages).await,
+        let control = self.server.accept(ControlListener { unix, tcp }, |stream| match stream {
+            ControlStream::Unix(stream) => {
+                self.is_authorized(&stream).then(|| self.serve(Box::new(stream), None))
             }
-        }
-        // Accept no new connections while the open ones finish.
-        drop((unix, tcp, pages));
-        let _ = self.handle.stop();
-        self.sessions.close();
-        let ended = async {
-            self.handshakes.abort_all();
-            while let Some(ended) = self.connections.join_next().await {
-                log_connection_error(ended);
-            }
-            self.sessions.wait().await;
+            // The TCP listener always has a token.
+            ControlStream::Tcp(stream) => Some(self.serve(Box::new(stream), Some(self.token.clone()?))),
+        });
+        let browsers = async {
+            let Some(BrowserListener { listener, rules, methods }) = pages else { return };
+            let accept = self.browser_server.accept(listener, |(stream, _)| {
+                let rules = rules.with_local_address(stream.local_addr().ok()?);
+                Some(self.serve_web_page(stream, rules, methods.clone()))
+            });
+            accept.await;
         };
-        if tokio::time::timeout(STOP_TIMEOUT, ended).await.is_err() {
-            debug!("control connections closed during running calls");
-        }
+        let close_web_sockets = async {
+            self.stop.cancelled().await;
+            let _ = self.handle.stop();
+        };
+        tokio::join!(control, browsers, close_web_sockets);
     }
 
-    /// Serves a connection to the Unix socket if its user is authorized.
-    async fn serve_unix(&mut self, accepted: io::Result<UnixStream>) {
+    /// Returns whether the user of a connection to the Unix socket may use the control API.
+    fn is_authorized(&self, stream: &UnixStream) -> bool {
         // Root can access the keys and the process in any case.
         let trusted = [rustix::process::geteuid().as_raw(), 0];
-        match accepted {
-            Ok(stream) => match stream.peer_cred() {
-                Ok(peer) if self.is_for_group || trusted.contains(&peer.uid()) => {
-                    self.spawn(Box::new(stream), None);
-                }
-                Ok(peer) => warn!(uid = peer.uid(), "control connection of another user rejected"),
-                Err(error) => debug!(%error, "control connection without credentials rejected"),
-            },
-            Err(error) => self.handle_accept_error(&error).await,
+        match stream.peer_cred() {
+            Ok(peer) if self.is_for_group || trusted.contains(&peer.uid()) => return true,
+            Ok(peer) => warn!(uid = peer.uid(), "control connection of another user rejected"),
+            Err(error) => debug!(%error, "control connection without credentials rejected"),
         }
+        false
     }
 
-    /// Serves a TCP connection to the control API, whose requests must contain the token.
-    async fn serve_tcp(&mut self, accepted: io::Result<TcpStream>) {
-        match (accepted, self.token.clone()) {
-            (Ok(stream), Some(token)) => self.spawn(Box::new(stream), Some(token)),
-            // Unreachable: the TCP listener always has a token.
-            (Ok(_), None) => {}
-            (Err(error), _) => self.handle_accept_error(&error).await,
-        }
-    }
-
-    /// Serves a connection from a web page that uses the control API.
-    async fn serve_web_page(&mut self, accepted: io::Result<TcpStream>, pages: &BrowserListener) {
-        match accepted.and_then(|stream| Ok((stream.local_addr()?, stream))) {
-            Ok((at, stream)) => {
-                self.spawn_web_page(stream, pages.rules.with_local_address(at), pages.methods.clone())
-            }
-            Err(error) => self.handle_accept_error(&error).await,
-        }
-    }
-
-    /// Logs a failed `accept` and waits before the next attempt.
-    async fn handle_accept_error(&self, error: &io::Error) {
-        warn!(%error, "control connection not accepted");
-        tokio::time::sleep(ACCEPT_PAUSE).await;
-    }
-
-    /// Spawns the task that serves a connection. If `token` is set, every request must contain it.
-    fn spawn(&mut self, stream: Box<dyn ByteStream>, token: Option<BearerToken>) {
-        if self.connections.len() >= MAX_CONNECTIONS {
-            warn!(max = MAX_CONNECTIONS, "control connection rejected: too many connections");
-            return;
-        }
+    /// Returns the task that serves a connection. If `token` is set, every request must contain it.
+    fn serve(&self, stream: Box<dyn ByteStream>, token: Option<BearerToken>) -> BoxFuture<'static, ()> {
         let [plain, socket] = [&self.builder, &self.socket_builder]
             .map(|builder| builder.clone().build(self.methods.clone(), self.stopping.clone()));
-        let sessions = self.sessions.clone();
+        let sessions = self.server.tasks().clone();
         let service = service_fn(move |mut request: http::Request<Incoming>| {
             let is_upgrade = request.headers().contains_key(header::UPGRADE);
             let mut inner = if is_upgrade { socket.clone() } else { plain.clone() };
@@ -211,17 +192,18 @@ impl Connections {
                 inner.call(request).await.map(without_null_body).map_err(io::Error::other)
             }
         });
-        self.connections.spawn(self.serve(stream, HttpService::new(service)));
+        self.server.serve_connection(stream, TowerToHyperService::new(HttpService::new(service)))
     }
 
-    /// Spawns the task for the WebSocket handshake with a web page.
-    fn spawn_web_page(&mut self, stream: TcpStream, rules: BrowserRules, methods: Methods) {
-        if self.handshakes.len() >= MAX_BROWSER_CONNECTIONS {
-            warn!(max = MAX_BROWSER_CONNECTIONS, "connection of a page rejected: too many connections");
-            return;
-        }
+    /// Returns the task for the WebSocket handshake with a web page.
+    fn serve_web_page(
+        &self,
+        stream: TcpStream,
+        rules: BrowserRules,
+        methods: Methods,
+    ) -> BoxFuture<'static, ()> {
         let inner = self.browser_builder.clone().build(methods, self.stopping.clone());
-        let sessions = self.sessions.clone();
+        let sessions = self.browser_server.tasks().clone();
         let service = service_fn(move |mut request: http::Request<Incoming>| {
             let mut inner = inner.clone();
             let checked = rules.check(&mut request);
@@ -238,38 +220,12 @@ impl Connections {
                 Ok::<_, io::Error>(response)
             }
         });
-        let served = self.serve(Box::new(stream), HttpService::new(service));
+        let stream: Box<dyn ByteStream> = Box::new(stream);
+        let served =
+            self.browser_server.serve_connection(stream, TowerToHyperService::new(HttpService::new(service)));
         // After the handshake, the server library moves the connection to a separate task.
-        let in_time = async move {
-            match tokio::time::timeout(HANDSHAKE, served).await {
-                Ok(ended) => ended,
-                Err(late) => Err(late.into()),
-            }
-        };
-        self.handshakes.spawn(in_time.boxed());
-    }
-
-    /// Returns the future that serves HTTP/1.1 and WebSocket on a connection until it is closed or the daemon stops.
-    fn serve(
-        &self,
-        stream: Box<dyn ByteStream>,
-        service: HttpService,
-    ) -> BoxFuture<'static, Result<(), BoxError>> {
-        let connection = http1::Builder::new()
-            .timer(TokioTimer::new())
-            .header_read_timeout(IDLE_TIMEOUT)
-            .serve_connection(TokioIo::new(stream), TowerToHyperService::new(service))
-            .with_upgrades();
-        let stopped = self.stopping.clone().shutdown();
-        let served = async move {
-            let mut connection = pin!(connection);
-            tokio::select! {
-                ended = connection.as_mut() => return Ok(ended?),
-                () = stopped => connection.as_mut().graceful_shutdown(),
-            }
-            Ok(connection.await?)
-        };
-        served.boxed()
+        let in_time = async move { tokio::time::timeout(HANDSHAKE, served).await };
+        self.stop.clone().run_until_cancelled_owned(in_time).map(drop).boxed()
     }
 }
 
@@ -294,31 +250,6 @@ fn service_builder(connections: usize, max_request: u32) -> HttpServiceBuilder {
     jsonrpsee::server::ServerBuilder::with_config(config)
         .set_rpc_middleware(RpcServiceBuilder::new().layer(NotificationLayer))
         .to_service_builder()
-}
-
-/// Logs the error of a connection that has ended, if any.
-fn log_connection_error(ended: Result<Result<(), BoxError>, JoinError>) {
-    match ended {
-        Ok(Ok(())) => {}
-        Ok(Err(error)) => debug!(%error, "control connection ended"),
-        Err(error) => warn!(%error, "control connection task crashed"),
-    }
-}
-
-/// Accepts a TCP connection, or waits forever if there is no listener.
-async fn accept_tcp(listener: Option<&TcpListener>) -> io::Result<TcpStream> {
-    match listener {
-        Some(listener) => listener.accept().await.map(|(stream, _)| stream),
-        None => std::future::pending().await,
-    }
-}
-
-/// Accepts a connection from a web page, or waits forever if there is no listener for them.
-async fn accept_browser(pages: Option<&BrowserListener>) -> (io::Result<TcpStream>, &BrowserListener) {
-    match pages {
-        Some(pages) => (pages.listener.accept().await.map(|(stream, _)| stream), pages),
-        None => std::future::pending().await,
-    }
 }
 
 /// Treats the default content type of `curl -d` as JSON. This is safe, because the client is authenticated and not a

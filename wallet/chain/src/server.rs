@@ -1,7 +1,6 @@
 //! The HTTP/1 server of the embedded ledger, for other nodes of the same operator.
 
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,10 +8,8 @@ use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
-use tokio::task::JoinSet;
+use pop_http_server::internal::Server;
+use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::router::{MAX_REQUEST, Router, RouterResponse};
@@ -33,64 +30,16 @@ type HttpResponse = Response<Full<Bytes>>;
 /// If the future is dropped, all connections are closed immediately. Running calls may still be executed.
 ///
 /// # Errors
-/// The listener failed permanently.
+/// None: a failed accept is logged and repeated.
 pub async fn serve(listener: TcpListener, router: Router, stop: CancellationToken) -> io::Result<()> {
-    let (router, permits) = (Arc::new(router), Arc::new(Semaphore::new(MAX_CONNECTIONS)));
-    let mut connections = JoinSet::new();
-    loop {
-        let accept = async {
-            let permit = Arc::clone(&permits).acquire_owned().await.map_err(io::Error::other)?;
-            listener.accept().await.map(|(stream, _)| (permit, stream))
-        };
-        let accepted = tokio::select! {
-            biased;
-            () = stop.cancelled() => break,
-            Some(_) = connections.join_next() => continue,
-            accepted = accept => accepted,
-        };
-        match accepted {
-            Ok((permit, stream)) => {
-                let (router, stop) = (Arc::clone(&router), stop.clone());
-                connections.spawn(async move {
-                    serve_connection(stream, router, stop).await;
-                    drop(permit);
-                });
-            }
-            Err(error) if is_transient(&error) => tokio::time::sleep(Duration::from_millis(50)).await,
-            Err(error) => return Err(error),
-        }
-    }
-    drop(listener);
-    let ended = async { while connections.join_next().await.is_some() {} };
-    // Any remaining connections are closed when the set is dropped.
-    let _ = tokio::time::timeout(GRACE, ended).await;
-    Ok(())
-}
-
-/// Returns whether the listener can still be used after an error of `accept`: a queued connection was reset, or too
-/// many files are open.
-fn is_transient(error: &io::Error) -> bool {
-    const TOO_MANY_FILES: [i32; 2] = [23, 24];
-    matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset)
-        || error.raw_os_error().is_some_and(|code| TOO_MANY_FILES.contains(&code))
-}
-
-/// Serves the requests on a connection until it is closed, too old, or `stop` is cancelled.
-async fn serve_connection(stream: TcpStream, router: Arc<Router>, stop: CancellationToken) {
+    let router = Arc::new(router);
     let service = service_fn(move |request| {
         let router = Arc::clone(&router);
         async move { Ok::<_, std::convert::Infallible>(respond(request, router).await) }
     });
-    let mut http = hyper::server::conn::http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT);
-    let mut connection = pin!(http.serve_connection(TokioIo::new(stream), service));
-    // It does not matter whether the connection ended with an error.
-    tokio::select! {
-        _ = connection.as_mut() => return,
-        () = stop.cancelled() => connection.as_mut().graceful_shutdown(),
-        () = tokio::time::sleep(MAX_AGE) => connection.as_mut().graceful_shutdown(),
-    }
-    let _ = tokio::time::timeout(GRACE, connection).await;
+    let server = Server::new("chain", MAX_CONNECTIONS, READ_TIMEOUT, stop);
+    server.with_max_age(MAX_AGE).with_grace(GRACE).serve(listener, service).await;
+    Ok(())
 }
 
 /// Checks the path, method, token and size of an HTTP request, and returns the response of the router.

@@ -1,13 +1,16 @@
 //! Looks for updates at an interval, and when a webhook hints at one.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use pop_http_server::internal::Server;
 use pop_rpc::{Error, ErrorCode};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
 
 use super::{Updater, text};
 use crate::{errors, restart};
@@ -26,23 +29,24 @@ pub(super) async fn run(
     interval: Duration,
     webhook: Option<SocketAddr>,
 ) -> Result<(), Error> {
-    let hint = Notify::new();
+    let hint = Arc::new(Notify::new());
     let serve = async {
         let Some(address) = webhook else { return std::future::pending().await };
         let listener = TcpListener::bind(address).await;
         let listener = listener
             .map_err(|error| Error::new(ErrorCode::Usage, format!("cannot listen on {address}: {error}")))?;
-        loop {
-            match listener.accept().await {
-                // One after the other: there is only one thing to say.
-                Ok((stream, _)) => {
-                    if let Ok(Ok(true)) = timeout(REQUEST_TIMEOUT, receive(stream)).await {
-                        hint.notify_one();
-                    }
+        // One after the other: there is only one thing to say.
+        let server = Server::new("update webhook", 1, REQUEST_TIMEOUT, CancellationToken::new());
+        let accept = server.accept(listener, |(stream, _)| {
+            let hint = Arc::clone(&hint);
+            Some(Box::pin(async move {
+                if let Ok(Ok(true)) = timeout(REQUEST_TIMEOUT, receive(stream)).await {
+                    hint.notify_one();
                 }
-                Err(_) => sleep(MIN_INTERVAL).await,
-            }
-        }
+            }))
+        });
+        accept.await;
+        Ok(())
     };
     tokio::select! {
         ended = serve => ended,

@@ -3,21 +3,18 @@
 mod request;
 
 use std::io;
-use std::net::IpAddr;
-use std::pin::pin;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use pop_http_server::internal::Server;
 use pop_limiter::{KeyedLimiter, client_network};
 use rustls::ServerConfig;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use self::request::RequestHandler;
 use crate::access_tokens::TokenStore;
@@ -84,87 +81,42 @@ impl LinkServer {
     /// processed.
     ///
     /// # Errors
-    /// The listener failed permanently.
+    /// None: a failed accept is logged and repeated.
     pub async fn serve(self, listener: LinkListener, stop: CancellationToken) -> io::Result<()> {
+        let server = Server::new("Interledger links", MAX_CONNECTIONS, READ_TIMEOUT, stop)
+            .closing_at_limit()
+            .with_max_age(MAX_AGE)
+            .with_grace(GRACE);
+        // Unlike the server, it also counts the connections that have become WebSockets.
         let limiter = KeyedLimiter::new(MAX_CONNECTIONS, MAX_CONNECTIONS_FROM_NETWORK);
-        let packets = TaskTracker::new();
-        let mut connections = JoinSet::new();
-        loop {
-            let accepted = tokio::select! {
-                biased;
-                () = stop.cancelled() => break,
-                Some(_) = connections.join_next() => continue,
-                accepted = listener.tcp.accept() => accepted,
-            };
-            let (stream, client) = match accepted {
-                Ok(accepted) => accepted,
-                Err(error) if is_transient(&error) => {
-                    tokio::time::sleep(Duration::from_millis(50)).await;
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
-            let Ok(permit) = limiter.try_acquire(client_network(client.ip())) else { continue };
-            let handler = RequestHandler::new(self.clone(), packets.clone(), permit);
-            connections.spawn(serve_connection(stream, listener.tls.clone(), handler, stop.clone()));
-        }
-        drop(listener);
-        packets.close();
-        let ended = async {
-            while connections.join_next().await.is_some() {}
-            packets.wait().await;
+        let LinkListener { tcp, tls } = listener;
+        let start = |(stream, client): (TcpStream, SocketAddr)| {
+            let permit = limiter.try_acquire(client_network(client.ip())).ok()?;
+            let handler = RequestHandler::new(self.clone(), server.tasks().clone(), permit);
+            Some(serve_connection(server.clone(), stream, tls.clone(), handler).boxed())
         };
-        // Any remaining connections are closed when the set is dropped.
-        let _ = tokio::time::timeout(GRACE, ended).await;
+        server.accept(tcp, start).await;
         Ok(())
     }
 }
 
-/// Returns whether the listener can still be used after an error of `accept`: a queued connection was reset, or too
-/// many files are open.
-fn is_transient(error: &io::Error) -> bool {
-    const TOO_MANY_FILES: [i32; 2] = [23, 24];
-    matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset)
-        || error.raw_os_error().is_some_and(|code| TOO_MANY_FILES.contains(&code))
-}
-
 /// Completes the TLS handshake if TLS is used, and serves the requests on a connection.
 async fn serve_connection(
+    server: Server,
     stream: TcpStream,
     tls: Option<TlsAcceptor>,
     handler: RequestHandler,
-    stop: CancellationToken,
-) {
-    // Packets are small, and the next one often depends on the response.
-    let _ = stream.set_nodelay(true);
-    let Some(tls) = tls else { return serve_requests(stream, handler, stop).await };
-    match tokio::time::timeout(READ_TIMEOUT, tls.accept(stream)).await {
-        Ok(Ok(stream)) => serve_requests(stream, handler, stop).await,
-        Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
-        Err(_) => tracing::debug!("TLS handshake timed out"),
-    }
-}
-
-/// Serves the HTTP requests on a connection until the connection is closed, too old, becomes a WebSocket, or `stop` is
-/// cancelled.
-async fn serve_requests(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    handler: RequestHandler,
-    stop: CancellationToken,
 ) {
     let service = service_fn(move |request| {
         let handler = handler.clone();
         async move { Ok::<_, std::convert::Infallible>(handler.respond(request).await) }
     });
-    let mut http = hyper::server::conn::http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(READ_TIMEOUT);
-    let connection = http.serve_connection(TokioIo::new(stream), service).with_upgrades();
-    let mut connection = pin!(connection);
-    // It does not matter whether the connection ended with an error.
-    tokio::select! {
-        _ = connection.as_mut() => return,
-        () = stop.cancelled() => connection.as_mut().graceful_shutdown(),
-        () = tokio::time::sleep(MAX_AGE) => connection.as_mut().graceful_shutdown(),
+    // Packets are small, and the next one often depends on the response.
+    let _ = stream.set_nodelay(true);
+    let Some(tls) = tls else { return server.serve_connection(stream, service).await };
+    match tokio::time::timeout(READ_TIMEOUT, tls.accept(stream)).await {
+        Ok(Ok(stream)) => server.serve_connection(stream, service).await,
+        Ok(Err(error)) => tracing::debug!(%error, "TLS handshake failed"),
+        Err(_) => tracing::debug!("TLS handshake timed out"),
     }
-    let _ = tokio::time::timeout(GRACE, connection).await;
 }

@@ -3,9 +3,9 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use pop_http_server::internal::is_same_token;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-use subtle::ConstantTimeEq;
 
 /// How long the code in a link is valid. Links remain in terminals and in the history of browsers.
 pub(crate) const CODE_LIFETIME: Duration = Duration::from_secs(60);
@@ -92,7 +92,7 @@ fn position(grants: &[Grant], secret: &str, now: u64) -> Option<usize> {
     let hash = hash(secret);
     grants
         .iter()
-        .position(|grant| now < grant.expires_s && grant.sha256.as_bytes().ct_eq(hash.as_bytes()).into())
+        .position(|grant| now < grant.expires_s && is_same_token(grant.sha256.as_bytes(), hash.as_bytes()))
 }
 
 fn hash(secret: &str) -> String {

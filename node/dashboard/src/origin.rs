@@ -24,7 +24,7 @@ pub(crate) fn has_own_origin(headers: &HeaderMap, names: &[String]) -> bool {
 }
 
 /// Returns the value of a header that occurs exactly once.
-pub(crate) fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
+fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     let mut values = headers.get_all(name).iter();
     values.next().filter(|_| values.next().is_none())?.to_str().ok()
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
-use pop_http_server::internal::Server as HttpServer;
+use pop_http_server::internal::{Server as HttpServer, bearer_token};
 use pop_rpc::{Error, ErrorCode};
 use pop_task::unix_seconds;
 use tokio::net::TcpListener;
@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::login_file::LoginFile;
 use crate::logins::Access;
-use crate::origin::{has_known_host, has_own_origin, single};
+use crate::origin::{has_known_host, has_own_origin};
 use crate::source::NodeSource;
 use crate::view::{Action, View};
 
@@ -97,9 +97,8 @@ impl Server {
         if let Some((_, kind, content)) = FILES.iter().find(|file| !is_change && file.0 == path) {
             return response(StatusCode::OK, kind, (*content).to_owned());
         }
-        let secret =
-            single(&request.headers, &header::AUTHORIZATION).and_then(|value| value.strip_prefix("Bearer "));
-        let (secret, now) = (secret.unwrap_or_default(), unix_seconds());
+        let secret = bearer_token(&request.headers).unwrap_or_default();
+        let now = unix_seconds();
         if is_change && path == "/login" {
             return self.log_in(secret, now).await;
         }

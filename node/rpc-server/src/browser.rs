@@ -11,8 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use jsonrpsee::Methods;
 use jsonrpsee::server::HttpBody;
-
-use super::bearer_token::BearerToken;
+use pop_http_server::internal::{bearer_token, is_same_token};
 
 /// The WebSocket subprotocol that the server accepts.
 const PROTOCOL: &str = "pop";
@@ -39,7 +38,7 @@ pub struct BrowserListenOptions {
 pub(super) struct BrowserRules {
     origins: Vec<HeaderValue>,
     names: Vec<String>,
-    token: BearerToken,
+    token: String,
     /// The local address of the connection, or that of the listener.
     at: SocketAddr,
 }
@@ -50,7 +49,7 @@ impl BrowserRules {
         Self {
             origins: origins.collect(),
             names: browsers.names.iter().map(|name| name.to_ascii_lowercase()).collect(),
-            token: BearerToken::new(browsers.token.clone()),
+            token: browsers.token.clone(),
             at,
         }
     }
@@ -77,11 +76,12 @@ impl BrowserRules {
         if !single_value(headers, &header::ORIGIN).is_some_and(|origin| self.origins.contains(origin)) {
             return reject(StatusCode::FORBIDDEN, "this origin is not in --rpc-origins");
         }
-        let (mut has_protocol, mut has_token) =
-            (false, self.token.matches_header(headers.get(header::AUTHORIZATION)));
+        let is_token = |sent: &str| is_same_token(self.token.as_bytes(), sent.as_bytes());
+        let mut has_protocol = false;
+        let mut has_token = bearer_token(headers).is_some_and(is_token);
         for offered in offered_protocols(headers) {
             has_protocol |= offered == PROTOCOL;
-            has_token |= offered.strip_prefix(BEARER).is_some_and(|secret| self.token.matches(secret));
+            has_token |= offered.strip_prefix(BEARER).is_some_and(is_token);
         }
         if !has_token {
             return reject(StatusCode::UNAUTHORIZED, "the control API requires the token in rpc.token");

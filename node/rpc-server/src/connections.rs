@@ -1,6 +1,7 @@
 //! The connections of the control API: accepting, authenticating, limiting and serving them.
 
 use std::io;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures::FutureExt;
@@ -13,7 +14,7 @@ use jsonrpsee::core::middleware::RpcServiceBuilder;
 use jsonrpsee::server::{
     BatchRequestConfig, HttpBody, ServerConfig, ServerHandle, StopHandle, TowerServiceBuilder, stop_channel,
 };
-use pop_http_server::internal::{Listener, Server};
+use pop_http_server::internal::{Listener, Server, bearer_token, is_same_token};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_util::sync::CancellationToken;
@@ -21,7 +22,6 @@ use tower::util::BoxCloneService;
 use tower::{Service, service_fn};
 use tracing::{debug, warn};
 
-use super::bearer_token::BearerToken;
 use super::browser::BrowserRules;
 use super::notifications::NotificationLayer;
 use super::{MAX_RESPONSE, STOP_TIMEOUT};
@@ -91,7 +91,7 @@ pub(super) struct Connections {
     socket_builder: HttpServiceBuilder,
     /// The builder for web pages, with a separate connection limit.
     browser_builder: HttpServiceBuilder,
-    token: Option<BearerToken>,
+    token: Option<Arc<str>>,
     /// Whether members of a group may connect. The permissions of the Unix socket then exclude all other users.
     is_for_group: bool,
     stop: CancellationToken,
@@ -105,7 +105,7 @@ impl Connections {
     pub(super) fn new(
         methods: Methods,
         stop: CancellationToken,
-        token: Option<BearerToken>,
+        token: Option<Arc<str>>,
         is_for_group: bool,
     ) -> Self {
         let (stopping, handle) = stop_channel();
@@ -169,7 +169,7 @@ impl Connections {
     }
 
     /// Returns the task that serves a connection. If `token` is set, every request must contain it.
-    fn serve(&self, stream: Box<dyn ByteStream>, token: Option<BearerToken>) -> BoxFuture<'static, ()> {
+    fn serve(&self, stream: Box<dyn ByteStream>, token: Option<Arc<str>>) -> BoxFuture<'static, ()> {
         let [plain, socket] = [&self.builder, &self.socket_builder]
             .map(|builder| builder.clone().build(self.methods.clone(), self.stopping.clone()));
         let sessions = self.server.tasks().clone();
@@ -181,9 +181,9 @@ impl Connections {
                 // wait for.
                 sessions.spawn(inner.on_session_closed().boxed());
             }
-            let admitted = token
-                .as_ref()
-                .is_none_or(|token| token.matches_header(request.headers().get(header::AUTHORIZATION)));
+            let sent = bearer_token(request.headers()).unwrap_or_default();
+            let admitted =
+                token.as_ref().is_none_or(|token| is_same_token(token.as_bytes(), sent.as_bytes()));
             async move {
                 if !admitted {
                     return Ok(unauthorized_response());

@@ -4,7 +4,6 @@
 //! The Unix socket and the TCP listener both accept JSON-RPC 2.0 over HTTP POST and over WebSocket. The number of
 //! connections is limited, and they are closed when the daemon stops. The methods are implemented in `api`.
 
-mod bearer_token;
 mod browser;
 mod connections;
 mod notifications;
@@ -24,7 +23,6 @@ use tokio_util::sync::CancellationToken;
 
 pub use browser::BrowserListenOptions;
 
-use bearer_token::BearerToken;
 use browser::BrowserRules;
 use connections::{BrowserListener, Connections};
 
@@ -131,7 +129,7 @@ pub async fn serve(
         Some((address, token)) => {
             let listener = bind_tcp(address).await?;
             let bound = listener.local_addr().map_err(|source| RpcServeError::Tcp { address, source })?;
-            (Some(listener), Some(bound), Some(BearerToken::new(token)))
+            (Some(listener), Some(bound), Some(token.into()))
         }
     };
     let pages = match listen.browser {

@@ -8,7 +8,7 @@ use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Bytes, Incoming};
 use hyper::service::service_fn;
-use pop_http_server::internal::Server;
+use pop_http_server::internal::{Server, bearer_token};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
@@ -50,11 +50,7 @@ async fn respond(request: Request<Incoming>, router: Arc<Router>) -> HttpRespons
     if request.method() != Method::POST {
         return empty_response(StatusCode::METHOD_NOT_ALLOWED);
     }
-    let bearer = request.headers().get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let bearer = bearer
-        .and_then(|value| value.split_once(' '))
-        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-    let bearer = bearer.map(|(_, token)| token.to_owned());
+    let bearer = bearer_token(request.headers()).map(str::to_owned);
     // Checked before the body is read, so that unauthorized clients cannot fill the memory with request bodies.
     if !router.is_authorized(bearer.as_deref()) {
         return empty_response(StatusCode::UNAUTHORIZED);

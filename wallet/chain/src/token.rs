@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use subtle::ConstantTimeEq as _;
+use pop_http_server::internal::is_same_token;
 use zeroize::Zeroizing;
 
 use crate::cids;
@@ -23,7 +23,7 @@ impl Token {
     /// Returns whether `other` equals this token. Compares in constant time.
     pub fn matches(&self, other: &str) -> bool {
         let [own, other] = [self.0.as_bytes(), other.as_bytes()].map(|text| cids::blake2b_256(&[text]));
-        own.ct_eq(&other).into()
+        is_same_token(&own, &other)
     }
 
     /// Returns the token as a string, for use in a request.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderValue, StatusCode, header};
+use pop_http_server::internal::bearer_token;
 
 use super::tokens::{Grant, UploadTokens, Uploader};
 use crate::error::HttpError;
@@ -56,11 +57,11 @@ async fn authenticate_by_token(
     parts: &Parts,
     missing: &str,
 ) -> Result<Uploader, HttpError> {
-    let Some(token) = bearer_token(parts) else {
+    let Some(token) = bearer_token(&parts.headers) else {
         return Err(unauthorized_error(missing, "Bearer realm=\"pop\""));
     };
     let (tokens, token) = (Arc::clone(tokens), token.to_owned());
-    let found = tokio::task::spawn_blocking(move || tokens.find_uploader(&token)).await;
+    let found = tokio::task::spawn_blocking(move || tokens.find_uploader(token.as_bytes())).await;
     match found {
         Ok(Some(uploader)) => Ok(uploader),
         Ok(None) => Err(unauthorized_error("unknown token", "Bearer realm=\"pop\", error=\"invalid_token\"")),
@@ -74,15 +75,6 @@ fn unauthorized_error(message: &str, challenge: &'static str) -> HttpError {
     let error =
         error.with_hint("send `Authorization: Bearer TOKEN` with a token from the owner of this node");
     error.with_header(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge))
-}
-
-/// Returns the bearer token of a request, if it has exactly one.
-fn bearer_token(parts: &Parts) -> Option<&[u8]> {
-    let mut values = parts.headers.get_all(header::AUTHORIZATION).iter();
-    let (value, more) = (values.next()?, values.next());
-    let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
-    let is_one = more.is_none() && scheme.eq_ignore_ascii_case("bearer");
-    is_one.then(|| token.trim().as_bytes())
 }
 
 /// Checks that a request comes from a program on this machine, and not from another website or through a proxy, not

@@ -5,10 +5,10 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use pop_http_server::internal::is_same_token;
 use pop_text::Line;
 use pop_text::internal::{ReloadPolicy, ReloadResult, ReloadingFile, is_world_accessible};
 use pop_units::ByteCount;
-use subtle::ConstantTimeEq;
 
 use crate::hosts;
 
@@ -115,7 +115,7 @@ impl UploadTokens {
     pub(crate) fn find_uploader(&self, token: &[u8]) -> Option<Uploader> {
         let mut found = None;
         for uploader in self.load_uploaders().iter() {
-            if bool::from(uploader.token.ct_eq(token)) {
+            if is_same_token(&uploader.token, token) {
                 found = Some(uploader.clone());
             }
         }

@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::header::{
-    ACCEPT, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_ORIGIN, AUTHORIZATION, CACHE_CONTROL,
-    CONTENT_TYPE, HOST, HeaderValue,
+    ACCEPT, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_ORIGIN, CACHE_CONTROL, CONTENT_TYPE, HOST,
+    HeaderValue,
 };
 use http::{Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
+use pop_http_server::internal::bearer_token;
 use pop_ilp::spsp::SPSP_CONTENT_TYPE;
 use pop_ledger::AccountId;
 use pop_limiter::Permit;
@@ -116,8 +117,7 @@ impl RequestHandler {
 
     /// Returns the account to which the token of a request belongs.
     fn account(&self, request: &Request<Incoming>) -> Option<AccountId> {
-        let (scheme, token) = request.headers().get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-        scheme.eq_ignore_ascii_case("bearer").then(|| self.server.tokens.account(token.trim())).flatten()
+        self.server.tokens.account(bearer_token(request.headers())?)
     }
 }
 

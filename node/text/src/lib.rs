@@ -7,6 +7,7 @@
 //! Errors are [`io::Error`]s, to which the caller adds the name of the file. Those about the content have the kind
 //! `InvalidData` and name the line, or the kind `FileTooLarge`. They never quote the content, which may be a secret.
 
+mod error_chain;
 mod lines;
 mod reloading_file;
 mod secret;
@@ -23,6 +24,7 @@ pub use crate::secret::{MAX_SECRET_FILE, Passphrase, read_token};
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::error_chain::error_chain;
     pub use crate::reloading_file::{
         FileError, ReloadPolicy, ReloadResult, ReloadingFile, is_world_accessible, read_file,
     };

@@ -18,14 +18,14 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use http::{HeaderValue, StatusCode, header};
 use pop_dag::Cid;
-use pop_text::internal::{FileError, ReloadPolicy, ReloadResult, ReloadingFile};
+use pop_text::internal::{FileError, ReloadPolicy, ReloadResult, ReloadingFile, error_chain};
 use pop_text::{Line, LineReader};
 use pop_units::ByteCount;
 
 pub use self::deny_list::DenyList;
 use self::line::ListLine;
 use self::rules::{Denial, ListRules};
-use crate::error::{HttpError, error_chain};
+use crate::error::HttpError;
 use crate::settings;
 
 /// The interval between checks for changed files. A new version takes effect after two checks.

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use http::{Method, Response, StatusCode, header};
 use http_body::{Body as _, Frame, SizeHint};
 use pop_limiter::{Meter, ShapedBody};
+use pop_text::internal::error_chain;
 
-use crate::error::error_chain;
 use crate::metrics::AbortReason;
 use crate::server::http2_streams::StreamStats;
 use crate::server::metered_stream::ConnectionStats;

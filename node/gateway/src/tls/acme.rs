@@ -35,6 +35,7 @@ use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use httpdate::fmt_http_date;
+use pop_text::internal::error_chain;
 use rustls::crypto::CryptoProvider;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
@@ -52,7 +53,6 @@ use super::TlsError;
 use super::certificate::{Certificate, PemFile};
 use super::certificate_store::CertificateStore;
 use super::status::{Certificates, Problem};
-use crate::error::error_chain;
 use crate::hosts::HostNames;
 
 /// The time limit for an order. Most authorities need seconds, slow ones minutes.

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use pop_text::internal::{ReloadPolicy, ReloadResult, ReloadingFile, is_world_accessible, read_file};
+use pop_text::internal::{
+    ReloadPolicy, ReloadResult, ReloadingFile, error_chain, is_world_accessible, read_file,
+};
 use rustls::crypto::CryptoProvider;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -16,7 +18,6 @@ use super::certificate::{Certificate, PemFile};
 use super::certificate_store::CertificateStore;
 use super::status::{Certificates, Problem};
 use super::{MAX_FILE, TlsError};
-use crate::error::error_chain;
 
 /// The interval between checks for changed files.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);

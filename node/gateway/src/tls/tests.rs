@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use pop_text::internal::ReloadResult;
+use pop_text::internal::{ReloadResult, error_chain};
 use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -17,7 +17,6 @@ use tokio_rustls::{TlsConnector, client, server};
 
 use super::certificate_files::CertificateFiles;
 use super::*;
-use crate::error::error_chain;
 
 pub(crate) const NAME: &str = "gateway.example";
 

@@ -11,6 +11,7 @@ use axum::body::Body;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE};
 use http::request::Parts;
 use http::{Method, Response};
+use pop_text::internal::error_chain;
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::PrivateKeyDer;
@@ -21,7 +22,6 @@ use tokio::sync::Semaphore;
 use tracing::warn;
 
 use super::cache::AcmeCache;
-use crate::error::error_chain;
 
 /// The files with the two kinds of open challenges.
 const DIGESTS_FILE: &str = "open-challenges.json";

@@ -8,6 +8,7 @@ use instant_acme::{
     Account, AccountCredentials, AuthorizationState, AuthorizationStatus, CertificateIdentifier,
     ChallengeType, Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
+use pop_text::internal::error_chain;
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tracing::warn;
 
@@ -16,7 +17,6 @@ use super::cache::AcmeCache;
 use super::challenges::{Answers, Challenges};
 use super::client::AuthorityClient;
 use super::config::AcmeConfig;
-use crate::error::error_chain;
 
 /// The policy for polling the validation of challenges and the issued certificate.
 const POLL_POLICY: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(120));

@@ -5,22 +5,17 @@
 //! connection keeps the certificate with which it was established.
 
 mod acme;
-mod certificate;
-mod certificate_files;
-mod certificate_store;
 mod server_config;
 mod status;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
-use pop_text::internal::FileError;
-use pop_units::ByteCount;
+use pop_http_server::internal::{CertificateFiles, CertificateStore, crypto_provider, http1_config};
+pub use pop_http_server::internal::{TlsError, tls_from_files};
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::server::TlsStream;
@@ -28,65 +23,11 @@ use tokio_rustls::{LazyConfigAcceptor, StartHandshake};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::acme::Challenges;
-use self::certificate_store::CertificateStore;
 use self::server_config::ServerConfigs;
+use self::status::Problem;
 pub use self::status::{CertificateState, CertificateStatus, Certificates};
 use crate::hosts::HostNames;
 use crate::settings::{AcmeOptions, CertificateSource};
-
-/// The maximum size of a file with certificates or keys, enough for thousands of them.
-const MAX_FILE: ByteCount = ByteCount::new(4 << 20);
-
-/// An error that prevents TLS from being set up.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum TlsError {
-    /// A file cannot be read or written.
-    #[error("cannot read or write {}", .path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The I/O error.
-        #[source]
-        source: io::Error,
-    },
-    /// The content of a file is invalid.
-    #[error("{}: {reason}", .path.display())]
-    Content {
-        /// The file.
-        path: PathBuf,
-        /// The reason the content is invalid.
-        reason: String,
-    },
-    /// The key belongs to another certificate.
-    #[error("the key in {} does not belong to the first certificate in {}", .key.display(), .chain.display())]
-    KeyMismatch {
-        /// The file with the certificate chain.
-        chain: PathBuf,
-        /// The file with the key.
-        key: PathBuf,
-    },
-    /// A certificate for a name cannot be obtained through ACME.
-    #[error("cannot get a certificate for {domain:?} automatically: {reason}")]
-    Domain {
-        /// The name.
-        domain: String,
-        /// The reason.
-        reason: &'static str,
-    },
-    /// No names are configured.
-    #[error("automatic certificates need at least one domain")]
-    NoDomains,
-    /// The cryptography library rejects the configuration.
-    #[error("cannot set up TLS")]
-    Setup(#[from] rustls::Error),
-}
-
-impl From<FileError> for TlsError {
-    fn from(FileError { path, source }: FileError) -> Self {
-        Self::File { path, source }
-    }
-}
 
 /// Checks that a certificate source can be used, without ordering a certificate or writing files.
 ///
@@ -126,14 +67,21 @@ impl Acceptor {
         source: &CertificateSource,
         options: &AcmeOptions,
     ) -> Result<(Self, CertificateRenewal), TlsError> {
-        let provider = server_config::crypto_provider();
+        let provider = crypto_provider();
         let certificates = Arc::new(CertificateStore::default());
         let configs = Arc::new(ServerConfigs::new(&provider, &certificates)?);
         let store = Arc::clone(&certificates);
         let renewal = match source {
-            CertificateSource::Files { chain, key } => CertificateRenewal::Files(Box::new(
-                certificate_files::CertificateFiles::load(chain, key, provider, store, &options.excluded)?,
-            )),
+            CertificateSource::Files { chain, key } => {
+                let status = Certificates::new(Arc::clone(&store), None, &options.excluded);
+                let reported = status.clone();
+                let on_problem = move |name: &str, error: Option<&str>| {
+                    reported
+                        .report(name, error.map(|error| Problem { error: error.to_owned(), retry_at: None }));
+                };
+                let files = CertificateFiles::load(chain, key, provider, store, Box::new(on_problem))?;
+                CertificateRenewal::Files(Box::new(files), status)
+            }
             CertificateSource::Acme { domains, directory, contact, roots, cache } => {
                 let config =
                     acme::AcmeConfig::new(domains, directory, contact.as_deref(), roots.as_deref(), options)?;
@@ -141,7 +89,7 @@ impl Acceptor {
             }
         };
         let challenges = match &renewal {
-            CertificateRenewal::Files(_) => None,
+            CertificateRenewal::Files(..) => None,
             CertificateRenewal::Acme(renewal) => Some(renewal.challenges()),
         };
         Ok((Self { configs, certificates, challenges }, renewal))
@@ -149,7 +97,7 @@ impl Acceptor {
 
     /// Returns the configuration of a server for HTTP/1.1 that always has the same certificate as this acceptor.
     pub(crate) fn shared_config(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        Ok(server_config::http1_config(&self.certificates)?)
+        Ok(http1_config(&self.certificates)?)
     }
 
     /// Returns the open ACME challenges; `None` for a certificate from files.
@@ -197,21 +145,6 @@ impl Acceptor {
     }
 }
 
-/// Returns the TLS configuration of a server for HTTP/1.1 with a certificate from files, and the task that loads it again
-/// when the files change, until `stop` is cancelled.
-///
-/// # Errors
-/// A file cannot be read or is invalid.
-pub fn tls_from_files(
-    chain: &Path,
-    key: &Path,
-    stop: CancellationToken,
-) -> Result<(Arc<ServerConfig>, BoxFuture<'static, ()>), TlsError> {
-    let source = CertificateSource::Files { chain: chain.to_owned(), key: key.to_owned() };
-    let (acceptor, renewal) = Acceptor::new(&source)?;
-    Ok((acceptor.shared_config()?, renewal.run(stop).boxed()))
-}
-
 /// Returns the status of each name of a certificate in files, for a gateway that does not run.
 ///
 /// # Errors
@@ -223,7 +156,7 @@ pub fn check_certificate_files(chain: &Path, key: &Path) -> Result<Vec<Certifica
 
 /// The task that renews the certificate of an [`Acceptor`].
 pub(crate) enum CertificateRenewal {
-    Files(Box<certificate_files::CertificateFiles>),
+    Files(Box<CertificateFiles>, Certificates),
     Acme(Box<acme::AcmeRenewal>),
 }
 
@@ -231,7 +164,7 @@ impl CertificateRenewal {
     /// Returns the handle through which this task reports.
     pub(crate) fn certificates(&self) -> &Certificates {
         match self {
-            Self::Files(files) => &files.certificates,
+            Self::Files(_, certificates) => certificates,
             Self::Acme(renewal) => &renewal.certificates,
         }
     }
@@ -239,7 +172,7 @@ impl CertificateRenewal {
     /// Also reports on the certificate of each site and zone, and orders it unless the certificate comes from files.
     pub(crate) fn follow_hosts(&mut self, names: HostNames) {
         match self {
-            Self::Files(files) => files.certificates.follow_hosts(names),
+            Self::Files(_, certificates) => certificates.follow_hosts(names),
             Self::Acme(renewal) => renewal.follow_hosts(names),
         }
     }
@@ -247,12 +180,8 @@ impl CertificateRenewal {
     /// Renews the certificate until `stop` is cancelled.
     pub(crate) async fn run(self, stop: CancellationToken) {
         match self {
-            Self::Files(files) => files.run(stop).await,
+            Self::Files(files, _) => files.run(stop).await,
             Self::Acme(renewal) => renewal.run(stop).await,
         }
     }
-}
-
-fn invalid_content(path: &Path, reason: impl Into<String>) -> TlsError {
-    TlsError::Content { path: path.to_owned(), reason: reason.into() }
 }

@@ -35,6 +35,7 @@ use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwap;
 use httpdate::fmt_http_date;
+use pop_http_server::internal::{Certificate, CertificateStore, PemFile, TlsError};
 use pop_text::internal::error_chain;
 use rustls::crypto::CryptoProvider;
 use tokio::time::{Instant, timeout};
@@ -49,9 +50,6 @@ use self::host_certificates::HostCertificates;
 use self::lookup::Lookups;
 use self::order::OrderError;
 use self::renewal_time::{Backoff, MAX_ACCOUNT_PAUSE};
-use super::TlsError;
-use super::certificate::{Certificate, PemFile};
-use super::certificate_store::CertificateStore;
 use super::status::{Certificates, Problem};
 use crate::hosts::HostNames;
 
@@ -466,7 +464,8 @@ impl AcmeRenewal {
     }
 
     fn parse(&self, pem: &[u8]) -> Result<Certificate, TlsError> {
-        let file = PemFile { path: &self.cache.certificate_path(), content: pem };
+        let path = self.cache.certificate_path();
+        let file = PemFile::new(&path, pem);
         Certificate::parse(file, file, &self.provider)
     }
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
+use pop_http_server::internal::CertificateStore;
 use tokio::sync::watch;
 
-use super::certificate_store::CertificateStore;
 use crate::hosts::HostNames;
 use crate::metrics::Sample;
 

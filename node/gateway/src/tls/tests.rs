@@ -1,11 +1,11 @@
 //! Handshakes over loopback with rustls as the client.
 
 use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
-use pop_text::internal::{ReloadResult, error_chain};
+use pop_text::internal::ReloadResult;
 use rcgen::{CertificateParams, KeyPair};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -15,7 +15,6 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsConnector, client, server};
 
-use super::certificate_files::CertificateFiles;
 use super::*;
 
 pub(crate) const NAME: &str = "gateway.example";
@@ -62,7 +61,7 @@ impl Files {
 
     fn watched(&self) -> (Acceptor, CertificateFiles) {
         let (acceptor, renewal) = self.acceptor().unwrap();
-        let CertificateRenewal::Files(files) = renewal else { panic!("files are watched") };
+        let CertificateRenewal::Files(files, _) = renewal else { panic!("files are watched") };
         (acceptor, *files)
     }
 }
@@ -74,7 +73,7 @@ pub(crate) fn trusting_client(chain: &str) -> ClientConfig {
 fn client_with_versions(chain: &str, versions: &[&'static SupportedProtocolVersion]) -> ClientConfig {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(chain.as_bytes()).unwrap()).unwrap();
-    let builder = ClientConfig::builder_with_provider(server_config::crypto_provider());
+    let builder = ClientConfig::builder_with_provider(crypto_provider());
     let builder = builder.with_protocol_versions(versions).unwrap();
     builder.with_root_certificates(roots).with_no_client_auth()
 }
@@ -148,7 +147,7 @@ async fn aes_128_is_preferred_unless_the_client_prefers_chacha() {
         (vec![chacha, short, long], chacha),
         (vec![short], short),
     ] {
-        let mut provider = (*server_config::crypto_provider()).clone();
+        let mut provider = (*crypto_provider()).clone();
         let find =
             |id: &CipherSuite| provider.cipher_suites.iter().find(|suite| suite.suite() == *id).copied();
         provider.cipher_suites = offered.iter().filter_map(find).collect();
@@ -254,57 +253,6 @@ async fn renewal_loads_new_files_and_ends_on_shutdown() {
     task.await.unwrap();
 }
 
-#[test]
-fn errors_at_the_start_name_the_file() {
-    let (one, other) = (test_certificate(|_| {}), test_certificate(|_| {}));
-    let said = |chain: &str, key: &str| {
-        let files = Files::of(&TestCertificate { chain: chain.to_owned(), key: key.to_owned() });
-        error_chain(&files.acceptor().err().unwrap())
-    };
-    let guards = |text: String, words: &[&str]| {
-        assert!(words.iter().all(|word| text.contains(word)), "{text}");
-    };
-    guards(said("", &one.key), &["chain.pem", "no certificate"]);
-    guards(said(&one.key, &one.key), &["chain.pem", "no certificate"]);
-    guards(said(&one.chain, ""), &["key.pem", "no private key"]);
-    guards(said(&one.chain, &one.chain), &["key.pem", "no private key"]);
-    guards(said(&one.chain, &other.key), &["key.pem", "does not belong", "chain.pem"]);
-    let locked = one.key.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");
-    guards(said(&one.chain, &locked), &["key.pem", "password"]);
-    let cut = one.chain.get(..one.chain.len() / 2).unwrap();
-    guards(said(cut, &one.key), &["chain.pem", "invalid PEM"]);
-    let garbage = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-    guards(said(garbage, &one.key), &["chain.pem", "cannot be parsed"]);
-    let garbage = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
-    guards(said(&one.chain, garbage), &["key.pem", "cannot be used"]);
-    let files = Files::of(&one);
-    std::fs::remove_file(files.key()).unwrap();
-    guards(error_chain(&files.acceptor().err().unwrap()), &["key.pem", "cannot read", "No such file"]);
-    std::fs::write(files.key(), vec![b'x'; 5 << 20]).unwrap();
-    guards(error_chain(&files.acceptor().err().unwrap()), &["key.pem", "too large"]);
-}
-
-#[test]
-fn an_expired_certificate_is_used_with_a_warning() {
-    let ended = test_certificate(|params| {
-        params.not_before = rcgen::date_time_ymd(2001, 1, 1);
-        params.not_after = rcgen::date_time_ymd(2001, 3, 1);
-    });
-    assert!(Files::of(&ended).acceptor().is_ok());
-    let path = Path::new("chain.pem");
-    let source = |text: &'static str| certificate::PemFile { path, content: text.as_bytes() };
-    let (chain, key): (&'static str, &'static str) = (ended.chain.leak(), ended.key.leak());
-    let loaded =
-        certificate::Certificate::parse(source(chain), source(key), &server_config::crypto_provider())
-            .unwrap();
-    assert_eq!(loaded.names, [NAME]);
-    let day = |day: u64| loaded.valid_from + Duration::from_secs(day * 24 * 3600);
-    assert_eq!(loaded.validity_warning(day(1)), None);
-    assert!(loaded.validity_warning(day(55)).unwrap().contains("expires on"));
-    assert!(loaded.validity_warning(day(60)).unwrap().contains("expired on"));
-    assert!(loaded.validity_warning(SystemTime::UNIX_EPOCH).unwrap().contains("not valid before"));
-}
-
 #[tokio::test]
 async fn other_protocols_are_rejected() {
     let (acceptor, _) = Files::of(&test_certificate(|_| {})).acceptor().unwrap();
@@ -318,31 +266,6 @@ async fn other_protocols_are_rejected() {
     drop(stream);
     let (accepted, _) = listener.accept().await.unwrap();
     assert!(acceptor.accept(accepted).await.is_err());
-}
-
-#[test]
-fn pem_files_are_read_as_editors_save_them() {
-    let one = test_certificate(|_| ());
-    let forms: [fn(&str) -> Vec<u8>; 4] = [
-        |pem| format!("\u{feff}{}", pem.replace('\n', "\r\n")).into_bytes(),
-        |pem| format!("\u{feff}{pem}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        |pem| format!("  {}", pem.replace('\n', "\u{a0}\n  ")).into_bytes(),
-        |pem| [b"friendlyName: M\xfcller\n", pem.as_bytes()].concat(),
-    ];
-    for (number, save) in forms.into_iter().enumerate() {
-        let files = Files::of(&one);
-        std::fs::write(files.chain(), save(&one.chain)).unwrap();
-        std::fs::write(files.key(), save(&one.key)).unwrap();
-        assert!(files.acceptor().is_ok(), "form {number}");
-    }
-}
-
-#[test]
-fn a_key_in_one_line_is_not_quoted_in_the_error() {
-    let one = test_certificate(|_| ());
-    let files = Files::of(&TestCertificate { key: one.key.replace('\n', "\\n"), ..one });
-    let message = error_chain(&files.acceptor().err().unwrap());
-    assert!(message.ends_with("lines of its own with -----BEGIN …----- and -----END …-----"), "{message}");
 }
 
 #[test]
@@ -371,10 +294,12 @@ fn the_status_of_a_certificate_file_follows_its_validity_and_its_names() {
 #[test]
 fn unusable_new_files_are_reported_until_they_are_replaced() {
     let files = Files::of(&test_certificate(|_| {}));
-    let (_, mut watched) = files.watched();
+    let CertificateRenewal::Files(mut watched, certificates) = files.acceptor().unwrap().1 else {
+        panic!("files are watched")
+    };
     let mut error = || {
         (0..5).for_each(|_| drop(watched.reload_if_changed()));
-        watched.certificates.status(NAME).unwrap().error
+        certificates.status(NAME).unwrap().error
     };
     std::fs::write(files.chain(), "nothing").unwrap();
     assert!(error().unwrap().contains("no certificate"));

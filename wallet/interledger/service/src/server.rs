@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use pop_config::Config;
-use pop_gateway::{TlsError, tls_from_files};
+use pop_http_server::internal::{TlsError, tls_from_files};
 use pop_links::{LinkListener, LinkServer, TlsConfig, TlsRequired};
 use pop_settlement::EngineListener;
 use tokio::net::TcpListener;

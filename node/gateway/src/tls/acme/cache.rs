@@ -6,11 +6,11 @@ use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use pop_http_server::internal::{MAX_FILE, TlsError};
 use pop_platform::internal::{PRIVATE_MODE, replace_file, sync_parent};
 use pop_text::internal::{FileError, read_file};
 use sha2::{Digest as _, Sha256};
 
-use super::super::{MAX_FILE, TlsError};
 use super::config::AcmeConfig;
 
 /// The end of the names of the files with certificates.
@@ -126,7 +126,7 @@ impl AcmeCache {
     pub(super) fn read_all_certificates(&self) -> impl Iterator<Item = Vec<u8>> {
         let files = std::fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let files = files.filter(|file| file.file_name().to_string_lossy().ends_with(CERTIFICATE));
-        files.filter_map(|file| read_file(&file.path(), MAX_FILE.get()).ok())
+        files.filter_map(|file| read_file(&file.path(), MAX_FILE).ok())
     }
 
     /// Stores the ACME account.
@@ -159,7 +159,7 @@ fn folder_name(directory: &str) -> String {
 
 /// Reads a file; `None` if it does not exist.
 fn read_if_exists(path: &Path) -> Result<Option<Vec<u8>>, TlsError> {
-    match read_file(path, MAX_FILE.get()) {
+    match read_file(path, MAX_FILE) {
         Ok(content) => Ok(Some(content)),
         Err(FileError { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error.into()),

@@ -6,12 +6,11 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use instant_acme::ExternalAccountKey;
+use pop_http_server::internal::{MAX_FILE, PemFile, TlsError, invalid_content};
 use pop_text::internal::read_file;
 use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, DnsName};
 
-use super::super::certificate::PemFile;
-use super::super::{MAX_FILE, TlsError, invalid_content};
 use super::lookup::{Resolver, system_resolver};
 use crate::settings::AcmeOptions;
 
@@ -119,9 +118,9 @@ impl AcmeConfig {
         let Some(path) = &self.roots else {
             return Ok(None);
         };
-        let pem = read_file(path, MAX_FILE.get())?;
+        let pem = read_file(path, MAX_FILE)?;
         let mut roots = RootCertStore::empty();
-        for root in (PemFile { path, content: &pem }).sections::<CertificateDer<'static>>()? {
+        for root in PemFile::new(path, &pem).sections::<CertificateDer<'static>>()? {
             let added = roots.add(root);
             added.map_err(|error| {
                 invalid_content(path, format!("a root certificate cannot be used: {error}"))
@@ -137,7 +136,7 @@ impl AcmeConfig {
     /// base64, with and without padding.
     pub(super) fn load_external_account(&self) -> Result<Option<ExternalAccountKey>, TlsError> {
         let Some(account) = &self.options.external_account else { return Ok(None) };
-        let text = pop_text::decode(&read_file(&account.key_file, MAX_FILE.get())?).unwrap_or_default();
+        let text = pop_text::decode(&read_file(&account.key_file, MAX_FILE)?).unwrap_or_default();
         let text = pop_text::trim(&text).trim_end_matches('=').replace('+', "-").replace('/', "_");
         let key = BASE64_URL_SAFE_NO_PAD.decode(text).ok().filter(|key| !key.is_empty());
         let reason = "the file must contain only the HMAC key of the external account, in base64";

@@ -8,11 +8,11 @@ use instant_acme::{
     Account, AccountCredentials, AuthorizationState, AuthorizationStatus, CertificateIdentifier,
     ChallengeType, Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
+use pop_http_server::internal::TlsError;
 use pop_text::internal::error_chain;
 use rcgen::{CertificateParams, DistinguishedName, KeyPair};
 use tracing::warn;
 
-use super::super::TlsError;
 use super::cache::AcmeCache;
 use super::challenges::{Answers, Challenges};
 use super::client::AuthorityClient;

@@ -8,13 +8,13 @@ use std::time::{Duration, SystemTime};
 
 use http::header::USER_AGENT;
 use instant_acme::{BodyWrapper, CertificateIdentifier, HttpClient as _};
+use pop_http_server::internal::Certificate;
 use rustls::pki_types::Der;
 use serde_json::Value;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use x509_parser::extensions::ParsedExtension;
 
-use super::super::certificate::Certificate;
 use super::client::{AuthorityClient, retry_after};
 
 /// The time until the next question if the authority names none.

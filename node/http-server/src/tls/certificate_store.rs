@@ -13,7 +13,7 @@ use super::certificate::Certificate;
 
 /// The current certificate for TLS handshakes.
 #[derive(Debug, Default)]
-pub(super) struct CertificateStore {
+pub struct CertificateStore {
     current: ArcSwapOption<Certificate>,
     /// The stores of the names that can have certificates of their own.
     hosts: ArcSwap<HashMap<String, Arc<Self>>>,
@@ -23,22 +23,22 @@ pub(super) struct CertificateStore {
 
 impl CertificateStore {
     /// Sets the certificate for new TLS handshakes.
-    pub(super) fn set_certificate(&self, certificate: Certificate) {
+    pub fn set_certificate(&self, certificate: Certificate) {
         self.current.store(Some(Arc::new(certificate)));
     }
 
     /// Sets the name for clients that send none. Only the first call has an effect.
-    pub(super) fn set_default_name(&self, name: &str) {
+    pub fn set_default_name(&self, name: &str) {
         self.default_name.get_or_init(|| name.to_owned());
     }
 
     /// Sets the stores of single names, which are in lower case.
-    pub(super) fn set_hosts(&self, hosts: HashMap<String, Arc<Self>>) {
+    pub fn set_hosts(&self, hosts: HashMap<String, Arc<Self>>) {
         self.hosts.store(Arc::new(hosts));
     }
 
     /// Returns the certificate for a server name in lower case: its own, unless the gateway's covers it for longer.
-    pub(super) fn certificate_for(&self, name: Option<&str>) -> Option<Arc<Certificate>> {
+    pub fn certificate_for(&self, name: Option<&str>) -> Option<Arc<Certificate>> {
         let main = self.current.load_full();
         let Some(name) = name.or(self.default_name.get().map(String::as_str)) else { return main };
         let Some(own) = self.hosts.load().get(name).and_then(|store| store.current.load_full()) else {
@@ -48,7 +48,7 @@ impl CertificateStore {
     }
 
     /// Returns whether the current certificate is valid for a host name. Always false for an IP address.
-    pub(super) fn has_certificate_for(&self, host: &str) -> bool {
+    pub fn has_certificate_for(&self, host: &str) -> bool {
         let current = self.certificate_for(Some(host));
         let Some(first) = current.as_ref().and_then(|current| current.key.cert.first()) else { return false };
         match (ParsedCertificate::try_from(first), ServerName::try_from(host)) {
@@ -58,12 +58,8 @@ impl CertificateStore {
     }
 }
 
-/// A rustls resolver that returns the current certificate.
-#[derive(Debug)]
-pub(super) struct CurrentCertificate(pub(super) Arc<CertificateStore>);
-
-impl ResolvesServerCert for CurrentCertificate {
+impl ResolvesServerCert for CertificateStore {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        self.0.certificate_for(hello.server_name()).map(|certificate| Arc::clone(&certificate.key))
+        self.certificate_for(hello.server_name()).map(|certificate| Arc::clone(&certificate.key))
     }
 }

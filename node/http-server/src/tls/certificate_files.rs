@@ -16,7 +16,6 @@ use tracing::{error, info, warn};
 
 use super::certificate::{Certificate, PemFile};
 use super::certificate_store::CertificateStore;
-use super::status::{Certificates, Problem};
 use super::{MAX_FILE, TlsError};
 
 /// The interval between checks for changed files.
@@ -24,13 +23,16 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The interval between warnings about an expired or expiring certificate.
 const WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
+/// A function that is told for each name of the current certificate why new files cannot be used, or `None` once they can.
+type ProblemReport = Box<dyn Fn(&str, Option<&str>) + Send + Sync>;
+
 /// A TLS certificate and its key in two files, which are loaded again when they change.
-pub(crate) struct CertificateFiles {
+pub struct CertificateFiles {
     /// The files of the chain and the key.
     files: ReloadingFile<2>,
     provider: Arc<CryptoProvider>,
     store: Arc<CertificateStore>,
-    pub(super) certificates: Certificates,
+    on_problem: ProblemReport,
     certificate: Certificate,
     warned: Option<SystemTime>,
 }
@@ -40,12 +42,12 @@ impl CertificateFiles {
     ///
     /// # Errors
     /// A file cannot be read or is invalid.
-    pub(super) fn load(
+    pub fn load(
         chain: &Path,
         key: &Path,
         provider: Arc<CryptoProvider>,
         store: Arc<CertificateStore>,
-        excluded: &[String],
+        on_problem: ProblemReport,
     ) -> Result<Self, TlsError> {
         let paths = [chain.to_owned(), key.to_owned()];
         let mut files = ReloadingFile::new(paths, ReloadPolicy::RetryErrors);
@@ -55,12 +57,11 @@ impl CertificateFiles {
         }
         store.set_certificate(certificate.clone());
         info!(names = certificate.names.join(" "), "certificate loaded");
-        let certificates = Certificates::new(Arc::clone(&store), None, excluded);
-        Ok(Self { files, provider, store, certificates, certificate, warned: None })
+        Ok(Self { files, provider, store, on_problem, certificate, warned: None })
     }
 
     /// Checks the certificate files for changes until `stop` is cancelled.
-    pub(super) async fn run(self, stop: CancellationToken) {
+    pub async fn run(self, stop: CancellationToken) {
         let mut files = self;
         loop {
             // Reads from a network file system may block for a long time.
@@ -107,13 +108,13 @@ impl CertificateFiles {
     }
 
     /// Checks the certificate files once. If they have changed, loads the certificate and uses it for new handshakes.
-    pub(super) fn reload_if_changed(&mut self) -> ReloadResult<(), TlsError> {
+    pub fn reload_if_changed(&mut self) -> ReloadResult<(), TlsError> {
         match self.files.check(|paths| read_certificate(paths, &self.provider)) {
             ReloadResult::Unchanged => ReloadResult::Unchanged,
             ReloadResult::Pending => ReloadResult::Pending,
             ReloadResult::Failed(error) => {
                 let reason = format!("the new certificate files cannot be used: {}", error_chain(&error));
-                self.report(Some(&Problem { error: reason, retry_at: None }));
+                self.report(Some(&reason));
                 ReloadResult::Failed(error)
             }
             ReloadResult::Loaded(certificate) => {
@@ -126,14 +127,14 @@ impl CertificateFiles {
     }
 
     /// Sets or removes the problem of all names of the current certificate.
-    fn report(&self, problem: Option<&Problem>) {
-        self.certificate.names.iter().for_each(|name| self.certificates.report(name, problem.cloned()));
+    fn report(&self, problem: Option<&str>) {
+        self.certificate.names.iter().for_each(|name| (self.on_problem)(name, problem));
     }
 }
 
 /// Reads the certificate file and the key file.
 fn read_certificate([chain, key]: &[PathBuf; 2], provider: &CryptoProvider) -> Result<Certificate, TlsError> {
-    let (chain_pem, key_pem) = (read_file(chain, MAX_FILE.get())?, read_file(key, MAX_FILE.get())?);
-    let chain = PemFile { path: chain, content: &chain_pem };
-    Certificate::parse(chain, PemFile { path: key, content: &key_pem }, provider)
+    let (chain_pem, key_pem) = (read_file(chain, MAX_FILE)?, read_file(key, MAX_FILE)?);
+    let chain = PemFile::new(chain, &chain_pem);
+    Certificate::parse(chain, PemFile::new(key, &key_pem), provider)
 }

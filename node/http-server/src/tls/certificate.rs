@@ -18,27 +18,36 @@ const EXPIRY_WARNING: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// A TLS certificate with its matching key.
 #[derive(Debug, Clone)]
-pub(super) struct Certificate {
-    pub(super) key: Arc<CertifiedKey>,
-    pub(super) valid_from: SystemTime,
-    pub(super) valid_until: SystemTime,
+#[non_exhaustive]
+pub struct Certificate {
+    /// The chain and the key.
+    pub key: Arc<CertifiedKey>,
+    /// The start of the validity.
+    pub valid_from: SystemTime,
+    /// The end of the validity.
+    pub valid_until: SystemTime,
     /// The DNS names in lower case, and the IP addresses.
-    pub(super) names: Vec<String>,
+    pub names: Vec<String>,
 }
 
 /// The content of a PEM file, with its path for error messages.
 #[derive(Clone, Copy)]
-pub(super) struct PemFile<'a> {
-    pub(super) path: &'a Path,
-    pub(super) content: &'a [u8],
+pub struct PemFile<'a> {
+    path: &'a Path,
+    content: &'a [u8],
 }
 
-impl PemFile<'_> {
+impl<'a> PemFile<'a> {
+    /// Combines the content of a file with its path.
+    pub fn new(path: &'a Path, content: &'a [u8]) -> Self {
+        Self { path, content }
+    }
+
     /// Returns the sections of one type, such as the certificates.
     ///
     /// # Errors
     /// A section is damaged. The error does not quote it, because it may be a key.
-    pub(super) fn sections<T: PemObject>(self) -> Result<Vec<T>, TlsError> {
+    pub fn sections<T: PemObject>(self) -> Result<Vec<T>, TlsError> {
         // The text around the sections can have any encoding.
         let text =
             pop_text::decode(self.content).unwrap_or_else(|_| String::from_utf8_lossy(self.content).into());
@@ -58,11 +67,7 @@ impl Certificate {
     ///
     /// # Errors
     /// The chain or the key is invalid, or they do not match.
-    pub(super) fn parse(
-        chain: PemFile<'_>,
-        key: PemFile<'_>,
-        provider: &CryptoProvider,
-    ) -> Result<Self, TlsError> {
+    pub fn parse(chain: PemFile<'_>, key: PemFile<'_>, provider: &CryptoProvider) -> Result<Self, TlsError> {
         let certificates: Vec<CertificateDer<'static>> = chain.sections()?;
         let Some(first) = certificates.first() else {
             return Err(invalid_content(chain.path, "the file has no certificate"));
@@ -89,7 +94,7 @@ impl Certificate {
     }
 
     /// Returns whether the certificate is for a name in lower case or an IP address.
-    pub(super) fn covers(&self, name: &str) -> bool {
+    pub fn covers(&self, name: &str) -> bool {
         let parent = name.split_once('.').map(|(_, parent)| parent);
         self.names
             .iter()
@@ -97,13 +102,13 @@ impl Certificate {
     }
 
     /// Returns whether the renewal is overdue. A short-lived certificate is renewed before the last eighth of its validity.
-    pub(super) fn is_expiring(&self, now: SystemTime) -> bool {
+    pub fn is_expiring(&self, now: SystemTime) -> bool {
         let left = |since| self.valid_until.duration_since(since).unwrap_or_default();
         left(now) < EXPIRY_WARNING.min(left(self.valid_from) / 8)
     }
 
     /// Returns a warning if the certificate is expired, about to expire or not yet valid.
-    pub(super) fn validity_warning(&self, now: SystemTime) -> Option<String> {
+    pub fn validity_warning(&self, now: SystemTime) -> Option<String> {
         let date = httpdate::fmt_http_date;
         if now >= self.valid_until {
             return Some(format!("the certificate expired on {}", date(self.valid_until)));

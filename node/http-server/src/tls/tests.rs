@@ -1,0 +1,122 @@
+//! Certificate files in valid and invalid forms. The gateway's tests cover their reloading with real handshakes.
+
+use std::time::{Duration, SystemTime};
+
+use pop_text::internal::error_chain;
+use rcgen::{CertificateParams, KeyPair};
+use tempfile::TempDir;
+
+use super::*;
+
+const NAME: &str = "gateway.example";
+
+/// A self-signed certificate and its key in PEM.
+struct TestCertificate {
+    chain: String,
+    key: String,
+}
+
+fn test_certificate(change: impl FnOnce(&mut CertificateParams)) -> TestCertificate {
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(vec![NAME.to_owned()]).unwrap();
+    change(&mut params);
+    TestCertificate { chain: params.self_signed(&key).unwrap().pem(), key: key.serialize_pem() }
+}
+
+/// A folder with `chain.pem` and `key.pem`.
+struct Files(TempDir);
+
+impl Files {
+    fn of(test_certificate: &TestCertificate) -> Self {
+        let files = Self(tempfile::tempdir().unwrap());
+        std::fs::write(files.chain(), &test_certificate.chain).unwrap();
+        std::fs::write(files.key(), &test_certificate.key).unwrap();
+        files
+    }
+
+    fn chain(&self) -> PathBuf {
+        self.0.path().join("chain.pem")
+    }
+
+    fn key(&self) -> PathBuf {
+        self.0.path().join("key.pem")
+    }
+
+    fn load(&self) -> Result<(), TlsError> {
+        tls_from_files(&self.chain(), &self.key(), CancellationToken::new()).map(drop)
+    }
+}
+
+#[test]
+fn errors_at_the_start_name_the_file() {
+    let (one, other) = (test_certificate(|_| {}), test_certificate(|_| {}));
+    let said = |chain: &str, key: &str| {
+        let files = Files::of(&TestCertificate { chain: chain.to_owned(), key: key.to_owned() });
+        error_chain(&files.load().unwrap_err())
+    };
+    let guards = |text: String, words: &[&str]| {
+        assert!(words.iter().all(|word| text.contains(word)), "{text}");
+    };
+    guards(said("", &one.key), &["chain.pem", "no certificate"]);
+    guards(said(&one.key, &one.key), &["chain.pem", "no certificate"]);
+    guards(said(&one.chain, ""), &["key.pem", "no private key"]);
+    guards(said(&one.chain, &one.chain), &["key.pem", "no private key"]);
+    guards(said(&one.chain, &other.key), &["key.pem", "does not belong", "chain.pem"]);
+    let locked = one.key.replace("PRIVATE KEY", "ENCRYPTED PRIVATE KEY");
+    guards(said(&one.chain, &locked), &["key.pem", "password"]);
+    let cut = one.chain.get(..one.chain.len() / 2).unwrap();
+    guards(said(cut, &one.key), &["chain.pem", "invalid PEM"]);
+    let garbage = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+    guards(said(garbage, &one.key), &["chain.pem", "cannot be parsed"]);
+    let garbage = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n";
+    guards(said(&one.chain, garbage), &["key.pem", "cannot be used"]);
+    let files = Files::of(&one);
+    std::fs::remove_file(files.key()).unwrap();
+    guards(error_chain(&files.load().unwrap_err()), &["key.pem", "cannot read", "No such file"]);
+    std::fs::write(files.key(), vec![b'x'; 5 << 20]).unwrap();
+    guards(error_chain(&files.load().unwrap_err()), &["key.pem", "too large"]);
+}
+
+#[test]
+fn an_expired_certificate_is_used_with_a_warning() {
+    let ended = test_certificate(|params| {
+        params.not_before = rcgen::date_time_ymd(2001, 1, 1);
+        params.not_after = rcgen::date_time_ymd(2001, 3, 1);
+    });
+    assert!(Files::of(&ended).load().is_ok());
+    let path = Path::new("chain.pem");
+    let source = |text: &'static str| PemFile::new(path, text.as_bytes());
+    let (chain, key): (&'static str, &'static str) = (ended.chain.leak(), ended.key.leak());
+    let loaded = Certificate::parse(source(chain), source(key), &crypto_provider()).unwrap();
+    assert_eq!(loaded.names, [NAME]);
+    let day = |day: u64| loaded.valid_from + Duration::from_secs(day * 24 * 3600);
+    assert_eq!(loaded.validity_warning(day(1)), None);
+    assert!(loaded.validity_warning(day(55)).unwrap().contains("expires on"));
+    assert!(loaded.validity_warning(day(60)).unwrap().contains("expired on"));
+    assert!(loaded.validity_warning(SystemTime::UNIX_EPOCH).unwrap().contains("not valid before"));
+}
+
+#[test]
+fn pem_files_are_read_as_editors_save_them() {
+    let one = test_certificate(|_| ());
+    let forms: [fn(&str) -> Vec<u8>; 4] = [
+        |pem| format!("\u{feff}{}", pem.replace('\n', "\r\n")).into_bytes(),
+        |pem| format!("\u{feff}{pem}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |pem| format!("  {}", pem.replace('\n', "\u{a0}\n  ")).into_bytes(),
+        |pem| [b"friendlyName: M\xfcller\n", pem.as_bytes()].concat(),
+    ];
+    for (number, save) in forms.into_iter().enumerate() {
+        let files = Files::of(&one);
+        std::fs::write(files.chain(), save(&one.chain)).unwrap();
+        std::fs::write(files.key(), save(&one.key)).unwrap();
+        assert!(files.load().is_ok(), "form {number}");
+    }
+}
+
+#[test]
+fn a_key_in_one_line_is_not_quoted_in_the_error() {
+    let one = test_certificate(|_| ());
+    let files = Files::of(&TestCertificate { key: one.key.replace('\n', "\\n"), ..one });
+    let message = error_chain(&files.load().unwrap_err());
+    assert!(message.ends_with("lines of its own with -----BEGIN …----- and -----END …-----"), "{message}");
+}

@@ -20,7 +20,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 /// The crates whose messages `log_level` selects, without their prefix.
 const LOGGED_CRATES: &str = "node backup config content interledger money retrieval rpc_server task trade net gateway \
-                             exchange store wallet chain links http_server";
+                             exchange store wallet chain links http_server serving";
 
 /// Maximum number of bytes in the queue. Further lines are dropped and counted.
 const MAX_QUEUED: usize = 4 * 1024 * 1024;

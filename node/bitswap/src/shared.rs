@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use pop_dag::{Buf, Cid, identity_data, is_leaf};
-use pop_gateway::DenyList;
+use pop_serving::DenyList;
 use pop_store::Store;
 use pop_task::{Cancel, Pool, PoolClosed, error_chain};
 use pop_units::ByteCount;

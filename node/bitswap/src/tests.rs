@@ -6,11 +6,11 @@ use futures::{AsyncReadExt, AsyncWriteExt};
 use pop_api_error::ApiError;
 use pop_dag::unixfs::{self, ChunkingOptions};
 use pop_dag::{Block, BlockSink, Codec, Multihash, SinkError};
-use pop_gateway::DenyList;
 use pop_net::{IpfsConfig, Keypair, NetConfig, NetEvent, Stream};
 use pop_retrieval::staging::Stagings;
 use pop_retrieval::{FetchRequest, PrivateRetrieval, RetrievalJob, Retrieved, Retriever, SourceChoice};
 use pop_rpc::ErrorCode;
+use pop_serving::DenyList;
 use pop_store::{Options, Ref, Store};
 use pop_units::ByteCount;
 

@@ -96,7 +96,7 @@ pub fn redirects_warnings(source: &dyn BlockSource, dir: &Cid) -> Vec<String> {
     if read_range(&file, 0..MAX_READ, source, &mut text, &mut |_| {}).is_err() {
         return Vec::new();
     }
-    let mut warnings = pop_gateway::check_redirects(&text);
+    let mut warnings = pop_serving::check_redirects(&text);
     let more = warnings.len().saturating_sub(MAX_WARNINGS);
     warnings.truncate(MAX_WARNINGS);
     if more > 0 {

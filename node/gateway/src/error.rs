@@ -2,6 +2,7 @@
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
+use pop_serving::internal::{Denied, PathError};
 
 use crate::pages;
 use crate::request::{accept, headers};
@@ -156,6 +157,22 @@ impl HttpError {
             format!("{}\n{}\n", self.message, self.hint)
         };
         (TEXT, text)
+    }
+}
+
+impl From<Denied> for HttpError {
+    fn from(denied: Denied) -> Self {
+        let mut error = Self::new(denied.status, denied.message).with_hint(denied.hint);
+        error.headers.extend(denied.link.map(|link| (header::LINK, link)));
+        error
+    }
+}
+
+impl From<PathError> for HttpError {
+    fn from(error: PathError) -> Self {
+        let hint =
+            "clients resolve dot segments before they send a request; with curl, leave out --path-as-is";
+        Self::bad_request(error.to_string()).with_hint(if error == PathError::DotSegment { hint } else { "" })
     }
 }
 

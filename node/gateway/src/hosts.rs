@@ -16,13 +16,13 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use http::{Request, Response};
 use pop_dag::{Buf, Cid};
+pub use pop_serving::validate_redirects;
 use pop_units::ByteCount;
 use rustls::pki_types::DnsName;
 use tokio::sync::watch;
 
 pub use self::header_rules::{HeaderRules, HeaderRulesError};
 use crate::content::UploadError;
-pub use crate::response::redirects::validate_redirects;
 
 /// The names of all sites and zones, in lower case. The gateway orders a certificate for each.
 pub type HostNames = watch::Receiver<BTreeSet<String>>;

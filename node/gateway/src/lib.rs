@@ -31,14 +31,16 @@ mod testing;
 mod tls;
 mod upload;
 
+pub use pop_serving::{
+    ContentOffer, DenyList, ListError, Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest,
+    SharedBlocks, check_redirects,
+};
+
 pub use crate::content::{
-    CompletedUpload, Content, ContentGuard, ContentOffer, DirectoryCodec, PriceUnknown, Retrieval,
-    RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks, UpgradedStream, Upload, UploadError,
-    UploadOptions, UploadedEntry,
+    CompletedUpload, Content, ContentGuard, DirectoryCodec, PriceUnknown, UpgradedStream, Upload,
+    UploadError, UploadOptions, UploadedEntry,
 };
 pub use crate::metrics::GatewayMetrics;
-pub use crate::request::content_lists::{DenyList, ListError};
-pub use crate::response::redirects::check_redirects_file as check_redirects;
 pub use crate::server::{GatewayServer, ServeError, check, check_with_acme};
 pub use crate::settings::GatewaySettings;
 pub use crate::tls::{

@@ -4,10 +4,8 @@
 //! and forwarding headers are used only if they come from trusted proxies.
 
 pub(crate) mod accept;
-pub(crate) mod cid;
 pub(crate) mod client;
 pub(crate) mod conditional;
-pub(crate) mod content_lists;
 pub(crate) mod content_request;
 pub(crate) mod headers;
 pub(crate) mod host;
@@ -21,6 +19,7 @@ use std::net::IpAddr;
 
 use http::request::Parts;
 use http::{HeaderMap, StatusCode};
+use pop_serving::internal::{DecodedPath, decode_path};
 
 use crate::error::HttpError;
 use crate::request::content_request::{ContentRequest, QueryParameters, RequestTarget, UrlOrigin, UrlStyle};
@@ -65,7 +64,7 @@ pub(crate) fn parse(
         return Err(redirect::from_uri_parameter(uri)?);
     }
     let host_kind = host::host_kind(&settings.hosts, &host);
-    let path = target::decode_path(head.uri.path())?;
+    let path = decode_path(head.uri.path())?;
     check_service_worker(&head.headers, &host_kind, &path)?;
     let target = match target::resolve(&host_kind, path, head.uri.path(), raw)? {
         PathTarget::Content(target) => target,
@@ -156,7 +155,7 @@ pub(crate) fn check_length(uri: &http::Uri) -> Result<(), HttpError> {
 pub(crate) fn check_service_worker(
     headers: &HeaderMap,
     host_kind: &HostKind,
-    path: &target::DecodedPath,
+    path: &DecodedPath,
 ) -> Result<(), HttpError> {
     let is_worker = headers.get("service-worker").is_some_and(|value| value == "script");
     let roots = match path.segments.first().map(String::as_str) {

@@ -29,6 +29,8 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Request, Response};
 use pop_dag::Cid;
+use pop_serving::internal::ContentLists;
+use pop_serving::{DenyList, ListError};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -38,7 +40,6 @@ use crate::content::{Content, UpgradedStream};
 use crate::error::HttpError;
 use crate::handler;
 use crate::metrics::GatewayMetrics;
-use crate::request::content_lists::{self, ContentLists, ListError};
 use crate::request::{self, headers, host};
 use crate::server::access_log::AccessLogger;
 use crate::server::client_limits::ClientLimits;
@@ -133,7 +134,7 @@ pub fn check(settings: &GatewaySettings) -> Result<(), ServeError> {
 /// # Errors
 /// A list, certificate or key cannot be read or is invalid.
 pub fn check_with_acme(settings: &GatewaySettings, acme: &AcmeOptions) -> Result<(), ServeError> {
-    ContentLists::new(&settings.lists).load()?;
+    ContentLists::new(settings.lists.deny.clone(), settings.lists.allow.clone()).load()?;
     if let Some(path) = settings.uploads.as_ref().and_then(|uploads| uploads.token_file.as_deref()) {
         UploadTokens::new(path).load_uploaders();
     }
@@ -274,7 +275,7 @@ impl GatewayServer {
 /// Loads the deny and allow lists again whenever their files change. No request waits for this.
 async fn reload_lists(gateway: Arc<GatewayState>) {
     while !gateway.lists.is_empty() {
-        tokio::time::sleep(content_lists::CHECK_INTERVAL).await;
+        tokio::time::sleep(DenyList::CHECK_INTERVAL).await;
         let gateway = Arc::clone(&gateway);
         // If this fails, the loaded lists still apply.
         let _ = tokio::task::spawn_blocking(move || gateway.lists.reload_changed()).await;

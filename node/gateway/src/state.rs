@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use pop_serving::internal::ContentLists;
+
 use crate::content::Content;
 use crate::content::cache::ContentCache;
 use crate::content::read_pool::ReadPool;
 use crate::content::traversal::TraversalLimits;
 use crate::handler::{PreparedResponses, SiteCache};
 use crate::metrics::GatewayMetrics;
-use crate::request::content_lists::ContentLists;
 use crate::request::https_redirect::HttpsRedirect;
 use crate::response::body::SendBudget;
 use crate::settings::GatewaySettings;
@@ -46,7 +47,7 @@ impl GatewayState {
             read_pool: ReadPool::start(),
             traversals: TraversalLimits::new(),
             uploads: settings.uploads.as_ref().map(|uploads| Arc::new(UploadLimiter::new(uploads))),
-            lists: ContentLists::new(&settings.lists),
+            lists: ContentLists::new(settings.lists.deny.clone(), settings.lists.allow.clone()),
             cache: ContentCache::new(),
             sites: SiteCache::new(),
             prepared: PreparedResponses::new(),

@@ -12,9 +12,10 @@ use async_trait::async_trait;
 use axum::body::Body;
 use http::{HeaderMap, Request, Response, StatusCode};
 use pop_dag::{Cid, MemoryBlocks};
+use pop_serving::{ContentOffer, SharedBlocks};
 
 use crate::content::reader::ContentReader;
-use crate::content::{Content, ContentGuard, ContentOffer, PriceUnknown, SharedBlocks};
+use crate::content::{Content, ContentGuard, PriceUnknown};
 use crate::server::RequestTransport;
 use crate::settings::{GatewaySettings, Limits, ListSettings, ServedFormats};
 use crate::state::GatewayState;

@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use pop_api_error::ApiError;
-use pop_gateway::RetrievalError;
 use pop_rpc::ErrorCode;
+use pop_serving::RetrievalError;
 use pop_task::PoolClosed;
 use pop_upstream::UpstreamError;
 

@@ -12,13 +12,12 @@ use std::time::Duration;
 
 use http::StatusCode;
 use pop_dag::{BlockSource, Cid, DagScope, SourceError};
+use pop_serving::{Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, timeout};
 
+use crate::content::ContentGuard;
 use crate::content::request_blocks::{AccessError, RequestBlocks};
-use crate::content::{
-    ContentGuard, Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks,
-};
 use crate::error::HttpError;
 use crate::metrics::FetchOutcome;
 use crate::state::GatewayState;

@@ -101,7 +101,7 @@ impl<'a> RequestBlocks<'a> {
     fn check_access(&self, cid: &Cid) -> Result<(), SourceError> {
         self.check_cancelled()?;
         let lists = &self.state().lists;
-        lists.check_block(cid, &[]).map_err(|error| SourceError::new(AccessError::Denied(error)))
+        lists.check_block(cid, &[]).map_err(|error| SourceError::new(AccessError::Denied(error.into())))
     }
 
     /// Adds the size of a block that was read to what the job has used of its read quota.

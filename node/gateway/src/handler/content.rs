@@ -5,10 +5,11 @@ use std::time::Instant;
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use pop_serving::RetrievalRequest;
 
+use crate::content::PriceUnknown;
 use crate::content::reader::ContentReader;
 use crate::content::resolve::{self, ContentKind, ResolvedPath};
-use crate::content::{PriceUnknown, RetrievalRequest};
 use crate::error::{ErrorCaching, HttpError};
 use crate::request::accept::{self, FormatChoice};
 use crate::request::content_request::{ContentRequest, Format, RequestTarget, UrlStyle};
@@ -188,7 +189,7 @@ fn check_deny_list(
             state.lists.check_block(root, below)?;
         }
     }
-    state.lists.check_block(&resolved.cid, &[])
+    Ok(state.lists.check_block(&resolved.cid, &[])?)
 }
 
 /// Checks whether the client has to pay for the content. Clients on this machine never do.

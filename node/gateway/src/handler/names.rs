@@ -10,14 +10,14 @@ use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use pop_dag::{Block, Codec};
+use pop_serving::internal::{DecodedPath, decode_path, encode_path};
 
 use crate::error::{ErrorCaching, HttpError};
 use crate::names::{NameRecord, NameService};
 use crate::request::conditional::{self, PreconditionResult};
 use crate::request::content_request::{ContentRequest, NameMount, QueryParameters, RequestTarget, UrlStyle};
 use crate::request::host::{self, HostKind, RequestHost};
-use crate::request::target::{self, DecodedPath};
-use crate::request::{self, accept, cid, client, headers, query, redirect};
+use crate::request::{self, accept, client, headers, query, redirect};
 use crate::response::disposition::DispositionType;
 use crate::response::redirects;
 use crate::settings::ServedFormats;
@@ -61,7 +61,7 @@ impl<'a> NameRequest<'a> {
     ) -> Result<Option<Self>, HttpError> {
         let Some(service) = state.content.names() else { return Ok(None) };
         let host = host::of_request(&state.settings, head, peer)?;
-        let decode = || target::decode_path(head.uri.path());
+        let decode = || decode_path(head.uri.path());
         let (written, position, path) = match host::host_kind(&state.settings.hosts, &host) {
             HostKind::IpnsSubdomain { name } => (from_label(&name), NamePosition::Subdomain, decode()?),
             HostKind::Gateway if service.is_dnslink_host(&host.name) => {
@@ -153,7 +153,7 @@ impl<'a> NameRequest<'a> {
         };
         let below = |start: &[&str]| {
             let names = start.iter().copied().chain(self.path.segments.iter().map(String::as_str));
-            redirect::append_query(&target::encode_path(names, self.path.has_trailing_slash), query)
+            redirect::append_query(&encode_path(names, self.path.has_trailing_slash), query)
         };
         if needs_subdomain {
             let label = self.name.replace('-', "--").replace('.', "-");
@@ -204,7 +204,7 @@ pub(super) fn record_response(
 ) -> Result<Response<Body>, HttpError> {
     record.root.map_or(Ok(()), |root| state.lists.check(&root, &record.segments))?;
     let block = Block::of(Codec::Raw, record.bytes.clone().into());
-    let tag = format!("\"{}\"", cid::host_label(block.cid())?);
+    let tag = format!("\"{}\"", host::host_label(block.cid())?);
     let mut response = Response::new(Body::from(record.bytes));
     *response.status_mut() = match conditional::check(request, &tag) {
         PreconditionResult::Send => StatusCode::OK,

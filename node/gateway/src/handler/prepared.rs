@@ -16,12 +16,12 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body::Body as _;
 use pop_dag::{Buf, is_leaf};
+use pop_serving::RetrievalRequest;
 use pop_units::ByteCount;
 use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
 use self::key::RequestKey;
-use crate::content::RetrievalRequest;
 use crate::content::reader::ContentReader;
 use crate::content::request_blocks::load_block;
 use crate::hosts::{Hosted, ReusableEntry, ReusableResponse};

@@ -7,13 +7,14 @@ use std::time::Duration;
 use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, header};
+use pop_serving::internal::parse_any_base;
 use serde_json::{Value, json};
 
 use super::names::{max_age, record_response};
 use crate::error::{ErrorCaching, HttpError};
 use crate::names::{NameService, OwnProvider};
+use crate::request::headers;
 use crate::request::host::{self, HostKind, RequestHost};
-use crate::request::{cid, headers};
 use crate::state::GatewayState;
 use crate::upload;
 
@@ -56,7 +57,7 @@ impl<'a> RoutingRequest<'a> {
         match (&self.head.method, self.rest.split_once('/')) {
             (&Method::GET | &Method::HEAD, Some(("providers", text))) => {
                 let invalid = |why| HttpError::bad_request(format!("invalid CID {text:?}: {why}"));
-                let cid = cid::parse_any_base(text).map_err(invalid)?;
+                let cid = parse_any_base(text).map_err(invalid)?;
                 let is_served = self.state.lists.check(&cid, &[]).is_ok();
                 Ok(self.list("Providers", self.service.provider(Some(cid)).await.filter(|_| is_served)))
             }
@@ -80,7 +81,8 @@ impl<'a> RoutingRequest<'a> {
     fn parse_key(&self, text: &str) -> Result<String, HttpError> {
         let key = self.service.canonical(text).filter(|name| !name.contains('.'));
         let key = key.ok_or_else(|| HttpError::bad_request(format!("invalid key {text:?}")))?;
-        self.state.lists.check_name(&key).map(|()| key)
+        self.state.lists.check_name(&key)?;
+        Ok(key)
     }
 
     /// Responds with a kept record. Another media type tells the client that there is none (IPIP-0513).

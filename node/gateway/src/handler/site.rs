@@ -12,6 +12,7 @@ use std::time::SystemTime;
 use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, header};
+use pop_serving::internal::{decode_path, encode_path};
 
 pub(crate) use self::files::SiteCache;
 use self::files::{SiteFile, SiteFiles};
@@ -19,7 +20,7 @@ use crate::error::{ErrorCaching, HttpError};
 use crate::hosts::{HeaderRules, SiteVersion};
 use crate::request::content_request::{ContentRequest, Format, QueryParameters, UrlStyle};
 use crate::request::host::{self, RequestHost};
-use crate::request::{self, headers, redirect, target};
+use crate::request::{self, headers, redirect};
 use crate::response::directory::INDEX_PAGE;
 use crate::response::file::{self, FileOverrides};
 use crate::response::redirects::{self, RedirectAction};
@@ -44,7 +45,7 @@ pub(super) async fn respond(
     head: Parts,
     peer: IpAddr,
 ) -> Response<Body> {
-    let path = match request::check_length(&head.uri).and_then(|()| target::decode_path(head.uri.path())) {
+    let path = match request::check_length(&head.uri).and_then(|()| Ok(decode_path(head.uri.path())?)) {
         Ok(path) => path,
         Err(error) => return error.into_response_for(&head.headers),
     };
@@ -128,7 +129,7 @@ async fn select_file(
     }
     // Relative links work only with the right ending.
     if !path.is_empty() && find_page(files, path, !has_slash).await?.is_some() {
-        let other = target::encode_path(path.iter().map(String::as_str), !has_slash);
+        let other = encode_path(path.iter().map(String::as_str), !has_slash);
         return Err(redirect::permanent_redirect(&redirect::append_query(
             &other,
             request.query.raw.as_deref(),

@@ -16,11 +16,11 @@ use std::net::Ipv4Addr;
 
 use http::HeaderMap;
 use pop_dag::{Block, Cid, Codec, MemoryBlocks};
+use pop_serving::ContentOffer;
 use pop_testkit::random_bytes;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 
 use super::*;
-use crate::content::ContentOffer;
 use crate::settings::{GatewaySettings, ListSettings, ServedFormats, UploadSettings};
 use crate::testing::{FakeContent, dag, gateway, gateway_with, get, request, send, settings};
 

@@ -2,9 +2,8 @@
 
 use http::header::{self, HeaderMap, HeaderName, HeaderValue};
 use percent_encoding::percent_decode_str;
+use pop_serving::internal::encode_segment;
 use pop_units::ByteCount;
-
-use crate::request::target;
 
 /// The maximum number of rules. Each request is matched against all of them.
 const MAX_RULES: usize = 100;
@@ -248,9 +247,7 @@ fn expand(mut value: &str, captures: &Captures<'_>) -> Option<String> {
         let found = split_placeholder(rest)
             .and_then(|(name, after)| Some((captures.iter().find(|(own, _)| *own == name)?.1, after)));
         let (text, after) = match found {
-            Some((text, after)) => {
-                (text.split('/').map(target::encode_segment).collect::<Vec<_>>().join("/"), after)
-            }
+            Some((text, after)) => (text.split('/').map(encode_segment).collect::<Vec<_>>().join("/"), after),
             None => (":".to_owned(), rest.get(1..)?),
         };
         expanded.push_str(&text);

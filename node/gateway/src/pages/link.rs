@@ -3,9 +3,9 @@
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use pop_dag::Cid;
 use pop_dag::unixfs::MAX_NAME;
+use pop_serving::internal::encode_segment;
 
 use crate::request::content_request::{ContentRequest, UrlStyle};
-use crate::request::target::encode_segment;
 
 /// The characters that are percent-encoded in the value of a query parameter: all but unreserved ones.
 const VALUE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');

@@ -4,10 +4,12 @@ use std::net::{IpAddr, SocketAddr};
 
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Version, header};
+use pop_dag::{Base, Cid};
+use pop_serving::internal::{MAX_LABEL, encode_path};
 
 use crate::error::HttpError;
 use crate::request::content_request::{RequestTarget, UrlOrigin, UrlStyle};
-use crate::request::{cid, redirect};
+use crate::request::redirect;
 use crate::server::RequestTransport;
 use crate::settings::GatewaySettings;
 
@@ -232,7 +234,7 @@ pub(crate) fn subdomain_redirect(
 ) -> Result<Option<HttpError>, HttpError> {
     let needs_redirect = match target.url_style {
         UrlStyle::Path | UrlStyle::Short => hosts.iter().any(|own| own.eq_ignore_ascii_case(&host.name)),
-        UrlStyle::Subdomain => cid::host_label(&target.root)? != target.root_text,
+        UrlStyle::Subdomain => host_label(&target.root)? != target.root_text,
     };
     if !needs_redirect {
         return Ok(None);
@@ -240,10 +242,27 @@ pub(crate) fn subdomain_redirect(
     let scheme = if host.is_https { "https" } else { "http" };
     let origin = host.gateway_origin(hosts, target.url_style).authority();
     let names = target.segments.iter().map(String::as_str);
-    let path = super::target::encode_path(names, target.has_trailing_slash);
-    let label = cid::host_label(&target.root)?;
+    let path = encode_path(names, target.has_trailing_slash);
+    let label = host_label(&target.root)?;
     let location = format!("{scheme}://{label}.ipfs.{origin}{path}");
     Ok(Some(redirect::permanent_redirect(&redirect::append_query(&location, query))))
+}
+
+/// Returns the host name label for a root: its CID as version 1 in base32, or in base36 if that is too long.
+///
+/// # Errors
+/// The CID does not fit in a label.
+pub(crate) fn host_label(root: &Cid) -> Result<String, HttpError> {
+    let too_long = || {
+        HttpError::bad_request(format!("CID incompatible with DNS label length limit of {MAX_LABEL}: {root}"))
+            .with_hint("use a path on a host without subdomains: /ipfs/CID")
+    };
+    let root = root.into_v1().map_err(|_| too_long())?;
+    [Base::Base32Lower, Base::Base36Lower]
+        .into_iter()
+        .filter_map(|base| root.to_string_of_base(base).ok())
+        .find(|text| text.len() <= MAX_LABEL)
+        .ok_or_else(too_long)
 }
 
 #[cfg(test)]

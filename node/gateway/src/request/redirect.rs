@@ -5,9 +5,9 @@ use std::num::NonZeroU16;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, StatusCode, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use pop_serving::internal::{decode_path, encode_path};
 
 use crate::error::{ErrorCaching, HttpError};
-use crate::request::target;
 
 /// The characters that are escaped when a query is copied to a redirect.
 const QUERY: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>');
@@ -73,12 +73,12 @@ pub(crate) fn from_uri_parameter(uri: &str) -> Result<HttpError, HttpError> {
         Some((path, query)) => (path, Some(query)),
         None => (rest, None),
     };
-    let path = target::decode_path(path)?;
+    let path = decode_path(path)?;
     if path.segments.is_empty() {
         return Err(bad());
     }
     let names = std::iter::once(scheme.as_str()).chain(path.segments.iter().map(String::as_str));
-    Ok(permanent_redirect(&append_query(&target::encode_path(names, path.has_trailing_slash), query)))
+    Ok(permanent_redirect(&append_query(&encode_path(names, path.has_trailing_slash), query)))
 }
 
 #[cfg(test)]

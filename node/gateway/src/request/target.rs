@@ -1,40 +1,14 @@
-//! Decoding of URL paths, strictly and only once.
-//!
-//! A path is split before it is decoded, so that `%2F` stays part of a name. Dot segments are rejected instead of
-//! resolved, because caches in front of this gateway may resolve them differently. No part of a path is used as a file
-//! system path.
+//! The content that a URL refers to, and its canonical URLs.
 
 use http::{HeaderValue, StatusCode};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use pop_serving::internal::{DecodedPath, encode_path, is_ipns_label, is_ipns_name, parse_any_base};
 use pop_units::name;
 
 use crate::error::{ErrorCaching, HttpError};
 use crate::request::content_request::{RequestTarget, UrlStyle};
 use crate::request::host::HostKind;
-use crate::request::{cid, redirect};
-
-/// The maximum number of segments in a path. Only attackers are expected to send more.
-const MAX_SEGMENTS: usize = 256;
-
-/// The characters that are escaped in a path segment: all except `pchar` of RFC 3986.
-const SEGMENT_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC
-    .remove(b'-')
-    .remove(b'.')
-    .remove(b'_')
-    .remove(b'~')
-    .remove(b'!')
-    .remove(b'$')
-    .remove(b'&')
-    .remove(b'\'')
-    .remove(b'(')
-    .remove(b')')
-    .remove(b'*')
-    .remove(b'+')
-    .remove(b',')
-    .remove(b';')
-    .remove(b'=')
-    .remove(b':')
-    .remove(b'@');
+use crate::request::redirect;
 
 /// The characters that are escaped in `Ipfs-Uri`: all except `unreserved` of RFC 3986.
 const URI_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
@@ -43,78 +17,12 @@ const URI_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remov
 /// headers.
 const MAX_URI: usize = 8 << 10;
 
-/// The decoded path of a URL.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct DecodedPath {
-    /// The segments, without empty ones.
-    pub(crate) segments: Vec<String>,
-    pub(crate) has_trailing_slash: bool,
-}
-
 /// The resource that a URL path refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PathTarget {
     Content(RequestTarget),
     /// The gateway's start page.
     StartPage,
-}
-
-/// Splits the path of a URL into segments and decodes them.
-///
-/// # Errors
-/// The path contains an invalid escape, a segment `.` or `..`, a NUL character or too many segments.
-pub(crate) fn decode_path(raw_path: &str) -> Result<DecodedPath, HttpError> {
-    let mut segments = Vec::new();
-    for piece in raw_path.split('/').filter(|piece| !piece.is_empty()) {
-        if segments.len() == MAX_SEGMENTS {
-            let message = format!("the path has more than {MAX_SEGMENTS} segments");
-            return Err(HttpError::bad_request(message));
-        }
-        segments.push(decode_segment(piece)?);
-    }
-    Ok(DecodedPath { segments, has_trailing_slash: raw_path.ends_with('/') })
-}
-
-/// Decodes one path segment.
-fn decode_segment(piece: &str) -> Result<String, HttpError> {
-    if !has_valid_escapes(piece) {
-        return Err(HttpError::bad_request("the path has a % without two hexadecimal digits"));
-    }
-    let bytes: Vec<u8> = percent_decode_str(piece).collect();
-    match name::to_text(&bytes).as_ref() {
-        "." | ".." => Err(HttpError::bad_request("the path has a segment . or ..").with_hint(
-            "clients resolve dot segments before they send a request; with curl, leave out --path-as-is",
-        )),
-        text if text.contains('\0') => Err(HttpError::bad_request("the path has a NUL character")),
-        text => Ok(text.to_owned()),
-    }
-}
-
-/// Returns whether every percent sign is followed by two hexadecimal digits.
-fn has_valid_escapes(piece: &str) -> bool {
-    piece.split('%').skip(1).all(|rest| {
-        let mut digits = rest.bytes();
-        let is_hex = |byte: Option<u8>| byte.is_some_and(|byte| byte.is_ascii_hexdigit());
-        is_hex(digits.next()) && is_hex(digits.next())
-    })
-}
-
-/// Percent-encodes a file name, so that it is one segment of a URL path.
-pub(crate) fn encode_segment(name: &str) -> String {
-    percent_encode(&name::to_bytes(name), SEGMENT_ESCAPES).to_string()
-}
-
-/// Encodes names as an absolute path. The result is safe in a header.
-pub(crate) fn encode_path<'a>(names: impl IntoIterator<Item = &'a str>, has_trailing_slash: bool) -> String {
-    let mut path = String::new();
-    for name in names {
-        path.push('/');
-        path.extend(percent_encode(&name::to_bytes(name), SEGMENT_ESCAPES));
-    }
-    if has_trailing_slash || path.is_empty() {
-        path.push('/');
-    }
-    path
 }
 
 /// Returns the resource that a path on a host refers to.
@@ -127,10 +35,10 @@ pub(crate) fn resolve(
     raw_path: &str,
     query: Option<&str>,
 ) -> Result<PathTarget, HttpError> {
-    let DecodedPath { mut segments, has_trailing_slash } = path;
+    let DecodedPath { mut segments, has_trailing_slash, .. } = path;
     let (root_text, url_style) = match host {
         HostKind::IpfsSubdomain { cid } => (cid.clone(), UrlStyle::Subdomain),
-        HostKind::IpnsSubdomain { name } => return Err(ipns_error(cid::is_ipns_label(name), name)),
+        HostKind::IpnsSubdomain { name } => return Err(ipns_error(is_ipns_label(name), name)),
         HostKind::Gateway => match segments.first().map(String::as_str) {
             None => return Ok(PathTarget::StartPage),
             Some("ipns") => return Err(ipns_path_error(&segments)),
@@ -150,10 +58,10 @@ pub(crate) fn resolve(
             Some(_) => (segments.remove(0), UrlStyle::Short),
         },
     };
-    let root = match (cid::parse_any_base(&root_text), url_style) {
+    let root = match (parse_any_base(&root_text), url_style) {
         (Ok(root), _) => root,
         // Host names are case-insensitive, so a client may have changed the case of the CID.
-        (Err(why), UrlStyle::Subdomain) => cid::parse_any_base(&root_text.to_ascii_lowercase())
+        (Err(why), UrlStyle::Subdomain) => parse_any_base(&root_text.to_ascii_lowercase())
             .map_err(|_| invalid_root_error(&root_text, &segments, &why))?,
         (Err(_), UrlStyle::Short) if !looks_like_cid(&root_text) => return Err(not_found_error()),
         (Err(why), UrlStyle::Path | UrlStyle::Short) => {
@@ -180,8 +88,8 @@ fn encode_segments(names: Option<&[String]>, has_trailing_slash: bool) -> String
 fn has_double_namespace(segments: &[String]) -> bool {
     let name = segments.get(2).map(String::as_str).unwrap_or_default();
     match segments.get(1).map(String::as_str) {
-        Some("ipfs") => cid::parse_any_base(name).is_ok(),
-        Some("ipns") => cid::is_ipns_name(name),
+        Some("ipfs") => parse_any_base(name).is_ok(),
+        Some("ipns") => is_ipns_name(name),
         _ => false,
     }
 }
@@ -207,7 +115,7 @@ fn not_found_error() -> HttpError {
 /// Returns the error for a path below `/ipns`.
 fn ipns_path_error(segments: &[String]) -> HttpError {
     let name = segments.get(1).map(String::as_str).unwrap_or_default();
-    ipns_error(cid::is_ipns_name(name), name)
+    ipns_error(is_ipns_name(name), name)
 }
 
 /// Returns the error for an IPNS name that is invalid, or on a node that resolves none.

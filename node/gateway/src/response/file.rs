@@ -6,10 +6,10 @@ use std::ops::Range;
 use axum::body::Body;
 use http::{HeaderValue, Response, StatusCode, header};
 use pop_dag::{Buf, Cid, unixfs};
+use pop_serving::RetrievalRequest;
 use pop_units::{ByteCount, name};
 
 use super::content_range::ContentRange;
-use crate::content::RetrievalRequest;
 use crate::content::media_type::{self, Charset};
 use crate::content::reader::ContentReader;
 use crate::content::request_blocks::RequestBlocks;

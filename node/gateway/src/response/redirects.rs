@@ -4,27 +4,18 @@
 //! The file is located in the root. It applies only to content on its own subdomain, because its rules cover a whole
 //! origin, and is read only if a path does not exist.
 
-mod rule;
-
 use std::collections::HashSet;
 
 use http::{HeaderValue, StatusCode, header};
 use pop_dag::DagScope;
-use pop_units::ByteCount;
+use pop_serving::internal::{RedirectRule, decode_path};
 
-use self::rule::RedirectRule;
 use crate::content::reader::ContentReader;
 use crate::content::resolve::{self, ContentKind};
 use crate::error::{ErrorCaching, HttpError};
 use crate::request::content_request::{ContentRequest, Format, RequestTarget};
-use crate::request::{redirect, target};
+use crate::request::redirect;
 use crate::response::body;
-
-/// The name of the file.
-pub(crate) const NAME: &str = "_redirects";
-
-/// The maximum size of a `_redirects` file according to the specification.
-const MAX_SIZE: ByteCount = ByteCount::new(64 << 10);
 
 /// Request headers that do not apply to an error page.
 pub(crate) const PRECONDITION_HEADERS: [header::HeaderName; 6] = [
@@ -55,35 +46,6 @@ pub(crate) fn is_path_not_found(error: &HttpError) -> bool {
     error.status == StatusCode::NOT_FOUND && error.caching == ErrorCaching::PathNotFound
 }
 
-/// Validates a `_redirects` file for its author. Returns a message for each rule that this gateway does not support or
-/// that never applies, or a single message if the file is invalid. Of a file larger than 64 KiB, the caller needs to pass
-/// only the first 64 KiB and one more byte.
-pub fn check_redirects_file(file: &[u8]) -> Vec<String> {
-    validate_redirects(file)
-        .unwrap_or_else(|why| vec![format!("requests for missing paths will get status 500: {why}")])
-}
-
-/// Validates a `_redirects` file. Returns a warning for each rule that is not supported or never applies. Of a file larger
-/// than 64 KiB, the caller needs to pass only the first 64 KiB and one more byte.
-///
-/// # Errors
-/// The file is invalid. The message names the file and the line.
-pub fn validate_redirects(file: &[u8]) -> Result<Vec<String>, String> {
-    let invalid = |why: String| format!("could not parse {NAME}: {why}");
-    if ByteCount::of(file) > MAX_SIZE {
-        return Err(invalid(too_large_message()));
-    }
-    let rules = RedirectRule::parse_all(file).map_err(invalid)?;
-    let fault = |(at, rule): (usize, &RedirectRule)| match rule.unsupported_reason() {
-        Some((line, why)) => Some(format!("line {line} of {NAME} is not supported: {why}")),
-        None => {
-            let (line, why) = rule.unreachable_reason(rules.get(..at)?)?;
-            Some(format!("line {line} of {NAME} has no effect: {why}"))
-        }
-    };
-    Ok(rules.iter().enumerate().filter_map(fault).collect())
-}
-
 /// Applies the first rule of the `_redirects` file that matches a missing path; `None` if no rule matches.
 ///
 /// # Errors
@@ -99,7 +61,7 @@ pub(crate) async fn find_action(
     let found = rules.iter().find_map(|rule| Some((rule, rule.match_path(segments, has_trailing_slash)?)));
     let Some((rule, placeholders)) = found else { return Ok(None) };
     if let Some((line, why)) = rule.unsupported_reason() {
-        let message = format!("line {line} of {NAME} applies to this path but is not supported: {why}");
+        let message = format!("line {line} of _redirects applies to this path but is not supported: {why}");
         return Err(HttpError::new(StatusCode::NOT_IMPLEMENTED, message));
     }
     let to = rule.expand_target(&placeholders).map_err(|why| invalid_file_error(&why))?;
@@ -108,14 +70,14 @@ pub(crate) async fn find_action(
 
 /// Reads the `_redirects` file of the content; `None` if it does not exist.
 async fn read_file(request: &ContentRequest, reader: &ContentReader) -> Result<Option<Vec<u8>>, HttpError> {
-    let segments = [request.target.split_segments().0, &[NAME.into()]].concat();
+    let segments = [request.target.split_segments().0, &[RedirectRule::FILE_NAME.into()]].concat();
     let target = RequestTarget { segments, ..request.target.clone() };
     // The retrieval for the path does not fetch this file.
     let reader = &reader.for_path(target.segments.clone(), DagScope::Entity);
     let cid = match resolve::resolve(reader, &target).await {
         Ok(found) => match found.kind {
-            ContentKind::File(size) if size > MAX_SIZE => {
-                return Err(invalid_file_error(&too_large_message()));
+            ContentKind::File(size) if size > RedirectRule::MAX_FILE => {
+                return Err(invalid_file_error(&RedirectRule::too_large_message()));
             }
             ContentKind::File(_) => found.cid,
             ContentKind::Directory
@@ -129,7 +91,8 @@ async fn read_file(request: &ContentRequest, reader: &ContentReader) -> Result<O
         Err(error) if is_path_not_found(&error) => return Ok(None),
         Err(error) => return Err(error),
     };
-    let (bytes, _) = reader.read_cached(move |blocks| body::read_head(blocks, &cid, MAX_SIZE)).await?;
+    let (bytes, _) =
+        reader.read_cached(move |blocks| body::read_head(blocks, &cid, RedirectRule::MAX_FILE)).await?;
     Ok(Some(bytes))
 }
 
@@ -140,7 +103,7 @@ fn apply_rule(request: &ContentRequest, status: StatusCode, to: &str) -> Result<
         return Ok(RedirectAction::Redirect(redirect::from_redirects_file(status, &to)));
     }
     let path = to.split(['?', '#']).next().unwrap_or_default();
-    let path = target::decode_path(path).map_err(|error| invalid_file_error(&error.message))?;
+    let path = decode_path(path).map_err(|error| invalid_file_error(&error.to_string()))?;
     let segments = [request.target.split_segments().0, &path.segments].concat();
     let mut request = request.clone();
     // With a slash, so that a directory is not redirected again.
@@ -179,14 +142,9 @@ fn merge_queries(to: &str, client_query: Option<&str>) -> String {
     format!("{path}?{}{fragment}", query.join("&"))
 }
 
-/// Returns the message for a `_redirects` file above the size limit.
-fn too_large_message() -> String {
-    format!("redirects file size cannot exceed {} bytes", MAX_SIZE.get())
-}
-
 /// Returns the error for an invalid `_redirects` file. Clients and the conformance suite depend on its wording.
 fn invalid_file_error(why: &str) -> HttpError {
-    HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("could not parse {NAME}: {why}"))
+    HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("could not parse _redirects: {why}"))
 }
 
 /// The `Content-Type` of a page that a rule serves with an error status.

@@ -21,7 +21,7 @@ impl StoredFiles for GatewayState {
 
 /// Opens the first part now, and each further one when the client has received the one before.
 async fn read_parts(state: Arc<GatewayState>, parts: Vec<StoredRange>) -> Result<Body, StoredFileError> {
-    parts.iter().try_for_each(|part| state.lists.check_block(&part.root, &[]))?;
+    parts.iter().try_for_each(|part| state.lists.check_block(&part.root, &[])).map_err(HttpError::from)?;
     let mut parts = parts.into_iter();
     let Some(first) = parts.next() else { return Ok(Body::empty()) };
     let first = open_part(Arc::clone(&state), first).await?;

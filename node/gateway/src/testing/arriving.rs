@@ -4,10 +4,11 @@ use std::sync::{Arc, Mutex, RwLock};
 
 use async_trait::async_trait;
 use pop_dag::{BlockSource, Buf, Cid, MemoryBlocks, SourceError};
+use pop_serving::{Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks};
 use pop_units::ByteCount;
 use tokio::sync::watch;
 
-use crate::content::{Content, Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks};
+use crate::content::Content;
 
 /// Content whose missing blocks arrive when the test provides them.
 pub(crate) struct ArrivingContent {

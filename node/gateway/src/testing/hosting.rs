@@ -9,10 +9,11 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, TryStreamExt};
 use http::{Request, Response};
 use pop_dag::{Buf, MemoryBlocks};
+use pop_serving::{Retrieval, RetrievalError, RetrievalRequest, SharedBlocks};
 use serde_json::{Value, json};
 
 use super::arriving::ArrivingContent;
-use crate::content::{Content, Retrieval, RetrievalError, RetrievalRequest, SharedBlocks};
+use crate::content::Content;
 use crate::hosts::{DeployBody, DeployOptions, HostError, Hosted, PurgeScope, ZoneContext, ZoneHandler};
 
 /// Content whose host `www.example` is a site or a zone, except for paths that begin with `/bafk`.

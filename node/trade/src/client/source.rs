@@ -9,10 +9,10 @@ use futures::future::select_ok;
 use multiaddr::Protocol;
 use pop_api_error::ApiError;
 use pop_exchange::deal::TransferError;
-use pop_gateway::{ContentOffer, RetrievalError};
 use pop_net::{DialError, Multiaddr};
 use pop_retrieval::{Attempt, ContentSource, FailureKind, FetchRequest, SourceFailure, SourceKind};
 use pop_rpc::ErrorCode;
+use pop_serving::{ContentOffer, RetrievalError};
 use pop_task::error_chain;
 use pop_wire::transfer::RefusalCode;
 

@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use pop_dag::Walk;
 use pop_exchange::deal::{PaymentSchedule, Provider};
-use pop_gateway::{RetrievalRequest, SharedBlocks};
 use pop_net::Stream;
+use pop_serving::{RetrievalRequest, SharedBlocks};
 use pop_units::{ByteCount, PricePerByte};
 use pop_wire::cluster::RetrievalTerms;
 use pop_wire::transfer::{DealRequest, Grant, ProviderMessage, RefusalCode};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes as Buf;
 use pop_dag::{BlockSource, Cid, Walk};
 use pop_exchange::deal::survey;
-use pop_gateway::{Retrieval, RetrievalError, RetrievalProgress, SharedBlocks};
+use pop_serving::{Retrieval, RetrievalError, RetrievalProgress, SharedBlocks};
 use pop_task::error_chain;
 use pop_units::ByteCount;
 use pop_wire::BlockHeader;

@@ -4,8 +4,8 @@ mod cluster;
 
 use pop_config::Config;
 use pop_dag::{Block, Codec, DagScope};
-use pop_gateway::{Retrieval, RetrievalError, RetrievalRequest};
 use pop_retrieval::shared::RetrievalManager;
+use pop_serving::{Retrieval, RetrievalError, RetrievalRequest};
 
 use super::*;
 

@@ -1,8 +1,8 @@
 //! The HTTP errors for failed retrievals.
 
 use http::StatusCode;
+use pop_serving::RetrievalError;
 
-use crate::content::RetrievalError;
 use crate::error::{ErrorCaching, HttpError};
 use crate::metrics::FetchOutcome;
 

@@ -3,11 +3,12 @@ use std::time::Duration;
 use http::header;
 use pop_dag::unixfs::Profile;
 use pop_dag::{Block, Buf, Codec, MemoryBlocks};
+use pop_serving::ContentOffer;
 use pop_testkit::random_bytes;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 
 use super::*;
-use crate::content::{Content, ContentOffer};
+use crate::content::Content;
 use crate::testing::arriving::ArrivingContent;
 use crate::testing::{self, FakeContent, dag, settings};
 

@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use http::StatusCode;
 use pop_dag::walk::ByteRange;
 use pop_dag::{Cid, DagScope};
+use pop_serving::RetrievalRequest;
+use pop_serving::internal::RedirectRule;
 use pop_units::ByteCount;
 use quick_cache::sync::Cache;
 use sha2::{Digest, Sha256};
 
-use crate::content::RetrievalRequest;
 use crate::content::reader::ContentReader;
 use crate::content::resolve::{self, ContentKind, ResolvedPath};
 use crate::error::HttpError;
@@ -96,7 +97,7 @@ impl<'a> SiteFiles<'a> {
     /// # Errors
     /// The file is on the deny list, or a block cannot be read.
     pub(super) async fn find(&self, root: Cid, path: Vec<String>) -> Result<Option<SiteFile>, HttpError> {
-        if matches!(path.as_slice(), [name] if name == HeaderRules::FILE_NAME || name == redirects::NAME)
+        if matches!(path.as_slice(), [name] if name == HeaderRules::FILE_NAME || name == RedirectRule::FILE_NAME)
             || path.first().is_some_and(|name| PRIVATE.contains(&name.as_str()))
         {
             return Ok(None);

@@ -1,11 +1,13 @@
 //! Content with a price.
 
+use pop_serving::internal::parse_any_base;
+
 use super::*;
 
 #[tokio::test]
 async fn priced_content_is_a_402_with_an_offer_for_remote_clients() {
     let SampleContent { blocks, root, .. } = sample_content();
-    let cid = crate::request::cid::parse_any_base(&root).unwrap();
+    let cid = parse_any_base(&root).unwrap();
     let mut fake = FakeContent::new(blocks);
     fake.price = Ok(Some(ContentOffer {
         root: cid,
@@ -49,7 +51,7 @@ async fn priced_content_is_a_402_with_an_offer_for_remote_clients() {
 #[tokio::test]
 async fn the_price_is_checked_before_a_retrieval() {
     let mut fake = FakeContent::new(MemoryBlocks::new());
-    let root = crate::request::cid::parse_any_base(UNAVAILABLE).unwrap();
+    let root = parse_any_base(UNAVAILABLE).unwrap();
     fake.price = Ok(Some(ContentOffer {
         root,
         size: ByteCount::new(5),

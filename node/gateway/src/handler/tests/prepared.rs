@@ -8,9 +8,10 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use http_body_util::BodyExt;
 use pop_dag::{BlockSource, Buf, SourceError};
+use pop_serving::SharedBlocks;
 
 use super::*;
-use crate::content::{Content, PriceUnknown, SharedBlocks};
+use crate::content::{Content, PriceUnknown};
 use crate::hosts::{
     FallbackRoot, Hosted, ReusableEntry, ReusableResponse, SiteVersion, ZoneContext, ZoneHandler,
 };

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use pop_dag::DagScope;
+use pop_serving::RetrievalError;
+use pop_serving::internal::parse_any_base;
 
 use super::*;
-use crate::content::{Content, RetrievalError, resolve};
+use crate::content::{Content, resolve};
 use crate::testing::arriving::ArrivingContent;
 use crate::testing::dag;
 
@@ -96,7 +98,7 @@ async fn invalid_parameters_cause_no_retrieval() {
 async fn a_fallback_format_uses_the_same_retrieval() {
     let SampleContent { blocks, root, .. } = sample_content();
     let content = Arc::new(ArrivingContent::new(MemoryBlocks::new()));
-    let root_cid = crate::request::cid::parse_any_base(&root).unwrap();
+    let root_cid = parse_any_base(&root).unwrap();
     let found = resolve::resolve_in(&blocks, root_cid, &["a.txt".to_owned()]).unwrap();
     content.arrive(&root_cid, &blocks);
     content.arrive(&found.cid, &blocks);

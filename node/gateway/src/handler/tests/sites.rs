@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
+use pop_serving::RetrievalError;
+
 use super::*;
-use crate::content::RetrievalError;
 use crate::hosts::{FallbackRoot, Hosted, SiteVersion};
 use crate::testing::hosting::HostingContent;
 

@@ -1,3 +1,4 @@
+use pop_serving::internal::parse_any_base;
 use proptest::prelude::*;
 
 use super::*;
@@ -138,7 +139,7 @@ fn content_location_identifies_a_format_chosen_by_accept() {
 #[test]
 fn a_trustless_gateway_serves_only_verifiable_formats() {
     let target = |segments: &[&str]| RequestTarget {
-        root: super::super::cid::parse_any_base("bafkqaaa").unwrap(),
+        root: parse_any_base("bafkqaaa").unwrap(),
         root_text: "bafkqaaa".into(),
         name: None,
         segments: segments.iter().map(|&name| name.to_owned()).collect(),

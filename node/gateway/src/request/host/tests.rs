@@ -1,6 +1,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use http::Request;
+use pop_serving::internal::{decode_path, parse_any_base};
 use proptest::prelude::*;
 
 use super::*;
@@ -32,7 +33,7 @@ fn redirected(host: &str, sent: &str, query: Option<&str>) -> Result<Option<Stri
     let hosts = settings().hosts;
     let host = parse_host(host);
     let kind = host_kind(&hosts, &host);
-    let PathTarget::Content(target) = target::resolve(&kind, target::decode_path(sent)?, sent, query)? else {
+    let PathTarget::Content(target) = target::resolve(&kind, decode_path(sent)?, sent, query)? else {
         panic!("{sent}")
     };
     let redirect = subdomain_redirect(&hosts, &host, &target, query)?;
@@ -201,7 +202,7 @@ fn each_root_has_one_canonical_subdomain() {
             "{host}"
         );
     }
-    let root = cid::parse_any_base(V1).unwrap();
+    let root = parse_any_base(V1).unwrap();
     for base in [pop_dag::Base::Base36Lower, pop_dag::Base::Base16Lower, pop_dag::Base::Base58Btc] {
         let host = format!("{}.ipfs.localhost:1", root.to_string_of_base(base).unwrap());
         assert_eq!(
@@ -233,9 +234,9 @@ fn a_long_root_becomes_a_base36_label() {
         [0x01, 0x72, 0x00, 0x24, 0x08, 0x01, 0x12, 0x20].into_iter().chain([7; 32]).collect();
     let root = pop_dag::Cid::try_from(digest).unwrap();
     assert!(root.to_string().len() > 63);
-    let label = cid::host_label(&root).unwrap();
+    let label = host_label(&root).unwrap();
     assert!(label.starts_with('k') && label.len() <= 63, "{label}");
-    assert_eq!(cid::parse_any_base(&label).unwrap(), root);
+    assert_eq!(parse_any_base(&label).unwrap(), root);
 }
 
 #[test]

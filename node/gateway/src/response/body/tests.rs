@@ -2,11 +2,12 @@ use http_body::Body as _;
 use http_body_util::BodyExt;
 use pop_dag::unixfs::{Chunker, ChunkingOptions, Layout, Profile};
 use pop_dag::{DagScope, MemoryBlocks};
+use pop_serving::RetrievalRequest;
 use pop_testkit::random_bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::content::{Content, RetrievalRequest};
+use crate::content::Content;
 use crate::state::GatewayState;
 use crate::testing::arriving::ArrivingContent;
 use crate::testing::dag::{self, FILE, RAW};
@@ -247,7 +248,7 @@ async fn a_failed_retrieval_is_an_error_of_the_body() {
     let body = ReadAheadBody::for_file(reader(Arc::clone(&node), root, ByteCount::MIB), root, 0..100_000)
         .await
         .unwrap();
-    node.end(Err(crate::content::RetrievalError::Rejected { why: "no".into() }));
+    node.end(Err(pop_serving::RetrievalError::Rejected { why: "no".into() }));
     assert!(body.collect().await.is_err());
 }
 

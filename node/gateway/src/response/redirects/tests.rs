@@ -3,7 +3,7 @@ use std::io::Cursor;
 use http::HeaderMap;
 use pop_dag::unixfs::{self, ChunkingOptions, Entry, Profile};
 use pop_dag::{Cid, MemoryBlocks};
-use proptest::prelude::*;
+use pop_serving::check_redirects;
 
 use super::*;
 use crate::testing::{gateway, get};
@@ -43,6 +43,7 @@ const RULES: &str = "# rules\r\n/one /one.html\r\n\r\n/two /two.html 302 # why\n
 
 #[tokio::test]
 async fn missing_paths_are_redirected_by_their_rules() {
+    assert_eq!(check_redirects(RULES.as_bytes()), Vec::<String>::new());
     let cases = [
         ("/one", 301, "/one.html"),
         ("/one/", 301, "/one.html"),
@@ -130,7 +131,7 @@ async fn an_unsupported_rule_fails_only_for_paths_that_it_matches() {
         assert!(body.contains("line 2 of _redirects") && body.contains(why), "{body}");
         assert_eq!(request(&rules, "GET", "/other").await.2, "<p>my index", "{rule}");
         assert_eq!(request(&rules, "GET", "/a%20b.txt").await.2, "text", "{rule}");
-        let messages = check_redirects_file(rules.as_bytes());
+        let messages = check_redirects(rules.as_bytes());
         assert!(
             messages.len() == 1 && messages[0].contains("line 2") && messages[0].contains(why),
             "{messages:?}"
@@ -145,31 +146,6 @@ async fn rules_are_read_as_editors_save_them() {
     assert_eq!((status, &headers["location"]), (302, &HeaderValue::from_static("/new")));
     let utf16: Vec<u8> = rules.encode_utf16().flat_map(u16::to_le_bytes).collect();
     assert_eq!(RedirectRule::parse_all(&utf16), RedirectRule::parse_all(rules.as_bytes()));
-}
-
-#[test]
-fn check_reports_rules_without_effect() {
-    let rules = "/a/:b /x\n/a/c /x\n/a/c/d /x\n/e?f /x\n/g/* /x\n/g /x\n/g/h/* /x\n";
-    let expected = [
-        "line 2 of _redirects has no effect: line 1 matches all its paths first",
-        "line 4 of _redirects has no effect: only paths are matched; write %3F and %23 for ? and # in a name",
-        "line 7 of _redirects has no effect: line 5 matches all its paths first",
-    ];
-    assert_eq!(check_redirects_file(rules.as_bytes()), expected);
-}
-
-#[test]
-fn check_reports_invalid_files() {
-    assert_eq!(check_redirects_file(RULES.as_bytes()), Vec::<String>::new());
-    for (file, why) in
-        [(&b"/a /b\n/c"[..], "line 2"), (&[b'#'; 65537], "cannot exceed 65536"), (b"/\xff /a", "UTF-8")]
-    {
-        let messages = check_redirects_file(file);
-        assert!(
-            messages.len() == 1 && messages[0].contains("500") && messages[0].contains(why),
-            "{messages:?}"
-        );
-    }
 }
 
 #[tokio::test]
@@ -202,18 +178,6 @@ async fn a_rule_with_a_missing_target_keeps_the_error() {
     for rules in ["/* /nowhere.html 200", "/* /nowhere.html 404", "/* /a/../b 200", ""] {
         let (status, _, _) = request(rules, "GET", "/absent").await;
         assert_eq!(status, if rules.contains("..") { 500 } else { 404 }, "{rules}");
-    }
-}
-
-proptest! {
-    #[test]
-    fn parsing_and_matching_never_panic(text in "(\\PC{0,20}|[/:*a-c ]{0,20}|\n){0,8}", path in "[a-c/]{0,12}") {
-        let segments = target::decode_path(&path).unwrap().segments;
-        for rule in RedirectRule::parse_all(text.as_bytes()).unwrap_or_default() {
-            if let Some(taken) = rule.match_path(&segments, false) {
-                let _ = rule.expand_target(&taken);
-            }
-        }
     }
 }
 

@@ -8,10 +8,11 @@ use async_trait::async_trait;
 use axum::body::Body;
 use http::Request;
 use pop_dag::{Block, Buf, Cid, MemoryBlocks};
+use pop_serving::SharedBlocks;
 use pop_units::ByteCount;
 use tokio::sync::Notify;
 
-use crate::content::{CompletedUpload, Content, SharedBlocks, Upload, UploadError, UploadOptions};
+use crate::content::{CompletedUpload, Content, Upload, UploadError, UploadOptions};
 use crate::settings::{GatewaySettings, UploadSettings};
 use crate::state::GatewayState;
 use crate::testing;

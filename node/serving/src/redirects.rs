@@ -4,8 +4,9 @@ use std::collections::HashSet;
 
 use http::StatusCode;
 use percent_encoding::percent_decode_str;
+use pop_units::ByteCount;
 
-use crate::request::target;
+use crate::url_path::encode_segment;
 
 /// The name of the placeholder for the segments that `*` matches.
 const SPLAT: &str = "splat";
@@ -18,13 +19,13 @@ const MAX_LENGTH: usize = 8 << 10;
 
 /// A rule of a `_redirects` file, which maps a path pattern to a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct RedirectRule {
+pub struct RedirectRule {
     /// The line number in the file, starting at 1.
     line: usize,
     from: Vec<SegmentPattern>,
     to: String,
     status: StatusCode,
-    /// The reason this gateway does not support the rule, if any.
+    /// The reason the gateway does not support the rule, if any.
     unsupported: Option<&'static str>,
     /// Whether the pattern is written with a query or a fragment, which are not part of a path.
     has_query: bool,
@@ -44,16 +45,26 @@ enum SegmentPattern {
 }
 
 /// The placeholders of a rule with their percent-encoded values for one path.
-pub(super) type Placeholders<'a> = Vec<(&'a str, String)>;
+pub type Placeholders<'a> = Vec<(&'a str, String)>;
 
 impl RedirectRule {
+    /// The name of the file.
+    pub const FILE_NAME: &str = "_redirects";
+    /// The maximum size of the file according to the specification.
+    pub const MAX_FILE: ByteCount = ByteCount::new(64 << 10);
+
+    /// Returns the message for a file above the size limit.
+    pub fn too_large_message() -> String {
+        format!("redirects file size cannot exceed {} bytes", Self::MAX_FILE.get())
+    }
+
     /// Parses a `_redirects` file.
     ///
     /// Rules that only other hosting services support are accepted, so that only requests for matching paths fail.
     ///
     /// # Errors
     /// A line is invalid. The error contains the line number and the reason.
-    pub(super) fn parse_all(file: &[u8]) -> Result<Vec<Self>, String> {
+    pub fn parse_all(file: &[u8]) -> Result<Vec<Self>, String> {
         let text = pop_text::decode(file).map_err(|error| error.to_string())?;
         let lines = pop_text::lines(&text).map(|line| (line.number(), line.content()));
         let parse = |(number, line)| Self::parse(number, line).map_err(|why| format!("line {number}: {why}"));
@@ -88,12 +99,12 @@ impl RedirectRule {
     }
 
     /// Returns the line number and the reason if the rule is not supported.
-    pub(super) fn unsupported_reason(&self) -> Option<(usize, &'static str)> {
+    pub fn unsupported_reason(&self) -> Option<(usize, &'static str)> {
         self.unsupported.map(|why| (self.line, why))
     }
 
     /// Returns the line number and the reason if no request reaches the rule, which follows the `earlier` ones.
-    pub(super) fn unreachable_reason(&self, earlier: &[Self]) -> Option<(usize, String)> {
+    fn unreachable_reason(&self, earlier: &[Self]) -> Option<(usize, String)> {
         let why = match earlier.iter().find(|rule| rule.covers(self)) {
             Some(rule) => format!("line {} matches all its paths first", rule.line),
             None if self.has_query => {
@@ -120,28 +131,26 @@ impl RedirectRule {
     }
 
     /// Returns the HTTP status of responses to requests that match the rule.
-    pub(super) const fn status(&self) -> StatusCode {
+    pub const fn status(&self) -> StatusCode {
         self.status
     }
 
     /// Matches the rule's pattern against a path and returns the values of its placeholders; `None` if it does not
     /// match.
-    pub(super) fn match_path(&self, segments: &[String], slash: bool) -> Option<Placeholders<'_>> {
+    pub fn match_path(&self, segments: &[String], slash: bool) -> Option<Placeholders<'_>> {
         let mut placeholders = Vec::new();
         let mut left = segments.iter();
         for part in &self.from {
             match part {
                 SegmentPattern::Name(name) if left.next() == Some(name) => {}
                 SegmentPattern::Name(_) => return None,
-                SegmentPattern::Any(name) => {
-                    placeholders.push((name.as_str(), target::encode_segment(left.next()?)))
-                }
+                SegmentPattern::Any(name) => placeholders.push((name.as_str(), encode_segment(left.next()?))),
                 SegmentPattern::Prefix(start) => {
                     let is_match = left.next().is_some_and(|name| name.starts_with(start));
                     return is_match.then_some(placeholders);
                 }
                 SegmentPattern::Rest => {
-                    let rest: Vec<String> = left.by_ref().map(|name| target::encode_segment(name)).collect();
+                    let rest: Vec<String> = left.by_ref().map(|name| encode_segment(name)).collect();
                     if rest.is_empty() && !slash {
                         return None;
                     }
@@ -156,7 +165,7 @@ impl RedirectRule {
     ///
     /// # Errors
     /// The target is too long.
-    pub(super) fn expand_target(&self, placeholders: &Placeholders<'_>) -> Result<String, String> {
+    pub fn expand_target(&self, placeholders: &Placeholders<'_>) -> Result<String, String> {
         let mut pieces = self.to.split(':');
         let mut target = pieces.next().unwrap_or_default().to_owned();
         for piece in pieces {
@@ -177,6 +186,35 @@ impl RedirectRule {
             Ok(target)
         }
     }
+}
+
+/// Validates a `_redirects` file for its author. Returns a message for each rule that the gateway does not support or
+/// that never applies, or a single message if the file is invalid. Of a file larger than 64 KiB, the caller needs to pass
+/// only the first 64 KiB and one more byte.
+pub fn check_redirects(file: &[u8]) -> Vec<String> {
+    validate_redirects(file)
+        .unwrap_or_else(|why| vec![format!("requests for missing paths will get status 500: {why}")])
+}
+
+/// Validates a `_redirects` file. Returns a warning for each rule that is not supported or never applies. Of a file larger
+/// than 64 KiB, the caller needs to pass only the first 64 KiB and one more byte.
+///
+/// # Errors
+/// The file is invalid. The message names the file and the line.
+pub fn validate_redirects(file: &[u8]) -> Result<Vec<String>, String> {
+    let invalid = |why: String| format!("could not parse _redirects: {why}");
+    if ByteCount::of(file) > RedirectRule::MAX_FILE {
+        return Err(invalid(RedirectRule::too_large_message()));
+    }
+    let rules = RedirectRule::parse_all(file).map_err(invalid)?;
+    let fault = |(at, rule): (usize, &RedirectRule)| match rule.unsupported_reason() {
+        Some((line, why)) => Some(format!("line {line} of _redirects is not supported: {why}")),
+        None => {
+            let (line, why) = rule.unreachable_reason(rules.get(..at)?)?;
+            Some(format!("line {line} of _redirects has no effect: {why}"))
+        }
+    };
+    Ok(rules.iter().enumerate().filter_map(fault).collect())
 }
 
 /// Returns whether a word in a `_redirects` rule is a condition, such as `Country=us` or `id=:id`, which only other
@@ -233,3 +271,6 @@ fn parse_from(text: &str) -> Result<Vec<SegmentPattern>, String> {
 fn percent_decode(text: &str) -> String {
     percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,5 +1,4 @@
 use super::*;
-use crate::request::cid;
 
 const V0: &str = "QmbWqxBEKC3P8tqsKc98xmWNzrzDtRLMiMPL8wBuTGsMnR";
 const V1: &str = "bafybeigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi";
@@ -23,8 +22,8 @@ fn lists(deny: Option<&str>, allow: Option<&str>) -> (tempfile::TempDir, Content
             path
         })
     };
-    let files = settings::ListSettings { deny: write("deny", deny), allow: write("allow", allow) };
-    (dir, ContentLists::new(&files))
+    let lists = ContentLists::new(write("deny", deny), write("allow", allow));
+    (dir, lists)
 }
 
 fn status(lists: &ContentLists, root: &Cid, path: &str) -> Option<u16> {
@@ -58,7 +57,7 @@ fn content_is_denied_by_root_and_by_path() {
         assert_eq!(status(&lists, &root(OTHER), path), expected, "{path}");
     }
     let error = lists.check(&root(OTHER), &names("a b/c")).unwrap_err();
-    assert_eq!(error.headers["link"], "<https://court.example/1>; rel=\"blocked-by\"");
+    assert_eq!(error.link.unwrap(), "<https://court.example/1>; rel=\"blocked-by\"");
     assert!(error.message.contains("deny list"));
 }
 
@@ -71,7 +70,7 @@ fn the_deny_list_applies_to_allowed_content() {
     assert_eq!(status(&lists, &root(OTHER), "pub/x"), None);
     assert_eq!(status(&lists, &root(OTHER), ""), Some(410));
     assert_eq!(status(&lists, &root("bafkqaaa"), ""), Some(410));
-    let message = lists.check(&root("bafkqaaa"), &[]).unwrap_err().message.clone();
+    let message = lists.check(&root("bafkqaaa"), &[]).unwrap_err().message;
     assert!(message.contains("allow list"), "{message}");
     // Blocks along the path do not have to be on the allow list.
     assert!(lists.check_block(&root("bafkqaaa"), &[]).is_ok());
@@ -105,8 +104,7 @@ fn an_invalid_line_is_reported_at_the_start() {
 
 #[test]
 fn a_missing_file_is_reported_at_the_start() {
-    let files = settings::ListSettings { deny: None, allow: Some("no such list".into()) };
-    let error = ContentLists::new(&files).load().unwrap_err();
+    let error = ContentLists::new(None, Some("no such list".into())).load().unwrap_err();
     assert_eq!(error.to_string(), "cannot read the list no such list");
 }
 
@@ -298,7 +296,7 @@ fn each_legal_demand_keeps_its_url_and_takes_precedence() {
     let text = format!("{V1}\n{V1}/a 451 https://a.example\n{V1}/b 451\n{V1}/c 451 https://c.example\n");
     let (_dir, lists) = lists(Some(&text), None);
     lists.load().unwrap();
-    let link = |path| lists.check(&root(V1), &names(path)).unwrap_err().headers.get("link").cloned();
+    let link = |path| lists.check(&root(V1), &names(path)).unwrap_err().link;
     assert_eq!(link("a").unwrap(), "<https://a.example>; rel=\"blocked-by\"");
     assert_eq!(link("c/d").unwrap(), "<https://c.example>; rel=\"blocked-by\"");
     assert_eq!((link("b"), status(&lists, &root(V1), "b")), (None, Some(451)));

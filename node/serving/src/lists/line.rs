@@ -8,7 +8,8 @@ use pop_text::Line;
 
 use super::row::SEPARATORS;
 use super::rules::Denial;
-use crate::request::{cid, target};
+use crate::cid;
+use crate::url_path::decode_path;
 
 /// What a line of a list says.
 #[derive(Debug)]
@@ -77,7 +78,7 @@ impl<'a> ListRule<'a> {
     /// Parses `CID`, `CID/PATH` or `/ipfs/CID/PATH`. A path covers everything below it, so a last `/*` adds nothing.
     fn parse(path: &str, denial: Denial<'a>) -> Result<Self, String> {
         let path = path.strip_suffix("/*").or_else(|| path.strip_suffix("/**")).unwrap_or(path);
-        let mut names = target::decode_path(path).map_err(|error| error.message.clone())?.segments;
+        let mut names = decode_path(path).map_err(|error| error.to_string())?.segments;
         if let [namespace, name, below @ ..] = names.as_slice()
             && namespace == "ipns"
         {

@@ -13,10 +13,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderValue, StatusCode};
 use pop_dag::Cid;
 use pop_text::internal::{FileError, ReloadPolicy, ReloadResult, ReloadingFile, error_chain};
 use pop_text::{Line, LineReader};
@@ -25,11 +24,7 @@ use pop_units::ByteCount;
 pub use self::deny_list::DenyList;
 use self::line::ListLine;
 use self::rules::{Denial, ListRules};
-use crate::error::HttpError;
-use crate::settings;
-
-/// The interval between checks for changed files. A new version takes effect after two checks.
-pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+use crate::cid;
 
 /// The maximum size of a list: about ten million lines.
 const MAX_SIZE: ByteCount = ByteCount::GIB;
@@ -69,9 +64,23 @@ impl From<FileError> for ListError {
     }
 }
 
+/// The answer to a request for content that a list excludes.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Denied {
+    /// The status that the list specifies, 410 or 451.
+    pub status: StatusCode,
+    /// The reason, for the client.
+    pub message: &'static str,
+    /// A suggestion for the client; may be empty.
+    pub hint: &'static str,
+    /// The value of `Link`, which names the party that demands the block.
+    pub link: Option<HeaderValue>,
+}
+
 /// The deny list and the allow list of a gateway.
 #[derive(Debug, Default)]
-pub(crate) struct ContentLists {
+pub struct ContentLists {
     deny: Option<ContentList>,
     allow: Option<ContentList>,
 }
@@ -95,13 +104,14 @@ enum ListKind {
 }
 
 impl ContentLists {
-    pub(crate) fn new(files: &settings::ListSettings) -> Self {
-        let list = |path: &Option<PathBuf>, kind| path.clone().map(|path| ContentList::new(path, kind));
-        Self { deny: list(&files.deny, ListKind::Deny), allow: list(&files.allow, ListKind::Allow) }
+    /// Creates the lists for these files, without loading them.
+    pub fn new(deny: Option<PathBuf>, allow: Option<PathBuf>) -> Self {
+        let list = |path: Option<PathBuf>, kind| path.map(|path| ContentList::new(path, kind));
+        Self { deny: list(deny, ListKind::Deny), allow: list(allow, ListKind::Allow) }
     }
 
     /// Returns whether neither a deny list nor an allow list is configured.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.deny.is_none() && self.allow.is_none()
     }
 
@@ -109,13 +119,13 @@ impl ContentLists {
     ///
     /// # Errors
     /// A list cannot be loaded. The gateway must not start in this case.
-    pub(crate) fn load(&self) -> Result<(), ListError> {
+    pub fn load(&self) -> Result<(), ListError> {
         self.configured_lists().try_for_each(ContentList::load)
     }
 
     /// Reloads the deny and allow lists whose files have changed. If one cannot be loaded, its previous version still applies.
     /// Blocks the thread.
-    pub(crate) fn reload_changed(&self) {
+    pub fn reload_changed(&self) {
         self.configured_lists().for_each(ContentList::reload_if_changed);
     }
 
@@ -123,7 +133,7 @@ impl ContentLists {
     ///
     /// # Errors
     /// The path is on the deny list, or there is an allow list that does not include it.
-    pub(crate) fn check(&self, root: &Cid, segments: &[String]) -> Result<(), HttpError> {
+    pub fn check(&self, root: &Cid, segments: &[String]) -> Result<(), Denied> {
         if let Some(allow) = &self.allow
             && allow.rules.load().as_ref().is_none_or(|rules| rules.find(root, segments).is_none())
         {
@@ -136,7 +146,7 @@ impl ContentLists {
     ///
     /// # Errors
     /// The block or path is on the deny list.
-    pub(crate) fn check_block(&self, block: &Cid, segments: &[String]) -> Result<(), HttpError> {
+    pub fn check_block(&self, block: &Cid, segments: &[String]) -> Result<(), Denied> {
         let Some(deny) = &self.deny else { return Ok(()) };
         // Nothing is served until the deny list is loaded.
         let rules = deny.rules.load();
@@ -150,8 +160,8 @@ impl ContentLists {
     ///
     /// # Errors
     /// The name is on the deny list.
-    pub(crate) fn check_name(&self, name: &str) -> Result<(), HttpError> {
-        let id = self.deny.as_ref().and_then(|_| super::cid::of_ipns_name(name));
+    pub fn check_name(&self, name: &str) -> Result<(), Denied> {
+        let id = self.deny.as_ref().and_then(|_| cid::of_ipns_name(name));
         id.map_or(Ok(()), |id| self.check_block(&id, &[]))
     }
 
@@ -159,18 +169,18 @@ impl ContentLists {
     ///
     /// # Errors
     /// The path, or a path below it, is on the deny list.
-    pub(crate) fn check_below(&self, block: &Cid, segments: &[String]) -> Result<(), HttpError> {
+    pub fn check_below(&self, block: &Cid, segments: &[String]) -> Result<(), Denied> {
         self.check_block(block, segments)?;
         let Some(deny) = &self.deny else { return Ok(()) };
         let rules = deny.rules.load();
         let denial = rules.as_ref().and_then(|rules| rules.find_below(block, segments));
         denial.map_or(Ok(()), |denial| {
-            Err(denial_error(denial).with_hint("The rest is available by its own paths."))
+            Err(Denied { hint: "The rest is available by its own paths.", ..denial_error(denial) })
         })
     }
 
     /// Returns a number that increases whenever a new version of a list is loaded.
-    pub(crate) fn version(&self) -> u64 {
+    pub fn version(&self) -> u64 {
         self.configured_lists().map(|list| list.version.load(Ordering::Acquire)).fold(0, u64::wrapping_add)
     }
 
@@ -288,22 +298,20 @@ fn add_line(rules: &mut ListRules, line: Line<'_>, kind: ListKind) -> Result<Opt
     Ok(doubt)
 }
 
-/// Returns the error response for denied content.
-fn denial_error(denial: Denial<'_>) -> HttpError {
+/// Returns the error for denied content.
+fn denial_error(denial: Denial<'_>) -> Denied {
     let Denial::LegalDemand(url) = denial else {
         return gone_error("this content is on the deny list of this node");
     };
     let message = "this content is on the deny list of this node because of a legal demand";
-    let error = HttpError::new(StatusCode::UNAVAILABLE_FOR_LEGAL_REASONS, message);
-    match HeaderValue::from_str(&format!("<{url}>; rel=\"blocked-by\"")) {
-        Ok(link) if !url.is_empty() => error.with_header(header::LINK, link),
-        Ok(_) | Err(_) => error,
-    }
+    let link =
+        HeaderValue::from_str(&format!("<{url}>; rel=\"blocked-by\"")).ok().filter(|_| !url.is_empty());
+    Denied { status: StatusCode::UNAVAILABLE_FOR_LEGAL_REASONS, message, hint: "", link }
 }
 
 /// Returns the error for content that may not be served (410).
-fn gone_error(message: &str) -> HttpError {
-    HttpError::new(StatusCode::GONE, message)
+fn gone_error(message: &'static str) -> Denied {
+    Denied { status: StatusCode::GONE, message, hint: "", link: None }
 }
 
 #[cfg(test)]

@@ -5,23 +5,22 @@ use std::time::Duration;
 
 use pop_dag::Cid;
 
-use super::{CHECK_INTERVAL, ContentLists, ListError};
-use crate::settings::ListSettings;
+use super::{ContentLists, ListError};
 
 /// A deny list in the format of the gateway. Without a file, it denies nothing.
 #[derive(Debug, Default)]
 pub struct DenyList(ContentLists);
 
 impl DenyList {
-    /// The interval at which to call [`Self::reload_changed`].
-    pub const CHECK_INTERVAL: Duration = CHECK_INTERVAL;
+    /// The interval at which to call [`Self::reload_changed`]. A new version takes effect after two calls.
+    pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
     /// Reads the list. Blocks the thread.
     ///
     /// # Errors
     /// The file cannot be read, or has an invalid line.
     pub fn load(file: Option<PathBuf>) -> Result<Self, ListError> {
-        let lists = ContentLists::new(&ListSettings { deny: file, allow: None });
+        let lists = ContentLists::new(file, None);
         lists.load().map(|()| Self(lists))
     }
 

@@ -2,12 +2,10 @@
 
 use pop_dag::{Base, Block, Cid, Codec};
 
-use crate::error::HttpError;
-
 /// The maximum length of a CID string, enough for a digest of 128 bytes in base 2.
 const MAX_TEXT: usize = 2048;
 /// The maximum length of a host name label in bytes (RFC 1035, section 2.3.4).
-const MAX_LABEL: usize = 63;
+pub const MAX_LABEL: usize = 63;
 /// The multicodec of IPNS keys.
 const LIBP2P_KEY: u64 = 0x72;
 
@@ -15,7 +13,7 @@ const LIBP2P_KEY: u64 = 0x72;
 ///
 /// # Errors
 /// The string is not a valid CID. The error is the reason.
-pub(crate) fn parse_any_base(text: &str) -> Result<Cid, String> {
+pub fn parse_any_base(text: &str) -> Result<Cid, String> {
     let first = text.chars().next().unwrap_or_default();
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_+=".contains(&byte));
     if text.len() > MAX_TEXT || !is_plain {
@@ -34,31 +32,14 @@ pub(crate) fn parse_any_base(text: &str) -> Result<Cid, String> {
     }
 }
 
-/// Returns the host name label for a root: its CID as version 1 in base32, or in base36 if that is too long.
-///
-/// # Errors
-/// The CID does not fit in a label.
-pub(crate) fn host_label(root: &Cid) -> Result<String, HttpError> {
-    let too_long = || {
-        HttpError::bad_request(format!("CID incompatible with DNS label length limit of {MAX_LABEL}: {root}"))
-            .with_hint("use a path on a host without subdomains: /ipfs/CID")
-    };
-    let root = root.into_v1().map_err(|_| too_long())?;
-    [Base::Base32Lower, Base::Base36Lower]
-        .into_iter()
-        .filter_map(|base| root.to_string_of_base(base).ok())
-        .find(|text| text.len() <= MAX_LABEL)
-        .ok_or_else(too_long)
-}
-
 /// Returns whether a string is a valid IPNS name: a key or a domain name.
-pub(crate) fn is_ipns_name(text: &str) -> bool {
+pub fn is_ipns_name(text: &str) -> bool {
     is_ipns_key(text) || is_domain(text)
 }
 
 /// Returns whether a string is a valid IPNS name in the form of a host name label, where dashes replace the dots of a
 /// domain.
-pub(crate) fn is_ipns_label(text: &str) -> bool {
+pub fn is_ipns_label(text: &str) -> bool {
     is_ipns_key(text) || (is_domain_label(text) && text.contains('-'))
 }
 

@@ -1,0 +1,26 @@
+//! The rules for serving content that do not depend on a server: which content a path names, whether it may leave the
+//! node, and how a request waits for missing blocks.
+//!
+//! The HTTP gateway shares them with the parts of the node that retrieve content, or send it to peers.
+
+mod cid;
+mod lists;
+mod redirects;
+mod retrieval;
+mod url_path;
+
+pub use crate::lists::{DenyList, ListError};
+pub use crate::redirects::{check_redirects, validate_redirects};
+pub use crate::retrieval::{
+    ContentOffer, Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks,
+};
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::cid::{MAX_LABEL, is_ipns_label, is_ipns_name, parse_any_base};
+    pub use crate::lists::{ContentLists, Denied};
+    pub use crate::redirects::{Placeholders, RedirectRule};
+    pub use crate::retrieval::as_text;
+    pub use crate::url_path::{DecodedPath, PathError, decode_path, encode_path, encode_segment};
+}

@@ -21,17 +21,17 @@ use http_body::Body as _;
 use self::hosted::HostRoute;
 use self::names::NameRequest;
 use self::prepared::PlainRequest;
-pub(crate) use self::prepared::PreparedResponses;
 use self::routing_api::RoutingRequest;
-pub(crate) use self::site::SiteCache;
 use crate::error::HttpError;
+use crate::extensions::Upgrade;
+use crate::headers;
 use crate::pages;
 use crate::request::content_request::UrlOrigin;
-use crate::request::{self, ParsedRequest, headers};
-use crate::server::Upgrade;
+use crate::request::host_command::HostCommand;
+use crate::request::{self, ParsedRequest};
 use crate::state::GatewayState;
 use crate::tls::Challenges;
-use crate::upload::{self, HostCommand};
+use crate::upload;
 
 /// Handles an HTTP request. Returns the response with the headers that all responses have; errors are converted to
 /// responses. Sites and zones have their own headers.

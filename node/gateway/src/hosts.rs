@@ -22,7 +22,7 @@ use rustls::pki_types::DnsName;
 use tokio::sync::watch;
 
 pub use self::header_rules::{HeaderRules, HeaderRulesError};
-use crate::content::UploadError;
+use crate::upload_sink::UploadError;
 
 /// The names of all sites and zones, in lower case. The gateway orders a certificate for each.
 pub type HostNames = watch::Receiver<BTreeSet<String>>;

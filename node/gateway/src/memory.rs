@@ -1,5 +1,8 @@
 //! Limits on memory that is shared by many requests or log entries.
 
+pub(crate) mod send_budget;
+pub(crate) mod send_buffer;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 

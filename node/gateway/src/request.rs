@@ -7,9 +7,8 @@ pub(crate) mod accept;
 pub(crate) mod client;
 pub(crate) mod conditional;
 pub(crate) mod content_request;
-pub(crate) mod headers;
 pub(crate) mod host;
-pub(crate) mod https_redirect;
+pub(crate) mod host_command;
 pub(crate) mod query;
 pub(crate) mod range;
 pub(crate) mod redirect;
@@ -22,8 +21,8 @@ use http::{HeaderMap, StatusCode};
 use pop_serving::internal::{DecodedPath, decode_path};
 
 use crate::error::HttpError;
+use crate::extensions::Upgrade;
 use crate::request::content_request::{ContentRequest, QueryParameters, RequestTarget, UrlOrigin, UrlStyle};
-use crate::server::Upgrade;
 use crate::settings::{GatewaySettings, ServedFormats};
 
 use self::accept::FormatChoice;

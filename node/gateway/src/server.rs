@@ -2,7 +2,7 @@
 //!
 //! A connection passes through `accept` (connection limits), [`metered_stream`] (byte counters and closing of the
 //! socket), TLS if it is used, and [`connection`] (HTTP, request limits). Each request is passed to a
-//! [`RequestHandler`]; [`response_body`] counts the bytes that are sent, and [`request_record`] reports the request to
+//! [`RequestHandler`]; [`response_body`] counts the bytes that are sent, and `request_record` reports the request to
 //! the access log and the metrics. No request waits for the log.
 
 mod accept;
@@ -13,7 +13,6 @@ mod http2_streams;
 mod metered_stream;
 mod request_body;
 mod request_id;
-mod request_record;
 mod response_body;
 #[cfg(test)]
 mod tests;
@@ -28,7 +27,6 @@ use axum::body::Body;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{HeaderMap, Request, Response};
-use pop_dag::Cid;
 use pop_serving::internal::ContentLists;
 use pop_serving::{DenyList, ListError};
 use tokio::net::TcpListener;
@@ -36,50 +34,26 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::admission::tokens::UploadTokens;
 use crate::content::{Content, UpgradedStream};
 use crate::error::HttpError;
 use crate::handler;
+use crate::headers;
+use crate::https_redirect::HttpsRedirect;
 use crate::metrics::GatewayMetrics;
-use crate::request::{self, headers, host};
+use crate::request::host;
 use crate::server::access_log::AccessLogger;
 use crate::server::client_limits::ClientLimits;
+use crate::server::metered_stream::request_record::RequestLog;
 use crate::server::request_id::RequestIds;
-use crate::server::request_record::RequestLog;
 use crate::settings::{AcmeOptions, GatewaySettings, Limits};
 use crate::state::GatewayState;
 use crate::tls::{self, Acceptor, CertificateRenewal, Certificates, TlsError};
-use crate::upload::UploadTokens;
 
 pub(crate) use crate::server::accept::listen;
 
 /// The time limit for closing connections after they are aborted.
 const ABORT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A request extension with the transport of the request. If it is absent, the request arrived over plain HTTP.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct RequestTransport {
-    /// Whether the request arrived over TLS.
-    pub(crate) is_tls: bool,
-}
-
-/// What a connection carries after an HTTP upgrade. As an extension of a request, it means that the client asks for this
-/// upgrade and the connection supports it. As an extension of the response, it means that the connection is upgraded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Upgrade {
-    /// Ordinary requests, in a `CONNECT` tunnel to this gateway itself.
-    Tunnel,
-    /// The protocols between nodes, over WebSocket.
-    WebSocket,
-}
-
-/// A response extension with the root CID of the content in the body. The bytes sent are counted for this root.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ServedRoot(pub(crate) Cid);
-
-/// A response extension that exempts the body from the time limit for a whole response. A stalled client is still
-/// disconnected.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct NoTimeLimit;
 
 /// An error that prevents the gateway from starting.
 #[derive(Debug, thiserror::Error)]
@@ -172,9 +146,7 @@ impl GatewayServer {
                     renewal.follow_hosts(names);
                 }
                 gateway.challenges = acceptor.challenges();
-                gateway.https_redirect = tls
-                    .redirect
-                    .map(|port| request::https_redirect::HttpsRedirect::new(acceptor.clone(), port));
+                gateway.https_redirect = tls.redirect.map(|port| HttpsRedirect::new(acceptor.clone(), port));
                 Some(TlsListener { listener: accept::listen(tls.listen)?, acceptor, renewal })
             }
             None => None,

@@ -4,17 +4,18 @@ use std::sync::Arc;
 
 use pop_serving::internal::ContentLists;
 
+use crate::admission::UploadLimiter;
 use crate::content::Content;
 use crate::content::cache::ContentCache;
 use crate::content::read_pool::ReadPool;
+use crate::content::site_cache::SiteCache;
 use crate::content::traversal::TraversalLimits;
-use crate::handler::{PreparedResponses, SiteCache};
+use crate::https_redirect::HttpsRedirect;
+use crate::memory::send_budget::SendBudget;
 use crate::metrics::GatewayMetrics;
-use crate::request::https_redirect::HttpsRedirect;
-use crate::response::body::SendBudget;
+use crate::prepared::PreparedResponses;
 use crate::settings::GatewaySettings;
 use crate::tls::Challenges;
-use crate::upload::UploadLimiter;
 
 /// The settings, metrics, caches and limits that all requests to the gateway share.
 pub(crate) struct GatewayState {

@@ -14,9 +14,9 @@ use http::{HeaderMap, Request, Response, StatusCode};
 use pop_dag::{Cid, MemoryBlocks};
 use pop_serving::{ContentOffer, SharedBlocks};
 
-use crate::content::reader::ContentReader;
 use crate::content::{Content, ContentGuard, PriceUnknown};
-use crate::server::RequestTransport;
+use crate::extensions::RequestTransport;
+use crate::reader::ContentReader;
 use crate::settings::{GatewaySettings, Limits, ListSettings, ServedFormats};
 use crate::state::GatewayState;
 

@@ -6,15 +6,12 @@
 //! quota.
 
 mod access;
-mod admission;
 mod body;
 mod file_names;
 mod headers;
 mod host_command;
 mod multipart;
 mod part_disposition;
-mod quota;
-mod tokens;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -25,19 +22,15 @@ use http::request::Parts;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use pop_units::ByteCount;
 
-pub(crate) use self::admission::UploadLimiter;
-pub(crate) use self::host_command::HostCommand;
-pub(crate) use self::tokens::UploadTokens;
-
-use self::admission::UploadPermit;
 use self::body::{BodyLimits, UploadBody};
 use self::file_names::FileNames;
 use self::headers::UploadFormat;
 use self::multipart::{MultipartError, MultipartEvent, MultipartParser};
-use self::tokens::Uploader;
-use crate::content::{CompletedUpload, Upload, UploadError};
+use crate::admission::tokens::Uploader;
+use crate::admission::{UploadLimiter, UploadPermit};
 use crate::error::HttpError;
 use crate::state::GatewayState;
+use crate::upload_sink::{CompletedUpload, Upload, UploadError};
 
 /// The response header with the root, which other gateways also use.
 const IPFS_HASH: HeaderName = HeaderName::from_static("ipfs-hash");
@@ -58,7 +51,7 @@ pub(crate) async fn respond(
     let mut body = limit_body(state, admission, head, body);
     let result = receive_upload(state, admission, head, &mut body, peer).await;
     if result.is_err() {
-        admission.discard(body);
+        body.discard_rest(admission);
     }
     state.metrics.count_upload(result.as_ref().ok().map(|(upload, _)| upload.size.get()));
     result.and_then(|(upload, is_directory)| created_response(&upload, is_directory))

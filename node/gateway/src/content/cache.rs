@@ -14,10 +14,10 @@ use quick_cache::sync::Cache;
 use quick_cache::{Equivalent, Weighter};
 
 use crate::content::media_type::DetectedType;
-use crate::content::resolve::ResolvedPath;
+use crate::content::resolved_path::ResolvedPath;
 
 /// The maximum size of a cached block. Larger blocks are rarely read, and the disk read dominates their cost.
-pub(super) const MAX_BLOCK: ByteCount = ByteCount::new(64 << 10);
+pub(crate) const MAX_BLOCK: ByteCount = ByteCount::new(64 << 10);
 /// The memory limit for cached blocks. Popular files are in the table of prepared responses.
 const BLOCK_MEMORY: ByteCount = ByteCount::new(8 << 20);
 /// The memory limit for resolved paths.

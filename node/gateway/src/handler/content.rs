@@ -8,15 +8,15 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use pop_serving::RetrievalRequest;
 
 use crate::content::PriceUnknown;
-use crate::content::reader::ContentReader;
-use crate::content::resolve::{self, ContentKind, ResolvedPath};
+use crate::content::resolved_path::{ContentKind, ResolvedPath};
 use crate::error::{ErrorCaching, HttpError};
+use crate::extensions::{SentFile, ServedRoot};
+use crate::headers;
+use crate::reader::{ContentReader, resolve};
 use crate::request::accept::{self, FormatChoice};
 use crate::request::content_request::{ContentRequest, Format, RequestTarget, UrlStyle};
-use crate::request::headers;
 use crate::response::redirects::{self, RedirectAction};
 use crate::response::{car, codec, directory, file, raw, tar};
-use crate::server::ServedRoot;
 use crate::state::GatewayState;
 
 /// The `Cache-Control` of content, which is immutable because it is addressed by CID. Other gateways use the same
@@ -83,7 +83,7 @@ async fn respond_in_format(
     let cache_status = if is_fetched { "pop; fwd=uri-miss; stored" } else { "pop; hit" };
     insert_header(response.headers_mut(), "cache-status", cache_status);
     if is_fetched || request.target.name.is_some() {
-        response.extensions_mut().remove::<file::SentFile>();
+        response.extensions_mut().remove::<SentFile>();
     }
     if let Some(status) = status {
         *response.status_mut() = status;

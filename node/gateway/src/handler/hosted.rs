@@ -8,12 +8,13 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
 
 use crate::error::HttpError;
+use crate::extensions::{NoTimeLimit, RequestTransport, Upgrade};
+use crate::headers;
 use crate::hosts::{Hosted, ZoneContext, ZoneHandler};
+use crate::request::client;
 use crate::request::host::{self, RequestHost};
-use crate::request::{client, headers};
-use crate::server::{NoTimeLimit, RequestTransport, Upgrade};
+use crate::request::host_command::HostCommand;
 use crate::state::GatewayState;
-use crate::upload::HostCommand;
 
 /// The site or zone that a request is for.
 pub(super) struct HostRoute {

@@ -13,11 +13,12 @@ use pop_dag::{Block, Codec};
 use pop_serving::internal::{DecodedPath, decode_path, encode_path};
 
 use crate::error::{ErrorCaching, HttpError};
+use crate::headers;
 use crate::names::{NameRecord, NameService};
 use crate::request::conditional::{self, PreconditionResult};
 use crate::request::content_request::{ContentRequest, NameMount, QueryParameters, RequestTarget, UrlStyle};
 use crate::request::host::{self, HostKind, RequestHost};
-use crate::request::{self, accept, client, headers, query, redirect};
+use crate::request::{self, accept, client, query, redirect};
 use crate::response::disposition::DispositionType;
 use crate::response::redirects;
 use crate::settings::ServedFormats;

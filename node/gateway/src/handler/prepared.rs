@@ -1,11 +1,9 @@
-//! Prepared responses: the finished head of a hit and the place of its body, for CIDs, sites and zones.
+//! Answering repeated hits with prepared responses, for CIDs, sites and zones.
 //!
 //! A request that was answered from a stored file leaves its response in a table, so that the next one with the same key
 //! is not parsed, resolved and formatted again. Nothing is ever removed from the table to make a change take effect.
 //! Instead, each use checks all that can have changed: see [`PreparedResponse::is_current`]. In any doubt, the request is
 //! handled in full.
-
-mod key;
 
 use std::net::IpAddr;
 use std::ops::Range;
@@ -15,93 +13,29 @@ use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body::Body as _;
-use pop_dag::{Buf, is_leaf};
+use pop_dag::Buf;
 use pop_serving::RetrievalRequest;
 use pop_units::ByteCount;
-use quick_cache::sync::{Cache, DefaultLifecycle};
-use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
-use self::key::RequestKey;
-use crate::content::reader::ContentReader;
-use crate::content::request_blocks::load_block;
-use crate::hosts::{Hosted, ReusableEntry, ReusableResponse};
-use crate::memory::MemoryBudget;
-use crate::request::client;
-use crate::request::host::{self, RequestHost};
+use crate::extensions::{NoTimeLimit, SentFile};
+use crate::hosts::{Hosted, ReusableResponse};
+use crate::prepared::key::RequestKey;
+use crate::prepared::{Preconditions, PreparedResponse};
+use crate::reader::ContentReader;
+use crate::reader::request_blocks::load_block;
 use crate::request::range::{self, RequestedRange};
-use crate::response::body;
-use crate::response::file::{self, SentFile};
-use crate::server::{NoTimeLimit, ServedRoot};
+use crate::request::{client, host};
+use crate::response::{body, file};
 use crate::state::GatewayState;
-
-/// The memory limit for the table, with the bodies in it.
-const MEMORY: ByteCount = ByteCount::new(32 << 20);
-/// The memory limit for those bodies and for the ones that have left the table, but are still being sent.
-const BODY_MEMORY: ByteCount = ByteCount::new(40 << 20);
-/// The size of the largest body that is kept in memory: one leaf.
-const MAX_BODY: ByteCount = ByteCount::MIB;
-/// The number of locks of the table. Each has its share of the memory, which must hold several large bodies.
-const SHARDS: usize = 4;
-/// The memory of an entry without its key, headers and body, in bytes. A zone's entry stays in memory with it.
-const ENTRY_OVERHEAD: usize = 1024;
-/// The memory of a header without its value, in bytes.
-const HEADER_OVERHEAD: usize = 112;
 
 /// The length of the longest header value that is copied for an entry. The longer ones are mostly the same for all.
 const MAX_PACKED: usize = 200;
-
-/// The table of prepared responses.
-pub(crate) struct PreparedResponses {
-    table: Cache<RequestKey, Arc<PreparedResponse>, EntryWeight>,
-    bodies: Arc<MemoryBudget>,
-}
 
 /// A request that may be answered from the table, or leave its response there.
 pub(super) struct PlainRequest<'a> {
     state: &'a Arc<GatewayState>,
     key: RequestKey,
     peer: IpAddr,
-}
-
-/// The state of the gateway from before a request was handled in full.
-pub(super) struct Preconditions {
-    /// The host as the client has written it, and in lower case.
-    host: RequestHost,
-    host_name: String,
-    hosted: Option<Hosted>,
-    removal_count: u64,
-    list_version: u64,
-}
-
-/// A response with status 200, or with status 206 and any range.
-struct PreparedResponse {
-    preconditions: Preconditions,
-    status: StatusCode,
-    headers: HeaderMap,
-    file: SentFile,
-    /// The whole file if it is small, from the first use of the entry on.
-    data: OnceLock<Buf>,
-    served_root: Option<ServedRoot>,
-    zone_entry: Option<Arc<dyn ReusableEntry>>,
-}
-
-#[derive(Clone)]
-struct EntryWeight;
-
-impl PreparedResponses {
-    pub(crate) fn new() -> Self {
-        let mut options = OptionsBuilder::new();
-        options
-            .shards(SHARDS)
-            .weight_capacity(MEMORY.get())
-            .estimated_items_capacity(MEMORY.as_usize() >> 13);
-        let options = options.build().expect("both capacities are set");
-        let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
-        Self {
-            table: Cache::with_options(options, EntryWeight, hasher, lifecycle),
-            bodies: MemoryBudget::new(BODY_MEMORY),
-        }
-    }
 }
 
 impl<'a> PlainRequest<'a> {
@@ -249,10 +183,6 @@ impl PreparedResponse {
         }
     }
 
-    fn fits_in_memory(&self) -> bool {
-        self.file.size <= MAX_BODY && is_leaf(&self.file.cid)
-    }
-
     /// Returns the response with a range of the file as its body, and counts the hit of a zone.
     fn to_response(&self, range: &Range<u64>, body: Body) -> Response<Body> {
         let (mut response, length) = (Response::new(body), range.end.saturating_sub(range.start));
@@ -270,15 +200,6 @@ impl PreparedResponse {
             response.extensions_mut().insert(NoTimeLimit);
         }
         response
-    }
-}
-
-impl Weighter<RequestKey, Arc<PreparedResponse>> for EntryWeight {
-    fn weight(&self, key: &RequestKey, prepared: &Arc<PreparedResponse>) -> u64 {
-        let headers: usize = prepared.headers.values().map(|value| value.len() + HEADER_OVERHEAD).sum();
-        let path = size_of_val(prepared.file.path.as_slice()) * 2;
-        let body = if prepared.fits_in_memory() { prepared.file.size.as_usize() } else { 0 };
-        u64::try_from(ENTRY_OVERHEAD + key.memory() + headers + path + body).unwrap_or(u64::MAX)
     }
 }
 

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use super::names::{max_age, record_response};
 use crate::error::{ErrorCaching, HttpError};
+use crate::headers;
 use crate::names::{NameService, OwnProvider};
-use crate::request::headers;
 use crate::request::host::{self, HostKind, RequestHost};
 use crate::state::GatewayState;
 use crate::upload;

@@ -14,13 +14,14 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use pop_serving::internal::{decode_path, encode_path};
 
-pub(crate) use self::files::SiteCache;
 use self::files::{SiteFile, SiteFiles};
 use crate::error::{ErrorCaching, HttpError};
+use crate::extensions::SentFile;
+use crate::headers;
 use crate::hosts::{HeaderRules, SiteVersion};
 use crate::request::content_request::{ContentRequest, Format, QueryParameters, UrlStyle};
 use crate::request::host::{self, RequestHost};
-use crate::request::{self, headers, redirect};
+use crate::request::{self, redirect};
 use crate::response::directory::INDEX_PAGE;
 use crate::response::file::{self, FileOverrides};
 use crate::response::redirects::{self, RedirectAction};
@@ -207,7 +208,7 @@ async fn respond_with_file(
     response.headers_mut().insert("cache-status", HeaderValue::from_static(status));
     response.headers_mut().insert(header::CACHE_CONTROL, REVALIDATE);
     if !is_current || reader.has_started_retrieval() || files.has_failed() {
-        response.extensions_mut().remove::<file::SentFile>();
+        response.extensions_mut().remove::<SentFile>();
     }
     Ok((response, is_negotiated.then_some(encoding)))
 }

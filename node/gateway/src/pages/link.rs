@@ -115,7 +115,7 @@ fn is_valid_segment(name: &str) -> bool {
 }
 
 /// Encodes the value of `filename`. Non-ASCII characters are percent-encoded twice, as in Kubo and the conformance
-/// suite; [`decode_file_name`] reverses the second encoding.
+/// suite; the parser of queries reverses the second encoding.
 fn encode_file_name(name: &str) -> String {
     let mut text = String::new();
     for char in name.chars() {
@@ -129,35 +129,10 @@ fn encode_file_name(name: &str) -> String {
     text
 }
 
-/// Decodes a `filename` parameter that has already been decoded once. Only escapes of non-ASCII characters are decoded,
-/// because others may be part of the file's name.
-pub(crate) fn decode_file_name(value: &str) -> String {
-    let mut name = String::new();
-    let mut rest = value;
-    while let Some(at) = rest.find('%') {
-        let run = rest.as_bytes()[at..].chunks(3).map_while(escaped_byte).collect::<Vec<_>>();
-        let len = 3 * run.len();
-        name.push_str(&rest[..at]);
-        match std::str::from_utf8(&run) {
-            Ok(text) if len > 0 => name.push_str(text),
-            _ => name.push_str(&rest[at..at + len.max(1)]),
-        }
-        rest = &rest[at + len.max(1)..];
-    }
-    name + rest
-}
-
-/// Returns the byte that an escape such as `%C5` encodes; `None` if it is an ASCII character.
-fn escaped_byte(escape: &[u8]) -> Option<u8> {
-    let [b'%', high, low] = escape else { return None };
-    let digit = |digit: u8| char::from(digit).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
-    let byte = digit(*high)? * 16 + digit(*low)?;
-    (!byte.is_ascii()).then_some(byte)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::request::query::decode_file_name;
 
     #[test]
     fn file_names_survive_the_double_escape_of_non_ascii_characters() {

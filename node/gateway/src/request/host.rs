@@ -8,9 +8,9 @@ use pop_dag::{Base, Cid};
 use pop_serving::internal::{MAX_LABEL, encode_path};
 
 use crate::error::HttpError;
+use crate::extensions::RequestTransport;
 use crate::request::content_request::{RequestTarget, UrlOrigin, UrlStyle};
 use crate::request::redirect;
-use crate::server::RequestTransport;
 use crate::settings::GatewaySettings;
 
 /// The scheme, host and port of a request. Contains only characters that are safe in a header.

@@ -1,6 +1,5 @@
 //! Parsing of URL queries.
 
-use crate::pages::link;
 use crate::request::content_request::QueryParameters;
 
 /// Parses the known parameters of a query. If a parameter is repeated, the first value applies.
@@ -40,7 +39,7 @@ fn set_parameter(query: &mut QueryParameters, name: &str, value: &str) {
     let text = || (!value.is_empty()).then(|| value.to_owned());
     match name {
         "format" => query.format = text(),
-        "filename" => query.filename = text().as_deref().map(link::decode_file_name),
+        "filename" => query.filename = text().as_deref().map(decode_file_name),
         "download" => query.download = value == "true" || value == "1",
         "page" => query.page = value.parse().ok(),
         "dag-scope" => query.dag_scope = Some(value.to_owned()),
@@ -52,6 +51,32 @@ fn set_parameter(query: &mut QueryParameters, name: &str, value: &str) {
         "go-get" => query.go_get = value == "1",
         _ => {}
     }
+}
+
+/// Decodes a `filename` parameter that has already been decoded once. Only escapes of non-ASCII characters are decoded,
+/// because others may be part of the file's name.
+pub(crate) fn decode_file_name(value: &str) -> String {
+    let mut name = String::new();
+    let mut rest = value;
+    while let Some(at) = rest.find('%') {
+        let run = rest.as_bytes()[at..].chunks(3).map_while(escaped_byte).collect::<Vec<_>>();
+        let len = 3 * run.len();
+        name.push_str(&rest[..at]);
+        match std::str::from_utf8(&run) {
+            Ok(text) if len > 0 => name.push_str(text),
+            _ => name.push_str(&rest[at..at + len.max(1)]),
+        }
+        rest = &rest[at + len.max(1)..];
+    }
+    name + rest
+}
+
+/// Returns the byte that an escape such as `%C5` encodes; `None` if it is an ASCII character.
+fn escaped_byte(escape: &[u8]) -> Option<u8> {
+    let [b'%', high, low] = escape else { return None };
+    let digit = |digit: u8| char::from(digit).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
+    let byte = digit(*high)? * 16 + digit(*low)?;
+    (!byte.is_ascii()).then_some(byte)
 }
 
 #[cfg(test)]

@@ -2,13 +2,11 @@
 //!
 //! The connection's task reads a file that is in the page cache itself, except for long and fast downloads. Otherwise, a
 //! body reads its source in batches on the read pool. For a fast client, it reads the next batch while the previous
-//! one is being sent. For a slow client, or if the [`SendBudget`] has no free memory, batches are small and nothing is
+//! one is being sent. For a slow client, or if the send budget has no free memory, batches are small and nothing is
 //! read ahead. All data comes from verified blocks. After a failure, the body first returns the data that was already
 //! read and then an error, so that it never looks complete.
 
 mod batch;
-mod budget;
-mod buffer;
 mod file;
 
 use std::ops::Range;
@@ -26,24 +24,19 @@ use pop_dag::{BlockSource, Buf, Cid};
 use pop_units::ByteCount;
 
 pub(crate) use self::batch::BodyBatch;
-pub(crate) use self::budget::SendBudget;
-use self::buffer::SendBuffer;
 use self::file::FileSource;
 pub(crate) use self::file::read_file;
-use crate::content::reader::{ContentReader, ReadError};
-use crate::content::request_blocks::RequestBlocks;
 use crate::error::HttpError;
+use crate::memory::send_budget::{FIRST_BATCH, SLOW};
+use crate::memory::send_buffer::SendBuffer;
+use crate::reader::request_blocks::RequestBlocks;
+use crate::reader::{ContentReader, ReadError};
 use crate::state::GatewayState;
 
-/// The size of the first batch in bytes: enough for the ranges that media players request, and quick to read.
-const FIRST_BATCH: u64 = 64 << 10;
 /// The maximum size of a batch in bytes.
 const MAX_BATCH: u64 = 1 << 20;
 /// The maximum size of a batch that is read from the page cache by the connection's task, in bytes.
 const CACHED_BATCH: u64 = 256 << 10;
-/// A client that takes longer than this to receive a batch is considered slow: nothing is read ahead for it, and the
-/// buffer of a file may be dropped.
-const SLOW: Duration = Duration::from_millis(100);
 
 /// A trait for sources of the data of a response body.
 pub(crate) trait BodySource: Send + 'static {

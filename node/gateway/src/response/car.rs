@@ -13,9 +13,9 @@ use pop_dag::DagScope;
 use self::parameters::CarParameters;
 use self::write::CarSource;
 use super::body::ReadAheadBody;
-use crate::content::reader::ContentReader;
-use crate::content::resolve::{ContentKind, ResolvedPath};
+use crate::content::resolved_path::{ContentKind, ResolvedPath};
 use crate::error::HttpError;
+use crate::reader::ContentReader;
 use crate::request::content_request::{ContentRequest, RawCarParameters};
 
 /// The version of the output, which is part of the entity tag. It must change whenever the output for the same request

@@ -12,13 +12,14 @@ use pop_units::ByteCount;
 
 use super::content_range::ContentRange;
 use super::directory::redirect_to_slash;
-use crate::content::reader::ContentReader;
-use crate::content::request_blocks::load_block;
-use crate::content::resolve::{CBOR, JSON, ResolvedPath};
+use crate::content::resolved_path::ResolvedPath;
 use crate::error::HttpError;
 use crate::pages;
 use crate::pages::link::PageLinks;
 use crate::pages::value::{self, BlockInfo};
+use crate::reader::ContentReader;
+use crate::reader::request_blocks::load_block;
+use crate::reader::resolve::{CBOR, JSON};
 use crate::request::accept;
 use crate::request::content_request::{ContentRequest, Format};
 use crate::response::disposition::DispositionType;

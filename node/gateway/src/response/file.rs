@@ -6,15 +6,15 @@ use std::ops::Range;
 use axum::body::Body;
 use http::{HeaderValue, Response, StatusCode, header};
 use pop_dag::{Buf, Cid, unixfs};
-use pop_serving::RetrievalRequest;
 use pop_units::{ByteCount, name};
 
 use super::content_range::ContentRange;
 use crate::content::media_type::{self, Charset};
-use crate::content::reader::ContentReader;
-use crate::content::request_blocks::RequestBlocks;
-use crate::content::resolve::{ContentKind, ResolvedPath};
+use crate::content::resolved_path::{ContentKind, ResolvedPath};
 use crate::error::HttpError;
+use crate::extensions::SentFile;
+use crate::reader::ContentReader;
+use crate::reader::request_blocks::RequestBlocks;
 use crate::request::content_request::ContentRequest;
 use crate::response::body::{self, ReadAheadBody};
 use crate::response::disposition::DispositionType;
@@ -31,25 +31,6 @@ pub(crate) struct FileOverrides {
     pub(crate) tag: Option<Cid>,
     /// The `Content-Type`, instead of the detected one.
     pub(crate) content_type: Option<Cow<'static, str>>,
-}
-
-/// A response extension with the file in the body. It means that the same request gets the same response as long as the
-/// file and its path are stored.
-#[derive(Clone, Debug)]
-pub(crate) struct SentFile {
-    pub(crate) cid: Cid,
-    pub(crate) size: ByteCount,
-    /// The blocks at the segments of the path.
-    pub(crate) path: Vec<Cid>,
-    /// What is retrieved if a part of the file is missing; `None` for the body of a zone.
-    pub(crate) retrieval: Option<Box<RetrievalRequest>>,
-}
-
-impl SentFile {
-    /// Returns the blocks of the path and the root of the file.
-    pub(crate) fn blocks(&self) -> impl Iterator<Item = &Cid> {
-        self.path.iter().chain([&self.cid])
-    }
 }
 
 /// Responds with a file, or with the target of a symlink.

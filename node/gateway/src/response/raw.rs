@@ -4,10 +4,10 @@ use axum::body::Body;
 use http::{HeaderValue, Response, header};
 use pop_dag::{Buf, Codec};
 
-use crate::content::reader::ContentReader;
-use crate::content::request_blocks::load_block;
-use crate::content::resolve::{ContentKind, ResolvedPath};
+use crate::content::resolved_path::{ContentKind, ResolvedPath};
 use crate::error::HttpError;
+use crate::reader::ContentReader;
+use crate::reader::request_blocks::load_block;
 use crate::request::content_request::ContentRequest;
 use crate::response::disposition::DispositionType;
 

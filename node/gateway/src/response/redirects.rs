@@ -10,9 +10,9 @@ use http::{HeaderValue, StatusCode, header};
 use pop_dag::DagScope;
 use pop_serving::internal::{RedirectRule, decode_path};
 
-use crate::content::reader::ContentReader;
-use crate::content::resolve::{self, ContentKind};
+use crate::content::resolved_path::ContentKind;
 use crate::error::{ErrorCaching, HttpError};
+use crate::reader::{ContentReader, resolve};
 use crate::request::content_request::{ContentRequest, Format, RequestTarget};
 use crate::request::redirect;
 use crate::response::body;

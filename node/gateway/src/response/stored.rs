@@ -8,9 +8,9 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use http::StatusCode;
 
 use super::file;
-use crate::content::reader::ContentReader;
 use crate::error::HttpError;
 use crate::hosts::{StoredFileError, StoredFiles, StoredRange};
+use crate::reader::ContentReader;
 use crate::state::GatewayState;
 
 impl StoredFiles for GatewayState {

@@ -14,9 +14,9 @@ use http::{Response, StatusCode};
 use self::tree_walk::TreeWalk;
 use self::write::TarSource;
 use super::body::ReadAheadBody;
-use crate::content::reader::ContentReader;
-use crate::content::resolve::{ContentKind, ResolvedPath};
+use crate::content::resolved_path::{ContentKind, ResolvedPath};
 use crate::error::HttpError;
+use crate::reader::ContentReader;
 use crate::request::content_request::ContentRequest;
 
 /// Responds with a tar archive that is generated while it is sent.

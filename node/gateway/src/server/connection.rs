@@ -23,15 +23,16 @@ use tokio::time::{Interval, MissedTickBehavior, interval_at};
 use tracing::Instrument;
 
 use crate::error::HttpError;
+use crate::extensions::{NoTimeLimit, RequestTransport, Upgrade};
 use crate::metrics::{AbortReason, RejectReason};
 use crate::server::client_limits::{Rejection, RequestPermit};
 use crate::server::http2_streams::{StreamExecutor, StreamStats};
 use crate::server::metered_stream::ConnectionStats;
+use crate::server::metered_stream::request_record::{RequestHead, RequestRecord};
 use crate::server::request_id::X_REQUEST_ID;
-use crate::server::request_record::{RequestHead, RequestRecord};
 use crate::server::response_body::ResponseBody;
 use crate::server::timeouts::{ConnectionTimeouts, check_interval};
-use crate::server::{NoTimeLimit, RequestTransport, ServerState, Upgrade, request_body};
+use crate::server::{ServerState, request_body};
 use crate::settings::Limits;
 
 /// The maximum size of a request head in bytes; larger ones are rejected with status 431.

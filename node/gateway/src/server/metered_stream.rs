@@ -1,7 +1,10 @@
 //! The TCP stream of a connection. It counts the bytes read and written, and determines how the socket is closed.
 //!
 //! It is located below TLS, because a client that has stopped reading can be detected only there: hyper stops polling a
-//! body when its buffer is full, so the layers above see nothing.
+//! body when its buffer is full, so the layers above see nothing. The record of a request ends here too, when the last
+//! byte of its response is written.
+
+pub(super) mod request_record;
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -16,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use crate::metrics::AbortReason;
-use crate::server::request_record::RequestRecord;
+use crate::server::metered_stream::request_record::RequestRecord;
 use crate::server::timeouts::StatsSnapshot;
 
 /// The maximum number of responses in the write buffer of a connection. If a client pipelines requests without reading

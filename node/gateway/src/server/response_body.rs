@@ -15,7 +15,7 @@ use pop_text::internal::error_chain;
 use crate::metrics::AbortReason;
 use crate::server::http2_streams::StreamStats;
 use crate::server::metered_stream::ConnectionStats;
-use crate::server::request_record::RequestRecord;
+use crate::server::metered_stream::request_record::RequestRecord;
 
 /// The maximum number of bytes that are passed to an HTTP/2 stream at once, so that little data is buffered while the
 /// client's flow-control window is small.

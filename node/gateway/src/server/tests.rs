@@ -12,10 +12,12 @@ use std::sync::Mutex;
 use std::time::Instant;
 
 use http::{HeaderValue, StatusCode, header};
+use pop_dag::Cid;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::*;
+use crate::extensions::{RequestTransport, ServedRoot, Upgrade};
 use crate::settings::{AccessLogSettings, LogLineFormat};
 
 /// Longer than any step of a test takes, and shorter than the default timeouts.

@@ -8,7 +8,7 @@ use http::uri::Authority;
 use http::{HeaderValue, StatusCode, header};
 use pop_http_server::internal::bearer_token;
 
-use super::tokens::{Grant, UploadTokens, Uploader};
+use crate::admission::tokens::{Grant, UploadTokens, Uploader};
 use crate::error::HttpError;
 use crate::request::client;
 

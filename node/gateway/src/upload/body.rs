@@ -10,7 +10,7 @@ use http_body_util::BodyExt;
 use pop_units::ByteCount;
 use tokio::time::{sleep, timeout};
 
-use super::admission::UploadPermit;
+use crate::admission::{UploadLimiter, UploadPermit};
 use crate::error::HttpError;
 
 /// The maximum number of bytes of a rejected body that are read and discarded, so that the client can read the
@@ -71,17 +71,16 @@ impl UploadBody {
         }
     }
 
-    /// Returns a future that reads and discards the rest of a rejected body, up to a limit; `None` if this is
-    /// unnecessary.
+    /// Reads and discards the rest of a rejected body in the background, up to a limit.
     ///
     /// Closing a connection with unread input resets it, and the client might lose the response. A client that is
     /// waiting for `100 Continue` sends nothing, and reading would ask it to send the body.
-    pub(crate) fn discard_rest(self) -> Option<impl Future<Output = ()> + Send + use<>> {
+    pub(crate) fn discard_rest(self, admission: &UploadLimiter) {
         let mut body = self.body;
         if self.awaits_continue || http_body::Body::is_end_stream(&body) {
-            return None;
+            return;
         }
-        Some(async move {
+        admission.discarding.spawn(async move {
             let discard = async {
                 let mut remaining = MAX_DISCARDED;
                 while let Some(Ok(frame)) = body.frame().await {
@@ -94,7 +93,7 @@ impl UploadBody {
             };
             let (discard, end) = (pin!(discard), pin!(sleep(DISCARD_TIMEOUT)));
             futures::future::select(discard, end).await;
-        })
+        });
     }
 }
 

@@ -3,8 +3,8 @@
 use http::{HeaderMap, HeaderName, StatusCode, header};
 
 use super::multipart::MultipartParser;
-use crate::content::{DirectoryCodec, UploadOptions};
 use crate::error::HttpError;
+use crate::upload_sink::{DirectoryCodec, UploadOptions};
 
 /// The maximum number of replicas that a client can request.
 const MAX_REPLICATION: u8 = 12;

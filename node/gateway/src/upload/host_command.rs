@@ -8,39 +8,21 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures::{StreamExt, stream};
 use http::request::Parts;
-use http::{HeaderValue, Method, Response, StatusCode, header};
+use http::{HeaderValue, Response, StatusCode, header};
 use pop_dag::Buf;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
 use super::access;
-use super::admission::{UploadLimiter, UploadPermit};
 use super::body::UploadBody;
-use super::tokens::{Grant, Uploader};
+use crate::admission::tokens::{Grant, Uploader};
+use crate::admission::{UploadLimiter, UploadPermit};
 use crate::error::HttpError;
 use crate::hosts::{self, DeployBody, DeployOptions, HostError, PurgeScope};
+use crate::request::host_command::HostCommand;
 use crate::state::GatewayState;
 
-/// A request for a deploy or a purge, with the name as the client wrote it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum HostCommand<'a> {
-    Deploy(&'a str),
-    Purge(&'a str),
-}
-
-impl<'a> HostCommand<'a> {
-    /// Returns the command of a request; `None` if it has another method or path. `PUT` is what `curl -T` sends.
-    pub(crate) fn from_request(head: &'a Parts) -> Option<Self> {
-        let path = head
-            .uri
-            .path()
-            .strip_prefix("/.pop/")
-            .filter(|_| matches!(head.method, Method::POST | Method::PUT))?;
-        path.strip_prefix("deploy/")
-            .map(Self::Deploy)
-            .or_else(|| path.strip_prefix("purge/").map(Self::Purge))
-    }
-
+impl HostCommand<'_> {
     /// Checks the token, runs the command and returns its result as JSON.
     pub(crate) async fn respond(
         self,
@@ -51,7 +33,7 @@ impl<'a> HostCommand<'a> {
         let admission = state.uploads.as_ref().ok_or_else(no_tokens_error)?;
         let mut body = super::limit_body(state, admission, head, body);
         let result = self.run(state, admission, head, &mut body).await;
-        admission.discard(body);
+        body.discard_rest(admission);
         let mut response = Response::new(Body::from(format!("{}\n", result?)));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));

@@ -11,7 +11,7 @@ use http_body_util::BodyExt;
 
 use self::fake::{FakeUploads, LOCALHOST, request, settings, state};
 use super::*;
-use crate::content::{DirectoryCodec, UploadOptions};
+use crate::upload_sink::{DirectoryCodec, UploadOptions};
 
 const FORM: (&str, &str) = ("content-type", "multipart/form-data; boundary=X");
 

@@ -2,7 +2,7 @@ use pop_dag::unixfs::{Profile, add_file};
 use pop_dag::{Block, BlockSource, Codec};
 
 use super::*;
-use crate::content::resolve::ContentKind;
+use crate::content::resolved_path::ContentKind;
 
 fn block(size: usize) -> Block {
     Block::of(Codec::Raw, Buf::from(vec![7; size]))

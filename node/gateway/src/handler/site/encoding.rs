@@ -4,7 +4,7 @@ use http::{HeaderMap, header};
 
 use super::files::{self, SiteFile, SiteFiles};
 use crate::content::media_type;
-use crate::request::headers;
+use crate::headers;
 
 /// The content coding of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

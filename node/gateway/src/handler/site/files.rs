@@ -9,31 +9,19 @@ use pop_dag::{Cid, DagScope};
 use pop_serving::RetrievalRequest;
 use pop_serving::internal::RedirectRule;
 use pop_units::ByteCount;
-use quick_cache::sync::Cache;
 use sha2::{Digest, Sha256};
 
-use crate::content::reader::ContentReader;
-use crate::content::resolve::{self, ContentKind, ResolvedPath};
+use crate::content::resolved_path::{ContentKind, ResolvedPath};
 use crate::error::HttpError;
+use crate::headers;
 use crate::hosts::{HeaderRules, SiteVersion};
+use crate::reader::{ContentReader, resolve};
 use crate::request::content_request::{ContentRequest, RequestTarget, UrlStyle};
-use crate::request::headers;
 use crate::response::{body, redirects};
 use crate::state::GatewayState;
 
-/// The maximum number of paths that are remembered as missing, at about 60 bytes each.
-const MAX_MISSING: usize = 1 << 15;
 /// The entries with passwords or server code for other hosts. A deploy leaves them out, but a stored version can have them.
 const PRIVATE: [&str; 2] = ["netlify.toml", "_worker.js"];
-/// The maximum number of parsed `_headers` files.
-const MAX_RULE_SETS: usize = 256;
-
-/// Facts about the roots of sites. They never become invalid, because a root never changes.
-pub(crate) struct SiteCache {
-    /// The hashes of paths without a file. Many requests try such paths: for a clean URL, or for a compressed copy.
-    missing: Cache<[u8; 32], ()>,
-    rules: Cache<Cid, Arc<HeaderRules>>,
-}
 
 /// The files of one version of a site, for one request.
 pub(super) struct SiteFiles<'a> {
@@ -50,12 +38,6 @@ pub(super) struct SiteFile {
     pub(super) path: Vec<String>,
     pub(super) resolved: ResolvedPath,
     pub(super) reader: ContentReader,
-}
-
-impl SiteCache {
-    pub(crate) fn new() -> Self {
-        Self { missing: Cache::new(MAX_MISSING), rules: Cache::new(MAX_RULE_SETS) }
-    }
 }
 
 impl<'a> SiteFiles<'a> {

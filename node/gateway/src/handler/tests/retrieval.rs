@@ -7,7 +7,8 @@ use pop_serving::RetrievalError;
 use pop_serving::internal::parse_any_base;
 
 use super::*;
-use crate::content::{Content, resolve};
+use crate::content::Content;
+use crate::reader::resolve;
 use crate::testing::arriving::ArrivingContent;
 use crate::testing::dag;
 

@@ -1,7 +1,7 @@
 //! Methods, hosts, tunnels and paths that the gateway does not serve.
 
 use super::*;
-use crate::server::RequestTransport;
+use crate::extensions::RequestTransport;
 
 #[tokio::test]
 async fn other_methods_get_a_405() {

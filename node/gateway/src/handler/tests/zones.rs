@@ -4,7 +4,7 @@ use std::num::NonZeroU16;
 
 use super::*;
 use crate::hosts::{StoredFileError, StoredFiles, StoredRange, ZoneContext};
-use crate::request::https_redirect::HttpsRedirect;
+use crate::https_redirect::HttpsRedirect;
 use crate::settings::CertificateSource;
 use crate::testing::hosting;
 use crate::tls::Acceptor;

@@ -12,8 +12,8 @@ use pop_units::ByteCount;
 
 use super::batch::BodyBatch;
 use super::{BodySource, malformed_file_error, read_error};
-use crate::content::reader::ReadError;
-use crate::content::request_blocks::RequestBlocks;
+use crate::reader::ReadError;
+use crate::reader::request_blocks::RequestBlocks;
 
 /// The maximum number of bytes that are read at once from a verified leaf, so that they stay in the CPU cache until
 /// they are sent.

@@ -8,11 +8,11 @@ use pop_dag::walk::WalkError;
 use pop_dag::{BlockSource, Cid, CodecError, DagScope, Walk, car, is_leaf};
 
 use super::CarParameters;
-use crate::content::reader::ReadError;
-use crate::content::request_blocks::RequestBlocks;
-use crate::content::resolve::ResolvedPath;
+use crate::content::resolved_path::ResolvedPath;
 use crate::content::traversal::TraversalMemory;
 use crate::error::HttpError;
+use crate::reader::ReadError;
+use crate::reader::request_blocks::RequestBlocks;
 use crate::request::content_request::ContentRequest;
 use crate::response::body::{BodyBatch, BodySource};
 

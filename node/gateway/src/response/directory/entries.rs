@@ -6,10 +6,10 @@ use pop_dag::unixfs::{DirectorySummary, Entry, ExportError, ListingCursor};
 use pop_dag::{Buf, Cid};
 use pop_units::ByteCount;
 
-use crate::content::reader::ContentReader;
-use crate::content::request_blocks::RequestBlocks;
 use crate::content::traversal::TraversalMemory;
 use crate::error::HttpError;
+use crate::reader::ContentReader;
+use crate::reader::request_blocks::RequestBlocks;
 use crate::response::body::read_error;
 
 /// The maximum number of entries in a batch, enough to make the cost of a read job negligible.

@@ -11,9 +11,9 @@ use serde::Serialize;
 
 use super::entries::{EntryBatch, ListingReader};
 use super::{body_error, check_not_modified, listing_response};
-use crate::content::reader::ContentReader;
-use crate::content::resolve::ResolvedPath;
+use crate::content::resolved_path::ResolvedPath;
 use crate::error::HttpError;
+use crate::reader::ContentReader;
 use crate::request::content_request::ContentRequest;
 use crate::response::body_of_unknown_length;
 use crate::response::disposition::DispositionType;

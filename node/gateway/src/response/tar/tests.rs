@@ -7,9 +7,9 @@ use pop_dag::unixfs::{ChunkingOptions, Profile, add_file};
 use pop_dag::{Block, Buf, Cid, Codec, MemoryBlocks};
 
 use super::tree_walk::TreeWalk;
-use crate::content::reader::ReadError;
-use crate::content::request_blocks::RequestBlocks;
 use crate::content::traversal::{TraversalLimits, TraversalMemory};
+use crate::reader::ReadError;
+use crate::reader::request_blocks::RequestBlocks;
 use crate::testing;
 
 /// Encodes a UnixFS message with a type and additional fields.

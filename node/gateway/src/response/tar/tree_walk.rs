@@ -10,10 +10,10 @@ use pop_dag::unixfs::{self, Attributes, EntryKind, ListingCursor, MAX_TREE_DEPTH
 use pop_dag::{BlockSource, Buf, Cid, SourceError, is_leaf};
 use pop_units::ByteCount;
 
-use crate::content::reader::ReadError;
-use crate::content::request_blocks::{RequestBlocks, load_block};
 use crate::content::traversal::TraversalMemory;
 use crate::error::HttpError;
+use crate::reader::ReadError;
+use crate::reader::request_blocks::{RequestBlocks, load_block};
 use crate::response::body::read_error;
 
 /// The maximum number of entries in an archive. Directories that repeatedly link to each other can form a nearly

@@ -8,9 +8,9 @@ use pop_units::ByteCount;
 
 use super::header;
 use super::tree_walk::{EntryContent, TreeWalk};
-use crate::content::reader::ReadError;
-use crate::content::request_blocks::RequestBlocks;
 use crate::error::HttpError;
+use crate::reader::ReadError;
+use crate::reader::request_blocks::RequestBlocks;
 use crate::response::body::{BodyBatch, BodySource, read_file};
 
 /// A source that generates a tar archive of a directory tree as a response body.

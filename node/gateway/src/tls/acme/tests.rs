@@ -208,7 +208,7 @@ fn only_public_authorities_cannot_certify_reserved_names() {
 
 #[tokio::test]
 async fn only_open_http_challenges_are_answered_before_the_redirect() {
-    use crate::request::https_redirect::HttpsRedirect;
+    use crate::https_redirect::HttpsRedirect;
     use crate::testing;
 
     let folder = tempfile::tempdir().unwrap();

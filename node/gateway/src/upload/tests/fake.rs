@@ -12,10 +12,11 @@ use pop_serving::SharedBlocks;
 use pop_units::ByteCount;
 use tokio::sync::Notify;
 
-use crate::content::{CompletedUpload, Content, Upload, UploadError, UploadOptions};
+use crate::content::Content;
 use crate::settings::{GatewaySettings, UploadSettings};
 use crate::state::GatewayState;
 use crate::testing;
+use crate::upload_sink::{CompletedUpload, Upload, UploadError, UploadOptions};
 
 pub(crate) const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 

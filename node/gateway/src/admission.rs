@@ -1,18 +1,19 @@
 //! Admission of uploads, with limits on concurrent uploads and on the data that each uploader may store in 24 hours.
 
+mod quota;
+pub(crate) mod tokens;
+
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use futures::FutureExt;
 use http::StatusCode;
 use pop_limiter::{KeyedLimiter, LimitReached, Permit};
 use pop_units::ByteCount;
 use tokio_util::task::TaskTracker;
 
-use super::body::UploadBody;
-use super::quota::{QuotaExceeded, UploadQuota};
-use super::tokens::{UploadTokens, Uploader};
+use self::quota::{QuotaExceeded, UploadQuota};
+use self::tokens::{UploadTokens, Uploader};
 use crate::error::HttpError;
 use crate::settings;
 
@@ -68,13 +69,6 @@ impl UploadLimiter {
             daily_limit: settings.quota,
             quotas: Mutex::default(),
             discarding: TaskTracker::new(),
-        }
-    }
-
-    /// Reads the rest of a body in the background, so that the client can read the response.
-    pub(super) fn discard(&self, body: UploadBody) {
-        if let Some(discard) = body.discard_rest() {
-            self.discarding.spawn(discard.boxed());
         }
     }
 
@@ -211,7 +205,7 @@ fn to_whole_seconds(duration: Duration) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::upload::quota::{GRANULARITY, WINDOW};
+    use crate::admission::quota::{GRANULARITY, WINDOW};
 
     fn admission(quota: Option<u64>) -> Arc<UploadLimiter> {
         let quota = quota.map(ByteCount::new);

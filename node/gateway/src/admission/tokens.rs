@@ -28,7 +28,7 @@ pub(crate) struct Uploader {
 
 /// The permission to deploy one site or to purge one zone.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Grant {
+pub(crate) enum Grant {
     Deploy(String),
     Purge(String),
 }
@@ -61,12 +61,12 @@ impl Uploader {
     }
 
     /// Returns whether the token is for uploads.
-    pub(super) fn may_upload(&self) -> bool {
+    pub(crate) fn may_upload(&self) -> bool {
         self.grants.is_empty()
     }
 
     /// Returns whether the token allows a deploy or a purge.
-    pub(super) fn has_grant(&self, grant: &Grant) -> bool {
+    pub(crate) fn has_grant(&self, grant: &Grant) -> bool {
         self.grants.contains(grant)
     }
 

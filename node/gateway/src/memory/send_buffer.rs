@@ -8,7 +8,7 @@ use pop_dag::Buf;
 use pop_units::ByteCount;
 
 /// A queue of response data that is waiting to be sent. Read jobs fill it, and the connection empties it.
-pub(super) struct SendBuffer(Mutex<BufferedData>);
+pub(crate) struct SendBuffer(Mutex<BufferedData>);
 
 /// The data and timestamps of a [`SendBuffer`], which its lock protects.
 struct BufferedData {
@@ -22,13 +22,13 @@ struct BufferedData {
 }
 
 impl SendBuffer {
-    pub(super) fn new(position: u64) -> Self {
+    pub(crate) fn new(position: u64) -> Self {
         let pieces = VecDeque::new();
         Self(Mutex::new(BufferedData { position, len: 0, pieces, changed_at: Instant::now() }))
     }
 
     /// Removes and returns the next data to send, at most `max` bytes.
-    pub(super) fn pop_frame(&self, max: usize) -> Option<Buf> {
+    pub(crate) fn pop_frame(&self, max: usize) -> Option<Buf> {
         let mut data = self.lock();
         let mut piece = data.pieces.pop_front()?;
         let frame = piece.split_to(piece.len().min(max));
@@ -44,7 +44,7 @@ impl SendBuffer {
 
     /// Appends pieces of a response body that start at the offset `position`. They are discarded if they do not follow
     /// the buffered data, which happens if that data was dropped during a read job.
-    pub(super) fn push(&self, position: u64, pieces: Vec<Buf>) {
+    pub(crate) fn push(&self, position: u64, pieces: Vec<Buf>) {
         let mut data = self.lock();
         if data.position.saturating_add(data.len) != position {
             return;
@@ -57,13 +57,13 @@ impl SendBuffer {
     }
 
     /// Returns the offset in the response body after the last piece, and the size of all pieces.
-    pub(super) fn end_and_size(&self) -> (u64, u64) {
+    pub(crate) fn end_and_size(&self) -> (u64, u64) {
         let data = self.lock();
         (data.position.saturating_add(data.len), data.len)
     }
 
     /// Drops the buffered data if no data was added or removed for longer than `limit`.
-    pub(super) fn drop_if_stalled(&self, now: Instant, limit: Duration) {
+    pub(crate) fn drop_if_stalled(&self, now: Instant, limit: Duration) {
         let mut data = self.lock();
         if now.saturating_duration_since(data.changed_at) > limit {
             data.pieces.clear();
@@ -80,8 +80,8 @@ impl SendBuffer {
 
 #[cfg(test)]
 mod tests {
-    use super::super::SendBudget;
     use super::*;
+    use crate::memory::send_budget::SendBudget;
 
     const ALL: usize = usize::MAX;
 

@@ -1,14 +1,18 @@
 //! The memory limit for data that clients have not received yet, across all response bodies.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use pop_units::ByteCount;
 
-use super::buffer::SendBuffer;
-use super::{FIRST_BATCH, SLOW};
+use super::send_buffer::SendBuffer;
 use crate::memory::{MemoryBudget, MemoryReservation};
 
+/// The size of the first batch in bytes: enough for the ranges that media players request, and quick to read.
+pub(crate) const FIRST_BATCH: u64 = 64 << 10;
+/// A client that takes longer than this to receive a batch is considered slow: nothing is read ahead for it, and the
+/// buffer of a file may be dropped.
+pub(crate) const SLOW: Duration = Duration::from_millis(100);
 /// The maximum size of a batch without a reservation.
 const UNRESERVED_BATCH: u64 = 16 << 10;
 
@@ -39,7 +43,7 @@ impl SendBudget {
 
     /// Registers a buffer whose content can be read again. The content is dropped if the client has stalled and other
     /// bodies need the memory.
-    pub(super) fn register(&self, buffer: &Arc<SendBuffer>) {
+    pub(crate) fn register(&self, buffer: &Arc<SendBuffer>) {
         let mut buffers = self.buffers.lock().unwrap_or_else(PoisonError::into_inner);
         if buffers.all.len() >= buffers.cleanup_at {
             buffers.all.retain(|buffer| buffer.strong_count() > 0);
@@ -51,7 +55,7 @@ impl SendBudget {
     /// Reserves memory for a batch of response data of `size` bytes, or for a smaller one if too little memory is free.
     /// Returns the reservation, and the size of the batch, which is at most [`UNRESERVED_BATCH`] if no memory could be
     /// reserved.
-    pub(super) fn reserve(&self, size: u64, is_droppable: bool) -> (Option<MemoryReservation>, u64) {
+    pub(crate) fn reserve(&self, size: u64, is_droppable: bool) -> (Option<MemoryReservation>, u64) {
         let unreserved = (None, size.min(UNRESERVED_BATCH));
         if !is_droppable && !self.has_capacity(size, is_droppable) {
             return unreserved;

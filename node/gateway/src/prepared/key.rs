@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use http::request::Parts;
 use http::{Method, Version};
 
+use crate::extensions::RequestTransport;
 use crate::hosts::KEYED_HEADERS;
 use crate::request::host;
-use crate::server::RequestTransport;
 use crate::settings::GatewaySettings;
 
 /// The maximum length of a key in bytes. Requests with longer URLs or headers are handled in full each time.
@@ -15,11 +15,11 @@ const MAX_LENGTH: usize = 2048;
 
 /// The key of a request. Requests with the same key differ at most in their client and in their range.
 #[derive(Debug, PartialEq, Eq, Hash)]
-pub(super) struct RequestKey(Vec<u8>);
+pub(crate) struct RequestKey(Vec<u8>);
 
 impl RequestKey {
     /// Returns the key of a request without a body; `None` if it is not a plain `GET`.
-    pub(super) fn of(settings: &GatewaySettings, head: &Parts, peer: IpAddr) -> Option<Self> {
+    pub(crate) fn of(settings: &GatewaySettings, head: &Parts, peer: IpAddr) -> Option<Self> {
         if head.method != Method::GET {
             return None;
         }
@@ -67,7 +67,7 @@ impl RequestKey {
     }
 
     /// Returns the memory of the key in bytes.
-    pub(super) const fn memory(&self) -> usize {
+    pub(crate) const fn memory(&self) -> usize {
         self.0.capacity()
     }
 }

@@ -11,12 +11,12 @@ use http::request::Parts;
 use http::{Method, StatusCode};
 
 use crate::error::HttpError;
+use crate::extensions::RequestTransport;
 use crate::request::host::{self, RequestHost};
+use crate::request::host_command::HostCommand;
 use crate::request::{client, redirect};
-use crate::server::RequestTransport;
 use crate::settings::GatewaySettings;
 use crate::tls::Acceptor;
-use crate::upload::HostCommand;
 
 /// The settings for redirects to HTTPS.
 pub(crate) struct HttpsRedirect {

@@ -11,8 +11,8 @@ use pop_dag::{Block, BlockSource, Buf, Cid, SourceError, identity_data};
 use pop_units::ByteCount;
 
 use crate::content::cache;
-use crate::content::reader::{ContentReader, ReadError};
 use crate::error::HttpError;
+use crate::reader::{ContentReader, ReadError};
 use crate::state::GatewayState;
 
 /// The number of blocks after which a read job should end, because many small blocks take a long time to read.

@@ -11,8 +11,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use pop_dag::Cid;
 use pop_units::ByteCount;
 
+use crate::extensions::ServedRoot;
 use crate::metrics::{AbortReason, GatewayMetrics};
-use crate::server::ServedRoot;
 use crate::server::access_log::{AccessLogger, LogEntry};
 use crate::server::client_limits::RequestPermit;
 use crate::server::http2_streams::StreamStats;
@@ -27,17 +27,17 @@ const MAX_LOGGED_LENGTH: usize = 2048;
 const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 
 /// A callback that receives the root of the content that was sent, the number of bytes, and the client's address.
-pub(super) type OnServed = dyn Fn(&Cid, ByteCount, IpAddr) + Send + Sync;
+pub(in crate::server) type OnServed = dyn Fn(&Cid, ByteCount, IpAddr) + Send + Sync;
 
 /// The metrics and the access log, to which finished requests are reported.
-pub(super) struct RequestLog {
-    pub(super) metrics: GatewayMetrics,
-    pub(super) log: Option<AccessLogger>,
-    pub(super) on_served: Box<OnServed>,
+pub(in crate::server) struct RequestLog {
+    pub(in crate::server) metrics: GatewayMetrics,
+    pub(in crate::server) log: Option<AccessLogger>,
+    pub(in crate::server) on_served: Box<OnServed>,
 }
 
 /// The record of a request in progress. Dropping it reports that the response was aborted.
-pub(super) struct RequestRecord {
+pub(in crate::server) struct RequestRecord {
     reporter: Arc<RequestLog>,
     connection_stats: Arc<ConnectionStats>,
     /// `None` for HTTP/1.
@@ -56,16 +56,16 @@ pub(super) struct RequestRecord {
 }
 
 /// The properties of a request that are known when its [`RequestRecord`] is created.
-pub(super) struct RequestHead<'a> {
-    pub(super) parts: &'a Parts,
-    pub(super) id: &'a HeaderValue,
-    pub(super) client: IpAddr,
-    pub(super) began: Instant,
+pub(in crate::server) struct RequestHead<'a> {
+    pub(in crate::server) parts: &'a Parts,
+    pub(in crate::server) id: &'a HeaderValue,
+    pub(in crate::server) client: IpAddr,
+    pub(in crate::server) began: Instant,
 }
 
 impl RequestRecord {
     /// Creates the record of a request.
-    pub(super) fn new(
+    pub(in crate::server) fn new(
         reporter: &Arc<RequestLog>,
         connection_stats: &Arc<ConnectionStats>,
         stream_stats: Option<Arc<StreamStats>>,
@@ -90,22 +90,22 @@ impl RequestRecord {
     }
 
     /// Stores the permit of the request, which is released when the request ends.
-    pub(super) fn set_permit(&mut self, permit: RequestPermit) {
+    pub(in crate::server) fn set_permit(&mut self, permit: RequestPermit) {
         self.permit = Some(permit);
     }
 
     /// Returns the request ID.
-    pub(super) fn id(&self) -> &str {
+    pub(in crate::server) fn id(&self) -> &str {
         self.id.to_str().unwrap_or_default()
     }
 
     /// Returns the counters of the connection on which the request arrived.
-    pub(super) fn connection_stats(&self) -> &Arc<ConnectionStats> {
+    pub(in crate::server) fn connection_stats(&self) -> &Arc<ConnectionStats> {
         &self.connection_stats
     }
 
     /// Records the head of the response.
-    pub(super) fn set_response(&mut self, response: &Response<Body>) {
+    pub(in crate::server) fn set_response(&mut self, response: &Response<Body>) {
         let elapsed = self.began.elapsed();
         self.status = Some(response.status());
         self.served_root = response.extensions().get::<ServedRoot>().map(|root| root.0);
@@ -117,23 +117,23 @@ impl RequestRecord {
     }
 
     /// Counts response bytes that were sent.
-    pub(super) fn add_sent(&mut self, size: u64) {
+    pub(in crate::server) fn add_sent(&mut self, size: u64) {
         self.sent = self.sent.saturating_add(size);
     }
 
     /// Ends the record like [`Self::end_complete`], once the whole response is written to the socket.
-    pub(super) fn end_when_written(self) {
+    pub(in crate::server) fn end_when_written(self) {
         let connection_stats = Arc::clone(&self.connection_stats);
         connection_stats.end_when_written(self);
     }
 
     /// Counts the response as complete, and writes it to the access log.
-    pub(super) fn end_complete(mut self) {
+    pub(in crate::server) fn end_complete(mut self) {
         self.report(None, "");
     }
 
     /// Ends the record of a truncated response, and marks the connection to be reset.
-    pub(super) fn abort(mut self, reason: AbortReason, details: &str) {
+    pub(in crate::server) fn abort(mut self, reason: AbortReason, details: &str) {
         self.connection_stats.set_truncated();
         self.report(Some(reason), details);
     }

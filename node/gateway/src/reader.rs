@@ -3,6 +3,8 @@
 //! A read job is a closure that reads blocks on the read pool and fails at the first missing one. It runs again when
 //! more blocks have arrived, so it must be idempotent or continue where it stopped.
 
+pub(crate) mod request_blocks;
+pub(crate) mod resolve;
 mod retrieval_error;
 
 use std::any::Any;
@@ -12,14 +14,15 @@ use std::time::Duration;
 
 use http::StatusCode;
 use pop_dag::{BlockSource, Cid, DagScope, SourceError};
+use pop_serving::internal::Denied;
 use pop_serving::{Retrieval, RetrievalError, RetrievalProgress, RetrievalRequest, SharedBlocks};
 use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::content::ContentGuard;
-use crate::content::request_blocks::{AccessError, RequestBlocks};
 use crate::error::HttpError;
 use crate::metrics::FetchOutcome;
+use crate::reader::request_blocks::{AccessError, RequestBlocks};
 use crate::state::GatewayState;
 
 /// The time limit for the response head, as a multiple of the time for one step of progress. It leaves time for a
@@ -74,6 +77,12 @@ pub(crate) enum ReadError {
 impl From<HttpError> for ReadError {
     fn from(error: HttpError) -> Self {
         Self::Failed(error)
+    }
+}
+
+impl From<Denied> for ReadError {
+    fn from(denied: Denied) -> Self {
+        Self::Failed(denied.into())
     }
 }
 
@@ -199,7 +208,7 @@ impl ContentReader {
     }
 
     /// Protects the content from eviction until the last clone is dropped. Blocks the thread.
-    pub(super) fn protect(&self) {
+    fn protect(&self) {
         // A retrieval already protects its content.
         if !self.has_started_retrieval() {
             self.0.guard.get_or_init(|| self.0.gateway.content.protect(&self.0.request.root));

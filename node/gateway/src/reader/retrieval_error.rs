@@ -22,26 +22,20 @@ pub(super) fn fetch_outcome(error: &RetrievalError) -> FetchOutcome {
         RetrievalError::TimedOut { .. } => FetchOutcome::TimedOut,
         RetrievalError::PaymentRequired(_) => FetchOutcome::TooExpensive,
         RetrievalError::Rejected { .. } => FetchOutcome::Rejected,
-        RetrievalError::StoreFull { .. } | RetrievalError::TooMany | RetrievalError::Stopped => {
-            FetchOutcome::Failed
-        }
+        _ => FetchOutcome::Failed,
     }
 }
 
 /// Returns whether the retrieval of a smaller part of the content could succeed after this error.
 pub(super) fn may_depend_on_size(error: &RetrievalError) -> bool {
-    match error {
+    matches!(
+        error,
         RetrievalError::NotFound { .. }
-        | RetrievalError::TimedOut { .. }
-        | RetrievalError::PaymentRequired(_)
-        | RetrievalError::Rejected { .. }
-        | RetrievalError::StoreFull { .. } => true,
-        RetrievalError::NotAllowed
-        | RetrievalError::Loop
-        | RetrievalError::TooMany
-        | RetrievalError::PathNotFound { .. }
-        | RetrievalError::Stopped => false,
-    }
+            | RetrievalError::TimedOut { .. }
+            | RetrievalError::PaymentRequired(_)
+            | RetrievalError::Rejected { .. }
+            | RetrievalError::StoreFull { .. }
+    )
 }
 
 /// Replaces each URL in a message for a client. Those of upstream gateways, buckets and chains can contain keys.
@@ -77,12 +71,11 @@ impl From<RetrievalError> for HttpError {
             RetrievalError::StoreFull { .. } => {
                 Self::new(StatusCode::SERVICE_UNAVAILABLE, message).with_retry_after(RETRY_LATER)
             }
-            RetrievalError::TooMany | RetrievalError::Stopped => {
-                Self::new(StatusCode::SERVICE_UNAVAILABLE, message).with_retry_after(RETRY_SOON)
-            }
             RetrievalError::PathNotFound { .. } => {
                 Self::new(StatusCode::NOT_FOUND, message).with_caching(ErrorCaching::PathNotFound)
             }
+            // The node is busy or stopping.
+            _ => Self::new(StatusCode::SERVICE_UNAVAILABLE, message).with_retry_after(RETRY_SOON),
         }
     }
 }

@@ -1,5 +1,6 @@
 use pop_dag::unixfs::{Profile, tx_root};
 use pop_dag::{Block, MemoryBlocks};
+use pop_units::ByteCount;
 
 use super::*;
 use crate::testing::dag::{self, DIRECTORY, FILE, METADATA, SYMLINK};

@@ -1,0 +1,50 @@
+//! The extensions of requests and responses, through which the server, the handler and the responses inform each other.
+
+use pop_dag::Cid;
+use pop_serving::RetrievalRequest;
+use pop_units::ByteCount;
+
+/// A request extension with the transport of the request. If it is absent, the request arrived over plain HTTP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RequestTransport {
+    /// Whether the request arrived over TLS.
+    pub(crate) is_tls: bool,
+}
+
+/// What a connection carries after an HTTP upgrade. As an extension of a request, it means that the client asks for this
+/// upgrade and the connection supports it. As an extension of the response, it means that the connection is upgraded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Upgrade {
+    /// Ordinary requests, in a `CONNECT` tunnel to this gateway itself.
+    Tunnel,
+    /// The protocols between nodes, over WebSocket.
+    WebSocket,
+}
+
+/// A response extension with the root CID of the content in the body. The bytes sent are counted for this root.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ServedRoot(pub(crate) Cid);
+
+/// A response extension that exempts the body from the time limit for a whole response. A stalled client is still
+/// disconnected.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NoTimeLimit;
+
+/// A response extension with the file in the body. It means that the same request gets the same response as long as the
+/// file and its path are stored.
+#[derive(Clone, Debug)]
+pub(crate) struct SentFile {
+    pub(crate) cid: Cid,
+    pub(crate) size: ByteCount,
+    /// The blocks at the segments of the path.
+    pub(crate) path: Vec<Cid>,
+    /// What is retrieved if a part of the file is missing; `None` for the body of a zone.
+    pub(crate) retrieval: Option<Box<RetrievalRequest>>,
+}
+
+impl SentFile {
+    /// Returns the blocks of the path and the root of the file.
+    pub(crate) fn blocks(&self) -> impl Iterator<Item = &Cid> {
+        self.path.iter().chain([&self.cid])
+    }
+}

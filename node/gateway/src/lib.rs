@@ -53,3 +53,9 @@ pub use crate::tls::{
 pub use crate::upload_sink::{
     CompletedUpload, DirectoryCodec, Upload, UploadError, UploadOptions, UploadedEntry,
 };
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::request::range::RangeSpec;
+}

@@ -76,7 +76,7 @@ fn header_value(value: String) -> HeaderValue {
 
 /// One range of a `Range` header, as the client has written it. Numbers that do not fit in 64 bits are clamped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum RangeSpec {
+pub enum RangeSpec {
     /// `first-last`, both inclusive, or `first-` for the rest.
     From(u64, Option<u64>),
     /// `-count`: the last `count` bytes.
@@ -84,6 +84,11 @@ enum RangeSpec {
 }
 
 impl RangeSpec {
+    /// Returns the range of a request; `None` if `Range` is missing or invalid, or is a list.
+    pub fn single(headers: &HeaderMap) -> Option<Self> {
+        Self::parse(range_list(headers)?)
+    }
+
     /// Parses one range; `None` if it is invalid.
     fn parse(text: &str) -> Option<Self> {
         let (from, to) = text.trim_matches([' ', '\t']).split_once('-')?;
@@ -107,21 +112,18 @@ impl RangeSpec {
     }
 }
 
-/// Returns the ranges of a request; `None` if there are none, or if they are invalid or too many.
-fn range_specs(headers: &HeaderMap) -> Option<Vec<RangeSpec>> {
+/// Returns the text after `bytes=`; `None` if `Range` is missing or repeated, or has another unit.
+fn range_list(headers: &HeaderMap) -> Option<&str> {
     let mut sent = headers.get_all(header::RANGE).iter();
     let (Some(value), None) = (sent.next(), sent.next()) else { return None };
-    parse_specs(value.to_str().ok()?)
+    let (unit, list) = value.to_str().ok()?.split_once('=')?;
+    unit.trim().eq_ignore_ascii_case("bytes").then_some(list)
 }
 
-/// Parses the value of `Range`; `None` if it is invalid or has too many ranges.
-fn parse_specs(value: &str) -> Option<Vec<RangeSpec>> {
-    let (unit, list) = value.split_once('=')?;
-    if !unit.trim().eq_ignore_ascii_case("bytes") {
-        return None;
-    }
+/// Returns the ranges of a request; `None` if there are none, or if they are invalid or too many.
+fn range_specs(headers: &HeaderMap) -> Option<Vec<RangeSpec>> {
     let mut specs = Vec::new();
-    for text in list.split(',').filter(|text| !text.trim().is_empty()) {
+    for text in range_list(headers)?.split(',').filter(|text| !text.trim().is_empty()) {
         if specs.len() == MAX_RANGES {
             return None;
         }

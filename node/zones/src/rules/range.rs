@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use http::{HeaderMap, HeaderValue, header};
+use pop_gateway::internal::RangeSpec;
 
 use super::fields;
 
@@ -29,15 +30,12 @@ pub(crate) struct ContentRange {
 impl WantedRange {
     /// Parses `Range`. Returns `None` if it is missing or invalid, or has several ranges.
     pub(crate) fn parse(request: &HeaderMap) -> Option<Self> {
-        let (unit, range) = fields::single(request, header::RANGE)?.to_str().ok()?.split_once('=')?;
-        match range.trim().split_once('-').filter(|_| unit.eq_ignore_ascii_case("bytes"))? {
-            ("", count) => Some(Self::Last(number(count)?)),
-            (first, "") => Some(Self::Between(number(first)?, u64::MAX)),
-            (first, last) => {
-                let (first, last) = (number(first)?, number(last)?);
-                (first <= last).then(|| Self::Between(first, last.saturating_add(1)))
+        Some(match RangeSpec::single(request)? {
+            RangeSpec::From(first, last) => {
+                Self::Between(first, last.map_or(u64::MAX, |last| last.saturating_add(1)))
             }
-        }
+            RangeSpec::Last(count) => Self::Last(count),
+        })
     }
 
     /// Returns the offsets in a file of `size` bytes, or `None` if none of them exists.

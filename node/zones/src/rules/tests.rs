@@ -314,6 +314,8 @@ fn ranges_are_parsed_strictly() {
         ("10-", None),
         ("4-2", None),
         ("1-2,4-5", None),
+        ("1-2,", None),
+        ("2-99999999999999999999", Some(2..10)),
     ] {
         let wanted = WantedRange::parse(&headers(&format!("range: bytes={text}")));
         assert_eq!(wanted.and_then(|wanted| wanted.within(10)), range, "{text}");

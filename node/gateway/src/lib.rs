@@ -9,6 +9,69 @@
 //! `reader` (the blocks it needs, stored or still being retrieved) and one module of `response`. The response head is
 //! sent only after the path, the root and the first needed block are verified; a later failure resets the connection,
 //! so that a client never mistakes a truncated response for a complete one.
+//!
+//! # Example
+//!
+//! A gateway for blocks in memory, on a free port:
+//!
+//! ```
+//! use std::sync::Arc;
+//! use std::time::Duration;
+//!
+//! use pop_dag::{Block, Codec, MemoryBlocks};
+//! use pop_gateway::settings::{Limits, ListSettings, ServedFormats};
+//! use pop_gateway::{Content, GatewayServer, GatewaySettings, SharedBlocks};
+//! use tokio::io::{AsyncReadExt, AsyncWriteExt};
+//! use tokio_util::sync::CancellationToken;
+//!
+//! struct OwnBlocks(SharedBlocks);
+//!
+//! impl Content for OwnBlocks {
+//!     fn blocks(&self) -> SharedBlocks {
+//!         Arc::clone(&self.0)
+//!     }
+//!
+//!     fn removal_count(&self) -> u64 {
+//!         0
+//!     }
+//! }
+//!
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let block = Block::of(Codec::Raw, "hello".into());
+//! let cid = *block.cid();
+//! let mut blocks = MemoryBlocks::new();
+//! blocks.insert(block);
+//!
+//! let settings = GatewaySettings {
+//!     listen: "127.0.0.1:0".parse()?,
+//!     serves: ServedFormats::Everything,
+//!     hosts: Vec::new(),
+//!     proxies: Vec::new(),
+//!     fetch_for: Vec::new(),
+//!     fetch_timeout: Duration::from_secs(30),
+//!     lists: ListSettings::default(),
+//!     limits: Limits::default(),
+//!     uploads: None,
+//!     access_log: None,
+//!     tls: None,
+//! };
+//! let server = GatewayServer::bind(settings, Arc::new(OwnBlocks(Arc::new(blocks)))).await?;
+//! let address = server.http_address()?;
+//! let stop = CancellationToken::new();
+//! let running = tokio::spawn(server.run(stop.clone(), Box::new(|| Duration::from_secs(5))));
+//!
+//! let mut client = tokio::net::TcpStream::connect(address).await?;
+//! client.write_all(format!("GET /ipfs/{cid} HTTP/1.0\r\n\r\n").as_bytes()).await?;
+//! let mut response = String::new();
+//! client.read_to_string(&mut response).await?;
+//! assert!(response.ends_with("\r\n\r\nhello"));
+//!
+//! stop.cancel();
+//! running.await?;
+//! # Ok(())
+//! # }
+//! ```
 
 pub mod admin;
 mod admission;

@@ -60,20 +60,6 @@ const CRATES: &[Crate] = &[
         may_use: &["pop-units", "pop-keys", "pop-ledger", "pop-payments", "pop-chain", "pop-store"],
     },
     Crate {
-        name: "pop-gateway",
-        layer: 5,
-        may_use: &[
-            "pop-http-server",
-            "pop-http-client",
-            "pop-text",
-            "pop-units",
-            "pop-limiter",
-            "pop-platform",
-            "pop-dag",
-            "pop-store",
-        ],
-    },
-    Crate {
         name: "pop-net",
         layer: 5,
         may_use: &["pop-http-client", "pop-platform", "pop-units", "pop-limiter"],
@@ -130,6 +116,7 @@ const CRATES: &[Crate] = &[
     Crate { name: "pop-config", layer: 6, may_use: &[ANY_LOWER] },
     Crate { name: "pop-api-error", layer: 6, may_use: &[ANY_LOWER] },
     Crate { name: "pop-records", layer: 6, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-serving", layer: 6, may_use: &["pop-text", "pop-units", "pop-dag", "pop-task"] },
     Crate { name: "pop-content", layer: 7, may_use: &[ANY_LOWER] },
     Crate { name: "pop-money", layer: 7, may_use: &[ANY_LOWER] },
     Crate { name: "pop-interledger", layer: 7, may_use: &[ANY_LOWER] },
@@ -141,18 +128,34 @@ const CRATES: &[Crate] = &[
     },
     Crate { name: "pop-retrieval", layer: 8, may_use: &[ANY_LOWER] },
     Crate { name: "pop-names", layer: 8, may_use: &[ANY_LOWER] },
-    Crate { name: "pop-zones", layer: 8, may_use: &[ANY_LOWER] },
     Crate { name: "pop-backup", layer: 9, may_use: &[ANY_LOWER] },
     Crate { name: "pop-trade", layer: 9, may_use: &[ANY_LOWER] },
-    Crate { name: "pop-sites", layer: 10, may_use: &[ANY_LOWER] },
     Crate { name: "pop-bitswap", layer: 10, may_use: &[ANY_LOWER] },
     Crate { name: "pop-dht", layer: 10, may_use: &[ANY_LOWER] },
-    Crate { name: "pop-history", layer: 10, may_use: &[ANY_LOWER] },
-    Crate { name: "pop-node", layer: 11, may_use: &[ANY_LOWER] },
+    // The gateway lies above the engine, so that an edit in it rebuilds only the crates after it.
+    Crate {
+        name: "pop-gateway",
+        layer: 10,
+        may_use: &[
+            "pop-http-server",
+            "pop-http-client",
+            "pop-text",
+            "pop-units",
+            "pop-limiter",
+            "pop-platform",
+            "pop-dag",
+            "pop-store",
+            "pop-serving",
+        ],
+    },
+    Crate { name: "pop-zones", layer: 11, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-sites", layer: 12, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-history", layer: 12, may_use: &[ANY_LOWER] },
+    Crate { name: "pop-node", layer: 13, may_use: &[ANY_LOWER] },
     // Tests use the simulated Filecoin node of `pop-chain`, a wallet for Interledger, and `pop-net` for IPFS peers.
     Crate {
         name: "pop",
-        layer: 12,
+        layer: 14,
         may_use: &[
             "pop-http-server",
             "pop-platform",
@@ -173,7 +176,7 @@ const CRATES: &[Crate] = &[
     },
     Crate {
         name: "pop-drivers",
-        layer: 12,
+        layer: 14,
         may_use: &[
             "pop-units",
             "pop-dag",
@@ -193,7 +196,7 @@ const CRATES: &[Crate] = &[
             "pop-testkit",
         ],
     },
-    Crate { name: "xtask", layer: 12, may_use: &[] },
+    Crate { name: "xtask", layer: 14, may_use: &[] },
 ];
 
 /// Stands for the crates that may read clocks and start tasks.
@@ -394,6 +397,19 @@ mod tests {
     fn exchange_cannot_use_rpc_and_wallet_cannot_use_wire() {
         assert_eq!(problems("pop-exchange", &[("pop-rpc", DependencyUse::Normal)]).len(), 1);
         assert_eq!(problems("pop-wallet", &[("pop-wire", DependencyUse::Normal)]).len(), 1);
+    }
+
+    #[test]
+    fn an_edit_in_the_gateway_can_rebuild_only_six_crates() {
+        let mut rebuilt = vec!["pop-gateway"];
+        // The table is sorted by layer, so one pass finds the indirect users too.
+        for user in CRATES.iter().filter(|user| user.name != "pop-gateway") {
+            if rebuilt.iter().any(|used| problems(user.name, &[(used, DependencyUse::Test)]).is_empty()) {
+                rebuilt.push(user.name);
+            }
+        }
+        assert_eq!(rebuilt, ["pop-gateway", "pop-zones", "pop-sites", "pop-history", "pop-node", "pop"]);
+        assert_eq!(problems("pop", &[("pop-gateway", DependencyUse::Normal)]).len(), 1);
     }
 
     #[test]

@@ -4,7 +4,6 @@
 //! long to wait. [`Shaper`] delays the streams and bodies that it wraps, so that all of them together stay within the configured
 //! data rates.
 
-mod allowance;
 mod client_network;
 mod concurrency;
 mod fair_queue;

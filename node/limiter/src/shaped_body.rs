@@ -6,8 +6,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes as Buf;
 use http_body::{Body, Frame, SizeHint};
 
-use crate::allowance::Allowance;
-use crate::shaper::{Meter, TransferDirection};
+use crate::shaper::{Allowance, Meter, TransferDirection};
 
 /// An HTTP body whose traffic is counted and limited by a [`crate::Shaper`].
 ///

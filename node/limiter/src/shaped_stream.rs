@@ -6,8 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use futures::{AsyncRead, AsyncWrite};
 
-use crate::allowance::Allowance;
-use crate::shaper::{Meter, TransferDirection};
+use crate::shaper::{Allowance, Meter, TransferDirection};
 
 /// A stream whose traffic is counted and limited by a [`crate::Shaper`].
 ///

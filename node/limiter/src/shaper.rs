@@ -1,5 +1,7 @@
 //! Limits on the network traffic of the whole process.
 
+mod allowance;
+
 use std::collections::HashMap;
 use std::fmt;
 use std::io;
@@ -14,7 +16,7 @@ use futures::future::{OptionFuture, poll_fn};
 use futures::task::AtomicWaker;
 use pop_units::{ByteCount, ByteRate};
 
-use crate::allowance::Allowance;
+pub(crate) use self::allowance::Allowance;
 use crate::fair_queue::{FairQueue, QueueRates};
 
 /// A traffic shaper. It delays the streams and bodies that are created with its [`Meter`]s, so that all of them
@@ -344,7 +346,7 @@ impl Meter {
     }
 
     /// Fails if the traffic cap is reached.
-    pub(crate) fn check_cap(&self) -> io::Result<()> {
+    fn check_cap(&self) -> io::Result<()> {
         match self.shaper.is_cap_reached() {
             true => Err(io::Error::new(io::ErrorKind::QuotaExceeded, TrafficCapReached)),
             false => Ok(()),
@@ -353,7 +355,7 @@ impl Meter {
 
     /// Requests permission to transfer data. The receiver gets the number of bytes that may be transferred. Returns
     /// `None` if the direction is not limited.
-    pub(crate) fn request_grant(&self, direction: TransferDirection) -> Option<oneshot::Receiver<ByteCount>> {
+    fn request_grant(&self, direction: TransferDirection) -> Option<oneshot::Receiver<ByteCount>> {
         let state = self.shaper.0.direction(direction);
         if !state.is_limited.load(Ordering::Acquire) {
             return None;
@@ -365,13 +367,13 @@ impl Meter {
     }
 
     /// Returns bytes that were granted but not transferred, so that they can be granted again.
-    pub(crate) fn refund(&self, direction: TransferDirection, size: ByteCount) {
+    fn refund(&self, direction: TransferDirection, size: ByteCount) {
         self.shaper.0.direction(direction).lock_queue().refund(self.remote.id, size);
         self.shaper.0.wake_runner();
     }
 
     /// Adds transferred bytes to the traffic counters.
-    pub(crate) fn count_bytes(&self, direction: TransferDirection, size: ByteCount) {
+    fn count_bytes(&self, direction: TransferDirection, size: ByteCount) {
         let counter = match direction {
             TransferDirection::Upload => &self.remote.sent,
             TransferDirection::Download => &self.remote.received,

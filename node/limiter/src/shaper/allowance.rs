@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use futures::channel::oneshot;
 use pop_units::ByteCount;
 
-use crate::shaper::{Meter, TransferDirection};
+use super::{Meter, TransferDirection};
 
 /// The number of bytes that a stream may still transfer in one direction before it must ask the [`crate::Shaper`]
 /// again.

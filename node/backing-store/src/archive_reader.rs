@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::Error;
 use crate::bucket::Bucket;
 use crate::index::{BlockPlace, RootIndex};
-use crate::listing::car_path;
+use crate::object_names::car_path;
 
 /// The amount that the first request reads: a small file with its directory, or one block of the default size.
 const FIRST: u64 = 1 << 20;
@@ -180,6 +180,6 @@ impl ArchiveReader {
 
     /// Returns the error for a root whose objects in the backing store are damaged.
     fn damaged(&self, reason: &str) -> Error {
-        self.bucket.damaged(&crate::listing::index_path(&self.root), reason.to_owned())
+        self.bucket.damaged(&crate::object_names::index_path(&self.root), reason.to_owned())
     }
 }

@@ -1,12 +1,13 @@
 //! The handle to a backing store.
 
+use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use object_store::path::Path;
 use parking_lot::Mutex;
-use pop_dag::{BlockSource, Cid, SourceError};
+use pop_dag::Cid;
 use pop_limiter::Shaper;
 use pop_units::ByteCount;
 use tokio::sync::Semaphore;
@@ -16,8 +17,7 @@ use crate::bucket::Bucket;
 use crate::car_planner::CarLimits;
 use crate::index::RootIndex;
 use crate::index_cache::IndexCache;
-use crate::listing::index_path;
-use crate::verification::IntactRoots;
+use crate::object_names::index_path;
 use crate::{BackingStoreUrl, Error, RequestCounts, UploadError};
 
 /// The maximum number of concurrent fetches. Each has up to 12 MiB in memory.
@@ -25,14 +25,8 @@ const MAX_FETCHES: usize = 16;
 /// The maximum size of an index: that of a root with 35 million blocks.
 const MAX_INDEX: ByteCount = ByteCount::GIB;
 
-/// A trait for sources of blocks that know the sizes of blocks without reading them.
-pub trait SizedBlocks: BlockSource + Send + Sync {
-    /// Returns the size of a block; `None` if the source does not have it.
-    ///
-    /// # Errors
-    /// The source cannot be read.
-    fn size(&self, cid: &Cid) -> Result<Option<ByteCount>, SourceError>;
-}
+/// A digest of the names, sizes and modification times of the objects of each root that was found intact.
+type IntactRoots = HashMap<Cid, u64>;
 
 /// A handle to a backing store: a bucket or folder to which nodes upload pinned content. Clones share its connections,
 /// limits and counters.
@@ -94,6 +88,27 @@ impl BackingStore {
     /// The backing store fails.
     pub async fn has(&self, root: &Cid) -> Result<bool, Error> {
         Ok(self.index(root).await?.is_some())
+    }
+
+    /// Returns an ID of the folder that was last used, or `None` for a bucket.
+    pub fn folder_id(&self) -> Option<String> {
+        self.bucket().folder()?.id.lock().clone()
+    }
+
+    /// Expects the folder with a [`Self::folder_id`] of an earlier run. Requests then fail with [`Error::Unmounted`]
+    /// while another folder without a backing store is in its place.
+    pub fn expect_folder(&self, id: String) {
+        if let Some(folder) = self.bucket().folder() {
+            *folder.id.lock() = Some(id);
+        }
+    }
+
+    /// Checks that the folder is mounted. Succeeds for a bucket, without a request. Cancel safe.
+    ///
+    /// # Errors
+    /// The folder is missing, does not respond, or another folder without a backing store is in its place.
+    pub async fn check_folder(&self) -> Result<(), Error> {
+        self.bucket().check_folder().await
     }
 
     /// Waits until no thread uses the node's local store. The caller must first end all uploads and fetches.

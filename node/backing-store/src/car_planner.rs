@@ -8,11 +8,20 @@ use std::sync::Arc;
 use pop_dag::car::{CarFrame, CarLayout, section_head};
 use pop_dag::hash::sha256;
 use pop_dag::walk::WalkSelection;
-use pop_dag::{Buf, Cid, Scope, Walk, is_leaf};
+use pop_dag::{BlockSource, Buf, Cid, Scope, SourceError, Walk, is_leaf};
 use pop_units::ByteCount;
 
+use crate::UploadError;
 use crate::index::{IndexBuilder, StoredCar};
-use crate::{SizedBlocks, UploadError};
+
+/// A trait for sources of blocks that know the sizes of blocks without reading them.
+pub trait SizedBlocks: BlockSource + Send + Sync {
+    /// Returns the size of a block; `None` if the source does not have it.
+    ///
+    /// # Errors
+    /// The source cannot be read.
+    fn size(&self, cid: &Cid) -> Result<Option<ByteCount>, SourceError>;
+}
 
 /// The size at which an upload ends one CAR and begins the next, which limits what an interruption costs, and the
 /// number of blocks.

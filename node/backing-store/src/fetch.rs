@@ -107,7 +107,7 @@ impl BackingStore {
                 match stored? {
                     None => {}
                     Some(BlockError::Mismatch { cid }) => {
-                        let path = crate::listing::cars_path(reader.root());
+                        let path = crate::object_names::cars_path(reader.root());
                         return Err(self
                             .bucket()
                             .damaged(&path, format!("wrong data for block {cid}"))

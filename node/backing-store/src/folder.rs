@@ -10,16 +10,15 @@ use std::time::UNIX_EPOCH;
 
 use parking_lot::Mutex;
 
-use crate::format::FORMAT_OBJECT;
-use crate::listing::ROOTS;
-use crate::{BackingStore, BackingStoreUrl, Error};
+use crate::object_names::{FORMAT_OBJECT, ROOTS};
+use crate::{BackingStoreUrl, Error};
 
 /// The folder of a backing store.
 #[derive(Debug)]
 pub(crate) struct MountedFolder {
     path: PathBuf,
     /// The ID of the folder that is expected at the path.
-    id: Mutex<Option<String>>,
+    pub(crate) id: Mutex<Option<String>>,
 }
 
 impl MountedFolder {
@@ -39,29 +38,6 @@ impl MountedFolder {
         }
         *self.id.lock() = Some(found);
         Ok(())
-    }
-}
-
-impl BackingStore {
-    /// Returns an ID of the folder that was last used, or `None` for a bucket.
-    pub fn folder_id(&self) -> Option<String> {
-        self.bucket().folder()?.id.lock().clone()
-    }
-
-    /// Expects the folder with a [`Self::folder_id`] of an earlier run. Requests then fail with [`Error::Unmounted`]
-    /// while another folder without a backing store is in its place.
-    pub fn expect_folder(&self, id: String) {
-        if let Some(folder) = self.bucket().folder() {
-            *folder.id.lock() = Some(id);
-        }
-    }
-
-    /// Checks that the folder is mounted. Succeeds for a bucket, without a request. Cancel safe.
-    ///
-    /// # Errors
-    /// The folder is missing, does not respond, or another folder without a backing store is in its place.
-    pub async fn check_folder(&self) -> Result<(), Error> {
-        self.bucket().check_folder().await
     }
 }
 

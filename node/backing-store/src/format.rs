@@ -5,10 +5,9 @@ use std::sync::atomic::Ordering;
 use object_store::path::Path;
 use pop_units::{ByteCount, FormatVersion};
 
+use crate::object_names::FORMAT_OBJECT;
 use crate::{BackingStore, Error};
 
-/// The name of the object with the [`FormatVersion`]. Without it, or if it is empty, the format is 1.
-pub(crate) const FORMAT_OBJECT: &str = "pop-format";
 /// The format that this program reads and writes.
 const FORMAT: u32 = 1;
 /// The maximum size of the object, which leaves space for the fields of later formats.

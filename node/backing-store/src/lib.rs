@@ -37,6 +37,7 @@ mod index;
 mod index_cache;
 mod listing;
 mod node_records;
+mod object_names;
 mod private;
 #[cfg(feature = "cloud")]
 mod region;
@@ -45,8 +46,9 @@ mod upload;
 mod url;
 mod verification;
 
-pub use self::backing_store::{BackingStore, SizedBlocks};
+pub use self::backing_store::BackingStore;
 pub use self::bucket::RequestCounts;
+pub use self::car_planner::SizedBlocks;
 pub use self::error::{Error, FetchError, UploadError};
 pub use self::fetch::{FetchedPart, StoredPart};
 pub use self::listing::{ListedRoot, Listing};

@@ -1,4 +1,4 @@
-//! The names of the objects, and the list of all roots.
+//! The list of all roots, which follows from the names of the objects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,13 +6,8 @@ use object_store::ObjectMeta;
 use object_store::path::Path;
 use pop_dag::Cid;
 
+use crate::object_names::{INDEX, PINNED_BY, RELEASED, ROOTS, root_path};
 use crate::{BackingStore, Error};
-
-pub(crate) const ROOTS: &str = "roots";
-pub(crate) const CARS: &str = "cars";
-const INDEX: &str = "index";
-const PINNED_BY: &str = "pinned-by";
-const RELEASED: &str = "released";
 
 /// A list of the roots in the backing store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,34 +64,4 @@ impl Listing {
         }
         Self(roots)
     }
-}
-
-/// Returns the common path of the objects in the backing store that describe a root.
-fn root_path(root: &Cid) -> Path {
-    Path::from_iter([ROOTS, &root.to_string()])
-}
-
-/// Returns the path of a root's index, which makes the root visible.
-pub(crate) fn index_path(root: &Cid) -> Path {
-    root_path(root).join(INDEX)
-}
-
-/// Returns the path of the object that exists while `node` has pinned the root.
-pub(crate) fn pin_path(root: &Cid, node: &str) -> Path {
-    root_path(root).join(PINNED_BY).join(node)
-}
-
-/// Returns the path of the object whose modification time is the time at which the last node has unpinned the root.
-pub(crate) fn released_path(root: &Cid) -> Path {
-    root_path(root).join(RELEASED)
-}
-
-/// Returns the common path of the CARs of a root.
-pub(crate) fn cars_path(root: &Cid) -> Path {
-    Path::from_iter([CARS, &root.to_string()])
-}
-
-/// Returns the path of a CAR.
-pub(crate) fn car_path(root: &Cid, name: &str) -> Path {
-    cars_path(root).join(name)
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use pop_dag::Cid;
 
-use crate::listing::{cars_path, index_path, pin_path, released_path};
+use crate::object_names::{cars_path, index_path, pin_path, released_path};
 use crate::{BackingStore, Error, ListedRoot, Listing};
 
 /// How long the removal of one root may take. A node waits longer before it uploads a root that others may be removing.

@@ -8,7 +8,7 @@ use pop_units::ByteCount;
 
 use crate::bucket::{PART, PartWriter};
 use crate::car_planner::{CarPlanner, PlannedCar};
-use crate::listing::{car_path, cars_path, index_path, pin_path};
+use crate::object_names::{car_path, cars_path, index_path, pin_path};
 use crate::{BackingStore, Error, SizedBlocks, UploadError};
 
 /// The CARs of a root that are complete, with their sizes.

@@ -8,14 +8,11 @@ use object_store::ObjectMeta;
 use object_store::path::Path;
 use pop_dag::Cid;
 
-use crate::listing::{CARS, ROOTS, car_path, index_path};
+use crate::object_names::{CARS, ROOTS, car_path, index_path};
 use crate::{BackingStore, Error};
 
 /// The number of indexes that are read at the same time.
 const CONCURRENT: usize = 4;
-
-/// A digest of the names, sizes and modification times of the objects of each root that was found intact.
-pub(crate) type IntactRoots = HashMap<Cid, u64>;
 
 impl BackingStore {
     /// Returns those of `roots` whose index is missing or invalid, or of which a CAR is missing or has another size.

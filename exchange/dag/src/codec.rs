@@ -8,6 +8,7 @@ pub mod cbor;
 pub mod json;
 pub mod pb;
 pub(crate) mod proto;
+pub(crate) mod unixfs;
 mod value;
 
 pub use self::value::{DuplicateKey, EncodeError, Map, Value};

@@ -15,37 +15,35 @@ mod file;
 mod file_node;
 mod hamt;
 mod listing;
-pub(crate) mod node;
+mod open;
 mod profile;
 mod queue;
 mod read;
 mod reader;
-pub(crate) mod shard;
 mod sniff;
 mod symlink;
 mod tree;
-mod trickle;
 mod write;
 
 pub mod tx_root;
+
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
-pub use self::attributes::{Attributes, Mtime, read_attributes};
+pub use self::attributes::read_attributes;
 pub use self::chunking::{Chunker, ChunkingOptions, Layout, ParseChunkerError};
 pub use self::destination::{Destination, NewFileAccess, is_partial_name, partial_path};
 pub use self::directory::{MAX_NAME, write_directory};
 pub use self::exclude::{ExcludePatterns, PatternError};
-pub use self::export::{OutsideSymlinks, TreeOptions, TreeStats};
+pub use self::export::{OutsideSymlinks, PendingTree, TreeOptions, TreeStats, write_tree};
 pub use self::file::{FileInput, add_content, add_file, link_file_parts};
 pub use self::file_node::{ByteLocation, FileNode};
 pub use self::listing::{DirectorySummary, Listing, ListingCursor, MAX_LIST, list, lookup};
-pub use self::node::UnixFsKind;
 pub use self::profile::{MAX_CHUNK, Profile, SizeEstimate};
 pub use self::read::{EntryKind, ResolveError, Resolved, resolve, symlink_target};
 pub use self::reader::{FileReader, MAX_FILE_DEPTH, read_range, write_file};
 pub use self::tree::{AddOptions, SkippedEntries, SourceTree, add_path, add_tree};
-pub use self::write::{PendingTree, write_tree};
+pub use crate::codec::unixfs::{Attributes, Entry, Mtime, UnixFsKind};
 
 use crate::Cid;
 use crate::codec::CodecError;
@@ -63,17 +61,6 @@ pub struct ImportedRoot {
     /// The total size of the file content.
     pub size: ByteCount,
     /// The cumulative size of the DAG (`Tsize`), in which each block counts as often as it is linked.
-    pub tsize: ByteCount,
-}
-
-/// An entry of a UnixFS directory.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
-    /// The name.
-    pub name: String,
-    /// The root of the entry.
-    pub cid: Cid,
-    /// The cumulative size of the entry's DAG (`Tsize`).
     pub tsize: ByteCount,
 }
 

@@ -30,9 +30,9 @@ use self::levels::{ALL_LEVELS, StoredLinks};
 use self::path::PathStep;
 use crate::Cid;
 use crate::block::{identity_data, is_leaf};
+use crate::codec::unixfs::shard::ShardLayout;
+use crate::codec::unixfs::{FsNode, UnixFsKind};
 use crate::codec::{CodecError, links, pb};
-use crate::unixfs::node::{FsNode, UnixFsKind};
-use crate::unixfs::shard::ShardLayout;
 
 /// The usual limit on the links between the root and a block. A file of 1 TiB has at most four levels, and a sharded
 /// directory eight.

@@ -1,6 +1,52 @@
 //! The subset of the protobuf wire format that dag-pb and UnixFS need.
 
-use super::pb::PbError;
+/// An error from decoding a dag-pb node or UnixFS message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum PbError {
+    /// The data ends inside a field.
+    #[error("cut short")]
+    Truncated,
+    /// A varint is not minimally encoded or does not fit in 64 bits.
+    #[error("number is not minimal or above 64 bits")]
+    Varint,
+    /// A field has a wire type that its message does not allow.
+    #[error("wrong wire type of field {field}")]
+    WireType {
+        /// The field number.
+        field: u64,
+    },
+    /// The message has no such field.
+    #[error("unknown field {field}")]
+    Unknown {
+        /// The field number.
+        field: u64,
+    },
+    /// A field is repeated or in the wrong order.
+    #[error("field {field} repeated or out of order")]
+    Order {
+        /// The field number.
+        field: u64,
+    },
+    /// A link has no valid CID.
+    #[error("link without a valid CID")]
+    Hash,
+    /// The type of a UnixFS node is missing or unknown.
+    #[error("missing or unknown type")]
+    Kind,
+    /// The sizes of a file node do not add up.
+    #[error("sizes do not add up")]
+    Size,
+    /// A directory uses unsupported sharding parameters.
+    #[error("sharding other than murmur3-x64-64 with a fanout of 8 to 1024")]
+    Sharding,
+    /// The links of a shard do not match its bitfield.
+    #[error("links of a shard out of place")]
+    Shard,
+    /// A link of a file node has a name.
+    #[error("part of a file has a name")]
+    Named,
+}
 
 /// The value of a protobuf field.
 pub(crate) enum FieldValue<'a> {

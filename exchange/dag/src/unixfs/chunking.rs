@@ -6,7 +6,7 @@ use std::str::FromStr;
 use pop_units::ByteCount;
 
 use super::ImportError;
-use super::profile::{MAX_CHUNK, Profile};
+use super::profile::{MAX_CHUNK, Profile, is_valid_chunk_size};
 
 /// Options for splitting content into blocks.
 ///
@@ -89,11 +89,6 @@ impl From<Profile> for ChunkingOptions {
     fn from(profile: Profile) -> Self {
         Self::new(profile)
     }
-}
-
-/// Returns true if `size` is a valid chunk size.
-pub(super) fn is_valid_chunk_size(size: ByteCount) -> bool {
-    !size.is_zero() && size <= MAX_CHUNK
 }
 
 impl FromStr for Chunker {

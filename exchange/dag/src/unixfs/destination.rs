@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use super::attributes::Attributes;
+use crate::codec::unixfs::Attributes;
 
 /// The permission bits of a mode.
 const PERMISSIONS: u32 = 0o777;

@@ -2,12 +2,11 @@
 
 use pop_units::{ByteCount, name};
 
-use super::attributes::Attributes;
-use super::node::{FsNode, UnixFsKind};
 use super::profile::{Profile, SizeEstimate};
 use super::{Entry, ImportError, hamt};
 use crate::block::Block;
 use crate::codec::pb;
+use crate::codec::unixfs::{Attributes, FsNode, UnixFsKind};
 use crate::source::BlockSink;
 
 /// The maximum length in bytes of an entry name that is written. This is about four times the limit of common file

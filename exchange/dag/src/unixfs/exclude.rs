@@ -8,7 +8,7 @@ use ignore::gitignore::{Gitignore, GitignoreBuilder};
 use pop_text::{Limited, Line};
 
 use super::ImportError;
-use super::tree::{open_regular, read_error};
+use super::open::{open_regular, read_error};
 
 /// The name of ignore files, whose patterns apply to everything below their directory.
 pub(super) const IGNORE_FILE: &str = ".popignore";

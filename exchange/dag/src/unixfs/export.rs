@@ -1,4 +1,4 @@
-//! Traverses a directory tree to export it.
+//! Exports a file or a directory tree to disk.
 //!
 //! Checks names, the depth of the tree, the number of entries and the targets of symlinks. Keeps one listing in memory
 //! for each open directory, with a limit on their total size.
@@ -7,19 +7,23 @@ use std::ffi::OsStr;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 
 use bytes::Bytes as Buf;
 use pop_units::{ByteCount, name};
+use rustix::fd::OwnedFd;
 
-use super::attributes::{Attributes, read_attributes};
+use super::attributes::read_attributes;
+use super::destination::Destination;
 use super::directory::is_valid_file_name;
 use super::listing::Listing;
 use super::read::{EntryKind, decode_symlink_target, kind_and_size, load_block};
 use super::symlink::{SymlinkChecker, is_valid_target};
-use super::write::DiskWriter;
+use super::write::{DiskWriter, FileBody, TemporaryEntry};
 use super::{ExportError, MAX_TREE_DEPTH};
 use crate::Cid;
 use crate::block::is_leaf;
+use crate::codec::unixfs::Attributes;
 use crate::source::BlockSource;
 
 /// The maximum memory for the listings of open directories. It allows twice the usual block size (256 KiB) for each
@@ -88,18 +92,93 @@ impl TreeStats {
     }
 }
 
-/// The content of a file to export, as far as it has been read.
-pub(super) enum FileBody {
-    /// A leaf that has not been read.
-    Leaf(Cid),
-    /// The root of a UnixFS file and the data of its first block.
-    File(Cid, Buf),
-    /// The data of a block that is not a UnixFS node.
-    Value(Buf),
+/// Writes a file or a tree to `dest`.
+///
+/// If the destination does not exist, it appears once everything has been written, or not at all. In an existing
+/// directory, files and new directories appear one by one as they are completed, and remain if a later entry fails. A
+/// block that is not a UnixFS node is written as a file with its data.
+///
+/// New entries get the stored mode and modification time, within what [`Destination::file_access`] allows; existing
+/// directories keep theirs. If `root` is itself a
+/// symlink, it may have any valid target, but replaces nothing except another symlink, because later exports to the
+/// same path would follow it.
+///
+/// Entries whose names are too long for the file system are skipped and counted in [`TreeStats::too_long`].
+///
+/// # Errors
+/// A block is missing or invalid, the tree exceeds a limit, a name or symlink could lead outside the destination, an
+/// existing entry must not be replaced, or the file system returns an error.
+pub fn write_tree(
+    root: &Cid,
+    source: &dyn BlockSource,
+    dest: &Path,
+    options: &TreeOptions,
+    progress: &mut dyn FnMut(ByteCount),
+) -> Result<TreeStats, ExportError> {
+    Destination::new(dest, None).write_tree(root, source, options, progress)
+}
+
+impl Destination<'_> {
+    /// Writes a file or a tree, like [`write_tree`].
+    ///
+    /// # Errors
+    /// See [`write_tree`].
+    pub fn write_tree(
+        self,
+        root: &Cid,
+        source: &dyn BlockSource,
+        options: &TreeOptions,
+        progress: &mut dyn FnMut(ByteCount),
+    ) -> Result<TreeStats, ExportError> {
+        let mut writer = DiskWriter::new(self, source, options.overwrite, progress);
+        TreeExporter::new(self.path, source, options).export(root, &mut writer)
+    }
+
+    /// Writes a directory tree under a temporary name, and changes nothing at the destination.
+    ///
+    /// # Errors
+    /// The root is not a directory, or as for [`write_tree`].
+    pub fn prepare_tree(
+        self,
+        root: &Cid,
+        source: &dyn BlockSource,
+        options: &TreeOptions,
+        progress: &mut dyn FnMut(ByteCount),
+    ) -> Result<PendingTree, ExportError> {
+        let wrong_kind = || ExportError::Kind { cid: *root, wanted: "directory" };
+        if !matches!(kind_and_size(root, &load_block(root, source)?), Ok((EntryKind::Directory, _))) {
+            return Err(wrong_kind());
+        }
+        let mut writer = DiskWriter::new(self, source, options.overwrite, progress);
+        writer.keeps_root_pending = true;
+        let stats = TreeExporter::new(self.path, source, options).export(root, &mut writer)?;
+        let (parent, _) = writer.open_parent(self.path)?;
+        let temporary = writer.pending_root.ok_or_else(wrong_kind)?;
+        Ok(PendingTree { temporary, parent, path: self.path.to_owned(), stats })
+    }
+}
+
+/// A complete directory tree with a temporary name. Dropping it deletes the tree.
+pub struct PendingTree {
+    temporary: TemporaryEntry,
+    parent: Rc<OwnedFd>,
+    path: PathBuf,
+    stats: TreeStats,
+}
+
+impl PendingTree {
+    /// Renames the tree to its destination.
+    ///
+    /// # Errors
+    /// The destination exists, or the file system returns an error. The tree is then deleted.
+    pub fn persist(self) -> Result<TreeStats, ExportError> {
+        self.temporary.rename_to(&self.parent, &self.path, false)?;
+        Ok(self.stats)
+    }
 }
 
 /// A traversal of a DAG that writes it to disk as files and directories, with a [`DiskWriter`].
-pub(super) struct TreeExporter<'a> {
+struct TreeExporter<'a> {
     source: &'a dyn BlockSource,
     options: &'a TreeOptions,
     stats: TreeStats,
@@ -117,7 +196,7 @@ struct OpenDirectory<'a> {
 }
 
 impl<'a> TreeExporter<'a> {
-    pub(super) fn new(dest: &Path, source: &'a dyn BlockSource, options: &'a TreeOptions) -> Self {
+    fn new(dest: &Path, source: &'a dyn BlockSource, options: &'a TreeOptions) -> Self {
         Self {
             source,
             options,
@@ -129,11 +208,7 @@ impl<'a> TreeExporter<'a> {
     }
 
     /// Writes the files and directories of the DAG of `root`.
-    pub(super) fn export(
-        mut self,
-        root: &Cid,
-        writer: &mut DiskWriter<'_>,
-    ) -> Result<TreeStats, ExportError> {
+    fn export(mut self, root: &Cid, writer: &mut DiskWriter<'_>) -> Result<TreeStats, ExportError> {
         self.export_entry(root, writer)?;
         while let Some(directory) = self.open.last_mut() {
             let Some(entry) = directory.listing.next().transpose()? else {
@@ -263,3 +338,6 @@ impl<'a> TreeExporter<'a> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,21 +1,22 @@
 //! Writes files: chunks become leaves, and nodes link to the leaves.
 
+mod trickle;
+
 use std::collections::VecDeque;
 use std::io::Read;
 
 use bytes::Bytes as Buf;
 use pop_units::ByteCount;
 
-use super::attributes::Attributes;
 use super::chunker::{ChunkBoundaries, ChunkReader};
 use super::chunking::{Chunker, ChunkingOptions, Layout};
-use super::node::{FsNode, UnixFsKind};
 use super::profile::Profile;
 use super::queue::{HashQueue, PendingRoot};
 use super::sniff::{self, ContentClass};
-use super::{ImportError, ImportedRoot, trickle};
+use super::{ImportError, ImportedRoot};
 use crate::block::{Block, CidPrefix, PendingBlocks};
 use crate::codec::pb;
+use crate::codec::unixfs::{Attributes, FsNode, UnixFsKind};
 use crate::source::BlockSink;
 
 /// A reader for the content of a file to import, with its name and size if they are known.
@@ -120,7 +121,7 @@ fn select_layout(chunking: &ChunkingOptions, class: Option<ContentClass>) -> (Ch
 }
 
 /// Writes the blocks of one file.
-pub(super) struct FileWriter<'a, 'q> {
+struct FileWriter<'a, 'q> {
     profile: &'a Profile,
     /// The attributes to store in the root.
     attributes: Attributes,
@@ -157,12 +158,12 @@ struct HashedLeaf {
 
 impl FileWriter<'_, '_> {
     /// Returns the maximum number of links of a node, as set by the profile.
-    pub(super) const fn max_links(&self) -> usize {
+    const fn max_links(&self) -> usize {
         self.profile.max_links
     }
 
     /// Returns true if all content has been written. Reads the next batch of chunks if none are left in memory.
-    pub(super) fn is_done(&mut self) -> Result<bool, ImportError> {
+    fn is_done(&mut self) -> Result<bool, ImportError> {
         while self.leaves.is_empty() {
             // One batch is read while the previous one is hashed, and hashed while that one is written.
             let chunks = self.read_batch()?;
@@ -177,7 +178,7 @@ impl FileWriter<'_, '_> {
     }
 
     /// Writes the next leaf and returns it; `None` at the end.
-    pub(super) fn write_leaf(&mut self) -> Result<Option<ImportedRoot>, ImportError> {
+    fn write_leaf(&mut self) -> Result<Option<ImportedRoot>, ImportError> {
         if self.is_done()? {
             return Ok(None);
         }
@@ -248,11 +249,7 @@ impl FileWriter<'_, '_> {
     }
 
     /// Writes a node that links to `children`.
-    pub(super) fn write_node(
-        &mut self,
-        children: &[ImportedRoot],
-        is_root: bool,
-    ) -> Result<ImportedRoot, ImportError> {
+    fn write_node(&mut self, children: &[ImportedRoot], is_root: bool) -> Result<ImportedRoot, ImportError> {
         let attributes = if is_root { self.attributes } else { Attributes::NONE };
         let (block, added) = encode_node(children, attributes, self.profile)?;
         self.queue.write(block)?;

@@ -4,9 +4,9 @@ use bytes::Bytes as Buf;
 use pop_units::ByteCount;
 
 use super::ExportError;
-use super::node::{FsNode, UnixFsKind};
 use super::read::decode;
 use crate::Cid;
+use crate::codec::unixfs::{FsNode, UnixFsKind};
 use crate::codec::{Codec, CodecError, parse_cid, pb};
 
 /// A decoded node or leaf of a file, with consistent sizes.

@@ -8,11 +8,11 @@ use std::collections::HashSet;
 use bytes::Bytes as Buf;
 use pop_units::ByteCount;
 
-use super::node::UnixFsKind;
 use super::read::{decode, load_block};
-use super::shard::{ShardLayout, ShardLookup};
 use super::{Entry, EntryKind, ExportError, tx_root};
 use crate::Cid;
+use crate::codec::unixfs::UnixFsKind;
+use crate::codec::unixfs::shard::{ShardLayout, ShardLookup};
 use crate::codec::{Codec, CodecError, cbor, pb};
 use crate::source::BlockSource;
 

@@ -4,7 +4,6 @@ use bytes::Bytes as Buf;
 use pop_units::ByteCount;
 
 use super::ImportError;
-use super::chunking::is_valid_chunk_size;
 use crate::block::{Block, CidPrefix, MAX_BLOCK};
 use crate::codec::Codec;
 
@@ -92,4 +91,9 @@ impl Default for Profile {
     fn default() -> Self {
         Self::v1_2025()
     }
+}
+
+/// Returns true if `size` is a valid chunk size.
+pub(super) fn is_valid_chunk_size(size: ByteCount) -> bool {
+    !size.is_zero() && size <= MAX_CHUNK
 }

@@ -9,12 +9,12 @@ use std::rc::Rc;
 use bytes::Bytes as Buf;
 use pop_units::ByteCount;
 
-use super::attributes::Attributes;
 use super::directory::write_directory_with;
 use super::profile::Profile;
 use super::{Entry, ImportError, ImportedRoot};
 use crate::Cid;
 use crate::block::{Block, CidPrefix};
+use crate::codec::unixfs::Attributes;
 use crate::hash::Hasher;
 use crate::source::BlockSink;
 

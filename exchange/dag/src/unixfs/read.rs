@@ -3,10 +3,10 @@
 use bytes::Bytes as Buf;
 use pop_units::{ByteCount, name};
 
-use super::node::{FsNode, UnixFsKind};
 use super::{ExportError, tx_root};
 use crate::Cid;
 use crate::block::identity_data;
+use crate::codec::unixfs::{FsNode, UnixFsKind};
 use crate::codec::{Codec, CodecError, cbor, pb};
 use crate::source::{BlockSource, SourceError};
 use crate::walk::{self, DagScope, LocalWalkError, Scope, WalkError};

@@ -9,10 +9,10 @@ pub(crate) use pop_testkit::fixtures::path as testdata;
 use pop_testkit::vectors;
 use proptest::prelude::*;
 
-use super::node::FsNode;
 use super::*;
 use crate::car::CarReader;
 use crate::codec::pb;
+use crate::codec::unixfs::FsNode;
 use crate::{Block, BlockSink, BlockSource, Codec, MemoryBlocks};
 
 /// Reads a CAR in `testdata/cars`.

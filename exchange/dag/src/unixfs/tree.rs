@@ -4,22 +4,22 @@
 //! skips, which are those excluded by patterns, and pipes, sockets and devices. Symlinks are never followed.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::fs::{self, Metadata};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use pop_units::{ByteCount, name};
 use rustix::fs::{FileType, OFlags};
 
-use super::attributes::Attributes;
 use super::chunking::ChunkingOptions;
 use super::exclude::{ExcludeFilter, ExcludePatterns, IGNORE_FILE};
 use super::file::{FileInput, add_entry};
-use super::node::{FsNode, UnixFsKind};
+use super::open::{open, open_regular, read_error, stat};
 use super::queue::{HashQueue, PendingRoot};
 use super::{ImportError, ImportedRoot, MAX_TREE_DEPTH};
 use crate::codec::pb;
+use crate::codec::unixfs::{Attributes, FsNode, UnixFsKind};
 use crate::source::BlockSink;
 
 /// The maximum number of paths that [`SkippedEntries`] lists.
@@ -286,31 +286,8 @@ const fn type_name(kind: FileType) -> &'static str {
     }
 }
 
-/// Opens a regular file; `None` if it is another type of file. Does not follow symlinks or block on pipes.
-pub(super) fn open_regular(path: &Path) -> Result<Option<File>, ImportError> {
-    let file = open(path, OFlags::NOFOLLOW | OFlags::NONBLOCK)?;
-    let is_file = stat(&file, path)?.is_file();
-    Ok(is_file.then_some(file))
-}
-
-/// Opens a file for reading with additional flags.
-fn open(path: &Path, flags: OFlags) -> Result<File, ImportError> {
-    let flags = i32::try_from(flags.bits()).unwrap_or_default();
-    OpenOptions::new().read(true).custom_flags(flags).open(path).map_err(|error| read_error(path, error))
-}
-
 /// Returns true if a file or directory did not change between two calls to `stat`.
 fn is_unchanged(before: &Metadata, after: &Metadata) -> bool {
     let version = |meta: &Metadata| (meta.dev(), meta.ino(), meta.len(), meta.mtime(), meta.mtime_nsec());
     version(before) == version(after)
-}
-
-/// Returns the metadata of an open file.
-fn stat(file: &File, path: &Path) -> Result<Metadata, ImportError> {
-    file.metadata().map_err(|error| read_error(path, error))
-}
-
-/// Returns the error for a path that cannot be read.
-pub(super) fn read_error(path: &Path, source: std::io::Error) -> ImportError {
-    ImportError::Io { path: PathBuf::from(path), source }
 }

@@ -12,103 +12,28 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use bytes::Bytes as Buf;
 use pop_units::{ByteCount, name};
 use rustix::fd::OwnedFd;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, RenameFlags, utimensat};
 use rustix::io::Errno;
 
 use super::ExportError;
-use super::attributes::Attributes;
 use super::destination::{Destination, partial_path};
-use super::export::{FileBody, TreeExporter, TreeOptions, TreeStats};
-use super::read::{EntryKind, kind_and_size, load_block};
+use super::read::load_block;
 use super::reader::FileReader;
 use crate::Cid;
+use crate::codec::unixfs::Attributes;
 use crate::source::BlockSource;
 
-/// Writes a file or a tree to `dest`.
-///
-/// If the destination does not exist, it appears once everything has been written, or not at all. In an existing
-/// directory, files and new directories appear one by one as they are completed, and remain if a later entry fails. A
-/// block that is not a UnixFS node is written as a file with its data.
-///
-/// New entries get the stored mode and modification time, within what [`Destination::file_access`] allows; existing
-/// directories keep theirs. If `root` is itself a
-/// symlink, it may have any valid target, but replaces nothing except another symlink, because later exports to the
-/// same path would follow it.
-///
-/// Entries whose names are too long for the file system are skipped and counted in [`TreeStats::too_long`].
-///
-/// # Errors
-/// A block is missing or invalid, the tree exceeds a limit, a name or symlink could lead outside the destination, an
-/// existing entry must not be replaced, or the file system returns an error.
-pub fn write_tree(
-    root: &Cid,
-    source: &dyn BlockSource,
-    dest: &Path,
-    options: &TreeOptions,
-    progress: &mut dyn FnMut(ByteCount),
-) -> Result<TreeStats, ExportError> {
-    Destination::new(dest, None).write_tree(root, source, options, progress)
-}
-
-impl Destination<'_> {
-    /// Writes a file or a tree, like [`write_tree`].
-    ///
-    /// # Errors
-    /// See [`write_tree`].
-    pub fn write_tree(
-        self,
-        root: &Cid,
-        source: &dyn BlockSource,
-        options: &TreeOptions,
-        progress: &mut dyn FnMut(ByteCount),
-    ) -> Result<TreeStats, ExportError> {
-        let mut writer = DiskWriter::new(self, source, options, progress);
-        TreeExporter::new(self.path, source, options).export(root, &mut writer)
-    }
-
-    /// Writes a directory tree under a temporary name, and changes nothing at the destination.
-    ///
-    /// # Errors
-    /// The root is not a directory, or as for [`write_tree`].
-    pub fn prepare_tree(
-        self,
-        root: &Cid,
-        source: &dyn BlockSource,
-        options: &TreeOptions,
-        progress: &mut dyn FnMut(ByteCount),
-    ) -> Result<PendingTree, ExportError> {
-        let wrong_kind = || ExportError::Kind { cid: *root, wanted: "directory" };
-        if !matches!(kind_and_size(root, &load_block(root, source)?), Ok((EntryKind::Directory, _))) {
-            return Err(wrong_kind());
-        }
-        let mut writer =
-            DiskWriter { keeps_root_pending: true, ..DiskWriter::new(self, source, options, progress) };
-        let stats = TreeExporter::new(self.path, source, options).export(root, &mut writer)?;
-        let (parent, _) = writer.open_parent(self.path)?;
-        let temporary = writer.pending_root.ok_or_else(wrong_kind)?;
-        Ok(PendingTree { temporary, parent, path: self.path.to_owned(), stats })
-    }
-}
-
-/// A complete directory tree with a temporary name. Dropping it deletes the tree.
-pub struct PendingTree {
-    temporary: TemporaryEntry,
-    parent: Rc<OwnedFd>,
-    path: PathBuf,
-    stats: TreeStats,
-}
-
-impl PendingTree {
-    /// Renames the tree to its destination.
-    ///
-    /// # Errors
-    /// The destination exists, or the file system returns an error. The tree is then deleted.
-    pub fn persist(self) -> Result<TreeStats, ExportError> {
-        self.temporary.rename_to(&self.parent, &self.path, false)?;
-        Ok(self.stats)
-    }
+/// The content of a file to export, as far as it has been read.
+pub(super) enum FileBody {
+    /// A leaf that has not been read.
+    Leaf(Cid),
+    /// The root of a UnixFS file and the data of its first block.
+    File(Cid, Buf),
+    /// The data of a block that is not a UnixFS node.
+    Value(Buf),
 }
 
 /// Writes the files, directories and symlinks of an export to disk.
@@ -120,8 +45,8 @@ pub(super) struct DiskWriter<'a> {
     /// The open directories, starting with the destination.
     directories: Vec<TargetDirectory>,
     /// Whether the root is a new directory that keeps its temporary name when it is complete.
-    keeps_root_pending: bool,
-    pending_root: Option<TemporaryEntry>,
+    pub(super) keeps_root_pending: bool,
+    pub(super) pending_root: Option<TemporaryEntry>,
 }
 
 /// An open directory on disk into which an export writes.
@@ -137,26 +62,25 @@ struct TargetDirectory {
 }
 
 impl<'a> DiskWriter<'a> {
-    fn new(
+    pub(super) fn new(
         destination: Destination<'a>,
         source: &'a dyn BlockSource,
-        options: &TreeOptions,
+        overwrite: bool,
         progress: &'a mut dyn FnMut(ByteCount),
     ) -> Self {
-        let (overwrite, directories) = (options.overwrite, Vec::new());
         Self {
             destination,
             source,
             overwrite,
             progress,
-            directories,
+            directories: Vec::new(),
             keeps_root_pending: false,
             pending_root: None,
         }
     }
 
     /// Returns the open directory that contains `path`, and whether the export has created it.
-    fn open_parent(&self, path: &Path) -> Result<(Rc<OwnedFd>, bool), ExportError> {
+    pub(super) fn open_parent(&self, path: &Path) -> Result<(Rc<OwnedFd>, bool), ExportError> {
         if let Some(parent) = self.directories.last() {
             return Ok((parent.fd.clone(), parent.new));
         }
@@ -374,7 +298,7 @@ fn file_name(path: &Path) -> &OsStr {
 }
 
 /// A file or directory with a temporary name, which is removed on drop unless it has been renamed.
-struct TemporaryEntry {
+pub(super) struct TemporaryEntry {
     path: PathBuf,
     directory: bool,
     is_renamed: bool,
@@ -392,7 +316,12 @@ impl TemporaryEntry {
     }
 
     /// Renames the entry to `path`. Existing files are replaced only if `replace` is true.
-    fn rename_to(mut self, parent: &OwnedFd, path: &Path, replace: bool) -> Result<(), ExportError> {
+    pub(super) fn rename_to(
+        mut self,
+        parent: &OwnedFd,
+        path: &Path,
+        replace: bool,
+    ) -> Result<(), ExportError> {
         let (from, to) = (self.name(), file_name(path));
         let moved = if replace {
             rustix::fs::renameat(parent, &from, parent, to)
@@ -476,6 +405,3 @@ fn create_error(path: &Path, errno: Errno) -> ExportError {
 fn write_error(path: &Path, source: std::io::Error) -> ExportError {
     ExportError::Io { path: path.to_owned(), source }
 }
-
-#[cfg(test)]
-mod tests;

@@ -2,10 +2,10 @@
 
 use super::WalkError;
 use crate::Cid;
+use crate::codec::unixfs::cbor_directory;
+use crate::codec::unixfs::shard::{ShardLayout, ShardLookup};
+use crate::codec::unixfs::{FsNode, UnixFsKind};
 use crate::codec::{Codec, CodecError, ResolvedValue, cbor, has_no_links, json, pb};
-use crate::unixfs::node::{FsNode, UnixFsKind};
-use crate::unixfs::shard::{ShardLayout, ShardLookup};
-use crate::unixfs::tx_root;
 
 /// The result of resolving the next path segments inside a block.
 pub(super) enum PathStep {
@@ -64,7 +64,7 @@ fn find_in_directory(cid: &Cid, data: &[u8], segment: &str, shards: usize) -> Re
 fn find_in_cbor(cid: &Cid, data: &[u8], path: &[String]) -> Result<PathStep, WalkError> {
     let codec_error = |error| WalkError::Codec { cid: *cid, source: CodecError::Cbor(error) };
     let selected = cbor::resolve(data, path).map_err(codec_error)?;
-    if let Some(entries) = tx_root::decode_entries(data) {
+    if let Some(entries) = cbor_directory::decode_entries(data) {
         let found = entries.into_iter().find(|entry| Some(&entry.name) == path.first());
         let segment = || path.first().cloned().unwrap_or_default();
         let found = found.ok_or_else(|| WalkError::NotFound { segment: segment() })?;

@@ -8,8 +8,8 @@ use std::ops::Range;
 use super::WalkError;
 use crate::Cid;
 use crate::block::is_leaf;
+use crate::codec::unixfs::{FsNode, UnixFsKind};
 use crate::codec::{CodecError, pb};
-use crate::unixfs::node::{FsNode, UnixFsKind};
 
 /// Returns the size of a file, as stated by its root block.
 pub(super) fn file_size(cid: &Cid, data: &[u8]) -> Result<u64, WalkError> {

@@ -8,9 +8,10 @@ use proptest::prelude::*;
 use serde::Deserialize;
 
 use super::*;
+use crate::codec::proto::{put_bytes_field, put_varint_field};
+use crate::codec::unixfs::UnixFsKind;
 use crate::unixfs::directory::write_directory_with;
 use crate::unixfs::file::{FileInput, add_entry};
-use crate::unixfs::node::UnixFsKind;
 use crate::unixfs::queue::HashQueue;
 use crate::unixfs::{
     AddOptions, ChunkingOptions, Entry, Layout, Profile, TreeOptions, add_path, add_tree, list, write_tree,
@@ -30,9 +31,7 @@ fn read(block: &Block) -> Attributes {
 
 #[test]
 fn invalid_attributes_are_ignored() {
-    let mtime = |message: &'static [u8]| {
-        read(&block(|fs| crate::codec::proto::put_bytes_field(fs, 8, message))).mtime
-    };
+    let mtime = |message: &'static [u8]| read(&block(|fs| put_bytes_field(fs, 8, message))).mtime;
     assert_eq!(read(&block(|_| ())), Attributes::NONE);
     assert_eq!(read(&block(|fs| put_varint_field(fs, 7, 0o100_644))).mode, Some(0o644));
     assert_eq!(read(&block(|fs| put_varint_field(fs, 7, 0))).mode, None);

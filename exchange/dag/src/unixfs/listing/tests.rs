@@ -3,8 +3,8 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::unixfs::hamt::hash_name;
-use crate::unixfs::node::FsNode;
+use crate::codec::unixfs::FsNode;
+use crate::codec::unixfs::murmur3::hash_name;
 use crate::unixfs::reader::tests::{RecordingSource, Unverified};
 use crate::unixfs::tests::{path, read_car};
 use crate::unixfs::{Profile, ResolveError, resolve, write_directory};

@@ -6,8 +6,8 @@ use proptest::prelude::*;
 use crate::Multihash;
 
 use super::*;
+use crate::codec::unixfs::{FsNode, UnixFsKind};
 use crate::codec::{Codec, pb};
-use crate::unixfs::node::{FsNode, UnixFsKind};
 use crate::unixfs::tests::add;
 use crate::unixfs::{Chunker, ChunkingOptions, Layout, Profile, add_file, resolve};
 use crate::{Block, MemoryBlocks, SourceError};

@@ -165,7 +165,7 @@ fn repeated_node_at_both_ends_of_a_range_is_visited_once() {
 
 #[test]
 fn inconsistent_sizes_are_walk_errors() {
-    use crate::unixfs::node::{FsNode, UnixFsKind};
+    use crate::codec::unixfs::{FsNode, UnixFsKind};
     let mut memory = MemoryBlocks::new();
     let leaf = Block::of(Codec::Raw, Buf::from_static(b"abc"));
     memory.insert(leaf.clone());

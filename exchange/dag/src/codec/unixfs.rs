@@ -1,8 +1,29 @@
-//! The UnixFS message inside a dag-pb node.
+//! The format of UnixFS blocks: the message inside a dag-pb node, and the kinds of directories.
 
-use super::attributes::{Attributes, Mtime};
-use crate::codec::pb::PbError;
-use crate::codec::proto::{FieldReader, FieldValue, put_bytes_field, put_varint_field, split_varint};
+pub(crate) mod cbor_directory;
+pub(crate) mod murmur3;
+pub(crate) mod shard;
+
+use pop_units::ByteCount;
+
+use super::proto::{
+    FieldReader, FieldValue, PbError, put_bytes_field, put_fixed32_field, put_varint_field, split_varint,
+};
+use crate::Cid;
+
+/// The bits of a mode that UnixFS stores: permissions, setuid, setgid and sticky.
+const STORED: u32 = 0o7777;
+
+/// An entry of a UnixFS directory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// The name.
+    pub name: String,
+    /// The root of the entry.
+    pub cid: Cid,
+    /// The cumulative size of the entry's DAG (`Tsize`).
+    pub tsize: ByteCount,
+}
 
 /// The type of a UnixFS node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -45,6 +66,61 @@ impl UnixFsKind {
             5 => Some(Self::HamtShard),
             _ => None,
         }
+    }
+}
+
+/// The optional attributes of a UnixFS file, directory or symlink.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Attributes {
+    /// The lower twelve bits of a POSIX mode. Never zero, because other implementations write zero for a missing mode.
+    pub mode: Option<u32>,
+    /// The time of the last modification.
+    pub mtime: Option<Mtime>,
+}
+
+/// The modification time of a file or directory, as UnixFS stores it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mtime {
+    /// Seconds since the Unix epoch; negative for earlier times.
+    pub seconds: i64,
+    /// Nanoseconds after `seconds`, less than 1,000,000,000.
+    pub nanos: u32,
+}
+
+impl Attributes {
+    /// No attributes, as required by all profiles.
+    pub const NONE: Self = Self { mode: None, mtime: None };
+
+    /// Returns the bits of `mode` to store; `None` if they are all zero.
+    pub(crate) fn mode_to_store(mode: u64) -> Option<u32> {
+        u32::try_from(mode & u64::from(STORED)).ok().filter(|mode| *mode != 0)
+    }
+}
+
+impl Mtime {
+    /// Decodes a UnixFS `UnixTime` message; `None` if it is invalid.
+    pub(crate) fn decode(message: &[u8]) -> Option<Self> {
+        let (mut seconds, mut nanos) = (None, 0);
+        let mut fields = FieldReader::new(message);
+        while let Some((field, value)) = fields.next().ok()? {
+            match (field, value) {
+                // The wire format is an int64 in two's complement.
+                (1, FieldValue::Number(number)) => seconds = Some(i64::from_ne_bytes(number.to_ne_bytes())),
+                (2, FieldValue::Fixed32(number)) => nanos = number,
+                (_, _) => {}
+            }
+        }
+        (nanos < 1_000_000_000).then_some(Self { seconds: seconds?, nanos })
+    }
+
+    /// Encodes the time as a UnixFS `UnixTime` message.
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_varint_field(&mut out, 1, u64::from_ne_bytes(self.seconds.to_ne_bytes()));
+        if self.nanos > 0 {
+            put_fixed32_field(&mut out, 2, self.nanos);
+        }
+        out
     }
 }
 

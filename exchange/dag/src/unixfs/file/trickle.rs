@@ -5,8 +5,8 @@
 //! with Kubo's `--trickle`. Subtrees do not count towards the maximum, so nodes can have a few dozen links more than
 //! the profile states.
 
-use super::file::FileWriter;
-use super::{ImportError, ImportedRoot};
+use super::FileWriter;
+use crate::unixfs::{ImportError, ImportedRoot};
 
 /// The number of subtrees of each depth.
 const REPEAT: usize = 4;

@@ -1,4 +1,5 @@
 use std::collections::BTreeSet;
+use std::fs;
 use std::os::unix::fs::symlink;
 
 use bytes::Bytes as Buf;
@@ -6,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::codec::pb;
-use crate::unixfs::node::{FsNode, UnixFsKind};
+use crate::codec::unixfs::{FsNode, UnixFsKind};
 use crate::unixfs::tests::{add, read_car};
 use crate::unixfs::{ChunkingOptions, Entry, OutsideSymlinks, Profile, add_path, tx_root, write_directory};
 use crate::{Block, Codec, MemoryBlocks};

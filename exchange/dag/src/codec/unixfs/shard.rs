@@ -4,8 +4,8 @@
 //! another shard. All fanouts in the specification are supported. Blocks with inconsistent links, slots and bitfield
 //! are rejected, because other implementations would find different entries in them.
 
-use super::hamt::{MURMUR3, hash_name};
-use super::node::{FsNode, UnixFsKind};
+use super::murmur3::{MURMUR3, hash_name};
+use super::{FsNode, UnixFsKind};
 use crate::Cid;
 use crate::codec::pb::{Link, Node, PbError};
 

@@ -3,6 +3,7 @@
 //! Every change to a ref's row also updates [`CacheState`], and the changes of the policy are written to its log. Pinned
 //! refs are not part of the policy. The log is only a hint: without it, the order follows from the recorded uses.
 
+mod activity;
 mod policy_log;
 mod restore;
 mod summary;
@@ -13,13 +14,10 @@ use std::hash::{BuildHasher, RandomState};
 use pop_evict::{Admission, Policy, PolicyKind, RefId, RevenueWeight, ShadowPolicies, WithCopies};
 use pop_units::ByteCount;
 
+use self::activity::RefActivity;
 use self::policy_log::PolicyLog;
-use self::summary::RefSummary;
-use crate::changes::RefActivity;
-use crate::error::Error;
+pub(crate) use self::summary::RefSummary;
 use crate::refs::{self, RefMeta};
-use crate::state::Batch;
-use crate::store::StoreInner;
 
 /// The maximum number of pairs in each of the two sets of [`RecentProbationUses`], at 8 bytes per pair. At least this many
 /// other transfers have to complete before another use by the same peer counts.
@@ -92,7 +90,7 @@ impl CacheState {
 
     /// Updates the policy and the totals after a ref has changed from `old` to `new`. `None` means that the ref did not
     /// exist before, or was deleted.
-    fn update_ref(&mut self, old: Option<&RefMeta>, new: Option<&RefMeta>) {
+    pub(crate) fn update_ref(&mut self, old: Option<&RefMeta>, new: Option<&RefMeta>) {
         old.or(new).into_iter().for_each(|meta| self.activity.mark_changed(&meta.root));
         if let Some(old) = old {
             self.totals.sub(old);
@@ -151,44 +149,15 @@ impl CacheState {
         self.totals.add(new);
     }
 
+    /// Writes the pending changes of the eviction policy. Called only after a batch was accepted, so that the log does not
+    /// take the last space of a disk.
+    pub(crate) fn write_policy(&mut self) {
+        self.log.write(&mut self.policy);
+    }
+
     /// Returns how strongly the revenue of a ref protects it from eviction.
     pub(crate) fn revenue_weight(&self, meta: &RefMeta) -> RevenueWeight {
         RevenueWeight::from_revenue(meta.revenue, meta.bytes_served, self.totals.average_price())
-    }
-}
-
-/// A ref before and after a change, where `None` means that there is no ref.
-pub(crate) type RefChange<'a> = (Option<&'a RefMeta>, Option<&'a RefMeta>);
-
-impl StoreInner {
-    /// Durably writes a batch that changes refs, and updates the eviction policy. The caller must hold the lock `rows`.
-    pub(crate) fn apply_with_cache(&self, batch: Batch, ref_changes: &[RefChange<'_>]) -> Result<(), Error> {
-        {
-            let mut cache = self.cache.lock();
-            ref_changes.iter().for_each(|(old, new)| cache.update_ref(*old, *new));
-        }
-        if let Err(error) = self.state.apply(batch) {
-            let mut cache = self.cache.lock();
-            ref_changes.iter().for_each(|(old, new)| cache.update_ref(*new, *old));
-            return Err(error.into());
-        }
-        self.write_policy();
-        Ok(())
-    }
-
-    /// Writes a batch and the pending changes of the eviction policy, without syncing. A crash within the next second may
-    /// lose the batch.
-    pub(crate) fn apply_unsynced_with_cache(&self, batch: Batch) -> Result<bool, Error> {
-        let has_rows = self.state.apply_unsynced(batch)?;
-        self.write_policy();
-        Ok(has_rows)
-    }
-
-    /// Writes the pending changes of the eviction policy. Called only after a batch was accepted, so that the log does not
-    /// take the last space of a disk.
-    fn write_policy(&self) {
-        let CacheState { log, policy, .. } = &mut *self.cache.lock();
-        log.write(policy);
     }
 }
 

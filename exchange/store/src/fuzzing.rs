@@ -10,8 +10,8 @@ use std::path::Path;
 use pop_dag::{Cid, Multihash};
 
 use crate::bytes_at::{len_u64, to_usize, u32_at, u64_at};
-use crate::record::{PUT, TOMBSTONE};
-use crate::scan::{ScannedRecord, SegmentScan};
+use crate::record::{PUT, ScannedRecord, TOMBSTONE};
+use crate::scan::SegmentScan;
 use crate::segment::Segment;
 use crate::{hint, scan};
 

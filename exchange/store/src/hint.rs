@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use pop_platform::internal::{DEFAULT_MODE, replace_file};
 
 use crate::bytes_at::{array_at, to_usize, u32_at, u64_at};
-use crate::scan::ScannedRecord;
+use crate::record::ScannedRecord;
 
 const MAGIC: [u8; 8] = *b"POPH\x01\0\0\0";
 const HEAD: usize = 24;

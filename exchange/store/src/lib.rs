@@ -19,66 +19,51 @@
 //! | `blocks/lock` | locked by the process that has the store open |
 //! | `state/` | sled: refs, staging areas and rows of other crates; cannot be rebuilt |
 
-mod annotations;
+mod buffers;
 mod bytes_at;
 mod cache;
-mod changes;
+mod chunk_checksums;
 mod clean;
-mod close;
-mod commit;
-mod compact;
 mod completeness;
-mod damage;
 mod entry_file;
 mod error;
-mod evict;
-mod eviction_guard;
-mod format;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
 mod group_sync;
 mod hint;
-mod idle;
 mod index;
 mod log;
-mod names;
-mod open;
+mod options;
 mod reachable;
-mod read_part;
 mod recent_records;
 mod record;
 mod refs;
-mod removal;
-mod reservation;
 mod reserve_file;
 mod scan;
 mod segment;
-mod staging;
+mod staging_state;
 mod state;
-mod stats;
 mod store;
-mod unlisted;
-mod usage;
-mod verify;
 mod withheld;
 
 #[cfg(test)]
 mod tests;
 
-pub use crate::compact::CompactionStats;
-pub use crate::damage::DamagedBlock;
 pub use crate::error::{Error, KeyValueError, OpenError, SpaceLimit};
-pub use crate::eviction_guard::EvictionGuard;
-pub use crate::idle::IdleStaging;
-pub use crate::open::OpenReport;
+pub use crate::options::Options;
 pub use crate::refs::{NamedEntry, Ref, RefMeta};
-pub use crate::reservation::Reservation;
-pub use crate::staging::{BlockHolders, Staging};
 pub use crate::state::{Batch, KeyValueStore, ReserveGuard, Row};
-pub use crate::stats::{ShadowStats, StoreStats};
-pub use crate::store::{Options, Store};
-pub use crate::usage::CompletedTransfer;
-pub use crate::verify::VerifyReport;
-pub use crate::withheld::RetrievalPermit;
+pub use crate::store::Store;
+pub use crate::store::compact::CompactionStats;
+pub use crate::store::damage::DamagedBlock;
+pub use crate::store::eviction_guard::EvictionGuard;
+pub use crate::store::idle::IdleStaging;
+pub use crate::store::open::OpenReport;
+pub use crate::store::reservation::Reservation;
+pub use crate::store::staging::{BlockHolders, Staging};
+pub use crate::store::stats::{ShadowStats, StoreStats};
+pub use crate::store::usage::CompletedTransfer;
+pub use crate::store::verify::VerifyReport;
+pub use crate::store::withhold::RetrievalPermit;
 pub use pop_evict::{CacheUsage, HitStats, PolicyKind};

@@ -3,6 +3,7 @@
 //! Readers take no lock, because the table of segments is replaced as a whole. Appending needs the writer lock, which
 //! callers also hold during the related index lookup.
 
+mod balance;
 mod seal;
 
 use std::collections::BTreeMap;
@@ -17,16 +18,16 @@ use bytes::Bytes as Buf;
 use parking_lot::{Mutex, MutexGuard};
 use pop_units::ByteCount;
 
+pub(crate) use self::balance::ReservationBalance;
 use self::seal::UnsealedSegments;
 use crate::bytes_at::sync_dir;
 use crate::error::{Error, SpaceLimit};
 use crate::group_sync::GroupSync;
 use crate::hint;
 use crate::index::BlockLocation;
+use crate::options::SizeLimits;
 use crate::recent_records::RecentRecords;
-use crate::record::{self, HEADER_LEN, NewRecord, PUT, RecordHeader};
-use crate::reservation::SizeLimits;
-use crate::scan::ScannedRecord;
+use crate::record::{self, HEADER_LEN, NewRecord, PUT, RecordHeader, ScannedRecord};
 use crate::segment::Segment;
 
 pub(crate) type SegmentTable = BTreeMap<u32, Arc<Segment>>;

@@ -69,6 +69,23 @@ pub(crate) struct NewRecord<'a> {
     payload_crc: u32,
 }
 
+/// The location and header of a record that was found in a segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ScannedRecord {
+    pub(crate) kind: u8,
+    pub(crate) multihash: Vec<u8>,
+    pub(crate) offset: u64,
+    pub(crate) len: u32,
+    pub(crate) seq: u64,
+}
+
+impl ScannedRecord {
+    /// Returns how many bytes the record occupies in its segment.
+    pub(crate) fn span(&self) -> u64 {
+        record_len(self.multihash.len(), self.len)
+    }
+}
+
 impl<'a> NewRecord<'a> {
     /// Creates a record for a block. Computes the checksum of the payload.
     pub(crate) fn new_block(multihash: &'a [u8], payload: &'a [u8]) -> Self {

@@ -3,15 +3,18 @@
 //! A ref is stored in one row, and each of its names in another. A single row with thousands of names would be too
 //! large for sled to store safely, and counting a use must not read all names.
 
+pub(crate) mod annotations;
+pub(crate) mod names;
+pub(crate) mod unlisted;
+
 use std::collections::BTreeMap;
 
 use pop_dag::Cid;
 use pop_units::{AttoFil, ByteCount};
 use serde::{Deserialize, Serialize};
 
-use crate::annotations;
+use self::names::{NameRow, Names};
 use crate::error::KeyValueError;
-use crate::names::{self, NameRow, Names};
 use crate::state::{Batch, KeyValueStore};
 
 const REFS: &str = "store/ref";
@@ -227,7 +230,7 @@ pub(crate) fn delete(state: &KeyValueStore, batch: &mut Batch, root: &Cid) -> Re
 }
 
 /// Encodes a row of a table.
-pub(crate) fn encode_row(table: &'static str, row: &impl Serialize) -> Result<Vec<u8>, KeyValueError> {
+fn encode_row(table: &'static str, row: &impl Serialize) -> Result<Vec<u8>, KeyValueError> {
     serde_ipld_dagcbor::to_vec(row).map_err(|error| KeyValueError::Row { table, what: error.to_string() })
 }
 

@@ -9,25 +9,8 @@ use std::io;
 use pop_dag::{Cid, Multihash};
 
 use crate::bytes_at::{len_u64, to_usize};
-use crate::record::{HEADER, HEADER_LEN, PUT, RecordHeader, TOMBSTONE};
+use crate::record::{HEADER, HEADER_LEN, PUT, RecordHeader, ScannedRecord, TOMBSTONE};
 use crate::segment::Segment;
-
-/// The location and header of a record of a record that was found in a segment.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ScannedRecord {
-    pub(crate) kind: u8,
-    pub(crate) multihash: Vec<u8>,
-    pub(crate) offset: u64,
-    pub(crate) len: u32,
-    pub(crate) seq: u64,
-}
-
-impl ScannedRecord {
-    /// Returns how many bytes the record occupies in its segment.
-    pub(crate) fn span(&self) -> u64 {
-        crate::record::record_len(self.multihash.len(), self.len)
-    }
-}
 
 /// The records that were found in a segment file, and the end of its valid part.
 #[derive(Debug, Default, PartialEq, Eq)]

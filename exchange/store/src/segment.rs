@@ -1,6 +1,6 @@
 //! A segment file, readable by any number of threads and appended to by one.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use rustix::buffer::spare_capacity;
 
 use crate::bytes_at::{len_u64, to_usize};
-use crate::record::PUT;
-use crate::scan::ScannedRecord;
+use crate::record::{PUT, ScannedRecord};
 
 /// A segment file. Readers share it through an `Arc`, so they can finish after the file is deleted.
 pub(crate) struct Segment {
@@ -305,6 +304,16 @@ impl Segment {
         let stat = rustix::fs::statvfs(dir)?;
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
+}
+
+/// Returns the IDs of all segment files in ascending order.
+pub(crate) fn list_segment_ids(segs: &Path) -> io::Result<Vec<u32>> {
+    let mut ids = Vec::new();
+    for entry in fs::read_dir(segs)? {
+        ids.extend(entry?.file_name().to_str().and_then(Segment::parse_file_name));
+    }
+    ids.sort_unstable();
+    Ok(ids)
 }
 
 #[cfg(test)]

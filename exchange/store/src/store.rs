@@ -1,6 +1,29 @@
 //! The main interface of the store: reading blocks, managing refs, opening staging areas.
+//!
+//! The child modules are the operations that take the locks of [`StoreInner`]. The data structures that these locks
+//! protect are in the other modules of the crate, and do not know the store.
 
-use std::collections::BTreeMap;
+mod annotations;
+mod changes;
+mod close;
+mod commit;
+pub(crate) mod compact;
+pub(crate) mod damage;
+pub(crate) mod evict;
+pub(crate) mod eviction_guard;
+mod format;
+pub(crate) mod idle;
+pub(crate) mod open;
+mod read_part;
+mod removal;
+pub(crate) mod reservation;
+pub(crate) mod staging;
+pub(crate) mod stats;
+pub(crate) mod usage;
+pub(crate) mod verify;
+pub(crate) mod withhold;
+
+use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -10,50 +33,26 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use bytes::Bytes as Buf;
 use parking_lot::Mutex;
 use pop_dag::{BlockSource, Cid, SourceError};
-use pop_evict::PolicyKind;
+use pop_evict::RefId;
 use pop_units::ByteCount;
 
-use crate::cache::CacheState;
-use crate::compact::{self, CompactionStats};
-use crate::damage::DamagedBlock;
+use self::compact::CompactionStats;
+use self::damage::DamagedBlock;
+use self::open::OpenReport;
+use self::staging::Staging;
+use crate::buffers::BufferPool;
+use crate::cache::{self, CacheState, RefSummary};
+use crate::chunk_checksums::ChunkChecksums;
 use crate::error::{Error, OpenError};
-use crate::eviction_guard::GuardCounts;
 use crate::index::{BlockLocation, Index};
 use crate::log::SegmentLog;
-use crate::names::{self, Names};
-use crate::open::{self, OpenReport};
+use crate::options::{Options, SizeLimits};
 use crate::reachable::{self, BlockLookup};
-use crate::read_part::{BufferPool, ChunkChecksums};
+use crate::refs::names::{self, Names};
 use crate::refs::{self, PreviousRef, Ref, RefMeta};
-use crate::staging::{Staging, StagingState};
+use crate::staging_state::StagingState;
 use crate::state::{Batch, KeyValueStore};
 use crate::withheld::WithheldBlocks;
-
-/// The options of a store.
-#[derive(Clone, Debug)]
-pub struct Options {
-    /// The maximum size of a segment. A full segment is sealed.
-    pub segment_size: ByteCount,
-    /// The maximum total size of the segment files.
-    pub capacity: ByteCount,
-    /// The percentage of the unpinned space to which an eviction reduces the size of the files, from 50 to 100. A lower
-    /// value means fewer but larger evictions and a smaller cache.
-    pub low_watermark: u8,
-    /// The eviction policy.
-    pub policy: PolicyKind,
-}
-
-impl Default for Options {
-    fn default() -> Self {
-        // 256 MiB: large enough that sealing is rare, small enough that a compaction copies it within a second.
-        Self {
-            segment_size: ByteCount::MIB.saturating_mul(256),
-            capacity: ByteCount::new(u64::MAX),
-            low_watermark: 95,
-            policy: PolicyKind::default(),
-        }
-    }
-}
 
 /// The state shared by all handles of a store. Locks must be acquired in the order of the fields. The last ones are
 /// held only briefly, and never while waiting for another lock.
@@ -89,6 +88,17 @@ pub(crate) struct StoreInner {
     pub(crate) blocks_dir: PathBuf,
     /// The lock file. Dropping it releases the lock.
     pub(crate) _lock: File,
+}
+
+/// The number of [`EvictionGuard`](crate::EvictionGuard)s for each protected root.
+#[derive(Default)]
+pub(crate) struct GuardCounts {
+    counts: Mutex<BTreeMap<Vec<u8>, u32>>,
+    /// Held by an eviction from the choice of its refs until they are deleted. It comes after the lock `rows`.
+    /// Contains the IDs of the refs that the latest eviction has chosen.
+    choosing: Mutex<HashSet<Vec<u8>>>,
+    /// Held by an eviction until the blocks of these refs are dropped too. It comes before the lock `ops`.
+    dropping: Mutex<()>,
 }
 
 /// A handle to an open store. All calls block the thread.
@@ -157,6 +167,12 @@ impl Store {
         self.inner.index.removal_count()
     }
 
+    /// Returns whether a block may have been removed since [`Self::removals`] returned `count`. The removals of nearly all
+    /// other blocks do not change the result. Does not block.
+    pub fn is_removed_since(&self, cid: &Cid, count: u64) -> bool {
+        self.inner.index.removals.is_removed_since(cid.hash().digest(), count)
+    }
+
     /// Opens the staging area with this name, creating it if it does not exist.
     ///
     /// # Errors
@@ -188,6 +204,15 @@ impl Store {
         let Some(meta) = refs::load_meta(&self.inner.state, root)? else { return Ok(None) };
         let names = names::all(&self.inner.state, root)?;
         Ok(self.inner.last_readable_ref(meta, names).map(|(meta, names)| Ref::from_parts(meta, names)))
+    }
+
+    /// Returns a ref with at most `limit` of its names, without reading the others.
+    ///
+    /// # Errors
+    /// The state database returns an error.
+    pub fn get_ref_with_first_names(&self, root: &Cid, limit: usize) -> Result<Option<Ref>, Error> {
+        let Some(meta) = self.ref_meta(root)? else { return Ok(None) };
+        Ok(Some(Ref::from_parts(meta, names::first(&self.inner.state, root, limit)?)))
     }
 
     /// Returns the metadata of a ref, without its names.
@@ -228,6 +253,39 @@ impl Store {
         let readable = |meta| self.inner.last_readable_ref(meta, Names::new()).map(|(meta, _)| meta);
         refs::metas(&self.inner.state)
             .filter_map(move |meta| meta.map(readable).map_err(Error::from).transpose())
+    }
+
+    /// Returns the metadata of the pinned refs, in the order of [`Self::ref_metas`], without reading other refs.
+    ///
+    /// # Errors
+    /// The state database returns an error.
+    pub fn pinned_ref_metas(&self) -> Result<Vec<RefMeta>, Error> {
+        let mut metas = self.listed_metas(|summary| summary.pinned_ids.iter().cloned().collect())?;
+        metas.retain(|meta| meta.pinned);
+        metas.sort_by_key(|meta| (meta.frequency, meta.last_used));
+        Ok(metas)
+    }
+
+    /// Returns the metadata of up to `limit` complete refs that are not pinned, the last used first, without reading other
+    /// refs. Only the last 4,096 are remembered, and those that are deleted are not replaced by earlier ones.
+    ///
+    /// # Errors
+    /// The state database returns an error.
+    pub fn recent_ref_metas(&self, limit: usize) -> Result<Vec<RefMeta>, Error> {
+        let mut metas = self.listed_metas(|summary| {
+            summary.recent.iter().rev().take(limit).map(|(_, id)| id.clone()).collect()
+        })?;
+        // A use that could not be written leaves a second entry.
+        let mut seen = HashSet::new();
+        metas.retain(|meta| meta.complete && !meta.pinned && seen.insert(cache::ref_id(meta)));
+        Ok(metas)
+    }
+
+    /// Returns the metadata of the refs that `list` selects.
+    fn listed_metas(&self, list: impl FnOnce(&RefSummary) -> Vec<RefId>) -> Result<Vec<RefMeta>, Error> {
+        let ids = list(&self.inner.cache.lock().totals);
+        let roots = ids.iter().filter_map(|id| Cid::try_from(id.as_bytes()).ok());
+        roots.filter_map(|root| self.ref_meta(&root).transpose()).collect()
     }
 
     /// Durably pins or unpins a ref. Pinned refs are never evicted.
@@ -277,7 +335,7 @@ impl Store {
     /// Applies the capacity, segment size and low watermark of `options`. A smaller capacity causes evictions at the next
     /// write.
     pub fn resize(&self, options: &Options) {
-        let sizes = crate::reservation::SizeLimits::new(options);
+        let sizes = SizeLimits::new(options);
         self.inner.log.set_sizes(sizes);
         self.inner.cache.lock().set_block_capacity(ByteCount::new(sizes.block_capacity));
     }

@@ -4,20 +4,17 @@
 //! and then: 0 = the totals and the length of the policy's log, 1 = the ID of a pinned ref, 2 = the time of a last use u64
 //! and the ID of its ref.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 
-use pop_dag::Cid;
 use pop_evict::RefId;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 
 use super::ref_id;
 use crate::bytes_at::{array_at, u64_at};
 use crate::entry_file;
-use crate::error::Error;
 use crate::refs::RefMeta;
-use crate::store::Store;
 
 const NAME: &str = "refs";
 /// The number of last used refs that are remembered: four times as many as a node announces, as some get evicted.
@@ -35,9 +32,9 @@ pub(crate) struct RefSummary {
     /// The total revenue of all refs that earned money, and the number of bytes served for it.
     revenue: u128,
     served: u64,
-    pinned_ids: BTreeSet<RefId>,
+    pub(crate) pinned_ids: BTreeSet<RefId>,
     /// The complete refs that were used last and are not pinned, by the time of that use.
-    recent: BTreeSet<(u64, RefId)>,
+    pub(crate) recent: BTreeSet<(u64, RefId)>,
 }
 
 impl RefSummary {
@@ -120,40 +117,5 @@ impl RefSummary {
             Some(())
         })?;
         Some((summary, log_entries?))
-    }
-}
-
-impl Store {
-    /// Returns the metadata of the pinned refs, in the order of [`Self::ref_metas`], without reading other refs.
-    ///
-    /// # Errors
-    /// The state database returns an error.
-    pub fn pinned_ref_metas(&self) -> Result<Vec<RefMeta>, Error> {
-        let mut metas = self.listed_metas(|summary| summary.pinned_ids.iter().cloned().collect())?;
-        metas.retain(|meta| meta.pinned);
-        metas.sort_by_key(|meta| (meta.frequency, meta.last_used));
-        Ok(metas)
-    }
-
-    /// Returns the metadata of up to `limit` complete refs that are not pinned, the last used first, without reading other
-    /// refs. Only the last 4,096 are remembered, and those that are deleted are not replaced by earlier ones.
-    ///
-    /// # Errors
-    /// The state database returns an error.
-    pub fn recent_ref_metas(&self, limit: usize) -> Result<Vec<RefMeta>, Error> {
-        let mut metas = self.listed_metas(|summary| {
-            summary.recent.iter().rev().take(limit).map(|(_, id)| id.clone()).collect()
-        })?;
-        // A use that could not be written leaves a second entry.
-        let mut seen = HashSet::new();
-        metas.retain(|meta| meta.complete && !meta.pinned && seen.insert(ref_id(meta)));
-        Ok(metas)
-    }
-
-    /// Returns the metadata of the refs that `list` selects.
-    fn listed_metas(&self, list: impl FnOnce(&RefSummary) -> Vec<RefId>) -> Result<Vec<RefMeta>, Error> {
-        let ids = list(&self.inner.cache.lock().totals);
-        let roots = ids.iter().filter_map(|id| Cid::try_from(id.as_bytes()).ok());
-        roots.filter_map(|root| self.ref_meta(&root).transpose()).collect()
     }
 }

@@ -2,10 +2,6 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use pop_dag::Cid;
-
-use crate::store::Store;
-
 /// The number of groups of blocks. The removal of a block looks like that of all blocks in its group.
 const GROUPS: usize = 1 << 16;
 
@@ -39,13 +35,5 @@ impl Removals {
     /// Returns the group for a multihash or for its digest, which end alike. Shorter digests are never stored.
     fn group(&self, multihash: &[u8]) -> &AtomicU64 {
         &self.last[usize::from(multihash.last_chunk().copied().map_or(0, u16::from_le_bytes))]
-    }
-}
-
-impl Store {
-    /// Returns whether a block may have been removed since [`Self::removals`] returned `count`. The removals of nearly all
-    /// other blocks do not change the result. Does not block.
-    pub fn is_removed_since(&self, cid: &Cid, count: u64) -> bool {
-        self.inner.index.removals.is_removed_since(cid.hash().digest(), count)
     }
 }

@@ -580,7 +580,7 @@ fn incomplete_refs_that_share_blocks_are_evicted_before_they_fill_the_memory() {
         let staging = store.stage("partial").unwrap();
         staging.put(root).unwrap();
         staging.commit(Ref { pinned: index == 0, ..Ref::new(*root.cid()) }).unwrap();
-        assert!(store.inner.index.excess_members() <= crate::evict::MAX_EXCESS_MEMBERS + 202);
+        assert!(store.inner.index.excess_members() <= crate::store::evict::MAX_EXCESS_MEMBERS + 202);
     }
     let is_kept = |root: &Block| store.ref_meta(root.cid()).unwrap().is_some();
     assert!(is_kept(&shared) && is_kept(&roots[0]) && is_kept(&roots[19]));

@@ -1,25 +1,13 @@
 //! Guards that protect refs from eviction while they are used by a deal or being retrieved.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use pop_dag::Cid;
 
-use crate::idle::is_idle;
+use super::{Store, StoreInner};
 use crate::refs;
-use crate::store::{Store, StoreInner};
-
-/// The number of [`EvictionGuard`]s for each protected root.
-#[derive(Default)]
-pub(crate) struct GuardCounts {
-    counts: Mutex<BTreeMap<Vec<u8>, u32>>,
-    /// Held by an eviction from the choice of its refs until they are deleted. It comes after the lock `rows`.
-    /// Contains the IDs of the refs that the latest eviction has chosen.
-    pub(crate) choosing: Mutex<HashSet<Vec<u8>>>,
-    /// Held by an eviction until the blocks of these refs are dropped too. It comes before the lock `ops`.
-    pub(crate) dropping: Mutex<()>,
-}
+use crate::staging_state::is_idle;
 
 /// A guard that protects a root from eviction until the guard is dropped. The root does not have to be in the store.
 pub struct EvictionGuard {

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use pop_units::ByteCount;
 
+use super::StoreInner;
 use crate::error::Error;
 use crate::index::BlockLocation;
 use crate::reachable::BlockLookup;
-use crate::record::PUT;
-use crate::scan::{self, ScannedRecord};
+use crate::record::{PUT, ScannedRecord};
+use crate::scan;
 use crate::segment::Segment;
-use crate::store::StoreInner;
 
 /// The `share` for compacting segments that are more than half dead: fewer bytes are moved than freed.
 pub(crate) const HALF: u64 = 2;

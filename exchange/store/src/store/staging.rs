@@ -3,31 +3,24 @@
 //! A staging area protects all its blocks from deletion, including those that were already stored. A staging area with
 //! roots survives a restart, with the blocks that are reachable from the roots.
 
-use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes as Buf;
-use parking_lot::Mutex;
 use pop_dag::{Block, BlockSink, BlockSource, Cid, SinkError, SourceError};
 use pop_units::ByteCount;
 
-use crate::error::{Error, KeyValueError, SpaceLimit};
+use super::StoreInner;
+use super::reservation::{MAX_TRIES, Reservation};
+use crate::error::{Error, SpaceLimit};
 use crate::index::BlockLocation;
 use crate::log::LogWriter;
-use crate::reachable::{BlockKey, BlockLookup, ReachableBlocks, block_key};
+use crate::reachable::{BlockKey, BlockLookup, block_key};
 use crate::record::{self, NewRecord};
 use crate::refs::Ref;
-use crate::reservation::{MAX_TRIES, Reservation, ReservationBalance};
-use crate::state::{Batch, KeyValueStore};
-use crate::store::StoreInner;
-use crate::unlisted::Visibility;
-
-const NAMES: &str = "store/staging";
-const ROOTS: &str = "store/staging-root";
-/// The maximum length of a name: enough for a purpose and the longest CID of 214 characters. In keys, the length is
-/// stored in one byte.
-const NAME_LIMIT: usize = 250;
+use crate::refs::unlisted::Visibility;
+use crate::staging_state::{ROOTS, StagingState, delete_rows, load_roots, root_key};
+use crate::state::Batch;
 
 /// Which stored blocks [`Staging::adopt`] may add to a staging area.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,171 +29,6 @@ pub enum BlockHolders {
     Retrieved,
     /// All blocks, including those that the owner has not committed yet.
     Any,
-}
-
-/// The state of a staging area, shared by its handles.
-pub(crate) struct StagingState {
-    pub(crate) name: String,
-    set: Mutex<StagedBlocks>,
-    /// The saved roots.
-    roots: Mutex<Vec<Cid>>,
-    /// The reservation that it uses.
-    balance: Mutex<Option<Arc<ReservationBalance>>>,
-    /// When it was last used, if the store may discard it.
-    last_used: Mutex<Option<u64>>,
-    /// The number of the last sync before the roots were saved, if they may not be durable yet.
-    unsynced_roots: Mutex<Option<u64>>,
-}
-
-/// The blocks of a staging area and their total size.
-struct StagedBlocks {
-    blocks: HashMap<BlockKey, u32>,
-    bytes: u64,
-    open: bool,
-}
-
-impl StagingState {
-    /// Creates a staging area with these blocks.
-    pub(crate) fn new(name: &str, blocks: HashMap<BlockKey, u32>) -> Result<Self, Error> {
-        if name.len() > NAME_LIMIT {
-            return Err(Error::LongName { length: name.len(), limit: NAME_LIMIT });
-        }
-        let bytes = blocks.values().map(|len| u64::from(*len)).sum();
-        let set = Mutex::new(StagedBlocks { blocks, bytes, open: true });
-        let name = name.to_owned();
-        Ok(Self {
-            name,
-            set,
-            roots: Mutex::default(),
-            balance: Mutex::default(),
-            last_used: Mutex::default(),
-            unsynced_roots: Mutex::default(),
-        })
-    }
-
-    /// Restores a saved staging area with its roots and the blocks that are reachable from them.
-    pub(crate) fn restore(
-        state: &KeyValueStore,
-        name: &str,
-        blocks: &dyn BlockLookup,
-    ) -> Result<Self, Error> {
-        let roots = load_roots(state, name)?;
-        let staged = Self::new(name, ReachableBlocks::find(&roots, blocks)?.blocks)?;
-        *staged.roots.lock() = roots;
-        let row = state.get(NAMES, name.as_bytes())?.unwrap_or_default();
-        *staged.last_used.lock() = row.try_into().ok().map(u64::from_be_bytes);
-        Ok(staged)
-    }
-
-    /// Returns when the staging area was last used, or `None` if it must not be discarded.
-    pub(crate) fn last_used(&self) -> Option<u64> {
-        *self.last_used.lock()
-    }
-
-    /// Sets the time of the last use, and allows the store to discard the staging area.
-    pub(crate) fn set_last_used(&self, now: u64) {
-        *self.last_used.lock() = Some(now);
-    }
-
-    /// Adds the database row of the staging area to a batch. Its value is the time of the last use, or empty.
-    pub(crate) fn put_name_row(&self, batch: &mut Batch) {
-        let row = self.last_used().map(|at| at.to_be_bytes().to_vec());
-        batch.set_row(NAMES, self.name.as_bytes(), row.unwrap_or_default());
-    }
-
-    /// Returns the roots that were added to the staging area.
-    pub(crate) fn roots(&self) -> Vec<Cid> {
-        self.roots.lock().clone()
-    }
-
-    /// Removes blocks from the staging area.
-    pub(crate) fn remove_blocks<'a>(&self, keys: impl Iterator<Item = &'a BlockKey>) {
-        let mut set = self.set.lock();
-        for key in keys {
-            if let Some(len) = set.blocks.remove(key) {
-                set.bytes = set.bytes.saturating_sub(len.into());
-            }
-        }
-    }
-
-    /// Returns true if the staging area contains the block.
-    pub(crate) fn contains(&self, key: &[u8]) -> bool {
-        self.set.lock().blocks.contains_key(key)
-    }
-
-    /// Ends the staging area and returns its blocks.
-    pub(crate) fn close(&self) -> HashMap<BlockKey, u32> {
-        let mut set = self.set.lock();
-        set.open = false;
-        set.bytes = 0;
-        std::mem::take(&mut set.blocks)
-    }
-
-    /// Returns an error if the staging area is closed.
-    pub(crate) fn check_open(&self) -> Result<(), Error> {
-        if self.set.lock().open { Ok(()) } else { Err(Error::NoStaging { name: self.name.clone() }) }
-    }
-
-    /// Returns the blocks of the staging area, with their lengths.
-    pub(crate) fn blocks(&self) -> HashMap<BlockKey, u32> {
-        self.set.lock().blocks.clone()
-    }
-
-    /// Adds blocks to the staging area.
-    pub(crate) fn extend(&self, blocks: HashMap<BlockKey, u32>) {
-        blocks.into_iter().for_each(|(key, len)| self.add_block(key, len));
-    }
-
-    /// Returns the total size of the blocks in the staging area.
-    pub(crate) fn total_size(&self) -> u64 {
-        self.set.lock().bytes
-    }
-
-    /// Adds a block with `len` bytes of data to the staging area.
-    fn add_block(&self, key: BlockKey, len: u32) {
-        let mut set = self.set.lock();
-        if set.blocks.insert(key, len).is_none() {
-            set.bytes = set.bytes.saturating_add(len.into());
-        }
-    }
-}
-
-/// Returns the names of all saved staging areas.
-pub(crate) fn load_names(state: &KeyValueStore) -> Result<Vec<String>, KeyValueError> {
-    let rows = state.scan(NAMES, &[])?;
-    Ok(rows.into_iter().map(|(name, _)| String::from_utf8_lossy(&name).into_owned()).collect())
-}
-
-/// Returns the saved roots of a staging area.
-fn load_roots(state: &KeyValueStore, name: &str) -> Result<Vec<Cid>, KeyValueError> {
-    let prefix = root_prefix(name);
-    let rows = state.scan(ROOTS, &prefix)?;
-    let read = |key: &[u8]| {
-        Cid::try_from(key.get(prefix.len()..).unwrap_or(&[]))
-            .map_err(|error| KeyValueError::Row { table: ROOTS, what: error.to_string() })
-    };
-    rows.iter().map(|(key, _)| read(key)).collect()
-}
-
-/// Adds the deletion of a staging area's rows to a batch.
-pub(crate) fn delete_rows(state: &KeyValueStore, batch: &mut Batch, name: &str) -> Result<(), KeyValueError> {
-    if state.get(NAMES, name.as_bytes())?.is_some() {
-        batch.delete_row(NAMES, name.as_bytes());
-    }
-    for root in load_roots(state, name)? {
-        batch.delete_row(ROOTS, &root_key(name, &root));
-    }
-    Ok(())
-}
-
-/// Returns the common prefix of the database keys of a staging area's roots.
-fn root_prefix(name: &str) -> Vec<u8> {
-    [&[u8::try_from(name.len()).unwrap_or(u8::MAX)], name.as_bytes()].concat()
-}
-
-/// Returns the database key for a root of a staging area.
-fn root_key(name: &str, root: &Cid) -> Vec<u8> {
-    [root_prefix(name), root.to_bytes()].concat()
 }
 
 /// A handle to a staging area. The staging area stays open under its name when the handle is dropped.
@@ -213,11 +41,6 @@ pub struct Staging {
 impl Staging {
     pub(crate) fn new(inner: Arc<StoreInner>, staged: Arc<StagingState>) -> Self {
         Self { inner, staged }
-    }
-
-    /// Returns the store and the state of the staging area.
-    pub(crate) fn store_and_staging(&self) -> (&StoreInner, &StagingState) {
-        (&self.inner, &self.staged)
     }
 
     /// Adds a block to the staging area. A block that is already stored is not written again, unless it is damaged.
@@ -299,6 +122,28 @@ impl Staging {
         }
         self.staged.add_block(key, entry.len);
         Ok(Some(ByteCount::new(entry.len.into())))
+    }
+
+    /// Allows the store to discard this staging area when it has no handles. `now` is the time of the last use, in
+    /// seconds since 1970: the least recently used staging area is discarded first. The setting survives a restart if
+    /// the staging area has roots.
+    ///
+    /// # Errors
+    /// The staging area is closed, or an I/O error occurs.
+    pub fn set_discardable(&self, now: u64) -> Result<(), Error> {
+        let (inner, staged) = (&self.inner, &self.staged);
+        // Without roots there is no row, so a retrieval does not have to wait for the commits of others.
+        let ops = (!staged.roots().is_empty()).then(|| inner.ops.lock());
+        inner.check_open()?;
+        staged.check_open()?;
+        staged.set_last_used(now);
+        if ops.is_none() || staged.roots().is_empty() {
+            return Ok(());
+        }
+        let mut batch = Batch::new();
+        staged.put_name_row(&mut batch);
+        // After a crash, the previous time is as good.
+        Ok(inner.state.apply_unsynced(batch).map(drop)?)
     }
 
     /// Uses the space of a reservation for blocks that are added later.
@@ -432,6 +277,15 @@ impl Staging {
     /// As [`Self::commit`].
     pub fn commit_all(self, refs: Vec<Ref>) -> Result<(), Error> {
         self.inner.commit(&self.staged, refs, Visibility::Listed)
+    }
+
+    /// Like [`Self::commit_all`], but refs that do not exist yet are [unlisted](super::Store::is_unlisted), until another kind of
+    /// commit has the same root.
+    ///
+    /// # Errors
+    /// As [`Self::commit`].
+    pub fn commit_unlisted(self, refs: Vec<Ref>) -> Result<(), Error> {
+        self.inner.commit(&self.staged, refs, Visibility::Unlisted)
     }
 
     /// Moves all blocks of `other` into this staging area and ends `other`, including its roots. Every block stays

@@ -4,12 +4,12 @@ use std::fs;
 use std::io;
 use std::sync::atomic::Ordering;
 
+use super::StoreInner;
 use crate::bytes_at::{random_generation_id, sync_dir};
 use crate::clean::{CleanMarker, INDEX_DIR};
 use crate::error::Error;
-use crate::staging::{self, StagingState};
-use crate::store::StoreInner;
-use crate::unlisted;
+use crate::refs::unlisted;
+use crate::staging_state::{self, StagingState};
 
 impl StoreInner {
     /// Closes the store and writes the CLEAN file, so that the next start does not have to check everything.
@@ -71,7 +71,7 @@ impl StoreInner {
     /// Drops the staged blocks that would not survive a restart, because they are not reachable from a saved root.
     fn drop_unsaved_blocks(&self) -> Result<(), Error> {
         let open = std::mem::take(&mut *self.stagings.lock());
-        for name in staging::load_names(&self.state)? {
+        for name in staging_state::load_names(&self.state)? {
             let staged = StagingState::restore(&self.state, &name, self)?;
             self.stagings.lock().insert(name, staged.into());
         }

@@ -16,25 +16,24 @@ use pop_dag::Cid;
 use pop_evict::PolicyKind;
 use pop_units::ByteCount;
 
+use super::{GuardCounts, Store, StoreInner};
+use crate::buffers::BufferPool;
 use crate::bytes_at::sync_dir;
 use crate::cache::CacheState;
+use crate::chunk_checksums::ChunkChecksums;
 use crate::clean::{CleanMarker, INDEX_DIR};
 use crate::error::{Error, OpenError};
-use crate::eviction_guard::GuardCounts;
 use crate::hint;
 use crate::index::{BlockLocation, Index};
 use crate::log::{SegmentLog, SegmentTable};
-use crate::names;
+use crate::options::{Options, SizeLimits};
 use crate::reachable::{BlockKey, BlockLookup, ReachableBlocks};
-use crate::read_part::{BufferPool, ChunkChecksums};
-use crate::record::{self, PUT};
-use crate::refs;
-use crate::reservation::SizeLimits;
-use crate::scan::{self, ScannedRecord};
-use crate::segment::Segment;
-use crate::staging::{self, StagingState};
+use crate::record::{self, PUT, ScannedRecord};
+use crate::refs::{self, names, unlisted};
+use crate::scan;
+use crate::segment::{Segment, list_segment_ids};
+use crate::staging_state::{self, StagingState};
 use crate::state::{Batch, KeyValueStore};
-use crate::store::{Options, Store, StoreInner};
 use crate::withheld::WithheldBlocks;
 
 /// The repairs and deletions that were made while a store was opened.
@@ -140,16 +139,6 @@ fn lock_store(blocks: &Path) -> Result<File, OpenError> {
     Ok(file)
 }
 
-/// Returns the IDs of all segment files in ascending order.
-pub(crate) fn list_segment_ids(segs: &Path) -> io::Result<Vec<u32>> {
-    let mut ids = Vec::new();
-    for entry in fs::read_dir(segs)? {
-        ids.extend(entry?.file_name().to_str().and_then(Segment::parse_file_name));
-    }
-    ids.sort_unstable();
-    Ok(ids)
-}
-
 impl StoreOpener<'_> {
     /// Opens the segments and the index of a store that was closed normally, without a rebuild. Returns `None` if they
     /// do not match the marker.
@@ -181,7 +170,7 @@ impl StoreOpener<'_> {
     /// Restores the saved staging areas.
     fn restore_stagings(&self, blocks: &dyn BlockLookup) -> Result<StagingAreas, Error> {
         let mut stagings = StagingAreas::new();
-        for name in staging::load_names(&self.state)? {
+        for name in staging_state::load_names(&self.state)? {
             let staged = StagingState::restore(&self.state, &name, blocks)?;
             stagings.insert(name, staged.into());
         }
@@ -235,10 +224,10 @@ impl StoreOpener<'_> {
             }
             let was_complete = found.complete;
             found.complete = (was_complete && reachable.missing.is_none())
-                || (reachable.is_complete() && !crate::unlisted::is_marked(&self.state, &found.root)?);
+                || (reachable.is_complete() && !unlisted::is_marked(&self.state, &found.root)?);
             if was_complete && !found.complete {
                 self.report.damaged.push(found.root);
-                crate::damage::note_damaged_ref(&mut batch, &found);
+                super::damage::note_damaged_ref(&mut batch, &found);
             }
             if !found.complete {
                 let id = refs::ref_id(&found.root);

@@ -5,10 +5,10 @@
 use pop_dag::Cid;
 use pop_evict::{Policy, RefId};
 
+use super::StoreInner;
 use crate::cache;
 use crate::error::Error;
 use crate::refs::{self, RefMeta};
-use crate::store::StoreInner;
 
 /// The maximum number of refs evicted in one step. It limits the size of the batch, and how much a crash can leave
 /// unfinished.

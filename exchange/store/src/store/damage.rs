@@ -13,13 +13,13 @@ use bytes::Bytes as Buf;
 use parking_lot::Mutex;
 use pop_dag::{Cid, Codec};
 
+use super::{Store, StoreInner};
 use crate::error::Error;
 use crate::index::BlockLocation;
 use crate::reachable::{BlockKey, BlockLookup, ReachableBlocks, block_key};
-use crate::refs::{self, RefMeta};
+use crate::record;
+use crate::refs::{self, RefMeta, names};
 use crate::state::Batch;
-use crate::store::{Store, StoreInner};
-use crate::{names, record};
 
 /// The table with the IDs of the pinned refs that damage has made incomplete. Outdated rows are deleted when it is read.
 const DAMAGED_REFS: &str = "store/damaged-ref";

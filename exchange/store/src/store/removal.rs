@@ -7,15 +7,16 @@
 use pop_dag::Cid;
 use pop_units::ByteCount;
 
+use super::StoreInner;
+use super::staging::BlockHolders;
 use crate::cache;
 use crate::error::Error;
 use crate::index::BlockLocation;
 use crate::reachable::BlockKey;
 use crate::record;
 use crate::refs::{self, RefMeta};
-use crate::staging::{BlockHolders, StagingState};
+use crate::staging_state::StagingState;
 use crate::state::Batch;
-use crate::store::StoreInner;
 
 /// The number of blocks that are dropped before other writers can acquire the lock.
 const RELEASE_STEP: usize = 256;

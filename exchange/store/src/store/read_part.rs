@@ -3,42 +3,24 @@
 //! The checksum of a record covers the whole block. So the first read of a part of a large block reads all of it, and
 //! keeps a checksum for each chunk in memory. Later reads take only the chunks that they need.
 
-mod buffers;
-
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
 
 use bytes::Bytes as Buf;
-use crc_fast::crc32_iscsi;
 use pop_dag::Cid;
 
-pub(crate) use self::buffers::BufferPool;
+use super::StoreInner;
 use crate::bytes_at::to_usize;
+use crate::chunk_checksums::{CHUNK, checksums};
 use crate::error::Error;
 use crate::index::BlockLocation;
 use crate::log::checked_payload;
 use crate::reachable::block_key;
 use crate::record::{self, HEADER_LEN, RecordHeader};
 use crate::segment::Segment;
-use crate::store::StoreInner;
 
-/// The number of bytes that share a checksum: the smallest part that slow clients get.
-const CHUNK: u64 = 16 << 10;
 /// The size up to which a block is always read as a whole.
 const SMALL_BLOCK: u64 = 64 << 10;
-/// The number of blocks whose checksums are kept: 11 MiB for 32 GiB in leaves of 1 MiB. Rarely used ones are forgotten.
-const MAX_BLOCKS: usize = 1 << 15;
-
-/// The checksums of the chunks of large blocks, by segment and offset. Those of an earlier block at the same place only
-/// cause a read of the whole block.
-pub(crate) struct ChunkChecksums(quick_cache::sync::Cache<(u32, u64), Arc<[u32]>>);
-
-impl Default for ChunkChecksums {
-    fn default() -> Self {
-        Self(quick_cache::sync::Cache::new(MAX_BLOCKS))
-    }
-}
 
 impl StoreInner {
     /// Reads and verifies the bytes of a block that are in `range`, if `admit` accepts the block.
@@ -122,9 +104,4 @@ impl StoreInner {
         };
         self.buffers.fill(part.len(), copy).ok()
     }
-}
-
-/// Returns the checksum of each chunk.
-fn checksums(data: &[u8]) -> impl Iterator<Item = u32> {
-    data.chunks(to_usize(CHUNK)).map(crc32_iscsi)
 }

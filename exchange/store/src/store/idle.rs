@@ -4,19 +4,17 @@
 //! staging areas are discarded before any cached ref is evicted. A staging area with a handle is in use and is never
 //! discarded.
 
-use std::sync::Arc;
-
 use pop_units::ByteCount;
 
+use super::{Store, StoreInner};
 use crate::error::Error;
-use crate::staging::{self, Staging, StagingState};
+use crate::staging_state::{self, is_idle};
 use crate::state::Batch;
-use crate::store::{Store, StoreInner};
 
 /// A discardable staging area that is not in use.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct IdleStaging {
-    /// The time of its last use, as given to [`Staging::set_discardable`].
+    /// The time of its last use, as given to [`Staging::set_discardable`](crate::Staging::set_discardable).
     pub last_used: u64,
     /// Its name.
     pub name: String,
@@ -37,30 +35,6 @@ impl Store {
     /// An I/O error occurs.
     pub fn discard_idle(&self, name: &str) -> Result<ByteCount, Error> {
         Ok(self.inner.discard_idle(name)?.unwrap_or_default())
-    }
-}
-
-impl Staging {
-    /// Allows the store to discard this staging area when it has no handles. `now` is the time of the last use, in
-    /// seconds since 1970: the least recently used staging area is discarded first. The setting survives a restart if
-    /// the staging area has roots.
-    ///
-    /// # Errors
-    /// The staging area is closed, or an I/O error occurs.
-    pub fn set_discardable(&self, now: u64) -> Result<(), Error> {
-        let (inner, staged) = self.store_and_staging();
-        // Without roots there is no row, so a retrieval does not have to wait for the commits of others.
-        let ops = (!staged.roots().is_empty()).then(|| inner.ops.lock());
-        inner.check_open()?;
-        staged.check_open()?;
-        staged.set_last_used(now);
-        if ops.is_none() || staged.roots().is_empty() {
-            return Ok(());
-        }
-        let mut batch = Batch::new();
-        staged.put_name_row(&mut batch);
-        // After a crash, the previous time is as good.
-        Ok(inner.state.apply_unsynced(batch).map(drop)?)
     }
 }
 
@@ -110,7 +84,7 @@ impl StoreInner {
         let Some(staged) = staged else { return Ok(None) };
         let mut batch = Batch::new();
         let forgotten =
-            staging::delete_rows(&self.state, &mut batch, name).and_then(|()| self.state.apply(batch));
+            staging_state::delete_rows(&self.state, &mut batch, name).and_then(|()| self.state.apply(batch));
         match forgotten {
             // Deleting must work on a full disk. If the rows remain, a restart restores only blocks that are still
             // stored for other reasons.
@@ -123,11 +97,6 @@ impl StoreInner {
         }
         self.drop_unused(staged.close().into_keys()).map(Some)
     }
-}
-
-/// Returns true if a staging area may be discarded: it has no handles, so only the map of staging areas refers to it.
-pub(crate) fn is_idle(staged: &Arc<StagingState>) -> bool {
-    Arc::strong_count(staged) == 1 && staged.last_used().is_some()
 }
 
 #[cfg(test)]

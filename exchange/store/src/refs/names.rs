@@ -10,10 +10,10 @@ use pop_dag::hash::sha256;
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
+use super::{NamedEntry, encode_row, ref_id};
 use crate::completeness::CompletenessCheck;
 use crate::error::{Error, KeyValueError};
 use crate::reachable::{BlockLookup, ReachableBlocks};
-use crate::refs::{NamedEntry, encode_row, ref_id};
 use crate::state::{Batch, KeyValueStore, Row, VALUE_LIMIT};
 
 const KEYS: &str = "store/ref-key";
@@ -91,7 +91,7 @@ pub(crate) fn put_name(
 }
 
 /// Adds the deletion of all names inside a root to a batch.
-pub(crate) fn delete_names(
+pub(super) fn delete_names(
     state: &KeyValueStore,
     batch: &mut Batch,
     root: &Cid,

@@ -1,13 +1,13 @@
-//! Small values that other crates attach to refs. They are deleted with their ref, in the same durable step.
+//! Reading and writing the annotations of refs.
 
 use pop_dag::Cid;
 
-use crate::error::{Error, KeyValueError};
+use super::Store;
+use crate::error::Error;
 use crate::refs;
-use crate::state::{Batch, KeyValueStore};
-use crate::store::Store;
-
-pub(crate) const TABLE: &str = "store/annotation";
+use crate::refs::annotations::{TABLE, annotation_key, annotations};
+use crate::refs::unlisted::is_marked;
+use crate::state::Batch;
 
 impl Store {
     /// Durably sets the annotation `name` of the ref `root` to `value`, or deletes it if `value` is `None`. Returns
@@ -44,36 +44,15 @@ impl Store {
     pub fn list_annotations(&self, name: &str) -> Result<Vec<(Cid, Vec<u8>)>, Error> {
         Ok(annotations(&self.inner.state, name).collect::<Result<_, _>>()?)
     }
-}
 
-/// Returns the roots and values of the annotations with this name, and reads each when it is needed.
-pub(crate) fn annotations(
-    state: &KeyValueStore,
-    name: &str,
-) -> impl Iterator<Item = Result<(Cid, Vec<u8>), KeyValueError>> {
-    let annotation = move |(key, value): (Vec<u8>, Vec<u8>)| {
-        let mut rest = key.as_slice();
-        let root = Cid::read_bytes(&mut rest).ok()?;
-        (rest == name.as_bytes()).then_some((root, value))
-    };
-    state.rows(TABLE, &[]).filter_map(move |row| row.map(annotation).transpose())
-}
-
-/// Adds the deletion of all annotations of a ref to a batch.
-pub(crate) fn delete_annotations(
-    state: &KeyValueStore,
-    batch: &mut Batch,
-    root: &Cid,
-) -> Result<(), KeyValueError> {
-    // The binary form of a CID contains its length, so the prefix belongs to no other ref.
-    let prefix = refs::ref_id(root);
-    for (key, _) in state.scan(TABLE, &prefix)? {
-        batch.delete_row(TABLE, &key);
+    /// Returns whether a root must not be offered to other nodes: it is stored only by [`crate::Staging::commit_unlisted`], is
+    /// not pinned, and is not part of another ref.
+    ///
+    /// # Errors
+    /// The state database returns an error.
+    pub fn is_unlisted(&self, root: &Cid) -> Result<bool, Error> {
+        Ok(is_marked(&self.inner.state, root)?
+            && refs::load_meta(&self.inner.state, root)?.is_some_and(|meta| !meta.pinned && !meta.complete)
+            && self.inner.find_block(root, |_, entry| entry.refs > 1).is_none())
     }
-    Ok(())
-}
-
-/// Returns the key of an annotation.
-pub(crate) fn annotation_key(root: &Cid, name: &str) -> Vec<u8> {
-    [refs::ref_id(root).as_slice(), name.as_bytes()].concat()
 }

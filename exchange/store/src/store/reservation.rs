@@ -28,20 +28,18 @@
 //! and 99 % are moved. At 1/6, compactions could move as much as the fetches write, so 1/4 was chosen.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 
 use pop_dag::Cid;
 use pop_units::ByteCount;
 
-use crate::compact::{EIGHTH, QUARTER};
+use super::compact::{EIGHTH, QUARTER};
+use super::eviction_guard::EvictionGuard;
+use super::{Store, StoreInner};
 use crate::error::{Error, SpaceLimit};
-use crate::eviction_guard::EvictionGuard;
-use crate::log::{LogWriter, SegmentLog};
+use crate::log::ReservationBalance;
 use crate::refs;
-use crate::store::{Options, Store, StoreInner};
 
-/// The smallest segment size: each segment costs a file and a sync.
-const MIN_SEGMENT: u64 = 64 << 10;
 /// The maximum number of mostly live segments that one call compacts if nothing can be evicted.
 const MAX_FULL_SEGMENTS: u32 = 4;
 /// Reservations include an additional 1/256 for record headers. Content with blocks under 16 KiB needs more, which is
@@ -51,89 +49,6 @@ const OVERHEAD: u64 = 256;
 const MAX_RECORD_OVERHEAD: u64 = 64 + 88 + 8;
 /// The maximum number of retries of a put while concurrent writers take the freed space.
 pub(crate) const MAX_TRIES: u32 = 8;
-
-/// The limits on disk usage that are derived from the store's options.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SizeLimits {
-    pub(crate) segment: u64,
-    pub(crate) capacity: u64,
-    /// The limit for blocks. The rest of the capacity is reserved for compactions and tombstones.
-    pub(crate) block_capacity: u64,
-    /// How much of the unpinned space an eviction leaves free, in percent.
-    spare: u64,
-}
-
-impl SizeLimits {
-    /// Computes the limits from the options.
-    pub(crate) fn new(options: &Options) -> Self {
-        let capacity = options.capacity.get();
-        // In a small store, segments must be small too. Otherwise, a few live blocks would occupy much of it.
-        let segment =
-            options.segment_size.get().min(capacity / 32).min((capacity / 128).max(MIN_SEGMENT)).max(1);
-        let slack = segment.saturating_add(capacity / 64);
-        let block_capacity = capacity.saturating_sub(slack);
-        let spare = 100 - u64::from(options.low_watermark.clamp(50, 100));
-        Self { segment, capacity, block_capacity, spare }
-    }
-
-    /// Returns the number of bytes that an eviction frees beyond what is needed, so that evictions happen rarely.
-    pub(crate) fn eviction_margin(&self, unpinned: u64) -> u64 {
-        unpinned / 100 * self.spare
-    }
-}
-
-/// The part of a reservation that has not been used yet.
-#[derive(Default)]
-pub(crate) struct ReservationBalance {
-    left: AtomicU64,
-    /// Set when the reservation is dropped. Space that is returned later goes back to the log.
-    is_closed: AtomicBool,
-}
-
-impl ReservationBalance {
-    /// Uses up to `span` bytes of the reservation, and returns how many were available.
-    fn try_take(&self, span: u64) -> u64 {
-        let rest = |left: u64| Some(left - left.min(span));
-        self.left.fetch_update(Ordering::SeqCst, Ordering::SeqCst, rest).map_or(0, |left| left.min(span))
-    }
-
-    /// Adds reserved bytes to the reservation, or returns them to the log if the reservation was dropped.
-    fn add_reserved(&self, log: &SegmentLog, size: u64) {
-        self.left.fetch_add(size, Ordering::SeqCst);
-        // Either this load sees that the reservation was dropped, or `release` takes the added bytes.
-        if self.is_closed.load(Ordering::SeqCst) {
-            log.unreserve(self.try_take(u64::MAX));
-        }
-    }
-
-    /// Returns the unused bytes to the log. Takes no lock, because reservations can be dropped in async tasks.
-    fn release(&self, log: &SegmentLog) {
-        self.is_closed.store(true, Ordering::SeqCst);
-        log.unreserve(self.try_take(u64::MAX));
-    }
-
-    /// Returns how many reserved bytes are still unused.
-    pub(crate) fn remaining(&self) -> u64 {
-        self.left.load(Ordering::SeqCst)
-    }
-
-    /// Appends a record using reserved space. After an error the reservation is unchanged.
-    pub(crate) fn append_with<T>(
-        &self,
-        log: &SegmentLog,
-        writer: &mut LogWriter,
-        span: u64,
-        append: impl FnOnce(&mut LogWriter) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        let taken = self.try_take(span);
-        log.unreserve(taken);
-        let outcome = append(writer);
-        if outcome.is_err() && log.reserve(writer, taken) {
-            self.add_reserved(log, taken);
-        }
-        outcome
-    }
-}
 
 /// A reservation of disk space for an incoming ref, released when it is dropped. Until then, the ref is protected from
 /// eviction.

@@ -5,16 +5,16 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use super::StoreInner;
 use crate::completeness::CompletenessCheck;
 use crate::error::Error;
 use crate::index::BlockLocation;
-use crate::names::{self, NameRow};
 use crate::reachable::{BlockKey, ReachableBlocks};
+use crate::refs::names::{self, NameRow};
+use crate::refs::unlisted::{self, Visibility};
 use crate::refs::{self, NamedEntry, PreviousRef, Ref, RefMeta};
-use crate::staging::{self, StagingState};
+use crate::staging_state::{self, StagingState};
 use crate::state::Batch;
-use crate::store::StoreInner;
-use crate::unlisted::{self, Visibility};
 
 /// A ref that is being committed, with its previous state and its stored blocks.
 struct PendingRef {
@@ -104,7 +104,7 @@ impl StoreInner {
             && let Some((key, _)) =
                 self.index.damaged().iter().find(|(key, _)| reachable.blocks.contains_key(key))
         {
-            return Err(Error::Incomplete { missing: crate::damage::raw_cid(key)? });
+            return Err(Error::Incomplete { missing: super::damage::raw_cid(key)? });
         }
         meta.complete = visibility == Visibility::Listed && (meta.complete || reachable.is_complete());
         meta.size = reachable.size();
@@ -156,7 +156,7 @@ impl StoreInner {
                 names::put_name(&mut batch, &found.meta.root, name, &NameRow::new(key))?;
             }
         }
-        staging::delete_rows(&self.state, &mut batch, &staged.name)?;
+        staging_state::delete_rows(&self.state, &mut batch, &staged.name)?;
         let pairs = rows.iter().zip(&*pending).map(|(old, found)| (old.as_ref(), Some(&found.meta)));
         self.apply_with_cache(batch, &pairs.collect::<Vec<_>>())
     }
@@ -213,7 +213,7 @@ impl StoreInner {
         into.check_open()?;
         other.check_open()?;
         let mut batch = Batch::new();
-        staging::delete_rows(&self.state, &mut batch, &other.name)?;
+        staging_state::delete_rows(&self.state, &mut batch, &other.name)?;
         self.state.apply(batch)?;
         // A concurrent put either finishes first, so that its block is moved, or fails because the staging area has
         // ended.
@@ -252,7 +252,7 @@ impl StoreInner {
     /// Like [`Self::discard_staging`], for a caller that holds the lock `ops`.
     fn end_staging(&self, staged: &StagingState) -> Result<(), Error> {
         let mut batch = Batch::new();
-        staging::delete_rows(&self.state, &mut batch, &staged.name)?;
+        staging_state::delete_rows(&self.state, &mut batch, &staged.name)?;
         self.state.apply(batch)?;
         self.stagings.lock().remove(&staged.name);
         self.drop_unused(staged.close().into_keys()).map(drop)

@@ -3,7 +3,7 @@
 //! The checksum of every record is verified. Blocks in use are also hashed, which detects data that was corrupted
 //! before it was written, for example by faulty memory.
 //!
-//! A damaged block in use is [dropped](crate::damage). Damage to other records is only counted, and left to compaction.
+//! A damaged block in use is [dropped](super::damage). Damage to other records is only counted, and left to compaction.
 
 use std::collections::HashSet;
 use std::io;
@@ -14,14 +14,14 @@ use pop_dag::hash::Hasher;
 use pop_dag::{Block, BlockError, Cid};
 use pop_units::ByteCount;
 
-use crate::damage::{DamagedBlock, raw_cid};
+use super::damage::{DamagedBlock, raw_cid};
+use super::{Store, StoreInner};
 use crate::error::{Error, is_data_loss};
 use crate::index::BlockLocation;
 use crate::reachable::BlockKey;
-use crate::record::{self, PUT};
-use crate::scan::{self, ScannedRecord};
+use crate::record::{self, PUT, ScannedRecord};
+use crate::scan;
 use crate::segment::Segment;
-use crate::store::{Store, StoreInner};
 
 /// The number of verified blocks, and the damaged blocks that were found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

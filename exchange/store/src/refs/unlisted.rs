@@ -5,12 +5,9 @@
 
 use pop_dag::Cid;
 
-use crate::annotations::{TABLE, annotation_key, annotations};
-use crate::error::{Error, KeyValueError};
-use crate::refs::{self, Ref};
-use crate::staging::Staging;
+use super::annotations::{TABLE, annotation_key, annotations};
+use crate::error::KeyValueError;
 use crate::state::{Batch, KeyValueStore};
-use crate::store::Store;
 
 const ANNOTATION: &str = "unlisted";
 
@@ -19,31 +16,6 @@ const ANNOTATION: &str = "unlisted";
 pub(crate) enum Visibility {
     Listed,
     Unlisted,
-}
-
-impl Staging {
-    /// Like [`Self::commit_all`], but refs that do not exist yet are [unlisted](Store::is_unlisted), until another kind of
-    /// commit has the same root.
-    ///
-    /// # Errors
-    /// As [`Self::commit`].
-    pub fn commit_unlisted(self, refs: Vec<Ref>) -> Result<(), Error> {
-        let (inner, staged) = self.store_and_staging();
-        inner.commit(staged, refs, Visibility::Unlisted)
-    }
-}
-
-impl Store {
-    /// Returns whether a root must not be offered to other nodes: it is stored only by [`Staging::commit_unlisted`], is
-    /// not pinned, and is not part of another ref.
-    ///
-    /// # Errors
-    /// The state database returns an error.
-    pub fn is_unlisted(&self, root: &Cid) -> Result<bool, Error> {
-        Ok(is_marked(&self.inner.state, root)?
-            && refs::load_meta(&self.inner.state, root)?.is_some_and(|meta| !meta.pinned && !meta.complete)
-            && self.inner.find_block(root, |_, entry| entry.refs > 1).is_none())
-    }
 }
 
 /// Returns whether a ref has the annotation.

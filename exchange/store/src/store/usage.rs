@@ -6,11 +6,11 @@
 use pop_dag::Cid;
 use pop_units::{AttoFil, ByteCount};
 
+use super::{Store, StoreInner};
 use crate::cache;
 use crate::error::Error;
 use crate::refs::{self, RefMeta};
 use crate::state::Batch;
-use crate::store::{Store, StoreInner};
 
 /// A completed transfer of the blocks of a ref to a peer.
 #[derive(Clone, Copy, Debug)]

@@ -3,10 +3,9 @@
 use std::io;
 use std::path::Path;
 
+use super::Store;
 use crate::error::OpenError;
-use crate::open::list_segment_ids;
-use crate::segment::Segment;
-use crate::store::Store;
+use crate::segment::{Segment, list_segment_ids};
 use crate::{hint, scan};
 
 impl Store {

@@ -3,7 +3,7 @@
 use pop_evict::{CacheUsage, HitStats, Policy, PolicyKind};
 use pop_units::ByteCount;
 
-use crate::store::Store;
+use super::Store;
 
 /// Statistics of a store. All values are correct as soon as the store is open.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +87,6 @@ impl Store {
 
     /// Returns the number of bytes that repeated calls of [`Store::compact`] with `force` would free.
     pub fn reclaimable(&self) -> ByteCount {
-        ByteCount::new(self.inner.log.reclaimable(crate::compact::ANY))
+        ByteCount::new(self.inner.log.reclaimable(super::compact::ANY))
     }
 }

@@ -1,0 +1,120 @@
+//! Withholding content from retrievals, and permits to retrieve it again.
+//!
+//! A discardable staging area, which holds retrieved content, cannot commit a ref with a withheld root. The store forgets
+//! that content is withheld when it is complete again after another commit, or after a retrieval with a
+//! [`RetrievalPermit`].
+
+use std::sync::Arc;
+
+use pop_dag::Cid;
+
+use super::{Store, StoreInner};
+use crate::error::Error;
+use crate::reachable::{BlockKey, ReachableBlocks, block_key};
+use crate::refs;
+use crate::state::Batch;
+use crate::withheld::{BLOCKS, Fingerprint, fingerprint};
+
+/// A permit to retrieve a withheld root, until it is dropped.
+#[must_use]
+pub struct RetrievalPermit {
+    inner: Arc<StoreInner>,
+    root: Fingerprint,
+}
+
+impl Store {
+    /// Durably withholds a root and those of its blocks that no other ref contains: retrievals cannot commit them as
+    /// refs any more. The blocks are read from `stored_in`, which can be this store. Call it before [`Store::remove`].
+    ///
+    /// The store remembers the last 100,000 roots and the last 400,000 blocks. On a full disk, it writes them later.
+    ///
+    /// # Errors
+    /// An I/O error occurs.
+    pub fn withhold(&self, root: &Cid, stored_in: &Self) -> Result<(), Error> {
+        // The entries come last, so that they are forgotten last: the URLs of websites contain them.
+        let entries = stored_in.get_ref(root)?.map(|found| found.keys).unwrap_or_default();
+        let reachable = ReachableBlocks::find(&[*root], &*stored_in.inner)?.blocks;
+        let keys = reachable.into_keys().take(BLOCKS.1).chain(entries.iter().map(|key| block_key(&key.cid)));
+        let own = u32::from(refs::load_meta(&self.inner.state, root)?.is_some());
+        let mut below = Vec::new();
+        for key in keys {
+            if self.inner.index.get(&key).is_none_or(|entry| entry.refs <= own) {
+                below.push(fingerprint(&key));
+            }
+        }
+        let _ops = self.inner.ops.lock();
+        self.inner.check_open()?;
+        {
+            let [roots, blocks] = &mut self.inner.withheld.lock().queues;
+            roots.add(&[fingerprint(&block_key(root))]);
+            blocks.add(&below);
+        }
+        self.inner.save_withheld()
+    }
+
+    /// Returns whether a root or block is withheld. Does not access the disk.
+    pub fn is_withheld(&self, cid: &Cid) -> bool {
+        self.inner.withheld.lock().contains(&fingerprint(&block_key(cid)))
+    }
+
+    /// Lets retrievals commit a withheld root until the permit is dropped, because the owner has asked for it. Does not
+    /// access the disk.
+    pub fn permit_retrieval(&self, root: &Cid) -> RetrievalPermit {
+        let root = fingerprint(&block_key(root));
+        self.inner.withheld.lock().permits.push(root);
+        RetrievalPermit { inner: self.inner.clone(), root }
+    }
+}
+
+impl StoreInner {
+    /// Returns whether a root has a [`RetrievalPermit`].
+    pub(crate) fn is_permitted(&self, root: &Cid) -> bool {
+        self.withheld.lock().permits.contains(&fingerprint(&block_key(root)))
+    }
+
+    /// Returns whether a retrieval must not commit a root.
+    pub(crate) fn is_refused(&self, root: &Cid) -> bool {
+        let is_withheld = self.withheld.lock().contains(&fingerprint(&block_key(root)));
+        is_withheld && !self.is_permitted(root)
+    }
+
+    /// Stops withholding blocks. [`Self::save_withheld`] makes this durable.
+    pub(crate) fn forget_withheld<'a>(&self, keys: impl Iterator<Item = &'a BlockKey>) {
+        if self.withheld.lock().queues.iter().all(|queue| queue.rows.is_empty()) {
+            return;
+        }
+        let fingerprints: Vec<Fingerprint> = keys.map(|key| fingerprint(key)).collect();
+        self.withheld.lock().queues.iter_mut().for_each(|queue| queue.remove(&fingerprints));
+    }
+
+    /// Writes the changed rows, unless the disk is full. The caller must hold the lock `ops`.
+    pub(crate) fn save_withheld(&self) -> Result<(), Error> {
+        let mut batch = Batch::new();
+        self.withheld.lock().queues.iter().for_each(|queue| queue.put_unsaved(&mut batch));
+        if batch.is_empty() {
+            return Ok(());
+        }
+        match self.state.apply(batch) {
+            Ok(()) => self.withheld.lock().queues.iter_mut().for_each(|queue| queue.unsaved.clear()),
+            // Removing content is the way out of a full disk.
+            Err(error) if error.is_full() => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+}
+
+impl Drop for RetrievalPermit {
+    fn drop(&mut self) {
+        let permits = &mut self.inner.withheld.lock().permits;
+        if let Some(at) = permits.iter().position(|root| *root == self.root) {
+            permits.swap_remove(at);
+        }
+    }
+}
+
+impl std::fmt::Debug for RetrievalPermit {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RetrievalPermit").finish_non_exhaustive()
+    }
+}

@@ -3,6 +3,25 @@
 //! Everything that hashes, parses or orders blocks is in this crate, so that servers, clients and storage proofs agree
 //! byte for byte. The crate uses neither the network nor the clock, and does not deal with payments. Only [`unixfs`]
 //! accesses files.
+//!
+//! # Example
+//!
+//! Import a file as blocks, and read a part of it:
+//!
+//! ```
+//! use pop_dag::MemoryBlocks;
+//! use pop_dag::unixfs::{self, ChunkingOptions};
+//!
+//! let mut blocks = MemoryBlocks::new();
+//! let mut content = "hello world".as_bytes();
+//! let file = unixfs::add_file(&mut content, &ChunkingOptions::default(), &mut blocks, &mut |_| {})?;
+//! assert_eq!(file.cid.to_string(), "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e");
+//!
+//! let mut part = Vec::new();
+//! unixfs::read_range(&file.cid, 6..11, &blocks, &mut part, &mut |_| {})?;
+//! assert_eq!(part, b"world");
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 mod block;
 pub mod car;

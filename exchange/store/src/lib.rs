@@ -18,6 +18,28 @@
 //! | `blocks/CLEAN` | exists only after a clean shutdown; without it, the index is rebuilt |
 //! | `blocks/lock` | locked by the process that has the store open |
 //! | `state/` | sled: refs, staging areas and rows of other crates; cannot be rebuilt |
+//!
+//! # Example
+//!
+//! Blocks are put into a staging area, and become visible when it is committed with a ref:
+//!
+//! ```
+//! use pop_dag::{Block, Codec};
+//! use pop_store::{Options, Ref, Store};
+//!
+//! let repo = tempfile::tempdir()?;
+//! let store = Store::open(repo.path(), Options::default())?;
+//! let block = Block::of(Codec::Raw, "hello world".into());
+//!
+//! let staging = store.stage("import")?;
+//! staging.put(&block)?;
+//! assert!(!store.has(block.cid())?);
+//!
+//! staging.commit(Ref { pinned: true, ..Ref::new(*block.cid()) })?;
+//! assert_eq!(store.get(block.cid())?.as_ref(), Some(block.data()));
+//! store.close()?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 mod buffers;
 mod bytes_at;

@@ -1,5 +1,6 @@
 //! `accounts`, `limit`, `quote` and `route`: accounts with other nodes, and payments through them.
 
+mod add;
 mod change;
 mod import;
 
@@ -11,8 +12,8 @@ use pop_rpc::{
 use pop_units::{AssetAmount, AttoFil, HumanDuration};
 
 use self::change::ChangeCommand;
-use crate::cli::Context;
 use crate::client;
+use crate::context::Context;
 use crate::output::{fields, table};
 use crate::paths::command_for;
 

@@ -9,8 +9,8 @@ use pop_rpc::{BackupContentParams, BackupParams, ContentBackup, Error, ErrorCode
 use pop_text::Passphrase;
 use serde::Serialize;
 
-use crate::cli::Context;
 use crate::client::{connect, finish};
+use crate::context::Context;
 use crate::input::{read_passphrase, read_text};
 use crate::output::{fields, print_note};
 use crate::paths::command_for;

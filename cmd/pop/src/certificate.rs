@@ -3,8 +3,8 @@
 use clap::Subcommand;
 use pop_rpc::{CertificateEntry, CertificateParams, CertificateState, Client, Error, ErrorCode, NoParams};
 
-use crate::cli::Context;
 use crate::client::connect;
+use crate::context::Context;
 use crate::output::{Output, table, unix_seconds};
 
 /// The subcommands of `pop certificate`.

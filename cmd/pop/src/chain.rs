@@ -3,8 +3,8 @@
 use clap::Subcommand;
 use pop_rpc::{ChainAdvanceParams, Error, NoParams};
 
-use crate::cli::Context;
 use crate::client;
+use crate::context::Context;
 use crate::output::fields;
 use crate::play_money::chain_text;
 

@@ -6,9 +6,10 @@ use std::process::ExitCode;
 use clap::parser::ValueSource;
 use clap::{ArgAction, CommandFactory, FromArgMatches, Parser, Subcommand};
 use pop_node::repo::{self, RepoError};
-use pop_node::signals::Signals;
 use pop_rpc::{Error, ErrorCode};
 
+use crate::context::Context;
+use crate::interrupt::until_interrupted;
 use crate::output::Output;
 use crate::{
     accounts, backup, chain, cluster, config, connector, content, demo, doctor, errors, help, init, output,
@@ -131,17 +132,6 @@ enum Command {
     Version,
 }
 
-/// The global options, such as the repo and the output format.
-#[derive(Clone, Debug)]
-pub(crate) struct Context {
-    /// The absolute path of the repo.
-    pub(crate) repo: PathBuf,
-    /// The output format.
-    pub(crate) output: Output,
-    /// The number of `-v` flags.
-    pub(crate) verbose: u8,
-}
-
 /// Parses the arguments, runs the command, prints its error and returns the exit code.
 pub(crate) fn run() -> ExitCode {
     let program = help::organize(unit_flags::allow_missing_units(Cli::command()));
@@ -157,7 +147,7 @@ pub(crate) fn run() -> ExitCode {
         }
     };
     let output = Output { json: cli.json, quiet: cli.quiet };
-    warnings.iter().for_each(|warning| config::print_warning(warning, output));
+    warnings.iter().for_each(|warning| output::print_warning(warning, output));
     let result = match &cli.command {
         Command::Start(args) | Command::Relay(args) if has_repo_flag && args.is_temporary() => {
             Err(Error::new(ErrorCode::Usage, "--temp-repo and --repo cannot be used together")
@@ -225,17 +215,6 @@ fn check_format(command: &Command, context: &Context) -> Result<(), Error> {
         // The command reports a repo that it cannot read.
         None | Some(Ok(()) | Err(RepoError::Io { .. })) => Ok(()),
         Some(Err(error)) => Err(Error::of(ErrorCode::Storage, &error).with_hint("nothing was changed")),
-    }
-}
-
-/// Runs a command until it completes or a signal arrives. Dropping its future cancels its request and deletes its
-/// temporary files.
-pub(crate) async fn until_interrupted<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    let mut signals = Signals::new().map_err(|error| Error::of(ErrorCode::Internal, &error))?;
-    tokio::select! {
-        biased;
-        () = signals.wait_first() => Err(errors::interrupted_error()),
-        result = work => result,
     }
 }
 

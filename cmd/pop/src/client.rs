@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use crate::output::Output;
 use crate::progress::ProgressDisplay;
-use crate::start::is_starting;
+use crate::starting::is_starting;
 
 /// The interval at which the state of another process is polled.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);

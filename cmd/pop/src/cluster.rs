@@ -2,8 +2,8 @@
 
 use pop_rpc::{ClusterMember, ClusterStatus, Error, MemberStatistics, NoParams};
 
-use crate::cli::Context;
 use crate::client;
+use crate::context::Context;
 use crate::output::{percent, table};
 
 /// Runs `pop cluster`, which prints the nodes that share one cache, and their total hits, traffic and earnings.

@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Subcommand;
-use pop_node::config::{self, Config, ConfigError, LogLevel, SETTINGS, WriteError};
+use pop_node::config::{self, Config, LogLevel, SETTINGS};
 use pop_rpc::{Client, EffectiveConfig, Error, ErrorCode, NoParams};
 use serde_json::{Value, json};
 
-use crate::cli::Context;
-use crate::output::{self, Output, table};
-use crate::{reload, start};
+use crate::context::Context;
+use crate::errors::{daemon_error, write_error};
+use crate::output::{print_warning, table};
+use crate::reload;
 
 /// The subcommands of `pop config`.
 #[derive(Debug, Subcommand)]
@@ -53,7 +54,7 @@ pub(crate) enum ConfigCommand {
 pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(), Error> {
     match command {
         ConfigCommand::Show { key, origin } => {
-            let mut shown = load(context)?.show();
+            let mut shown = context.load_config()?.show();
             if let Some(key) = key {
                 select_setting(&mut shown, &key)?;
             }
@@ -66,14 +67,14 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
             }
         }
         ConfigCommand::Check => {
-            let mut config = load(context)?;
+            let mut config = context.load_config()?;
             // The checks log the lines that have no effect or are ambiguous.
             config.log_level = if context.output.quiet { LogLevel::Error } else { LogLevel::Warn };
             if context.output.json {
                 config.log_format = config::LogFormat::Json;
             }
             pop_node::log::start(&config);
-            pop_node::daemon::check(&context.repo, &config).map_err(|error| start::daemon_error(&error))?;
+            pop_node::daemon::check(&context.repo, &config).map_err(|error| daemon_error(&error))?;
             let path = context.repo.join("config.toml");
             context.output.show(&json!({ "ok": true, "file": path.to_string_lossy() }), |_| {
                 "the settings are valid".to_owned()
@@ -88,7 +89,7 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
             let is_about_price =
                 setting.is_some_and(|setting| ["price", "chain", "chain_listen"].contains(&setting.key));
             if is_about_price
-                && load(context).is_ok_and(|config| config.has_unpayable_price())
+                && context.load_config().is_ok_and(|config| config.has_unpayable_price())
                 && !has_chain_override(context).await
             {
                 print_warning(
@@ -110,13 +111,6 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
         }
     }
     Ok(())
-}
-
-/// Prints on stderr how a doubtful input was read. With `--json`, it is a JSON line, like the progress.
-pub(crate) fn print_warning(warning: &str, output: Output) {
-    let line =
-        if output.json { json!({ "warning": warning }).to_string() } else { format!("warning: {warning}") };
-    output::print_note(&line);
 }
 
 /// Removes all settings except `key`, in which dashes count as underscores.
@@ -156,28 +150,6 @@ async fn has_chain_override(context: &Context) -> bool {
         let mut values = ["chain", "chain_listen"].into_iter().filter_map(|key| config.0.get(key));
         values.any(|value| ["flag", "environment"].contains(&value.origin.as_str()))
     })
-}
-
-/// Loads the settings of the repo.
-pub(crate) fn load(context: &Context) -> Result<Config, Error> {
-    Config::load(&context.repo, &[]).map_err(|error| config_error(&error))
-}
-
-/// Converts an error from loading the settings.
-pub(crate) fn config_error(error: &ConfigError) -> Error {
-    let hint = "`pop start --help` explains all settings";
-    match error {
-        ConfigError::Unreadable { .. } => Error::of(ErrorCode::Storage, error),
-        _ => Error::of(ErrorCode::Usage, error).with_hint(hint),
-    }
-}
-
-/// Converts an error from changing the settings file.
-pub(crate) fn write_error(error: &WriteError) -> Error {
-    match error {
-        WriteError::Config(error) => config_error(error),
-        _ => Error::of(ErrorCode::Storage, error),
-    }
 }
 
 /// Formats all settings as a table.

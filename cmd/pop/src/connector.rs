@@ -8,11 +8,11 @@ use pop_node::connector::{self, ConnectorOptions, Ready};
 use pop_rpc::Error;
 use tokio::sync::oneshot;
 
-use crate::cli::Context;
-use crate::config::config_error;
+use crate::context::Context;
+use crate::errors::{config_error, daemon_error};
 use crate::output;
 use crate::paths::{command_for, to_absolute};
-use crate::start::{create_repo, daemon_error};
+use crate::start::create_repo;
 
 /// The arguments of `pop connector`.
 #[derive(Debug, Args)]

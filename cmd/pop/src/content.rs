@@ -25,8 +25,9 @@ pub(crate) use args::ContentCommand;
 pub(crate) use names::RootNames;
 pub(crate) use text::{format_age, format_speed, format_spent};
 
-use crate::cli::{Context, until_interrupted};
 use crate::client::{connect, finish};
+use crate::context::Context;
+use crate::interrupt::until_interrupted;
 use crate::paths::command_for;
 
 /// Runs a command that stores, lists, shares or retrieves content, until it completes or a signal arrives.

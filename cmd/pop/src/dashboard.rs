@@ -5,8 +5,8 @@ use std::process::{Command, Stdio};
 use clap::Args;
 use pop_rpc::{DashboardParams, Error, NoParams};
 
-use crate::cli::Context;
 use crate::client;
+use crate::context::Context;
 use crate::output::Output;
 
 /// The arguments of `pop dashboard`.

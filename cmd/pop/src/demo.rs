@@ -16,9 +16,10 @@ use pop_rpc::{DashboardParams, Error, ErrorCode};
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 use serde::Serialize;
 
-use crate::cli::{Context, until_interrupted};
 use crate::content::format_speed;
+use crate::context::Context;
 use crate::errors;
+use crate::interrupt::until_interrupted;
 use crate::output::{self, Output};
 use crate::paths::to_absolute;
 use crate::start::TempDir;

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use pop_rpc::{CheckStatus, Diagnosis, Error, ErrorCode, NoParams};
 
-use crate::cli::Context;
+use crate::context::Context;
 use crate::{client, errors};
 
 /// Prints the results of all checks. The exit code is that of a failure if one of them found an error.

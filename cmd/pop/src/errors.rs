@@ -1,10 +1,12 @@
-//! Error output for users and programs, and exit codes.
+//! The errors of commands with their exit codes, and their output for users and programs.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
+use pop_node::config::{ConfigError, WriteError};
+use pop_node::daemon::DaemonError;
 use pop_rpc::{Error, ErrorCode};
 use serde::Serialize;
 
@@ -28,6 +30,28 @@ pub(crate) fn stdout_error(error: &io::Error) -> Error {
 /// Returns the error for a command that was interrupted by a signal.
 pub(crate) fn interrupted_error() -> Error {
     Error::new(ErrorCode::Interrupted, "interrupted")
+}
+
+/// Converts an error from loading the settings.
+pub(crate) fn config_error(error: &ConfigError) -> Error {
+    let hint = "`pop start --help` explains all settings";
+    match error {
+        ConfigError::Unreadable { .. } => Error::of(ErrorCode::Storage, error),
+        _ => Error::of(ErrorCode::Usage, error).with_hint(hint),
+    }
+}
+
+/// Converts an error from changing the settings file.
+pub(crate) fn write_error(error: &WriteError) -> Error {
+    match error {
+        WriteError::Config(error) => config_error(error),
+        _ => Error::of(ErrorCode::Storage, error),
+    }
+}
+
+/// Converts an error from the daemon, and adds its hint.
+pub(crate) fn daemon_error(error: &DaemonError) -> Error {
+    Error::of(error.code(), error).with_hint(error.hint())
 }
 
 /// Adds `--repo` to the commands in a hint if they need it. Adds a hint if the daemon does not know a call of this program.

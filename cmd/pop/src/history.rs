@@ -9,8 +9,8 @@ use pop_rpc::{
 };
 use pop_units::HumanDuration;
 
-use crate::cli::Context;
 use crate::client;
+use crate::context::Context;
 use crate::output::{fields, percent, table};
 use crate::play_money::print_play_money_note;
 

@@ -13,9 +13,9 @@ use pop_units::{AttoFil, PricePerByte};
 use serde::Serialize;
 use tokio::sync::oneshot;
 
-use crate::cli::Context;
-use crate::config::{config_error, print_warning, write_error};
-use crate::output::fields;
+use crate::context::Context;
+use crate::errors::{config_error, daemon_error, write_error};
+use crate::output::{fields, print_warning};
 use crate::paths::command_for;
 use crate::{blocking, input, reload, service, start};
 
@@ -193,12 +193,12 @@ async fn run_daemon_once(repo: &Path, key: Option<String>) -> Result<NewRepo, Er
     tokio::pin!(daemon, setup);
     let created = tokio::select! {
         ended = &mut daemon => {
-            ended.map_err(|error| start::daemon_error(&error))?;
+            ended.map_err(|error| daemon_error(&error))?;
             return Err(Error::new(ErrorCode::Interrupted, "the daemon stopped before the repo was complete"));
         }
         created = &mut setup => created,
     };
-    daemon.await.map_err(|error| start::daemon_error(&error))?;
+    daemon.await.map_err(|error| daemon_error(&error))?;
     created
 }
 

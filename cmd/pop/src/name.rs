@@ -10,9 +10,9 @@ use pop_rpc::{
 };
 use pop_units::HumanDuration;
 
-use crate::cli::Context;
 use crate::client::{connect, finish};
 use crate::content::resolve;
+use crate::context::Context;
 use crate::output::{fields, printable, table};
 use crate::{blocking, errors};
 

@@ -10,6 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use pop_units::name::to_printable_json;
 pub(crate) use pop_units::name::{is_unprintable, to_printable as printable};
 use serde::Serialize;
+use serde_json::json;
 use unicode_width::UnicodeWidthStr;
 
 /// The first error of a write to stdout.
@@ -86,6 +87,13 @@ pub(crate) fn stdout_error() -> Option<&'static io::Error> {
 /// Prints text to stderr, with a trailing newline. Ignores errors.
 pub(crate) fn print_note(text: &str) {
     let _ = write_text(io::stderr().lock(), text);
+}
+
+/// Prints on stderr how a doubtful input was read. With `--json`, it is a JSON line, like the progress.
+pub(crate) fn print_warning(warning: &str, output: Output) {
+    let line =
+        if output.json { json!({ "warning": warning }).to_string() } else { format!("warning: {warning}") };
+    print_note(&line);
 }
 
 /// Writes lines of text with their unprintable characters escaped.

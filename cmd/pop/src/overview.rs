@@ -3,7 +3,7 @@
 use pop_rpc::{CheckStatus, Error, NoParams, Overview};
 use pop_units::ByteCount;
 
-use crate::cli::Context;
+use crate::context::Context;
 use crate::output::{fields, percent};
 use crate::play_money::print_play_money_note;
 use crate::{client, errors};

@@ -10,8 +10,8 @@ use clap::Subcommand;
 use pop_rpc::{Channel, ChannelParams, Direction, Error, NoParams, PayDepositParams, PaySubmitParams};
 use pop_units::{AttoFil, Lane};
 
-use crate::cli::Context;
 use crate::client;
+use crate::context::Context;
 use crate::output::{print_note, table};
 use crate::play_money::print_play_money_note;
 use crate::wallet::AddressOutput;

@@ -7,8 +7,8 @@ use clap::Subcommand;
 use pop_rpc::{ConnectParams, Error, NoParams, OffParams, PingParams, Pong};
 use pop_units::HumanDuration;
 
-use crate::cli::Context;
 use crate::client;
+use crate::context::Context;
 use crate::currency::format_price;
 use crate::output::{fields, table};
 use crate::paths::{command_for, shell_quote};

@@ -13,7 +13,7 @@ use pop_platform::create_fifo;
 use pop_rpc::Error;
 use pop_units::name;
 
-use crate::paths::{self, ExchangeDir};
+use crate::exchange_dir::{ExchangeDir, grant_daemon_access};
 use crate::{blocking, errors};
 
 /// Maximum content bytes per frame: about the capacity of a pipe, which keeps the number of system calls low.
@@ -82,7 +82,7 @@ impl DaemonPipe {
         let create = || {
             create_fifo(&path)?;
             let file = OpenOptions::new().read(true).write(true).open(&path)?;
-            paths::grant_daemon_access(repo, &path)?;
+            grant_daemon_access(repo, &path)?;
             Ok(file)
         };
         let file = create().map_err(|error: io::Error| errors::file_error(&path, &error))?;

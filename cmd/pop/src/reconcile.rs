@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use pop_rpc::{Error, ErrorCode, ReconcileParams, ReconciledAccount};
 
-use crate::cli::Context;
 use crate::client::{self, finish};
+use crate::context::Context;
 use crate::output::table;
 
 /// Compares payments and debts with one node, or with all. The exit code is that of a failure if the books still differ.

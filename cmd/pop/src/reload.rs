@@ -2,12 +2,12 @@
 
 use pop_rpc::{Client, Error, ErrorCode, Finding, NoParams, ReloadResult};
 
-use crate::cli::Context;
+use crate::client;
+use crate::context::Context;
 use crate::errors::commands_with_repo;
-use crate::output::{fields, print_note};
+use crate::output::{fields, print_note, print_warning};
 use crate::paths::command_for;
-use crate::start::is_starting;
-use crate::{client, config};
+use crate::starting::is_starting;
 
 /// Runs `pop reload`.
 pub(crate) async fn run(context: &Context) -> Result<(), Error> {
@@ -32,20 +32,20 @@ pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Option<Rel
     let (result, client) = match reloaded.await {
         Ok(reloaded) => reloaded,
         Err(error) if error.code == ErrorCode::NoDaemon => {
-            let findings = config::load(context).map(|config| config.settings_without_effect(repo));
+            let findings = context.load_config().map(|config| config.settings_without_effect(repo));
             print_findings(findings.unwrap_or_default(), is_concerned, context);
             return None;
         }
         Err(error) => {
             let warning = format!("saved, but the running node keeps its settings: {}", error.message);
-            config::print_warning(&warning, context.output);
+            print_warning(&warning, context.output);
             return None;
         }
     };
     let warned = warn_of_no_effect(&client, is_concerned, context).await;
     for key in result.overridden.iter().filter(|key| is_concerned(key) && !warned.contains(key)) {
         let warning = format!("{key} is saved, but an option or a variable of the running node overrides it");
-        config::print_warning(&warning, context.output);
+        print_warning(&warning, context.output);
     }
     let is_changed = !result.applied.is_empty() || !result.needs_restart.is_empty();
     if is_changed && !context.output.json && !context.output.quiet {
@@ -74,7 +74,7 @@ fn print_findings(
     findings.retain(|finding| is_concerned(&finding.check));
     for Finding { message, next_step, .. } in &findings {
         let step = next_step.as_ref().map(|step| format!("; {}", commands_with_repo(step, &context.repo)));
-        config::print_warning(&format!("{message}{}", step.unwrap_or_default()), context.output);
+        print_warning(&format!("{message}{}", step.unwrap_or_default()), context.output);
     }
     findings.into_iter().map(|finding| finding.check).collect()
 }

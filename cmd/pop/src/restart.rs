@@ -13,8 +13,8 @@ use pop_rpc::{Client, Error, ErrorCode, OffParams, PingParams, Pong};
 use pop_units::HumanDuration;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::cli::Context;
 use crate::client::{self, POLL_INTERVAL, START_TIMEOUT};
+use crate::context::Context;
 use crate::errors;
 use crate::systemd::Service;
 

@@ -10,7 +10,7 @@ use pop_rpc::{Error, ErrorCode};
 use pop_update::Installation;
 use serde::Serialize;
 
-use crate::cli::Context;
+use crate::context::Context;
 use crate::errors;
 use crate::output::fields;
 use crate::systemd::{Service, enable_lingering, is_lingering, user_systemctl};

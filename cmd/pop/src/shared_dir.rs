@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use pop_rpc::{Client, Error, ErrorCode};
 
 use crate::client::daemon_sees_files;
-use crate::paths::{self, ExchangeDir};
+use crate::exchange_dir::{ExchangeDir, grant_daemon_access};
 use crate::{blocking, errors, output};
 
 /// A directory in `<repo>/tmp` for the input and output of one command. It is deleted on drop.
@@ -53,7 +53,7 @@ impl SharedDir {
             let (repo, from, to) = (self.repo.clone(), path.clone(), dir.join(name));
             let copied = blocking::run_blocking(move || {
                 fs::create_dir(&dir)?;
-                paths::grant_daemon_access(&repo, &dir)?;
+                grant_daemon_access(&repo, &dir)?;
                 copy_tree(&from, &to, Direction::In(&repo))
             });
             copied.await.map_err(|error| errors::file_error(&path, &error))?;
@@ -126,7 +126,7 @@ fn copy_tree(from: &Path, to: &Path, direction: Direction<'_>) -> io::Result<()>
     match direction {
         Direction::In(repo) => {
             copy.set_permissions(Permissions::from_mode(mode))?;
-            paths::grant_daemon_access(repo, to)
+            grant_daemon_access(repo, to)
         }
         Direction::Out => Ok(()),
     }

@@ -10,7 +10,7 @@ use pop_sim::{
 };
 use pop_units::HumanDuration;
 
-use crate::cli::Context;
+use crate::context::Context;
 use crate::output;
 use crate::output::percent;
 

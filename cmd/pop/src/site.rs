@@ -7,12 +7,12 @@ use pop_rpc::{Error, NoParams, SiteChange, SiteDeployParams, SiteEntry, SitePara
 use pop_rpc::{Extended, SiteAdoptParams, SiteDetails, SiteVersionParams};
 
 use crate::certificate::{note_after_deploy, table_with_certificates};
-use crate::cli::Context;
 use crate::client::{connect, finish};
 use crate::content::format_age;
-use crate::output::{Output, fields, unix_seconds};
+use crate::context::Context;
+use crate::errors;
+use crate::output::{Output, fields, print_warning, unix_seconds};
 use crate::shared_dir::SharedDir;
-use crate::{config, errors};
 
 /// The note for a node that has sites, but cannot serve them.
 const NO_GATEWAY: &str = "this node has no gateway, so it serves no site: run `pop config set gateway_listen \
@@ -133,11 +133,11 @@ fn show_change(change: &SiteChange, output: Output) {
 /// Prints what the owner should know about a change.
 fn show_warnings(change: &SiteChange, output: Output) {
     if !output.json {
-        change.warnings.iter().for_each(|warning| config::print_warning(warning, output));
+        change.warnings.iter().for_each(|warning| print_warning(warning, output));
     }
     warn_of_missing(&change.missing, output);
     if change.current.url.is_none() {
-        config::print_warning(NO_GATEWAY, output);
+        print_warning(NO_GATEWAY, output);
     }
 }
 
@@ -157,7 +157,7 @@ fn show_versions(entries: &[Extended<SiteEntry, SiteDetails>], output: Output) {
         ),
     });
     if entries.iter().any(|entry| entry.params.url.is_none()) {
-        config::print_warning(NO_GATEWAY, output);
+        print_warning(NO_GATEWAY, output);
     }
 }
 
@@ -172,6 +172,6 @@ fn warn_of_missing(missing: &[String], output: Output) {
     if !missing.is_empty() {
         let warning =
             format!("not confirmed by {}; the change follows as soon as possible", missing.join(", "));
-        config::print_warning(&warning, output);
+        print_warning(&warning, output);
     }
 }

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use pop_rpc::{Error, ErrorCode};
 
-use crate::paths::ExchangeDir;
+use crate::exchange_dir::ExchangeDir;
 use crate::{blocking, errors};
 
 /// The name of the file in its directory.

@@ -2,7 +2,6 @@
 
 mod detach;
 mod message;
-mod starting;
 mod temp_dir;
 
 use std::io::{self, IsTerminal};
@@ -11,20 +10,20 @@ use std::path::Path;
 
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use pop_node::config::{Config, LockedConfigFile, LogLevel, SETTINGS, SettingInfo};
-use pop_node::daemon::{self, DaemonError, Ready, Stopped};
+use pop_node::daemon::{self, Ready, Stopped};
 use pop_rpc::{Error, ErrorCode};
 use pop_update::Installation;
 use tokio::sync::oneshot;
 
-use self::starting::Starting;
-pub(crate) use self::starting::is_starting;
 pub(crate) use self::temp_dir::TempDir;
-use crate::cli::{Context, until_interrupted};
-use crate::config::{config_error, write_error};
+use crate::context::Context;
+use crate::errors::{self, config_error, daemon_error, write_error};
+use crate::interrupt::until_interrupted;
+use crate::output;
 use crate::paths::{command_for, to_absolute};
 use crate::restart::replace_process;
+use crate::starting::Starting;
 use crate::update::roll_back_if_failing;
-use crate::{errors, output};
 
 /// The arguments of `pop start` and `pop relay`.
 #[derive(Debug, Args)]
@@ -229,11 +228,6 @@ fn print_ready(ready: &Ready, args: &StartArgs, context: &Context) {
     } else if !context.output.json && !context.output.quiet {
         output::print(&message);
     }
-}
-
-/// Converts an error from the daemon, and adds its hint.
-pub(crate) fn daemon_error(error: &DaemonError) -> Error {
-    Error::of(error.code(), error).with_hint(error.hint())
 }
 
 /// Creates the repo directory, accessible only to its owner, and `config.toml` with the defaults. An existing

@@ -6,9 +6,9 @@ use clap::Args;
 use pop_rpc::{Error, Event, Transfer, TransferDirection, TransfersParams};
 use pop_units::HumanDuration;
 
-use crate::cli::Context;
 use crate::client;
 use crate::content::RootNames;
+use crate::context::Context;
 use crate::output::{self, table};
 
 /// The interval between two lists with `--watch`.

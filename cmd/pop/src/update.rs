@@ -9,7 +9,6 @@ use std::path::Path;
 use std::time::SystemTime;
 
 use clap::Args;
-use pop_node::config::Config;
 use pop_node::repo::{RepoError, read_format};
 use pop_rpc::{Error, ErrorCode};
 use pop_units::HumanDuration;
@@ -19,8 +18,7 @@ use pop_update::{
 };
 use serde::Serialize;
 
-use crate::cli::Context;
-use crate::config::config_error;
+use crate::context::Context;
 use crate::output::print_note;
 use crate::restart::RunningDaemon;
 
@@ -148,7 +146,7 @@ struct Updater<'a> {
 impl<'a> Updater<'a> {
     /// Reads the settings.
     fn new(installation: Installation, context: &'a Context) -> Result<Self, Error> {
-        let config = Config::load(&context.repo, &[]).map_err(|error| config_error(&error))?;
+        let config = context.load_config()?;
         let (Some(url), false) = (&config.update_url, config.update_key.is_empty()) else {
             return Err(Error::new(ErrorCode::Usage, "updates are not configured").with_hint(
                 "set the URL of the manifest with `pop config set update_url URL`, and the key that signs it with `pop config set update_key KEY`",

@@ -16,7 +16,7 @@ use pop_text::Passphrase;
 use pop_units::AttoFil;
 use serde::Serialize;
 
-use crate::cli::Context;
+use crate::context::Context;
 use crate::currency::{exchange_rate, format_amount};
 use crate::input::{read_key, read_passphrase};
 use crate::output::{Output, table};

@@ -6,8 +6,8 @@ use clap::Subcommand;
 use pop_rpc::{Error, Extended, NoParams, WebhookDetails, WebhookEntry, WebhookNameParams, WebhookParams};
 use pop_units::HumanDuration;
 
-use crate::cli::Context;
 use crate::client;
+use crate::context::Context;
 use crate::output::{fields, table};
 
 /// The subcommands of `pop webhook`.

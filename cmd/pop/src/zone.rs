@@ -9,10 +9,11 @@ use pop_rpc::{
 use pop_units::HumanDuration;
 use serde_json::{Value, json};
 
-use crate::cli::Context;
 use crate::client::connect;
 use crate::config;
-use crate::output::fields;
+use crate::context::Context;
+use crate::errors::{file_error, write_error};
+use crate::output::{fields, print_warning};
 use crate::paths::command_for;
 
 /// The subcommands of `pop zone`.
@@ -88,7 +89,7 @@ pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), E
         }
         ZoneCommand::Purge { zone, what: PurgeArgs { path, prefix, group, .. } } => {
             if path.iter().chain(&prefix).any(|text| text.trim_end_matches('*').contains('*')) {
-                config::print_warning("only a final * is a wildcard; any other matches only itself", output);
+                print_warning("only a final * is a wildcard; any other matches only itself", output);
             }
             let what = path.map(PurgeTarget::Path).or(prefix.map(PurgeTarget::Prefix));
             let what = what.or(group.map(PurgeTarget::Group)).unwrap_or(PurgeTarget::All);
@@ -99,7 +100,7 @@ pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), E
             });
             if !purged.missing.is_empty() {
                 let missing = purged.missing.join(", ");
-                config::print_warning(
+                print_warning(
                     &format!("not confirmed by {missing}; the purge follows on reconnection"),
                     output,
                 );
@@ -126,7 +127,7 @@ async fn add(zone: Zone, context: &Context) -> Result<(), Error> {
     }
     let has_gateway = match &daemon {
         Some(client) => !is_empty(&running_setting(client, "gateway_listen").await?.1),
-        None => config::load(context)?.gateway_listen.is_some(),
+        None => context.load_config()?.gateway_listen.is_some(),
     };
     let replaced = change_zones(daemon.as_ref(), context, |zones| insert(zones, &zone)).await?;
     let is_served = has_gateway && daemon.is_some();
@@ -149,12 +150,9 @@ async fn add(zone: Zone, context: &Context) -> Result<(), Error> {
             "this node has no gateway, so it serves no zone: run `{command} config set gateway_listen 127.0.0.1:8080`, \
              or 0.0.0.0:8080 for other machines, and then `{command} {start}`"
         );
-        config::print_warning(&warning, context.output);
+        print_warning(&warning, context.output);
     } else if !is_served {
-        config::print_warning(
-            &format!("the node does not run; start it with `{command} start`"),
-            context.output,
-        );
+        print_warning(&format!("the node does not run; start it with `{command} start`"), context.output);
     }
     Ok(())
 }
@@ -173,7 +171,7 @@ async fn remove(name: &str, context: &Context) -> Result<(), Error> {
             let folder = pop_node::repo::Repo::removed_zones(&context.repo);
             let noted = std::fs::create_dir_all(&folder)
                 .and_then(|()| std::fs::write(folder.join(removed.name()), []));
-            noted.map_err(|error| crate::errors::file_error(&folder, &error))?;
+            noted.map_err(|error| file_error(&folder, &error))?;
         }
         Ok(removed)
     };
@@ -215,8 +213,8 @@ async fn change_zones<T>(
     change: impl FnOnce(&mut Vec<Zone>) -> Result<T, Error>,
 ) -> Result<T, Error> {
     let file = LockedConfigFile::lock(&config::config_path(context)?);
-    let file = file.map_err(|error| config::write_error(&error))?;
-    let mut config = config::load(context)?;
+    let file = file.map_err(|error| write_error(&error))?;
+    let mut config = context.load_config()?;
     if config.entries().iter().any(|entry| entry.key == "zones" && entry.origin == Origin::Environment) {
         let error =
             Error::new(ErrorCode::Refused, "the variable POP_ZONES overrides the zones of config.toml");
@@ -224,7 +222,7 @@ async fn change_zones<T>(
     }
     let result = change(&mut config.zones)?;
     let text = config.zones.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-    file.set("zones", &text).map_err(|error| config::write_error(&error))?;
+    file.set("zones", &text).map_err(|error| write_error(&error))?;
     drop(file);
     if let Some(client) = daemon {
         client.reload(NoParams {}).await?;

@@ -1,21 +1,16 @@
-//! `accounts add`, `import`, `rate`, `remove` and `withdraw`.
+//! The subcommands of `accounts`, with `rate`, `remove` and `withdraw`.
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
-use pop_rpc::{
-    AccountNameParams, AccountParams, AccountRelation, AccountsChange, AddAccountsParams, Client, Error,
-    ExchangeRateEntry, ExchangeRateParams, Extended, RequestedWithdrawal, RouteOptions,
-};
-use pop_units::{AssetAmount, Currency, ExchangeRate, HumanDuration};
+use clap::Subcommand;
+use pop_rpc::{AccountNameParams, Client, Error, ExchangeRateEntry, ExchangeRateParams, RequestedWithdrawal};
+use pop_units::{ExchangeRate, HumanDuration};
 
 use super::accounts_table;
+use super::add::{AddArgs, add_accounts};
 use super::import::{self, ImportAccountsArgs};
-use crate::cli::Context;
-use crate::input::read_token;
-use crate::output::{print_note, table};
+use crate::context::Context;
+use crate::output::table;
 
 /// The subcommands of `pop accounts`, which change the accounts.
 #[derive(Debug, Subcommand)]
@@ -43,69 +38,6 @@ pub(crate) enum ChangeCommand {
         #[arg(value_name = "PEER")]
         name: String,
     },
-}
-
-/// The arguments of `pop accounts add`.
-#[derive(Debug, Args)]
-pub(crate) struct AddArgs {
-    /// Name of the account: letters, digits and _-~
-    name: String,
-    /// URL of the other node's server, https://… for HTTP or btp+wss://… for BTP; without it, only the other node connects
-    #[arg(long)]
-    url: Option<String>,
-    /// File with the secret token that both nodes use, or - for standard input
-    #[arg(long, value_name = "FILE")]
-    token_file: PathBuf,
-    /// File with another token for connections from the other node [default: the same token]
-    #[arg(long, value_name = "FILE")]
-    incoming_token_file: Option<PathBuf>,
-    /// Relation of the other node to this one [default: peer with --url, otherwise child]
-    #[arg(long)]
-    relation: Option<RelationArg>,
-    /// Send payments for addresses with this prefix, like g.example, to the other node; repeat for more [default: none]
-    #[arg(long = "route", value_name = "PREFIX", value_delimiter = ',')]
-    routes: Vec<String>,
-    /// Decimal places of amounts in packets [default: 9]
-    #[arg(long, value_name = "NUMBER")]
-    scale: Option<u8>,
-    /// URL of a settlement engine of another project (IL-RFC-38) that pays the debts [default: they are not paid]
-    #[arg(long, value_name = "URL")]
-    settlement_engine: Option<String>,
-    /// Largest debt of the other node, like "0.5 FIL" or "10 USD"; the account is in this currency
-    #[arg(long, value_name = "AMOUNT")]
-    limit: AssetAmount,
-    /// Largest debt of this node [default: the same as --limit]
-    #[arg(long, value_name = "AMOUNT")]
-    own: Option<AssetAmount>,
-}
-
-/// An account to open or change.
-#[derive(Debug)]
-pub(super) struct NewAccount {
-    pub(super) params: AccountParams,
-    /// The prefixes of the static routes through it.
-    pub(super) routes: Vec<String>,
-}
-
-/// What the node of an account is for this one in Interledger: peer, child or parent.
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(super) enum RelationArg {
-    /// Both nodes tell each other their routes
-    Peer,
-    /// The other node is a wallet or a program that gets its address from this node
-    Child,
-    /// The other node gets all payments for which this one has no other route
-    Parent,
-}
-
-impl From<RelationArg> for AccountRelation {
-    fn from(relation: RelationArg) -> Self {
-        match relation {
-            RelationArg::Peer => Self::Peer,
-            RelationArg::Child => Self::Child,
-            RelationArg::Parent => Self::Parent,
-        }
-    }
 }
 
 /// Runs a subcommand of `pop accounts`.
@@ -149,69 +81,4 @@ fn withdrawal_text(requested: &RequestedWithdrawal) -> String {
         (owed, true) => format!("{name} pays {owed} now; `pop accounts` shows when it has arrived"),
         (owed, false) => format!("{name} owes {owed}, and its operator has been asked to pay"),
     }
-}
-
-impl AddArgs {
-    /// Returns the account. Reads the secret tokens from their files.
-    async fn into_account(self) -> Result<NewAccount, Error> {
-        let incoming_token = match &self.incoming_token_file {
-            Some(file) => Some(read_token(file).await?),
-            None => None,
-        };
-        let params = AccountParams {
-            name: self.name,
-            url: self.url,
-            token: Some(read_token(&self.token_file).await?),
-            incoming_token,
-            relation: self.relation.map(AccountRelation::from),
-            scale: self.scale,
-            settlement_engine: self.settlement_engine,
-            payable: self.own.unwrap_or_else(|| self.limit.clone()),
-            receivable: self.limit,
-            opening_receivable: None,
-            opening_payable: None,
-        };
-        Ok(NewAccount { params, routes: self.routes })
-    }
-}
-
-/// Opens or changes accounts, and prints the result. Names the currency of new accounts that are not in FIL.
-pub(super) async fn add_accounts(
-    accounts: Vec<NewAccount>,
-    client: &Client,
-    context: &Context,
-) -> Result<(), Error> {
-    let mut options = RouteOptions::default();
-    let routed = accounts.iter().filter(|account| !account.routes.is_empty());
-    options.routes = routed.map(|account| (account.params.name.clone(), account.routes.clone())).collect();
-    let accounts: Vec<_> = accounts.into_iter().map(|account| account.params).collect();
-    let params = AddAccountsParams { accounts: accounts.clone() };
-    // A daemon of an earlier version rejects the option, even if it is empty.
-    let change = if options.routes.is_empty() {
-        client.accounts_add(params).await?
-    } else {
-        client.accounts_add_with(Extended { params, options }).await?
-    };
-    context.output.show(&change, change_text);
-    let opened = accounts.iter().filter(|account| change.opened.contains(&account.name));
-    let currencies: BTreeSet<&str> = opened.filter_map(currency_of).map(Currency::as_str).collect();
-    if !currencies.is_empty() && !context.output.json && !context.output.quiet {
-        let currencies = currencies.into_iter().collect::<Vec<_>>().join(", ");
-        print_note(&format!(
-            "accounts in {currencies} keep their currency, and need an exchange rate from `accounts rate`"
-        ));
-    }
-    Ok(())
-}
-
-/// Returns the currency of an account, or `None` for FIL.
-pub(super) fn currency_of(account: &AccountParams) -> Option<&Currency> {
-    account.receivable.currency.as_ref().or(account.payable.currency.as_ref())
-}
-
-/// Describes which accounts were added, changed or removed.
-fn change_text(change: &AccountsChange) -> String {
-    let lines = [("opened", &change.opened), ("changed", &change.changed), ("unchanged", &change.unchanged)];
-    let lines = lines.iter().filter(|(_, names)| !names.is_empty());
-    lines.map(|(what, names)| format!("{what}: {}", names.join(", "))).collect::<Vec<_>>().join("\n")
 }

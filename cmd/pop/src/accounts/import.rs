@@ -14,8 +14,8 @@ use pop_rpc::{AccountParams, AccountRelation, Client, Error, ErrorCode, NoParams
 use pop_units::{AssetAmount, Currency};
 
 use self::table::{may_be_token, read_accounts};
-use super::change::{NewAccount, RelationArg, add_accounts, currency_of};
-use crate::cli::Context;
+use super::add::{NewAccount, RelationArg, add_accounts, currency_of};
+use crate::context::Context;
 use crate::input::{read_text, read_token};
 
 /// Maximum size of a file.

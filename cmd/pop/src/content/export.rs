@@ -7,8 +7,8 @@ use pop_rpc::{Error, ExportParams};
 use super::args::ExportArgs;
 use super::output_target::OutputTarget;
 use super::{file_name, resolve, text};
-use crate::cli::Context;
 use crate::client::{connect, finish};
+use crate::context::Context;
 
 /// Runs `pop export`.
 pub(super) async fn run(args: ExportArgs, context: &Context) -> Result<(), Error> {

@@ -11,8 +11,9 @@ use super::args::{GetArgs, RetrievalArgs};
 use super::output_target::OutputTarget;
 use super::standalone::TemporaryNode;
 use super::{file_name, ls, resolve, standalone, text};
-use crate::cli::{Context, until_interrupted};
 use crate::client::{connect, finish};
+use crate::context::Context;
+use crate::interrupt::until_interrupted;
 use crate::start::TempDir;
 use crate::{blocking, errors, input, paths};
 

@@ -6,8 +6,8 @@ use pop_rpc::{Error, ImportParams, ImportResult};
 
 use super::args::ImportArgs;
 use super::text;
-use crate::cli::Context;
 use crate::client::{connect, finish};
+use crate::context::Context;
 use crate::paths::to_absolute;
 use crate::pipe::{DaemonPipe, InputStream};
 use crate::shared_dir::SharedDir;

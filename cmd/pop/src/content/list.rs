@@ -4,8 +4,8 @@ use clap::{Args, ValueEnum};
 use pop_rpc::{Error, ListPageParams, NoParams, RootOrder};
 
 use super::text::format_refs;
-use crate::cli::Context;
 use crate::client::connect;
+use crate::context::Context;
 
 /// The options of `pop list`. Each of them asks for a page.
 #[derive(Debug, Args)]

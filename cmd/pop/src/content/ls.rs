@@ -4,8 +4,8 @@ use pop_rpc::{Client, DirectoryEntry, Error, ErrorCode, GetParams, Kind, LsParam
 use pop_units::HumanDuration;
 
 use super::resolve;
-use crate::cli::Context;
 use crate::client::{connect, finish};
+use crate::context::Context;
 use crate::output::{printable, table};
 
 /// Runs `pop ls`.

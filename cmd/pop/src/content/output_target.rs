@@ -6,7 +6,7 @@ use pop_rpc::{Client, Error, ErrorCode, OutputOptions};
 use rustix::fs::Mode;
 use rustix::process::umask;
 
-use crate::cli::Context;
+use crate::context::Context;
 use crate::paths::{self, to_absolute};
 use crate::shared_dir::SharedDir;
 use crate::spool::OutputFile;

@@ -7,8 +7,8 @@ use tokio::task::JoinSet;
 
 use super::args::PutArgs;
 use super::text;
-use crate::cli::Context;
 use crate::client::{connect, finish};
+use crate::context::Context;
 use crate::paths::to_absolute;
 use crate::pipe::{DaemonPipe, InputStream};
 use crate::shared_dir::SharedDir;

@@ -7,8 +7,8 @@ use pop_rpc::{Error, ErrorCode, ReplicaState, ReplicasParams, ReplicatedRoot, Ta
 use super::names::RootNames;
 use super::resolve;
 use super::text::format_age;
-use crate::cli::Context;
 use crate::client::{connect, finish};
+use crate::context::Context;
 use crate::output::{fields, table, unix_seconds};
 
 /// Runs `pop replicas`, which shows the copies of one root, or a summary of all roots. With `check`, they are proved and repaired

@@ -11,12 +11,11 @@ use pop_node::signals::Signals;
 use pop_rpc::{Error, ErrorCode, Event, NoParams, Progress, TransfersParams};
 use pop_units::{ByteCount, HumanDuration};
 
-use crate::cli::Context;
 use crate::client::{LAUNCH_TIMEOUT, POLL_INTERVAL, connect};
-use crate::config::config_error;
-use crate::errors;
+use crate::context::Context;
+use crate::errors::{self, config_error};
 use crate::progress::ProgressDisplay;
-use crate::start::is_starting;
+use crate::starting::is_starting;
 
 /// The settings that environment variables can change. All other variables are meant for the user's own node, and would
 /// give the temporary one its keys, ports or bucket.

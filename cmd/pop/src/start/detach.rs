@@ -16,8 +16,8 @@ use pop_rpc::{Client, Error, ErrorCode};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-use crate::cli::Context;
 use crate::client::START_TIMEOUT;
+use crate::context::Context;
 use crate::paths::command_for;
 use crate::{errors, output, reload};
 

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, IsTerminal, Write};
 use pop_rpc::{AddressParams, BackupPhrase, Client, Error, ErrorCode, WalletCheckParams};
 
 use crate::blocking;
-use crate::cli::Context;
+use crate::context::Context;
 use crate::output::print;
 
 /// Number of words that the user has to repeat.

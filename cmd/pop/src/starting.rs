@@ -4,13 +4,13 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 
 /// A guard that marks the daemon of a repo as starting, until it is dropped or the process ends.
-pub(super) struct Starting {
+pub(crate) struct Starting {
     _lock: Option<File>,
 }
 
 impl Starting {
     /// Marks the daemon as starting. On a file system without such locks, commands do not wait for it.
-    pub(super) fn mark(repo: &Path) -> Self {
+    pub(crate) fn mark(repo: &Path) -> Self {
         Self { _lock: File::open(repo).ok().filter(|dir| dir.lock_shared().is_ok()) }
     }
 }

@@ -1,0 +1,27 @@
+//! The global options, which every command gets.
+
+use std::path::PathBuf;
+
+use pop_node::config::Config;
+use pop_rpc::Error;
+
+use crate::errors::config_error;
+use crate::output::Output;
+
+/// The global options, such as the repo and the output format.
+#[derive(Clone, Debug)]
+pub(crate) struct Context {
+    /// The absolute path of the repo.
+    pub(crate) repo: PathBuf,
+    /// The output format.
+    pub(crate) output: Output,
+    /// The number of `-v` flags.
+    pub(crate) verbose: u8,
+}
+
+impl Context {
+    /// Loads the settings of the repo.
+    pub(crate) fn load_config(&self) -> Result<Config, Error> {
+        Config::load(&self.repo, &[]).map_err(|error| config_error(&error))
+    }
+}

@@ -10,9 +10,9 @@ use std::convert::identity;
 
 use schemars::SchemaGenerator;
 
+use crate::description::{MethodDescription, describe};
 #[cfg(feature = "server")]
 use crate::extended::{extend_all, released};
-use crate::openrpc::{MethodDescription, describe};
 use crate::{
     AccountDetails, Client, CopyOptions, Diagnosis, Extended, OutputOptions, RouteOptions, Watch,
     WebhookDetails, params::*, result::*,
@@ -33,7 +33,7 @@ macro_rules! contract {
         pub trait Api: Send + Sync + 'static {
             $( $(#[doc = $doc])+
             fn $name(&self, _params: $params) -> impl Future<Output = crate::Result<$result>> + Send {
-                std::future::ready(Err(crate::server::missing_method_error($wire)))
+                std::future::ready(Err(crate::dispatch::missing_method_error($wire)))
             } )*
             $( $(#[doc = $long_doc])+
             fn $long(
@@ -41,7 +41,7 @@ macro_rules! contract {
                 _params: $long_params,
                 _progress: crate::Reporter,
             ) -> impl Future<Output = crate::Result<$long_result>> + Send {
-                std::future::ready(Err(crate::server::missing_method_error($long_wire)))
+                std::future::ready(Err(crate::dispatch::missing_method_error($long_wire)))
             } )*
             $( #[doc = concat!("Like [`Self::", stringify!($base), "`], with further options. By default, they are ignored.")]
             fn $with(
@@ -67,15 +67,15 @@ macro_rules! contract {
         pub(crate) const WATCHABLE: &[&str] = &[$( $long_wire, )*];
 
         #[cfg(feature = "server")]
-        impl<A: Api> crate::server::JsonApi for A {
+        impl<A: Api> crate::dispatch::JsonApi for A {
             /// Calls the method with this name, with its parameters in JSON.
             fn call(
                 &self,
                 method: &str,
                 params: Option<&str>,
                 progress: crate::Reporter,
-            ) -> crate::Result<crate::server::RunningMethod<'_>> {
-                use crate::server::{run_method, unknown_method_error};
+            ) -> crate::Result<crate::dispatch::RunningMethod<'_>> {
+                use crate::dispatch::{run_method, unknown_method_error};
                 $( if method == $base_wire {
                     return run_method(params, |call| self.$with(call, progress));
                 } )*

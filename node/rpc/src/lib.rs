@@ -6,9 +6,13 @@
 //!
 //! This crate does not open listeners or print anything.
 
+mod cid_path;
 mod client;
 mod contract;
+mod description;
 mod diagnosis;
+#[cfg(feature = "server")]
+mod dispatch;
 mod error;
 mod extended;
 mod openrpc;
@@ -23,8 +27,8 @@ pub mod socket;
 mod target;
 mod text;
 mod ticket;
-mod url;
 
+pub use cid_path::{CidPath, CidText, ParseCidError};
 pub use client::{Call, Client, Watch};
 #[cfg(feature = "server")]
 pub use contract::Api;
@@ -39,7 +43,6 @@ pub use result::*;
 #[cfg(feature = "server")]
 pub use server::{methods, page_methods};
 pub use target::{ParseTargetError, Target};
-pub use text::{CidPath, CidText, ParseCidError};
 pub use ticket::{MAX_ADDRESSES, ParseTicketError, Ticket, TicketAccess, TicketTooLong};
 
 /// The result of an API method.

@@ -2,6 +2,7 @@
 
 use std::str::FromStr;
 
+use crate::cid_path::url::ipns_path;
 use crate::{CidPath, ParseCidError, ParseTicketError, Ticket};
 
 /// The argument of a command that names content: a CID, a path or URL that contains one, a ticket, or the name of stored
@@ -51,7 +52,7 @@ impl FromStr for Target {
             Err(ParseCidError::NoCid { .. }) if !is_address => {
                 Ok(Self::Name(text.strip_suffix('/').unwrap_or(text).to_owned()))
             }
-            Err(error @ ParseCidError::Ipns(_)) => Ok(Self::Name(crate::url::ipns_path(text).ok_or(error)?)),
+            Err(error @ ParseCidError::Ipns(_)) => Ok(Self::Name(ipns_path(text).ok_or(error)?)),
             Err(error) => Err(error.into()),
         }
     }

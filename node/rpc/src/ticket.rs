@@ -9,12 +9,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-use crate::text::Cid;
 use data_encoding::BASE32_NOPAD;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
-use crate::{CidPath, ParseCidError};
+use crate::cid_path::{Cid, CidPath, ParseCidError};
 
 /// The prefix of every ticket, in upper case.
 const PREFIX: &str = "POPTICKET";

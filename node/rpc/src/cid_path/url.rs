@@ -3,11 +3,10 @@
 use percent_encoding::percent_decode_str;
 use pop_units::name;
 
-use crate::text::{parse_cid, truncate_for_error};
-use crate::{CidPath, ParseCidError};
+use super::{CidPath, ParseCidError, parse_cid, truncate_for_error};
 
 /// Parses the URL of content on a gateway. A missing scheme means `https`; query and fragment are ignored.
-pub(crate) fn parse(text: &str) -> Result<CidPath, ParseCidError> {
+pub(super) fn parse(text: &str) -> Result<CidPath, ParseCidError> {
     let (scheme, rest) = text.split_once("://").unwrap_or(("https", text));
     let rest = rest.split(['?', '#']).next().unwrap_or_default();
     let (host, path) = rest.split_once('/').unwrap_or((rest, ""));

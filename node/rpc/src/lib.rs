@@ -6,6 +6,10 @@
 //!
 //! This crate does not open listeners or print anything.
 
+// The macros must precede the modules that use them.
+#[macro_use]
+mod declare;
+
 mod cid_path;
 mod client;
 mod contract;

@@ -9,15 +9,6 @@ use serde::{Deserialize, Serialize};
 use crate::text::{default_unit, default_unit_opt, with_unit, with_unit_opt};
 use crate::{CidPath, CidText, Ticket};
 
-/// Declares parameter objects. Unknown members are rejected, so that typos are not ignored.
-macro_rules! params {
-    ($($item:item)*) => { $(
-        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-        #[serde(deny_unknown_fields)]
-        $item
-    )* };
-}
-
 mod accounts;
 mod certificates;
 mod dashboard;

@@ -12,13 +12,6 @@ use serde::{Deserialize, Serialize};
 use crate::CidText;
 use crate::text::with_unit_opt;
 
-macro_rules! results {
-    ($($item:item)*) => { $(
-        #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-        $item
-    )* };
-}
-
 mod certificates;
 mod cluster;
 mod content;

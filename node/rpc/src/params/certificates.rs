@@ -4,11 +4,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 params! {
+    growing:
+
     /// The name that a certificate is for.
     #[derive(Default)]
-    #[non_exhaustive]
     pub struct CertificateParams {
         /// The name of a site or a zone, or one of those in `domains`.
         pub name: String,
+        ..default()
     }
 }

@@ -25,24 +25,6 @@ params! {
         pub no_fallback: bool,
     }
 
-    /// An earlier version that is removed.
-    #[non_exhaustive]
-    pub struct SiteVersionParams {
-        /// The host name of the site.
-        pub site: String,
-        /// The number of the version.
-        pub version: u64,
-    }
-
-    /// The sites of other nodes that are adopted.
-    #[derive(Default)]
-    #[non_exhaustive]
-    pub struct SiteAdoptParams {
-        /// Their host names. By default, all.
-        #[serde(default)]
-        pub sites: Vec<String>,
-    }
-
     /// An earlier version of a site.
     pub struct SiteRollbackParams {
         /// The host name of the site.
@@ -56,9 +38,24 @@ params! {
     }
 }
 
-impl SiteVersionParams {
-    /// Names a version of a site.
-    pub const fn new(site: String, version: u64) -> Self {
-        Self { site, version }
+params! {
+    growing:
+
+    /// An earlier version that is removed.
+    pub struct SiteVersionParams {
+        /// The host name of the site.
+        pub site: String,
+        /// The number of the version.
+        pub version: u64,
+        ..new()
+    }
+
+    /// The sites of other nodes that are adopted.
+    #[derive(Default)]
+    pub struct SiteAdoptParams {
+        /// Their host names. By default, all.
+        #[serde(default)]
+        pub sites: Vec<String>,
+        ..default()
     }
 }

@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 use crate::{CheckStatus, Finding};
 
 results! {
+    growing:
+
     /// The certificate that this node uses for a name.
     #[derive(Default)]
-    #[non_exhaustive]
     pub struct CertificateEntry {
         /// The host name, wildcard or IP address.
         pub name: String,
@@ -22,8 +23,19 @@ results! {
         pub error: Option<String>,
         /// The time of the next attempt after that error, in seconds since 1970.
         pub retry_s: Option<u64>,
+        ..default()
     }
 
+    /// Further members of a site in the list of sites.
+    #[derive(Default)]
+    pub struct SiteDetails {
+        ..default()
+        /// The certificate for its name. Absent without HTTPS.
+        pub certificate: Option<CertificateEntry>,
+    }
+}
+
+results! {
     /// The state of the certificate for a name.
     #[derive(Copy, Default, Eq)]
     #[serde(rename_all = "snake_case")]
@@ -44,15 +56,6 @@ results! {
         Missing,
         /// There is none, because the name is in `acme_exclude`.
         Excluded,
-    }
-
-    /// Further members of a site in the list of sites.
-    #[derive(Default)]
-    #[non_exhaustive]
-    pub struct SiteDetails {
-        /// The certificate for its name. Absent without HTTPS.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub certificate: Option<CertificateEntry>,
     }
 }
 

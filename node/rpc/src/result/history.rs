@@ -176,9 +176,12 @@ results! {
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         pub zone_bodies: Vec<ZoneBody>,
     }
+}
+
+results! {
+    growing:
 
     /// A root that is the body of a zone's response, or a part of one.
-    #[non_exhaustive]
     pub struct ZoneBody {
         /// The root.
         pub root: crate::CidText,
@@ -186,13 +189,7 @@ results! {
         pub zone: String,
         /// The path of a response with this body.
         pub path: String,
-    }
-}
-
-impl ZoneBody {
-    /// Creates the description of a body.
-    pub const fn new(root: crate::CidText, zone: String, path: String) -> Self {
-        Self { root, zone, path }
+        ..new()
     }
 }
 

@@ -4,6 +4,8 @@
 //! result, while the subscription `pop_watch {method, params}` also streams progress reports. Extended
 //! ones are long-running methods that have got further options: see [`Extended`]. Grown ones are short methods with further
 //! options or results. Their rows end with the conversions to the released parameters and from the released result.
+//! A method with such a successor is hidden in the documentation, and keeps working. A new method needs no successor, because
+//! its parameters and results have the growing form of `declare.rs`.
 
 #[cfg(feature = "server")]
 use std::convert::identity;
@@ -20,10 +22,22 @@ use crate::{
 
 macro_rules! contract {
     (
-        short { $( $(#[doc = $doc:literal])+ $name:ident = $wire:literal, $params:ty => $result:ty; )* }
-        long { $( $(#[doc = $long_doc:literal])+ $long:ident = $long_wire:literal, $long_params:ty => $long_result:ty; )* }
-        extended { $( $with:ident = $base:ident $base_wire:literal, $base_params:ty, $options:ty => $base_result:ty; )* }
-        grown { $( $grown:ident = $plain:ident $plain_wire:literal, $grown_params:ty => $grown_result:ty, $narrow:path, $widen:path; )* }
+        short { $(
+            $(#[doc = $doc:literal])+ $(#[doc($hidden:ident)])?
+            $name:ident = $wire:literal, $params:ty => $result:ty;
+        )* }
+        long { $(
+            $(#[doc = $long_doc:literal])+ $(#[doc($long_hidden:ident)])?
+            $long:ident = $long_wire:literal, $long_params:ty => $long_result:ty;
+        )* }
+        extended { $(
+            $(#[doc = $with_doc:literal])+
+            $with:ident = $base:ident $base_wire:literal, $base_params:ty, $options:ty => $base_result:ty;
+        )* }
+        grown { $(
+            $(#[doc = $grown_doc:literal])+
+            $grown:ident = $plain:ident $plain_wire:literal, $grown_params:ty => $grown_result:ty, $narrow:path, $widen:path;
+        )* }
     ) => {
         /// The methods of the control API, which the daemon implements. Methods that an implementation leaves out
         /// return an error.
@@ -32,10 +46,12 @@ macro_rules! contract {
         #[cfg(feature = "server")]
         pub trait Api: Send + Sync + 'static {
             $( $(#[doc = $doc])+
+            $(#[doc($hidden)])?
             fn $name(&self, _params: $params) -> impl Future<Output = crate::Result<$result>> + Send {
                 std::future::ready(Err(crate::dispatch::missing_method_error($wire)))
             } )*
             $( $(#[doc = $long_doc])+
+            $(#[doc($long_hidden)])?
             fn $long(
                 &self,
                 _params: $long_params,
@@ -43,7 +59,8 @@ macro_rules! contract {
             ) -> impl Future<Output = crate::Result<$long_result>> + Send {
                 std::future::ready(Err(crate::dispatch::missing_method_error($long_wire)))
             } )*
-            $( #[doc = concat!("Like [`Self::", stringify!($base), "`], with further options. By default, they are ignored.")]
+            $( $(#[doc = $with_doc])+
+            #[doc = concat!("By default, it calls `", stringify!($base), "` and ignores the options.")]
             fn $with(
                 &self,
                 call: Extended<$base_params, $options>,
@@ -51,7 +68,8 @@ macro_rules! contract {
             ) -> impl Future<Output = crate::Result<$base_result>> + Send {
                 self.$base(call.params, progress)
             } )*
-            $( #[doc = concat!("Like [`Self::", stringify!($plain), "`], with further members. By default, they are ignored or empty.")]
+            $( $(#[doc = $grown_doc])+
+            #[doc = concat!("By default, it calls `", stringify!($plain), "`, and the further members are ignored or empty.")]
             fn $grown(&self, params: $grown_params) -> impl Future<Output = crate::Result<$grown_result>> + Send {
                 let call = self.$plain($narrow(params));
                 async move { call.await.map($widen) }
@@ -96,6 +114,7 @@ macro_rules! contract {
             /// # Errors
             /// Fails if the daemon returns an error or the connection is closed. Cancel safe; the daemon may still
             /// finish the call.
+            $(#[doc($hidden)])?
             pub fn $name(&self, params: $params) -> crate::Call<'_, $result> {
                 Box::pin(async move { self.call($wire, &params).await })
             } )*
@@ -104,17 +123,19 @@ macro_rules! contract {
             ///
             /// # Errors
             /// Fails if the daemon rejects the parameters or the connection is closed.
+            $(#[doc($long_hidden)])?
             pub fn $long(&self, params: $long_params) -> crate::Call<'_, Watch<$long_result>> {
                 Box::pin(async move { self.watch($long_wire, &params).await })
             } )*
-            $( #[doc = concat!("Like [`Self::", stringify!($base), "`], with further options.")]
+            $( $(#[doc = $with_doc])+
+            /// Dropping the returned [`Watch`] cancels the method.
             ///
             /// # Errors
             /// Fails if the daemon rejects the parameters or the connection is closed.
             pub fn $with(&self, params: $base_params, options: $options) -> crate::Call<'_, Watch<$base_result>> {
                 Box::pin(async move { self.watch($base_wire, &Extended { params, options }).await })
             } )*
-            $( #[doc = concat!("Like [`Self::", stringify!($plain), "`], with further members.")]
+            $( $(#[doc = $grown_doc])+
             ///
             /// # Errors
             /// Fails if the daemon returns an error or the connection is closed.
@@ -237,8 +258,10 @@ contract! {
         /// Returns the sales and the best vouchers as a signed document.
         pay_receipts = "pop_payReceipts", NoParams => SignedReceipts;
         /// Lists the accounts with other nodes, and the debts on them.
+        #[doc(hidden)]
         accounts = "pop_accounts", NoParams => Vec<PeerAccount>;
         /// Opens accounts with other nodes, or changes them. Repeating the call changes nothing.
+        #[doc(hidden)]
         accounts_add = "pop_accountsAdd", AddAccountsParams => AccountsChange;
         /// Closes an account, and forgets how its node is reached. Its debt stays.
         accounts_remove = "pop_accountsRemove", AccountNameParams => PeerAccount;
@@ -256,6 +279,7 @@ contract! {
         /// Adds a webhook, to which events are posted. Returns the secret of their signatures, which is not shown again.
         webhook_add = "pop_webhookAdd", WebhookParams => WebhookEntry;
         /// Lists the webhooks.
+        #[doc(hidden)]
         webhook_list = "pop_webhookList", NoParams => Vec<WebhookEntry>;
         /// Removes a webhook and the events that it has not confirmed.
         webhook_remove = "pop_webhookRemove", WebhookNameParams => WebhookEntry;
@@ -290,6 +314,7 @@ contract! {
         /// Orders a missing or due certificate as early as the authority allows. Returns its state after up to a minute.
         certificate_retry = "pop_certificateRetry", CertificateParams => CertificateEntry;
         /// Lists the sites with their current versions.
+        #[doc(hidden)]
         site_list = "pop_siteList", NoParams => Vec<SiteEntry>;
         /// Lists the versions of a site, the newest first.
         site_history = "pop_siteHistory", SiteParams => Vec<SiteEntry>;
@@ -308,10 +333,13 @@ contract! {
         /// Adds files and directories to the open transaction.
         put = "pop_put", PutParams => PutResult;
         /// Adds files and directories as a separate root and replicates it. The open transaction does not change.
+        #[doc(hidden)]
         add = "pop_add", AddParams => AddResult;
         /// Commits the open transaction and replicates its root.
+        #[doc(hidden)]
         commit = "pop_commit", CommitParams => CommitResult;
         /// Replicates a local root.
+        #[doc(hidden)]
         dispatch = "pop_dispatch", DispatchParams => DispatchResult;
         /// Asks the holders of copies for new proofs, and other nodes for the copies that are not proved. In the result, `missing`
         /// counts all copies that are not proved now.
@@ -319,8 +347,10 @@ contract! {
         /// Imports a CAR.
         import = "pop_import", ImportParams => ImportResult;
         /// Exports a CAR.
+        #[doc(hidden)]
         export = "pop_export", ExportParams => ExportResult;
         /// Retrieves and verifies content, and stores it.
+        #[doc(hidden)]
         get = "pop_get", GetParams => GetResult;
         /// Lists a directory. Only blocks that the listing needs are retrieved.
         ls = "pop_ls", LsParams => LsResult;
@@ -345,16 +375,25 @@ contract! {
         site_rollback = "pop_siteRollback", SiteRollbackParams => SiteChange;
     }
     extended {
+        /// Adds files and directories as a separate root and replicates it. The open transaction does not change.
         add_with = add "pop_add", AddParams, CopyOptions => AddResult;
+        /// Commits the open transaction and replicates its root.
         commit_with = commit "pop_commit", CommitParams, CopyOptions => CommitResult;
+        /// Replicates a local root.
         dispatch_with = dispatch "pop_dispatch", DispatchParams, CopyOptions => DispatchResult;
+        /// Exports a CAR.
         export_with = export "pop_export", ExportParams, OutputOptions => ExportResult;
+        /// Retrieves and verifies content, and stores it.
         get_with = get "pop_get", GetParams, OutputOptions => GetResult;
     }
     grown {
+        /// Lists the accounts with other nodes, with their debts and static routes.
         accounts_with = accounts "pop_accounts", NoParams => Vec<Extended<PeerAccount, AccountDetails>>, identity, extend_all;
+        /// Opens accounts with other nodes, or changes them, with their static routes. Repeating the call changes nothing.
         accounts_add_with = accounts_add "pop_accountsAdd", Extended<AddAccountsParams, RouteOptions> => AccountsChange, released, identity;
+        /// Lists the sites with their current versions and certificates.
         site_list_with = site_list "pop_siteList", NoParams => Vec<Extended<SiteEntry, SiteDetails>>, identity, extend_all;
+        /// Lists the webhooks, and whether they are paused or disabled.
         webhook_list_with = webhook_list "pop_webhookList", NoParams => Vec<Extended<WebhookEntry, WebhookDetails>>, identity, extend_all;
     }
 }

@@ -5,6 +5,30 @@
 //! from it. Results have the same format as the output of the command line with `--json`.
 //!
 //! This crate does not open listeners or print anything.
+//!
+//! # Example
+//!
+//! ```
+//! use std::path::Path;
+//!
+//! use pop_rpc::{Client, ErrorCode, ListPageParams, RootPage};
+//!
+//! /// Asks the daemon of `repo` for the roots with a name that contains `text`.
+//! async fn search(repo: &Path, text: &str) -> pop_rpc::Result<RootPage> {
+//!     let mut params = ListPageParams::default();
+//!     params.search = Some(text.to_owned());
+//!     Client::open(repo).await?.list_page(params).await
+//! }
+//!
+//! # #[tokio::main]
+//! # async fn main() -> std::io::Result<()> {
+//! // No daemon runs in an empty directory.
+//! let repo = tempfile::tempdir()?;
+//! let error = search(repo.path(), "photos").await.unwrap_err();
+//! assert_eq!(error.code, ErrorCode::NoDaemon);
+//! # Ok(())
+//! # }
+//! ```
 
 // The macros must precede the modules that use them.
 #[macro_use]

@@ -45,6 +45,28 @@ fn call<'a>(
 }
 
 /// Returns the JSON-RPC methods that serve `api`: all of its methods, `pop_watch` and `rpc.discover`.
+///
+/// ```
+/// use pop_rpc::{Api, CertificateEntry, CertificateParams};
+///
+/// struct Daemon;
+///
+/// impl Api for Daemon {
+///     async fn certificate_retry(&self, params: CertificateParams) -> pop_rpc::Result<CertificateEntry> {
+///         let mut entry = CertificateEntry::default();
+///         entry.name = params.name;
+///         Ok(entry)
+///     }
+/// }
+///
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let request = r#"{"jsonrpc": "2.0", "id": 1, "method": "pop_certificateRetry", "params": {"name": "a.example"}}"#;
+/// let (response, _) = pop_rpc::methods(Daemon).raw_json_request(request, 1).await?;
+/// assert!(response.get().contains(r#""name":"a.example""#));
+/// # Ok(())
+/// # }
+/// ```
 pub fn methods(api: impl Api) -> Methods {
     register(Box::new(api), METHODS).expect("the table names every method once")
 }

@@ -10,7 +10,7 @@ use crate::finding::Finding;
 use crate::layers::{self, DependencyUse, Package, TASK_LAYER};
 use crate::links::{self, Documents};
 use crate::modules::Workspace;
-use crate::released::Releases;
+use crate::released::{Releases, growth};
 use crate::{arguments, circles, manifest, source};
 
 /// Crates in lower layers that may read clocks and start tasks: one polls an external service, one has the accept loop of
@@ -48,6 +48,7 @@ pub(crate) fn run() -> Result<bool> {
             "add every member to both, so that `cargo test` tests all crates",
         ));
     }
+    findings.extend(growth::check_crates(packages.len()));
     findings.extend(check_manifests(&checkout)?);
     findings.extend(check_sources(&checkout, &packages)?);
     findings.extend(check_documents(&checkout)?);

@@ -1,8 +1,10 @@
-//! The rule that the public Rust interface of each release stays, and the record of a new release.
+//! The rules that the public Rust interface of each release stays and can grow, and the record of a new release.
 //!
 //! The interface is read from the sources, so the rule needs no compiler. It does not see automatic traits such as `Send`.
 
 mod facts;
+pub(crate) mod growth;
+mod internal;
 #[cfg(test)]
 mod tests;
 
@@ -37,10 +39,15 @@ impl Releases {
         Ok(Self(records))
     }
 
-    /// Returns a finding for each part of a released interface that the workspace lacks.
+    /// Returns a finding for each part of a released interface that the workspace lacks, and for each addition that the
+    /// next release must not have.
     pub(crate) fn check(&self, workspace: &Workspace) -> Vec<Finding> {
         let present = facts::describe(workspace);
-        self.0.iter().flat_map(|(path, record)| compare(path, record, &present)).collect()
+        let lost = self.0.iter().flat_map(|(path, record)| compare(path, record, &present.facts));
+        let records = self.0.iter().map(|(_, record)| record.as_str());
+        lost.chain(growth::check_types(workspace, &present, records))
+            .chain(internal::check(workspace, &present))
+            .collect()
     }
 
     /// Returns whether a release has a public function with this name and these types.
@@ -53,7 +60,7 @@ impl Releases {
 /// Records the interface of the workspace as that of `release`. Never replaces a record.
 pub(crate) fn record(release: &str) -> Result<()> {
     let metadata = MetadataCommand::new().no_deps().exec().context("cargo metadata")?;
-    let text = format_record(&facts::describe(&Workspace::read(&metadata)?));
+    let text = format_record(&facts::describe(&Workspace::read(&metadata)?).facts);
     let folder = metadata.workspace_root.join(RELEASES).join(release);
     let path = folder.join(RECORD);
     let file = std::fs::create_dir_all(&folder).and_then(|()| std::fs::File::create_new(&path));
@@ -101,10 +108,14 @@ fn compare(path: &str, record: &str, present: &Facts) -> Vec<Finding> {
 
 /// Returns the present facts of a subject. A type without a public path may have moved to any other library.
 fn facts_of<'a>(subject: &str, present: &'a Facts) -> Vec<&'a String> {
-    let type_name = |subject: &str| Some(subject.strip_prefix("type ")?.split_once(' ')?.1.to_owned());
     let moved = type_name(subject).filter(|_| !present.contains_key(subject));
     let is_subject = |other: &str| other == subject || (moved.is_some() && type_name(other) == moved);
     present.iter().filter(|(other, _)| is_subject(other)).flat_map(|(_, facts)| facts).collect()
+}
+
+/// Returns the name of the type that a subject stands for, or `None` for a module.
+fn type_name(subject: &str) -> Option<&str> {
+    Some(subject.strip_prefix("type ")?.split_once(' ')?.1)
 }
 
 /// Returns whether a present fact keeps the promise of a released one. A function may become `const`, and `use` promises

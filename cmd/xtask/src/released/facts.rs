@@ -17,14 +17,29 @@ pub(super) type Facts = BTreeMap<String, BTreeSet<String>>;
 /// The facts of types and traits, by the index of their item.
 type Members = BTreeMap<usize, BTreeSet<String>>;
 
-/// Returns the facts of all libraries.
-pub(super) fn describe(workspace: &Workspace) -> Facts {
-    let members = describe_members(workspace);
-    workspace.libraries.keys().flat_map(|name| describe_library(name, workspace, &members)).collect()
+/// What the libraries offer to users.
+pub(super) struct Interface {
+    pub(super) facts: Facts,
+    /// The offered items by their index, each with the subjects under which a record lists its members.
+    pub(super) offered: BTreeMap<usize, BTreeSet<String>>,
+    /// The items that only internal modules export.
+    pub(super) internal: BTreeSet<usize>,
+    pub(super) members: Members,
 }
 
-/// Returns the facts of one library. What it exports from other libraries of the workspace counts as its own.
-fn describe_library(name: &str, workspace: &Workspace, members: &Members) -> Facts {
+/// Returns the interface of all libraries.
+pub(super) fn describe(workspace: &Workspace) -> Interface {
+    let internal = workspace.internal_items();
+    let members = describe_members(workspace, &internal);
+    let mut interface = Interface { facts: Facts::new(), offered: BTreeMap::new(), internal, members };
+    for name in workspace.libraries.keys() {
+        add_library(name, workspace, &mut interface);
+    }
+    interface
+}
+
+/// Adds one library. What it exports from other libraries of the workspace counts as its own.
+fn add_library(name: &str, workspace: &Workspace, interface: &mut Interface) {
     let root = workspace.libraries[name];
     let mut facts = Facts::new();
     // Types are subjects without their module, as they can have several paths or none.
@@ -33,6 +48,7 @@ fn describe_library(name: &str, workspace: &Workspace, members: &Members) -> Fac
     while let Some((path, module)) = modules.pop() {
         for (export, definition) in workspace.exports(module) {
             let fact = match definition {
+                Definition::Module(child) if workspace.modules[child].is_internal() => continue,
                 Definition::Module(child) => {
                     modules.push((format!("{path}::{export}"), child));
                     format!("mod {export}")
@@ -46,23 +62,27 @@ fn describe_library(name: &str, workspace: &Workspace, members: &Members) -> Fac
             facts.entry(format!("mod {path}")).or_default().insert(fact);
         }
     }
-    add_types_without_path(workspace, root, members, &facts, &mut types);
+    add_types_without_path(workspace, root, interface, &facts, &mut types);
     for (index, exports) in types {
-        for (export, members) in exports.iter().filter_map(|export| Some((export, members.get(&index)?))) {
-            facts.entry(format!("type {name} {export}")).or_default().extend(members.iter().cloned());
+        for subject in exports.iter().map(|export| format!("type {name} {export}")) {
+            if let Some(members) = interface.members.get(&index) {
+                facts.entry(subject.clone()).or_default().extend(members.iter().cloned());
+            }
+            interface.offered.entry(index).or_default().insert(subject);
         }
     }
-    facts
+    interface.facts.extend(facts);
 }
 
 /// Adds the public types that have no public path, but that users get from a signature or a field.
 fn add_types_without_path(
     workspace: &Workspace,
     root: usize,
-    members: &Members,
+    interface: &Interface,
     facts: &Facts,
     types: &mut BTreeMap<usize, BTreeSet<String>>,
 ) {
+    let members = &interface.members;
     let of_types = types.keys().filter_map(|index| members.get(index));
     let mut unread: Vec<&String> = facts.values().chain(of_types).flatten().collect();
     let mut hidden = BTreeMap::new();
@@ -71,6 +91,7 @@ fn add_types_without_path(
             && is_public(visibility)
             && workspace.root(*module) == root
             && !types.contains_key(&index)
+            && !interface.internal.contains(&index)
         {
             hidden.insert(name.to_string(), index);
         }
@@ -99,7 +120,7 @@ fn describe_export(name: &str, item: &Item) -> String {
 }
 
 /// Returns the fields, variants, methods and implemented traits of each type and trait.
-fn describe_members(workspace: &Workspace) -> Members {
+fn describe_members(workspace: &Workspace, internal: &BTreeSet<usize>) -> Members {
     let mut members = Members::new();
     for (index, (module, item)) in workspace.items.iter().enumerate() {
         let facts = match item {
@@ -109,7 +130,7 @@ fn describe_members(workspace: &Workspace) -> Members {
             Item::Enum(item) => [describe_variants(item), derived(&item.attrs)].concat(),
             Item::Trait(item) => describe_trait(item),
             Item::Impl(item) => {
-                for (index, facts) in describe_impl(workspace, *module, item) {
+                for (index, facts) in describe_impl(workspace, *module, item, internal) {
                     members.entry(index).or_default().extend(facts);
                 }
                 continue;
@@ -182,7 +203,12 @@ fn describe_trait(item: &syn::ItemTrait) -> Vec<String> {
 
 /// Describes an `impl` block. Its facts belong to the type, and also to the trait or its argument if another crate
 /// defines the type.
-fn describe_impl(workspace: &Workspace, module: usize, item: &syn::ItemImpl) -> Vec<(usize, Vec<String>)> {
+fn describe_impl(
+    workspace: &Workspace,
+    module: usize,
+    item: &syn::ItemImpl,
+    internal: &BTreeSet<usize>,
+) -> Vec<(usize, Vec<String>)> {
     let defined = |path: &syn::Path| {
         let path: Vec<_> = path.segments.iter().map(|segment| segment.ident.to_string()).collect();
         workspace.resolve(module, &path, &[]).into_iter().find_map(|definition| match definition {
@@ -208,10 +234,11 @@ fn describe_impl(workspace: &Workspace, module: usize, item: &syn::ItemImpl) -> 
         _ => None,
     };
     let involved = [own, defined(implemented), argument.as_ref().and_then(defined)].into_iter().flatten();
-    if !involved
-        .clone()
-        .all(|index| declaration(&workspace.items[index].1).is_some_and(|(_, it, _)| is_public(it)))
-    {
+    let is_visible = |index: usize| {
+        !internal.contains(&index)
+            && declaration(&workspace.items[index].1).is_some_and(|(_, it, _)| is_public(it))
+    };
+    if !involved.clone().all(is_visible) {
         return Vec::new();
     }
     let local =

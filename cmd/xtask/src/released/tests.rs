@@ -27,7 +27,7 @@ const RELEASED: &str = r#"
 "#;
 
 fn describe(source: &str) -> Facts {
-    facts::describe(&Workspace::of(&[("sample", source)]))
+    facts::describe(&Workspace::of(&[("sample", source)])).facts
 }
 
 /// Returns the problems after `old` was replaced by `new` in the released source.
@@ -94,7 +94,7 @@ fn items_may_move_to_other_libraries_that_are_exported_again() {
         let other = "pub struct Closed { pub a: u8, pub b: PathBuf }";
         let workspace =
             Workspace::of(&[("sample", sample), ("middle", middle), ("moved", moved), ("other", other)]);
-        let findings = compare(RECORD, &record, &facts::describe(&workspace));
+        let findings = compare(RECORD, &record, &facts::describe(&workspace).facts);
         findings.into_iter().map(|finding| finding.problem).collect::<Vec<_>>().join("\n")
     };
     let names = "pub use middle::{Closed, Failure, Get, Handle, Mode, Open, Put, Source, open};";
@@ -117,7 +117,7 @@ fn a_released_import_needs_only_its_name() {
     let record = "mod sample\n use Strategy\n";
     let count = |source| {
         let workspace = Workspace::of(&[("sample", source), ("lower", "pub enum Strategy {}")]);
-        compare(RECORD, record, &facts::describe(&workspace)).len()
+        compare(RECORD, record, &facts::describe(&workspace).facts).len()
     };
     let sources = ["pub use lower::Strategy;", "pub use external::Strategy;", "pub fn new(_: Strategy) {}"];
     assert_eq!(sources.map(count), [0, 0, 1]);

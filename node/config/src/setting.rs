@@ -412,6 +412,8 @@ words! {
 
 words! {
     /// The state of a feature that is never chosen automatically.
+    ///
+    /// Exhaustive: a feature with a third state has a type of its own.
     Toggle {
         /// It is used.
         On = "on",

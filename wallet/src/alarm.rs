@@ -5,9 +5,10 @@ use pop_keys::Address;
 use pop_units::{AttoFil, ChainEpoch, Overflow};
 use tracing::error;
 
+use crate::channel_record::ChannelRecord;
 use crate::delivery::ALARM;
-use crate::records::{ChannelRecord, Records};
-use crate::report::ChannelPhase;
+use crate::phase::ChannelPhase;
+use crate::records::Records;
 use crate::rows::{ChannelStage, Direction};
 use crate::wallet::Wallet;
 
@@ -100,8 +101,8 @@ pub(crate) mod tests {
     use pop_units::{Lane, Nonce};
 
     use super::*;
+    use crate::hour::Hour;
     use crate::rows::ChannelRow;
-    use crate::spending::Hour;
 
     /// Returns the records of a payee with a voucher of 3 FIL, whose channel can be collected 12 hours after epoch 1000.
     pub(crate) fn settling_channel() -> Records {

@@ -1,17 +1,13 @@
 //! Closed payment channels. Reports read them from disk, and they are not in memory, so that their number does not slow
 //! down the start.
 
-use std::collections::BTreeMap;
-
-use pop_keys::Address;
 use pop_store::{Batch, KeyValueStore};
 use pop_units::{AttoFil, ByteCount, Overflow};
 use serde::{Deserialize, Serialize};
 
+use crate::channel_record::ChannelRecord;
 use crate::error::WalletError;
-use crate::records::ChannelRecord;
 use crate::rows::{ChainTables, ChannelRow, Direction, decode_row, encode_row, parse_key_number, record_key};
-use crate::wallet::Wallet;
 
 /// The database row of a closed payment channel, with the totals of its lanes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -90,19 +86,4 @@ pub(crate) fn close_channel(
 /// Returns the record ID of the newest closed channel, if any.
 pub(crate) fn last_closed(state: &KeyValueStore, tables: &ChainTables) -> Result<Option<u64>, WalletError> {
     state.last_key(&tables.closed)?.map(|key| parse_key_number(&key, 0)).transpose()
-}
-
-impl Wallet {
-    /// Returns all closed payment channels, keyed by record ID. Blocks the thread.
-    pub(crate) fn closed_channels(&self) -> Result<BTreeMap<u64, ClosedChannel>, WalletError> {
-        let rows = self.0.state.scan(&self.0.tables.closed, &[])?.into_iter();
-        rows.map(|(key, value)| Ok((parse_key_number(&key, 0)?, decode_row(&value, "closed channel")?)))
-            .collect()
-    }
-
-    /// Returns whether a channel with this address was closed. Blocks the thread.
-    pub(crate) fn was_closed(&self, channel: &Address) -> Result<bool, WalletError> {
-        let closed = self.closed_channels()?;
-        Ok(closed.values().any(|closed| [closed.row.address, closed.row.id].contains(&Some(*channel))))
-    }
 }

@@ -10,12 +10,13 @@ use tracing::{info, warn};
 
 use crate::accounting;
 use crate::alarm::FundsAtRisk;
+use crate::channel_record::{ChannelRecord, UPDATE_INTERVAL};
 use crate::closed::close_channel;
 use crate::error::WalletError;
-use crate::records::{ChannelRecord, Records, UPDATE_INTERVAL};
-use crate::report::ChannelPhase;
+use crate::hour::Hour;
+use crate::phase::ChannelPhase;
+use crate::records::Records;
 use crate::rows::{ChannelStage, Direction, MessagePurpose, encode_row, record_key};
-use crate::spending::Hour;
 use crate::wallet::Wallet;
 
 /// The number of epochs that a payer leaves to the payee to collect a settled channel: five minutes. If both did it at the

@@ -7,6 +7,8 @@ use pop_payments::{ChainError, ExitCode, MessageError};
 use pop_store::KeyValueError;
 use pop_units::{AttoFil, Overflow};
 
+use crate::phase::ChannelPhase;
+
 /// An error of a wallet operation.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -49,7 +51,7 @@ pub enum WalletError {
     #[error("channel is {phase}")]
     Phase {
         /// The current phase.
-        phase: crate::ChannelPhase,
+        phase: ChannelPhase,
     },
     /// The message was executed on-chain, but failed.
     #[error("message ended with exit code {0}")]

@@ -6,14 +6,14 @@ use pop_payments::payer::SETTLEMENT_LANE;
 use pop_store::Batch;
 use pop_units::{AttoFil, ByteCount};
 
+use crate::channel_record::ChannelRecord;
+use crate::detail_index::SaleDetails;
 use crate::error::WalletError;
+use crate::hour::Hour;
 use crate::payer::find_outbound_channel;
-use crate::records::ChannelRecord;
 use crate::rows::{
     BOUGHT, ChannelLane, ChannelStage, Direction, FORWARDED, LaneRow, SOLD, Sold, decode_row, lane_key,
 };
-use crate::sale_details::SaleDetails;
-use crate::spending::Hour;
 use crate::wallet::Wallet;
 
 /// The totals of the content that was bought and sold with payments that other nodes forward.

@@ -11,9 +11,9 @@ use pop_store::Batch;
 use pop_units::{ChainEpoch, Nonce};
 use tracing::warn;
 
+use crate::channel_record::ChannelRecord;
 use crate::delivery::{self, DeliveryState, NextStep};
 use crate::error::WalletError;
-use crate::records::ChannelRecord;
 use crate::rows::{ChannelRow, MessagePurpose, OutboxRow, encode_row, record_key};
 use crate::wallet::Wallet;
 

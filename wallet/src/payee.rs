@@ -9,12 +9,13 @@ use pop_store::Batch;
 use pop_units::{AttoFil, Lane};
 
 use crate::accounting;
+use crate::channel_record::{ChannelRecord, LaneLock};
 use crate::error::WalletError;
-use crate::records::{ChannelRecord, LaneLock, Records};
+use crate::hour::Hour;
+use crate::records::Records;
 use crate::rows::{
     ChannelLane, ChannelRow, ChannelStage, Direction, LaneRow, decode_row, encode_row, lane_key, record_key,
 };
-use crate::spending::Hour;
 use crate::wallet::Wallet;
 
 /// Maximum number of lane locks per channel. Rejected vouchers also create locks.

@@ -7,13 +7,14 @@ use pop_payments::{Message, Voucher};
 use pop_units::{AttoFil, ByteCount, ChainEpoch, Lane};
 
 use crate::accounting;
+use crate::channel_record::LaneLock;
 use crate::error::WalletError;
+use crate::hour::Hour;
 use crate::polling::RETRY;
-use crate::records::{LaneLock, Records};
+use crate::records::Records;
 use crate::rows::{
     ChannelLane, ChannelRow, ChannelStage, Direction, LaneRow, MessagePurpose, encode_row, lane_key,
 };
-use crate::spending::Hour;
 use crate::wallet::Wallet;
 
 /// A lane of a payment channel that is reserved for a deal.

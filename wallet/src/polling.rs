@@ -5,7 +5,8 @@
 
 use pop_units::ChainEpoch;
 
-use crate::records::{ChannelRecord, Records};
+use crate::channel_record::ChannelRecord;
+use crate::records::Records;
 use crate::rows::Direction;
 
 /// The number of epochs in which all channels have their turn: about two hours.

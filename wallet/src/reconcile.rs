@@ -13,11 +13,12 @@ use pop_units::{AttoFil, Lane, Nonce};
 use tracing::{info, warn};
 
 use crate::accounting;
+use crate::channel_record::LaneLock;
 use crate::error::WalletError;
+use crate::hour::Hour;
 use crate::payer::LaneReservation;
-use crate::records::{LaneLock, Records};
+use crate::records::Records;
 use crate::rows::{ChannelRow, ChannelStage, Direction, LaneRow, encode_row, record_key};
-use crate::spending::Hour;
 use crate::wallet::Wallet;
 
 /// What differs between the records of a payment channel in this wallet and at its payee.

@@ -3,214 +3,25 @@
 //! They are also stored on disk, except for lane reservations and the state last read from the chain.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::ops::Range;
 
-use parking_lot::Mutex;
-use pop_keys::{Address, PublicKey};
-use pop_payments::payee::{BestVoucher, ChannelView};
-use pop_payments::payer::{LaneTotal, PayerLanes, SETTLEMENT_LANE};
-use pop_payments::{ChannelState, LaneState, Message, Voucher};
+use pop_keys::Address;
+use pop_payments::{Message, Voucher};
 use pop_store::{Batch, KeyValueStore};
-use pop_units::{AttoFil, ByteCount, ChainEpoch, Lane, Nonce, Overflow};
+use pop_units::{AttoFil, ByteCount, ChainEpoch, Lane, Nonce};
 
+use crate::channel_record::ChannelRecord;
 use crate::closed::{ChannelTotals, close_channel, last_closed};
-use crate::collection_check::CollectionCheck;
 use crate::delivery::{self, AmountAtStake};
 use crate::error::WalletError;
-use crate::replacement::ChannelHold;
+use crate::hour::Hour;
+use crate::obstacle::CollectionCheck;
 use crate::rows::{
-    ChainTables, ChannelRow, ChannelStage, Direction, LaneRow, MessagePurpose, OutboxRow, decode_row,
-    parse_key_number,
+    ChainTables, ChannelStage, Direction, MessagePurpose, OutboxRow, decode_row, parse_key_number,
 };
-use crate::spending::Hour;
-use crate::untracked::ChannelSearch;
 
-/// The row of a lane and its lock. Vouchers of different lanes are written in parallel.
-pub(crate) type LaneLock = Arc<Mutex<LaneRow>>;
-
-/// The number of epochs before the end of settling in which a payee is not expected to redeem vouchers: one hour.
-const MAX_UNREAD: i64 = 120;
-/// The number of epochs after which a channel's `last_seen` is written: half an hour. This is accurate enough, because it is
-/// compared to a settle delay of twelve hours.
-pub(crate) const UPDATE_INTERVAL: i64 = 60;
 /// Maximum number of channels that are only in memory, because no voucher from them has been accepted yet.
 const MAX_UNRECORDED: usize = 256;
-
-/// What the wallet knows of a payment channel, kept in memory.
-pub(crate) struct ChannelRecord {
-    pub(crate) row: ChannelRow,
-    pub(crate) lane_locks: BTreeMap<Lane, LaneLock>,
-    /// For the payer: the totals of the vouchers sent, and the reservations of lanes.
-    pub(crate) lanes: PayerLanes,
-    /// For the payee: the best voucher of each lane.
-    pub(crate) best: BTreeMap<Lane, BestVoucher>,
-    /// For the payee: the payer's public key, known after the first voucher.
-    pub(crate) signer: Option<PublicKey>,
-    /// The number of bytes that the vouchers of each lane have paid for.
-    pub(crate) paid_for: BTreeMap<Lane, ByteCount>,
-    /// The on-chain states of the lanes.
-    pub(crate) redeemed: BTreeMap<Lane, LaneState>,
-    /// The part of the balance that a reorganization is not expected to revert. Zero after a restart.
-    pub(crate) confirmed: AttoFil,
-    /// Whether the channel is on disk.
-    pub(crate) is_recorded: bool,
-    /// Whether the last read found the channel. False after a restart.
-    pub(crate) is_on_chain: bool,
-    /// The epoch of the last read.
-    pub(crate) last_read: ChainEpoch,
-    /// The epoch in which [`Wallet::maintain`](crate::Wallet::maintain) last looked at the channel.
-    pub(crate) last_poll: ChainEpoch,
-    /// Whether the poll at `last_poll` has failed.
-    pub(crate) has_poll_failed: bool,
-    /// For the payee: the estimated cost of submitting a voucher, or zero if it is not known.
-    pub(crate) submit_cost: AttoFil,
-    /// Results of reads with lower numbers are ignored.
-    pub(crate) min_read: u64,
-    /// The epoch in which money at risk was last logged.
-    pub(crate) last_alarm: ChainEpoch,
-    /// For the payee: the epoch of the last new voucher, or `None` after a restart.
-    pub(crate) last_voucher: Option<ChainEpoch>,
-    /// For the payee: shared with the running deals that the channel pays for.
-    pub(crate) hold: ChannelHold,
-}
-
-impl ChannelRecord {
-    pub(crate) fn new(row: ChannelRow) -> Self {
-        let (lanes, last_read) = (PayerLanes::new(row.balance, []), row.last_seen);
-        Self {
-            last_read,
-            last_poll: last_read,
-            has_poll_failed: false,
-            submit_cost: AttoFil::ZERO,
-            row,
-            lane_locks: BTreeMap::new(),
-            lanes,
-            best: BTreeMap::new(),
-            signer: None,
-            paid_for: BTreeMap::new(),
-            redeemed: BTreeMap::new(),
-            confirmed: AttoFil::ZERO,
-            is_recorded: true,
-            is_on_chain: false,
-            min_read: 0,
-            last_alarm: ChainEpoch::new(0),
-            last_voucher: None,
-            hold: ChannelHold::default(),
-        }
-    }
-
-    /// Creates the record of a payment channel from its database row, and loads its lanes from disk. `key` is its
-    /// record ID.
-    fn load(
-        state: &KeyValueStore,
-        tables: &ChainTables,
-        key: &[u8],
-        row: ChannelRow,
-    ) -> Result<Self, WalletError> {
-        let (mut channel, mut totals) = (Self::new(row), Vec::new());
-        for (key, value) in state.scan(&tables.lanes, key)? {
-            let lane = Lane::new(parse_key_number(&key, 1)?);
-            let row: LaneRow = decode_row(&value, "lane")?;
-            match channel.row.direction {
-                Direction::Outbound => {
-                    totals.push((lane, LaneTotal { nonce: row.nonce, amount: row.amount }))
-                }
-                Direction::Inbound => {
-                    let best = BestVoucher { bytes: row.best.clone(), nonce: row.nonce, amount: row.amount };
-                    channel.best.insert(lane, best);
-                }
-            }
-            channel.paid_for.insert(lane, row.bytes);
-            channel.lane_locks.insert(lane, Arc::new(Mutex::new(row)));
-        }
-        channel.lanes = PayerLanes::new(channel.row.balance, totals);
-        Ok(channel)
-    }
-
-    /// Returns the lock of a lane. Creates it if it does not exist.
-    pub(crate) fn lane_lock(&mut self, lane: Lane) -> LaneLock {
-        self.lane_locks.entry(lane).or_default().clone()
-    }
-
-    /// Returns whether one of the parties has settled the channel.
-    pub(crate) fn is_settling(&self) -> bool {
-        self.row.settling_at.get() != 0
-    }
-
-    /// Updates the record with the on-chain state. `confirmed` is the confirmed part of the balance. Returns whether
-    /// its database row must be written.
-    pub(crate) fn apply_chain_state(
-        &mut self,
-        state: &ChannelState,
-        confirmed: AttoFil,
-        epoch: ChainEpoch,
-    ) -> bool {
-        let row = &mut self.row;
-        let stale = epoch.get().saturating_sub(row.last_seen.get()) >= UPDATE_INTERVAL;
-        let new = (state.balance, state.to_send, state.settling_at);
-        let changed = new != (row.balance, row.to_send, row.settling_at);
-        (row.balance, row.to_send, row.settling_at) = new;
-        row.settled_debts = state.lanes.get(&SETTLEMENT_LANE).map(|lane| lane.redeemed).unwrap_or_default();
-        if stale || changed {
-            row.last_seen = row.last_seen.max(epoch);
-        }
-        self.confirmed = confirmed.min(state.balance);
-        self.lanes.set_balance(self.confirmed);
-        if self.row.direction == Direction::Outbound {
-            // The next voucher must exceed those already redeemed, even if this wallet has lost its records of them.
-            let address = self.row.address.unwrap_or(self.row.to);
-            for (lane, on_chain) in &state.lanes {
-                let voucher = Voucher::new(address, *lane, on_chain.nonce, on_chain.redeemed);
-                self.lanes.restore_voucher(&voucher);
-            }
-        }
-        self.redeemed.clone_from(&state.lanes);
-        (self.is_on_chain, self.last_read) = (true, epoch);
-        stale || changed
-    }
-
-    /// Returns the amount that the payee received when the channel was collected.
-    ///
-    /// This is the redeemed amount according to the last read. If this wallet is the payer and has not read the
-    /// channel after settling ended, the payee is assumed to have submitted all vouchers.
-    pub(crate) fn final_payment(&self) -> Result<AttoFil, Overflow> {
-        let is_final = self.is_settling() && self.last_read >= self.row.settling_at;
-        match self.row.direction {
-            Direction::Outbound if !is_final => Ok(self.lanes.total_vouchers()?.min(self.row.balance)),
-            Direction::Inbound | Direction::Outbound => Ok(self.row.to_send),
-        }
-    }
-
-    /// Returns the part of the final payment that has settled debts.
-    ///
-    /// Payees redeem vouchers when settling begins. If this wallet has not read the channel near the end of that time, the
-    /// payee is assumed to have redeemed all, so that no debt is paid twice.
-    pub(crate) fn final_settled_debts(&self) -> AttoFil {
-        let unread = self.row.settling_at.get().saturating_sub(self.last_read.get());
-        if self.is_settling() && unread <= MAX_UNREAD {
-            return self.row.settled_debts;
-        }
-        self.lanes.lane_total(SETTLEMENT_LANE).map(|total| total.amount).unwrap_or_default()
-    }
-
-    /// Returns the channel's state against which received vouchers are checked, or `None` if the channel has no address
-    /// yet. An unconfirmed deposit covers vouchers only up to a total of `limit`. If it were added to a larger confirmed
-    /// one and then reverted, the chain would reject the whole voucher, and not only the part that is missing.
-    pub(crate) fn view(&self, limit: AttoFil) -> Option<ChannelView> {
-        let row = &self.row;
-        Some(ChannelView {
-            channel: row.address?,
-            id: row.id?,
-            from: row.from,
-            to: row.to,
-            balance: row.balance,
-            settling_at: row.settling_at,
-            unconfirmed: row.balance.saturating_sub(self.confirmed.max(limit)),
-            exists: self.is_on_chain && row.stage == ChannelStage::Open,
-            lanes: self.redeemed.clone(),
-        })
-    }
-}
 
 /// The payment channels and on-chain messages of the wallet, kept in memory.
 #[derive(Default)]
@@ -242,6 +53,28 @@ pub(crate) struct Records {
     next_message: u64,
     /// Record IDs of channels are not reused either, because a voucher for a removed record may still be checked.
     next_channel: u64,
+}
+
+/// The search for the untracked channels of one key.
+pub(crate) struct ChannelSearch {
+    /// The nonces of the messages that remain to be searched.
+    pub(crate) nonces: Range<u64>,
+    pub(crate) found: Vec<UntrackedChannel>,
+}
+
+/// A payment channel on the chain that this wallet pays from, but that is missing from its records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UntrackedChannel {
+    /// The address of the channel.
+    pub channel: Address,
+    /// The payer, which is a key of this wallet.
+    pub from: Address,
+    /// The payee.
+    pub to: Address,
+    /// The amount in the channel.
+    pub deposit: AttoFil,
+    /// The part of this amount that the payee has redeemed.
+    pub redeemed: AttoFil,
 }
 
 impl Records {

@@ -1,14 +1,13 @@
 //! The replacement of incoming payment channels that have paid next to nothing, while the maximum number of channels is open.
 
-use std::sync::Arc;
-
 use pop_keys::Address;
 use pop_store::Batch;
 use pop_units::AttoFil;
 
+use crate::channel_record::{ChannelHold, ChannelRecord};
 use crate::closed::close_channel;
 use crate::error::WalletError;
-use crate::records::{ChannelRecord, Records};
+use crate::records::Records;
 use crate::rows::{ChannelRow, ChannelStage, Direction};
 use crate::wallet::Wallet;
 
@@ -18,18 +17,6 @@ const NEGLIGIBLE: AttoFil = AttoFil::new(100_000_000_000_000);
 /// A channel is not replaced for this number of epochs after a voucher, which is five minutes on Filecoin. Its payer
 /// probably continues to buy.
 const RECENT_EPOCHS: i64 = 10;
-
-/// A guard that exists while an incoming payment channel pays for a running deal. Until all clones are dropped, no new
-/// channel replaces this one.
-#[derive(Clone, Debug, Default)]
-pub struct ChannelHold(Arc<()>);
-
-impl ChannelHold {
-    /// Returns whether the channel pays for a running deal. The record of the channel has one clone itself.
-    pub(crate) fn is_held(&self) -> bool {
-        Arc::strong_count(&self.0) > 1
-    }
-}
 
 impl Wallet {
     /// Protects an incoming channel from being replaced by a new one while a deal is running. Returns `None` if the

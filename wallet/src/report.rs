@@ -1,63 +1,17 @@
 //! Reports for the operator: payment channels, earnings and spending.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use pop_keys::Address;
 use pop_ledger::Balance;
-use pop_units::{AttoFil, ByteCount, ChainEpoch, Overflow};
-use serde::{Deserialize, Serialize};
+use pop_units::{AttoFil, ByteCount, ChainEpoch};
 
 use crate::closed::{ChannelTotals, ClosedChannel};
 use crate::error::WalletError;
-use crate::records::{ChannelRecord, Records};
-use crate::rows::{ChannelRow, ChannelStage, Direction};
+use crate::phase::ChannelPhase;
+use crate::records::Records;
+use crate::rows::{ChannelRow, Direction, decode_row, parse_key_number};
 use crate::wallet::Wallet;
-
-/// The phase of a payment channel's life cycle, as shown to the user.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum ChannelPhase {
-    /// The message that creates the channel has not been confirmed yet.
-    Creating,
-    /// Vouchers can be created and accepted.
-    Open,
-    /// One of the parties has started settling.
-    Settling,
-    /// Settling has ended, so the channel can be collected.
-    Collectable,
-    /// The channel was collected.
-    Closed,
-    /// The channel could not be created.
-    Failed,
-}
-
-impl fmt::Display for ChannelPhase {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Creating => "creating",
-            Self::Open => "open",
-            Self::Settling => "settling",
-            Self::Collectable => "collectable",
-            Self::Closed => "closed",
-            Self::Failed => "failed",
-        })
-    }
-}
-
-impl ChannelRecord {
-    /// Returns the phase of the channel at the epoch `now`.
-    pub(crate) fn phase(&self, now: ChainEpoch) -> ChannelPhase {
-        match self.row.stage {
-            ChannelStage::Creating => ChannelPhase::Creating,
-            ChannelStage::Open if !self.is_settling() => ChannelPhase::Open,
-            ChannelStage::Open if now < self.row.settling_at => ChannelPhase::Settling,
-            ChannelStage::Open => ChannelPhase::Collectable,
-            ChannelStage::Closed => ChannelPhase::Closed,
-            ChannelStage::Failed(_) => ChannelPhase::Failed,
-        }
-    }
-}
 
 /// The amounts of an open or closed payment channel that reports use.
 pub(crate) struct ReportedChannel {
@@ -231,23 +185,21 @@ impl Wallet {
         Ok(Earnings { bytes_sold, bytes_bought, ..sums })
     }
 
+    /// Returns all closed payment channels, keyed by record ID. Blocks the thread.
+    pub(crate) fn closed_channels(&self) -> Result<BTreeMap<u64, ClosedChannel>, WalletError> {
+        let rows = self.0.state.scan(&self.0.tables.closed, &[])?.into_iter();
+        rows.map(|(key, value)| Ok((parse_key_number(&key, 0)?, decode_row(&value, "closed channel")?)))
+            .collect()
+    }
+
+    /// Returns whether a channel with this address was closed. Blocks the thread.
+    pub(crate) fn was_closed(&self, channel: &Address) -> Result<bool, WalletError> {
+        let closed = self.closed_channels()?;
+        Ok(closed.values().any(|closed| [closed.row.address, closed.row.id].contains(&Some(*channel))))
+    }
+
     /// Returns the value of a channel's vouchers that are lost unless they are submitted soon.
     fn amount_at_risk(&self, records: &Records, channel_id: u64) -> AttoFil {
         records.funds_at_risk(channel_id, self.0.policy.max_fee).map_or(AttoFil::ZERO, |risk| risk.amount)
-    }
-}
-
-impl ChannelRecord {
-    /// Returns the total value of the channel's best vouchers.
-    pub(crate) fn total_vouchers(&self) -> Result<AttoFil, Overflow> {
-        match self.row.direction {
-            Direction::Inbound => AttoFil::checked_sum(self.best.values().map(|best| best.amount)),
-            Direction::Outbound => self.lanes.total_vouchers(),
-        }
-    }
-
-    /// Returns the number of bytes that the channel's vouchers have paid for.
-    pub(crate) fn paid_bytes(&self) -> ByteCount {
-        self.paid_for.values().fold(ByteCount::ZERO, |sum, bytes| sum.saturating_add(*bytes))
     }
 }

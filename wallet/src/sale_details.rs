@@ -10,31 +10,19 @@ use pop_payments::Voucher;
 use pop_payments::payee::{VoucherRejection, VoucherTerms};
 use pop_payments::payer::SETTLEMENT_LANE;
 use pop_store::Batch;
-use pop_units::{AttoFil, ByteCount, Lane};
+use pop_units::{AttoFil, ByteCount};
 
+use crate::detail_index::SaleDetails;
 use crate::error::WalletError;
+use crate::hour::Hour;
 use crate::payee::AcceptedVoucher;
 use crate::rows::{
     ChannelLane, Direction, LaneRow, SOLD, Sold, decode_row, encode_row, parse_key_number, record_key,
 };
-use crate::spending::Hour;
 use crate::wallet::Wallet;
 
-/// Maximum number of rows, which take about 20 MB. At the limit, those of the oldest day are deleted.
-const MAX_ROWS: usize = 100_000;
-/// Maximum number of rows of one day, so that many tiny purchases cannot displace all other days. Further sales get no row.
-const MAX_ROWS_PER_DAY: usize = 10_000;
-/// The number of bytes in a key before the root and the peer: the day, the channel and the lane.
-const KEY_NUMBERS: usize = 24;
 /// Maximum length of a key, which is below the limit of the database. A sale with a longer one gets no row.
 const MAX_KEY: usize = 400;
-
-/// The root and the buyer of a sale.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SaleDetails {
-    root: String,
-    peer: String,
-}
 
 /// The sum of the sales of one root to one buyer on one day.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,42 +40,6 @@ pub struct Sale {
     pub bytes: ByteCount,
     /// The amount.
     pub amount: AttoFil,
-}
-
-/// The part of the details that the wallet keeps in memory.
-#[derive(Debug)]
-pub(crate) struct DetailIndex {
-    /// The details of the vouchers that are being accepted, by channel and lane.
-    accepting: HashMap<(u64, Lane), SaleDetails>,
-    /// The number of rows of each day. They are counted at the first sale.
-    rows: Option<BTreeMap<u64, usize>>,
-    pub(crate) max_rows: usize,
-    pub(crate) max_rows_per_day: usize,
-}
-
-impl SaleDetails {
-    /// Creates the details of a sale of the CID `root` to the peer with the ID `peer`.
-    pub fn new(root: &impl ToString, peer: &impl ToString) -> Self {
-        Self { root: root.to_string(), peer: peer.to_string() }
-    }
-
-    /// Returns the key of the row for a lane and a day.
-    fn key(&self, lane: ChannelLane, day: u64) -> Vec<u8> {
-        let numbers = [day, lane.channel_id, lane.lane.get()].map(u64::to_be_bytes).concat();
-        [&numbers, self.root.as_bytes(), b" ", self.peer.as_bytes()].concat()
-    }
-
-    /// Returns the details in the key of a row.
-    fn from_key(key: &[u8]) -> Option<Self> {
-        let (root, peer) = std::str::from_utf8(key.get(KEY_NUMBERS..)?).ok()?.split_once(' ')?;
-        Some(Self::new(&root, &peer))
-    }
-}
-
-impl Default for DetailIndex {
-    fn default() -> Self {
-        Self { accepting: HashMap::new(), rows: None, max_rows: MAX_ROWS, max_rows_per_day: MAX_ROWS_PER_DAY }
-    }
 }
 
 impl Wallet {

@@ -9,11 +9,11 @@ use pop_units::{AttoFil, ByteCount, Lane};
 use serde::{Deserialize, Serialize};
 
 use crate::error::WalletError;
+use crate::hour::Hour;
 use crate::report::ReportedChannel;
 use crate::rows::{
     BOUGHT, ChannelLane, ChannelStage, Direction, Sold, decode_row, encode_row, parse_key_number,
 };
-use crate::spending::Hour;
 use crate::wallet::Wallet;
 
 /// The lane number for the bytes served through a channel. It is not a valid lane.

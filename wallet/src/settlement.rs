@@ -7,7 +7,7 @@ use pop_store::Batch;
 use pop_units::AttoFil;
 
 use crate::error::WalletError;
-use crate::report::ChannelPhase;
+use crate::phase::ChannelPhase;
 use crate::rows::{Direction, LaneRow, decode_row, encode_row, lane_key};
 use crate::wallet::Wallet;
 

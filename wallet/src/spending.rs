@@ -10,6 +10,7 @@ use pop_store::Batch;
 use pop_units::{AttoFil, Lane, Overflow};
 
 use crate::error::WalletError;
+use crate::hour::Hour;
 use crate::rows::{
     ChannelLane, MessagePurpose, decode_row, encode_row, lane_key, parse_key_number, record_key,
 };
@@ -17,39 +18,6 @@ use crate::wallet::Wallet;
 
 /// The row of fees. Channels and lanes never have these numbers.
 const FEES: ChannelLane = ChannelLane { channel_id: u64::MAX, lane: Lane::new(u64::MAX) };
-
-/// An hour in UTC, as the number of hours since 1970.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Hour(u64);
-
-impl Hour {
-    const SECONDS: u64 = 3600;
-
-    /// Returns the hour that contains a Unix timestamp in seconds.
-    pub const fn from_unix_seconds(seconds: u64) -> Self {
-        Self(seconds / Self::SECONDS)
-    }
-
-    /// Returns the Unix timestamp in seconds at which the hour ends.
-    pub const fn end(self) -> u64 {
-        self.0.saturating_add(1).saturating_mul(Self::SECONDS)
-    }
-
-    /// Returns the number of hours since `earlier`, or zero if that is later.
-    pub(crate) const fn hours_since(self, earlier: Self) -> u64 {
-        self.0.saturating_sub(earlier.0)
-    }
-
-    /// Returns the day that contains the hour, as the number of days since 1970.
-    pub(crate) const fn day(self) -> u64 {
-        self.0 / 24
-    }
-
-    /// Returns whether this hour is `now` or one of the 24 hours before it.
-    fn is_within_a_day_of(self, now: Self) -> bool {
-        now.hours_since(self) <= 24
-    }
-}
 
 impl Wallet {
     /// Returns the amounts that were spent on content and fees on this chain in the last 24 hours, by hour. Blocks the

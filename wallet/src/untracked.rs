@@ -3,42 +3,19 @@
 //! Such a channel was created by another program with the same key, or after the backup from which the records were
 //! restored. Its deposit is lost if nobody closes it.
 
-use std::ops::Range;
-
 use pop_keys::Address;
 use pop_payments::predict_channel_address;
-use pop_units::{AttoFil, Nonce};
+use pop_units::Nonce;
 use tracing::info;
 
 use crate::error::WalletError;
+use crate::records::{ChannelSearch, UntrackedChannel};
 use crate::wallet::Wallet;
 
 /// Maximum number of messages to search per key, newest first. Each takes a call to the chain.
 const SEARCHED_MESSAGES: u64 = 64;
 /// Maximum number of messages to search at a time on a Filecoin chain, whose nodes limit the rate of calls.
 const FILECOIN_STEP: u64 = 2;
-
-/// The search for the untracked channels of one key.
-pub(crate) struct ChannelSearch {
-    /// The nonces of the messages that remain to be searched.
-    nonces: Range<u64>,
-    found: Vec<UntrackedChannel>,
-}
-
-/// A payment channel on the chain that this wallet pays from, but that is missing from its records.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct UntrackedChannel {
-    /// The address of the channel.
-    pub channel: Address,
-    /// The payer, which is a key of this wallet.
-    pub from: Address,
-    /// The payee.
-    pub to: Address,
-    /// The amount in the channel.
-    pub deposit: AttoFil,
-    /// The part of this amount that the payee has redeemed.
-    pub redeemed: AttoFil,
-}
 
 impl Wallet {
     /// Continues the search for untracked channels, which happens once for each key. On a Filecoin chain, it takes several

@@ -12,10 +12,10 @@ use pop_store::KeyValueStore;
 use pop_units::AttoFil;
 use tracing::warn;
 
+use crate::detail_index::DetailIndex;
 use crate::error::WalletError;
 use crate::records::Records;
 use crate::rows::{ChainTables, MessagePurpose};
-use crate::sale_details::DetailIndex;
 
 /// The limits on fees, waits and deposits that apply when the wallet sends on-chain messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,6 @@
 //! The interface to a chain: one trait for both the embedded ledger and Filecoin nodes.
 
 use std::fmt;
-use std::str::FromStr;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -11,38 +10,7 @@ use pop_units::{AttoFil, ChainEpoch, Nonce};
 use serde::{Deserialize, Serialize};
 
 use crate::channel::ChannelState;
-use crate::message::{Message, SignedMessage};
-
-/// The CID of a signed on-chain message.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct MessageCid(Cid);
-
-impl MessageCid {
-    /// Creates a message CID.
-    pub const fn new(cid: Cid) -> Self {
-        Self(cid)
-    }
-
-    /// Returns the message CID as a [`Cid`].
-    pub const fn cid(&self) -> &Cid {
-        &self.0
-    }
-}
-
-impl fmt::Display for MessageCid {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl FromStr for MessageCid {
-    type Err = cid::Error;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        text.parse().map(Self)
-    }
-}
+use crate::message::{Message, MessageCid, SignedMessage};
 
 /// The head of the chain: its newest tipset.
 #[derive(Clone, Debug, PartialEq, Eq)]

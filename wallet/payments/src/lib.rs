@@ -13,9 +13,9 @@ pub mod payer;
 mod voucher;
 
 pub use crate::amount::{NegativeAmount, SignedAttoFil};
-pub use crate::chain::{ActorAddresses, Chain, ChainError, ExitCode, Head, HeadDetails, MessageCid, Receipt};
+pub use crate::chain::{ActorAddresses, Chain, ChainError, ExitCode, Head, HeadDetails, Receipt};
 pub use crate::channel::{ChannelState, LaneState, predict_channel_address};
-pub use crate::message::{Message, MessageError, SignedMessage};
+pub use crate::message::{Message, MessageCid, MessageError, SignedMessage};
 pub use crate::voucher::{MAX_VOUCHER, Voucher, VoucherError};
 
 pub use pop_keys::{ChainId, ParseChainIdError};

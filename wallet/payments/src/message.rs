@@ -1,5 +1,8 @@
 //! Filecoin messages: transactions that an account sends to the chain.
 
+use std::fmt;
+use std::str::FromStr;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use cid::Cid;
@@ -10,13 +13,43 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::amount::{NegativeAmount, SignedAttoFil};
-use crate::chain::MessageCid;
 
 /// The codec and hash function of all on-chain objects.
 const DAG_CBOR: u64 = 0x71;
 const BLAKE2B_256: u64 = 0xb220;
 /// Maximum size of a message to decode, in bytes. The wallet's own messages contain at most one voucher.
 const MAX_BYTES: usize = 64 * 1024;
+
+/// The CID of a signed on-chain message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct MessageCid(Cid);
+
+impl MessageCid {
+    /// Creates a message CID.
+    pub const fn new(cid: Cid) -> Self {
+        Self(cid)
+    }
+
+    /// Returns the message CID as a [`Cid`].
+    pub const fn cid(&self) -> &Cid {
+        &self.0
+    }
+}
+
+impl fmt::Display for MessageCid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl FromStr for MessageCid {
+    type Err = cid::Error;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        text.parse().map(Self)
+    }
+}
 
 /// Returns the CID of an object (a block of state) on the Filecoin chain.
 pub(crate) fn object_cid(bytes: &[u8]) -> Cid {

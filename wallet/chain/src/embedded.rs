@@ -26,7 +26,6 @@ use pop_units::{AttoFil, ChainEpoch, Nonce};
 use serde_bytes::{ByteArray, ByteBuf};
 
 pub use self::genesis::Genesis;
-pub use self::rpc::RpcErrorObject;
 
 use self::execute::{ExecutionResult, Rules};
 #[cfg(any(test, feature = "simulated"))]

@@ -22,8 +22,9 @@ mod transport;
 
 pub use crate::checked::CheckedTransport;
 pub use crate::client::{ChainInfo, FilecoinRpc};
-pub use crate::embedded::{Clock, EmbeddedChain, Error, Genesis, LedgerInfo, PushError, RpcErrorObject};
+pub use crate::embedded::{Clock, EmbeddedChain, Error, Genesis, LedgerInfo, PushError};
 pub use crate::exchange_rate::fetch_number;
+pub use crate::lotus_json::RpcErrorObject;
 pub use crate::router::{MAX_REQUEST, Router, RouterResponse, RpcHandler};
 pub use crate::server::serve;
 #[cfg(any(test, feature = "simulated"))]

@@ -8,7 +8,30 @@ use pop_payments::{Message, SignedMessage};
 use pop_units::{AttoFil, ChainEpoch};
 use serde_json::{Value, json};
 
-use crate::RpcErrorObject;
+/// The error code of JSON-RPC for invalid parameters.
+pub(crate) const BAD_PARAMS: i64 = -32602;
+
+/// A JSON-RPC error object.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message} (code {code})")]
+pub struct RpcErrorObject {
+    /// The error code: -326xx for an invalid call, 1 for an error of the chain.
+    pub code: i64,
+    /// The error message.
+    pub message: String,
+}
+
+impl RpcErrorObject {
+    /// Creates an error object.
+    pub fn new(code: i64, message: impl Into<String>) -> Self {
+        Self { code, message: message.into() }
+    }
+
+    /// Returns the error for invalid parameters. `what` describes them.
+    pub(crate) fn invalid_params(what: &str) -> Self {
+        Self::new(BAD_PARAMS, format!("invalid params: {what}"))
+    }
+}
 
 /// Returns a CID as a JSON link.
 pub(crate) fn link_json(cid: &Cid) -> Value {

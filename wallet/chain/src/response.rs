@@ -13,7 +13,8 @@ use pop_units::{AttoFil, ChainEpoch, Nonce};
 use serde::Deserialize as _;
 use serde_json::Value;
 
-use crate::embedded::{LedgerInfo, RpcErrorObject};
+use crate::embedded::LedgerInfo;
+use crate::lotus_json::RpcErrorObject;
 use crate::transport::{BAD_TOKEN, CallError};
 
 /// Returns the error for a response of a chain's node in which `what` is missing or malformed.

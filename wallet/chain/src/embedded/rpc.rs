@@ -11,41 +11,18 @@ use serde_json::{Value, json};
 
 use super::view::{Actor, ActorKind, LedgerView};
 use super::{EmbeddedChain, Error, GAS, PushError, unix_millis};
-use crate::lotus_json::{self, Params};
+use crate::lotus_json::{self, Params, RpcErrorObject};
 use crate::paych::ActorId;
 use crate::{cids, lanes};
 
 /// The error code that Lotus uses for most errors.
 const SOME_ERROR: i64 = 1;
 const UNKNOWN_METHOD: i64 = -32601;
-const BAD_PARAMS: i64 = -32602;
 const INTERNAL: i64 = -32603;
 
-/// A JSON-RPC error object.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message} (code {code})")]
-pub struct RpcErrorObject {
-    /// The error code: -326xx for an invalid call, 1 for an error of the chain.
-    pub code: i64,
-    /// The error message.
-    pub message: String,
-}
-
-impl RpcErrorObject {
-    /// Creates an error object.
-    pub fn new(code: i64, message: impl Into<String>) -> Self {
-        Self { code, message: message.into() }
-    }
-
-    /// Returns the error for an address without an actor.
-    fn unknown_actor(address: &Address) -> Self {
-        Self::new(SOME_ERROR, format!("actor not found: {address}"))
-    }
-
-    /// Returns the error for invalid parameters. `what` describes them.
-    pub(crate) fn invalid_params(what: &str) -> Self {
-        Self::new(BAD_PARAMS, format!("invalid params: {what}"))
-    }
+/// Returns the error for an address without an actor.
+fn unknown_actor(address: &Address) -> RpcErrorObject {
+    RpcErrorObject::new(SOME_ERROR, format!("actor not found: {address}"))
 }
 
 impl From<Error> for RpcErrorObject {
@@ -147,7 +124,7 @@ impl EmbeddedChain {
 
     /// `Filecoin.StateLookupID`: returns the ID address of an actor.
     fn state_lookup_id(&self, address: &Address) -> RpcResult {
-        let id = self.snapshot()?.id_of(address)?.ok_or_else(|| RpcErrorObject::unknown_actor(address))?;
+        let id = self.snapshot()?.id_of(address)?.ok_or_else(|| unknown_actor(address))?;
         Ok(json!(id_address(id)?))
     }
 
@@ -271,7 +248,7 @@ impl EmbeddedChain {
 
     /// Returns the ID and the state of the actor with this address. Fails if there is none.
     fn actor(&self, address: &Address) -> Result<(ActorId, Actor), RpcErrorObject> {
-        self.snapshot()?.find(address)?.ok_or_else(|| RpcErrorObject::unknown_actor(address))
+        self.snapshot()?.find(address)?.ok_or_else(|| unknown_actor(address))
     }
 
     /// Returns the state of a payment channel, and keeps the blocks of its lanes for `ChainReadObj`.

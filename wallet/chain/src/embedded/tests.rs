@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::audit::{AuditError, audit};
 use super::*;
+use crate::RpcErrorObject;
 use crate::store::MemoryChainStore;
 
 pub(crate) fn key(number: u8) -> SecretKey {

@@ -12,15 +12,13 @@ use serde_json::{Value, json};
 use super::openrpc::OpenRpc;
 use super::{Network, NodeFault, NodeKind, PoolError, SearchResult, SimulatedNode, Tipset};
 use crate::embedded::GAS;
-use crate::lotus_json::{self, Params};
+use crate::lotus_json::{self, BAD_PARAMS, Params};
 use crate::{RpcErrorObject, RpcHandler};
 
 /// The error code that Lotus uses for most errors.
 const ERROR: i64 = 1;
 /// The error code that Forest uses for most errors.
 const INTERNAL: i64 = -32603;
-/// The error code for invalid parameters.
-const BAD_PARAMS: i64 = -32602;
 /// The premium that nodes recommend when blocks are not full.
 const PREMIUM: AttoFil = AttoFil::new(100_000);
 /// The maximum fee that Lotus assumes for an estimate if the caller sets no limit.

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use pop_ilp::{Amount, Condition, Fulfill, Fulfillment, IlpErrorCode, Reject, Timestamp};
+use pop_ilp::{Fulfill, Fulfillment, IlpErrorCode, Reject};
 use pop_ledger::AccountId;
 
 use crate::leases::RenewError;
 use crate::packet_log::PacketState;
+use crate::packet_money::PacketMoney;
 use crate::service::{NodeStore, Routed, Service};
 
 /// A trait for the storage of the accounts' balances, which a [`Balances`] service uses.
@@ -43,25 +44,6 @@ pub trait BalanceStore: NodeStore {
         reservation: ReservationId,
         reason: IlpErrorCode,
     ) -> impl Future<Output = Result<(), BalanceStoreError>> + Send;
-}
-
-/// The money that a packet moves: how much arrives from one account, and how much is forwarded to another.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PacketMoney {
-    /// The account that pays.
-    pub from: AccountId,
-    /// The amount that it pays, in its asset.
-    pub incoming: Amount,
-    /// The account that is paid.
-    pub to: AccountId,
-    /// The amount that it is paid, in its asset.
-    pub outgoing: Amount,
-    /// The condition.
-    pub condition: Condition,
-    /// The time until which the paying account accepts a fulfillment.
-    pub incoming_expires_at: Timestamp,
-    /// The time until which this node accepts a fulfillment from the paid account.
-    pub outgoing_expires_at: Timestamp,
 }
 
 /// The ID of a reservation of money for one packet. It is used once.

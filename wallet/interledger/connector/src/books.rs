@@ -5,26 +5,12 @@ use std::num::NonZeroU32;
 
 use pop_ilp::{Amount, Fulfillment, IlpAddress, IlpErrorCode};
 use pop_ledger::AccountId;
-use serde::{Deserialize, Serialize};
 
-use crate::balances::{BalanceStore, BalanceStoreError, PacketMoney, ReservationId, ReserveError};
+use crate::balances::{BalanceStore, BalanceStoreError, ReservationId, ReserveError};
+use crate::debt::{Debt, DebtLimits, to_amount};
 use crate::leases::Renewed;
+use crate::packet_money::PacketMoney;
 use crate::service::NodeStore;
-
-/// The debt on one account, in the smallest unit of its asset. Positive if the other node owes money to this
-/// one.
-///
-/// Packets and settlements are 64-bit amounts, so 128 bits are enough for more of them than can be processed.
-pub type Debt = i128;
-
-/// The limits on the debt that packets can cause between two nodes. Settlements can exceed them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DebtLimits {
-    /// The largest debt of the other node.
-    pub receivable: Amount,
-    /// The largest debt of this node.
-    pub payable: Amount,
-}
 
 /// The limits, the debt and the packets in flight of an account in [`Books`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -210,11 +196,6 @@ impl Books {
 /// Converts an amount to a debt.
 fn amount(amount: Amount) -> Debt {
     amount.get().into()
-}
-
-/// Converts a debt to an amount: zero if it is negative, and the maximum if it is larger.
-pub(crate) fn to_amount(debt: Debt) -> Amount {
-    Amount::new(u64::try_from(debt.max(0)).unwrap_or(u64::MAX))
 }
 
 /// Balances in memory, for tests and for nodes that do not keep debts. They are lost when the process ends.

@@ -12,9 +12,9 @@ use pop_ledger::{AccountId, LedgerStore as _, PostError, Transaction};
 use pop_units::{AttoUnits, Currency, Overflow};
 use serde::{Deserialize, Serialize};
 
-use crate::balances::PacketMoney;
 use crate::fulfilled_packets::{PacketDirection, PacketSeries};
 use crate::leases::{RenewError, accounts, house_account, terms};
+use crate::packet_money::PacketMoney;
 use crate::routes::PartsPerMillion;
 
 /// The key of the [`Settings`]. The table of all first bytes is in `pop_ledger`.

@@ -8,12 +8,13 @@ use parking_lot::Mutex;
 use pop_ilp::{Amount, Condition, Fulfillment, IlpAddress, IlpErrorCode};
 use pop_ledger::{AccountId, LedgerDatabase};
 
-use crate::balances::{BalanceStore, BalanceStoreError, PacketMoney, ReservationId, ReserveError};
+use crate::balances::{BalanceStore, BalanceStoreError, ReservationId, ReserveError};
 use crate::books::{AccountBalance, Books};
 use crate::fulfilled_packets::PacketDirection;
 use crate::leases::{RenewError, Renewal};
 use crate::packet_group::{PacketChange, PacketGroup};
 use crate::packet_log::PacketState;
+use crate::packet_money::PacketMoney;
 use crate::service::NodeStore;
 use crate::write_limits::{AccountWriteLimits, WriteLimits};
 

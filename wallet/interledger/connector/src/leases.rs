@@ -17,7 +17,7 @@ use pop_ledger::{AccountId, LedgerStore as _, PostError, Transaction, Transfer, 
 use pop_units::{AttoFil, Currency};
 use serde::{Deserialize, Serialize};
 
-use crate::books::{Debt, DebtLimits, to_amount};
+use crate::debt::{Debt, DebtLimits, to_amount};
 use crate::expiry::MAX_HOLD;
 
 /// The first bytes in the row keys of terms and leases. The table of all modules is in `pop_ledger`.

@@ -55,6 +55,7 @@ mod admission;
 mod balances;
 mod books;
 mod child_nodes;
+mod debt;
 mod exchange_rates;
 mod expiry;
 mod fulfilled_packets;
@@ -65,6 +66,7 @@ mod links;
 mod local_receiver;
 mod packet_group;
 pub mod packet_log;
+mod packet_money;
 mod peer_requests;
 mod receiver;
 mod reconciliation;
@@ -76,11 +78,10 @@ pub mod testing;
 mod write_limits;
 
 pub use crate::admission::{Admission, PacketRate};
-pub use crate::balances::{
-    BalanceStore, BalanceStoreError, Balances, PacketMoney, ReservationId, ReserveError,
-};
-pub use crate::books::{AccountBalance, Books, Debt, DebtLimits, MemoryBalances};
+pub use crate::balances::{BalanceStore, BalanceStoreError, Balances, ReservationId, ReserveError};
+pub use crate::books::{AccountBalance, Books, MemoryBalances};
 pub use crate::child_nodes::{ChildNodes, ChildStore};
+pub use crate::debt::{Debt, DebtLimits};
 pub use crate::exchange_rates::{ExchangeRates, RateStore};
 pub use crate::expiry::{Expiry, Timeout};
 pub use crate::income::{DailyIncome, clean_income, count_income, income};
@@ -92,6 +93,7 @@ pub use crate::leases::{
 pub use crate::links::{BtpClient, Exchange, PacketClient, answer};
 pub use crate::local_receiver::LocalReceiver;
 pub use crate::packet_log::{PacketState, end_interrupted_packets};
+pub use crate::packet_money::PacketMoney;
 pub use crate::receiver::{ConnectionStore, Frames, StreamPayment, StreamReceiver};
 pub use crate::reconciliation::{
     DebtComparison, DebtStatement, ReconcileError, Reconciled, Reconciler, ReconciliationRequests,

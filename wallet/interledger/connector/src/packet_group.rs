@@ -6,12 +6,12 @@ use pop_ilp::reconciliation::FulfilledPacket;
 use pop_ilp::{Condition, Fulfillment, IlpErrorCode};
 use pop_ledger::Transaction;
 
-use crate::balances::PacketMoney;
-use crate::books::Debt;
+use crate::debt::Debt;
 use crate::fulfilled_packets::{PacketDirection, PacketGroups, PacketSeries};
 use crate::income::Flows;
 use crate::leases::{RenewError, Renewal, Renewed, change_debt, disputed_account, renew};
 use crate::packet_log::{self, PacketLogError, PacketState};
+use crate::packet_money::PacketMoney;
 
 /// The changes that packets have made since the last write to the ledger.
 #[derive(Debug, Default)]

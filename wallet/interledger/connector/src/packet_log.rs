@@ -21,7 +21,7 @@ use pop_ledger::{AccountId, LedgerDatabase, PostError, Transaction};
 use serde::{Deserialize, Serialize};
 
 use self::schedule::{DuePackets, schedule};
-use crate::balances::PacketMoney;
+use crate::packet_money::PacketMoney;
 
 /// The first byte in the row keys.
 const PACKETS: u8 = b'p';

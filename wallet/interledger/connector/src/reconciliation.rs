@@ -35,7 +35,7 @@ use pop_ilp::{
 use pop_ledger::{AccountId, LedgerDatabase, PostError, Transaction};
 use pop_limiter::KeyedLimiter;
 
-use crate::books::Debt;
+use crate::debt::Debt;
 use crate::fulfilled_packets::{Completed, PacketDirection, PacketSeries};
 use crate::income::record_found;
 use crate::leases::{

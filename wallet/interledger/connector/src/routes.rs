@@ -17,7 +17,7 @@ use self::change_log::ChangeLog;
 use self::neighbour::{Neighbour, UpdateOrder, UpdateReceiver, UpdateSender};
 use self::payable_share::PayableShare;
 use self::table::{RouteQuery, RoutingTable, normalize};
-use crate::books::{Debt, DebtLimits};
+use crate::debt::{Debt, DebtLimits};
 use crate::router::{RouteId, SelectedRoute};
 
 mod change_log;

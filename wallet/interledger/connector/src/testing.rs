@@ -17,11 +17,12 @@ use pop_ledger::{
 };
 use pop_units::AttoFil;
 
-use crate::balances::{BalanceStore, PacketMoney, ReserveError};
-use crate::books::{Debt, DebtLimits};
+use crate::balances::{BalanceStore, ReserveError};
+use crate::debt::{Debt, DebtLimits};
 use crate::leased_balances::LeasedBalances;
 use crate::leases::{AccountTerms, RenewError, debt, set_terms};
 use crate::packet_log::{PacketState, end_interrupted_packets, packet_state};
+use crate::packet_money::PacketMoney;
 use crate::service::Clock as _;
 use crate::write_limits::WriteLimits;
 

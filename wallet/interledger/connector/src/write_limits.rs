@@ -7,7 +7,7 @@ use parking_lot::RwLock;
 use pop_ilp::Amount;
 use pop_ledger::AccountId;
 
-use crate::balances::PacketMoney;
+use crate::packet_money::PacketMoney;
 
 /// The amounts above which a process writes packets to the ledger before it forwards them, in the unit of an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

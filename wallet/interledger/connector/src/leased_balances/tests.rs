@@ -10,7 +10,7 @@ use pop_ledger::{MemoryLedger, PostError, Transaction};
 use proptest::prelude::*;
 
 use super::*;
-use crate::books::{Debt, DebtLimits};
+use crate::debt::{Debt, DebtLimits};
 use crate::fulfilled_packets::PacketSeries;
 use crate::leases::{AccountTerms, Recovery, debt, mark_ended, recover, set_terms};
 use crate::reconciliation::release_leases;

@@ -11,7 +11,7 @@ use pop_ledger::{AccountId, Transaction};
 use pop_units::{AttoUnits, Currency};
 
 use super::{ReconcileError, sum};
-use crate::books::Debt;
+use crate::debt::Debt;
 use crate::fulfilled_packets::{PacketDirection, PacketSeries};
 use crate::leases::{RenewError, debt, ended_leases, terms};
 use crate::service::{Clock, Routed, Service};

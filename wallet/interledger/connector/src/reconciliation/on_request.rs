@@ -13,7 +13,7 @@ use pop_limiter::KeyedLimiter;
 
 use super::debts::{DEBT_DESTINATION, DebtStatement};
 use super::{MAX_ANSWERS, ReconcileError, Reconciled};
-use crate::books::Debt;
+use crate::debt::Debt;
 use crate::peer_requests::check_peer_request;
 use crate::service::{Clock, Incoming, NodeStore, Routed, Service};
 

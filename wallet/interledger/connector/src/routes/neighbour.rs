@@ -9,7 +9,7 @@ use pop_ilp::{Amount, IlpAddress, Milliseconds};
 use super::exchange_rate::Asset;
 use super::payable_share::PayableShare;
 use super::table::Relation;
-use crate::books::DebtLimits;
+use crate::debt::DebtLimits;
 
 /// The time after which all routes are sent again, although nothing has changed.
 pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(60);

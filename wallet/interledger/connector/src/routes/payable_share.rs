@@ -2,7 +2,7 @@
 
 use pop_ilp::Amount;
 
-use crate::books::{Debt, DebtLimits};
+use crate::debt::{Debt, DebtLimits};
 
 /// How much of the credit range of an account this node can still use for payments, in thousandths. Large if the other node
 /// owes money, small if this node owes it. 500 for an account without limits, or with an unknown balance.

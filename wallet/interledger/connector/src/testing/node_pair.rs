@@ -12,10 +12,11 @@ use super::{
     ObservedLedger, TestBackend, TestClock, TransactionObserver, account, check_totals, fulfillment, leased,
     open_accounts, packet, recorded_debt, wait_for_end,
 };
-use crate::balances::{BalanceStore, PacketMoney, ReservationId};
-use crate::books::Debt;
+use crate::balances::{BalanceStore, ReservationId};
+use crate::debt::Debt;
 use crate::leased_balances::LeasedBalances;
 use crate::packet_log::end_interrupted_packets;
+use crate::packet_money::PacketMoney;
 use crate::reconciliation::{ReconciliationServer, reconcile};
 use crate::service::{Clock, Incoming, Routed, Service};
 use crate::testing::WRITES;

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use pop_connector::{Clock, Routed, Service};
-use pop_ilp::{Amount, Withdrawal};
+use pop_connector::{Clock, Routed, Service, terms};
+use pop_ilp::{Amount, Timestamp, Withdrawal};
 use pop_ledger::{AccountId, LedgerDatabase, Transaction};
+use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 use tracing::{info, warn};
 
@@ -20,13 +21,15 @@ use crate::idempotency::{IdempotencyKey, delete_old_keys};
 use crate::peer::PeerMessages;
 use crate::peering::report_peering;
 use crate::quantity::Quantity;
+use crate::rows::{self, RowKind};
 use crate::webhooks::Webhooks;
-use crate::withdrawals::withdraw;
 
 /// How often debts are compared with their terms.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How often old idempotency keys are deleted.
 const DELETE_INTERVAL: Duration = Duration::from_secs(3600);
+/// The time between two events about withdrawals for the same account. Others could otherwise fill the queues of webhooks.
+const EVENT_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The part of a connector that tells settlement engines to pay debts, and records payments that they have received.
 /// Settlement engines, in this process or in others, use it as a [`SettlementApi`].
@@ -37,6 +40,13 @@ pub struct Accounting<L, S, C> {
     webhooks: Arc<Webhooks>,
     clock: Arc<C>,
     wake: Wake,
+}
+
+/// The row of an account whose owner has asked for its money.
+#[derive(Debug, Serialize, Deserialize)]
+struct ReportedWithdrawal {
+    #[serde(with = "rows::unix_ms")]
+    reported_at: Timestamp,
 }
 
 impl<L: LedgerDatabase, S: Service<Routed>, C: Clock> Accounting<L, S, C> {
@@ -183,4 +193,26 @@ impl<L: LedgerDatabase, S: Service<Routed>, C: Clock> SettlementApi for Accounti
         self.ledger.transact(move |ledger| accounts::check_account(ledger, &name)).await?;
         self.messages.exchange(account, &message).await
     }
+}
+
+/// Pays the debt on an account if this node does so by itself, and tells the administrator about the request.
+fn withdraw(
+    ledger: &mut Transaction<'_>,
+    webhooks: &Webhooks,
+    account: &AccountId,
+    now: Timestamp,
+) -> Result<Withdrawal, SettlementError> {
+    rows::check_name(account.as_str())?;
+    let (scale, debt) = (terms(ledger, account)?.scale, accounts::payable(ledger, account)?);
+    let is_paid = accounts::pay_on_request(ledger, account, now)? > Amount::ZERO;
+    let key = RowKind::Withdrawal.key(&[account.as_str()]);
+    let reported: Option<ReportedWithdrawal> = ledger.read(&key)?;
+    let age = reported.map(|reported| now.duration_since(reported.reported_at).unwrap_or_default());
+    if debt > Amount::ZERO && age.is_none_or(|age| age >= EVENT_INTERVAL) {
+        ledger.write(&key, &ReportedWithdrawal { reported_at: now })?;
+        let amount = Quantity::new(debt.get().into(), scale);
+        let event = Event::WithdrawalRequested { account: account.clone(), amount, is_paid };
+        webhooks.publish(ledger, &event, now)?;
+    }
+    Ok(Withdrawal { debt, is_paid })
 }

@@ -4,33 +4,17 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use pop_connector::{Clock, Incoming, Routed, Service, terms};
+use pop_connector::{Clock, Incoming, Routed, Service};
 use pop_ilp::{
-    Amount, FieldError, Fulfill, IlpErrorCode, PEER_FULFILLMENT, Reject, Timestamp, WITHDRAWAL_DESTINATION,
-    Withdrawal, is_peer_request, peer_request, peer_response,
+    FieldError, Fulfill, IlpErrorCode, PEER_FULFILLMENT, Reject, WITHDRAWAL_DESTINATION, Withdrawal,
+    is_peer_request, peer_request, peer_response,
 };
-use pop_ledger::{AccountId, LedgerDatabase, Transaction};
-use serde::{Deserialize, Serialize};
+use pop_ledger::{AccountId, LedgerDatabase};
 
 use crate::accounting::Accounting;
-use crate::accounts::{pay_on_request, payable};
-use crate::error::SettlementError;
-use crate::event::Event;
-use crate::quantity::Quantity;
-use crate::rows::{self, RowKind};
-use crate::webhooks::Webhooks;
 
 /// The time that the other node has for its response.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// The time between two events for the same account. Others could otherwise fill the queues of webhooks.
-const EVENT_INTERVAL: Duration = Duration::from_secs(3600);
-
-/// The row of an account whose owner has asked for its money.
-#[derive(Debug, Serialize, Deserialize)]
-struct ReportedWithdrawal {
-    #[serde(with = "rows::unix_ms")]
-    reported_at: Timestamp,
-}
 
 /// The reason why another node was not asked for its debt.
 #[derive(Debug, thiserror::Error)]
@@ -69,28 +53,6 @@ pub async fn request_withdrawal(
             Err(WithdrawalError::Rejected { code, message })
         }
     }
-}
-
-/// Pays the debt on an account if this node does so by itself, and tells the administrator about the request.
-pub(crate) fn withdraw(
-    ledger: &mut Transaction<'_>,
-    webhooks: &Webhooks,
-    account: &AccountId,
-    now: Timestamp,
-) -> Result<Withdrawal, SettlementError> {
-    rows::check_name(account.as_str())?;
-    let (scale, debt) = (terms(ledger, account)?.scale, payable(ledger, account)?);
-    let is_paid = pay_on_request(ledger, account, now)? > Amount::ZERO;
-    let key = RowKind::Withdrawal.key(&[account.as_str()]);
-    let reported: Option<ReportedWithdrawal> = ledger.read(&key)?;
-    let age = reported.map(|reported| now.duration_since(reported.reported_at).unwrap_or_default());
-    if debt > Amount::ZERO && age.is_none_or(|age| age >= EVENT_INTERVAL) {
-        ledger.write(&key, &ReportedWithdrawal { reported_at: now })?;
-        let amount = Quantity::new(debt.get().into(), scale);
-        let event = Event::WithdrawalRequested { account: account.clone(), amount, is_paid };
-        webhooks.publish(ledger, &event, now)?;
-    }
-    Ok(Withdrawal { debt, is_paid })
 }
 
 /// Answers requests for withdrawals, and passes all other packets on.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use libp2p::connection_limits::{self, ConnectionLimits};
 use libp2p::swarm::NetworkBehaviour;
 use libp2p::swarm::behaviour::toggle::Toggle;
-use libp2p::{StreamProtocol, dcutr, gossipsub, identify, kad, mdns, ping, relay, upnp};
+use libp2p::{dcutr, gossipsub, identify, kad, mdns, ping, relay, upnp};
 use libp2p_autonat::v2 as autonat;
 
 use super::access::{AccessControl, AccessLists};
@@ -14,17 +14,12 @@ use super::address_limits::InboundLimits;
 use super::config::{FeatureMode, MAX_GOSSIP, NetConfig};
 use super::error::StartError;
 use super::process_start::ProcessStart;
+use super::protocols::KAD;
 use super::provider_records::{self, ProviderRecords};
 use super::public_only::PublicAddressFilter;
 use super::relay_limits::{CircuitRefunds, ExcludedPeers, exclude_peers, relay_limits};
 use super::relay_server::RelayServer;
 use super::streams;
-
-/// The Kademlia protocol ID. A private one keeps nodes of other networks out of the routing table.
-pub(super) const KAD: StreamProtocol = StreamProtocol::new("/pop/kad/1.0.0");
-
-/// The protocols for which this node opens streams without offering them as its own.
-pub(super) const OUTBOUND_ONLY: [StreamProtocol; 2] = [KAD, StreamProtocol::new(crate::ipfs::IPFS_KAD)];
 
 /// Maximum overhead of a signed gossip message in bytes: topic, author, sequence number, signature and key. The size
 /// limit of gossipsub includes it.

@@ -19,7 +19,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use futures::{AsyncReadExt, AsyncWriteExt, FutureExt, StreamExt};
+use futures::{FutureExt, StreamExt};
 use libp2p::core::transport::ListenerId;
 use libp2p::core::upgrade::Version;
 use libp2p::swarm::{self, ConnectionId, Swarm};
@@ -33,13 +33,16 @@ use super::address::ip_address;
 use super::behaviour::Behaviour;
 use super::bootstrap::BootstrapList;
 use super::config::{FeatureMode, Limits, MAX_GOSSIP, NetConfig};
+use super::counters::Counters;
 use super::error::{PublishError, StartError};
-use super::event::{Counters, NetEvent, PeerSummary};
+use super::event::{NetEvent, PeerSummary};
 use super::event_sender::EventSender;
-use super::handle::{ListenAddresses, NetCommand, NetHandle, PING, PING_SIZE};
+use super::handle::{ListenAddresses, NetCommand, NetHandle};
 use super::ipfs::IpfsConfig;
 use super::peers::{ConnectedPeer, Peers};
+use super::ping::answer_ping;
 use super::priority::{ConnectionTask, PeerPriorities};
+use super::protocols::PING;
 use super::relay_limits::{CircuitRefunds, ExcludedPeers};
 use super::streams::{self, InboundStream, OpenTimeouts};
 use super::transport;
@@ -48,7 +51,6 @@ use super::web_socket::AcceptedWebSockets;
 
 use self::dial::DialPurpose;
 use self::network_change::ConnectionCheck;
-pub(super) use self::network_change::EARLIER_CHECK_TIMEOUT;
 
 /// How often deadlines, the bootstrap list and discovery are checked.
 const TICK: Duration = Duration::from_secs(1);
@@ -382,14 +384,6 @@ impl Driver {
         let address = connection.and_then(|connection| ip_address(&connection.remote));
         self.events.send_stream(NetEvent::Inbound { peer, address, protocol: protocol.to_string(), stream });
     }
-}
-
-/// Answers a ping by echoing its bytes.
-async fn answer_ping(mut stream: super::Stream) -> std::io::Result<()> {
-    let mut ping = [0; PING_SIZE];
-    stream.read_exact(&mut ping).await?;
-    stream.write_all(&ping).await?;
-    stream.close().await
 }
 
 /// Starts the listeners and returns them, and announces the configured addresses.

@@ -10,7 +10,8 @@ use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;
 
-use super::event::{Counters, NetEvent};
+use super::counters::Counters;
+use super::event::NetEvent;
 
 /// Capacity of the backlog: a few events for each of 500 peers. When it is full, the oldest event is dropped.
 const BACKLOG: usize = 4096;

@@ -1,11 +1,15 @@
 //! The handle through which the rest of the node uses the network.
 
+mod ipfs;
+
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, FutureExt};
-use libp2p::{Multiaddr, PeerId, StreamProtocol};
+use futures::{AsyncRead, AsyncWrite, FutureExt};
+use libp2p::{Multiaddr, PeerId};
+use parking_lot::Mutex;
 use pop_limiter::Shaper;
 use pop_units::ByteCount;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -14,21 +18,16 @@ use super::access::{AccessDenied, AccessLists};
 use super::address::is_relayed;
 use super::bootstrap::peer_id_of;
 use super::config::PeerSettings;
-use super::driver::EARLIER_CHECK_TIMEOUT;
+use super::counters::Counters;
 use super::error::{DialError, NetStopped, OpenError, PingError, PublishError};
-use super::event::{Counters, MessageId, PeerIdentity, PeerSummary, ValidationResult};
+use super::event::{MessageId, PeerIdentity, PeerSummary, ValidationResult};
 use super::ipfs::IpfsPeer;
-use super::named_peers::{NamedPeers, PeerOrigins};
+use super::ping::{EARLIER_CHECK_TIMEOUT, ping_stream};
 use super::priority::{PeerPriorities, PriorityGuard};
+use super::protocols::PING;
 use super::reachability::Reachability;
 use super::streams::{OpenReply, Stream};
 use super::web_socket::WebSocketSender;
-
-/// The protocol for pings on demand, which libp2p's own ping does not support.
-pub(super) const PING: StreamProtocol = StreamProtocol::new("/pop/ping/1.0.0");
-
-/// The size of a ping in bytes, as in libp2p.
-pub(super) const PING_SIZE: usize = 32;
 
 /// Maximum number of providers to which one search connects.
 pub(super) const MAX_FOUND: usize = 16;
@@ -162,6 +161,15 @@ pub(super) struct ListenAddresses {
     pub(super) settled: bool,
 }
 
+/// The connected peers, by how this node has learned of them.
+#[derive(Debug, Default)]
+pub(super) struct PeerOrigins {
+    pub(super) bootstrap: Vec<PeerId>,
+    /// Those that were found with mDNS.
+    pub(super) local: Vec<PeerId>,
+    pub(super) other: Vec<PeerId>,
+}
+
 /// A cloneable handle to the network loop. After the loop has ended, async methods fail with [`NetStopped`].
 #[derive(Debug, Clone)]
 pub struct NetHandle {
@@ -173,7 +181,8 @@ pub struct NetHandle {
     pub(super) access: AccessLists,
     pub(super) shaper: Shaper,
     pub(super) priorities: PeerPriorities,
-    pub(super) named: NamedPeers,
+    /// The peers that were passed to [`Self::name_peer`], the latest last.
+    pub(super) named: Arc<Mutex<VecDeque<PeerId>>>,
     /// `None` if this node does not use IPFS.
     pub(super) ipfs_bootstrap: Option<Arc<[IpfsPeer]>>,
 }
@@ -422,19 +431,4 @@ impl NetHandle {
         };
         ping_stream(&mut self.open_stream(peer, PING.as_ref()).await?).await
     }
-}
-
-/// Sends a ping on a stream, and returns the round-trip time.
-pub(super) async fn ping_stream(stream: &mut Stream) -> Result<Duration, PingError> {
-    let sent: [u8; PING_SIZE] = rand::random();
-    let mut response = [0; PING_SIZE];
-    let start = Instant::now();
-    let exchange = async {
-        stream.write_all(&sent).await?;
-        stream.flush().await?;
-        stream.read_exact(&mut response).await
-    };
-    exchange.await.map_err(|error| PingError::InvalidResponse(Some(error)))?;
-    let latency = start.elapsed();
-    if response == sent { Ok(latency) } else { Err(PingError::InvalidResponse(None)) }
 }

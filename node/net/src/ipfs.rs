@@ -1,4 +1,4 @@
-//! Streams to the peers of the IPFS network, and the choice of the addresses at which strangers may be dialled.
+//! The peers of the IPFS network, and the choice of the addresses at which strangers may be dialled.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -6,28 +6,15 @@ use std::time::Duration;
 
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, PeerId};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::timeout;
 
 use crate::address::is_public;
 use crate::bootstrap::peer_id_of;
-use crate::error::{DialError, NetStopped, OpenError};
-use crate::event::PeerSummary;
-use crate::handle::{NetCommand, NetHandle};
-use crate::streams::Stream;
-
-/// The protocol ID of Bitswap.
-pub const BITSWAP: &str = "/ipfs/bitswap/1.2.0";
-/// The protocol ID of the public DHT. This node only opens such streams, so it is in no routing table.
-pub const IPFS_KAD: &str = "/ipfs/kad/1.0.0";
 
 /// Maximum number of addresses at which a stranger is dialled.
 const MAX_ADDRESSES: usize = 4;
 /// Timeout for resolving the host name of a stranger.
 const DNS_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for getting a connection, including the wait for the budget.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
-/// The pause before the budget is asked again.
-const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// The configuration of the connections to IPFS peers.
 #[derive(Debug, Clone)]
@@ -85,74 +72,15 @@ impl IpfsPeer {
     }
 }
 
-impl NetHandle {
-    /// Opens a stream to an IPFS peer. If it is not connected, waits until the limits on connections and dials allow another
-    /// one, and dials it. The peer keeps its place as long as the stream exists. Dropping the future resets the stream.
-    ///
-    /// # Errors
-    /// The network was started without IPFS, or the peer cannot be reached in 30 seconds.
-    pub async fn open_ipfs_stream(&self, peer: &IpfsPeer, protocol: &str) -> Result<Stream, OpenError> {
-        let (id, protocol) = (peer.id, protocol.to_owned());
-        if self.ipfs_bootstrap.is_none() {
-            return Err(OpenError::Unsupported { peer: id, protocol });
-        }
-        let open = async || {
-            let protocol = protocol.clone();
-            self.send_command(|reply| NetCommand::OpenIpfs { peer: id, protocol, reply }).await?
-        };
-        match open().await {
-            Err(OpenError::Disconnected { .. }) => {}
-            result => return result,
-        }
-        self.connect_ipfs(peer).await.map_err(|source| OpenError::Unreachable { peer: id, source })?;
-        open().await
-    }
-
-    /// Returns the configured entry points to the IPFS network. They are dialled only when a stream is opened.
-    pub fn ipfs_bootstrap(&self) -> Vec<IpfsPeer> {
-        self.ipfs_bootstrap.as_deref().unwrap_or_default().to_vec()
-    }
-
-    /// Returns the connected IPFS peers, which [`Self::peers`] leaves out. Cancel safe.
-    pub async fn ipfs_peers(&self) -> Result<Vec<PeerSummary>, NetStopped> {
-        self.send_command(|reply| NetCommand::IpfsPeers { reply }).await
-    }
-
-    /// Dials an IPFS peer as soon as the budget allows it.
-    async fn connect_ipfs(&self, peer: &IpfsPeer) -> Result<(), DialError> {
-        let deadline = Instant::now() + CONNECT_TIMEOUT;
-        let named = self.ipfs_bootstrap().into_iter().find(|named| named.id == peer.id);
-        let addresses = match named {
-            _ if peer.is_trusted && !peer.addresses.is_empty() => peer.addresses.clone(),
-            Some(named) => named.addresses,
-            None => {
-                let mut public = public_addresses(&peer.addresses, resolve).await;
-                public.retain(|address| self.check_access(address).is_ok());
-                public
-            }
-        };
-        loop {
-            let (peer, addresses) = (peer.id, addresses.clone());
-            let dial = self.send_command(|reply| NetCommand::DialIpfs { peer, addresses, reply });
-            match timeout_at(deadline, dial).await.map_err(|_| DialError::Aborted)?? {
-                Err(DialError::Refused { .. }) if Instant::now() + RETRY_PAUSE < deadline => {
-                    sleep(RETRY_PAUSE).await;
-                }
-                result => return result.map(drop),
-            }
-        }
-    }
-}
-
 /// Returns the IP addresses of a host, or none if it cannot be resolved.
-async fn resolve(host: String) -> Vec<IpAddr> {
+pub(super) async fn resolve(host: String) -> Vec<IpAddr> {
     let found = timeout(DNS_TIMEOUT, tokio::net::lookup_host((host, 0))).await;
     found.into_iter().flatten().flatten().map(|address| address.ip()).collect()
 }
 
 /// Returns the few addresses at which a stranger is dialled: public IP addresses for TCP or QUIC, those of IPv4 first. If there
 /// are none, the first host name is resolved here, so that the transport dials the address that was checked.
-async fn public_addresses<F: Future<Output = Vec<IpAddr>>>(
+pub(super) async fn public_addresses<F: Future<Output = Vec<IpAddr>>>(
     announced: &[Multiaddr],
     resolve: impl FnOnce(String) -> F,
 ) -> Vec<Multiaddr> {

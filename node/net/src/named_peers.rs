@@ -3,9 +3,8 @@
 //! Any node can connect to this one, or be found in the local network, so a connection does not show that the operator
 //! has chosen a peer.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::HashSet;
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -14,9 +13,9 @@ use libp2p::{PeerId, kad};
 use parking_lot::Mutex;
 use prost::Message;
 
-use crate::behaviour::KAD;
 use crate::error::NetStopped;
-use crate::handle::{NetCommand, NetHandle};
+use crate::handle::{NetCommand, NetHandle, PeerOrigins};
+use crate::protocols::KAD;
 
 /// Maximum number of named peers besides the bootstrap peers. Above it, the one that was named first is forgotten.
 const MAX_NAMED: usize = 4096;
@@ -30,18 +29,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_MESSAGE: usize = 16 << 10;
 /// The type of the Kademlia message that asks for the peers closest to a key.
 const FIND_NODE: i32 = 4;
-
-/// The peers that were passed to [`NetHandle::name_peer`], the latest last.
-pub(super) type NamedPeers = Arc<Mutex<VecDeque<PeerId>>>;
-
-/// The connected peers, by how this node has learned of them.
-#[derive(Debug, Default)]
-pub(super) struct PeerOrigins {
-    pub(super) bootstrap: Vec<PeerId>,
-    /// Those that were found with mDNS.
-    pub(super) local: Vec<PeerId>,
-    pub(super) other: Vec<PeerId>,
-}
 
 /// The fields of a Kademlia message that `FIND_NODE` needs. The library does not tell which peer has given an answer.
 #[derive(Message)]

@@ -15,10 +15,10 @@ use tokio::sync::{oneshot, watch};
 
 use super::address::{TransportKind, ip_address, is_link_local, is_loopback, is_unspecified};
 use super::bootstrap::peer_id_of;
-use super::driver::EARLIER_CHECK_TIMEOUT;
 use super::event::PeerIdentity;
-use super::ipfs::{BITSWAP, IPFS_KAD};
+use super::ping::EARLIER_CHECK_TIMEOUT;
 use super::process_start::ProcessStart;
+use super::protocols::{BITSWAP, IPFS_KAD};
 
 /// Maximum number of stored addresses of a peer: several interfaces with two transports each.
 const MAX_ADDRESSES: usize = 16;

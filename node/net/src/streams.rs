@@ -26,10 +26,10 @@ use tokio::sync::oneshot;
 use self::handler::{HandlerEvent, OpenRequest, OpenStreams, StreamsHandler};
 use super::activity::Activity;
 use super::address::TransportKind;
+use super::counters::Counters;
 use super::error::{DialError, OpenError};
-use super::event::Counters;
-use super::handle::PING;
 use super::permit_stream::PermitStream;
+use super::protocols::{OUTBOUND_ONLY, PING};
 
 /// Maximum number of pending requests. Further ones fail with [`OpenError::Busy`].
 const MAX_PENDING: usize = 4096;
@@ -126,7 +126,7 @@ impl StreamsBehaviour {
     /// Starts opening a stream to a peer, dialling it first if necessary. The result is sent to `reply`.
     pub(super) fn start_open(&mut self, peer: PeerId, protocol: &str, reply: OpenReply, now: Instant) {
         // Inbound streams of Kademlia belong to its own behaviour.
-        let mut known = self.protocols.iter().cloned().chain(crate::behaviour::OUTBOUND_ONLY);
+        let mut known = self.protocols.iter().cloned().chain(OUTBOUND_ONLY);
         let Some(protocol) = known.find(|known| known.as_ref() == protocol) else {
             let protocol = protocol.to_owned();
             let _ = reply.send(Err(OpenError::Unsupported { peer, protocol }));

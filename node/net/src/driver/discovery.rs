@@ -15,7 +15,7 @@ use libp2p::{Multiaddr, PeerId, mdns};
 use super::Driver;
 use crate::address::{is_loopback, is_public};
 use crate::config::FeatureMode;
-use crate::named_peers::PeerOrigins;
+use crate::handle::PeerOrigins;
 use crate::remembered;
 
 /// The interval between discovery rounds.

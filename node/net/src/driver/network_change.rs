@@ -9,15 +9,13 @@ use libp2p::{Multiaddr, PeerId};
 use tokio::sync::oneshot;
 
 use super::Driver;
-use crate::handle::{PING, ping_stream};
 use crate::peers::ConnectedPeer;
+use crate::ping::{EARLIER_CHECK_TIMEOUT, ping_stream};
+use crate::protocols::PING;
 
 /// The time in which a peer must answer a ping after this node has changed its network. Longer than a retransmission over a
 /// slow connection.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// The same if nothing is known about a change. Longer, because the connection usually works, and the machine may be busy.
-pub(crate) const EARLIER_CHECK_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How long a connection counts as working after progress, so that the steps of one exchange need no pings.
 const RECENT: Duration = Duration::from_secs(2);

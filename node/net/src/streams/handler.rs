@@ -21,9 +21,10 @@ use pop_limiter::{Meter, ShapedStream};
 use super::{OpenRequestId, Stream};
 use crate::activity::Activity;
 use crate::address::TransportKind;
+use crate::counters::Counters;
 use crate::error::OpenError;
-use crate::event::Counters;
 use crate::priority::set_peer_of_task;
+use crate::protocols::OUTBOUND_ONLY;
 
 /// Maximum number of inbound streams on one connection. Higher than the number of streams that a node opens
 /// ([`crate::muxer::MAX_OUTBOUND`]), so that only peers that ignore their limit are affected.
@@ -170,7 +171,7 @@ impl StreamsHandler {
         match change {
             ProtocolsChange::Added(added) => {
                 let is_used = |protocol: &&StreamProtocol| {
-                    self.protocols.contains(protocol) || crate::behaviour::OUTBOUND_ONLY.contains(protocol)
+                    self.protocols.contains(protocol) || OUTBOUND_ONLY.contains(protocol)
                 };
                 supported.extend(added.filter(is_used).cloned());
             }

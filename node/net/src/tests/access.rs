@@ -8,7 +8,7 @@ use libp2p::{StreamProtocol, identify, relay};
 use pop_limiter::Shaper;
 
 use super::*;
-use crate::event::Counters;
+use crate::counters::Counters;
 use crate::streams::{OpenTimeouts, StreamsBehaviour};
 
 const IDENTIFY: &str = "/ipfs/id/1.0.0";

@@ -7,7 +7,7 @@
 //! | `pop.previous` | the program before the last update |
 //! | `pop.update` | the updated version and the number of its starts, until a node has become ready with it |
 //!
-//! All methods block the thread.
+//! All methods that are not async block the thread.
 
 use std::ffi::OsString;
 use std::fs::{self, File, TryLockError};
@@ -19,7 +19,9 @@ use semver::Version;
 use serde::{Deserialize, Serialize};
 
 use crate::archive::extract_program;
+use crate::install_error::InstallError;
 use crate::staged::StagedProgram;
+use crate::version::{printed_repo_format, printed_version};
 
 /// The number of starts after which an updated program is replaced by the previous one, if no node became ready. A single
 /// failure can have other causes, like a port that is in use for a moment.
@@ -46,47 +48,6 @@ pub struct PendingUpdate {
     pub version: Version,
     /// How often it was started.
     pub starts: u32,
-}
-
-/// The reason a program could not be replaced.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum InstallError {
-    /// A file next to the program cannot be read or written.
-    #[error("{}", path.display())]
-    File {
-        /// The file.
-        path: PathBuf,
-        /// The I/O error.
-        #[source]
-        source: io::Error,
-    },
-    /// Another process is updating the program.
-    #[error("another process is updating {}", .0.display())]
-    Locked(PathBuf),
-    /// The new program does not run on this machine.
-    #[error("the new version does not run on this machine")]
-    Run(#[source] io::Error),
-    /// The new program has another version than the manifest says.
-    #[error("the new program should print version {expected}, but prints {output:?}")]
-    Version {
-        /// The version in the manifest.
-        expected: Version,
-        /// The output of the program.
-        output: String,
-    },
-    /// The version of the installed program cannot be read.
-    #[error("cannot read the version of {}", program.display())]
-    UnknownVersion {
-        /// The installed program.
-        program: PathBuf,
-        /// The reason.
-        #[source]
-        source: io::Error,
-    },
-    /// There is no previous version.
-    #[error("no previous version is kept in {}", .0.display())]
-    NoPrevious(PathBuf),
 }
 
 impl Installation {
@@ -192,8 +153,32 @@ impl Installation {
         self.confirm()
     }
 
+    /// Runs the installed program to read its version. Another process can have replaced the program since this one was
+    /// started. Dropping the future ends the program.
+    ///
+    /// # Errors
+    /// The program does not run, or prints no version.
+    pub async fn version(&self) -> Result<Version, InstallError> {
+        let printed = match printed_version(self.program()).await {
+            Ok(printed) => {
+                printed.map_err(|output| io::Error::other(format!("the program prints {output:?}")))
+            }
+            Err(error) => Err(error),
+        };
+        printed.map_err(|source| InstallError::UnknownVersion { program: self.program().to_owned(), source })
+    }
+
+    /// Runs the program before the last update to read the newest format of repos that it opens. Returns `None` if it
+    /// does not tell. Dropping the future ends the program.
+    ///
+    /// # Errors
+    /// There is no previous version.
+    pub async fn previous_repo_format(&self) -> Result<Option<u32>, InstallError> {
+        Ok(printed_repo_format(&self.previous()?).await)
+    }
+
     /// Returns the path of the program before the last update.
-    pub(crate) fn previous(&self) -> Result<PathBuf, InstallError> {
+    fn previous(&self) -> Result<PathBuf, InstallError> {
         let previous = Some(self.beside("previous")).filter(|previous| previous.exists());
         previous.ok_or_else(|| InstallError::NoPrevious(self.folder().to_owned()))
     }

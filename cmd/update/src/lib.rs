@@ -5,13 +5,15 @@
 //! replaces the program file and can restore the previous one.
 
 mod archive;
+mod install_error;
 mod installation;
 mod manifest;
 mod server;
 mod staged;
 mod version;
 
-pub use self::installation::{InstallError, Installation, InstallationLock, PendingUpdate};
+pub use self::install_error::InstallError;
+pub use self::installation::{Installation, InstallationLock, PendingUpdate};
 pub use self::manifest::{Asset, Manifest, ManifestError, ReleaseKey, target};
 pub use self::server::{DownloadError, ReleaseServer};
 pub use self::staged::StagedProgram;

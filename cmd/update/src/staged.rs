@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use semver::Version;
 
-use crate::installation::InstallError;
+use crate::install_error::InstallError;
 use crate::version::printed_version;
 
 /// A new program next to the installed one. It is deleted on drop, unless it was installed.

@@ -10,47 +10,11 @@ use serde::Deserialize;
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
-use crate::installation::{InstallError, Installation};
-
 /// How long a program may take to print its version.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(30);
 /// A process that another thread starts holds the written file open for a moment, and then the file cannot be run.
 const BUSY_RETRIES: usize = 100;
 const BUSY_DELAY: Duration = Duration::from_millis(20);
-
-impl Installation {
-    /// Runs the installed program to read its version. Another process can have replaced the program since this one was
-    /// started. Dropping the future ends the program.
-    ///
-    /// # Errors
-    /// The program does not run, or prints no version.
-    pub async fn version(&self) -> Result<Version, InstallError> {
-        let printed = match printed_version(self.program()).await {
-            Ok(printed) => {
-                printed.map_err(|output| io::Error::other(format!("the program prints {output:?}")))
-            }
-            Err(error) => Err(error),
-        };
-        printed.map_err(|source| InstallError::UnknownVersion { program: self.program().to_owned(), source })
-    }
-
-    /// Runs the program before the last update to read the newest format of repos that it opens. Returns `None` if it
-    /// does not tell. Dropping the future ends the program.
-    ///
-    /// # Errors
-    /// There is no previous version.
-    pub async fn previous_repo_format(&self) -> Result<Option<u32>, InstallError> {
-        /// The output of the program's command `version`.
-        #[derive(Deserialize)]
-        struct FormatOutput {
-            repo_format: u32,
-        }
-        let Ok(Ok(output)) = timeout(VERSION_TIMEOUT, run_version(&self.previous()?)).await else {
-            return Ok(None);
-        };
-        Ok(serde_json::from_slice(&output.stdout).ok().map(|found: FormatOutput| found.repo_format))
-    }
-}
 
 /// Runs a program with the command `version`. Returns the version, or the start of the output if that contains none.
 ///
@@ -74,6 +38,19 @@ pub(crate) async fn printed_version(program: &Path) -> io::Result<Result<Version
             Err(String::from_utf8_lossy(text).trim().chars().take(200).collect())
         }
     })
+}
+
+/// Runs a program with the command `version`. Returns the newest format of repos that it opens, if it tells.
+pub(crate) async fn printed_repo_format(program: &Path) -> Option<u32> {
+    /// The output of the program's command `version`.
+    #[derive(Deserialize)]
+    struct FormatOutput {
+        repo_format: u32,
+    }
+    let Ok(Ok(output)) = timeout(VERSION_TIMEOUT, run_version(program)).await else {
+        return None;
+    };
+    serde_json::from_slice(&output.stdout).ok().map(|found: FormatOutput| found.repo_format)
 }
 
 /// Runs a program with the command `version`, and returns its output.

@@ -7,6 +7,7 @@
 mod browser;
 mod curl;
 mod load_delay;
+mod node_js;
 mod npm;
 mod site;
 mod site_gateway;

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use pop_testkit::json::string_field;
 use pop_testkit::{path_to_str, wait_for};
 
-use super::npm::NodeJs;
+use super::node_js::NodeJs;
 use super::site::ARCHIVE;
 use super::site_gateway::SiteGateway;
 use super::{ClientTests, browser, load_delay};

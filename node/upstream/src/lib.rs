@@ -8,6 +8,46 @@
 //!
 //! The caller provides the store. It is accessed only by blocking threads, which end soon after their fetch has been
 //! dropped.
+//!
+//! # Example
+//!
+//! Fetches the DAG of `root` from the gateway at `url` into memory.
+//!
+//! ```
+//! # use std::time::Duration;
+//! # use pop_dag::{Block, Buf, Codec, MemoryBlocks, Scope};
+//! # use pop_limiter::Shaper;
+//! # use pop_units::ByteCount;
+//! # use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+//! use pop_upstream::{DagRequest, Upstreams};
+//!
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let root = *Block::of(Codec::Raw, Buf::from_static(b"some content")).cid();
+//! # let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+//! # let url = format!("http://{}", listener.local_addr()?);
+//! # tokio::spawn(async move {
+//! #     let mut socket = BufReader::new(listener.accept().await?.0);
+//! #     while socket.read_line(&mut String::new()).await? > "\r\n".len() {}
+//! #     socket.write_all(b"HTTP/1.1 200 OK\r\ncontent-type: application/vnd.ipld.raw\r\n\r\n").await?;
+//! #     socket.write_all(b"some content").await
+//! # });
+//! let request = DagRequest {
+//!     root,
+//!     scope: Scope::all(),
+//!     gateways: vec![url.parse()?],
+//!     answer_timeout: Duration::from_secs(30),
+//!     stall_timeout: Duration::from_secs(30),
+//!     max_size: ByteCount::MIB,
+//!     cdn_loop: String::new(),
+//! };
+//! let upstreams = Upstreams::new(Shaper::default())?;
+//! let fetched = upstreams.fetch(request, Box::new(MemoryBlocks::default()), |_received| ()).await?;
+//! assert_eq!(fetched.target, Some(root));
+//! assert_eq!(fetched.received, ByteCount::new(12));
+//! # Ok(())
+//! # }
+//! ```
 
 mod base_url;
 mod body;

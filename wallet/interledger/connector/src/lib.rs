@@ -50,6 +50,49 @@
 //!     Router::new(Arc::clone(&store), ExchangeRates::new(store, client))
 //! }
 //! ```
+//!
+//! # Example
+//!
+//! [`Balances`] moves the money of a fulfilled packet, and rejects a packet that would exceed a limit.
+//!
+//! ```
+//! # use std::sync::Arc;
+//! # use futures::executor::block_on;
+//! # use pop_ilp::{Amount, Fulfill, Fulfillment, IlpErrorCode, Prepare, PrepareFields, Reject, Timestamp};
+//! # use pop_ledger::AccountId;
+//! use pop_connector::{Balances, Books, DebtLimits, MemoryBalances, Routed, Service};
+//!
+//! const SECRET: Fulfillment = Fulfillment::new([7; 32]);
+//!
+//! struct Receiver;
+//! impl Service<Routed> for Receiver {
+//!     async fn call(&self, _request: Routed) -> Result<Fulfill, Reject> {
+//!         Ok(Fulfill::new(&SECRET, b"").expect("there is no data"))
+//!     }
+//! }
+//!
+//! let (alice, bob) = (AccountId::new("alice"), AccountId::new("bob"));
+//! let limits = DebtLimits { receivable: Amount::new(100), payable: Amount::new(100) };
+//! let mut books = Books::default();
+//! books.set_limits(alice.clone(), limits);
+//! books.set_limits(bob.clone(), limits);
+//! let store = Arc::new(MemoryBalances::new("test.connector".parse()?, books));
+//! let chain = Balances::new(Arc::clone(&store), Receiver);
+//!
+//! let prepare = Prepare::new(&PrepareFields {
+//!     amount: Amount::new(60),
+//!     expires_at: Timestamp::from_unix_ms(1_800_000_000_000),
+//!     condition: SECRET.condition(),
+//!     destination: "test.bob".parse()?,
+//!     data: b"",
+//! })?;
+//! let packet = Routed::new(alice.clone(), bob, prepare);
+//! assert!(block_on(chain.call(packet.clone())).is_ok());
+//! assert_eq!(store.account(&alice).map(|account| account.debt), Some(60));
+//! let second = block_on(chain.call(packet)).err().map(|reject| reject.code());
+//! assert_eq!(second, Some(IlpErrorCode::INSUFFICIENT_LIQUIDITY));
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 mod admission;
 mod balances;

@@ -11,6 +11,32 @@
 //!
 //! Decoders accept what the specifications allow and nothing else, allocate no more than the size of the
 //! packet requires, and never panic. All integers and lengths must be in canonical form.
+//!
+//! # Example
+//!
+//! A connector keeps its fee and forwards a packet. The fulfillment of the receiver matches the condition.
+//!
+//! ```
+//! use pop_ilp::{Amount, Fulfill, Fulfillment, Prepare, PrepareFields, Timestamp};
+//!
+//! let secret = Fulfillment::new([7; 32]);
+//! let sent = Prepare::new(&PrepareFields {
+//!     amount: Amount::new(1000),
+//!     expires_at: Timestamp::from_unix_ms(1_800_000_000_000),
+//!     condition: secret.condition(),
+//!     destination: "test.bob".parse()?,
+//!     data: b"",
+//! })?;
+//!
+//! let mut forwarded = Prepare::decode(sent.as_bytes())?;
+//! forwarded.set_amount(Amount::new(990));
+//!
+//! let received = Prepare::decode(forwarded.as_bytes())?;
+//! assert_eq!(received.amount(), Amount::new(990));
+//! let response = Fulfill::decode(Fulfill::new(&secret, b"")?.into_bytes())?;
+//! assert_eq!(response.fulfillment().condition(), received.condition());
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
 
 #![forbid(unsafe_code)]
 

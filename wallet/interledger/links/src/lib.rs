@@ -26,6 +26,55 @@
 //!     (sockets, Arc::new(chain))
 //! }
 //! ```
+//!
+//! # Example
+//!
+//! Alice pays Bob with STREAM over HTTP.
+//!
+//! ```
+//! # use std::sync::Arc;
+//! # use pop_connector::{PacketClient, Router, StreamReceiver};
+//! # use pop_ilp::{AddressPrefix, Amount};
+//! # use pop_ledger::AccountId;
+//! # use tokio::net::TcpListener;
+//! # use tokio_util::sync::CancellationToken;
+//! use pop_links::stream::{PathRate, Payment, PaymentGoal, StreamConnections, pay};
+//! use pop_links::{
+//!     AccessTokens, BtpSockets, Chain, HttpLinks, LinkClient, LinkListener, LinkServer, PacketHandler, StaticNode,
+//! };
+//!
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! let bob = Arc::new(StreamConnections::new("test.bob".parse()?, &rand::random()));
+//! let server = LinkServer {
+//!     handler: Arc::new(Chain::new(StreamReceiver::new(Arc::clone(&bob)), Arc::clone(&bob))),
+//!     tokens: Arc::new(AccessTokens::default().with(AccountId::new("alice"), "token")),
+//!     sockets: BtpSockets::new(),
+//!     receivers: None,
+//! };
+//! let tcp = TcpListener::bind("127.0.0.1:0").await?;
+//! let url = format!("http://{}/ilp", tcp.local_addr()?).parse()?;
+//! tokio::spawn(server.serve(LinkListener::new(tcp, None)?, CancellationToken::new()));
+//!
+//! let links = HttpLinks::new(LinkClient::new(b"")?);
+//! links.insert(AccountId::new("bob"), url, "token");
+//! let node = StaticNode::new("test.alice".parse()?, "FIL", 18);
+//! let node = Arc::new(node.with_route(AddressPrefix::new("test.bob")?, AccountId::new("bob")));
+//! let router = Router::new(Arc::clone(&node), PacketClient::new(Arc::clone(&node), Arc::new(links)));
+//! let alice: Arc<dyn PacketHandler> = Arc::new(Chain::new(router, node));
+//!
+//! let amount = Amount::new(1000);
+//! let payment = Payment {
+//!     receiver: bob.open(amount)?,
+//!     goal: PaymentGoal::Send(amount),
+//!     minimum_rate: PathRate::new(amount, amount).expect("the amount is not zero"),
+//!     source_address: None,
+//! };
+//! let report = pay(&alice, &AccountId::new("self"), payment).await;
+//! assert_eq!((report.error, report.delivered), (None, amount));
+//! # Ok(())
+//! # }
+//! ```
 
 #![forbid(unsafe_code)]
 

@@ -4,6 +4,29 @@
 //! changes the rows, so a process should write many packets together, as `pop-connector` does.
 //!
 //! [`ProcessRequests`] carries requests between the processes, without a connection between their machines.
+//!
+//! # Example
+//!
+//! Two processes share a ledger. `connection` is a string such as `host=/run/postgresql dbname=pop`.
+//! As a test, the example starts a temporary server, and only with `POP_TEST_POSTGRES=1`.
+//!
+//! ```
+//! # use pop_ledger::LedgerDatabase;
+//! use pop_postgres::PostgresLedger;
+//!
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let Some(server) = pop_testkit::PostgresServer::start()? else { return Ok(()) };
+//! # let connection = server.connection("postgres");
+//! let first = PostgresLedger::open(&connection).await?;
+//! let second = PostgresLedger::open(&connection).await?;
+//! assert_ne!(first.process(), second.process());
+//!
+//! first.transact(|ledger| ledger.write(b"example", &42_u64)).await?;
+//! assert_eq!(second.transact(|ledger| ledger.read::<u64>(b"example")).await?, Some(42));
+//! # Ok(())
+//! # }
+//! ```
 
 mod connection_string;
 mod failure;

@@ -15,6 +15,60 @@
 //!    engine of another program. [`HttpEngines`] selects the engine that an account has named.
 //!
 //! [`accounting_routes`] and [`engine_routes`] are the HTTP servers for both sides. An [`EngineListener`] serves the first one.
+//!
+//! # Example
+//!
+//! This node owes Bob 120, and pays from 100 on until 20 are left. The payment waits in the outbox for the engine.
+//!
+//! ```
+//! # use std::num::NonZeroU32;
+//! # use std::sync::Arc;
+//! # use pop_connector::{AccountTerms, Clock, DebtLimits, Routed, Service, change_debt, debt};
+//! # use pop_ilp::{Amount, Fulfill, IlpErrorCode, Reject, Timestamp};
+//! # use pop_ledger::{AccountId, LedgerDatabase, MemoryLedger};
+//! use pop_settlement::{
+//!     Accounting, EngineRequest, PeerMessages, Quantity, SETTLEMENTS, SettlementError, SettlementTerms, Wake, set_terms,
+//! };
+//!
+//! # struct FixedClock;
+//! # impl Clock for FixedClock {
+//! #     fn now(&self) -> Timestamp { Timestamp::from_unix_ms(1_800_000_000_000) }
+//! #     fn instant(&self) -> std::time::Instant { std::time::Instant::now() }
+//! #     async fn sleep_until(&self, _time: Timestamp) { std::future::pending().await }
+//! # }
+//! # struct Offline;
+//! # impl Service<Routed> for Offline {
+//! #     async fn call(&self, _request: Routed) -> Result<Fulfill, Reject> {
+//! #         Err(Reject::with_message(IlpErrorCode::UNREACHABLE, None, "offline"))
+//! #     }
+//! # }
+//! # #[tokio::main]
+//! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//! # let (clock, client) = (Arc::new(FixedClock), Offline);
+//! # let now = clock.now();
+//! let ledger = Arc::new(MemoryLedger::new());
+//! let bob = || AccountId::new("bob");
+//! let account = AccountTerms { limits: DebtLimits::default(), currency: None, scale: 9, parallelism: NonZeroU32::MIN };
+//! let terms = SettlementTerms { threshold: Amount::new(100), target: Amount::new(20), interval: None };
+//! ledger.transact(move |ledger| {
+//!     pop_connector::set_terms(ledger, &bob(), &account)?;
+//!     set_terms(ledger, &bob(), terms, now)?;
+//! #   // An engine has confirmed the new account.
+//! #   SETTLEMENTS.confirm(ledger, "bob", 1)?;
+//!     change_debt(ledger, &bob(), -120, AccountId::new("example"))?;
+//!     Ok::<_, SettlementError>(())
+//! }).await?;
+//!
+//! let messages = PeerMessages::new(client, Arc::clone(&clock));
+//! let accounting = Accounting::new(Arc::clone(&ledger), messages, Arc::default(), clock, Wake::default());
+//! accounting.settle_due().await?;
+//!
+//! assert_eq!(ledger.transact(move |ledger| debt(ledger, &bob())).await?, Some(-20));
+//! let waiting = ledger.transact(|ledger| SETTLEMENTS.first(ledger, "bob")).await?;
+//! assert_eq!(waiting.map(|entry| entry.request), Some(EngineRequest::Settle(Quantity::new(100, 9))));
+//! # Ok(())
+//! # }
+//! ```
 
 mod accounting;
 mod accounts;

@@ -56,9 +56,10 @@ use layer::Layers;
 use setting::Setting;
 
 /// Declares the settings in one place. Generates the struct, the list of keys, the defaults and the commented file.
-/// A text after the default replaces the name that the type gives to its values in help texts.
+/// A text after the default replaces the name that the type gives to its values in help texts. `=> LIVE` marks a
+/// setting that a running node applies without a restart.
 macro_rules! settings {
-    ($( $(#[doc = $doc:literal])+ $name:ident: $type:ty = $default:literal $(, $value_name:literal)?; )*) => {
+    ($( $(#[doc = $doc:literal])+ $name:ident: $type:ty = $default:literal $(, $value_name:literal)? $(=> $live:ident)?; )*) => {
         /// The configuration of a node: a parsed value for each setting.
         #[derive(Clone, Debug, PartialEq)]
         pub struct Config {
@@ -83,6 +84,7 @@ macro_rules! settings {
             value_name: &'static str,
             is_list: bool,
             is_path: bool,
+            is_live: bool,
         }
 
         /// All settings, in the order in which they appear in the file.
@@ -95,6 +97,7 @@ macro_rules! settings {
             value_name: [$($value_name,)? <$type as Setting>::VALUE_NAME][0],
             is_list: <$type as Setting>::IS_LIST,
             is_path: <$type as Setting>::IS_PATH,
+            is_live: [$($live,)? false][0],
         }, )*];
 
         impl Config {
@@ -131,6 +134,8 @@ macro_rules! settings {
     };
 }
 
+const LIVE: bool = true;
+
 settings! {
     /// Multiaddrs to listen on.
     listen: Vec<Multiaddr> = "/ip4/0.0.0.0/tcp/41504 /ip4/0.0.0.0/udp/41504/quic-v1 /ip4/0.0.0.0/tcp/41505/ws \
@@ -139,12 +144,12 @@ settings! {
     announce: Vec<Multiaddr> = "";
     /// Nodes to connect to at start: multiaddrs that end in /p2p/PEER, or /dns/NAME/tcp/PORT for all nodes behind a DNS
     /// name.
-    bootstrap: Vec<Multiaddr> = "";
+    bootstrap: Vec<Multiaddr> = "" => LIVE;
     /// The only nodes with which this node has connections, besides those in bootstrap: peer IDs and IP networks; all
     /// when empty.
-    allow_peer: Vec<PeerRule> = "";
+    allow_peer: Vec<PeerRule> = "" => LIVE;
     /// Nodes with which this node has no connections: peer IDs and IP networks.
-    block_peer: Vec<PeerRule> = "";
+    block_peer: Vec<PeerRule> = "" => LIVE;
     /// File with 32 random bytes from which several nodes derive their keys, each with its ordinal; each node has random
     /// keys when empty.
     identity_seed_file: Option<PathBuf> = "";
@@ -165,22 +170,22 @@ settings! {
     /// Regions in which this node answers queries for content.
     regions: Vec<Region> = "Global";
     /// Maximum disk space for blocks.
-    capacity: ByteCount = "10GiB";
+    capacity: ByteCount = "10GiB" => LIVE;
     /// Eviction policy for cached content: aged, lru, s3-fifo or sieve.
     eviction: PolicyKind = "aged";
     /// Fill level down to which content is evicted, in percent of the space without pinned content, from 50 to 100.
-    low_watermark: Percent<50> = "95%";
+    low_watermark: Percent<50> = "95%" => LIVE;
     /// Highest rate at which this node sends content, over all connections, like 10MiB/s or 50Mbit/s; unlimited when
     /// empty.
-    up_limit: Option<ByteRate> = "";
+    up_limit: Option<ByteRate> = "" => LIVE;
     /// Highest rate at which this node receives content, over all connections; unlimited when empty.
-    down_limit: Option<ByteRate> = "";
+    down_limit: Option<ByteRate> = "" => LIVE;
     /// Highest part of these rates for one peer or HTTP client while others need less than their share, from 1 to 100.
-    peer_share: Percent<1> = "100%";
+    peer_share: Percent<1> = "100%" => LIVE;
     /// Hours of the day, in local time, in which these rates apply, like 8-18 or 22-6; always when empty.
-    limit_hours: Vec<HourRange> = "";
+    limit_hours: Vec<HourRange> = "" => LIVE;
     /// Traffic in a calendar month, sent and received together, after which transfers stop; unlimited when empty.
-    monthly_cap: Option<ByteCount> = "";
+    monthly_cap: Option<ByteCount> = "" => LIVE;
     /// Maximum number of connections to other nodes.
     max_connections: NonZeroUsize = "500";
     /// Memory use of this node above which it rejects connections from others; unlimited when empty.
@@ -188,23 +193,23 @@ settings! {
     /// Maximum number of open files and sockets; as many as the system allows when 0.
     max_open_files: u32 = "0";
     /// Price that other nodes pay for content from this node, like 0.01 FIL/GiB or 0.50 USD/TiB.
-    price: ConfiguredPrice = "0 FIL/GiB";
+    price: ConfiguredPrice = "0 FIL/GiB" => LIVE;
     /// Exchange rate for a price in another currency, like 4.20 USD/FIL. It is also used to show amounts.
-    price_rate: Option<ExchangeRate> = "";
+    price_rate: Option<ExchangeRate> = "" => LIVE;
     /// URL of a JSON document with the current exchange rate, instead of price_rate.
-    price_rate_url: Option<String> = "", "URL";
+    price_rate_url: Option<String> = "", "URL" => LIVE;
     /// JSON pointer to the exchange rate in this document, like /filecoin/usd.
-    price_rate_path: String = "", "POINTER";
+    price_rate_path: String = "", "POINTER" => LIVE;
     /// Maximum age of a downloaded exchange rate. If it is older, the node sells nothing until it gets a new one.
-    price_rate_max_age: HumanDuration = "1h";
+    price_rate_max_age: HumanDuration = "1h" => LIVE;
     /// Highest price that this node pays for content, unless the get command sets one.
-    max_price: PricePerByte = "0.01 FIL/GiB";
+    max_price: PricePerByte = "0.01 FIL/GiB" => LIVE;
     /// Spending limit for 24 hours; unlimited when empty.
-    max_spend_per_day: Option<AttoFil> = "";
+    max_spend_per_day: Option<AttoFil> = "" => LIVE;
     /// Trustless HTTP gateways, like https://gateway.example, that are asked for missing content before other nodes.
-    upstream: Vec<BaseUrl> = "";
+    upstream: Vec<BaseUrl> = "" => LIVE;
     /// HTTP indexes of providers, like https://index.example, that are asked if no other node has the content.
-    index: Vec<BaseUrl> = "";
+    index: Vec<BaseUrl> = "" => LIVE;
     /// HTTP indexes to which the pinned roots and the addresses of this node are published.
     index_publish: Vec<BaseUrl> = "";
     /// Use of the IPFS network: off, fetch (look for missing content there, which shows its CID to strangers) or share (also
@@ -259,7 +264,7 @@ settings! {
     /// Networks of clients for which the gateway fetches missing content, and whose Cache-Control zones obey.
     gateway_fetch_for: Vec<Network> = "127.0.0.0/8 ::1/128";
     /// Spending limit for each fetch of the gateway.
-    gateway_fetch_spend: AttoFil = "0.1 FIL";
+    gateway_fetch_spend: AttoFil = "0.1 FIL" => LIVE;
     /// Timeout for each step of a fetch of the gateway; a response begins within four steps.
     gateway_timeout: HumanDuration = "30s";
     /// Price of content over HTTP: free, or node for the price setting. HTTP clients are told the price, but cannot
@@ -270,7 +275,7 @@ settings! {
     /// File with the only CIDs and paths that the gateway serves; no restriction when empty.
     gateway_allow_file: Option<PathBuf> = "";
     /// HTTP servers that the gateway caches, each as NAME=ORIGIN[;path=/PREFIX/][;share]; `pop zone add` writes them.
-    zones: Vec<Zone> = "";
+    zones: Vec<Zone> = "" => LIVE;
     /// Whether zones obey stale-while-revalidate and stale-if-error in responses with s-maxage, which RFC 9111 forbids.
     stale_with_s_maxage: Toggle = "off";
     /// Maximum number of concurrent connections to the gateway.
@@ -343,7 +348,7 @@ settings! {
     /// Minisign public keys that releases must be signed with: the current one, and the next one if it is known.
     update_key: Vec<String> = "", "KEY";
     /// Log level: error, warn, info, debug or trace.
-    log_level: LogLevel = "info";
+    log_level: LogLevel = "info" => LIVE;
     /// Log format: text or json.
     log_format: LogFormat = "text";
 }
@@ -423,6 +428,16 @@ impl Config {
             (entry.key.to_owned(), pop_rpc::ConfigValue { value: entry.json(), origin })
         });
         pop_rpc::EffectiveConfig(values.collect())
+    }
+}
+
+#[doc(hidden)]
+pub mod internal {
+    //! Items for the other crates of pop, which can change in any release.
+
+    /// Returns whether a running node applies a change of this setting without a restart.
+    pub fn is_live(key: &str) -> bool {
+        super::SETTINGS.iter().any(|setting| setting.key == key && setting.is_live)
     }
 }
 

@@ -10,32 +10,6 @@ use super::start::{relay_mode, store_options};
 use crate::dns_discovery::split_bootstrap;
 use crate::node::NodeState;
 
-/// The settings that take effect without a restart.
-const LIVE_SETTINGS: &[&str] = &[
-    "bootstrap",
-    "allow_peer",
-    "block_peer",
-    "capacity",
-    "low_watermark",
-    "up_limit",
-    "down_limit",
-    "peer_share",
-    "limit_hours",
-    "monthly_cap",
-    "price",
-    "price_rate",
-    "price_rate_url",
-    "price_rate_path",
-    "price_rate_max_age",
-    "max_price",
-    "max_spend_per_day",
-    "upstream",
-    "index",
-    "gateway_fetch_spend",
-    "zones",
-    "log_level",
-];
-
 /// Reads the configuration file, and applies its changes as far as possible. An error changes nothing.
 pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
     // In a task, so that a cancelled call does not apply half of the changes.
@@ -68,9 +42,9 @@ pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
 /// Compares the configuration file with the settings `before`, and checks the result. Blocks the thread.
 fn read_change(node: &NodeState, before: &Config) -> Result<pop_config::SettingsChange, Error> {
     // The DNS names of several nodes have tasks of their own, and decide whether the node belongs to a cluster.
-    let is_live = |key: &str, next: &Config| match key {
-        "bootstrap" => split_bootstrap(&next.bootstrap).0 == split_bootstrap(&before.bootstrap).0,
-        key => LIVE_SETTINGS.contains(&key),
+    let names = |config: &Config| split_bootstrap(&config.bootstrap).0;
+    let is_live = |key: &str, next: &Config| {
+        pop_config::internal::is_live(key) && (key != "bootstrap" || names(next) == names(before))
     };
     let invalid = |error: &dyn std::error::Error| {
         Error::of(ErrorCode::Usage, error)

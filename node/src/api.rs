@@ -39,15 +39,81 @@ use pop_interledger::api::webhooks;
 use pop_interledger::{Interledger, api as interledger};
 use pop_store::Store;
 
-use crate::node::NodeState;
-use crate::node::StopRequest;
+use crate::node::{NodeState, StopRequest};
+
+/// Implements each method by a function that takes the node and the listed arguments.
+macro_rules! delegate {
+    ($( $method:ident $arguments:tt -> $result:ty = $function:path; )*) => {
+        $( delegate!(@method $method $arguments $result, $function); )*
+    };
+    (@method $method:ident () $result:ty, $function:path) => {
+        async fn $method(&self, _: NoParams) -> Result<$result> {
+            Ok($function(self).await?)
+        }
+    };
+    (@method $method:ident ($params:ty) $result:ty, $function:path) => {
+        async fn $method(&self, params: $params) -> Result<$result> {
+            Ok($function(self, params).await?)
+        }
+    };
+    (@method $method:ident ($params:ty, Reporter) $result:ty, $function:path) => {
+        async fn $method(&self, params: $params, progress: Reporter) -> Result<$result> {
+            Ok($function(self, params, progress).await?)
+        }
+    };
+}
 
 // Methods without an implementation would return an error.
 #[deny(clippy::missing_trait_methods)]
 impl Api for NodeState {
-    /// Returns the IDs and addresses of this node, or pings another node.
-    async fn ping(&self, params: PingParams) -> Result<Pong> {
-        Ok(peers::ping(self, params).await?)
+    delegate! {
+        cluster() -> ClusterStatus = cluster::cluster;
+        status() -> TxStatus = content::status;
+        unput(KeyParams) -> TxStatus = content::unput;
+        list() -> Vec<RefEntry> = content::list;
+        find(FindParams) -> Vec<FindResult> = content::find;
+        rm(RootParams) -> FreedSpace = content::rm;
+        store() -> StoreStatistics = content::store;
+        put(PutParams, Reporter) -> PutResult = content::put;
+        add_with(Extended<AddParams, CopyOptions>, Reporter) -> AddResult = content::add;
+        commit_with(Extended<CommitParams, CopyOptions>, Reporter) -> CommitResult = content::commit;
+        dispatch_with(Extended<DispatchParams, CopyOptions>, Reporter) -> DispatchResult = content::dispatch;
+        import(ImportParams, Reporter) -> ImportResult = content::import;
+        export_with(Extended<ExportParams, OutputOptions>, Reporter) -> ExportResult = content::export;
+        gc(GcParams, Reporter) -> FreedSpace = content::gc;
+        pay_receipts() -> SignedReceipts = income::pay_receipts;
+        ls(LsParams, Reporter) -> LsResult = ls::ls;
+        wallet_new(WalletNewParams) -> Address = money::wallet_new;
+        wallet_list() -> Vec<KeyEntry> = money::wallet_list;
+        wallet_default(AddressParams) -> Address = money::wallet_default;
+        wallet_balance(AddressParams) -> Balance = money::wallet_balance;
+        wallet_import(WalletImportParams) -> Address = money::wallet_import;
+        wallet_export(AddressParams) -> ExportedKey = money::wallet_export;
+        wallet_rm(WalletRmParams) -> Address = money::wallet_rm;
+        wallet_backup(AddressParams) -> BackupPhrase = money::wallet_backup;
+        wallet_check(WalletCheckParams) -> Address = money::wallet_check;
+        wallet_passphrase(WalletPassphraseParams) -> PassphraseChange = money::wallet_passphrase;
+        wallet_pay(WalletPayParams) -> Payment = money::wallet_pay;
+        pay_list() -> Vec<Channel> = money::pay_list;
+        pay_track(ChannelParams) -> Channel = money::pay_track;
+        pay_deposit(PayDepositParams) -> Channel = money::pay_deposit;
+        pay_submit(PaySubmitParams) -> Channel = money::pay_submit;
+        pay_settle(ChannelParams) -> Channel = money::pay_settle;
+        pay_collect(ChannelParams) -> Channel = money::pay_collect;
+        chain_status() -> ChainInfo = money::chain_status;
+        chain_advance(ChainAdvanceParams) -> ChainInfo = money::chain_advance;
+        overview() -> pop_rpc::Overview = overview::overview;
+        ping(PingParams) -> Pong = peers::ping;
+        peers() -> Vec<PeerEntry> = peers::peers;
+        replicas(ReplicasParams) -> Vec<ReplicatedRoot> = replicas::replicas;
+        check_replicas(ReplicasParams, Reporter) -> Vec<ReplicatedRoot> = replicas::check_replicas;
+        get_with(Extended<GetParams, OutputOptions>, Reporter) -> GetResult = retrieve::get;
+        share(ShareParams) -> ShareResult = share::share;
+        share_private(SharePrivateParams) -> ShareResult = share::share_private;
+        share_public(ShareParams) -> ShareResult = share::share_public;
+        site_deploy(SiteDeployParams, Reporter) -> SiteChange = sites::deploy;
+        site_rollback(SiteRollbackParams, Reporter) -> SiteChange = sites::rollback;
+        zone_purge(ZonePurgeParams) -> ZonePurge = crate::zones::purge;
     }
 
     /// Connects to another node, which then counts as named by the operator.
@@ -61,21 +127,6 @@ impl Api for NodeState {
         self.stop.send_replace(Some(StopRequest { drain, restart: params.restart }));
         let limit = drain.saturating_add(self.config.shutdown_delay.as_duration());
         Ok(OffResult { stopped: true, drain: Some(pop_units::HumanDuration::new(limit)) })
-    }
-
-    /// Returns the members of the cluster with their statistics, and the totals.
-    async fn cluster(&self, _: NoParams) -> Result<ClusterStatus> {
-        Ok(cluster::cluster(self).await?)
-    }
-
-    /// Makes a directory the current version of a site.
-    async fn site_deploy(&self, params: SiteDeployParams, progress: Reporter) -> Result<SiteChange> {
-        Ok(sites::deploy(self, params, progress).await?)
-    }
-
-    /// Makes an earlier version of a site the current one.
-    async fn site_rollback(&self, params: SiteRollbackParams, progress: Reporter) -> Result<SiteChange> {
-        Ok(sites::rollback(self, params, progress).await?)
     }
 
     /// Takes over the sites of other nodes in the backing store.
@@ -136,11 +187,6 @@ impl Api for NodeState {
         Ok(zones)
     }
 
-    /// Removes responses from the cache of a zone.
-    async fn zone_purge(&self, params: ZonePurgeParams) -> Result<ZonePurge> {
-        Ok(crate::zones::purge(self, params).await?)
-    }
-
     /// Returns what the cache has stored for a URL.
     async fn zone_explain(&self, params: ZoneExplainParams) -> Result<ZoneExplanation> {
         Ok(self.zones.explain(&params.url).await?)
@@ -171,41 +217,6 @@ impl Api for NodeState {
         Ok(names::remove(self, &params.name).await?)
     }
 
-    /// Returns the entries of the open transaction.
-    async fn status(&self, _: NoParams) -> Result<TxStatus> {
-        Ok(content::status(self).await?)
-    }
-
-    /// Removes an entry from the open transaction.
-    async fn unput(&self, params: KeyParams) -> Result<TxStatus> {
-        Ok(content::unput(self, params).await?)
-    }
-
-    /// Lists the roots that are stored on this node, the least recently used first.
-    async fn list(&self, _: NoParams) -> Result<Vec<RefEntry>> {
-        Ok(content::list(self).await?)
-    }
-
-    /// Finds local content by name.
-    async fn find(&self, params: FindParams) -> Result<Vec<FindResult>> {
-        Ok(content::find(self, params).await?)
-    }
-
-    /// Creates a ticket that other machines can use to retrieve content from this node.
-    async fn share(&self, params: ShareParams) -> Result<ShareResult> {
-        Ok(share::share(self, params).await?)
-    }
-
-    /// Makes content private, and creates a ticket for it.
-    async fn share_private(&self, params: SharePrivateParams) -> Result<ShareResult> {
-        Ok(share::share_private(self, params).await?)
-    }
-
-    /// Makes private content public, and creates a ticket for it.
-    async fn share_public(&self, params: ShareParams) -> Result<ShareResult> {
-        Ok(share::share_public(self, params).await?)
-    }
-
     /// Pins a root, which protects it from eviction.
     async fn pin(&self, params: RootParams) -> Result<PinState> {
         Ok(content::set_pinned(self, params, true).await?)
@@ -214,35 +225,6 @@ impl Api for NodeState {
     /// Unpins a root, so that it can be evicted when space is needed.
     async fn unpin(&self, params: RootParams) -> Result<PinState> {
         Ok(content::set_pinned(self, params, false).await?)
-    }
-
-    /// Removes a root.
-    async fn rm(&self, params: RootParams) -> Result<FreedSpace> {
-        Ok(content::rm(self, params).await?)
-    }
-
-    /// Returns the store's disk usage and the hit statistics of its eviction policies.
-    async fn store(&self, _: NoParams) -> Result<StoreStatistics> {
-        Ok(content::store(self).await?)
-    }
-
-    /// Lists the copies that other nodes keep, and when each was last proved.
-    async fn replicas(&self, params: ReplicasParams) -> Result<Vec<ReplicatedRoot>> {
-        Ok(replicas::replicas(self, params).await?)
-    }
-
-    /// Asks for new proofs of the copies at other nodes, and replaces those that fail.
-    async fn check_replicas(
-        &self,
-        params: ReplicasParams,
-        progress: Reporter,
-    ) -> Result<Vec<ReplicatedRoot>> {
-        Ok(replicas::check_replicas(self, params, progress).await?)
-    }
-
-    /// Lists the connected peers.
-    async fn peers(&self, _: NoParams) -> Result<Vec<PeerEntry>> {
-        Ok(peers::peers(self).await?)
     }
 
     /// Checks the node and its machine, and how other nodes can reach it.
@@ -265,91 +247,6 @@ impl Api for NodeState {
         Ok(content::run_on_store(self, create).await?)
     }
 
-    /// Creates a wallet key.
-    async fn wallet_new(&self, params: WalletNewParams) -> Result<Address> {
-        Ok(money::wallet_new(self, params).await?)
-    }
-
-    /// Lists the wallet keys.
-    async fn wallet_list(&self, _: NoParams) -> Result<Vec<KeyEntry>> {
-        Ok(money::wallet_list(self).await?)
-    }
-
-    /// Returns the default address, after changing it if an address is given.
-    async fn wallet_default(&self, params: AddressParams) -> Result<Address> {
-        Ok(money::wallet_default(self, params).await?)
-    }
-
-    /// Returns the balance of an address.
-    async fn wallet_balance(&self, params: AddressParams) -> Result<Balance> {
-        Ok(money::wallet_balance(self, params).await?)
-    }
-
-    /// Imports a wallet key.
-    async fn wallet_import(&self, params: WalletImportParams) -> Result<Address> {
-        Ok(money::wallet_import(self, params).await?)
-    }
-
-    /// Exports a wallet key.
-    async fn wallet_export(&self, params: AddressParams) -> Result<ExportedKey> {
-        Ok(money::wallet_export(self, params).await?)
-    }
-
-    /// Deletes a wallet key.
-    async fn wallet_rm(&self, params: WalletRmParams) -> Result<Address> {
-        Ok(money::wallet_rm(self, params).await?)
-    }
-
-    /// Returns a wallet key as a backup phrase that can be written down on paper.
-    async fn wallet_backup(&self, params: AddressParams) -> Result<BackupPhrase> {
-        Ok(money::wallet_backup(self, params).await?)
-    }
-
-    /// Checks that a backup matches a key in this wallet.
-    async fn wallet_check(&self, params: WalletCheckParams) -> Result<Address> {
-        Ok(money::wallet_check(self, params).await?)
-    }
-
-    /// Encrypts all keys with a new passphrase.
-    async fn wallet_passphrase(&self, params: WalletPassphraseParams) -> Result<PassphraseChange> {
-        Ok(money::wallet_passphrase(self, params).await?)
-    }
-
-    /// Sends an on-chain transfer, without a payment channel.
-    async fn wallet_pay(&self, params: WalletPayParams) -> Result<Payment> {
-        Ok(money::wallet_pay(self, params).await?)
-    }
-
-    /// Lists the payment channels.
-    async fn pay_list(&self, _: NoParams) -> Result<Vec<Channel>> {
-        Ok(money::pay_list(self).await?)
-    }
-
-    /// Adds an existing on-chain payment channel to the wallet.
-    async fn pay_track(&self, params: ChannelParams) -> Result<Channel> {
-        Ok(money::pay_track(self, params).await?)
-    }
-
-    /// Deposits funds for purchases from one provider into a payment channel.
-    async fn pay_deposit(&self, params: PayDepositParams) -> Result<Channel> {
-        Ok(money::pay_deposit(self, params).await?)
-    }
-
-    /// Submits the best vouchers of a payment channel to the chain.
-    async fn pay_submit(&self, params: PaySubmitParams) -> Result<Channel> {
-        Ok(money::pay_submit(self, params).await?)
-    }
-
-    /// Starts settling a payment channel.
-    async fn pay_settle(&self, params: ChannelParams) -> Result<Channel> {
-        Ok(money::pay_settle(self, params).await?)
-    }
-
-    /// Collects the funds of a settled payment channel.
-    async fn pay_collect(&self, params: ChannelParams) -> Result<Channel> {
-        Ok(money::pay_collect(self, params).await?)
-    }
-
     /// Returns the total amounts that this node has earned and spent.
     async fn pay_earnings(&self, _: NoParams) -> Result<Earnings> {
         Ok(self.wallet.earnings().await?)
@@ -358,11 +255,6 @@ impl Api for NodeState {
     /// Returns all sales and fees, summed by day, root or peer.
     async fn pay_income(&self, params: IncomeParams) -> Result<Income> {
         Ok(income::pay_income(self, &params).await?)
-    }
-
-    /// Returns the sales and the best vouchers as a signed document.
-    async fn pay_receipts(&self, _: NoParams) -> Result<SignedReceipts> {
-        Ok(income::pay_receipts(self).await?)
     }
 
     async fn accounts(&self, params: NoParams) -> Result<Vec<PeerAccount>> {
@@ -440,16 +332,6 @@ impl Api for NodeState {
         Ok(webhooks::test(interledger_of(self)?, &params.name).await?)
     }
 
-    /// Returns the state of the chain that the node uses for payments.
-    async fn chain_status(&self, _: NoParams) -> Result<ChainInfo> {
-        Ok(money::chain_status(self).await?)
-    }
-
-    /// Advances the epoch of the embedded ledger.
-    async fn chain_advance(&self, params: ChainAdvanceParams) -> Result<ChainInfo> {
-        Ok(money::chain_advance(self, params).await?)
-    }
-
     /// Returns the configuration of the daemon.
     async fn config_show(&self, _: NoParams) -> Result<EffectiveConfig> {
         Ok(self.settings.borrow().show())
@@ -463,11 +345,6 @@ impl Api for NodeState {
     /// Applies the changes of the configuration file.
     async fn reload(&self, _: NoParams) -> Result<pop_rpc::ReloadResult> {
         crate::daemon::reload::reload(self).await
-    }
-
-    /// Returns the state of the node at a glance.
-    async fn overview(&self, _: NoParams) -> Result<pop_rpc::Overview> {
-        Ok(overview::overview(self).await?)
     }
 
     /// Returns the history of a period.
@@ -502,23 +379,9 @@ impl Api for NodeState {
         self.dashboard.log_out().await
     }
 
-    /// Adds files and directories to the open transaction.
-    async fn put(&self, params: PutParams, progress: Reporter) -> Result<PutResult> {
-        Ok(content::put(self, params, progress).await?)
-    }
-
     /// Adds files and directories under a new root and replicates it. Does not change the open transaction.
     async fn add(&self, params: AddParams, progress: Reporter) -> Result<AddResult> {
         self.add_with(params.into(), progress).await
-    }
-
-    /// Like `add`, with the nodes that get copies.
-    async fn add_with(
-        &self,
-        call: Extended<AddParams, CopyOptions>,
-        progress: Reporter,
-    ) -> Result<AddResult> {
-        Ok(content::add(self, call, progress).await?)
     }
 
     /// Commits the open transaction and replicates its root.
@@ -526,32 +389,9 @@ impl Api for NodeState {
         self.commit_with(params.into(), progress).await
     }
 
-    /// Like `commit`, with the nodes that get copies.
-    async fn commit_with(
-        &self,
-        call: Extended<CommitParams, CopyOptions>,
-        progress: Reporter,
-    ) -> Result<CommitResult> {
-        Ok(content::commit(self, call, progress).await?)
-    }
-
     /// Asks other nodes to store copies of a root.
     async fn dispatch(&self, params: DispatchParams, progress: Reporter) -> Result<DispatchResult> {
         self.dispatch_with(params.into(), progress).await
-    }
-
-    /// Like `dispatch`, with the nodes that get copies.
-    async fn dispatch_with(
-        &self,
-        call: Extended<DispatchParams, CopyOptions>,
-        progress: Reporter,
-    ) -> Result<DispatchResult> {
-        Ok(content::dispatch(self, call, progress).await?)
-    }
-
-    /// Imports a CAR archive.
-    async fn import(&self, params: ImportParams, progress: Reporter) -> Result<ImportResult> {
-        Ok(content::import(self, params, progress).await?)
     }
 
     /// Exports a CAR archive.
@@ -559,42 +399,14 @@ impl Api for NodeState {
         self.export_with(params.into(), progress).await
     }
 
-    /// Like `export`, with the umask of the caller.
-    async fn export_with(
-        &self,
-        call: Extended<ExportParams, OutputOptions>,
-        progress: Reporter,
-    ) -> Result<ExportResult> {
-        Ok(content::export(self, call, progress).await?)
-    }
-
     /// Retrieves, verifies and stores content, and optionally writes it to a file.
     async fn get(&self, params: GetParams, progress: Reporter) -> Result<GetResult> {
         self.get_with(params.into(), progress).await
     }
 
-    /// Like `get`, with the umask of the caller.
-    async fn get_with(
-        &self,
-        call: Extended<GetParams, OutputOptions>,
-        progress: Reporter,
-    ) -> Result<GetResult> {
-        Ok(retrieve::get(self, call, progress).await?)
-    }
-
-    /// Lists a directory. Retrieves only the blocks that the listing requires.
-    async fn ls(&self, params: LsParams, progress: Reporter) -> Result<LsResult> {
-        Ok(ls::ls(self, params, progress).await?)
-    }
-
     /// Lists the running transfers with other nodes.
     async fn transfers(&self, params: TransfersParams, progress: Reporter) -> Result<Vec<Transfer>> {
         Ok(peers::transfers(self, &params, &progress).await)
-    }
-
-    /// Frees the disk space of unused blocks and, if requested, verifies every block.
-    async fn gc(&self, params: GcParams, progress: Reporter) -> Result<FreedSpace> {
-        Ok(content::gc(self, params, progress).await?)
     }
 
     /// Compares the payments of other nodes with the books of this one.

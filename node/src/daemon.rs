@@ -4,7 +4,6 @@
 //! [`Running::stop`] defines the order of a shutdown: no new calls and deals, responses sent, vouchers on disk, network
 //! closed, store synced. A second signal ends the process immediately; the next start then recovers the state.
 
-mod error;
 mod listen;
 mod records;
 pub(crate) mod reload;
@@ -34,12 +33,12 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-pub use self::error::DaemonError;
 use self::start::{
     Servers, load_keys, open_repo, open_stores, serve_chain, start_interledger, start_maintenance, start_net,
     start_price, start_publishers, start_servers, start_trade, start_traffic,
 };
 
+pub use crate::daemon_error::DaemonError;
 pub use crate::gateway_urls::GatewayUrls;
 use crate::influx;
 use crate::node::{NodeParts, NodeState, StopRequest};

@@ -6,24 +6,21 @@
 
 mod cluster_host;
 mod content;
-mod monitor;
 mod names;
-mod readiness;
 mod response_guards;
 pub(crate) mod settings;
 mod sites;
+mod unknown_host;
 mod uploads;
 mod usage;
 
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::FutureExt;
 use multiaddr::Protocol;
 use pop_config::Config;
-use pop_gateway::admin::AdminServer;
 use pop_gateway::{Content, GatewayMetrics, GatewayServer, ServeError};
 use pop_links::TlsConfig;
 use pop_net::Multiaddr;
@@ -34,7 +31,6 @@ use tracing::Instrument;
 
 pub(crate) use self::cluster_host::MemberServices;
 use self::content::NodeContent;
-use self::monitor::NodeMonitor;
 use self::uploads::UploadService;
 use crate::gateway_urls;
 use crate::gateway_urls::{GatewayUrls, ListenerAddresses};
@@ -63,8 +59,8 @@ pub(crate) struct Gateway {
     ended: CancellationToken,
     task: AbortHandle,
     uploads: UploadService,
-    retrievals: Arc<RetrievalManager>,
-    figures: GatewayMetrics,
+    pub(crate) retrievals: Arc<RetrievalManager>,
+    pub(crate) figures: GatewayMetrics,
     /// The TLS configuration for other servers of the node.
     tls: Option<Arc<TlsConfig>>,
 }
@@ -133,33 +129,6 @@ impl Gateway {
         }
         self.uploads.shutdown().await;
     }
-}
-
-/// Starts to collect metrics, if the admin listener or InfluxDB needs them, and returns the address of that listener.
-/// It accepts requests until `stop` is cancelled, and reports the node as not ready once `stopping` is cancelled.
-///
-/// # Errors
-/// The address cannot be bound.
-pub(crate) async fn start_admin(
-    node: &NodeState,
-    gateway: Option<&Gateway>,
-    stopping: CancellationToken,
-    stop: CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
-) -> Result<Option<SocketAddr>, ServeError> {
-    let retrievals = gateway.map(|gateway| Arc::clone(&gateway.retrievals));
-    let monitor = Arc::new(NodeMonitor::new(node.clone(), retrievals, stopping, Instant::now()));
-    if node.config.admin_listen.is_some() || node.influx.is_some() {
-        let (monitor, stop) = (Arc::clone(&monitor), stop.clone());
-        let collect = stop.run_until_cancelled_owned(async move { monitor.run().await });
-        tasks.spawn(collect.map(|_| "metrics").boxed());
-    }
-    let Some(address) = node.config.admin_listen else { return Ok(None) };
-    let admin = AdminServer::bind(address, monitor, gateway.map(|gateway| gateway.figures.clone())).await?;
-    let bound = admin.address().map_err(|source| ServeError::Listen { address, source })?;
-    let serve = admin.run(stop).map(|()| "admin listener");
-    tasks.spawn(serve.instrument(tracing::info_span!("admin")).boxed());
-    Ok(Some(bound))
 }
 
 /// Runs the HTTP gateway, and writes usage statistics until `stop` is cancelled and the last response has ended.

@@ -35,7 +35,7 @@ use crate::dns_discovery;
 use crate::node::NodeState;
 use crate::publish;
 use crate::traffic::Traffic;
-use crate::web::{self, Gateway, MemberServices};
+use crate::web::{Gateway, MemberServices};
 
 /// The interval at which files left behind by killed commands are removed.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
@@ -82,7 +82,8 @@ pub(super) async fn start_servers(
         let _ = node.gateway.set(gateway.urls().clone());
     }
     let cluster = MemberServices::start(node, gateway.as_ref());
-    let admin = web::start_admin(node, gateway.as_ref(), calls.clone(), workers.clone(), tasks).await?;
+    let admin =
+        crate::monitor::start_admin(node, gateway.as_ref(), calls.clone(), workers.clone(), tasks).await?;
     let (interledger, settlement) = match node.trade.interledger() {
         Some(interledger) => {
             let tls = gateway.as_ref().and_then(Gateway::shared_tls);
@@ -363,7 +364,7 @@ pub(super) async fn start_interledger(
         receiver_seed: rand::random(),
     };
     let interledger = match Interledger::open(money.chain.id(), parts).await {
-        Err(error) if super::error::is_disk_full(&error) => {
+        Err(error) if is_disk_full(&error) => {
             tracing::error!(
                 "the disk is full, so the accounts with other nodes stay closed until the next start"
             );
@@ -374,6 +375,14 @@ pub(super) async fn start_interledger(
     let run = interledger.clone().run(stop.clone()).map(|()| "interledger");
     tasks.spawn(run.instrument(tracing::info_span!("interledger")).boxed());
     Ok(Some(interledger))
+}
+
+/// Returns whether a full disk has caused an error.
+fn is_disk_full(error: &(dyn std::error::Error + 'static)) -> bool {
+    let causes = std::iter::successors(Some(error), |error| error.source());
+    causes
+        .filter_map(|cause| cause.downcast_ref::<std::io::Error>())
+        .any(|cause| cause.kind() == std::io::ErrorKind::StorageFull)
 }
 
 /// Starts the task that settles debts with other nodes, within the spending limit of the deals.

@@ -196,7 +196,7 @@ impl Content for NodeContent {
     fn hosted(&self, host: &str, path: &str) -> Option<Hosted> {
         let zone = self.node.zones.lookup(host, path).map(Hosted::Zone);
         zone.or_else(|| self.node.sites.served(host).map(Hosted::Site))
-            .or_else(|| super::readiness::unknown_host(&self.node, host, path))
+            .or_else(|| super::unknown_host::handler(&self.node, host, path))
     }
 
     /// Returns whether a client is in `gateway_fetch_for`. Zones always fetch, so `gateway_fetch` does not count.

@@ -1,4 +1,4 @@
-//! A node that does not know its sites, or cannot store them: why it is not ready, and what it answers meanwhile.
+//! The response of a node that does not know its sites yet.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -13,27 +13,8 @@ use crate::node::NodeState;
 /// The handler for a host that may be a site.
 struct Unavailable;
 
-/// Returns why the records keep the node from being ready.
-pub(super) fn check_records(node: &NodeState) -> Option<String> {
-    if !node.records.is_caught_up() {
-        return Some("the node waits for the latest deploys and purges".to_owned());
-    }
-    node.records.is_blank().then(|| "the node has never read its sites from the backing store".to_owned())
-}
-
-/// Returns a problem if the node lacks the current version of a site, and has no disk space to fetch it.
-pub(super) async fn check_sites(node: &NodeState) -> Option<String> {
-    let is_full =
-        crate::resources::free_disk(&node.repo).is_ok_and(|free| free < crate::resources::MIN_FREE_DISK);
-    if !is_full || !node.records.is_caught_up() {
-        return None;
-    }
-    let missing = node.sites.list().await.ok()?.into_iter().find(|site| !site.stored)?;
-    Some(format!("the disk is full, and the node lacks the current version of {}", missing.site))
-}
-
 /// Returns the handler that answers 503 if the node does not know its sites, unless the request is for the gateway.
-pub(super) fn unknown_host(node: &NodeState, host: &str, path: &str) -> Option<Hosted> {
+pub(super) fn handler(node: &NodeState, host: &str, path: &str) -> Option<Hosted> {
     if !node.records.is_blank() {
         return None;
     }

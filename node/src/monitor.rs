@@ -4,21 +4,27 @@
 //! metrics every few seconds, and requests read the latest result. If the metrics are out of date, the node is not
 //! ready.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use futures::FutureExt;
 use pop_backing_store::RequestCounts;
-use pop_gateway::admin::{NodeStatus, Sample};
+use pop_gateway::ServeError;
+use pop_gateway::admin::{AdminServer, NodeStatus, Sample};
 use pop_limiter::TrafficCounts;
 use pop_retrieval::shared::RetrievalManager;
 use pop_rpc::BackingStoreStatus;
 use pop_store::StoreStats;
 use pop_units::{AttoFil, ByteCount, ByteRate, ChainEpoch};
 use pop_wallet::{Obstacle, Wallet, WalletError};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
 use crate::node::NodeState;
 use crate::traffic::Traffic;
+use crate::web::Gateway;
 use crate::{influx, resources};
 
 /// The interval at which metrics are collected.
@@ -31,7 +37,7 @@ const MAX_AGE: Duration = Duration::from_secs(30);
 const MAX_HANG: Duration = Duration::from_secs(300);
 
 /// A collector of the node's metrics, which answers requests to the admin listener from memory.
-pub(super) struct NodeMonitor {
+struct NodeMonitor {
     node: NodeState,
     retrievals: Option<Arc<RetrievalManager>>,
     /// Cancelled when the shutdown begins.
@@ -54,6 +60,33 @@ struct ChainProgress {
     since: Instant,
 }
 
+/// Starts to collect metrics, if the admin listener or InfluxDB needs them, and returns the address of that listener.
+/// It accepts requests until `stop` is cancelled, and reports the node as not ready once `stopping` is cancelled.
+///
+/// # Errors
+/// The address cannot be bound.
+pub(crate) async fn start_admin(
+    node: &NodeState,
+    gateway: Option<&Gateway>,
+    stopping: CancellationToken,
+    stop: CancellationToken,
+    tasks: &mut JoinSet<&'static str>,
+) -> Result<Option<SocketAddr>, ServeError> {
+    let retrievals = gateway.map(|gateway| Arc::clone(&gateway.retrievals));
+    let monitor = Arc::new(NodeMonitor::new(node.clone(), retrievals, stopping, Instant::now()));
+    if node.config.admin_listen.is_some() || node.influx.is_some() {
+        let (monitor, stop) = (Arc::clone(&monitor), stop.clone());
+        let collect = stop.run_until_cancelled_owned(async move { monitor.run().await });
+        tasks.spawn(collect.map(|_| "metrics").boxed());
+    }
+    let Some(address) = node.config.admin_listen else { return Ok(None) };
+    let admin = AdminServer::bind(address, monitor, gateway.map(|gateway| gateway.figures.clone())).await?;
+    let bound = admin.address().map_err(|source| ServeError::Listen { address, source })?;
+    let serve = admin.run(stop).map(|()| "admin listener");
+    tasks.spawn(serve.instrument(tracing::info_span!("admin")).boxed());
+    Ok(Some(bound))
+}
+
 impl ChainProgress {
     /// Returns the time since the last new epoch. `epoch` is the latest one at the time `now`.
     fn update(&mut self, epoch: ChainEpoch, now: Instant) -> Duration {
@@ -65,7 +98,7 @@ impl ChainProgress {
 }
 
 impl NodeMonitor {
-    pub(super) fn new(
+    fn new(
         node: NodeState,
         retrievals: Option<Arc<RetrievalManager>>,
         stopping: CancellationToken,
@@ -77,7 +110,7 @@ impl NodeMonitor {
     }
 
     /// Collects the metrics at a fixed interval, and queues them for InfluxDB if there is a server. Never returns.
-    pub(super) async fn run(&self) {
+    async fn run(&self) {
         let peer_id = self.node.net.local_peer_id().to_string();
         for is_for_influx in IS_FOR_INFLUX.into_iter().cycle() {
             let samples = self.collect().await;
@@ -85,7 +118,7 @@ impl NodeMonitor {
                 let points = influx::metric_points(&samples, &peer_id, SystemTime::now());
                 points.iter().for_each(|point| writer.write(point));
             }
-            let problem = super::readiness::check_sites(&self.node).await;
+            let problem = check_sites(&self.node).await;
             *self.lock_latest() = MetricsSnapshot { collected_at: Instant::now(), samples, problem };
             tokio::time::sleep(INTERVAL).await;
         }
@@ -200,7 +233,7 @@ impl NodeStatus for NodeMonitor {
         if self.node.traffic.shaper().is_cap_reached() {
             problems.push("the monthly traffic cap is reached".to_owned());
         }
-        problems.extend(super::readiness::check_records(&self.node));
+        problems.extend(check_records(&self.node));
         problems.extend(self.lock_latest().problem.clone());
         problems.extend(self.check_age(MAX_AGE));
         problems
@@ -214,6 +247,25 @@ impl NodeStatus for NodeMonitor {
     fn samples(&self) -> Vec<Sample> {
         self.lock_latest().samples.clone()
     }
+}
+
+/// Returns why the records keep the node from being ready.
+fn check_records(node: &NodeState) -> Option<String> {
+    if !node.records.is_caught_up() {
+        return Some("the node waits for the latest deploys and purges".to_owned());
+    }
+    node.records.is_blank().then(|| "the node has never read its sites from the backing store".to_owned())
+}
+
+/// Returns a problem if the node lacks the current version of a site, and has no disk space to fetch it.
+async fn check_sites(node: &NodeState) -> Option<String> {
+    let is_full =
+        crate::resources::free_disk(&node.repo).is_ok_and(|free| free < crate::resources::MIN_FREE_DISK);
+    if !is_full || !node.records.is_caught_up() {
+        return None;
+    }
+    let missing = node.sites.list().await.ok()?.into_iter().find(|site| !site.stored)?;
+    Some(format!("the disk is full, and the node lacks the current version of {}", missing.site))
 }
 
 /// Returns the traffic of the node and its limits as metrics. Omits the metric of a limit that is not set.

@@ -228,11 +228,3 @@ const fn postgres_hint(error: &PostgresError) -> &'static str {
         _ => "check --postgres, that the server of the database runs, and that the role may use it",
     }
 }
-
-/// Returns whether a full disk has caused an error.
-pub(super) fn is_disk_full(error: &(dyn std::error::Error + 'static)) -> bool {
-    let causes = std::iter::successors(Some(error), |error| error.source());
-    causes
-        .filter_map(|cause| cause.downcast_ref::<std::io::Error>())
-        .any(|cause| cause.kind() == std::io::ErrorKind::StorageFull)
-}

@@ -28,13 +28,13 @@ use pop_store::KeyValueStore;
 use pop_units::AttoFil;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 pub use crate::connector_error::ConnectorError;
 use crate::daemon::DaemonError;
 use crate::node::StopRequest;
 use crate::signals::{Signals, watch_signals};
+use crate::tasks::Tasks;
 
 /// The name of the books in the durable state. Those of a daemon have the ID of its chain.
 const BOOKS: [u8; 32] = [0; 32];
@@ -98,7 +98,7 @@ async fn run_until_stopped(
         _ = stopping.wait_for(Option::is_some) => None,
         // Before the tasks, which end for the same reason.
         error = &mut running.refusal => Some(ConnectorError::Postgres(error).into()),
-        Some(ended) = running.tasks.join_next() => Some(DaemonError::TaskEnded(ended.unwrap_or("crashed"))),
+        Some(ended) = running.tasks.running.join_next() => Some(DaemonError::TaskEnded(ended.unwrap_or("crashed"))),
     };
     running.stop().await;
     ended.map_or(Ok(()), Err)
@@ -110,12 +110,9 @@ struct RunningConnector {
     _lock: RepoLock,
     interledger: Interledger,
     serving: RpcServer,
-    /// Each task returns its name when it ends.
-    tasks: JoinSet<&'static str>,
+    tasks: Tasks,
     /// Ends when the database refuses the ledger for good.
     refusal: BoxFuture<'static, pop_postgres::OpenError>,
-    calls: CancellationToken,
-    workers: CancellationToken,
 }
 
 impl RunningConnector {
@@ -137,22 +134,21 @@ impl RunningConnector {
         let address = options.address.map(IlpAddress::new).transpose().map_err(ConnectorError::from)?;
         let identity = Identity::load(&ledger, address).await.map_err(InterledgerError::from)?;
         let interledger = Interledger::open_ledger(ledger, identity, config.payment_fee, None).await?;
-        let [calls, workers] = std::array::from_fn(|_| CancellationToken::new());
-        let mut tasks = JoinSet::new();
-        let run = interledger.clone().run(workers.clone()).map(|()| "interledger");
-        tasks.spawn(run.instrument(tracing::info_span!("interledger")).boxed());
-        let settle = interledger.clone().run_settlement(None, workers.clone()).map(|()| "settlement");
-        tasks.spawn(settle.instrument(tracing::info_span!("settlement")).boxed());
-        let listen = interledger.listen(config, None, &workers, &mut tasks).await?;
-        let settlement = interledger.listen_for_engines(config, &workers).await?;
+        let mut tasks = Tasks::default();
+        let run = interledger.clone().run(tasks.workers.clone());
+        tasks.spawn("interledger", run.instrument(tracing::info_span!("interledger")));
+        let settle = interledger.clone().run_settlement(None, tasks.workers.clone());
+        tasks.spawn("settlement", settle.instrument(tracing::info_span!("settlement")));
+        let listen = interledger.listen(config, None, &tasks.workers, &mut tasks.running).await?;
+        let settlement = interledger.listen_for_engines(config, &tasks.workers).await?;
         let rpc = RpcListen { sockets: repo.sockets()?, group: None, tcp: None, browser: None };
         let connector = Connector { interledger: interledger.clone(), stop };
-        let serving = rpc_server::serve(rpc, pop_rpc::methods(connector), calls.clone()).await?;
+        let serving = rpc_server::serve(rpc, pop_rpc::methods(connector), tasks.calls.clone()).await?;
         repo.write_api_file(serving.socket())?;
         let address = interledger.address().to_string();
         let ready = Ready { address, listen, settlement, socket: serving.socket().to_owned() };
         tracing::info!(address = ready.address, listen = listen.map(tracing::field::display), "ready");
-        let running = Self { repo, _lock: lock, interledger, serving, tasks, refusal, calls, workers };
+        let running = Self { repo, _lock: lock, interledger, serving, tasks, refusal };
         Ok((running, ready))
     }
 
@@ -160,13 +156,13 @@ impl RunningConnector {
     async fn stop(mut self) {
         tracing::info!("stopping");
         self.repo.remove_api_files();
-        self.calls.cancel();
+        self.tasks.calls.cancel();
         self.serving.wait_until_finished().await;
-        self.workers.cancel();
-        let ended = async { while self.tasks.join_next().await.is_some() {} };
+        self.tasks.workers.cancel();
+        let ended = async { while self.tasks.running.join_next().await.is_some() {} };
         if tokio::time::timeout(STOP_TIMEOUT, ended).await.is_err() {
             tracing::warn!("stopping before all packets were answered");
-            self.tasks.abort_all();
+            self.tasks.running.abort_all();
         }
         self.interledger.close().await;
         tracing::info!("stopped");

@@ -31,7 +31,6 @@ use pop_trade as trade;
 use pop_trade::Trade;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
 use self::start::{
     Servers, load_keys, open_repo, open_stores, serve_chain, start_interledger, start_maintenance, start_net,
@@ -44,13 +43,11 @@ use crate::influx;
 use crate::node::{NodeParts, NodeState, StopRequest};
 pub use crate::resources::raise_file_limit;
 use crate::signals::{Signals, watch_signals};
+use crate::tasks::Tasks;
 use crate::web::{self, Gateway, MemberServices};
 
 /// How long a shutdown waits for wallet calls that wait for the chain. The next start resends their messages.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The name of the task that waits until the ID of the chain is known. When the task ends, the daemon restarts,
-/// because keys, payment channels and offers are bound to a chain.
-const CHAIN_FOUND: &str = "chain finder";
 
 /// What the process should do after the daemon has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -204,30 +201,49 @@ pub(crate) async fn supervise(
             _ = stopping.wait_for(Option::is_some) => return Ok(Stopped::Exit),
         };
         on_change(Some((&running.node, &running.ready)));
-        let ended = tokio::select! {
+        let cause = tokio::select! {
             biased;
-            _ = stopping.wait_for(Option::is_some) => None,
-            Some(ended) = running.tasks.join_next() => Some(ended.unwrap_or("crashed")),
+            _ = stopping.wait_for(Option::is_some) => StopCause::Requested,
+            Some(ended) = running.tasks.running.join_next() => StopCause::TaskEnded(ended.unwrap_or("crashed")),
+            () = wait_for_unknown_chain(&running.node.money) => StopCause::ChainFound,
         };
         on_change(None);
         // A restart for the chain keeps the settings that were applied in the meantime.
         blueprint.config = running.node.settings.borrow().clone();
         let request = *stopping.borrow();
-        let limit = match ended {
-            Some(CHAIN_FOUND) => blueprint.config.drain.as_duration(),
-            Some(_) | None => request.map_or(Duration::ZERO, |request| request.drain),
-        };
-        let stopped = running.stop(limit).await;
-        match ended {
-            Some(CHAIN_FOUND) if stopped.is_ok() => {
-                tracing::info!("the chain answers; starting again with it")
-            }
-            Some(task) => return Err(DaemonError::TaskEnded(task)),
-            None => {
+        let drain = request.map_or(Duration::ZERO, |request| request.drain);
+        match cause {
+            StopCause::Requested => {
                 let restart = request.is_some_and(|request| request.restart);
-                return stopped.map(|()| if restart { Stopped::Restart } else { Stopped::Exit });
+                running.stop(drain).await?;
+                return Ok(if restart { Stopped::Restart } else { Stopped::Exit });
+            }
+            StopCause::TaskEnded(task) => {
+                // The task is the first fault, and explains a shutdown that fails.
+                let _ = running.stop(drain).await;
+                return Err(DaemonError::TaskEnded(task));
+            }
+            StopCause::ChainFound => {
+                running.stop(blueprint.config.drain.as_duration()).await?;
+                tracing::info!("the chain answers; starting again with it");
             }
         }
+    }
+}
+
+/// The reason why a running node stops.
+enum StopCause {
+    Requested,
+    TaskEnded(&'static str),
+    /// The chain has answered for the first time. Keys, payment channels and offers are bound to it.
+    ChainFound,
+}
+
+/// Waits until a chain that has never answered does so. Never returns if the chain is known.
+async fn wait_for_unknown_chain(money: &Money) {
+    match &money.unknown_chain {
+        Some(endpoint) => endpoint.wait_until_available().await,
+        None => std::future::pending().await,
     }
 }
 
@@ -239,11 +255,7 @@ struct Running {
     gateway: Option<Gateway>,
     /// Serves other members of the cluster until it is dropped.
     cluster: Option<Arc<MemberServices>>,
-    /// Each task returns its name when it ends. If that is unexpected, the daemon stops.
-    tasks: JoinSet<&'static str>,
-    calls: CancellationToken,
-    workers: CancellationToken,
-    network: CancellationToken,
+    tasks: Tasks,
     ready: Ready,
     /// The last field, so that it is released after everything else.
     _lock: RepoLock,
@@ -257,19 +269,17 @@ impl Running {
     ) -> Result<Self, DaemonError> {
         let mut config = blueprint.config.clone();
         let (repo, lock) = open_repo(&blueprint.repo, &mut config)?;
-        let [calls, workers, network] = std::array::from_fn(|_| CancellationToken::new());
-        let mut tasks = JoinSet::new();
-        let (node, identity) =
-            build_node(blueprint, &repo, config, stop, &workers, &network, &mut tasks).await?;
+        let mut tasks = Tasks::default();
+        let (node, identity) = build_node(blueprint, &repo, config, stop, &mut tasks).await?;
         let listeners = node.net.listeners().await.map_err(|_| DaemonError::TaskEnded("net"))?;
-        start_maintenance(&repo, &node, &workers, &mut tasks);
-        start_publishers(&node, identity, &workers, &mut tasks);
-        let servers = start_servers(&node, &repo, blueprint, &calls, &workers, &mut tasks).await?;
+        start_maintenance(&repo, &node, &mut tasks);
+        start_publishers(&node, identity, &mut tasks);
+        let servers = start_servers(&node, &repo, blueprint, &mut tasks).await?;
         let ready = Ready::new(&node, listeners, &servers);
         let Servers { serving, gateway, cluster, .. } = servers;
         crate::settings_check::log_hosts(&node);
         ready.log(repo.path());
-        Ok(Self { repo, _lock: lock, node, serving, gateway, cluster, tasks, calls, workers, network, ready })
+        Ok(Self { repo, _lock: lock, node, serving, gateway, cluster, tasks, ready })
     }
 
     /// Shuts down the daemon gracefully. Running deals and responses have `drain` to finish after the configured delay.
@@ -277,7 +287,7 @@ impl Running {
         let limit = drain.saturating_add(self.node.config.shutdown_delay.as_duration());
         tracing::info!(drain = %pop_units::HumanDuration::new(drain), "stopping");
         self.repo.remove_api_files();
-        self.calls.cancel();
+        self.tasks.calls.cancel();
         if let Some(serving) = self.serving {
             serving.wait_until_finished().await;
         }
@@ -292,15 +302,15 @@ impl Running {
             services.shutdown().await;
         }
         self.node.zones.close().await;
-        self.workers.cancel();
-        self.network.cancel();
+        self.tasks.workers.cancel();
+        self.tasks.network.cancel();
         let ended = async {
-            while self.tasks.join_next().await.is_some() {}
+            while self.tasks.running.join_next().await.is_some() {}
             self.node.wallet.close().await;
         };
         if tokio::time::timeout(STOP_TIMEOUT, ended).await.is_err() {
             tracing::warn!("stopping without an answer from the chain");
-            self.tasks.abort_all();
+            self.tasks.running.abort_all();
         }
         self.node.upstream.close().await;
         if let Some(backed) = &self.node.backed {
@@ -332,9 +342,7 @@ async fn build_node(
     repo: &Repo,
     config: Config,
     stop: watch::Sender<Option<StopRequest>>,
-    workers: &CancellationToken,
-    network: &CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
+    tasks: &mut Tasks,
 ) -> Result<(NodeState, pop_net::Keypair), DaemonError> {
     let (identity, wallet_key) = load_keys(repo, &config)?;
     // First, so that no other listener of the node gets its previous port.
@@ -343,14 +351,14 @@ async fn build_node(
     let _reserve = store.state().lend_reserve();
     repo.restrict_state();
     let mut money = Money::open(repo, &config, wallet_key, &store.state()).await?;
-    let chain_url = serve_chain(&mut money, workers, tasks)?;
+    let chain_url = serve_chain(&mut money, tasks)?;
     let pool = Pool::new();
     let settings = watch::Sender::new(config.clone());
-    let traffic = start_traffic(settings.subscribe(), &store, &pool, workers, tasks)?;
+    let traffic = start_traffic(settings.subscribe(), &store, &pool, tasks)?;
     let net_config =
         NetConfig { peers_file: Some(repo.path().join("peers")), ..NetConfig::new(identity.clone()) };
-    let (net, events) = start_net(net_config, &config, &traffic, network, tasks)?;
-    let price = start_price(&config, workers, tasks);
+    let (net, events) = start_net(net_config, &config, &traffic, tasks)?;
+    let price = start_price(&config, tasks);
     let parts = trade::Parts {
         net: net.clone(),
         store: store.clone(),
@@ -359,11 +367,10 @@ async fn build_node(
         pool: pool.clone(),
         keypair: identity.clone(),
         price: price.clone(),
-        interledger: start_interledger(&net, &store, &money, &config, workers, tasks).await?,
+        interledger: start_interledger(&net, &store, &money, &config, tasks).await?,
     };
-    let ipfs = crate::ipfs::start(&parts, &config, workers).await?;
-    let (trade, records, zones, members) =
-        start_trade(parts, &config, events, ipfs.as_ref(), workers, tasks).await?;
+    let ipfs = crate::ipfs::start(&parts, &config, &tasks.workers).await?;
+    let (trade, records, zones, members) = start_trade(parts, &config, events, ipfs.as_ref(), tasks).await?;
     let upstream = UpstreamClient::new(net.local_peer_id(), &pool, traffic.shaper());
     let backed = BackedContent::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper())?;
     let retriever = build_retriever(blueprint, &trade, &upstream, backed.as_ref(), ipfs.as_ref());
@@ -375,7 +382,7 @@ async fn build_node(
         ipfs,
         wallet: WalletHandle::new(&money),
         dashboard,
-        influx: influx::start(workers, tasks),
+        influx: influx::start(tasks),
         config,
         settings,
         reloading: tokio::sync::Mutex::default(),

@@ -2,26 +2,23 @@
 
 use std::sync::Arc;
 
-use futures::FutureExt;
 use pop_dag::Cid;
 use pop_gateway::admin::Sample;
 use pop_retrieval::{ContentSource, repair};
 use pop_rpc::{CheckStatus, Finding};
 use pop_trade::MemberLinks;
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
 use crate::node::NodeState;
+use crate::tasks::Tasks;
 
 /// The number of roots that the finding names.
 const MAX_NAMED: usize = 5;
 
 /// Starts the repairs, which use only the members and the backing store: they cost nothing, and ask no strangers.
-pub(crate) fn start(node: &NodeState, stop: &CancellationToken, tasks: &mut JoinSet<&'static str>) {
+pub(crate) fn start(node: &NodeState, tasks: &mut Tasks) {
     let backed = node.backed.clone().map(|backed| -> Arc<dyn ContentSource> { Arc::new(backed) });
     let sources = node.members.iter().map(MemberLinks::stored_content).chain(backed).collect();
-    let repairs = repair::run(node.retriever.clone(), node.private.clone(), sources);
-    tasks.spawn(stop.clone().run_until_cancelled_owned(repairs).map(|_| "repairs").boxed());
+    tasks.spawn_endless("repairs", repair::run(node.retriever.clone(), node.private.clone(), sources));
 }
 
 /// Returns the numbers of damaged blocks and of the pinned roots that lack them.

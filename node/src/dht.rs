@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::FutureExt;
 use pop_bitswap::{Bitswap, IpfsFinder, SharedContent};
 use pop_config::{Config, IpfsMode};
 use pop_dag::Cid;
@@ -16,9 +15,9 @@ use pop_retrieval::SourceFailure;
 use pop_rpc::{CheckStatus, Finding};
 use pop_store::Store;
 use pop_task::Pool;
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
+
+use crate::tasks::Tasks;
 
 /// How long `pop doctor` waits for a lookup.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -56,12 +55,12 @@ pub(crate) fn open(
 
 impl DhtServices {
     /// Starts the tasks that find servers and announce content.
-    pub(crate) fn start(&self, pool: &Pool, stop: &CancellationToken, tasks: &mut JoinSet<&'static str>) {
-        let refresh = self.client.clone().run(pool.clone(), stop.clone()).map(|()| "ipfs dht");
-        tasks.spawn(refresh.instrument(tracing::info_span!("ipfs dht")).boxed());
+    pub(crate) fn start(&self, pool: &Pool, tasks: &mut Tasks) {
+        let refresh = self.client.clone().run(pool.clone(), tasks.workers.clone());
+        tasks.spawn("ipfs dht", refresh.instrument(tracing::info_span!("ipfs dht")));
         if let Some(announcer) = self.announcer.clone() {
-            let announce = announcer.run(stop.clone()).map(|()| "announcer");
-            tasks.spawn(announce.instrument(tracing::info_span!("announcer")).boxed());
+            let announce = announcer.run(tasks.workers.clone());
+            tasks.spawn("announcer", announce.instrument(tracing::info_span!("announcer")));
         }
     }
 

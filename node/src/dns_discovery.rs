@@ -10,7 +10,6 @@ use std::time::Duration;
 use futures::StreamExt;
 use multiaddr::Protocol;
 use pop_net::{DialError, Multiaddr, NetHandle, PeerId};
-use tokio_util::sync::CancellationToken;
 
 /// The interval between two lookups, and the maximum delay after an error.
 const INTERVAL: Duration = Duration::from_secs(30);
@@ -69,29 +68,21 @@ pub(crate) fn split_bootstrap(list: &[Multiaddr]) -> (Vec<ServiceAddress>, Vec<M
     (services, others)
 }
 
-/// Keeps this node connected to all nodes behind a DNS name, until `stop` is cancelled.
-pub(crate) async fn run_discovery(
-    service: ServiceAddress,
-    net: NetHandle,
-    stop: CancellationToken,
-) -> &'static str {
+/// Keeps this node connected to all nodes behind a DNS name. Never returns.
+pub(crate) async fn run_discovery(service: ServiceAddress, net: NetHandle) {
     let mut nodes = ServiceNodes::new(service, net.local_peer_id());
-    let connect = async {
-        loop {
-            match look_up(&nodes.service.name).await {
-                Ok(found) => connect_all(&mut nodes, found, &net).await,
-                Err(error) => {
-                    if nodes.failures == 0 {
-                        tracing::warn!(name = nodes.service.name, %error, "cannot resolve a bootstrap name");
-                    }
-                    nodes.on_round_finished(false);
+    loop {
+        match look_up(&nodes.service.name).await {
+            Ok(found) => connect_all(&mut nodes, found, &net).await,
+            Err(error) => {
+                if nodes.failures == 0 {
+                    tracing::warn!(name = nodes.service.name, %error, "cannot resolve a bootstrap name");
                 }
+                nodes.on_round_finished(false);
             }
-            tokio::time::sleep(nodes.next_lookup_delay(rand::random())).await;
         }
-    };
-    stop.run_until_cancelled(connect).await;
-    "DNS discovery"
+        tokio::time::sleep(nodes.next_lookup_delay(rand::random())).await;
+    }
 }
 
 /// Resolves a name with the system's resolver.
@@ -186,6 +177,7 @@ mod tests {
     use super::*;
     use pop_net::{Keypair, NetConfig, NetEvent};
     use tokio::sync::mpsc;
+    use tokio_util::sync::CancellationToken;
 
     fn address(text: &str) -> Multiaddr {
         text.parse().unwrap()

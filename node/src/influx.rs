@@ -3,17 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use futures::FutureExt;
 use pop_gateway::admin::Sample;
 use pop_influx::{FieldValue, Point, Settings, Writer};
 use pop_net::PeerId;
 use pop_rpc::GetResult;
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
-/// Starts the task that sends metrics to InfluxDB, if the environment names a server. It runs until `stop` is
-/// cancelled. Returns a handle for queueing metrics.
-pub(crate) fn start(stop: &CancellationToken, tasks: &mut JoinSet<&'static str>) -> Option<Writer> {
+use crate::tasks::Tasks;
+
+/// Starts the task that sends metrics to InfluxDB, if the environment names a server. Returns a handle for
+/// queueing metrics.
+pub(crate) fn start(tasks: &mut Tasks) -> Option<Writer> {
     let settings = match Settings::read(|name| std::env::var(name).ok()) {
         Ok(settings) => settings?,
         Err(error) => {
@@ -30,8 +29,8 @@ pub(crate) fn start(stop: &CancellationToken, tasks: &mut JoinSet<&'static str>)
         }
     };
     tracing::info!(host, "metrics are sent to InfluxDB");
-    let stop = stop.clone();
-    tasks.spawn(async move { sender.run(stop.cancelled_owned()).await }.map(|()| "influx").boxed());
+    let stop = tasks.workers.clone();
+    tasks.spawn("influx", async move { sender.run(stop.cancelled_owned()).await });
     Some(writer)
 }
 

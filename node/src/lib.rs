@@ -24,6 +24,7 @@ mod publish;
 mod resources;
 mod settings_check;
 pub mod signals;
+mod tasks;
 mod ticket_reach;
 mod traffic;
 mod web;

@@ -8,7 +8,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use futures::FutureExt;
 use pop_backing_store::RequestCounts;
 use pop_gateway::ServeError;
 use pop_gateway::admin::{AdminServer, NodeStatus, Sample};
@@ -18,11 +17,11 @@ use pop_rpc::BackingStoreStatus;
 use pop_store::StoreStats;
 use pop_units::{AttoFil, ByteCount, ByteRate, ChainEpoch};
 use pop_wallet::{Obstacle, Wallet, WalletError};
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::node::NodeState;
+use crate::tasks::Tasks;
 use crate::traffic::Traffic;
 use crate::web::Gateway;
 use crate::{influx, resources};
@@ -61,29 +60,26 @@ struct ChainProgress {
 }
 
 /// Starts to collect metrics, if the admin listener or InfluxDB needs them, and returns the address of that listener.
-/// It accepts requests until `stop` is cancelled, and reports the node as not ready once `stopping` is cancelled.
+/// It accepts requests until the workers stop, and reports the node as not ready once the shutdown begins.
 ///
 /// # Errors
 /// The address cannot be bound.
 pub(crate) async fn start_admin(
     node: &NodeState,
     gateway: Option<&Gateway>,
-    stopping: CancellationToken,
-    stop: CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
+    tasks: &mut Tasks,
 ) -> Result<Option<SocketAddr>, ServeError> {
     let retrievals = gateway.map(|gateway| Arc::clone(&gateway.retrievals));
-    let monitor = Arc::new(NodeMonitor::new(node.clone(), retrievals, stopping, Instant::now()));
+    let monitor = Arc::new(NodeMonitor::new(node.clone(), retrievals, tasks.calls.clone(), Instant::now()));
     if node.config.admin_listen.is_some() || node.influx.is_some() {
-        let (monitor, stop) = (Arc::clone(&monitor), stop.clone());
-        let collect = stop.run_until_cancelled_owned(async move { monitor.run().await });
-        tasks.spawn(collect.map(|_| "metrics").boxed());
+        let monitor = Arc::clone(&monitor);
+        tasks.spawn_endless("metrics", async move { monitor.run().await });
     }
     let Some(address) = node.config.admin_listen else { return Ok(None) };
     let admin = AdminServer::bind(address, monitor, gateway.map(|gateway| gateway.figures.clone())).await?;
     let bound = admin.address().map_err(|source| ServeError::Listen { address, source })?;
-    let serve = admin.run(stop).map(|()| "admin listener");
-    tasks.spawn(serve.instrument(tracing::info_span!("admin")).boxed());
+    let serve = admin.run(tasks.workers.clone());
+    tasks.spawn("admin listener", serve.instrument(tracing::info_span!("admin")));
     Ok(Some(bound))
 }
 

@@ -18,9 +18,9 @@ use pop_store::Store;
 use pop_task::{Pool, error_chain};
 use pop_upstream::{BaseUrl, Upstreams};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
+
+use crate::tasks::Tasks;
 
 /// The timeout of a request to an index.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -137,10 +137,9 @@ pub(crate) fn open(
 pub(crate) fn start(
     names: Arc<NodeNames>,
     mut sites: watch::Receiver<BTreeMap<String, Cid>>,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
+    tasks: &mut Tasks,
 ) {
-    let stop = stop.clone();
+    let stop = tasks.workers.clone();
     let task = async move {
         let NodeNames { resolver, publisher } = &*names;
         let follow = async {
@@ -154,7 +153,6 @@ pub(crate) fn start(
         };
         stop.run_until_cancelled(futures::future::join(publisher.renew_forever(), follow)).await;
         resolver.close().await;
-        "names"
     };
-    tasks.spawn(task.instrument(tracing::info_span!("names")).boxed());
+    tasks.spawn("names", task.instrument(tracing::info_span!("names")));
 }

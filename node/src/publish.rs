@@ -7,7 +7,6 @@ use pop_net::{Keypair, Multiaddr, dialable_addresses};
 use pop_task::error_chain;
 use pop_trade::PublicationSchedule;
 use pop_upstream::{Announcement, BaseUrl, POP_TRANSFER, SignedAnnouncement};
-use tokio_util::sync::CancellationToken;
 
 use crate::node::NodeState;
 
@@ -20,23 +19,19 @@ const RETRY: Duration = Duration::from_secs(600);
 /// The timeout of a request.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Publishes the pinned roots to the configured HTTP indexes until `stop` is cancelled.
-pub(crate) async fn publish_roots(node: NodeState, key: Keypair, stop: CancellationToken) -> &'static str {
+/// Publishes the pinned roots to the configured HTTP indexes. Never returns.
+pub(crate) async fn publish_roots(node: NodeState, key: Keypair) {
     let indexes = node.config.index_publish.clone();
     let mut schedules: Vec<_> =
         indexes.into_iter().map(|index| (index, PublicationSchedule::default())).collect();
     let mut interval = tokio::time::interval(CHECK_INTERVAL);
-    let publish = async {
-        loop {
-            interval.tick().await;
-            let Some(roots) = pinned_roots(&node).await else { continue };
-            for (index, schedule) in &mut schedules {
-                publish_due(&node, &key, index, schedule, &roots).await;
-            }
+    loop {
+        interval.tick().await;
+        let Some(roots) = pinned_roots(&node).await else { continue };
+        for (index, schedule) in &mut schedules {
+            publish_due(&node, &key, index, schedule, &roots).await;
         }
-    };
-    let _: Option<()> = stop.run_until_cancelled(publish).await;
-    "publisher"
+    }
 }
 
 /// Returns the complete roots that the operator has added, or `None` if the store cannot be read.

@@ -18,14 +18,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
 use multiaddr::Protocol;
 use pop_config::Config;
 use pop_gateway::{Content, GatewayMetrics, GatewayServer, ServeError};
 use pop_links::TlsConfig;
 use pop_net::Multiaddr;
 use pop_retrieval::shared::RetrievalManager;
-use tokio::task::{AbortHandle, JoinSet};
+use tokio::task::AbortHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::Instrument;
 
@@ -35,6 +34,7 @@ use self::uploads::UploadService;
 use crate::gateway_urls;
 use crate::gateway_urls::{GatewayUrls, ListenerAddresses};
 use crate::node::NodeState;
+use crate::tasks::Tasks;
 
 /// Minimum time for running requests to finish during a shutdown, so that short requests are never interrupted.
 const MIN_DRAIN: Duration = Duration::from_secs(1);
@@ -66,16 +66,15 @@ pub(crate) struct Gateway {
 }
 
 impl Gateway {
-    /// Starts the HTTP gateway if the configuration has a listener for it. It accepts requests until `stop` is
-    /// cancelled.
+    /// Starts the HTTP gateway if the configuration has a listener for it. It accepts requests until the
+    /// shutdown begins.
     ///
     /// # Errors
     /// A listener cannot be bound, or a file named in the configuration cannot be used.
     pub(crate) async fn start(
         node: &NodeState,
         repo: &Path,
-        stop: CancellationToken,
-        tasks: &mut JoinSet<&'static str>,
+        tasks: &mut Tasks,
     ) -> Result<Option<Self>, ServeError> {
         let Some(mut settings) = settings::gateway_settings(&node.config, repo) else { return Ok(None) };
         settings.limits.shaper = node.traffic.shaper().clone();
@@ -104,8 +103,8 @@ impl Gateway {
         let (ended, uploads) = (CancellationToken::new(), node_content.uploads.clone());
         let (retrievals, figures) = (Arc::clone(&node_content.retrievals), bound.metrics());
         node.recorder.set_gateway(figures.clone());
-        let run = run(bound, node_content, stop, ended.clone().drop_guard());
-        let task = tasks.spawn(run.instrument(tracing::info_span!("gateway")).boxed());
+        let run = run(bound, node_content, tasks.calls.clone(), ended.clone().drop_guard());
+        let task = tasks.spawn("gateway", run.instrument(tracing::info_span!("gateway")));
         Ok(Some(Self { urls, ended, task, uploads, retrievals, figures, tls }))
     }
 
@@ -120,7 +119,7 @@ impl Gateway {
     }
 
     /// Waits until all responses and uploads have ended. Responses that take longer than `limit` are reset. The caller
-    /// must first cancel the `stop` token of [`Gateway::start`].
+    /// must first cancel [`Tasks::calls`].
     pub(crate) async fn wait_until_finished(&self, limit: Duration) {
         let limit = limit.max(MIN_DRAIN).saturating_add(MAX_CLOSE);
         if tokio::time::timeout(limit, self.ended.cancelled()).await.is_err() {
@@ -133,12 +132,7 @@ impl Gateway {
 
 /// Runs the HTTP gateway, and writes usage statistics until `stop` is cancelled and the last response has ended.
 /// Dropping `_ended` notifies [`Gateway::wait_until_finished`].
-async fn run(
-    bound: GatewayServer,
-    content: Arc<NodeContent>,
-    stop: CancellationToken,
-    _ended: DropGuard,
-) -> &'static str {
+async fn run(bound: GatewayServer, content: Arc<NodeContent>, stop: CancellationToken, _ended: DropGuard) {
     let served = CancellationToken::new();
     let node = content.node().clone();
     let usage = content.usage.run(node.store.clone(), node.pool.clone(), served.clone());
@@ -153,7 +147,6 @@ async fn run(
         served.cancel();
     };
     tokio::join!(serving, usage);
-    "gateway"
 }
 
 /// Returns the multiaddrs of this node, each with its peer ID at the end.

@@ -8,22 +8,20 @@ use pop_api_error::{ApiError, Result};
 use pop_gateway::admin::Sample;
 use pop_gateway::hosts::{HostError, PurgeScope};
 use pop_rpc::{CheckStatus, ErrorCode, Finding, PurgeTarget, ZoneEntry, ZonePurge, ZonePurgeParams};
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
 use crate::node::NodeState;
+use crate::tasks::Tasks;
 
 /// Activates the configured zones, and starts their tasks. One of them ends only when the zones are closed.
-pub(crate) fn start(node: &NodeState, stop: &CancellationToken, tasks: &mut JoinSet<&'static str>) {
+pub(crate) fn start(node: &NodeState, tasks: &mut Tasks) {
     node.zones.configure(&node.config, node.traffic.shaper().clone(), crate::resources::file_limit());
-    removed::start(node, stop, tasks);
+    removed::start(node, tasks);
     if let Some(links) = &node.members {
         members::connect(&node.zones, links);
     }
     let zones = node.zones.clone();
-    tasks.spawn(async move { zones.run().await }.map(|()| "zones").boxed());
-    let names = stop.clone().run_until_cancelled_owned(follow_host_names(node.clone()));
-    tasks.spawn(names.map(|_| "host names").boxed());
+    tasks.spawn("zones", async move { zones.run().await });
+    tasks.spawn_endless("host names", follow_host_names(node.clone()));
 }
 
 /// Keeps the set of the host names of all sites and zones up to date.

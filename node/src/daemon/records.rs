@@ -3,15 +3,13 @@
 
 use std::time::Duration;
 
-use futures::FutureExt;
 use pop_config::Config;
 use pop_records::{BACKING_STORE, RecordError, Records};
 use pop_zones::Zones;
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
 use super::DaemonError;
 use crate::node::NodeState;
+use crate::tasks::Tasks;
 
 /// How often the node tries again to store records that are only in memory.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(2);
@@ -32,22 +30,20 @@ pub(super) async fn open(
 }
 
 /// Starts the tasks that the node needs.
-pub(super) fn start(node: &NodeState, stop: &CancellationToken, tasks: &mut JoinSet<&'static str>) {
-    let (records, stopping) = (node.records.clone(), stop.clone());
+pub(super) fn start(node: &NodeState, tasks: &mut Tasks) {
+    let (records, stopping) = (node.records.clone(), tasks.workers.clone());
     let flush = async move {
         while !stopping.is_cancelled() {
             stopping.run_until_cancelled(tokio::time::sleep(FLUSH_INTERVAL)).await;
             records.flush().await;
         }
-        "records"
     };
-    tasks.spawn(flush.boxed());
+    tasks.spawn("records", flush);
     if let Some(members) = node.members.clone() {
-        tasks.spawn(members.run().map(|()| "members").boxed());
+        tasks.spawn("members", members.run());
     }
     if let Some(backed) = node.backed.clone().filter(|backed| !backed.is_read_only()) {
         node.records.on_connected(BACKING_STORE);
-        let copy = stop.clone().run_until_cancelled_owned(backed.copy_records(node.records.clone()));
-        tasks.spawn(copy.map(|_| "copy of the records").boxed());
+        tasks.spawn_endless("copy of the records", backed.copy_records(node.records.clone()));
     }
 }

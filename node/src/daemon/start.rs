@@ -14,7 +14,7 @@ use pop_interledger::Interledger;
 use pop_keys::SecretKey;
 use pop_money as money;
 use pop_money::price::CurrentPrice;
-use pop_money::{Endpoint, Money, PaymentSetupError};
+use pop_money::{Money, PaymentSetupError};
 use pop_net::{IpfsConfig, Keypair, Limits, NetConfig, NetEvent, NetHandle, PeerId};
 use pop_records::Records;
 use pop_rpc_server as rpc_server;
@@ -26,14 +26,14 @@ use pop_trade::{InboundProtocol, MemberLinks, StreamLimits, Trade};
 use pop_units::ByteCount;
 use pop_wire::INTERLEDGER;
 use pop_zones::Zones;
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::{Blueprint, CHAIN_FOUND, DaemonError, check, listen};
+use super::{Blueprint, DaemonError, check, listen};
 use crate::dns_discovery;
 use crate::node::NodeState;
 use crate::publish;
+use crate::tasks::Tasks;
 use crate::traffic::Traffic;
 use crate::web::{Gateway, MemberServices};
 
@@ -70,32 +70,32 @@ pub(super) async fn start_servers(
     node: &NodeState,
     repo: &Repo,
     blueprint: &Blueprint,
-    calls: &CancellationToken,
-    workers: &CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
+    tasks: &mut Tasks,
 ) -> Result<Servers, DaemonError> {
     let config = &node.config;
     crate::ipfs::add_indexes(node);
-    let gateway = Gateway::start(node, repo.path(), calls.clone(), tasks).await?;
+    let gateway = Gateway::start(node, repo.path(), tasks).await?;
     if let Some(gateway) = &gateway {
         // Cannot fail, because a node has only one gateway.
         let _ = node.gateway.set(gateway.urls().clone());
     }
     let cluster = MemberServices::start(node, gateway.as_ref());
-    let admin =
-        crate::monitor::start_admin(node, gateway.as_ref(), calls.clone(), workers.clone(), tasks).await?;
+    let admin = crate::monitor::start_admin(node, gateway.as_ref(), tasks).await?;
     let (interledger, settlement) = match node.trade.interledger() {
         Some(interledger) => {
             let tls = gateway.as_ref().and_then(Gateway::shared_tls);
-            let links = interledger.listen(config, tls, workers, tasks).await?;
-            (links, interledger.listen_for_engines(config, workers).await?)
+            let links = interledger.listen(config, tls, &tasks.workers, &mut tasks.running).await?;
+            (links, interledger.listen_for_engines(config, &tasks.workers).await?)
         }
         None => (None, None),
     };
-    tasks.spawn(node.dashboard.run(node.clone(), calls.clone()).map(|()| "dashboard").boxed());
+    tasks.spawn("dashboard", node.dashboard.run(node.clone(), tasks.calls.clone()));
     // Last, so that the other servers are already running for its clients.
-    let serving =
-        if blueprint.has_control_api { Some(start_control_api(node, repo, calls).await?) } else { None };
+    let serving = if blueprint.has_control_api {
+        Some(start_control_api(node, repo, &tasks.calls).await?)
+    } else {
+        None
+    };
     Ok(Servers { serving, gateway, cluster, admin, interledger, settlement })
 }
 
@@ -149,24 +149,19 @@ pub(super) fn store_options(config: &Config) -> Options {
 
 /// Starts the tasks that publish the pinned roots to HTTP indexes, and upload them to the backing store, if these are
 /// configured, and those that share the records.
-pub(super) fn start_publishers(
-    node: &NodeState,
-    key: Keypair,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
-) {
-    super::records::start(node, stop, tasks);
-    crate::names::start(Arc::clone(&node.names), node.sites.roots(), stop, tasks);
+pub(super) fn start_publishers(node: &NodeState, key: Keypair, tasks: &mut Tasks) {
+    super::records::start(node, tasks);
+    crate::names::start(Arc::clone(&node.names), node.sites.roots(), tasks);
     if let Some(dht) = &node.dht {
-        dht.start(&node.pool, stop, tasks);
+        dht.start(&node.pool, tasks);
     }
     if !node.config.index_publish.is_empty() {
-        let publisher = publish::publish_roots(node.clone(), key, stop.clone());
-        tasks.spawn(publisher.instrument(tracing::info_span!("publisher")).boxed());
+        let publisher = publish::publish_roots(node.clone(), key);
+        tasks.spawn_endless("publisher", publisher.instrument(tracing::info_span!("publisher")));
     }
     if let Some(backed) = node.backed.clone() {
-        let sync = backed.run(node.private.clone(), node.retriever.clone(), stop.clone());
-        tasks.spawn(sync.instrument(tracing::info_span!("backing store")).boxed());
+        let sync = backed.run(node.private.clone(), node.retriever.clone(), tasks.workers.clone());
+        tasks.spawn("backing store", sync.map(drop).instrument(tracing::info_span!("backing store")));
     }
 }
 
@@ -220,37 +215,24 @@ pub(super) async fn open_stores(
     Ok((store, private))
 }
 
-/// Serves the embedded ledger to the operator's other nodes, if configured. Returns its URL. If the chain does not answer yet,
-/// starts the task that waits for it.
-pub(super) fn serve_chain(
-    money: &mut Money,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
-) -> Result<Option<String>, DaemonError> {
-    if let Some(endpoint) = money.unknown_chain.clone() {
-        tasks.spawn(wait_for_chain(endpoint, stop.clone()).boxed());
-    }
+/// Serves the embedded ledger to the operator's other nodes, if configured. Returns its URL.
+pub(super) fn serve_chain(money: &mut Money, tasks: &mut Tasks) -> Result<Option<String>, DaemonError> {
     let Some(served) = money.ledger_server.take() else { return Ok(None) };
     let address = served.address()?;
-    let stop = stop.clone();
+    let stop = tasks.workers.clone();
     let task = async move {
         if let Err(error) = pop_chain::serve(served.listener, served.router, stop).await {
             tracing::error!(%error, "the server of the chain failed");
         }
-        "chain server"
     };
-    tasks.spawn(task.instrument(tracing::info_span!("chain")).boxed());
+    tasks.spawn("chain server", task.instrument(tracing::info_span!("chain")));
     Ok(Some(money::ledger_url(address)))
 }
 
 /// Starts the task that updates the exchange rate, and returns a handle for the current price of this node.
-pub(super) fn start_price(
-    config: &Config,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
-) -> CurrentPrice {
+pub(super) fn start_price(config: &Config, tasks: &mut Tasks) -> CurrentPrice {
     let price = CurrentPrice::new(config);
-    tasks.spawn(price.clone().follow(stop.clone()).map(|()| "exchange rate").boxed());
+    tasks.spawn("exchange rate", price.clone().follow(tasks.workers.clone()));
     price
 }
 
@@ -259,12 +241,11 @@ pub(super) fn start_traffic(
     settings: tokio::sync::watch::Receiver<Config>,
     store: &Store,
     pool: &Pool,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
+    tasks: &mut Tasks,
 ) -> Result<Traffic, DaemonError> {
     let traffic = Traffic::open(settings, &store.state(), unix_seconds()).map_err(DaemonError::Traffic)?;
-    let run = traffic.clone().run(store.state(), pool.clone(), stop.clone()).map(|()| "traffic");
-    tasks.spawn(run.instrument(tracing::info_span!("traffic")).boxed());
+    let run = traffic.clone().run(store.state(), pool.clone(), tasks.workers.clone());
+    tasks.spawn("traffic", run.instrument(tracing::info_span!("traffic")));
     Ok(traffic)
 }
 
@@ -274,8 +255,7 @@ pub(super) fn start_net(
     base: NetConfig,
     config: &Config,
     traffic: &Traffic,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
+    tasks: &mut Tasks,
 ) -> Result<(NetHandle, tokio::sync::mpsc::Receiver<NetEvent>), DaemonError> {
     let (services, bootstrap) = dns_discovery::split_bootstrap(&config.bootstrap);
     let established = u32::try_from(config.max_connections.get()).unwrap_or(u32::MAX);
@@ -301,18 +281,16 @@ pub(super) fn start_net(
         ..base
     };
     let (net, events, driver) = match config.ipfs {
-        IpfsMode::Off => pop_net::start(settings, stop.clone())?,
-        IpfsMode::Fetch | IpfsMode::Share => {
-            pop_net::start_with_ipfs(settings, IpfsConfig::new(config.ipfs_bootstrap.clone()), stop.clone())?
-        }
+        IpfsMode::Off => pop_net::start(settings, tasks.network.clone())?,
+        IpfsMode::Fetch | IpfsMode::Share => pop_net::start_with_ipfs(
+            settings,
+            IpfsConfig::new(config.ipfs_bootstrap.clone()),
+            tasks.network.clone(),
+        )?,
     };
-    let task = async move {
-        driver.await;
-        "net"
-    };
-    tasks.spawn(task.instrument(tracing::info_span!("net")).boxed());
+    tasks.spawn("net", driver.instrument(tracing::info_span!("net")));
     for service in services {
-        tasks.spawn(dns_discovery::run_discovery(service, net.clone(), stop.clone()).boxed());
+        tasks.spawn_endless("DNS discovery", dns_discovery::run_discovery(service, net.clone()));
     }
     Ok((net, events))
 }
@@ -349,8 +327,7 @@ pub(super) async fn start_interledger(
     store: &Store,
     money: &Money,
     config: &Config,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
+    tasks: &mut Tasks,
 ) -> Result<Option<Interledger>, DaemonError> {
     if money.unknown_chain.is_some() {
         return Ok(None);
@@ -372,8 +349,8 @@ pub(super) async fn start_interledger(
         }
         opened => opened?,
     };
-    let run = interledger.clone().run(stop.clone()).map(|()| "interledger");
-    tasks.spawn(run.instrument(tracing::info_span!("interledger")).boxed());
+    let run = interledger.clone().run(tasks.workers.clone());
+    tasks.spawn("interledger", run.instrument(tracing::info_span!("interledger")));
     Ok(Some(interledger))
 }
 
@@ -386,10 +363,10 @@ fn is_disk_full(error: &(dyn std::error::Error + 'static)) -> bool {
 }
 
 /// Starts the task that settles debts with other nodes, within the spending limit of the deals.
-fn start_settlement(trade: &Trade, stop: &CancellationToken, tasks: &mut JoinSet<&'static str>) {
+fn start_settlement(trade: &Trade, tasks: &mut Tasks) {
     if let Some(interledger) = trade.interledger() {
-        let run = interledger.clone().run_settlement(Some(trade.settlement_budget()), stop.clone());
-        tasks.spawn(run.map(|()| "settlement").instrument(tracing::info_span!("settlement")).boxed());
+        let run = interledger.clone().run_settlement(Some(trade.settlement_budget()), tasks.workers.clone());
+        tasks.spawn("settlement", run.instrument(tracing::info_span!("settlement")));
     }
 }
 
@@ -399,12 +376,11 @@ pub(super) async fn start_trade(
     config: &Config,
     events: tokio::sync::mpsc::Receiver<NetEvent>,
     ipfs: Option<&pop_bitswap::Bitswap>,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
+    tasks: &mut Tasks,
 ) -> Result<(Trade, Records, Zones, Option<MemberLinks>), DaemonError> {
     let members = load_members(config, parts.net.local_peer_id())?;
     let (records, zones) = super::records::open(&parts, config, !members.is_empty()).await?;
-    let trade = Trade::new(parts, members, config, stop.clone())
+    let trade = Trade::new(parts, members, config, tasks.workers.clone())
         .map_err(|error| PaymentSetupError::Wallet(Box::new(error)))?;
     let mut router = trade.router();
     let links = trade.link_members(&records, &mut router);
@@ -421,51 +397,33 @@ pub(super) async fn start_trade(
     if let Some(ipfs) = ipfs {
         crate::ipfs::route(&mut router, ipfs);
     }
-    let task = trade.run(router, events).map(|()| "trade");
-    tasks.spawn(task.instrument(tracing::info_span!("trade")).boxed());
-    start_settlement(&trade, stop, tasks);
+    let task = trade.run(router, events);
+    tasks.spawn("trade", task.instrument(tracing::info_span!("trade")));
+    start_settlement(&trade, tasks);
     Ok((trade, records, zones, links))
 }
 
 /// Starts the tasks that collect earned money from payment channels, keep sites and zones stored, and remove files
 /// left behind by killed commands.
-pub(super) fn start_maintenance(
-    repo: &Repo,
-    node: &NodeState,
-    stop: &CancellationToken,
-    tasks: &mut JoinSet<&'static str>,
-) {
-    let checks = node.wallet.clone().run_collection_checks(node.price.clone(), stop.clone());
-    tasks.spawn(checks.map(|()| "collection check").boxed());
-    let collector = node.wallet.clone().run_collector(stop.clone()).map(|()| "collector");
-    tasks.spawn(collector.instrument(tracing::info_span!("collector")).boxed());
-    tasks.spawn(node.sites.clone().run(stop.clone()).map(|()| "sites").boxed());
-    tasks.spawn(node.recorder.clone().run(stop.clone()).map(|()| "history").boxed());
-    crate::zones::start(node, stop, tasks);
-    crate::damage::start(node, stop, tasks);
-    tasks.spawn(sweep_tmp(repo.clone(), stop.clone()).boxed());
+pub(super) fn start_maintenance(repo: &Repo, node: &NodeState, tasks: &mut Tasks) {
+    let checks = node.wallet.clone().run_collection_checks(node.price.clone(), tasks.workers.clone());
+    tasks.spawn("collection check", checks);
+    let collector = node.wallet.clone().run_collector(tasks.workers.clone());
+    tasks.spawn("collector", collector.instrument(tracing::info_span!("collector")));
+    tasks.spawn("sites", node.sites.clone().run(tasks.workers.clone()));
+    tasks.spawn("history", node.recorder.clone().run(tasks.workers.clone()));
+    crate::zones::start(node, tasks);
+    crate::damage::start(node, tasks);
+    tasks.spawn_endless("sweeper", sweep_tmp(repo.clone()));
 }
 
-/// Removes the temporary files of killed commands, at a fixed interval.
-async fn sweep_tmp(repo: Repo, stop: CancellationToken) -> &'static str {
+/// Removes the temporary files of killed commands, at a fixed interval. Never returns.
+async fn sweep_tmp(repo: Repo) {
     loop {
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => return "sweeper",
-            () = tokio::time::sleep(SWEEP_INTERVAL) => {}
-        }
+        tokio::time::sleep(SWEEP_INTERVAL).await;
         let repo = repo.clone();
         // If this panics, the next iteration tries again.
         let _ = tokio::task::spawn_blocking(move || repo.remove_stale_tmp()).await;
-    }
-}
-
-/// Waits until the node of the remote chain responds for the first time, so that the daemon can restart with it.
-async fn wait_for_chain(endpoint: Endpoint, stop: CancellationToken) -> &'static str {
-    tokio::select! {
-        biased;
-        () = stop.cancelled() => "chain",
-        () = endpoint.wait_until_available() => CHAIN_FOUND,
     }
 }
 

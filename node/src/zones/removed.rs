@@ -2,15 +2,13 @@
 
 use std::fs;
 
-use futures::FutureExt;
 use pop_config::repo::Repo;
-use tokio::task::JoinSet;
-use tokio_util::sync::CancellationToken;
 
 use crate::node::NodeState;
+use crate::tasks::Tasks;
 
 /// Activates the configured zones, and starts the task that purges the removed ones on all members.
-pub(super) fn start(node: &NodeState, stop: &CancellationToken, tasks: &mut JoinSet<&'static str>) {
+pub(super) fn start(node: &NodeState, tasks: &mut Tasks) {
     let (folder, zones) = (Repo::removed_zones(&node.repo), node.zones.clone());
     let files = fs::read_dir(&folder).into_iter().flatten().flatten();
     let names: Vec<String> = files.filter_map(|file| file.file_name().into_string().ok()).collect();
@@ -31,5 +29,5 @@ pub(super) fn start(node: &NodeState, stop: &CancellationToken, tasks: &mut Join
         let _ = fs::remove_dir(folder);
         std::future::pending::<()>().await;
     };
-    tasks.spawn(stop.clone().run_until_cancelled_owned(purge).map(|_| "removed zones").boxed());
+    tasks.spawn_endless("removed zones", purge);
 }

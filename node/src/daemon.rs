@@ -39,12 +39,12 @@ use self::start::{
 
 pub use crate::daemon_error::DaemonError;
 pub use crate::gateway_urls::GatewayUrls;
-use crate::influx;
 use crate::node::{NodeParts, NodeState, StopRequest};
 pub use crate::resources::raise_file_limit;
 use crate::signals::{Signals, watch_signals};
 use crate::tasks::Tasks;
 use crate::web::{self, Gateway, MemberServices};
+use crate::{components, influx, ipfs, names, sites};
 
 /// How long a shutdown waits for wallet calls that wait for the chain. The next start resends their messages.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -68,7 +68,7 @@ pub fn check(repo: &Path, config: &Config) -> Result<(), DaemonError> {
     if config.regions.is_empty() {
         return Err(DaemonError::NoRegion);
     }
-    crate::names::check_settings(config)?;
+    components::all().iter().try_for_each(|component| component.check_settings(config, repo))?;
     web::check_files(config, repo)?;
     backing_store::check(config)?;
     Ok(())
@@ -273,6 +273,10 @@ impl Running {
         let (node, identity) = build_node(blueprint, &repo, config, stop, &mut tasks).await?;
         let listeners = node.net.listeners().await.map_err(|_| DaemonError::TaskEnded("net"))?;
         start_maintenance(&repo, &node, &mut tasks);
+        for component in &node.components {
+            component.start(&node, &mut tasks).await?;
+        }
+        // After the components, which must be able to answer the members once their links run.
         start_publishers(&node, identity, &mut tasks);
         let servers = start_servers(&node, &repo, blueprint, &mut tasks).await?;
         let ready = Ready::new(&node, listeners, &servers);
@@ -301,7 +305,9 @@ impl Running {
         if let Some(services) = self.cluster.take() {
             services.shutdown().await;
         }
-        self.node.zones.close().await;
+        for component in self.node.components.iter().rev() {
+            component.close(&self.node).await;
+        }
         self.tasks.workers.cancel();
         self.tasks.network.cancel();
         let ended = async {
@@ -369,17 +375,20 @@ async fn build_node(
         price: price.clone(),
         interledger: start_interledger(&net, &store, &money, &config, tasks).await?,
     };
-    let ipfs = crate::ipfs::start(&parts, &config, &tasks.workers).await?;
-    let (trade, records, zones, members) = start_trade(parts, &config, events, ipfs.as_ref(), tasks).await?;
     let upstream = UpstreamClient::new(net.local_peer_id(), &pool, traffic.shaper());
+    let ipfs = ipfs::open(&parts, &upstream, settings.subscribe(), repo.path(), &tasks.workers).await?;
+    let (ipfs, dht) = ipfs.unzip();
+    let (trade, records, zones, members) = start_trade(parts, &config, events, ipfs.as_ref(), tasks).await?;
     let backed = BackedContent::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper())?;
     let retriever = build_retriever(blueprint, &trade, &upstream, backed.as_ref(), ipfs.as_ref());
     trade.start_popular_fetches(retriever.clone(), &config);
-    let node = NodeState::new(NodeParts {
+    let parts = NodeParts {
+        components: components::all(),
         retriever,
         zones,
         host_names: watch::Sender::default(),
         ipfs,
+        dht,
         wallet: WalletHandle::new(&money),
         dashboard,
         influx: influx::start(tasks),
@@ -404,8 +413,9 @@ async fn build_node(
         tx: std::sync::Arc::default(),
         repo: repo.path().to_owned(),
         stop,
-    })?;
-    Ok((node, identity))
+    };
+    let (names, sites) = (names::open(&parts)?, sites::open(&parts));
+    Ok((NodeState::new(parts, sites, names), identity))
 }
 
 /// Returns the retriever with all sources of a node.

@@ -2,37 +2,54 @@
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use pop_dag::Cid;
 use pop_gateway::admin::Sample;
 use pop_retrieval::{ContentSource, repair};
-use pop_rpc::{CheckStatus, Finding};
+use pop_rpc::{CheckStatus, Diagnosis, Finding};
 use pop_trade::MemberLinks;
 
-use crate::node::NodeState;
+use crate::daemon_error::DaemonError;
+use crate::node::{Component, NodeState};
 use crate::tasks::Tasks;
 
 /// The number of roots that the finding names.
 const MAX_NAMED: usize = 5;
 
-/// Starts the repairs, which use only the members and the backing store: they cost nothing, and ask no strangers.
-pub(crate) fn start(node: &NodeState, tasks: &mut Tasks) {
-    let backed = node.backed.clone().map(|backed| -> Arc<dyn ContentSource> { Arc::new(backed) });
-    let sources = node.members.iter().map(MemberLinks::stored_content).chain(backed).collect();
-    tasks.spawn_endless("repairs", repair::run(node.retriever.clone(), node.private.clone(), sources));
-}
+/// The component for damaged blocks.
+pub(crate) struct DamageComponent;
 
-/// Returns the numbers of damaged blocks and of the pinned roots that lack them.
-pub(crate) async fn metrics(node: &NodeState) -> [Sample; 2] {
-    let roots = u64::try_from(damaged_roots(node).await.len()).unwrap_or(u64::MAX);
-    let blocks = repair::damage_count(&node.store, &node.private);
-    [
-        Sample::counter("pop_store_damaged_blocks_total", "Blocks that have failed their checksum", blocks),
-        Sample::gauge("pop_store_damaged_roots", "Pinned roots that lack damaged blocks", roots),
-    ]
+#[async_trait]
+impl Component for DamageComponent {
+    /// Starts the repairs, which use only the members and the backing store: they cost nothing, and ask no strangers.
+    async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
+        let backed = node.backed.clone().map(|backed| -> Arc<dyn ContentSource> { Arc::new(backed) });
+        let sources = node.members.iter().map(MemberLinks::stored_content).chain(backed).collect();
+        tasks.spawn_endless("repairs", repair::run(node.retriever.clone(), node.private.clone(), sources));
+        Ok(())
+    }
+
+    /// Returns the numbers of damaged blocks and of the pinned roots that lack them.
+    async fn metrics(&self, node: &NodeState) -> Vec<Sample> {
+        let roots = u64::try_from(damaged_roots(node).await.len()).unwrap_or(u64::MAX);
+        let blocks = repair::damage_count(&node.store, &node.private);
+        vec![
+            Sample::counter(
+                "pop_store_damaged_blocks_total",
+                "Blocks that have failed their checksum",
+                blocks,
+            ),
+            Sample::gauge("pop_store_damaged_roots", "Pinned roots that lack damaged blocks", roots),
+        ]
+    }
+
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
+        diagnosis.findings.extend(finding(node).await);
+    }
 }
 
 /// Returns a finding if blocks were damaged since the start, or if pinned roots still lack some.
-pub(crate) async fn finding(node: &NodeState) -> Option<Finding> {
+async fn finding(node: &NodeState) -> Option<Finding> {
     const CHECK_DISK: &str = "check the disk, and look for more damage with `pop gc --verify`";
     let (store, private) = (node.store.clone(), node.private.clone());
     // The task of the repairs logs a failure.

@@ -141,6 +141,9 @@ pub fn check_stopped(repo: &Path) -> Diagnosis {
     let mut diagnosis = diagnose(&facts);
     diagnosis.findings.extend(crate::certificates::check_files(&config));
     diagnosis.findings.extend(rules::check_ledger(&config));
+    for component in crate::components::all() {
+        diagnosis.findings.extend(component.diagnose_stopped(&config, repo));
+    }
     diagnosis
 }
 
@@ -191,10 +194,9 @@ pub(crate) async fn check_running(node: &NodeState) -> Diagnosis {
     diagnosis.findings.extend(rules::check_ledger(&config));
     diagnosis.findings.extend(records::check(node));
     node.backed.iter().for_each(|backed| backed.correct_finding(&mut diagnosis.findings));
-    diagnosis.findings.extend(node.sites.findings().await);
-    diagnosis.findings.extend(crate::damage::finding(node).await);
-    diagnosis.findings.extend(crate::zones::check_origins(&node.zones.stats()));
-    crate::ipfs::add_finding(node, &mut diagnosis).await;
+    for component in &node.components {
+        component.diagnose(node, &mut diagnosis).await;
+    }
     // This also lets sales continue at once when the operator has removed the obstacle.
     if node.money.chain.id().is_filecoin()
         && let Ok(obstacle) = node.wallet.check_collection().await

@@ -1,6 +1,9 @@
-//! The node's part in the IPFS network: it starts Bitswap, and shows it in metrics and in `pop doctor`.
+//! The node's part in the IPFS network as a component: Bitswap, the DHT, and their metrics and checks.
 
-use std::sync::Arc;
+mod dht;
+
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -8,6 +11,7 @@ use futures::future::join_all;
 use pop_bitswap::{Bitswap, IpfsFinder, SharedContent};
 use pop_config::{Config, IpfsMode};
 use pop_dag::Cid;
+use pop_dht::Dht;
 use pop_gateway::admin::Sample;
 use pop_gateway::{DenyList, ListError, ServeError};
 use pop_net::{BITSWAP, IpfsPeer};
@@ -19,13 +23,22 @@ use pop_trade::{InboundProtocol, Parts, Router, StreamLimits};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::dht::DhtServices;
-use crate::node::NodeState;
+use self::dht::DhtServices;
+use crate::daemon_error::DaemonError;
+use crate::node::{Component, NodeState};
+use crate::tasks::Tasks;
 
 /// The streams that wait to be handed to Bitswap, which has limits of its own.
 const NEW_STREAMS: StreamLimits = StreamLimits::new(2048, 256);
 /// How long `pop doctor` waits for a bootstrap peer.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The component for IPFS.
+#[derive(Default)]
+pub(crate) struct IpfsComponent {
+    /// Set at the start, unless IPFS is off.
+    dht: OnceLock<DhtServices>,
+}
 
 /// The configured HTTP indexes as finders of IPFS peers.
 struct Indexes {
@@ -33,12 +46,16 @@ struct Indexes {
     settings: watch::Receiver<Config>,
 }
 
-/// Starts Bitswap, unless IPFS is off.
-pub(crate) async fn start(
+/// Creates Bitswap and the client for the DHT, unless IPFS is off. The router, the retriever and the names need them before
+/// the components start.
+pub(crate) async fn open(
     parts: &Parts,
-    config: &Config,
+    upstream: &UpstreamClient,
+    settings: watch::Receiver<Config>,
+    repo: &Path,
     stop: &CancellationToken,
-) -> Result<Option<Bitswap>, ServeError> {
+) -> Result<Option<(Bitswap, Dht)>, ServeError> {
+    let config = settings.borrow().clone();
     if config.ipfs == IpfsMode::Off {
         return Ok(None);
     }
@@ -60,23 +77,16 @@ pub(crate) async fn start(
             }
         }));
     }
-    Ok(Some(Bitswap::new(&parts.net, &parts.pool, &parts.private, shared, stop)))
+    let bitswap = Bitswap::new(&parts.net, &parts.pool, &parts.private, shared, stop);
+    let dht = dht::open(&bitswap, &parts.net, repo);
+    bitswap.add_finder(Arc::new(Indexes { client: upstream.clone(), settings }));
+    Ok(Some((bitswap, dht)))
 }
 
 /// Passes the Bitswap streams of peers to `bitswap`. They are not paced, because kubo opens one for each answer.
 pub(crate) fn route(router: &mut Router, bitswap: &Bitswap) {
     let protocol = InboundProtocol::new(BITSWAP, NEW_STREAMS).unpaced();
     router.serve(protocol, bitswap, |bitswap, peer, stream| async move { bitswap.accept(peer.id, stream) });
-}
-
-/// Lets Bitswap ask the configured indexes for providers.
-pub(crate) fn add_indexes(node: &NodeState) {
-    if let Some(bitswap) = &node.ipfs {
-        bitswap.add_finder(Arc::new(Indexes {
-            client: node.upstream.clone(),
-            settings: node.settings.subscribe(),
-        }));
-    }
 }
 
 #[async_trait]
@@ -103,58 +113,68 @@ impl IpfsFinder for Indexes {
     }
 }
 
-/// Returns the metrics of the IPFS peers and of Bitswap; none if IPFS is off.
-pub(crate) async fn metrics(node: &NodeState) -> Vec<Sample> {
-    let Some(counts) = node.ipfs.as_ref().map(Bitswap::counts) else { return Vec::new() };
-    let peers = node.net.ipfs_peers().await.unwrap_or_default().len();
-    let bytes = [("up", counts.sent), ("down", counts.received)].map(|(direction, size)| {
-        Sample::counter(
-            "pop_bitswap_bytes_total",
-            "Bytes of blocks sent and received with Bitswap",
-            size.get(),
-        )
-        .with_label("direction", direction)
-    });
-    let faults = [
-        ("wrong_block", counts.wrong_blocks),
-        ("too_large", counts.too_large),
-        ("malformed", counts.malformed),
-        ("too_many_wants", counts.too_many_wants),
-    ];
-    let faults = faults.map(|(reason, count)| {
-        Sample::counter("pop_bitswap_rejected_total", "Bitswap messages that were rejected", count)
-            .with_label("reason", reason)
-    });
-    let peers =
-        Sample::gauge("pop_ipfs_peers", "Connected IPFS peers", u64::try_from(peers).unwrap_or(u64::MAX));
-    [peers]
-        .into_iter()
-        .chain(bytes)
-        .chain(faults)
-        .chain(node.dht.iter().flat_map(DhtServices::samples))
-        .collect()
-}
-
-/// Adds the checks for IPFS, unless it is off. Such a node is of use without other nodes, so their lack is only a warning.
-pub(crate) async fn add_finding(node: &NodeState, diagnosis: &mut Diagnosis) {
-    let Some(finding) = check(node).await else { return };
-    for lonely in diagnosis
-        .findings
-        .iter_mut()
-        .filter(|other| other.check == "peers" && other.status == CheckStatus::Error)
-    {
-        lonely.status = CheckStatus::Warning;
+#[async_trait]
+impl Component for IpfsComponent {
+    async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
+        if let Some(dht) = DhtServices::start(node, tasks) {
+            self.dht.get_or_init(|| dht);
+        }
+        Ok(())
     }
-    diagnosis.findings.push(finding);
-    diagnosis.findings.extend(node.dht.iter().flat_map(DhtServices::findings));
+
+    /// Returns the metrics of the IPFS peers and of Bitswap; none if IPFS is off.
+    async fn metrics(&self, node: &NodeState) -> Vec<Sample> {
+        let Some(counts) = node.ipfs.as_ref().map(Bitswap::counts) else { return Vec::new() };
+        let peers = node.net.ipfs_peers().await.unwrap_or_default().len();
+        let bytes = [("up", counts.sent), ("down", counts.received)].map(|(direction, size)| {
+            Sample::counter(
+                "pop_bitswap_bytes_total",
+                "Bytes of blocks sent and received with Bitswap",
+                size.get(),
+            )
+            .with_label("direction", direction)
+        });
+        let faults = [
+            ("wrong_block", counts.wrong_blocks),
+            ("too_large", counts.too_large),
+            ("malformed", counts.malformed),
+            ("too_many_wants", counts.too_many_wants),
+        ];
+        let faults = faults.map(|(reason, count)| {
+            Sample::counter("pop_bitswap_rejected_total", "Bitswap messages that were rejected", count)
+                .with_label("reason", reason)
+        });
+        let peers =
+            Sample::gauge("pop_ipfs_peers", "Connected IPFS peers", u64::try_from(peers).unwrap_or(u64::MAX));
+        [peers]
+            .into_iter()
+            .chain(bytes)
+            .chain(faults)
+            .chain(self.dht.get().into_iter().flat_map(DhtServices::samples))
+            .collect()
+    }
+
+    /// Adds the checks for IPFS, unless it is off. Such a node is of use without other nodes, so their lack is only a warning.
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
+        let Some(dht) = self.dht.get() else { return };
+        let finding = check(node, dht).await;
+        for lonely in diagnosis
+            .findings
+            .iter_mut()
+            .filter(|other| other.check == "peers" && other.status == CheckStatus::Error)
+        {
+            lonely.status = CheckStatus::Warning;
+        }
+        diagnosis.findings.push(finding);
+        diagnosis.findings.extend(dht.findings());
+    }
 }
 
-/// Checks whether the node can fetch from IPFS peers. Returns `None` if IPFS is off.
-async fn check(node: &NodeState) -> Option<Finding> {
-    node.ipfs.as_ref()?;
+/// Checks whether the node can fetch from IPFS peers.
+async fn check(node: &NodeState, dht: &DhtServices) -> Finding {
     let (bootstrap, is_sharing) = (node.net.ipfs_bootstrap(), node.config.ipfs == IpfsMode::Share);
     let is_reached = join_all(bootstrap.iter().map(|peer| can_reach(node, peer))).await.contains(&true);
-    let has_servers = node.dht.as_ref()?.probe().await;
+    let has_servers = dht.probe().await;
     let peers = node.net.ipfs_peers().await.unwrap_or_default().len();
     let problem = if has_servers {
         // Remembered servers replace the entry points.
@@ -170,15 +190,10 @@ async fn check(node: &NodeState) -> Option<Finding> {
         None
     };
     let work = if is_sharing { "fetches content and shares what is pinned" } else { "fetches content" };
-    Some(Finding {
-        check: "ipfs".to_owned(),
-        status: if problem.is_some() { CheckStatus::Warning } else { CheckStatus::Ok },
-        message: problem.map_or_else(
-            || format!("{work}; IPFS peers connected now: {peers}"),
-            |(message, _)| message.to_owned(),
-        ),
-        next_step: problem.map(|(_, step)| step.to_owned()),
-    })
+    match problem {
+        Some((message, step)) => dht::finding("ipfs", message.to_owned(), Some(step)),
+        None => dht::finding("ipfs", format!("{work}; IPFS peers connected now: {peers}"), None),
+    }
 }
 
 /// Returns whether a peer can be reached. A server of the DHT need not speak Bitswap.

@@ -4,12 +4,12 @@
 
 mod api;
 mod certificates;
+mod components;
 pub mod connector;
 mod connector_error;
 pub mod daemon;
 mod daemon_error;
 mod damage;
-mod dht;
 mod dns_discovery;
 pub mod doctor;
 mod embedded;
@@ -24,6 +24,7 @@ mod publish;
 mod resources;
 mod settings_check;
 pub mod signals;
+mod sites;
 mod tasks;
 mod ticket_reach;
 mod traffic;

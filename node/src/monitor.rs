@@ -49,8 +49,8 @@ struct NodeMonitor {
 struct MetricsSnapshot {
     collected_at: Instant,
     samples: Vec<Sample>,
-    /// A reason why the node is not ready that only the store can tell.
-    problem: Option<String>,
+    /// The reasons of the components why the node is not ready.
+    problems: Vec<String>,
 }
 
 /// The latest epoch of the chain, and when it was first seen.
@@ -100,7 +100,8 @@ impl NodeMonitor {
         stopping: CancellationToken,
         now: Instant,
     ) -> Self {
-        let latest = Mutex::new(MetricsSnapshot { collected_at: now, samples: Vec::new(), problem: None });
+        let latest =
+            Mutex::new(MetricsSnapshot { collected_at: now, samples: Vec::new(), problems: Vec::new() });
         let chain_progress = Mutex::new(ChainProgress { epoch: ChainEpoch::default(), since: now });
         Self { node, retrievals, stopping, latest, chain_progress }
     }
@@ -114,8 +115,11 @@ impl NodeMonitor {
                 let points = influx::metric_points(&samples, &peer_id, SystemTime::now());
                 points.iter().for_each(|point| writer.write(point));
             }
-            let problem = check_sites(&self.node).await;
-            *self.lock_latest() = MetricsSnapshot { collected_at: Instant::now(), samples, problem };
+            let mut problems = Vec::new();
+            for component in &self.node.components {
+                problems.extend(component.readiness_problem(&self.node).await);
+            }
+            *self.lock_latest() = MetricsSnapshot { collected_at: Instant::now(), samples, problems };
             tokio::time::sleep(INTERVAL).await;
         }
     }
@@ -150,11 +154,11 @@ impl NodeMonitor {
         samples.extend(node.certificates.get().into_iter().flat_map(pop_gateway::Certificates::metrics));
         samples.extend(self.network_metrics());
         samples.extend(self.cluster_metrics());
-        samples.extend(crate::ipfs::metrics(node).await);
         samples.extend(traffic_metrics(&node.traffic));
-        samples.extend(crate::zones::metrics(&node.zones.stats()));
         samples.extend(resource_metrics());
-        samples.extend(crate::damage::metrics(node).await);
+        for component in &node.components {
+            samples.extend(component.metrics(node).await);
+        }
         if let Some(backed) = &node.backed {
             samples.extend(backing_store_metrics(&backed.status(), &backed.counts()));
         }
@@ -230,7 +234,7 @@ impl NodeStatus for NodeMonitor {
             problems.push("the monthly traffic cap is reached".to_owned());
         }
         problems.extend(check_records(&self.node));
-        problems.extend(self.lock_latest().problem.clone());
+        problems.extend(self.lock_latest().problems.clone());
         problems.extend(self.check_age(MAX_AGE));
         problems
     }
@@ -251,17 +255,6 @@ fn check_records(node: &NodeState) -> Option<String> {
         return Some("the node waits for the latest deploys and purges".to_owned());
     }
     node.records.is_blank().then(|| "the node has never read its sites from the backing store".to_owned())
-}
-
-/// Returns a problem if the node lacks the current version of a site, and has no disk space to fetch it.
-async fn check_sites(node: &NodeState) -> Option<String> {
-    let is_full =
-        crate::resources::free_disk(&node.repo).is_ok_and(|free| free < crate::resources::MIN_FREE_DISK);
-    if !is_full || !node.records.is_caught_up() {
-        return None;
-    }
-    let missing = node.sites.list().await.ok()?.into_iter().find(|site| !site.stored)?;
-    Some(format!("the disk is full, and the node lacks the current version of {}", missing.site))
 }
 
 /// Returns the traffic of the node and its limits as metrics. Omits the metric of a limit that is not set.

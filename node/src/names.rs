@@ -1,6 +1,5 @@
-//! The names of a node: their routers, their settings, and the task that renews them.
+//! The IPNS names of a node as a component: their routers, their settings, and the task that renews them.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,34 +10,33 @@ use futures::{FutureExt, StreamExt};
 use pop_config::{Config, ConfigCheckError};
 use pop_content::private::PrivateContent;
 use pop_dag::Cid;
-use pop_names::{IpnsName, NameBackend, NameMap, NamePublisher, Names, RecordRouter, RouterError};
+use pop_names::{IpnsName, NameBackend, NameMap, Names, RecordRouter, RouterError};
 use pop_net::PeerId;
 use pop_retrieval::upstream::UpstreamClient;
 use pop_store::Store;
-use pop_task::{Pool, error_chain};
+use pop_task::error_chain;
 use pop_upstream::{BaseUrl, Upstreams};
 use tokio::sync::watch;
 use tracing::Instrument;
 
+use crate::daemon_error::DaemonError;
+use crate::node::{Component, NodeParts, NodeState};
 use crate::tasks::Tasks;
 
 /// The timeout of a request to an index.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The resolver and the publisher of a node.
-pub(crate) struct NodeNames {
-    pub(crate) resolver: Names,
-    pub(crate) publisher: NamePublisher,
-}
+/// The component for names. They also work without IPFS, through indexes and DNS.
+pub(crate) struct NamesComponent;
 
 /// The parts of a node that its names use.
-pub(crate) struct NameSources {
-    pub(crate) settings: watch::Receiver<Config>,
-    pub(crate) upstream: UpstreamClient,
+struct NameSources {
+    settings: watch::Receiver<Config>,
+    upstream: UpstreamClient,
     /// The public DHT, if the node uses it.
-    pub(crate) dht: Option<Arc<dyn RecordRouter>>,
-    pub(crate) store: Store,
-    pub(crate) private: PrivateContent,
+    dht: Option<Arc<dyn RecordRouter>>,
+    store: Store,
+    private: PrivateContent,
 }
 
 /// A Routing v1 server.
@@ -103,56 +101,55 @@ impl RecordRouter for IndexRouter {
     }
 }
 
-/// Checks the settings that contain names.
-///
-/// # Errors
-/// A name or a path is invalid.
-pub(crate) fn check_settings(config: &Config) -> Result<(), ConfigCheckError> {
-    let wrong = |key, why| ConfigCheckError::Wrong { key, why };
-    NameMap::parse(&config.name_map).map_err(|error| wrong("name_map", error.to_string()))?;
-    match config.gateway_dnslink.iter().find(|host| !matches!(host.parse(), Ok(IpnsName::Domain(_)))) {
-        Some(host) => {
-            Err(wrong("gateway_dnslink", format!("{host:?} is not a domain like docs.example.org")))
-        }
-        None => Ok(()),
-    }
-}
-
 /// Reads the kept names. Blocks the thread, briefly.
 ///
 /// # Errors
 /// The state cannot be read.
-pub(crate) fn open(
-    sources: NameSources,
-    repo: &Path,
-    pool: Pool,
-) -> Result<NodeNames, pop_names::ChangeError> {
+pub(crate) fn open(node: &NodeParts) -> Result<Names, pop_names::ChangeError> {
+    let sources = NameSources {
+        settings: node.settings.subscribe(),
+        upstream: node.upstream.clone(),
+        dht: node.dht.clone().map(|dht| -> Arc<dyn RecordRouter> { Arc::new(dht) }),
+        store: node.store.clone(),
+        private: node.private.clone(),
+    };
     // The start of the daemon has checked the setting.
-    let map = NameMap::parse(&sources.settings.borrow().name_map).unwrap_or_default();
-    let resolver = Names::open(sources.store.state(), &repo.join("keystore"), map, Arc::new(sources), pool)?;
-    Ok(NodeNames { publisher: NamePublisher::new(resolver.clone()), resolver })
+    let map = NameMap::parse(&node.config.name_map).unwrap_or_default();
+    Names::open(node.store.state(), &node.repo.join("keystore"), map, Arc::new(sources), node.pool.clone())
 }
 
-/// Starts the task that renews the own names, and points those of sites to each new deploy.
-pub(crate) fn start(
-    names: Arc<NodeNames>,
-    mut sites: watch::Receiver<BTreeMap<String, Cid>>,
-    tasks: &mut Tasks,
-) {
-    let stop = tasks.workers.clone();
-    let task = async move {
-        let NodeNames { resolver, publisher } = &*names;
-        let follow = async {
-            loop {
-                let roots = sites.borrow_and_update().clone();
-                publisher.follow_sites(|host| roots.get(host).copied()).await;
-                if sites.changed().await.is_err() {
-                    break;
-                }
+#[async_trait]
+impl Component for NamesComponent {
+    fn check_settings(&self, config: &Config, _: &Path) -> Result<(), DaemonError> {
+        let wrong = |key, why| ConfigCheckError::Wrong { key, why };
+        NameMap::parse(&config.name_map).map_err(|error| wrong("name_map", error.to_string()))?;
+        match config.gateway_dnslink.iter().find(|host| !matches!(host.parse(), Ok(IpnsName::Domain(_)))) {
+            Some(host) => {
+                Err(wrong("gateway_dnslink", format!("{host:?} is not a domain like docs.example.org"))
+                    .into())
             }
+            None => Ok(()),
+        }
+    }
+
+    /// Starts the task that renews the own names, and points those of sites to each new deploy.
+    async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
+        let (node, stop) = (node.clone(), tasks.workers.clone());
+        let task = async move {
+            let (publisher, mut sites) = (&node.name_publisher, node.sites.roots());
+            let follow = async {
+                loop {
+                    let roots = sites.borrow_and_update().clone();
+                    publisher.follow_sites(|host| roots.get(host).copied()).await;
+                    if sites.changed().await.is_err() {
+                        break;
+                    }
+                }
+            };
+            stop.run_until_cancelled(futures::future::join(publisher.renew_forever(), follow)).await;
+            node.names.close().await;
         };
-        stop.run_until_cancelled(futures::future::join(publisher.renew_forever(), follow)).await;
-        resolver.close().await;
-    };
-    tasks.spawn("names", task.instrument(tracing::info_span!("names")));
+        tasks.spawn("names", task.instrument(tracing::info_span!("names")));
+        Ok(())
+    }
 }

@@ -1,6 +1,8 @@
 //! The shared state of a running node.
 
-use std::path::{Component, Path, PathBuf};
+mod component;
+
+use std::path::{self, Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -11,6 +13,7 @@ use pop_history::{Books, Recorder, RecorderParts};
 use pop_money::Money;
 use pop_money::price::CurrentPrice;
 use pop_money::wallet::WalletHandle;
+use pop_names::{NamePublisher, Names};
 use pop_net::NetHandle;
 use pop_records::Records;
 use pop_retrieval::Retriever;
@@ -22,22 +25,23 @@ use pop_task::Pool;
 use pop_trade::{MemberLinks, Trade};
 use tokio::sync::{Mutex, watch};
 
+pub(crate) use self::component::Component;
 use crate::gateway_urls::GatewayUrls;
 use crate::traffic::Traffic;
 
-/// A handle to the components of the running daemon, such as its store, network and wallet. Clones share them.
+/// A handle to the parts of the running daemon, such as its store, network and wallet. Clones share them.
 #[derive(Clone)]
 pub(crate) struct NodeState {
     parts: Arc<NodeParts>,
     pub(crate) sites: Sites,
     pub(crate) recorder: Recorder,
-    /// The client for the DHT of IPFS, unless IPFS is off.
-    pub(crate) dht: Option<crate::dht::DhtServices>,
-    pub(crate) names: Arc<crate::names::NodeNames>,
+    pub(crate) names: Names,
+    pub(crate) name_publisher: NamePublisher,
 }
 
-/// The components of a [`NodeState`].
+/// The parts of a [`NodeState`].
 pub(crate) struct NodeParts {
+    pub(crate) components: Vec<Box<dyn Component>>,
     /// The settings at the start.
     pub(crate) config: Config,
     /// The settings with the changes that were applied since then.
@@ -74,6 +78,8 @@ pub(crate) struct NodeParts {
     pub(crate) retriever: Retriever,
     /// The client and the server for IPFS peers, unless IPFS is off.
     pub(crate) ipfs: Option<pop_bitswap::Bitswap>,
+    /// The client for the DHT of IPFS, unless IPFS is off.
+    pub(crate) dht: Option<pop_dht::Dht>,
     /// The backing store, if one is configured.
     pub(crate) backed: Option<BackedContent>,
     /// Serializes changes of the open transaction. The blocking operation holds the lock, not the API call, because
@@ -97,26 +103,7 @@ pub(crate) struct StopRequest {
 }
 
 impl NodeState {
-    pub(crate) fn new(parts: NodeParts) -> Result<Self, pop_names::ChangeError> {
-        let NodeParts { ipfs, net, store, pool, config, repo, .. } = &parts;
-        let dht = ipfs.as_ref().map(|bitswap| crate::dht::open(bitswap, net, store, pool, config, repo));
-        let sources = crate::names::NameSources {
-            settings: parts.settings.subscribe(),
-            upstream: parts.upstream.clone(),
-            dht: dht.as_ref().map(|dht| -> Arc<dyn pop_names::RecordRouter> { Arc::new(dht.client.clone()) }),
-            store: parts.store.clone(),
-            private: parts.private.clone(),
-        };
-        let names = Arc::new(crate::names::open(sources, &parts.repo, parts.pool.clone())?);
-        let sites = Sites::new(pop_sites::Parts {
-            store: parts.store.clone(),
-            private: parts.private.clone(),
-            pool: parts.pool.clone(),
-            records: parts.records.clone(),
-            retriever: parts.retriever.clone(),
-            members: parts.members.clone(),
-            backed: parts.backed.clone(),
-        });
+    pub(crate) fn new(parts: NodeParts, sites: Sites, names: Names) -> Self {
         let books = parts.trade.interledger().cloned().map(|interledger| Books {
             chain: parts.money.chain.id().to_string(),
             wallet: parts.money.wallet.clone(),
@@ -131,7 +118,13 @@ impl NodeState {
             books,
         };
         let recorder = Recorder::new(recorded, &parts.retriever);
-        Ok(Self { parts: Arc::new(parts), recorder, dht, names, sites })
+        Self {
+            parts: Arc::new(parts),
+            sites,
+            recorder,
+            name_publisher: NamePublisher::new(names.clone()),
+            names,
+        }
     }
 
     /// Returns the running transfers with other nodes and with IPFS peers.
@@ -146,8 +139,8 @@ impl NodeState {
     /// # Errors
     /// The path is relative and not below `tmp`.
     pub(crate) fn resolve_path(&self, path: &Path) -> Result<PathBuf> {
-        let is_in_tmp =
-            path.starts_with("tmp") && path.components().all(|part| matches!(part, Component::Normal(_)));
+        let is_in_tmp = path.starts_with("tmp")
+            && path.components().all(|part| matches!(part, path::Component::Normal(_)));
         match path.is_absolute() || is_in_tmp {
             true => Ok(self.repo.join(path)),
             false => {

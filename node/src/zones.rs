@@ -1,27 +1,58 @@
-//! The zones of a node: their start, their metrics, and purges through the control API and the gateway.
+//! The zones of a node as a component, and their purges through the control API and the gateway.
 
 mod members;
 mod removed;
 
+use async_trait::async_trait;
 use futures::FutureExt;
-use pop_api_error::{ApiError, Result};
+use pop_api_error::ApiError;
+use pop_config::SettingsChange;
 use pop_gateway::admin::Sample;
 use pop_gateway::hosts::{HostError, PurgeScope};
-use pop_rpc::{CheckStatus, ErrorCode, Finding, PurgeTarget, ZoneEntry, ZonePurge, ZonePurgeParams};
+use pop_rpc::{
+    CheckStatus, Diagnosis, ErrorCode, Finding, PurgeTarget, ZoneEntry, ZonePurge, ZonePurgeParams,
+};
 
-use crate::node::NodeState;
+use crate::daemon_error::DaemonError;
+use crate::node::{Component, NodeState};
 use crate::tasks::Tasks;
 
-/// Activates the configured zones, and starts their tasks. One of them ends only when the zones are closed.
-pub(crate) fn start(node: &NodeState, tasks: &mut Tasks) {
-    node.zones.configure(&node.config, node.traffic.shaper().clone(), crate::resources::file_limit());
-    removed::start(node, tasks);
-    if let Some(links) = &node.members {
-        members::connect(&node.zones, links);
+/// The component for zones.
+pub(crate) struct ZonesComponent;
+
+#[async_trait]
+impl Component for ZonesComponent {
+    /// Activates the configured zones, and starts their tasks. One of them ends only when the zones are closed.
+    async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
+        node.zones.configure(&node.config, node.traffic.shaper().clone(), crate::resources::file_limit());
+        removed::start(node, tasks);
+        if let Some(links) = &node.members {
+            members::connect(&node.zones, links);
+        }
+        let zones = node.zones.clone();
+        tasks.spawn("zones", async move { zones.run().await });
+        tasks.spawn_endless("host names", follow_host_names(node.clone()));
+        Ok(())
     }
-    let zones = node.zones.clone();
-    tasks.spawn("zones", async move { zones.run().await });
-    tasks.spawn_endless("host names", follow_host_names(node.clone()));
+
+    async fn reload(&self, node: &NodeState, change: &SettingsChange) {
+        node.zones.replace_zones(&change.running.zones).await;
+        if change.applied.contains(&"zones") {
+            crate::settings_check::log_hosts(node);
+        }
+    }
+
+    async fn metrics(&self, node: &NodeState) -> Vec<Sample> {
+        samples(&node.zones.stats())
+    }
+
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
+        diagnosis.findings.extend(check_origins(&node.zones.stats()));
+    }
+
+    async fn close(&self, node: &NodeState) {
+        node.zones.close().await;
+    }
 }
 
 /// Keeps the set of the host names of all sites and zones up to date.
@@ -39,7 +70,7 @@ async fn follow_host_names(node: NodeState) {
 }
 
 /// Removes responses of a zone for a call of the control API.
-pub(crate) async fn purge(node: &NodeState, params: ZonePurgeParams) -> Result<ZonePurge> {
+pub(crate) async fn purge(node: &NodeState, params: ZonePurgeParams) -> Result<ZonePurge, ApiError> {
     let scope = match params.what {
         PurgeTarget::Path(path) => PurgeScope::Path(path),
         PurgeTarget::Prefix(prefix) => PurgeScope::Prefix(prefix),
@@ -75,7 +106,7 @@ pub(crate) async fn purge_for_client(
 }
 
 /// Returns a finding of `pop doctor` for each zone whose last request to the origin got no response, or that has rejected requests.
-pub(crate) fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
+fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
     zones.iter().filter_map(|zone| {
         let (name, state) = (&zone.zone, if zone.origin_silent { "is silent" } else { "has failed" });
         let (message, next_step) = match &zone.origin_error {
@@ -94,7 +125,7 @@ pub(crate) fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding
 }
 
 /// Returns the counters of all zones.
-pub(crate) fn metrics(zones: &[ZoneEntry]) -> Vec<Sample> {
+fn samples(zones: &[ZoneEntry]) -> Vec<Sample> {
     let samples = |zone: &ZoneEntry| {
         let latency = "Time until the responses of the origin began, in total";
         [

@@ -35,7 +35,7 @@ pub(super) async fn publish(
     let label = params.key.or_else(|| site.clone()).unwrap_or_else(|| "default".to_owned());
     let ttl = params.ttl.map_or(DEFAULT_TTL, |ttl| ttl.as_duration());
     progress.report("send", 0, None);
-    let published = node.names.publisher.publish(NameOwner { label, site }, value, ttl).await;
+    let published = node.name_publisher.publish(NameOwner { label, site }, value, ttl).await;
     let (name, replies) = published.map_err(change_error)?;
     let mut published = PublishedName::default();
     published.entry = to_entry(node, name).await;
@@ -69,7 +69,7 @@ pub(super) async fn resolve(
     let mode = if params.fresh { LookupMode::Fresh } else { LookupMode::Cached };
     let path = text.parse().map_err(usage_error)?;
     progress.report("route", 0, None);
-    let found = node.names.resolver.resolve(path, mode).await.map_err(resolve_error)?;
+    let found = node.names.resolve(path, mode).await.map_err(resolve_error)?;
     let mut resolved = ResolvedName::default();
     resolved.path = ContentPath { root: PathRoot::Cid(found.root), segments: found.segments }.to_string();
     resolved.ttl_s = found.ttl.as_secs();
@@ -79,7 +79,7 @@ pub(super) async fn resolve(
 /// Returns the own names by their keys, and then the imported ones.
 pub(super) async fn list(node: &NodeState) -> Vec<NameEntry> {
     let mut entries = Vec::new();
-    for name in node.names.resolver.list() {
+    for name in node.names.list() {
         entries.push(to_entry(node, name).await);
     }
     entries.sort_by_cached_key(|entry| (entry.key.is_none(), entry.key.clone(), entry.name.clone()));
@@ -92,17 +92,17 @@ pub(super) async fn import(node: &NodeState, params: &NameImportParams) -> Resul
         ApiError::new(ErrorCode::Usage, format!("{:?} is not the name of an IPNS key", params.name))
             .with_hint("give the name that the record belongs to, like --name k51…")
     })?;
-    let name = node.names.resolver.import(key, &params.record, true).await.map_err(change_error)?;
+    let name = node.names.import(key, &params.record, true).await.map_err(change_error)?;
     Ok(to_entry(node, name).await)
 }
 
 /// Removes a name, which is given by itself or by the label of its key.
 pub(super) async fn remove(node: &NodeState, text: &str) -> Result<NameEntry> {
-    let names = node.names.resolver.list();
+    let names = node.names.list();
     let own = names.iter().find(|name| name.owner.as_ref().is_some_and(|owner| owner.label == text));
     let key = own.map(|name| name.record.key()).or_else(|| parse_key(text));
     let key = key.ok_or_else(|| change_error(ChangeError::NotKept(format!("{text:?}"))))?;
-    Ok(to_entry(node, node.names.resolver.remove(key).await.map_err(change_error)?).await)
+    Ok(to_entry(node, node.names.remove(key).await.map_err(change_error)?).await)
 }
 
 /// Parses `KEY` or `/ipns/KEY`.
@@ -123,7 +123,7 @@ async fn to_entry(node: &NodeState, KeptName { record, owner }: KeptName) -> Nam
     entry.valid_for_s = fields.expires.duration_since(SystemTime::now()).ok().map(|left| left.as_secs());
     if let Some(NameOwner { label, site }) = owner {
         (entry.key, entry.site) = (Some(label), site);
-        entry.withheld = node.names.resolver.is_withheld(&fields.value).await;
+        entry.withheld = node.names.is_withheld(&fields.value).await;
     }
     entry
 }

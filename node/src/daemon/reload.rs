@@ -1,6 +1,6 @@
 //! Applies changes of the configuration file to the running node.
 
-use pop_config::{Config, Origin};
+use pop_config::{Config, Origin, SettingsChange};
 use pop_net::PeerSettings;
 use pop_retrieval::Retriever;
 use pop_retrieval::upstream::UpstreamClient;
@@ -19,18 +19,19 @@ pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
         let (reader, before) = (node.clone(), node.settings.borrow().clone());
         let change = node.pool.run(move || read_change(&reader, &before)).await;
         let change = change.map_err(|error| Error::of(ErrorCode::Interrupted, &error))??;
-        let config = change.running;
         if !change.applied.is_empty() {
-            apply(&node, &config).await?;
+            apply(&node, &change).await?;
             tracing::info!(settings = change.applied.join(" "), "settings applied");
-        }
-        if change.applied.contains(&"zones") {
-            crate::settings_check::log_hosts(&node);
         }
         let mut result = ReloadResult::default();
         let is_fixed = |origin| matches!(origin, Origin::Flag | Origin::Environment);
         result.overridden.extend(
-            config.entries().iter().filter(|entry| is_fixed(entry.origin)).map(|entry| entry.key.to_owned()),
+            change
+                .running
+                .entries()
+                .iter()
+                .filter(|entry| is_fixed(entry.origin))
+                .map(|entry| entry.key.to_owned()),
         );
         result.applied.extend(change.applied.into_iter().map(str::to_owned));
         result.needs_restart.extend(change.needs_restart.into_iter().map(str::to_owned));
@@ -40,7 +41,7 @@ pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
 }
 
 /// Compares the configuration file with the settings `before`, and checks the result. Blocks the thread.
-fn read_change(node: &NodeState, before: &Config) -> Result<pop_config::SettingsChange, Error> {
+fn read_change(node: &NodeState, before: &Config) -> Result<SettingsChange, Error> {
     // The DNS names of several nodes have tasks of their own, and decide whether the node belongs to a cluster.
     let names = |config: &Config| split_bootstrap(&config.bootstrap).0;
     let is_live = |key: &str, next: &Config| {
@@ -60,9 +61,12 @@ fn read_change(node: &NodeState, before: &Config) -> Result<pop_config::Settings
 }
 
 /// Passes new settings to the parts of the node.
-async fn apply(node: &NodeState, config: &Config) -> Result<(), Error> {
+async fn apply(node: &NodeState, change: &SettingsChange) -> Result<(), Error> {
+    let config = &change.running;
     node.settings.send_replace(config.clone());
-    node.zones.replace_zones(&config.zones).await;
+    for component in &node.components {
+        component.reload(node, change).await;
+    }
     node.traffic.apply_settings();
     node.price.apply(config);
     node.trade.set_spending_limit(config.max_spend_per_day);

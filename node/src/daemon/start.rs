@@ -73,7 +73,6 @@ pub(super) async fn start_servers(
     tasks: &mut Tasks,
 ) -> Result<Servers, DaemonError> {
     let config = &node.config;
-    crate::ipfs::add_indexes(node);
     let gateway = Gateway::start(node, repo.path(), tasks).await?;
     if let Some(gateway) = &gateway {
         // Cannot fail, because a node has only one gateway.
@@ -151,10 +150,6 @@ pub(super) fn store_options(config: &Config) -> Options {
 /// configured, and those that share the records.
 pub(super) fn start_publishers(node: &NodeState, key: Keypair, tasks: &mut Tasks) {
     super::records::start(node, tasks);
-    crate::names::start(Arc::clone(&node.names), node.sites.roots(), tasks);
-    if let Some(dht) = &node.dht {
-        dht.start(&node.pool, tasks);
-    }
     if !node.config.index_publish.is_empty() {
         let publisher = publish::publish_roots(node.clone(), key);
         tasks.spawn_endless("publisher", publisher.instrument(tracing::info_span!("publisher")));
@@ -403,17 +398,14 @@ pub(super) async fn start_trade(
     Ok((trade, records, zones, links))
 }
 
-/// Starts the tasks that collect earned money from payment channels, keep sites and zones stored, and remove files
+/// Starts the tasks that collect earned money from payment channels, record the history, and remove files
 /// left behind by killed commands.
 pub(super) fn start_maintenance(repo: &Repo, node: &NodeState, tasks: &mut Tasks) {
     let checks = node.wallet.clone().run_collection_checks(node.price.clone(), tasks.workers.clone());
     tasks.spawn("collection check", checks);
     let collector = node.wallet.clone().run_collector(tasks.workers.clone());
     tasks.spawn("collector", collector.instrument(tracing::info_span!("collector")));
-    tasks.spawn("sites", node.sites.clone().run(tasks.workers.clone()));
     tasks.spawn("history", node.recorder.clone().run(tasks.workers.clone()));
-    crate::zones::start(node, tasks);
-    crate::damage::start(node, tasks);
     tasks.spawn_endless("sweeper", sweep_tmp(repo.clone()));
 }
 

@@ -23,7 +23,7 @@ impl NameService for NodeState {
     async fn resolve(&self, name: &str, may_fetch: bool) -> Result<NameTarget, NameError> {
         let root = PathRoot::Name(name.parse().map_err(|error| NameError::Invalid(format!("{error}")))?);
         let path = ContentPath { root, segments: Vec::new() };
-        let found = self.names.resolver.resolve(path, lookup_mode(self, name, may_fetch)).await;
+        let found = self.names.resolve(path, lookup_mode(self, name, may_fetch)).await;
         let found = found.map_err(resolve_error)?;
         let names = found.names.iter().map(ToString::to_string).collect();
         Ok(NameTarget { root: found.root, segments: found.segments, names, ttl: found.ttl })
@@ -31,7 +31,7 @@ impl NameService for NodeState {
 
     async fn record(&self, name: &str, may_fetch: bool) -> Result<NameRecord, NameError> {
         let key = parse_key(name)?;
-        let found = self.names.resolver.record(key, lookup_mode(self, name, may_fetch)).await;
+        let found = self.names.record(key, lookup_mode(self, name, may_fetch)).await;
         let (record, ttl) = found
             .map_err(|reason| resolve_error(ResolveError { name: Box::new(IpnsName::Key(key)), reason }))?;
         let (bytes, value) = (record.as_bytes().to_vec(), &record.fields().value);
@@ -44,7 +44,7 @@ impl NameService for NodeState {
 
     async fn put_record(&self, name: &str, record: &[u8], may_add: bool) -> Result<(), NameError> {
         use ChangeError as E;
-        let Err(error) = self.names.resolver.import(parse_key(name)?, record, may_add).await else {
+        let Err(error) = self.names.import(parse_key(name)?, record, may_add).await else {
             return Ok(());
         };
         Err(match error {

@@ -6,26 +6,24 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pop_bitswap::{Bitswap, IpfsFinder, SharedContent};
-use pop_config::{Config, IpfsMode};
+use pop_config::IpfsMode;
 use pop_dag::Cid;
 use pop_dht::{AnnounceStatus, Announcer, Dht, DhtStatus, LookupError, SharingPolicy, Visibility};
 use pop_gateway::admin::Sample;
 use pop_net::{IpfsPeer, NetHandle};
 use pop_retrieval::SourceFailure;
 use pop_rpc::{CheckStatus, Finding};
-use pop_store::Store;
-use pop_task::Pool;
 use tracing::Instrument;
 
+use crate::node::NodeState;
 use crate::tasks::Tasks;
 
 /// How long `pop doctor` waits for a lookup.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The client, and with `--ipfs share` the announcer.
-#[derive(Clone)]
-pub(crate) struct DhtServices {
-    pub(crate) client: Dht,
+pub(super) struct DhtServices {
+    client: Dht,
     announcer: Option<Announcer>,
 }
 
@@ -36,49 +34,52 @@ struct DhtFinder(Dht);
 struct BitswapPolicy(SharedContent);
 
 /// Creates the client, and lets Bitswap ask it for providers. Blocks the thread, briefly.
-pub(crate) fn open(
-    bitswap: &Bitswap,
-    net: &NetHandle,
-    store: &Store,
-    pool: &Pool,
-    config: &Config,
-    repo: &Path,
-) -> DhtServices {
+pub(super) fn open(bitswap: &Bitswap, net: &NetHandle, repo: &Path) -> Dht {
     let client = Dht::new(net.clone(), repo);
     bitswap.add_finder(Arc::new(DhtFinder(client.clone())));
-    let announcer = (config.ipfs == IpfsMode::Share).then(|| {
-        let policy = Arc::new(BitswapPolicy(bitswap.shared().clone()));
-        Announcer::new(client.clone(), store.clone(), pool.clone(), policy, config.announce.clone(), repo)
-    });
-    DhtServices { client, announcer }
+    client
 }
 
 impl DhtServices {
-    /// Starts the tasks that find servers and announce content.
-    pub(crate) fn start(&self, pool: &Pool, tasks: &mut Tasks) {
-        let refresh = self.client.clone().run(pool.clone(), tasks.workers.clone());
+    /// Starts the tasks that find servers and announce content. Returns `None` if IPFS is off. Blocks the thread, briefly.
+    pub(super) fn start(node: &NodeState, tasks: &mut Tasks) -> Option<Self> {
+        let (client, bitswap) = (node.dht.clone()?, node.ipfs.as_ref()?);
+        let announcer = (node.config.ipfs == IpfsMode::Share).then(|| {
+            let policy = Arc::new(BitswapPolicy(bitswap.shared().clone()));
+            let addresses = node.config.announce.clone();
+            Announcer::new(
+                client.clone(),
+                node.store.clone(),
+                node.pool.clone(),
+                policy,
+                addresses,
+                &node.repo,
+            )
+        });
+        let refresh = client.clone().run(node.pool.clone(), tasks.workers.clone());
         tasks.spawn("ipfs dht", refresh.instrument(tracing::info_span!("ipfs dht")));
-        if let Some(announcer) = self.announcer.clone() {
+        if let Some(announcer) = announcer.clone() {
             let announce = announcer.run(tasks.workers.clone());
             tasks.spawn("announcer", announce.instrument(tracing::info_span!("announcer")));
         }
+        Some(Self { client, announcer })
     }
 
     /// Looks up a random key, and returns whether the last lookup that has ended was a success. Cancel safe.
-    pub(crate) async fn probe(&self) -> bool {
+    pub(super) async fn probe(&self) -> bool {
         // Silent servers delay the end of a lookup, which then changes nothing.
         let _ = tokio::time::timeout(PROBE_TIMEOUT, self.client.refresh()).await;
         self.client.status().last_lookup == Some(Ok(()))
     }
 
     /// Returns the results of the checks for `pop doctor`.
-    pub(crate) fn findings(&self) -> Vec<Finding> {
+    pub(super) fn findings(&self) -> Vec<Finding> {
         let announcing = self.announcer.as_ref().map(|announcer| check_announcing(&announcer.status()));
         check_servers(&self.client.status()).into_iter().chain(announcing).collect()
     }
 
     /// Returns the metrics.
-    pub(crate) fn samples(&self) -> Vec<Sample> {
+    pub(super) fn samples(&self) -> Vec<Sample> {
         let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         let status = self.client.status();
         let mut samples = vec![
@@ -153,7 +154,7 @@ impl SharingPolicy for BitswapPolicy {
 }
 
 /// Creates a finding, which is a warning if it has a next step.
-fn finding(check: &str, message: String, next_step: Option<&str>) -> Finding {
+pub(super) fn finding(check: &str, message: String, next_step: Option<&str>) -> Finding {
     let status = if next_step.is_some() { CheckStatus::Warning } else { CheckStatus::Ok };
     Finding { check: check.to_owned(), status, message, next_step: next_step.map(str::to_owned) }
 }

@@ -1,0 +1,14 @@
+//! The list of the components of a node.
+
+use crate::node::Component;
+
+/// Returns the components, not yet started. They start and report in this order, and close in the opposite one.
+pub(crate) fn all() -> Vec<Box<dyn Component>> {
+    vec![
+        Box::new(crate::sites::SitesComponent),
+        Box::new(crate::damage::DamageComponent),
+        Box::new(crate::zones::ZonesComponent),
+        Box::new(crate::names::NamesComponent),
+        Box::new(crate::ipfs::IpfsComponent::default()),
+    ]
+}

@@ -1,0 +1,52 @@
+//! The interface through which the daemon runs an optional part of a node.
+
+use std::path::Path;
+
+use async_trait::async_trait;
+use pop_config::{Config, SettingsChange};
+use pop_gateway::admin::Sample;
+use pop_rpc::{Diagnosis, Finding};
+
+use super::NodeState;
+use crate::daemon_error::DaemonError;
+use crate::tasks::Tasks;
+
+/// A part of a node with its own tasks, settings, metrics and checks. [`crate::components::all`] lists them.
+///
+/// Every node has every component, so a component does nothing if its settings turn it off. It keeps what it has started
+/// in a `OnceLock`, but never a [`NodeState`]: the node owns the component, and would never be dropped.
+#[async_trait]
+pub(crate) trait Component: Send + Sync {
+    /// Checks the settings and the files that they name, before a start or reload and for commands without a daemon.
+    /// Opens no listener. Blocks the thread.
+    fn check_settings(&self, _config: &Config, _repo: &Path) -> Result<(), DaemonError> {
+        Ok(())
+    }
+
+    /// Starts the tasks and listeners. The stores and the network are open; the gateway and the control API follow.
+    async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError>;
+
+    /// Applies changed settings whose rows in the table of settings are marked as live.
+    async fn reload(&self, _node: &NodeState, _change: &SettingsChange) {}
+
+    /// Returns the metrics. The monitor calls it every few seconds.
+    async fn metrics(&self, _node: &NodeState) -> Vec<Sample> {
+        Vec::new()
+    }
+
+    /// Returns why the node is not ready for requests. The monitor calls it after [`Self::metrics`].
+    async fn readiness_problem(&self, _node: &NodeState) -> Option<String> {
+        None
+    }
+
+    /// Adds the findings of `pop doctor` for a running node.
+    async fn diagnose(&self, _node: &NodeState, _diagnosis: &mut Diagnosis) {}
+
+    /// Returns the findings of `pop doctor` if no node runs.
+    fn diagnose_stopped(&self, _config: &Config, _repo: &Path) -> Vec<Finding> {
+        Vec::new()
+    }
+
+    /// Finishes pending work after the last response and deal, while the network, the pool and the stores are still open.
+    async fn close(&self, _node: &NodeState) {}
+}

@@ -1,0 +1,48 @@
+//! The sites of a node as a component: the task that keeps their versions stored, their checks, and their readiness.
+
+use async_trait::async_trait;
+use pop_rpc::Diagnosis;
+use pop_sites::Sites;
+
+use crate::daemon_error::DaemonError;
+use crate::node::{Component, NodeParts, NodeState};
+use crate::resources::{MIN_FREE_DISK, free_disk};
+use crate::tasks::Tasks;
+
+/// The component for sites.
+pub(crate) struct SitesComponent;
+
+/// Returns the handle through which the gateway and the control API use the sites.
+pub(crate) fn open(node: &NodeParts) -> Sites {
+    Sites::new(pop_sites::Parts {
+        store: node.store.clone(),
+        private: node.private.clone(),
+        pool: node.pool.clone(),
+        records: node.records.clone(),
+        retriever: node.retriever.clone(),
+        members: node.members.clone(),
+        backed: node.backed.clone(),
+    })
+}
+
+#[async_trait]
+impl Component for SitesComponent {
+    async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
+        tasks.spawn("sites", node.sites.clone().run(tasks.workers.clone()));
+        Ok(())
+    }
+
+    /// Returns a problem if the node lacks the current version of a site, and has no disk space to fetch it.
+    async fn readiness_problem(&self, node: &NodeState) -> Option<String> {
+        let is_full = free_disk(&node.repo).is_ok_and(|free| free < MIN_FREE_DISK);
+        if !is_full || !node.records.is_caught_up() {
+            return None;
+        }
+        let missing = node.sites.list().await.ok()?.into_iter().find(|site| !site.stored)?;
+        Some(format!("the disk is full, and the node lacks the current version of {}", missing.site))
+    }
+
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
+        diagnosis.findings.extend(node.sites.findings().await);
+    }
+}

@@ -155,3 +155,43 @@ fn samples(zones: &[ZoneEntry]) -> Vec<Sample> {
     samples.sort_by_key(|sample| sample.name);
     samples
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejected_requests_are_a_warning_unless_the_origin_explains_them() {
+        for (rejected, error, expected) in [
+            (0, None, None),
+            (
+                3,
+                None,
+                Some((
+                    "the zone a.example has answered 3 requests with 503 since the start",
+                    "gateway_requests",
+                )),
+            ),
+            (
+                3,
+                Some("refused"),
+                Some(("the origin of the zone a.example has failed: refused", "http://origin.example")),
+            ),
+        ] {
+            let mut zone = ZoneEntry::default();
+            zone.zone = "a.example".to_owned();
+            zone.origin = "http://origin.example".to_owned();
+            zone.rejected = rejected;
+            zone.origin_error = error.map(str::to_owned);
+            let findings: Vec<_> = check_origins(&[zone]).collect();
+            assert_eq!(findings.len(), expected.iter().len(), "{findings:?}");
+            for (finding, (message, step)) in findings.iter().zip(expected) {
+                assert_eq!(
+                    (&*finding.check, finding.status, &*finding.message),
+                    ("origin", CheckStatus::Warning, message)
+                );
+                assert!(finding.next_step.as_ref().unwrap().contains(step), "{finding:?}");
+            }
+        }
+    }
+}

@@ -25,6 +25,25 @@ use crate::node::{NodeState, StopRequest};
 /// process. If it is dropped, it shuts down in the background.
 ///
 /// Calls can run at the same time, and dropping the future of one cancels it.
+///
+/// # Examples
+/// ```
+/// # #[tokio::main]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let folder = tempfile::tempdir()?;
+/// let path = |name| folder.path().join(name);
+/// // Only this machine can reach the node.
+/// let builder = pop_node::Node::builder(path("repo")).set("listen", "/ip4/127.0.0.1/tcp/0");
+/// let node = builder.set("mdns", "off").set("upnp", "off").start().await?;
+///
+/// std::fs::write(path("hello.txt"), "Hello")?;
+/// let content = node.add(path("hello.txt")).await?;
+/// node.get(&content, path("copy.txt")).await?;
+/// assert_eq!(std::fs::read_to_string(path("copy.txt"))?, "Hello");
+/// node.shutdown().await?;
+/// # Ok(())
+/// # }
+/// ```
 pub struct Node {
     /// `None` while the node restarts for its chain. Closed when it has stopped.
     running: watch::Receiver<Option<(NodeState, Ready)>>,

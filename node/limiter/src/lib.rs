@@ -30,3 +30,9 @@ pub use crate::rate::RateLimiter;
 pub use crate::shaped_body::ShapedBody;
 pub use crate::shaped_stream::ShapedStream;
 pub use crate::shaper::{Meter, RemoteEndpoint, Shaper, TrafficCapReached, TrafficCounts, TrafficLimits};
+
+/// Items for the crates of this workspace only.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::public_address::is_loopback_host;
+}

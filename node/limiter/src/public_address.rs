@@ -10,6 +10,14 @@ pub fn is_public_address(address: IpAddr) -> bool {
     }
 }
 
+/// Returns whether the host of a URL, in lower case, names this machine.
+pub fn is_loopback_host(host: &str) -> bool {
+    match host.trim_matches(['[', ']']).parse::<IpAddr>() {
+        Ok(address) => address.to_canonical().is_loopback(),
+        Err(_) => host == "localhost" || host.ends_with(".localhost"),
+    }
+}
+
 /// Returns whether an IPv4 address is routed on the internet.
 fn is_public_ipv4(address: Ipv4Addr) -> bool {
     // 0.0.0.0/8, and multicast, reserved and broadcast addresses.

@@ -24,6 +24,11 @@ impl<S> ShapedStream<S> {
         let upload = Allowance::new(meter.clone(), TransferDirection::Upload);
         Self { inner, upload, download: Allowance::new(meter, TransferDirection::Download) }
     }
+
+    /// Returns the wrapped stream.
+    pub const fn get_ref(&self) -> &S {
+        &self.inner
+    }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for ShapedStream<S> {

@@ -1,11 +1,11 @@
 //! The URL of a gateway or an index, and those of its content.
 
 use std::fmt;
-use std::net::IpAddr;
 use std::str::FromStr;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use pop_dag::{Cid, DagScope, Scope};
+use pop_limiter::internal::is_loopback_host;
 use pop_limiter::is_public_address;
 use pop_units::name;
 use reqwest::Url;
@@ -114,17 +114,13 @@ pub(crate) fn is_private(url: &Url) -> bool {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     match host.parse() {
         Ok(address) => !is_public_address(address),
-        Err(_) => host == "localhost" || host.ends_with(".localhost"),
+        Err(_) => is_loopback_host(host),
     }
 }
 
 /// Returns whether the host of a URL is a loopback address, `localhost` or a subdomain of `localhost`.
 pub(crate) fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    match host.parse::<IpAddr>() {
-        Ok(address) => address.to_canonical().is_loopback(),
-        Err(_) => host == "localhost" || host.ends_with(".localhost"),
-    }
+    url.host_str().is_some_and(is_loopback_host)
 }
 
 #[cfg(test)]

@@ -1,22 +1,25 @@
 //! The HTTP client for origins. It sends URLs unchanged, follows no redirects and decompresses nothing.
 
+mod connection;
+
+use std::io;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, Request, Response, header};
 use http_body_util::BodyExt;
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{Client, Error};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::{Mutex, RwLock};
 use pop_gateway::hosts::Body;
 use pop_http_client::internal::TrustedAuthorities;
-use pop_limiter::{Meter, RemoteEndpoint, ShapedBody, Shaper};
+use pop_limiter::Shaper;
 use rustls::ClientConfig;
 use tokio::sync::OnceCell;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
+use self::connection::{Connector, connector, is_local};
 use crate::failure::Failure;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::fields;
@@ -24,8 +27,6 @@ use crate::rules::location::{self, Visit};
 use crate::shares::Shares;
 use crate::zone::{ActiveZone, short_hash};
 
-/// The deadline for a TCP connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an unused connection is kept.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the connections of a pool get new requests. A new pool looks up the addresses of the origins again.
@@ -37,7 +38,7 @@ const BUFFER: usize = 64 << 10;
 /// The number of header lines of a response.
 const MAX_HEADERS: usize = 1000;
 
-type PooledClient = Client<HttpsConnector<HttpConnector>, Body>;
+type PooledClient = Client<HttpsConnector<Connector>, Body>;
 
 /// A client with a pool of connections. It uses HTTP/1.1, so that a slow reader holds up no other response.
 pub(crate) struct OriginClient {
@@ -65,16 +66,14 @@ impl OriginClient {
     ) -> Result<Response<Body>, Failure> {
         let zone = &request.zone;
         *head.uri_mut() = zone.origin_url(request.target.as_str())?;
-        let (client, meter) = (self.client().await?, self.meter(zone)?);
+        if self.shaper.read().is_cap_reached() && !is_local(head.uri()) {
+            return Err(Failure::TrafficCap);
+        }
+        let client = self.client().await?;
         if !zone.health.lock().admit(Instant::now().into_std()) {
             return Err(Failure::Silent);
         }
-        if let Some(meter) = &meter {
-            let size = head_size(head.headers()) + request.target.as_str().len();
-            within_limits(silence, meter.send(size)).await?;
-        }
         let (started, is_read) = (Instant::now(), body.is_none());
-        let body = body.map(|body| Body::new(ShapedBody::outbound(body, meter.clone())));
         let (result, waited) = exchange(&client, zone, head, body, silence).await;
         {
             let mut stats = zone.stats.lock();
@@ -92,28 +91,12 @@ impl OriginClient {
         }
         let (head, body) = result?.into_parts();
         *zone.last_error.lock() = None;
-        if let Some(meter) = &meter {
-            // The response has arrived, so it is passed on in any case. After the cap, its body fails.
-            let _ = within_limits(silence, meter.receive(head_size(&head.headers))).await;
-        }
-        let mut response = Response::new(Body::new(ShapedBody::inbound(body, meter)));
+        let mut response = Response::new(body);
         (*response.status_mut(), *response.headers_mut()) = (head.status, clean(head.headers));
         let (method, target) = (&request.method, request.target.as_str());
         let visit = Visit { zone: &zone.config, method, target, is_https: request.is_https };
         location::rewrite(visit, head.status, response.headers_mut());
         Ok(response)
-    }
-
-    /// Returns the meter for the traffic with an origin, or `None` for one on this machine.
-    fn meter(&self, zone: &ActiveZone) -> Result<Option<Meter>, Failure> {
-        let shaper = self.shaper.read();
-        if zone.is_origin_local() {
-            Ok(None)
-        } else if shaper.is_cap_reached() {
-            Err(Failure::TrafficCap)
-        } else {
-            Ok(Some(shaper.meter(RemoteEndpoint::Server(zone.config.origin().to_owned()))))
-        }
     }
 
     /// Returns the current pool. The connections of an earlier one are closed after their responses.
@@ -122,8 +105,8 @@ impl OriginClient {
         let (tls, mut pool) = (tls.map_err(|_| Failure::Busy)?, self.pool.lock());
         pool.take_if(|(created, _)| created.elapsed() >= POOL_AGE);
         let max_idle = MAX_IDLE.min(self.requests.limit() / 8);
-        let (_, client) =
-            pool.get_or_insert_with(|| (Instant::now(), new_client(tls.clone(), max_idle).into()));
+        let create = || new_client(tls.clone(), self.shaper.read().clone(), max_idle);
+        let (_, client) = pool.get_or_insert_with(|| (Instant::now(), create().into()));
         Ok(Arc::clone(client))
     }
 }
@@ -170,19 +153,6 @@ async fn exchange(
     (result, waited)
 }
 
-/// Waits until the limits for traffic allow a head.
-async fn within_limits(
-    limit: Duration,
-    turn: impl Future<Output = std::io::Result<()>>,
-) -> Result<(), Failure> {
-    timeout(limit, turn).await.map_err(|_| Failure::Busy)?.map_err(|_| Failure::TrafficCap)
-}
-
-/// Returns the size of headers in HTTP/1, where each has four bytes of separators.
-fn head_size(headers: &HeaderMap) -> usize {
-    headers.iter().map(|(name, value)| name.as_str().len() + value.len() + 4).sum()
-}
-
 /// Returns the headers of a response without those for one hop, and with a date.
 fn clean(mut headers: HeaderMap) -> HeaderMap {
     let is_chunked = headers.contains_key(header::TRANSFER_ENCODING);
@@ -203,11 +173,10 @@ fn report(zone: &ActiveZone, error: String) {
 fn to_failure(zone: &ActiveZone, error: &Error) -> Failure {
     report(zone, pop_task::error_chain(error));
     let mut sources = std::iter::successors(std::error::Error::source(error), |error| error.source());
-    let is_timeout = |error: &std::io::Error| error.kind() == std::io::ErrorKind::TimedOut;
-    if sources.any(|source| source.downcast_ref().is_some_and(is_timeout)) {
-        Failure::TimedOut
-    } else {
-        Failure::Unreachable
+    match sources.find_map(|source| source.downcast_ref().map(io::Error::kind)) {
+        Some(io::ErrorKind::TimedOut) => Failure::TimedOut,
+        Some(io::ErrorKind::QuotaExceeded) => Failure::TrafficCap,
+        _ => Failure::Unreachable,
     }
 }
 
@@ -220,11 +189,7 @@ fn tls_config() -> ClientConfig {
         .with_no_client_auth()
 }
 
-fn new_client(tls: ClientConfig, max_idle: usize) -> PooledClient {
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_nodelay(true);
-    tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
+fn new_client(tls: ClientConfig, shaper: Shaper, max_idle: usize) -> PooledClient {
     Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIMEOUT)
@@ -239,7 +204,7 @@ fn new_client(tls: ClientConfig, max_idle: usize) -> PooledClient {
                 .with_tls_config(tls)
                 .https_or_http()
                 .enable_http1()
-                .wrap_connector(tcp),
+                .wrap_connector(connector(shaper)),
         )
 }
 

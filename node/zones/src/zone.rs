@@ -1,7 +1,6 @@
 //! A configured zone: its keys, and the mapping between its URLs and those of its origin.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
@@ -61,15 +60,6 @@ impl ActiveZone {
 
     pub(crate) fn has_origin_timed_out(&self) -> bool {
         self.health.lock().has_timed_out(Instant::now())
-    }
-
-    /// Returns whether the origin is on this machine, so that its traffic uses no network.
-    pub(crate) fn is_origin_local(&self) -> bool {
-        let origin = self.config.origin().parse::<Uri>().unwrap_or_default();
-        let host = origin.host().unwrap_or_default().trim_matches(['[', ']']);
-        host.parse::<IpAddr>().map_or(host == "localhost" || host.ends_with(".localhost"), |address| {
-            address.to_canonical().is_loopback()
-        })
     }
 
     /// Lets the requests of this zone avoid a member for a while.

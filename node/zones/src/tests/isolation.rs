@@ -79,3 +79,20 @@ async fn traffic_with_an_origin_on_another_machine_counts_and_ends_at_the_cap() 
     assert_eq!([node.get("/new", "").await.status, node.get("/stale", "").await.status], [503, 200]);
     assert_eq!(node.zones.stats()[0].origin_requests, 2);
 }
+
+#[tokio::test]
+async fn the_unread_bytes_of_an_aborted_download_count() {
+    let (origin, shaper) = (Origin::new().await, Shaper::default());
+    let node = Node::new(&origin);
+    node.zones.configure(&pop_config::Config::default(), shaper.clone(), None);
+    let zone = format!("a.example={}", origin.url().replace("127.0.0.1", "0.0.0.0"));
+    node.zones.set_zones(&[zone.parse().unwrap()]);
+    let request = node.begin("/large", "");
+    let mut exchange = origin.next().await;
+    exchange.send_head(200, "cache-control: no-store | content-length: 1000000").await;
+    let response = soon(request).await.unwrap();
+    assert!(exchange.send(&[0; 50_000]).await);
+    drop(response);
+    eventually(|| shaper.traffic().received.get() > 50_000).await;
+    assert!(shaper.traffic().received.get() < 51_000);
+}

@@ -31,7 +31,7 @@ pub use crate::shaped_body::ShapedBody;
 pub use crate::shaped_stream::ShapedStream;
 pub use crate::shaper::{Meter, RemoteEndpoint, Shaper, TrafficCapReached, TrafficCounts, TrafficLimits};
 
-/// Items for the crates of this workspace only.
+/// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::public_address::is_loopback_host;

@@ -117,8 +117,6 @@ json_as_text!(Ticket, "Ticket", "A ticket as `pop_share` makes it.");
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
     #[test]
     fn numbers_without_a_unit_are_read_in_the_default_unit() {
         fn is_same<T: serde::de::DeserializeOwned + PartialEq>(without: &str, with: &str) -> bool {

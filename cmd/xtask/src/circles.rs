@@ -11,25 +11,6 @@ use quote::ToTokens;
 use crate::finding::Finding;
 use crate::modules::{Definition, Workspace};
 
-/// The programs and libraries that may have circles. No crate is added here.
-const EXCEPTIONS: &[&str] = &[
-    "pop",
-    "pop-drivers",
-    "pop_backing_store",
-    "pop_chain",
-    "pop_connector",
-    "pop_dag",
-    "pop_gateway",
-    "pop_limiter",
-    "pop_net",
-    "pop_payments",
-    "pop_rpc",
-    "pop_settlement",
-    "pop_store",
-    "pop_update",
-    "pop_wallet",
-];
-
 /// For each module, the siblings that it depends on, each with one of the imports.
 type Dependencies = BTreeMap<usize, BTreeMap<usize, String>>;
 
@@ -38,8 +19,7 @@ pub(crate) fn check(workspace: &Workspace) -> Vec<Finding> {
     let (dependencies, modules) = (dependencies(workspace), &workspace.modules);
     let (mut reported, mut findings) = (BTreeSet::new(), Vec::new());
     for circle in dependencies.keys().filter_map(|module| shortest_circle(&dependencies, *module)) {
-        let is_exception = EXCEPTIONS.contains(&modules[workspace.root(circle[0])].name.as_str());
-        if is_exception || !reported.insert(BTreeSet::from_iter(circle.clone())) {
+        if !reported.insert(BTreeSet::from_iter(circle.clone())) {
             continue;
         }
         let names: Vec<_> = circle.iter().map(|module| modules[*module].name.as_str()).collect();

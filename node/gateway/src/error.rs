@@ -122,4 +122,3 @@ impl From<PathError> for HttpError {
         Self::bad_request(error.to_string()).with_hint(if error == PathError::DotSegment { hint } else { "" })
     }
 }
-

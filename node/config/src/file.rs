@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use pop_platform::internal::write_edited_file;
 use pop_text::Limited;
 use toml_edit::{Array, Item, value};
 
@@ -10,7 +11,6 @@ use super::file_lock::FileLock;
 use super::layer::find_setting;
 use super::units::add_missing_unit;
 use super::{ConfigError, SETTINGS, SettingInfo, document};
-use crate::repo::write_private_file;
 
 /// How long a change waits for other changes: enough for hundreds of them on a slow disk.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -69,7 +69,7 @@ impl LockedConfigFile {
     }
 
     fn write(&self, content: &[u8]) -> Result<(), WriteError> {
-        write_private_file(&self.path, content)
+        write_edited_file(&self.path, content)
             .map_err(|source| WriteError::Io { path: self.path.clone(), source })
     }
 }

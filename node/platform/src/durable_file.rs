@@ -1,9 +1,9 @@
 //! Replaces files atomically and durably: after a crash or a power cut, a file has its old or its new content.
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 
 /// The mode of a file that only its owner can read and write.
@@ -22,7 +22,7 @@ pub fn replace_file(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
     // A file that was left behind may have another mode, so it is not reused.
     match fs::remove_file(&temporary) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-        Ok(()) | Err(_) => write_and_rename(&temporary, path, content, mode),
+        Ok(()) | Err(_) => write_and_rename(&temporary, path, content, mode, None),
     }
 }
 
@@ -34,9 +34,29 @@ pub fn replace_file(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
 /// # Errors
 /// The file cannot be written, synced or renamed.
 pub fn write_private_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    write_with_reserve(path, bytes, None)
+}
+
+/// Like [`write_private_file`], for a file that people edit too. It stays behind its symbolic link, and keeps its mode, and
+/// its owner and group where the process may set them. A new file belongs to the owner of its folder. So a change by root
+/// does not lock a service out.
+///
+/// # Errors
+/// The file cannot be written, synced or renamed.
+pub fn write_edited_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    match fs::canonicalize(path) {
+        Ok(target) => write_with_reserve(&target, bytes, Some(&target.metadata()?)),
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            write_with_reserve(path, bytes, Some(&folder_of(path).metadata()?))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn write_with_reserve(path: &Path, bytes: &[u8], model: Option<&Metadata>) -> io::Result<()> {
     // The random name keeps the writers apart.
     let temporary = path.with_extension(format!("new-{:016x}", RandomState::new().hash_one(path)));
-    let write = || write_and_rename(&temporary, path, bytes, PRIVATE_MODE);
+    let write = || write_and_rename(&temporary, path, bytes, PRIVATE_MODE, model);
     match write() {
         Err(error) if error.kind() == ErrorKind::StorageFull && release_reserve(path, bytes).is_ok() => {
             write()
@@ -51,16 +71,33 @@ pub fn write_private_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
 /// The folder cannot be opened or synced. Some network file systems cannot sync folders and do not need to, which is no
 /// error.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    match File::open(parent.unwrap_or(Path::new(".")))?.sync_all() {
+    match File::open(folder_of(path))?.sync_all() {
         Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
         synced => synced,
     }
 }
 
-/// Creates the file `temporary`, and renames it to `path` when its content is on the disk.
-fn write_and_rename(temporary: &Path, path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Creates the file `temporary`, and renames it to `path` when its content is on the disk. It gets the owner and the group of
+/// `model`, and the mode too if that is a file.
+fn write_and_rename(
+    temporary: &Path,
+    path: &Path,
+    content: &[u8],
+    mode: u32,
+    model: Option<&Metadata>,
+) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(temporary)?;
+    if let Some(model) = model {
+        // Only root can give a file away. If the group cannot be kept either, the file stays private.
+        let _ = fchown(&file, Some(model.uid()), None);
+        if fchown(&file, None, Some(model.gid())).is_ok() && model.is_file() {
+            let _ = file.set_permissions(model.permissions());
+        }
+    }
     let written = file.write_all(content).and_then(|()| file.sync_all());
     if let Err(error) = written.and_then(|()| fs::rename(temporary, path)) {
         // If this fails too, an incomplete file without use remains.
@@ -102,6 +139,28 @@ mod tests {
         });
         assert!(versions.contains(&fs::read(path).unwrap()));
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1, "temporary files remain");
+    }
+
+    #[test]
+    fn an_edited_file_keeps_its_link_its_mode_and_its_owner() {
+        let dir = tempfile::tempdir().unwrap();
+        let (link, target) = (dir.path().join("config.toml"), dir.path().join("target"));
+        let owner = |path: &Path| path.metadata().map(|found| (found.uid(), found.gid())).unwrap();
+        // Without root, the folder and the file keep the user of the test as their owner.
+        let _ = std::os::unix::fs::chown(dir.path(), Some(4001), Some(4002));
+        write_edited_file(&target, b"first").unwrap();
+        assert_eq!((owner(&target), mode(&target)), (owner(dir.path()), 0o600));
+
+        let _ = std::os::unix::fs::chown(&target, Some(4003), Some(4004));
+        let before = owner(&target);
+        fs::set_permissions(&target, fs::Permissions::from_mode(0o640)).unwrap();
+        std::os::unix::fs::symlink("target", &link).unwrap();
+        write_edited_file(&link, b"second").unwrap();
+        assert!(link.is_symlink());
+        assert_eq!(
+            (fs::read(&target).unwrap(), owner(&target), mode(&target)),
+            (b"second".into(), before, 0o640)
+        );
     }
 
     #[test]

@@ -33,7 +33,7 @@ use self::portable as system;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::durable_file::{
-        DEFAULT_MODE, PRIVATE_MODE, replace_file, sync_parent, write_private_file,
+        DEFAULT_MODE, PRIVATE_MODE, replace_file, sync_parent, write_edited_file, write_private_file,
     };
     pub use crate::group::SystemGroup;
 }

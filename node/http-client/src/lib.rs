@@ -17,13 +17,19 @@ pub mod internal {
         pub certificates: Vec<CertificateDer<'static>>,
         /// Whether they are those of Mozilla, because the system has none.
         pub is_built_in: bool,
+        /// Whether a file could not be read for a reason that can pass, such as a lack of file descriptors.
+        pub is_incomplete: bool,
     }
 
     impl TrustedAuthorities {
         /// Reads the authorities of the system, which `SSL_CERT_FILE` and `SSL_CERT_DIR` replace. Returns those of Mozilla
         /// if there are none. Blocks the thread.
         pub fn load() -> Self {
-            Self::or_built_in(rustls_native_certs::load_native_certs().certs)
+            let found = rustls_native_certs::load_native_certs();
+            let is_incomplete = found.errors.iter().any(|error| {
+                matches!(&error.kind, rustls_native_certs::ErrorKind::Io { inner, .. } if can_pass(inner))
+            });
+            Self { is_incomplete, ..Self::or_built_in(found.certs) }
         }
 
         /// Returns the usable certificates as a store for rustls.
@@ -37,8 +43,13 @@ pub mod internal {
             let is_built_in = system.is_empty();
             let certificates =
                 if is_built_in { webpki_root_certs::TLS_SERVER_ROOT_CERTS.to_vec() } else { system };
-            Self { certificates, is_built_in }
+            Self { certificates, is_built_in, is_incomplete: false }
         }
+    }
+
+    /// Returns whether an error is `ENOMEM`, `ENFILE` or `EMFILE`, which have the same numbers on all Unix systems.
+    fn can_pass(error: &std::io::Error) -> bool {
+        matches!(error.raw_os_error(), Some(12 | 23 | 24))
     }
 }
 

@@ -101,8 +101,9 @@ impl OriginClient {
 
     /// Returns the current pool. The connections of an earlier one are closed after their responses.
     async fn client(&self) -> Result<Arc<PooledClient>, Failure> {
-        let tls = self.tls.get_or_try_init(|| tokio::task::spawn_blocking(tls_config)).await;
-        let (tls, mut pool) = (tls.map_err(|_| Failure::Busy)?, self.pool.lock());
+        let load = async || tokio::task::spawn_blocking(tls_config).await.ok().flatten().ok_or(Failure::Busy);
+        let tls = self.tls.get_or_try_init(load).await?;
+        let mut pool = self.pool.lock();
         pool.take_if(|(created, _)| created.elapsed() >= POOL_AGE);
         let max_idle = MAX_IDLE.min(self.requests.limit() / 8);
         let create = || new_client(tls.clone(), self.shaper.read().clone(), max_idle);
@@ -180,13 +181,16 @@ fn to_failure(zone: &ActiveZone, error: &Error) -> Failure {
     }
 }
 
-/// Returns a configuration that trusts the authorities of the system, or those of Mozilla if it has none. Blocks the thread.
-fn tls_config() -> ClientConfig {
-    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+/// Returns a configuration that trusts the authorities of the system, or those of Mozilla if it has none. Returns `None`
+/// if they cannot be read at the moment, because the result is kept. Blocks the thread.
+fn tls_config() -> Option<ClientConfig> {
+    let authorities = Some(TrustedAuthorities::load()).filter(|found| !found.is_incomplete)?;
+    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("the default provider supports the default versions")
-        .with_root_certificates(TrustedAuthorities::load().into_store())
-        .with_no_client_auth()
+        .with_root_certificates(authorities.into_store())
+        .with_no_client_auth();
+    Some(config)
 }
 
 fn new_client(tls: ClientConfig, shaper: Shaper, max_idle: usize) -> PooledClient {

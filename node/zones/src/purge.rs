@@ -32,7 +32,7 @@ pub(crate) async fn record(records: &Records, zone: &Zone, scope: &PurgeScope) -
             format!("{text:?} is not a path in the zone {}: it must begin with {base}", zone.name()),
         )
     };
-    let scope = &with_wildcard(scope);
+    let scope = &with_wildcard(&without_fragment(scope));
     let (key, value) = match scope {
         PurgeScope::Path(path) if path.starts_with(base) => (path_key(&folder, path), Vec::new()),
         PurgeScope::Prefix(prefix)
@@ -99,6 +99,16 @@ pub(crate) fn is_purged(records: &Records, zone: &Zone, entry: &Entry) -> bool {
         entry.unpurged_at.store(version, Ordering::Relaxed);
     }
     is_purged
+}
+
+/// Removes the fragment from a URL that was copied from a browser. No request has one.
+fn without_fragment(scope: &PurgeScope) -> PurgeScope {
+    let cut = |text: &str| text.split('#').next().unwrap_or(text).to_owned();
+    match scope {
+        PurgeScope::Path(path) => PurgeScope::Path(cut(path)),
+        PurgeScope::Prefix(prefix) => PurgeScope::Prefix(cut(prefix)),
+        PurgeScope::Group(_) | PurgeScope::All => scope.clone(),
+    }
 }
 
 /// Returns the prefix for a path or a prefix that ends with `*`, as other CDNs write it.

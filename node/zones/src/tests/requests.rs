@@ -151,6 +151,18 @@ async fn other_methods_are_streamed_and_invalidate_on_success() {
 }
 
 #[tokio::test]
+async fn a_purge_ignores_a_fragment() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    for scope in [PurgeScope::Path("/f#top".into()), PurgeScope::Prefix("/f#top".into())] {
+        node.fill(&origin, "/f", FRESH, "").await;
+        assert_eq!(node.count_stored("/f").await, 1);
+        node.purge(scope).await;
+        assert_eq!(node.count_stored("/f").await, 0);
+    }
+}
+
+#[tokio::test]
 async fn purges_select_paths_prefixes_groups_or_all() {
     let origin = Origin::new().await;
     let node = Node::new(&origin);

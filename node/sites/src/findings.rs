@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pop_api_error::Result;
 use pop_dag::Cid;
-use pop_rpc::{CheckStatus, Finding};
+use pop_rpc::{CheckStatus, ErrorCode, Finding};
 use pop_store::Store;
 
 use crate::bundle::summarize;
@@ -16,10 +16,12 @@ use crate::sites::Sites;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Sites {
-    /// Names the versions with passwords or server code, and the sites of other nodes in the backing store. Cancel safe.
+    /// Names the sites that this node cannot store, the versions with passwords or server code, and the sites of other nodes in
+    /// the backing store. Cancel safe.
     pub async fn findings(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         for site in self.names() {
+            findings.extend(self.check_stored(&site).await);
             for (at, version) in self.load(&site).kept_versions().into_iter().enumerate() {
                 let Some(leak) = self.leak(&site, version.bundle.root.0).await else { continue };
                 let (number, first) = (version.number, if at == 0 { "deploy again, " } else { "" });
@@ -49,6 +51,22 @@ impl Sites {
             });
         }
         findings
+    }
+
+    /// Returns a finding if the current version of a site is missing, and the last attempt to get it has failed.
+    async fn check_stored(&self, site: &str) -> Option<Finding> {
+        let error = self.0.states.read().get(site)?.failure.clone()?;
+        let current = self.describe(vec![(self.load(site).current()?, site.to_owned())]).await.ok()?.pop()?;
+        let next_step = match error.0.code {
+            ErrorCode::Storage => "raise `capacity` or free the disk",
+            _ => "deploy it again, or start a member that has it",
+        };
+        (!current.stored).then(|| Finding {
+            check: "sites".to_owned(),
+            status: CheckStatus::Error,
+            message: format!("this node lacks the current version of {site}: {}", error.0.message),
+            next_step: Some(next_step.to_owned()),
+        })
     }
 
     /// Describes what a deploy would not publish of a stored version. Returns `None` if that is nothing, or is not stored.

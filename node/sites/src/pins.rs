@@ -86,6 +86,7 @@ impl Sites {
         let state = states.entry(site.to_owned()).or_default();
         let stamp = self.0.parts.records.last(&folder(site)).map(|record| record.stamp);
         state.announced.take_if(|next| next.after != stamp);
+        state.failure = None;
         state.task = Some(stop.clone().drop_guard());
         self.0.tasks.spawn(stop.run_until_cancelled_owned(self.clone().keep_pins(site.to_owned())));
     }
@@ -96,10 +97,12 @@ impl Sites {
         let key = format!("{site}/{bundle}");
         let prepare = move |store: &Store| {
             let (guard, state) = (store.protect(&bundle), store.state());
-            if state.get(PINS, key.as_bytes())?.is_none_or(|value| value == GIVEN_UP) {
+            let stored = store.ref_meta(&bundle)?.filter(|found| found.complete);
+            // A bundle stays given up until it is back, so that a failed rollback starts no retries.
+            if state.get(PINS, key.as_bytes())?.is_none_or(|value| value == GIVEN_UP && stored.is_some()) {
                 state.apply(Batch::new().put(PINS, key, []).use_reserve())?;
             }
-            Ok((guard, store.ref_meta(&bundle)?.filter(|found| found.complete)))
+            Ok((guard, stored))
         };
         let (_guard, stored) = self.with_store(prepare).await?;
         if stored.is_none() {
@@ -177,7 +180,9 @@ impl Sites {
             let (permit, history) = (self.0.updates.acquire().await, self.load(&site));
             for (at, bundle) in history.kept().into_iter().enumerate() {
                 outcome = outcome.and(if at == 0 {
-                    self.pin_with_room(&site, bundle).await.map(drop)
+                    let pinned = self.pin_with_room(&site, bundle).await.map(drop);
+                    self.0.states.write().entry(site.clone()).or_default().failure = pinned.clone().err();
+                    pinned
                 } else {
                     self.pin_earlier(&site, bundle).await
                 });

@@ -73,6 +73,8 @@ pub(crate) struct SiteState {
     pub(crate) announced: Option<AnnouncedBundle>,
     /// For each inspected root, a description of what a deploy would not publish of it.
     pub(crate) leaks: HashMap<Cid, Option<String>>,
+    /// Why the last attempt to store the current version has failed.
+    pub(crate) failure: Option<ApiError>,
     /// Stops the task that keeps the pins up to date.
     pub(crate) task: Option<DropGuard>,
 }

@@ -122,6 +122,30 @@ fn a_member_without_space_is_named_and_fetches_the_files_that_clients_ask_for() 
     assert!(deployed["warnings"][0].as_str().unwrap().starts_with("member 1: the site has 20"), "{deployed}");
     assert_eq!(members[1].call(&["site", "list"]).unwrap()[0]["stored"], false);
     assert_eq!(served(&members[1]), 2, "{deployed}");
+    wait_for_doctor(&members[1], "the site has 20");
+}
+
+/// Waits until `doctor` reports that the site is missing for this reason.
+fn wait_for_doctor(node: &Node, reason: &str) {
+    let expected = format!("this node lacks the current version of {SITE}: {reason}");
+    let is_reported =
+        || node.call(&["doctor"]).is_err_and(|error| error.json.to_string().contains(&expected));
+    wait_for("finding of doctor", TIMEOUT, || Ok(is_reported().then_some(()))).unwrap();
+}
+
+#[test]
+fn doctor_names_a_site_that_was_restored_without_its_files() {
+    let mut node = Node::start(&GATEWAY).unwrap();
+    deploy(&node, 1);
+    fs::write(node.file("passphrase"), "secret").unwrap();
+    node.call(&["backup", "backup", "--passphrase-file", "passphrase"]).unwrap();
+    node.kill();
+    fs::remove_dir_all(node.repo()).unwrap();
+    node.call(&["restore", "backup", "--passphrase-file", "passphrase"]).unwrap();
+    node.start_daemon().unwrap();
+    wait_for_doctor(&node, "the node has no cluster and no backing store");
+    deploy(&node, 1);
+    assert!(!node.call(&["doctor"]).unwrap_err().json.to_string().contains("lacks the current version"));
 }
 
 #[test]

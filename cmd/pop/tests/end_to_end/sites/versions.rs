@@ -42,6 +42,8 @@ fn a_deploy_that_needs_space_evicts_the_oldest_versions() {
         json!([true, true, true, false, false]),
         "nothing is evicted in vain"
     );
+    let refused = node.call(&["site", "rollback", SITE, "2"]).unwrap_err();
+    assert!(refused.to_string().contains("no longer stored"), "{refused}");
     node.stop().unwrap();
     node.start_daemon().unwrap();
     node.call(&["site", "rollback", SITE]).unwrap();

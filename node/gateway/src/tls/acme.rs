@@ -351,10 +351,18 @@ impl AcmeRenewal {
     async fn renew(&mut self) {
         let (mut attempt, mut is_busy) = (Attempt::default(), false);
         self.lookups.restart_wait(Instant::now());
-        let result = match timeout(ORDER_TIMEOUT, self.order(&mut attempt)).await {
+        let order = async {
+            match self.order(&mut attempt).await {
+                Err(error) if order::forget_unknown_account(&error, &self.cache) => {
+                    attempt = Attempt::default();
+                    self.order(&mut attempt).await
+                }
+                result => result,
+            }
+        };
+        let result = match timeout(ORDER_TIMEOUT, order).await {
             Ok(Ok(pem)) => self.install(&pem),
             Ok(Err(error)) => {
-                order::forget_unknown_account(&error, &self.cache);
                 is_busy = error.is_busy();
                 Err(attempt.first_error.map(|first| first + "; ").unwrap_or_default() + &error.reason())
             }

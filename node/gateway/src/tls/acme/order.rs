@@ -237,12 +237,13 @@ fn contact_url(contact: &str) -> String {
 }
 
 /// Removes the stored account if an error says that the authority does not know it, so that the next order creates one.
-pub(super) fn forget_unknown_account(error: &OrderError, cache: &AcmeCache) {
-    if matches!(error, OrderError::Request(error) if has_type(error, "accountDoesNotExist"))
-        && let Err(error) = cache.remove_account()
-    {
-        warn!(error = error_chain(&error), "cannot remove an account that the authority does not know");
-    }
+/// Returns whether it was removed.
+pub(super) fn forget_unknown_account(error: &OrderError, cache: &AcmeCache) -> bool {
+    let report = |error: &TlsError| {
+        warn!(error = error_chain(error), "cannot remove an account that the authority does not know");
+    };
+    matches!(error, OrderError::Request(error) if has_type(error, "accountDoesNotExist"))
+        && cache.remove_account().inspect_err(report).is_ok()
 }
 
 /// Returns whether the authority wants no further request now.

@@ -316,14 +316,12 @@ async fn pebble_reports_failed_validations_and_unknown_accounts() {
     assert!(why.contains("gateway.example failed") && why.contains("onnect"), "{why}");
     let account = cache.read_account().unwrap().unwrap();
 
-    // pebble forgets all accounts when it restarts. The first order fails, and the next one creates a new account.
+    // pebble forgets all accounts when it restarts. The next order creates a new account, and gets as far as the first.
     pebble.stop();
     pebble.start();
     soon(async || TcpStream::connect(pebble.directory).await.ok()).await;
     let why = failure().await;
-    assert!(cache.read_account().unwrap().is_none(), "{why}");
-    let why = failure().await;
-    assert!(why.contains("failed"), "{why}");
+    assert!(why.contains("gateway.example failed"), "{why}");
     assert_ne!(cache.read_account().unwrap().unwrap(), account);
 }
 

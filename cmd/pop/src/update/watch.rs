@@ -19,6 +19,8 @@ use crate::{errors, restart};
 const MIN_INTERVAL: Duration = Duration::from_secs(60);
 /// Timeout for a request to the webhook.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Enough connections that a few silent clients do not delay a webhook.
+const MAX_CONNECTIONS: usize = 16;
 /// Maximum size of a request in bytes. The rest is not read.
 const MAX_REQUEST: u64 = 1 << 20;
 
@@ -35,8 +37,8 @@ pub(super) async fn run(
         let listener = TcpListener::bind(address).await;
         let listener = listener
             .map_err(|error| Error::new(ErrorCode::Usage, format!("cannot listen on {address}: {error}")))?;
-        // One after the other: there is only one thing to say.
-        let server = Server::new("update webhook", 1, REQUEST_TIMEOUT, CancellationToken::new());
+        let server =
+            Server::new("update webhook", MAX_CONNECTIONS, REQUEST_TIMEOUT, CancellationToken::new());
         let accept = server.accept(listener, |(stream, _)| {
             let hint = Arc::clone(&hint);
             Some(Box::pin(async move {

@@ -13,6 +13,7 @@
 mod header;
 mod session;
 mod socket;
+pub(crate) mod step;
 mod stream;
 mod window;
 

@@ -17,6 +17,8 @@ use pop_limiter::Pacer;
 use tokio::task::futures::TaskLocalFuture;
 use tokio::time::{Sleep, sleep};
 
+use crate::muxer::step::STEP_END;
+
 /// The connections without priority use one part in this many of the time of one processor.
 const SHARE: u32 = 10;
 /// A single connection is never limited to less than one part in this many, so that new clients and quiet neighbours do not
@@ -195,6 +197,8 @@ pub(super) struct ConnectionTask {
     pacer: Pacer,
     /// The time that the task has used since the last pause.
     used: Duration,
+    /// Whether the connection had no priority when its work was last counted.
+    is_limited: bool,
     pause: Option<Pin<Box<Sleep>>>,
 }
 
@@ -208,6 +212,7 @@ impl ConnectionTask {
             priorities,
             pacer: Pacer::with_max_wait(BURST + MAX_PAUSE),
             used: Duration::ZERO,
+            is_limited: false,
             pause: None,
         }
     }
@@ -222,7 +227,8 @@ impl Future for ConnectionTask {
             self.pause = None;
         }
         let started = Instant::now();
-        if self.task.as_mut().poll(context).is_ready() {
+        let end = self.is_limited.then(|| started + QUANTUM);
+        if STEP_END.sync_scope(end, || self.task.as_mut().poll(context)).is_ready() {
             return Poll::Ready(());
         }
         let now = Instant::now();
@@ -232,8 +238,9 @@ impl Future for ConnectionTask {
         }
         let used = std::mem::take(&mut self.used);
         let own = self.pacer.add_work(used * OWN_SHARE, now).saturating_sub(BURST);
-        let pause =
-            self.peer.get().map_or(Duration::ZERO, |peer| self.priorities.pause(peer, used, now).min(own));
+        let common = self.peer.get().map_or(Duration::ZERO, |peer| self.priorities.pause(peer, used, now));
+        self.is_limited = !common.is_zero();
+        let pause = common.min(own);
         if !pause.is_zero() {
             self.pause = Some(Box::pin(sleep(pause)));
             // The next poll waits for the pause. What has happened meanwhile is handled after it.
@@ -282,6 +289,26 @@ mod tests {
         assert_eq!(pause(stranger, end + BUSY), Duration::ZERO);
         let _deal = priorities.prioritize(other);
         assert_eq!([end, end + LIFETIME].map(|now| pause(client, now).is_zero()), [true, false]);
+    }
+
+    #[tokio::test]
+    async fn only_a_connection_without_priority_stops_reading_after_its_quantum() {
+        for has_deal in [false, true] {
+            let (priorities, peer) = (PeerPriorities::default(), PeerId::random());
+            let _deal = priorities.prioritize(if has_deal { peer } else { PeerId::random() });
+            let connection = async move {
+                set_peer_of_task(peer);
+                tokio::task::yield_now().await;
+                let begun = Instant::now();
+                while begun.elapsed() <= QUANTUM {}
+                std::future::poll_fn(|context| crate::muxer::step::poll_proceed(context)).await;
+            };
+            let mut task = ConnectionTask::new(connection.boxed(), priorities);
+            task.used = QUANTUM;
+            assert!((&mut task).now_or_never().is_none());
+            task.pause = None;
+            assert_eq!((&mut task).now_or_never().is_some(), has_deal);
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::MuxedConnection;
 use super::header::StreamId;
 use super::session::Session;
+use super::step::poll_proceed;
 
 /// A stream of the muxer. Dropping it before either side has closed it resets it.
 ///
@@ -47,6 +48,7 @@ impl AsyncRead for MuxedStream {
         context: &mut Context<'_>,
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
+        ready!(poll_proceed(context));
         let count = io::Read::read(&mut self.received, buffer)?;
         if count > 0 || buffer.is_empty() {
             return Poll::Ready(Ok(count));

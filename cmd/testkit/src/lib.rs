@@ -30,6 +30,8 @@ pub use postgres::PostgresServer;
 
 /// The interval at which processes and files are polled: short, so that it does not distort time measurements.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// The longest pause between two polls that are expensive.
+const MAX_PAUSE: Duration = Duration::from_millis(500);
 
 /// Calls `poll` repeatedly until it returns a value, and returns that value. `what` describes the expected event in the
 /// error.
@@ -37,15 +39,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// # Errors
 /// Fails if `poll` fails or returns no value within `limit`.
 pub fn wait_for<T>(what: &str, limit: Duration, mut poll: impl FnMut() -> Result<Option<T>>) -> Result<T> {
-    let deadline = Instant::now() + limit;
+    let begun = Instant::now();
     loop {
+        let polled = Instant::now();
         if let Some(value) = poll()? {
             return Ok(value);
         }
-        if Instant::now() > deadline {
+        if begun.elapsed() > limit {
             bail!("no {what} within {} s", limit.as_secs());
         }
-        std::thread::sleep(POLL_INTERVAL);
+        // A poll that starts a process takes a core, which the other tests need during a long wait.
+        let pause = (polled.elapsed() * 10).min(begun.elapsed() / 4);
+        std::thread::sleep(pause.clamp(POLL_INTERVAL, MAX_PAUSE));
     }
 }
 

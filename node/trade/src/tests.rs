@@ -40,6 +40,7 @@ use crate::client::offer_search::{OfferRequest, OfferSearch};
 use crate::payments::{PaymentError, Payments, SpendingReservation, UnpaidBytes};
 use crate::shared::{Reader, Writer, decode_message, split_stream};
 
+mod bandwidth;
 mod benchmark;
 mod byte_ranges;
 mod cache;
@@ -61,7 +62,6 @@ mod repeated;
 mod replication;
 mod routing;
 mod several;
-mod slow_links;
 mod small;
 
 /// Generous, because these tests may run alongside a compiler.

@@ -21,8 +21,6 @@ use crate::MIB;
 pub(crate) const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 /// Time for changes that reach the books within seconds.
 pub(crate) const SOON: Duration = Duration::from_secs(60);
-/// Time until the last packets before a crash have expired, and both nodes have compared them.
-const RECONCILED: Duration = Duration::from_secs(300);
 
 /// A wallet with an account at a node, which it reaches over BTP.
 pub(crate) struct Wallet {
@@ -137,37 +135,4 @@ pub(crate) fn start_pair(flags: &[&str]) -> (Node, Node) {
 pub(crate) fn wait_for_route(from: &Node, to: &Node) {
     let id = string_field(&to.call(&["ping"]).unwrap(), "peer_id").unwrap();
     wait_for("route", SOON, || Ok(from.call(&["quote", &id, "0.001 FIL"]).ok())).unwrap();
-}
-
-#[test]
-fn books_of_a_child_equal_those_of_its_parent_after_either_is_killed() {
-    let (mut parent, mut child) = start_pair(&["--interledger-listen", "127.0.0.1:0"]);
-    add_account(&parent, "child", &[]);
-    let url = btp_url(parent.interledger().unwrap());
-    add_account_with_token(&child, "parent", &token("child"), &["--url", &url, "--relation", "parent"]);
-    let mut debt = 0;
-    for killed in ["nobody", "parent", "child"] {
-        wait_for_route(&child, &parent);
-        let bought = buy(&parent, &child, debt.try_into().unwrap());
-        assert_eq!(bought["paid_through"], "parent");
-        debt += atto_field(&bought, "spent_atto").unwrap();
-        // The killed node has perhaps not recorded its last packets.
-        match killed {
-            "parent" => {
-                parent.kill();
-                parent.start_daemon().unwrap();
-            }
-            "child" => {
-                child.kill();
-                child.start_daemon().unwrap();
-            }
-            _ => {}
-        }
-        child.wait_for_peer(&parent).unwrap();
-        wait_for_debt((&child, "parent"), (&parent, "child"), debt, RECONCILED);
-    }
-    for (node, account) in [(&parent, "child"), (&child, "parent")] {
-        let compared = node.call(&["reconcile", account]).unwrap();
-        assert_eq!((&compared[0]["name"], &compared[0]["state"]), (&account.into(), &"equal".into()));
-    }
 }

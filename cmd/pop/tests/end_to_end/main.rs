@@ -5,6 +5,7 @@
     reason = "in tests, `unwrap` is an assertion, and the converted constants are small"
 )]
 
+mod account_books;
 mod backing_store;
 mod backups;
 mod channels;

@@ -1,4 +1,6 @@
 //! Transfers over a link of 128 kbit/s, on which a block takes longer than every timeout.
+//!
+//! Tests start in the order of their names. These wait for a minute, so their module has a name that comes first.
 
 use pop_limiter::TrafficLimits;
 use pop_retrieval::{RetrievalJob, SourceChoice, SourceKind};

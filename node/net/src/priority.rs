@@ -21,10 +21,10 @@ use crate::muxer::step::STEP_END;
 
 /// The connections without priority use one part in this many of the time of one processor.
 const SHARE: u32 = 10;
-/// A single connection is never limited to less than one part in this many, so that new clients and quiet neighbours do not
+/// A single peer is never limited to less than one part in this many, so that new clients and quiet neighbours do not
 /// wait for those that send as much as they can.
 const OWN_SHARE: u32 = 100;
-/// The part of its own share that a connection can use in advance, for example when it begins.
+/// The part of its own share that a peer can use in advance, for example when it begins.
 const BURST: Duration = Duration::from_secs(1);
 /// The most that one step of a task counts. If it took longer, the system has probably interrupted it.
 const MAX_STEP: Duration = Duration::from_millis(10);
@@ -69,6 +69,8 @@ impl Default for Priorities {
 #[derive(Debug, Default)]
 struct Table {
     peers: HashMap<PeerId, PeerDeals>,
+    /// The work of each peer without priority, on all its connections, also closed ones. Emptied at [`MAX_PEERS`].
+    own_work: HashMap<PeerId, Pacer>,
     /// The number of running deals with all peers.
     running: usize,
     /// The end of the last deal.
@@ -127,6 +129,16 @@ impl PeerPriorities {
             return Duration::ZERO;
         }
         self.0.pacer.add_work(used * SHARE, now)
+    }
+
+    /// Records the same for the peer's own share. Returns the longest pause that this allows.
+    fn own_pause(&self, peer: PeerId, used: Duration, now: Instant) -> Duration {
+        let own_work = &mut self.table().own_work;
+        if own_work.len() >= MAX_PEERS {
+            own_work.clear();
+        }
+        let pacer = own_work.entry(peer).or_insert_with(|| Pacer::with_max_wait(BURST + MAX_PAUSE));
+        pacer.add_work(used * OWN_SHARE, now).saturating_sub(BURST)
     }
 
     /// Locks the table of peers.
@@ -193,8 +205,6 @@ pub(super) struct ConnectionTask {
     /// Set by the task as soon as the peer is known.
     peer: Arc<OnceLock<PeerId>>,
     priorities: PeerPriorities,
-    /// The work of this connection alone.
-    pacer: Pacer,
     /// The time that the task has used since the last pause.
     used: Duration,
     /// Whether the connection had no priority when its work was last counted.
@@ -206,15 +216,7 @@ impl ConnectionTask {
     pub(super) fn new(task: BoxFuture<'static, ()>, priorities: PeerPriorities) -> Self {
         let peer = Arc::default();
         let task = Box::pin(PEER.scope(Arc::clone(&peer), task));
-        Self {
-            task,
-            peer,
-            priorities,
-            pacer: Pacer::with_max_wait(BURST + MAX_PAUSE),
-            used: Duration::ZERO,
-            is_limited: false,
-            pause: None,
-        }
+        Self { task, peer, priorities, used: Duration::ZERO, is_limited: false, pause: None }
     }
 }
 
@@ -237,10 +239,11 @@ impl Future for ConnectionTask {
             return Poll::Pending;
         }
         let used = std::mem::take(&mut self.used);
-        let own = self.pacer.add_work(used * OWN_SHARE, now).saturating_sub(BURST);
-        let common = self.peer.get().map_or(Duration::ZERO, |peer| self.priorities.pause(peer, used, now));
+        let Some(peer) = self.peer.get().copied() else { return Poll::Pending };
+        let common = self.priorities.pause(&peer, used, now);
         self.is_limited = !common.is_zero();
-        let pause = common.min(own);
+        let pause =
+            if self.is_limited { common.min(self.priorities.own_pause(peer, used, now)) } else { common };
         if !pause.is_zero() {
             self.pause = Some(Box::pin(sleep(pause)));
             // The next poll waits for the pause. What has happened meanwhile is handled after it.
@@ -289,6 +292,24 @@ mod tests {
         assert_eq!(pause(stranger, end + BUSY), Duration::ZERO);
         let _deal = priorities.prioritize(other);
         assert_eq!([end, end + LIFETIME].map(|now| pause(client, now).is_zero()), [true, false]);
+    }
+
+    #[tokio::test]
+    async fn a_further_connection_of_a_peer_gets_no_further_share() {
+        let (priorities, [busy, quiet]) = (PeerPriorities::default(), [PeerId::random(), PeerId::random()]);
+        let _deal = priorities.prioritize(PeerId::random());
+        let is_paused = |(peer, used)| {
+            let connection = async move {
+                set_peer_of_task(peer);
+                std::future::pending().await
+            };
+            let mut task = ConnectionTask::new(connection.boxed(), priorities.clone());
+            task.used = used;
+            assert!((&mut task).now_or_never().is_none());
+            task.pause.is_some()
+        };
+        let much = BURST * 2 / OWN_SHARE;
+        assert_eq!([(busy, much), (busy, QUANTUM), (quiet, QUANTUM)].map(is_paused), [true, true, false]);
     }
 
     #[tokio::test]

@@ -5,6 +5,7 @@
 
 mod cid;
 mod lists;
+mod path_pattern;
 mod redirects;
 mod retrieval;
 mod url_path;
@@ -20,7 +21,8 @@ pub use crate::retrieval::{
 pub mod internal {
     pub use crate::cid::{MAX_LABEL, is_ipns_label, is_ipns_name, parse_any_base};
     pub use crate::lists::{ContentLists, Denied};
-    pub use crate::redirects::{Placeholders, RedirectRule};
+    pub use crate::path_pattern::{PathPattern, Placeholders};
+    pub use crate::redirects::RedirectRule;
     pub use crate::retrieval::as_text;
     pub use crate::url_path::{DecodedPath, PathError, decode_path, encode_path, encode_segment};
 }

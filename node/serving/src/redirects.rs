@@ -1,15 +1,9 @@
 //! The rules of a `_redirects` file: `from to [status]`.
 
-use std::collections::HashSet;
-
 use http::StatusCode;
-use percent_encoding::percent_decode_str;
 use pop_units::ByteCount;
 
-use crate::url_path::encode_segment;
-
-/// The name of the placeholder for the segments that `*` matches.
-const SPLAT: &str = "splat";
+use crate::path_pattern::{PathPattern, Placeholders};
 
 /// The schemes of URLs that a rule can redirect to.
 const SCHEMES: [&str; 4] = ["https://", "http://", "ipfs://", "ipns://"];
@@ -22,7 +16,7 @@ const MAX_LENGTH: usize = 8 << 10;
 pub struct RedirectRule {
     /// The line number in the file, starting at 1.
     line: usize,
-    from: Vec<SegmentPattern>,
+    from: PathPattern,
     to: String,
     status: StatusCode,
     /// The reason the gateway does not support the rule, if any.
@@ -30,22 +24,6 @@ pub struct RedirectRule {
     /// Whether the pattern is written with a query or a fragment, which are not part of a path.
     has_query: bool,
 }
-
-/// A segment of the path pattern in a `_redirects` rule.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum SegmentPattern {
-    /// One segment with this name.
-    Name(String),
-    /// Any single segment, captured as a placeholder: `:name`.
-    Any(String),
-    /// A segment with this prefix and everything after it: `prefix*`, which only other hosting services support.
-    Prefix(String),
-    /// All remaining segments: `*`.
-    Rest,
-}
-
-/// The placeholders of a rule with their percent-encoded values for one path.
-pub type Placeholders<'a> = Vec<(&'a str, String)>;
 
 impl RedirectRule {
     /// The name of the file.
@@ -85,12 +63,12 @@ impl RedirectRule {
             return Err(format!("invalid target {to:?}: neither a path nor a URL"));
         }
         let has_query = from.contains(['?', '#']);
-        let from = parse_from(from)?;
+        let from = PathPattern::parse(from)?;
         let unsupported = if !conditions.is_empty() {
             Some("conditions on a request are not supported")
         } else if is_url && !status.is_redirection() {
             Some("content of other sites cannot be shown in place of a path; use a redirect, such as 302")
-        } else if matches!(from.last(), Some(SegmentPattern::Prefix(_))) {
+        } else if from.has_prefix() {
             Some("* must be a whole segment, as in /news/*")
         } else {
             None
@@ -105,7 +83,7 @@ impl RedirectRule {
 
     /// Returns the line number and the reason if no request reaches the rule, which follows the `earlier` ones.
     fn unreachable_reason(&self, earlier: &[Self]) -> Option<(usize, String)> {
-        let why = match earlier.iter().find(|rule| rule.covers(self)) {
+        let why = match earlier.iter().find(|rule| rule.from.covers(&self.from)) {
             Some(rule) => format!("line {} matches all its paths first", rule.line),
             None if self.has_query => {
                 "only paths are matched; write %3F and %23 for ? and # in a name".to_owned()
@@ -113,21 +91,6 @@ impl RedirectRule {
             None => return None,
         };
         Some((self.line, why))
-    }
-
-    /// Returns whether the rule matches all paths that `other` matches.
-    fn covers(&self, other: &Self) -> bool {
-        use SegmentPattern::{Any, Name, Rest};
-        let mut others = other.from.iter();
-        for own in &self.from {
-            match (own, others.next()) {
-                (Rest, Some(_)) => return true,
-                (Any(_), Some(Any(_) | Name(_))) => {}
-                (Name(own), Some(Name(name))) if own == name => {}
-                _ => return false,
-            }
-        }
-        others.next().is_none()
     }
 
     /// Returns the HTTP status of responses to requests that match the rule.
@@ -138,27 +101,7 @@ impl RedirectRule {
     /// Matches the rule's pattern against a path and returns the values of its placeholders; `None` if it does not
     /// match.
     pub fn match_path(&self, segments: &[String], slash: bool) -> Option<Placeholders<'_>> {
-        let mut placeholders = Vec::new();
-        let mut left = segments.iter();
-        for part in &self.from {
-            match part {
-                SegmentPattern::Name(name) if left.next() == Some(name) => {}
-                SegmentPattern::Name(_) => return None,
-                SegmentPattern::Any(name) => placeholders.push((name.as_str(), encode_segment(left.next()?))),
-                SegmentPattern::Prefix(start) => {
-                    let is_match = left.next().is_some_and(|name| name.starts_with(start));
-                    return is_match.then_some(placeholders);
-                }
-                SegmentPattern::Rest => {
-                    let rest: Vec<String> = left.by_ref().map(|name| encode_segment(name)).collect();
-                    if rest.is_empty() && !slash {
-                        return None;
-                    }
-                    placeholders.push((SPLAT, rest.join("/")));
-                }
-            }
-        }
-        left.next().is_none().then_some(placeholders)
+        self.from.match_path(segments, slash)
     }
 
     /// Returns the target of the rule, with its placeholders replaced.
@@ -236,40 +179,6 @@ fn parse_status(text: &str) -> Result<StatusCode, String> {
         }
         _ => Err(format!("the status {text:?} is not supported")),
     }
-}
-
-/// Parses the path pattern of a `_redirects` rule.
-fn parse_from(text: &str) -> Result<Vec<SegmentPattern>, String> {
-    let path =
-        text.strip_prefix('/').ok_or_else(|| format!("the path {text:?} does not begin with a slash"))?;
-    if text.find('*').is_some_and(|at| at + 1 < text.len()) {
-        return Err(format!("the path {text:?} continues after its *"));
-    }
-    let mut parts = Vec::new();
-    let mut names = HashSet::new();
-    for piece in path.split('/').filter(|piece| !piece.is_empty()) {
-        let part = match (piece, piece.strip_prefix(':'), piece.strip_suffix('*')) {
-            ("*", ..) => SegmentPattern::Rest,
-            (_, Some(name), None) if !name.is_empty() => SegmentPattern::Any(name.to_owned()),
-            (_, _, Some(start)) => SegmentPattern::Prefix(percent_decode(start)),
-            (piece, ..) => SegmentPattern::Name(percent_decode(piece)),
-        };
-        let name = match &part {
-            SegmentPattern::Any(name) => Some(name.as_str()),
-            SegmentPattern::Rest => Some(SPLAT),
-            SegmentPattern::Name(_) | SegmentPattern::Prefix(_) => None,
-        };
-        if name.is_some_and(|name| !names.insert(name.to_owned())) {
-            return Err(format!("a placeholder occurs twice in {text:?}"));
-        }
-        parts.push(part);
-    }
-    Ok(parts)
-}
-
-/// Decodes percent-encoded text.
-fn percent_decode(text: &str) -> String {
-    percent_decode_str(text).decode_utf8_lossy().into_owned()
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The extensions of requests and responses, through which the server, the handler and the responses inform each other.
 
+use hyper::upgrade::OnUpgrade;
 use pop_dag::Cid;
 use pop_serving::RetrievalRequest;
 use pop_units::ByteCount;
@@ -17,8 +18,23 @@ pub(crate) struct RequestTransport {
 pub(crate) enum Upgrade {
     /// Ordinary requests, in a `CONNECT` tunnel to this gateway itself.
     Tunnel,
-    /// The protocols between nodes, over WebSocket.
+    /// A WebSocket: to the origin of a zone, or else for the protocols between nodes.
     WebSocket,
+}
+
+/// An extension of a zone's request, which asks for a WebSocket on a connection that supports it.
+#[derive(Clone, Copy, Debug)]
+pub struct WebSocketRequest;
+
+/// An extension of a zone's response with status 101: the WebSocket at the origin, which the server joins with the client's.
+#[derive(Clone, Debug)]
+pub struct OriginSocket(pub(crate) OnUpgrade);
+
+impl OriginSocket {
+    /// Wraps the upgrade of the origin's response.
+    pub const fn new(upgrade: OnUpgrade) -> Self {
+        Self(upgrade)
+    }
 }
 
 /// A response extension with the root CID of the content in the body. The bytes sent are counted for this root.

@@ -14,7 +14,7 @@ use std::time::{Duration, SystemTime};
 pub use axum::body::Body;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
-use http::{Request, Response};
+use http::{HeaderMap, Request, Response};
 use pop_dag::{Buf, Cid};
 pub use pop_serving::validate_redirects;
 use pop_units::ByteCount;
@@ -73,6 +73,12 @@ pub trait ZoneHandler: Send + Sync + 'static {
         request: Request<Body>,
         context: ZoneContext,
     ) -> BoxFuture<'static, Response<Body>>;
+
+    /// Returns whether the handler also gets requests for WebSockets. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    fn forwards_web_sockets(&self) -> bool {
+        false
+    }
 }
 
 /// The request headers by which a [`ReusableResponse`] may vary.
@@ -96,6 +102,11 @@ pub struct ReusableResponse {
 pub trait ReusableEntry: Send + Sync + 'static {
     /// Returns the value for `Age` if the zone would still send this response. Called before each use.
     fn age_if_current(&self) -> Option<Duration>;
+
+    /// Returns whether the zone would answer a request with these headers from its cache. Called before each use.
+    fn applies_to(&self, _request: &HeaderMap) -> bool {
+        true
+    }
 
     /// Counts a use of the response, with the size of its body.
     fn record_hit(&self, size: ByteCount);

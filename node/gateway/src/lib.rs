@@ -120,5 +120,6 @@ pub use crate::upload_sink::{
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::extensions::{OriginSocket, WebSocketRequest};
     pub use crate::request::range::RangeSpec;
 }

@@ -11,6 +11,7 @@ mod client_limits;
 mod connection;
 mod http2_streams;
 mod metered_stream;
+mod relay;
 mod request_body;
 mod request_id;
 mod response_body;

@@ -8,7 +8,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
 
 use crate::error::HttpError;
-use crate::extensions::{NoTimeLimit, RequestTransport, Upgrade};
+use crate::extensions::{NoTimeLimit, OriginSocket, RequestTransport, Upgrade, WebSocketRequest};
 use crate::headers;
 use crate::hosts::{Hosted, ZoneContext, ZoneHandler};
 use crate::request::client;
@@ -92,14 +92,17 @@ fn is_web_socket(head: &Parts) -> bool {
     head.extensions.get::<Upgrade>() == Some(&Upgrade::WebSocket)
 }
 
-/// Passes a request to a zone, without an upgrade and without a second name for its host.
+/// Passes a request to a zone, without another upgrade than a WebSocket, and without a second name for its host.
 async fn respond_from_zone(
     zone: Arc<dyn ZoneHandler>,
     mut head: Parts,
     body: Body,
     context: ZoneContext,
 ) -> Response<Body> {
-    if headers::has_directive(&head.headers, &header::UPGRADE, "websocket") {
+    let is_forwarded = is_web_socket(&head) && zone.forwards_web_sockets();
+    if is_forwarded {
+        head.extensions.insert(WebSocketRequest);
+    } else if headers::has_directive(&head.headers, &header::UPGRADE, "websocket") {
         // The client may already have sent frames, which must not be read as requests.
         let error = HttpError::new(StatusCode::NOT_IMPLEMENTED, "this server does not forward WebSockets");
         return error.with_header(header::CONNECTION, HeaderValue::from_static("close")).into_response();
@@ -113,7 +116,13 @@ async fn respond_from_zone(
         head.uri = head.uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
     }
     let mut response = zone.respond(Request::from_parts(head, body), context).await;
-    if response.status().is_informational() {
+    if is_forwarded && response.extensions().get::<OriginSocket>().is_some() {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+        response.headers_mut().insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+        response.extensions_mut().insert(Upgrade::WebSocket);
+    } else if is_forwarded {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    } else if response.status().is_informational() {
         return HttpError::new(StatusCode::BAD_GATEWAY, "the origin sent no final response").into_response();
     }
     response.extensions_mut().insert(NoTimeLimit);

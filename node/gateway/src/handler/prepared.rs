@@ -52,6 +52,7 @@ impl<'a> PlainRequest<'a> {
             return None;
         }
         let age = match &prepared.zone_entry {
+            Some(entry) if !entry.applies_to(&head.headers) => return None,
             Some(entry) => Some(entry.age_if_current()?),
             None => None,
         };

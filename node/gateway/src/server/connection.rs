@@ -23,7 +23,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval_at};
 use tracing::Instrument;
 
 use crate::error::HttpError;
-use crate::extensions::{NoTimeLimit, RequestTransport, Upgrade};
+use crate::extensions::{NoTimeLimit, OriginSocket, RequestTransport, Upgrade};
 use crate::metrics::{AbortReason, RejectReason};
 use crate::server::client_limits::{Rejection, RequestPermit};
 use crate::server::http2_streams::{StreamExecutor, StreamStats};
@@ -32,7 +32,7 @@ use crate::server::metered_stream::request_record::{RequestHead, RequestRecord};
 use crate::server::request_id::X_REQUEST_ID;
 use crate::server::response_body::ResponseBody;
 use crate::server::timeouts::{ConnectionTimeouts, check_interval};
-use crate::server::{ServerState, request_body};
+use crate::server::{ServerState, relay, request_body};
 use crate::settings::Limits;
 
 /// The maximum size of a request head in bytes; larger ones are rejected with status 431.
@@ -103,7 +103,7 @@ fn http_builder(executor: StreamExecutor) -> auto::Builder<StreamExecutor> {
 }
 
 /// Serves the requests on a connection until it ends, including those in a tunnel if the client opens one. If the
-/// connection becomes a WebSocket, passes it to the handler.
+/// connection becomes a WebSocket, relays it to the origin of its zone, or passes it to the handler.
 pub(super) async fn serve_connection(
     state: Arc<ServerState>,
     stream: HttpStream,
@@ -112,7 +112,7 @@ pub(super) async fn serve_connection(
 ) {
     let pending = PendingUpgrade::default();
     serve_http(Arc::clone(&state), stream, Arc::clone(&stats), info, Some(&pending)).await;
-    let Some(AcceptedUpgrade { kind, client, stream }) = pending.take() else { return };
+    let Some(AcceptedUpgrade { kind, client, stream, origin }) = pending.take() else { return };
     let Ok(Ok(stream)) = tokio::time::timeout(state.limits.head_timeout, stream).await else { return };
     let stream = TokioIo::new(stream);
     match kind {
@@ -122,7 +122,13 @@ pub(super) async fn serve_connection(
             let info = ConnectionInfo { is_tls: false, ..info };
             serve_http(state, Box::new(stream), stats, info, None).await;
         }
-        Upgrade::WebSocket => state.handler.accept_web_socket(stream, client),
+        Upgrade::WebSocket => match origin {
+            Some(OriginSocket(origin)) => {
+                // Boxed, so that other connections do not reserve its memory.
+                Box::pin(relay::relay(&state, &stats, stream, origin, meter_for(&state, client.ip()))).await;
+            }
+            None => state.handler.accept_web_socket(stream, client),
+        },
     }
 }
 
@@ -132,6 +138,7 @@ struct AcceptedUpgrade {
     /// The client's address. Behind a proxy, the port is that of the proxy.
     client: SocketAddr,
     stream: OnUpgrade,
+    origin: Option<OriginSocket>,
 }
 
 /// The protocol upgrade that follows the current request, if the handler has accepted one.
@@ -148,6 +155,12 @@ impl PendingUpgrade {
     fn take(&self) -> Option<AcceptedUpgrade> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
+}
+
+/// Returns the meter for the traffic of a client, or `None` for a client on this machine, whose traffic uses no network.
+fn meter_for(state: &ServerState, client: IpAddr) -> Option<Meter> {
+    let is_remote = !client.to_canonical().is_loopback();
+    is_remote.then(|| state.limits.shaper.meter(RemoteEndpoint::Client(client_network(client))))
 }
 
 /// Returns the protocol upgrade that an HTTP/1.1 request asks for.
@@ -279,7 +292,7 @@ impl RequestContext {
             RequestRecord::new(&state.reporter, &self.connection_stats, self.stream_stats.clone(), head);
         let method = parts.method.clone();
         // Wrapped before the request can be rejected, so that an unread body is detected in that case, too.
-        let mut meter = self.meter_for(client);
+        let mut meter = meter_for(state, client);
         let body = request_body::wrap(body, &self.connection_stats, meter.clone());
         self.connection_stats.wait_for_response_capacity().await;
         let mut response = match self.check_limits(&parts, client) {
@@ -304,7 +317,7 @@ impl RequestContext {
             && response.extensions().get::<Upgrade>() == Some(&kind)
         {
             let client = SocketAddr::new(client, self.info.peer.port());
-            pending.set(AcceptedUpgrade { kind, client, stream });
+            pending.set(AcceptedUpgrade { kind, client, stream, origin: response.extensions_mut().remove() });
         }
         response.headers_mut().insert(X_REQUEST_ID, id);
         let is_upgrade = response.extensions().get::<Upgrade>().is_some();
@@ -326,13 +339,6 @@ impl RequestContext {
         let span = tracing::debug_span!("request", id = id.to_str().unwrap_or_default());
         let response = Arc::clone(&self.state.handler).handle(request, self.info.peer.ip());
         if span.is_disabled() { response.await } else { response.instrument(span).await }
-    }
-
-    /// Returns the meter for the traffic of a client, or `None` for a client on this machine, whose traffic uses no
-    /// network.
-    fn meter_for(&self, client: IpAddr) -> Option<Meter> {
-        let is_remote = !client.to_canonical().is_loopback();
-        is_remote.then(|| self.state.limits.shaper.meter(RemoteEndpoint::Client(client_network(client))))
     }
 
     /// Checks the size of the request head and the traffic cap, and acquires a permit for the request.

@@ -56,7 +56,8 @@ pub mod config {
         AccessLogFormat, ChainChoice, Config, ConfigCheckError, ConfigEntry, ConfigError, EncryptionChoice,
         FetchChoice, IpfsMode, LockedConfigFile, LogFormat, LogLevel, Network, Origin, ParseZoneError,
         Percent, RoutingChoice, SETTINGS, SellChoice, ServeChoice, SettingInfo, SwitchChoice, Toggle,
-        WriteError, Zone, add_in_file, remove_in_file, set_in_file, write_template,
+        WriteError, Zone, ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule, add_in_file, remove_in_file,
+        set_in_file, write_template,
     };
 }
 

@@ -25,6 +25,7 @@ impl Component for ZonesComponent {
     /// Activates the configured zones, and starts their tasks. One of them ends only when the zones are closed.
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         node.zones.configure(&node.config, node.traffic.shaper().clone(), crate::resources::file_limit());
+        node.zones.set_policies(node.config.zone_policy.clone());
         removed::start(node, tasks);
         if let Some(links) = &node.members {
             members::connect(&node.zones, links);
@@ -36,6 +37,7 @@ impl Component for ZonesComponent {
     }
 
     async fn reload(&self, node: &NodeState, change: &SettingsChange) {
+        node.zones.set_policies(change.running.zone_policy.clone());
         node.zones.replace_zones(&change.running.zones).await;
         if change.applied.contains(&"zones") {
             crate::settings_check::log_hosts(node);
@@ -112,7 +114,7 @@ fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
         let (message, next_step) = match &zone.origin_error {
             Some(error) => (
                 format!("the origin of the zone {name} {state}: {error}"),
-                format!("check that {} runs, and that this machine reaches it", zone.origin),
+                format!("check that {} runs, and that this machine reaches it", if zone.fallback_origins.is_empty() { &zone.origin } else { "this origin" }),
             ),
             None if zone.rejected > 0 => (
                 format!("the zone {name} has answered {} requests with 503 since the start", zone.rejected),

@@ -57,6 +57,7 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("add", "add ./site", "publish a directory"),
     ("add", "add ./site --exclude .git", "leave out some files"),
     ("zone", "zone add assets.example.org --origin https://origin.example.org", "cache a server"),
+    ("zone", "zone rule add assets.example.org '/img/*' --ttl 7d", "keep images for a week"),
     ("zone", "zone purge assets.example.org /app.js", "fetch this path again"),
     ("site", "site deploy www.example.org ./dist", "publish a new version"),
     ("site", "site rollback www.example.org", "serve the previous one again"),

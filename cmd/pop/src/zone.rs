@@ -1,7 +1,9 @@
-//! `zone`: caches other HTTP servers. Zones are a setting, so `add` and `rm` change `config.toml` and need no daemon.
+//! `zone`: caches other HTTP servers. Zones are a setting, so `add`, `rule` and `rm` change `config.toml` and need no daemon.
+
+mod rule;
 
 use clap::{Args, Subcommand};
-use pop_node::config::{Config, LockedConfigFile, Origin, Zone};
+use pop_node::config::{Config, LockedConfigFile, Origin, Zone, ZonePolicies, ZonePolicy};
 use pop_rpc::{
     Client, Error, ErrorCode, NoParams, PurgeTarget, StoredResponse, ZoneEntry, ZoneExplainParams,
     ZoneExplanation, ZonePurgeParams,
@@ -9,6 +11,7 @@ use pop_rpc::{
 use pop_units::HumanDuration;
 use serde_json::{Value, json};
 
+use self::rule::RuleCommand;
 use crate::client::connect;
 use crate::config;
 use crate::context::Context;
@@ -23,16 +26,28 @@ pub(crate) enum ZoneCommand {
     Add {
         /// Host name that clients ask for, like assets.example.org; with --path, a name without a dot applies to all hosts
         zone: String,
-        /// URL of the server, like https://origin.example.org
-        #[arg(long, value_name = "URL")]
-        origin: String,
+        /// URL of the server, like https://origin.example.org; further ones take over in their order
+        #[arg(long, value_name = "URL", required = true)]
+        origin: Vec<String>,
         /// Serve only the paths with this prefix, which the path of the origin replaces [default: /]
         #[arg(long, value_name = "PREFIX")]
         path: Option<String>,
         /// Offer the cached bodies to other nodes by their CIDs
         #[arg(long)]
         share: bool,
+        /// Name for the origin in Host and for TLS: keep for the visitor's, or a host name [default: that in its URL]
+        #[arg(long, value_name = "keep|NAME")]
+        host: Option<String>,
+        /// The origin is an application with logins: keep Host, and store only what it marks as public
+        #[arg(long)]
+        app: bool,
+        /// How long an origin may be silent [default: 30s, or 60s with --host, --app, further origins or rules]
+        #[arg(long, value_name = "DURATION")]
+        timeout: Option<HumanDuration>,
     },
+    /// Change what a zone does for some paths: lifetimes, cookies, queries and headers
+    #[command(subcommand)]
+    Rule(RuleCommand),
     /// List the zones, with their hits and what they have saved
     List,
     /// Remove cached responses, on all members of the cluster
@@ -78,10 +93,17 @@ pub(crate) struct PurgeArgs {
 pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), Error> {
     let output = context.output;
     match command {
-        ZoneCommand::Add { zone, origin, path, share } => {
-            let zone = Zone::new(&zone, &origin, path.as_deref(), share);
-            add(zone.map_err(|error| Error::of(ErrorCode::Usage, &error))?, context).await?;
+        ZoneCommand::Add { zone, origin, path, share, host, app, timeout } => {
+            let mut origins = origin.into_iter();
+            let zone = Zone::new(&zone, &origins.next().unwrap_or_default(), path.as_deref(), share);
+            let mut policy = ZonePolicy::default();
+            policy.fallback_origins = origins.collect();
+            policy.host = host;
+            policy.app = app;
+            policy.timeout = timeout;
+            add(zone.map_err(|error| usage_error(&error))?, policy, context).await?;
         }
+        ZoneCommand::Rule(command) => rule::run(command, context).await?,
         ZoneCommand::Rm { zone } => remove(&zone, context).await?,
         ZoneCommand::List => {
             let zones = connect(&context.repo).await?.zone_list(NoParams {}).await?;
@@ -114,8 +136,8 @@ pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), E
     Ok(())
 }
 
-/// Adds a zone, or replaces the one with its name and path.
-async fn add(zone: Zone, context: &Context) -> Result<(), Error> {
+/// Adds a zone, or replaces the one with its name and path, whose rules stay.
+async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<(), Error> {
     let (daemon, command) = (find_daemon(context).await?, command_for(&context.repo));
     if let Some(client) = daemon.as_ref().filter(|_| zone.path() == "/")
         && client.site_list(NoParams {}).await?.iter().any(|site| site.site == zone.name())
@@ -129,21 +151,34 @@ async fn add(zone: Zone, context: &Context) -> Result<(), Error> {
         Some(client) => !is_empty(&running_setting(client, "gateway_listen").await?.1),
         None => context.load_config()?.gateway_listen.is_some(),
     };
-    let replaced = change_zones(daemon.as_ref(), context, |zones| insert(zones, &zone)).await?;
+    let change = |config: &mut Config| {
+        let old = config.zone_policy.get(zone.name()).cloned().unwrap_or_default();
+        policy.rules.clone_from(&old.rules);
+        config.zone_policy.set(zone.name(), policy.clone()).map_err(|error| usage_error(&error))?;
+        Ok((insert(&mut config.zones, &zone)?, old))
+    };
+    let (replaced, old_policy) = change_zones(daemon.as_ref(), context, change).await?;
     let is_served = has_gateway && daemon.is_some();
     let shown = json!({
         "zone": zone.name(), "origin": zone.origin(), "path": zone.path(), "share": zone.is_shared(), "served": is_served,
-        "replaced": replaced.as_ref().map(ToString::to_string),
+        "replaced": replaced.as_ref().map(ToString::to_string), "policy": policy,
     });
     let host = zone.host().unwrap_or("any host ");
     let state = match replaced {
         None => String::new(),
-        Some(old) if old == zone => ", as before".to_owned(),
+        Some(old) if old == zone && old_policy == policy => ", as before".to_owned(),
+        Some(old) if old == zone => "; this replaces its options".to_owned(),
         Some(old) => format!("; this replaces {old}"),
     };
     context
         .output
         .show(&shown, |_| format!("{host}{} is a cache for {}/{state}", zone.path(), zone.origin()));
+    if policy.app {
+        let warning = "everyone who reaches the gateway can reach the application; pop adds no login";
+        print_warning(warning, context.output);
+    } else if old_policy.app {
+        print_warning("the zone is no longer an application; to keep that, repeat --app", context.output);
+    }
     let start = if daemon.is_some() { "restart" } else { "start" };
     if !has_gateway {
         let warning = format!(
@@ -160,13 +195,10 @@ async fn add(zone: Zone, context: &Context) -> Result<(), Error> {
 /// Removes the zone with this name.
 async fn remove(name: &str, context: &Context) -> Result<(), Error> {
     let daemon = find_daemon(context).await?;
-    let is_named = |zone: &Zone| zone.name().eq_ignore_ascii_case(name.trim_end_matches('.'));
-    let take = |zones: &mut Vec<Zone>| {
-        let Some(index) = zones.iter().position(is_named) else {
-            let error = Error::new(ErrorCode::NotFound, format!("there is no zone {name:?}"));
-            return Err(error.with_hint("`pop zone list` shows the zones"));
-        };
-        let removed = zones.remove(index);
+    let take = |config: &mut Config| {
+        let removed = find_zone(&config.zones, name)?.clone();
+        config.zones.retain(|zone| *zone != removed);
+        config.zone_policy.set(removed.name(), ZonePolicy::default()).map_err(|error| usage_error(&error))?;
         if daemon.is_none() {
             let folder = pop_node::repo::Repo::removed_zones(&context.repo);
             let noted = std::fs::create_dir_all(&folder)
@@ -186,9 +218,19 @@ async fn find_daemon(context: &Context) -> Result<Option<Client>, Error> {
         Err(error) if error.code == ErrorCode::NoDaemon => return Ok(None),
         connected => connected?,
     };
-    if matches!(running_setting(&client, "zones").await?.0.as_str(), "flag" | "environment") {
-        let error = Error::new(ErrorCode::Refused, "the zones of this node are set by --zones or POP_ZONES");
-        return Err(error.with_hint("change them where the node is started; with Helm, in the value `zones`"));
+    let settings = client.config_show(NoParams {}).await?.0;
+    settings.get("zones").ok_or_else(too_old)?;
+    for (key, sources) in
+        [("zones", "--zones or POP_ZONES"), ("zone_policy", "--zone-policy or POP_ZONE_POLICY")]
+    {
+        if settings.get(key).is_some_and(|setting| matches!(setting.origin.as_str(), "flag" | "environment"))
+        {
+            let error =
+                Error::new(ErrorCode::Refused, format!("the zones of this node are set by {sources}"));
+            return Err(
+                error.with_hint("change them where the node is started; with Helm, in the value `zones`")
+            );
+        }
     }
     Ok(Some(client))
 }
@@ -196,10 +238,23 @@ async fn find_daemon(context: &Context) -> Result<Option<Client>, Error> {
 /// Returns the source and the value of a setting of the daemon.
 async fn running_setting(client: &Client, key: &str) -> Result<(String, Value), Error> {
     let setting = client.config_show(NoParams {}).await?.0.remove(key);
-    let older = || {
-        Error::new(ErrorCode::Refused, "the running node is too old for zones").with_hint("run `pop restart`")
-    };
-    setting.map(|setting| (setting.origin, setting.value)).ok_or_else(older)
+    setting.map(|setting| (setting.origin, setting.value)).ok_or_else(too_old)
+}
+
+fn too_old() -> Error {
+    Error::new(ErrorCode::Refused, "the running node is too old for this command")
+        .with_hint("run `pop restart`")
+}
+
+fn usage_error(error: &(impl std::error::Error + 'static)) -> Error {
+    Error::of(ErrorCode::Usage, error)
+}
+
+fn find_zone<'a>(zones: &'a [Zone], name: &str) -> Result<&'a Zone, Error> {
+    zones.iter().find(|zone| zone.name().eq_ignore_ascii_case(name.trim_end_matches('.'))).ok_or_else(|| {
+        Error::new(ErrorCode::NotFound, format!("there is no zone {name:?}"))
+            .with_hint("`pop zone list` shows the zones")
+    })
 }
 
 fn is_empty(value: &Value) -> bool {
@@ -210,19 +265,37 @@ fn is_empty(value: &Value) -> bool {
 async fn change_zones<T>(
     daemon: Option<&Client>,
     context: &Context,
-    change: impl FnOnce(&mut Vec<Zone>) -> Result<T, Error>,
+    change: impl FnOnce(&mut Config) -> Result<T, Error>,
 ) -> Result<T, Error> {
+    let knows_policies = match daemon {
+        Some(client) => client.config_show(NoParams {}).await?.0.contains_key("zone_policy"),
+        None => true,
+    };
     let file = LockedConfigFile::lock(&config::config_path(context)?);
     let file = file.map_err(|error| write_error(&error))?;
-    let mut config = context.load_config()?;
-    if config.entries().iter().any(|entry| entry.key == "zones" && entry.origin == Origin::Environment) {
-        let error =
-            Error::new(ErrorCode::Refused, "the variable POP_ZONES overrides the zones of config.toml");
+    let loaded = context.load_config()?;
+    let is_overridden = |key: &&str| {
+        loaded.entries().iter().any(|entry| entry.key == *key && entry.origin == Origin::Environment)
+    };
+    if let Some(key) = ["zones", "zone_policy"].into_iter().find(is_overridden) {
+        let message = format!("the variable POP_{} overrides the zones of config.toml", key.to_uppercase());
+        let error = Error::new(ErrorCode::Refused, message);
         return Err(error.with_hint("change the variable, or run the command without it"));
     }
-    let result = change(&mut config.zones)?;
-    let text = config.zones.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-    file.set("zones", &text).map_err(|error| write_error(&error))?;
+    // The other settings may be consistent only with the flags of the daemon.
+    let mut config = Config::default();
+    config.zones = loaded.zones;
+    config.zone_policy = loaded.zone_policy;
+    let count = config.zones.len();
+    let result = change(&mut config)?;
+    // Removals can repair a file step by step.
+    if config.zones.len() >= count {
+        config.check_consistency().map_err(|error| usage_error(&error))?;
+    }
+    if !knows_policies && config.zone_policy != ZonePolicies::default() {
+        return Err(too_old());
+    }
+    file.set_zones(&config.zones, &config.zone_policy).map_err(|error| write_error(&error))?;
     drop(file);
     if let Some(client) = daemon {
         client.reload(NoParams {}).await?;
@@ -242,10 +315,6 @@ fn insert(zones: &mut Vec<Zone>, zone: &Zone) -> Result<Option<Zone>, Error> {
         return Err(Error::new(ErrorCode::Refused, message).with_hint(hint));
     }
     zones.push(zone.clone());
-    // The other settings may be consistent only with the flags of the daemon.
-    let mut only_zones = Config::default();
-    only_zones.zones.clone_from(zones);
-    only_zones.check_consistency().map_err(|error| Error::of(ErrorCode::Usage, &error))?;
     Ok(replaced)
 }
 
@@ -255,7 +324,8 @@ fn zones_table(zones: &[ZoneEntry]) -> String {
     }
     let row = |zone: &ZoneEntry| {
         let counts = [zone.requests, zone.hits].map(|count| count.to_string());
-        let texts = [zone.zone.clone(), zone.path.clone(), zone.origin.clone()];
+        let origins = [std::slice::from_ref(&zone.origin), &zone.fallback_origins].concat();
+        let texts = [zone.zone.clone(), zone.path.clone(), origins.join(" ")];
         texts
             .into_iter()
             .chain(counts)
@@ -271,6 +341,7 @@ fn zones_table(zones: &[ZoneEntry]) -> String {
 fn explanation_text(explained: &ZoneExplanation) -> String {
     let mut rows = vec![("zone", explained.zone.clone()), ("origin", explained.origin_url.clone())];
     rows.push(("fetched by", explained.owner.clone().unwrap_or_else(|| "this node".to_owned())));
+    rows.extend(explained.rule.clone().map(|rule| ("rule", rule)));
     rows.extend(explained.reason.clone().map(|reason| ("not stored", reason)));
     for response in &explained.stored {
         rows.push(("stored", response_text(response)));

@@ -113,7 +113,8 @@ const CRATES: &[Crate] = &[
     Crate { name: "pop-update", layer: 5, may_use: &["pop-http-client"] },
     Crate { name: "pop-task", layer: 5, may_use: &[] },
     // The parts of the daemon.
-    Crate { name: "pop-config", layer: 6, may_use: &[ANY_LOWER] },
+    // An exception, as both crates are in the same layer: the rules of zones have the patterns of `_redirects`.
+    Crate { name: "pop-config", layer: 6, may_use: &[ANY_LOWER, "pop-serving"] },
     Crate { name: "pop-api-error", layer: 6, may_use: &[ANY_LOWER] },
     Crate { name: "pop-records", layer: 6, may_use: &[ANY_LOWER] },
     Crate { name: "pop-serving", layer: 6, may_use: &["pop-text", "pop-units", "pop-dag", "pop-task"] },

@@ -341,6 +341,8 @@ impl Config {
                 return Err(ConfigCheckError::Wrong { key: "zones", why });
             }
         }
+        let policies = self.zone_policy.check_zones(&self.zones);
+        policies.map_err(|why| ConfigCheckError::Wrong { key: "zone_policy", why })?;
         if let Some(origin) = self.rpc_origins.iter().find(|origin| !is_origin(origin)) {
             let why = format!("invalid origin {origin:?}: write it like https://console.example.org");
             return Err(ConfigCheckError::Wrong { key: "rpc_origins", why });

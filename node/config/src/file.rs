@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use pop_platform::internal::write_edited_file;
 use pop_text::Limited;
-use toml_edit::{Array, Item, value};
+use toml_edit::{Array, DocumentMut, Item, value};
 
 use super::file_lock::FileLock;
 use super::layer::find_setting;
 use super::units::add_missing_unit;
-use super::{ConfigError, SETTINGS, SettingInfo, document};
+use super::zone_policy::tables;
+use super::{ConfigError, SETTINGS, SettingInfo, Zone, ZonePolicies, document};
 
 /// How long a change waits for other changes: enough for hundreds of them on a slow disk.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(60);
@@ -66,6 +67,30 @@ impl LockedConfigFile {
     /// The file cannot be written.
     pub fn create_if_missing(&self) -> Result<(), WriteError> {
         if self.path.exists() { Ok(()) } else { self.write(template(&[])?.as_bytes()) }
+    }
+
+    /// Sets the zones and their policies in one step, so that no zone is ever without its rules.
+    ///
+    /// # Errors
+    /// The file cannot be read or written.
+    pub fn set_zones(&self, zones: &[Zone], policies: &ZonePolicies) -> Result<(), WriteError> {
+        let text = zones.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+        self.edit(|document| {
+            tables::write(document, policies);
+            set_value(document, find_file_setting("zones")?, |_| Ok(text)).map(drop)
+        })
+    }
+
+    fn edit<T>(
+        &self,
+        change: impl FnOnce(&mut DocumentMut) -> Result<T, ConfigError>,
+    ) -> Result<T, WriteError> {
+        let mut document = document::parse(&document::read(&self.path)?.unwrap_or_default())?.into_mut();
+        let result = change(&mut document)?;
+        // The node could not read a larger file.
+        let content = Limited::new(document.to_string().as_bytes(), document::MAX_FILE).into_bytes();
+        self.write(&content.map_err(|source| WriteError::Io { path: self.path.clone(), source })?)?;
+        Ok(result)
     }
 
     fn write(&self, content: &[u8]) -> Result<(), WriteError> {
@@ -157,15 +182,25 @@ fn edit_value(
     row: &SettingInfo,
     new: impl FnOnce(&str) -> Result<String, ConfigError>,
 ) -> Result<String, WriteError> {
-    let path = &file.path;
-    let io = |source| WriteError::Io { path: path.clone(), source };
-    let mut document = document::parse(&document::read(path)?.unwrap_or_default())?.into_mut();
+    file.edit(|document| set_value(document, row, new))
+}
+
+/// Changes the value of a setting in a document, and returns the new one.
+fn set_value(
+    document: &mut DocumentMut,
+    row: &SettingInfo,
+    new: impl FnOnce(&str) -> Result<String, ConfigError>,
+) -> Result<String, ConfigError> {
     let old_text = document.get(row.key).and_then(Item::as_value).map_or(row.default.to_owned(), value_text);
     let chosen = parse_value(row, &new(&old_text)?)?;
     let text = value_text(&chosen);
+    if let Some(policies) = (row.key == tables::KEY).then(|| text.parse().ok()).flatten() {
+        tables::write(document, &policies);
+        return Ok(text);
+    }
     // An earlier release refuses a file with a key that it does not know, even if the list is empty.
     let is_needless =
-        row.is_list && text.is_empty() && row.default.is_empty() && !has_comment(&document, row.key);
+        row.is_list && text.is_empty() && row.default.is_empty() && !has_comment(document, row.key);
     match document.get_mut(row.key).and_then(Item::as_value_mut) {
         _ if is_needless => drop(document.remove(row.key)),
         // Keeps a comment after the old value.
@@ -176,10 +211,6 @@ fn edit_value(
         }
         None => document[row.key] = value(chosen),
     }
-    let content = document.to_string();
-    // The node could not read a larger file.
-    let content = Limited::new(content.as_bytes(), document::MAX_FILE).into_bytes().map_err(io)?;
-    file.write(&content)?;
     Ok(text)
 }
 

@@ -6,6 +6,7 @@ use toml_edit::Value;
 
 use super::setting::Setting;
 use super::units::add_missing_unit;
+use super::zone_policy::tables;
 use super::{ConfigError, Origin, SETTINGS, SettingInfo, document};
 
 /// A setting's value as a string, with its source.
@@ -83,7 +84,19 @@ impl Layers {
             for (key, item) in document.iter() {
                 let row = find_setting(key, "config.toml")?;
                 let line = item.span().map(|span| document::line_at(document.raw(), span.start));
-                let text = item.as_value().and_then(value_text);
+                let text = if key == tables::KEY && item.is_table_like() {
+                    Some(tables::read(item).map_err(|(error, offset)| {
+                        let line = offset.map(|offset| document::line_at(document.raw(), offset));
+                        let place = LayeredValue { text: None, origin: Origin::File, line }.place();
+                        ConfigError::BadValue {
+                            key: row.key,
+                            origin: Origin::File,
+                            why: format!("{error}{place}"),
+                        }
+                    })?)
+                } else {
+                    item.as_value().and_then(value_text)
+                };
                 layers.values.insert(row.key, LayeredValue { text, origin: Origin::File, line });
             }
         }

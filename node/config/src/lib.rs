@@ -22,6 +22,7 @@ pub mod repo;
 mod setting;
 mod units;
 mod zone;
+mod zone_policy;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -51,6 +52,7 @@ pub use setting::{
 
 pub use reload::SettingsChange;
 pub use zone::{ParseZoneError, Zone};
+pub use zone_policy::{ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule};
 
 use layer::Layers;
 use setting::Setting;
@@ -276,6 +278,8 @@ settings! {
     gateway_allow_file: Option<PathBuf> = "";
     /// HTTP servers that the gateway caches, each as NAME=ORIGIN[;path=/PREFIX/][;share]; `pop zone add` writes them.
     zones: Vec<Zone> = "" => LIVE;
+    /// Further origins, options and rules of zones; `pop zone add` and `pop zone rule` write them as tables.
+    zone_policy: ZonePolicies = "" => LIVE;
     /// Whether zones obey stale-while-revalidate and stale-if-error in responses with s-maxage, which RFC 9111 forbids.
     stale_with_s_maxage: Toggle = "off";
     /// Maximum number of concurrent connections to the gateway.

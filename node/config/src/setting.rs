@@ -66,6 +66,18 @@ elements! {
     "ZONE": super::Zone;
 }
 
+impl Setting for super::ZonePolicies {
+    const VALUE_NAME: &str = "JSON";
+
+    fn parse(text: &str) -> Result<Self, String> {
+        Self::from_str(text).map_err(|error| error.to_string())
+    }
+
+    fn to_text(&self) -> String {
+        self.to_string()
+    }
+}
+
 impl Element for ByteRate {
     const VALUE_NAME: &str = "RATE";
 

@@ -56,7 +56,7 @@ impl Zone {
     /// The name, the origin or the path is invalid.
     pub fn new(name: &str, origin: &str, path: Option<&str>, share: bool) -> Result<Self, ParseZoneError> {
         let host = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
-        if host.len() > MAX_NAME || !host.split('.').all(|label| is_word(label, "-_")) {
+        if !is_host_name(&host) {
             return Err(ParseZoneError::Name(name.to_owned()));
         }
         let origin = origin.parse::<BaseUrl>().map_err(|_| ParseZoneError::Origin)?.to_string();
@@ -126,6 +126,11 @@ impl fmt::Display for Zone {
         }
         f.write_str(if self.share { ";share" } else { "" })
     }
+}
+
+/// Returns whether a text is a DNS name without a dot at its end.
+pub(crate) fn is_host_name(text: &str) -> bool {
+    text.len() <= MAX_NAME && text.split('.').all(|label| is_word(label, "-_"))
 }
 
 /// Returns a prefix with a slash at its end.

@@ -21,13 +21,14 @@ use tokio_util::task::TaskTracker;
 use crate::entries::Entries;
 use crate::entry::Entry;
 use crate::flights::Flights;
+use crate::key::Key;
 use crate::limits::Limits;
 use crate::parts::StagedLeaves;
 use crate::purge;
 use crate::rules::fields;
 use crate::shares::Shares;
 use crate::upstream::Upstream;
-use crate::zone::{ActiveZone, Key};
+use crate::zone::ActiveZone;
 
 /// The number of parts that wait for their commit. At the limit, fetches wait for the disk.
 pub(crate) const MAX_COMMITS: usize = 512;

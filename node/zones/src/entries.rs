@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use pop_store::{Batch, KeyValueError, KeyValueStore};
 
 use crate::entry::{Entry, SavedEntry};
-use crate::zone::Key;
+use crate::key::Key;
 
 /// The table on disk. Backups leave out those with this prefix, which depend on the stored blocks.
 const TABLE: &str = "store/zone-entry";

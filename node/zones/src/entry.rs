@@ -11,12 +11,12 @@ use pop_dag::hash::Digest;
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
+use crate::key::Key;
 use crate::parts::{PartSource, Parts};
 use crate::request::ZoneRequest;
 use crate::rules::freshness::{ExchangeTimes, Freshness, RequestTraits};
 use crate::rules::validation;
 use crate::rules::vary::Selector;
-use crate::zone::Key;
 
 /// The memory of an entry with one part, without its path and headers.
 const ENTRY_MEMORY: usize = 1024;

@@ -64,8 +64,12 @@ async fn explain_here(
     explanation.zone = zone.config.name().to_owned();
     explanation.origin_url = zone.origin_url(target).map(|url| url.to_string()).unwrap_or_default();
     explanation.stored = cache.variants(zone, &key).iter().map(|entry| describe(entry)).collect();
+    let rule = &zone.rules.find(target).config;
+    explanation.rule = (!rule.path.is_empty()).then(|| format!("{} {rule}", rule.path));
     explanation.reason = explanation.stored.is_empty().then(|| {
         match (cache.flights.explain(&key), &*zone.last_error.lock()) {
+            _ if rule.bypass && rule.path.is_empty() => "the path has `..` or an invalid escape".to_owned(),
+            _ if rule.bypass => "the rule sends all requests past the cache".to_owned(),
             (Some(refusal), _) => refusal,
             (None, Some(error)) => format!("the last request to the origin has failed: {error}"),
             (None, None) => "not requested recently, or purged or evicted since".to_owned(),

@@ -14,10 +14,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::failure::Failure;
+use crate::key::Key;
 use crate::request::ZoneRequest;
 use crate::rules::credentials;
 use crate::rules::freshness::Refusal;
-use crate::zone::Key;
 
 /// How long the requests for a key do not wait for each other after a response that was not stored.
 const REFUSAL_TIME: Duration = Duration::from_secs(120);

@@ -33,6 +33,8 @@ impl Handler {
             request.into_parts().0,
             &self.cache.name,
         ) {
+            // The member has another policy.
+            Ok(request) if request.is_bypass => return Failure::Busy.to_response(),
             Ok(request) => self.read(request).await,
             Err(failure) => (Err(failure), Trace::default()),
         };
@@ -57,13 +59,17 @@ impl Handler {
 
     /// Streams a request to the origin. A change that succeeds invalidates its URLs before the client learns of it (§4.4).
     async fn pass(self: Arc<Self>, request: ZoneRequest, body: Body) -> Result<Response<Body>, Failure> {
+        if request.headers.contains_key(header::UPGRADE) {
+            return self.cache.upstream.open_web_socket(&request).await;
+        }
         let reply = self.cache.upstream.pass(&request, body).await?;
         if !request.method.is_safe() && reply.status.as_u16() < 400 {
             let named = [header::LOCATION, header::CONTENT_LOCATION]
                 .map(|name| reply.headers.get(name)?.to_str().ok());
             let named =
                 named.into_iter().flatten().filter(|target| target.starts_with(self.zone.config.path()));
-            let mut targets: Vec<_> = named.chain([request.target.as_str()]).map(str::to_owned).collect();
+            let stored = |target: &str| self.zone.stored_target(target.to_owned());
+            let mut targets: Vec<_> = named.chain([request.target.as_str()]).map(stored).collect();
             targets.dedup();
             // A task finishes this even if the client leaves.
             let (done, finished) = tokio::sync::oneshot::channel::<()>();
@@ -91,6 +97,10 @@ impl Handler {
 }
 
 impl ZoneHandler for Handler {
+    fn forwards_web_sockets(&self) -> bool {
+        true
+    }
+
     fn respond(
         self: Arc<Self>,
         request: Request<Body>,
@@ -100,21 +110,26 @@ impl ZoneHandler for Handler {
         let request = ZoneRequest::from_client(Arc::clone(&self.zone), head, context, &self.cache.name);
         self.zone.stats.lock().requests += 1;
         Box::pin(async move {
-            let (result, trace) = match request {
-                Ok(request) if request.uses_cache() => self.read(request).await,
-                Ok(request) => {
-                    let reason =
-                        if matches!(request.method.as_str(), "GET" | "HEAD") { "request" } else { "method" };
-                    (
-                        Box::pin(Arc::clone(&self).pass(request, body)).await,
-                        Trace { forward: Some(reason), ..Trace::default() },
-                    )
-                }
+            let request = match request {
+                Ok(request) => request,
                 Err(failure) => return failure.to_response(),
+            };
+            let rule = Arc::clone(&request.rule);
+            let (result, trace) = if request.uses_cache() {
+                self.read(request).await
+            } else {
+                let reason = match request.method.as_str() {
+                    "GET" | "HEAD" if request.is_bypass => "bypass",
+                    "GET" | "HEAD" => "request",
+                    _ => "method",
+                };
+                let trace = Trace { forward: Some(reason), ..Trace::default() };
+                (Box::pin(Arc::clone(&self).pass(request, body)).await, trace)
             };
             match result {
                 Ok(mut response) => {
                     self.zone.stats.lock().hits += u64::from(trace.forward.is_none() || trace.is_collapsed);
+                    rule.for_client(response.status(), response.headers_mut(), trace.is_stored);
                     response.headers_mut().append(CACHE_STATUS, cache_status(trace));
                     response
                 }

@@ -1,6 +1,6 @@
 //! Zones: a shared HTTP cache (RFC 9111) in front of origins, whose bodies are cached refs of the store.
 //!
-//! A request passes through `handler` and `lookup`, which applies the `rules` to the `entries`. On a miss, one `fetch`
+//! A request passes through `handler`, the `policy` for its path and `lookup`, which applies the `rules` to the `entries`. On a miss, one `fetch`
 //! asks the `upstream`: the member that owns the key, or the origin. A `fill` adds the body to the `parts` of the entry,
 //! each client's `reader` follows it, and the `writer` commits the parts in groups.
 
@@ -9,17 +9,20 @@ mod download;
 mod entries;
 mod entry;
 mod explain;
+mod failover;
 mod failure;
 mod fetch;
 mod fill;
 mod flights;
 mod handler;
 mod health;
+mod key;
 mod limits;
 mod lookup;
 mod members;
 mod origin;
 mod parts;
+mod policy;
 mod purge;
 mod reader;
 mod request;
@@ -35,7 +38,7 @@ mod writer;
 mod zone;
 mod zones;
 
-pub use pop_config::Zone;
+pub use pop_config::{Zone, ZonePolicies};
 
 pub use self::members::{MemberOrder, Members};
 pub use self::zones::Zones;

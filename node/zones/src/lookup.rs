@@ -141,7 +141,7 @@ impl<'a> Lookup<'a> {
         let mut response = self.hit(entry).await?;
         if self.trace.forward.is_none()
             && !self.trace.is_stale
-            && let Some(reusable) = reuse::offer(self.cache, &self.request.zone, entry, clock)
+            && let Some(reusable) = reuse::offer(self.cache, self.request, entry, clock)
         {
             response.extensions_mut().insert(reusable);
         }

@@ -1,15 +1,15 @@
 //! The HTTP client for origins. It sends URLs unchanged, follows no redirects and decompresses nothing.
 
 mod connection;
+mod exchange;
 
-use std::io;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use http::{HeaderMap, Request, Response, header};
-use http_body_util::BodyExt;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::{Client, Error};
+use http::{HeaderMap, Request, Response, Uri, header};
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
+use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::{Mutex, RwLock};
 use pop_gateway::hosts::Body;
@@ -17,15 +17,18 @@ use pop_http_client::internal::TrustedAuthorities;
 use pop_limiter::Shaper;
 use rustls::ClientConfig;
 use tokio::sync::OnceCell;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use self::connection::{Connector, connector, is_local};
+use self::exchange::{RequestBody, exchange};
 use crate::failure::Failure;
+use crate::key::short_hash;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
-use crate::rules::fields;
+use crate::rules::fields::{self, FORWARDED_HOST};
 use crate::rules::location::{self, Visit};
+use crate::rules::terms::TERMS_HEADER;
 use crate::shares::Shares;
-use crate::zone::{ActiveZone, short_hash};
+use crate::zone::{ActiveZone, OriginHost};
 
 /// How long an unused connection is kept.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -38,127 +41,166 @@ const BUFFER: usize = 64 << 10;
 /// The number of header lines of a response.
 const MAX_HEADERS: usize = 1000;
 
-type PooledClient = Client<HttpsConnector<Connector>, Body>;
+type PooledClient = Client<HttpsConnector<Connector>, RequestBody>;
 
 /// A client with a pool of connections. It uses HTTP/1.1, so that a slow reader holds up no other response.
 pub(crate) struct OriginClient {
     /// Created for the first request, because the certificate authorities take time to load.
     tls: OnceCell<ClientConfig>,
-    /// The current pool, with the time of its creation.
-    pool: Mutex<Option<(Instant, Arc<PooledClient>)>>,
+    pools: Mutex<Pools>,
     requests: Shares,
     pub(crate) shaper: RwLock<Shaper>,
 }
 
+/// The current pools, by the name that their connections use for TLS instead of that in the URL.
+struct Pools {
+    created: Instant,
+    by_name: HashMap<Option<String>, Arc<PooledClient>>,
+}
+
 impl OriginClient {
     pub(crate) fn new(requests: Shares) -> Self {
-        Self { tls: OnceCell::new(), pool: Mutex::default(), requests, shaper: RwLock::default() }
+        Self { tls: OnceCell::new(), pools: Mutex::new(Pools::new()), requests, shaper: RwLock::default() }
     }
 
-    /// Sends a request with these headers, and waits for at most `silence` after its last byte. A request without a
-    /// body must be safe to repeat.
+    /// Sends a request with these headers to the first origin that answers, and waits at each for at most `silence` after its
+    /// last byte. A request without a body must be safe to repeat. One with a body reaches at most one origin.
     pub(crate) async fn send(
         &self,
         request: &ZoneRequest,
-        mut head: Request<()>,
+        head: &Request<()>,
         body: Option<Body>,
         silence: Duration,
     ) -> Result<Response<Body>, Failure> {
         let zone = &request.zone;
-        *head.uri_mut() = zone.origin_url(request.target.as_str())?;
-        if self.shaper.read().is_cap_reached() && !is_local(head.uri()) {
+        if self.shaper.read().is_cap_reached() && !is_local(&zone.origin_url(request.target.as_str())?) {
             return Err(Failure::TrafficCap);
         }
-        let client = self.client().await?;
-        if !zone.health.lock().admit(Instant::now().into_std()) {
+        let tls_name = match &zone.host {
+            OriginHost::Own => None,
+            OriginHost::Visitor => Some(zone.config.name()),
+            OriginHost::Fixed(name) => Some(name.as_str()),
+        };
+        let client = self.client(tls_name).await?;
+        let (started, is_read) = (Instant::now().into_std(), body.is_none());
+        if !zone.health.lock().admit(started) {
             return Err(Failure::Silent);
         }
-        let (started, is_read) = (Instant::now(), body.is_none());
-        let (result, waited) = exchange(&client, zone, head, body, silence).await;
+        let result = try_origins(&client, request, head, body, silence).await;
+        let (now, path) = (Instant::now().into_std(), short_hash(request.target.path().as_bytes()));
+        match &result {
+            Err(Failure::TimedOut) if is_read => zone.health.lock().on_timeout(path, started, now),
+            Err(Failure::Path) => {}
+            // The client may have stalled in its own body.
+            Err(_) if !is_read => {}
+            Ok(_) | Err(_) => zone.health.lock().on_answer(now),
+        }
+        result
+    }
+
+    /// Returns the current pool for a name in TLS, or for the names in the URLs. The connections of an earlier one are
+    /// closed after their responses.
+    async fn client(&self, tls_name: Option<&str>) -> Result<Arc<PooledClient>, Failure> {
+        let load = async || tokio::task::spawn_blocking(tls_config).await.ok().flatten().ok_or(Failure::Busy);
+        let tls = self.tls.get_or_try_init(load).await?;
+        let mut pools = self.pools.lock();
+        if pools.created.elapsed() >= POOL_AGE {
+            *pools = Pools::new();
+        }
+        let max_idle = MAX_IDLE.min(self.requests.limit() / 8);
+        let create = || new_client(tls.clone(), tls_name, self.shaper.read().clone(), max_idle).into();
+        Ok(Arc::clone(pools.by_name.entry(tls_name.map(str::to_owned)).or_insert_with(create)))
+    }
+}
+
+impl Pools {
+    fn new() -> Self {
+        Self { created: Instant::now(), by_name: HashMap::new() }
+    }
+}
+
+/// Sends a request to one origin after the other, until one answers or the request must not be repeated.
+async fn try_origins(
+    client: &PooledClient,
+    request: &ZoneRequest,
+    head: &Request<()>,
+    body: Option<Body>,
+    silence: Duration,
+) -> Result<Response<Body>, Failure> {
+    let (zone, is_read) = (&request.zone, body.is_none());
+    let body = RequestBody::new(body.unwrap_or_default());
+    let order = zone.failover.lock().order(is_read, Instant::now().into_std());
+    let mut failure = Failure::Unreachable;
+    for (index, origin) in order.into_iter().filter_map(|index| Some((index, zone.origins.get(index)?))) {
+        let url = zone.url_at(origin, request.target.as_str())?;
+        let result = exchange(client, || for_origin(zone, head, url.clone()), &body, is_read, silence).await;
         {
             let mut stats = zone.stats.lock();
             stats.origin_requests += 1;
             stats.origin_errors +=
                 u64::from(!result.as_ref().is_ok_and(|reply| reply.status().as_u16() < 500));
-            stats.origin_time_s += waited.as_secs_f64();
+            stats.origin_time_s += body.active().elapsed().as_secs_f64();
         }
-        let (now, path) = (Instant::now().into_std(), short_hash(request.target.path().as_bytes()));
-        match &result {
-            Err(Failure::TimedOut) if is_read => zone.health.lock().on_timeout(path, started.into_std(), now),
-            // The client may have stalled in its own body.
-            Err(_) if !is_read => {}
-            Ok(_) | Err(_) => zone.health.lock().on_answer(now),
+        let mut failover = zone.failover.lock();
+        match result {
+            Ok(response) => {
+                failover.record(index, true, Instant::now().into_std());
+                zone.last_error.lock().take_if(|_| !failover.has_failed_before(index));
+                return Ok(adapt(request, origin, response));
+            }
+            Err(error) => {
+                report(
+                    zone,
+                    if zone.origins.len() > 1 { format!("{origin}: {}", error.cause) } else { error.cause },
+                );
+                failure = error.failure;
+                // The fault may be that of the client's body.
+                if !is_read && !error.is_unsent {
+                    break;
+                }
+                failover.record(index, false, Instant::now().into_std());
+            }
         }
-        let (head, body) = result?.into_parts();
-        *zone.last_error.lock() = None;
-        let mut response = Response::new(body);
-        (*response.status_mut(), *response.headers_mut()) = (head.status, clean(head.headers));
-        let (method, target) = (&request.method, request.target.as_str());
-        let visit = Visit { zone: &zone.config, method, target, is_https: request.is_https };
-        location::rewrite(visit, head.status, response.headers_mut());
-        Ok(response)
     }
-
-    /// Returns the current pool. The connections of an earlier one are closed after their responses.
-    async fn client(&self) -> Result<Arc<PooledClient>, Failure> {
-        let load = async || tokio::task::spawn_blocking(tls_config).await.ok().flatten().ok_or(Failure::Busy);
-        let tls = self.tls.get_or_try_init(load).await?;
-        let mut pool = self.pool.lock();
-        pool.take_if(|(created, _)| created.elapsed() >= POOL_AGE);
-        let max_idle = MAX_IDLE.min(self.requests.limit() / 8);
-        let create = || new_client(tls.clone(), self.shaper.read().clone(), max_idle);
-        let (_, client) = pool.get_or_insert_with(|| (Instant::now(), create().into()));
-        Ok(Arc::clone(client))
-    }
+    Err(failure)
 }
 
-/// Sends a request, and returns the result with the time for which the origin has had the whole request.
-async fn exchange(
-    client: &PooledClient,
-    zone: &ActiveZone,
-    head: Request<()>,
-    body: Option<Body>,
-    silence: Duration,
-) -> (Result<Response<Body>, Failure>, Duration) {
-    let (active, may_repeat) = (Arc::new(Mutex::new(Instant::now())), body.is_none());
-    let sending = Arc::clone(&active);
-    let body = body.map(|body| {
-        Body::new(body.map_frame(move |frame| {
-            *sending.lock() = Instant::now();
-            frame
-        }))
-    });
-    let mut response = Box::pin(async {
-        match client.request(head.clone().map(|()| body.unwrap_or_default())).await {
-            // The origin may have closed a connection of the pool while the request was on its way.
-            Err(error) if may_repeat && !error.is_connect() => {
-                client.request(head.map(|()| Body::empty())).await
-            }
-            result => result,
-        }
-    });
-    let result = loop {
-        let since = *active.lock();
-        match timeout_at(since + silence, &mut response).await {
-            Ok(Ok(response)) if response.status().is_informational() => break Err(Failure::Unreachable),
-            Ok(Ok(response)) => break Ok(response.map(Body::new)),
-            Ok(Err(error)) => break Err(to_failure(zone, &error)),
-            Err(_) if *active.lock() == since => {
-                report(zone, format!("no response within {} s", silence.as_secs()));
-                break Err(Failure::TimedOut);
-            }
-            Err(_) => {}
-        }
+/// Returns a copy of a request for a URL at an origin, with the `Host` that the zone chooses.
+fn for_origin(zone: &ActiveZone, head: &Request<()>, url: Uri) -> Request<()> {
+    let mut head = head.clone();
+    let host = match &zone.host {
+        OriginHost::Own => None,
+        OriginHost::Visitor => head.headers().get(FORWARDED_HOST).cloned(),
+        OriginHost::Fixed(name) => name.parse().ok(),
     };
-    let waited = active.lock().elapsed();
-    (result, waited)
+    head.headers_mut().extend(host.map(|host| (header::HOST, host)));
+    *head.uri_mut() = url;
+    head
+}
+
+/// Turns the response of an origin into one of the zone.
+fn adapt(request: &ZoneRequest, origin: &str, response: Response<Body>) -> Response<Body> {
+    let (mut head, body) = response.into_parts();
+    head.headers = clean(head.headers);
+    let host = match &request.zone.host {
+        OriginHost::Fixed(name) => Some(name.as_str()),
+        OriginHost::Own | OriginHost::Visitor => None,
+    };
+    let (method, target) = (&request.method, request.target.as_str());
+    let visit =
+        Visit { zone: &request.zone.config, origin, host, method, target, is_https: request.is_https };
+    location::rewrite(visit, head.status, &mut head.headers);
+    if request.uses_cache() {
+        request.rule.on_response(head.status, &mut head.headers, !request.traits.has_credential);
+    }
+    Response::from_parts(head, body)
 }
 
 /// Returns the headers of a response without those for one hop, and with a date.
 fn clean(mut headers: HeaderMap) -> HeaderMap {
     let is_chunked = headers.contains_key(header::TRANSFER_ENCODING);
     fields::remove_hop_by_hop(&mut headers, |name| {
-        name == MEMBER_HEADER || (is_chunked && name == "content-length")
+        name == MEMBER_HEADER || name == TERMS_HEADER || (is_chunked && name == "content-length")
     });
     headers.entry(header::DATE).or_insert_with(|| fields::value(httpdate::fmt_http_date(SystemTime::now())));
     headers
@@ -168,16 +210,6 @@ fn clean(mut headers: HeaderMap) -> HeaderMap {
 fn report(zone: &ActiveZone, error: String) {
     if zone.last_error.lock().replace(error.clone()).as_ref() != Some(&error) {
         tracing::warn!(zone = zone.config.name(), error, "cannot get a response from the origin");
-    }
-}
-
-fn to_failure(zone: &ActiveZone, error: &Error) -> Failure {
-    report(zone, pop_task::error_chain(error));
-    let mut sources = std::iter::successors(std::error::Error::source(error), |error| error.source());
-    match sources.find_map(|source| source.downcast_ref().map(io::Error::kind)) {
-        Some(io::ErrorKind::TimedOut) => Failure::TimedOut,
-        Some(io::ErrorKind::QuotaExceeded) => Failure::TrafficCap,
-        _ => Failure::Unreachable,
     }
 }
 
@@ -193,7 +225,11 @@ fn tls_config() -> Option<ClientConfig> {
     Some(config)
 }
 
-fn new_client(tls: ClientConfig, shaper: Shaper, max_idle: usize) -> PooledClient {
+fn new_client(tls: ClientConfig, tls_name: Option<&str>, shaper: Shaper, max_idle: usize) -> PooledClient {
+    let mut https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+    if let Some(name) = tls_name.and_then(|name| name.to_owned().try_into().ok()) {
+        https = https.with_server_name_resolver(FixedServerNameResolver::new(name));
+    }
     Client::builder(TokioExecutor::new())
         .pool_timer(TokioTimer::new())
         .pool_idle_timeout(IDLE_TIMEOUT)
@@ -203,13 +239,7 @@ fn new_client(tls: ClientConfig, shaper: Shaper, max_idle: usize) -> PooledClien
         // A proxy repairs these two forms (RFC 9112 §5.1 and §5.2).
         .http1_allow_spaces_after_header_name_in_responses(true)
         .http1_allow_obsolete_multiline_headers_in_responses(true)
-        .build(
-            HttpsConnectorBuilder::new()
-                .with_tls_config(tls)
-                .https_or_http()
-                .enable_http1()
-                .wrap_connector(connector(shaper)),
-        )
+        .build(https.enable_http1().wrap_connector(connector(shaper)))
 }
 
 #[cfg(test)]
@@ -219,10 +249,10 @@ mod tests {
     #[tokio::test]
     async fn a_pool_of_connections_is_replaced_at_its_maximum_age() {
         let origins = OriginClient::new(Shares::new(64));
-        let first = origins.client().await.unwrap();
-        assert!(Arc::ptr_eq(&first, &origins.client().await.unwrap()));
+        let first = origins.client(None).await.unwrap();
+        assert!(Arc::ptr_eq(&first, &origins.client(None).await.unwrap()));
         tokio::time::pause();
         tokio::time::advance(POOL_AGE).await;
-        assert!(!Arc::ptr_eq(&first, &origins.client().await.unwrap()));
+        assert!(!Arc::ptr_eq(&first, &origins.client(None).await.unwrap()));
     }
 }

@@ -15,8 +15,8 @@ use pop_records::{CACHE_FOLDER, MAX_VALUE, RecordError, Records};
 use pop_rpc::ErrorCode;
 
 use crate::entry::Entry;
+use crate::key::{short_hash, without_query};
 use crate::rules::fields;
-use crate::zone::{short_hash, without_query};
 
 /// The number of records for the paths of a zone, for its URLs, and for its groups. Those with the same hash are purged together.
 const SLOTS: u64 = 16_384;

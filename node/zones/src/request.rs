@@ -6,18 +6,21 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use pop_gateway::hosts::{StoredFiles, ZoneContext};
+use pop_gateway::internal::WebSocketRequest;
 
 use crate::failure::Failure;
+use crate::key::Key;
+use crate::policy::PathRule;
+use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::RequestTraits;
 use crate::rules::{fields, validation, vary};
 use crate::shares::SharePermit;
-use crate::zone::{ActiveZone, Key};
+use crate::zone::{ActiveZone, OriginHost};
 
 /// The header between members. In a request it has the ID of the zone, and in a response how that was made.
 pub(crate) const MEMBER_HEADER: HeaderName = HeaderName::from_static("pop-zone");
 const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// The headers of clients that are not forwarded, besides `X-Forwarded-…`. Most could change a response, but not its key.
 const REPLACED: &[&str] = &[
@@ -65,6 +68,9 @@ const MAX_HOPS: usize = 16;
 /// A request of a client or a member.
 pub(crate) struct ZoneRequest {
     pub(crate) zone: Arc<ActiveZone>,
+    pub(crate) rule: Arc<PathRule>,
+    /// Whether the rule sends it past the cache, or it opens a WebSocket.
+    pub(crate) is_bypass: bool,
     pub(crate) method: Method,
     pub(crate) target: PathAndQuery,
     pub(crate) key: Key,
@@ -89,6 +95,7 @@ impl ZoneRequest {
         node: &HeaderValue,
     ) -> Result<Self, Failure> {
         let (is_read, headers) = (matches!(head.method, Method::GET | Method::HEAD), &mut head.headers);
+        let is_web_socket = head.extensions.get::<WebSocketRequest>().is_some();
         fields::remove_hop_by_hop(headers, |name| match name {
             // The body of a read is not forwarded, because it is not part of the key.
             "content-length" => is_read,
@@ -113,14 +120,43 @@ impl ZoneRequest {
             HeaderValue::from_static(if context.is_https { "https" } else { "http" }),
         );
         if let Some(host) = zone.config.host() {
-            headers.insert(FORWARDED_HOST, fields::value(host.to_owned()));
+            let usual = if context.is_https { 443 } else { 80 };
+            let port = context.port.filter(|port| *port != usual && zone.host != OriginHost::Own);
+            let host = port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+            headers.insert(FORWARDED_HOST, fields::value(host));
         }
-        Ok(Self { files: Some(context.files), ..Self::from_member(zone, head, node)? })
+        let rule = Arc::clone(zone.rules.find(head.uri.path()));
+        let is_bypass = is_web_socket || rule.bypasses(headers);
+        if is_web_socket {
+            headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+            headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+        } else if is_read && !is_bypass {
+            if rule.config.ignore_cookies {
+                headers.remove(header::COOKIE);
+            }
+            if let Some(target) =
+                head.uri.path_and_query().and_then(|target| rule.reduce_query(target.as_str()))
+            {
+                head.uri = target.parse().map_err(|_| Failure::Path)?;
+            }
+        }
+        Ok(Self { files: Some(context.files), is_bypass, ..Self::new(zone, rule, head, node)? })
     }
 
     /// Prepares the request of a member, which has prepared the headers of its client.
     pub(crate) fn from_member(
         zone: Arc<ActiveZone>,
+        head: Parts,
+        node: &HeaderValue,
+    ) -> Result<Self, Failure> {
+        let rule = Arc::clone(zone.rules.find(head.uri.path()));
+        let is_bypass = rule.bypasses(&head.headers);
+        Ok(Self { is_bypass, ..Self::new(zone, rule, head, node)? })
+    }
+
+    fn new(
+        zone: Arc<ActiveZone>,
+        rule: Arc<PathRule>,
         head: Parts,
         node: &HeaderValue,
     ) -> Result<Self, Failure> {
@@ -141,12 +177,14 @@ impl ZoneRequest {
         }
         let target = uri.into_parts().path_and_query.ok_or(Failure::Path)?;
         Ok(Self {
-            key: zone.key(target.as_str()),
+            key: zone.key_with(&rule, target.as_str()),
             is_https: headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https"),
             traits: RequestTraits::of(&headers),
             files: None,
             permit: OnceLock::new(),
+            is_bypass: false,
             zone,
+            rule,
             method,
             target,
             headers,
@@ -160,6 +198,7 @@ impl ZoneRequest {
             range.as_bytes().get(..6).is_some_and(|unit| unit.eq_ignore_ascii_case(b"bytes="))
         };
         matches!(self.method, Method::GET | Method::HEAD)
+            && !self.is_bypass
             && self.conditions.get(header::RANGE).is_none_or(is_bytes)
     }
 

@@ -4,14 +4,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use pop_dag::Cid;
 use pop_gateway::hosts::{KEYED_HEADERS, ReusableEntry, ReusableResponse};
 use pop_units::ByteCount;
 
 use crate::cache::Cache;
 use crate::entry::Entry;
+use crate::policy::PathRule;
 use crate::purge;
+use crate::request::ZoneRequest;
+use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::{RequestTraits, Reuse};
 use crate::zone::ActiveZone;
 
@@ -19,6 +22,7 @@ use crate::zone::ActiveZone;
 struct StoredHit {
     cache: Arc<Cache>,
     zone: Arc<ActiveZone>,
+    rule: Arc<PathRule>,
     entry: Arc<Entry>,
     root: Cid,
     /// The clock of the table from before the entry was selected among those of its key.
@@ -30,15 +34,26 @@ struct StoredHit {
 /// Returns the permission to send a hit again, if its body is one ref and the gateway can tell its variants apart.
 pub(crate) fn offer(
     cache: &Arc<Cache>,
-    zone: &Arc<ActiveZone>,
+    request: &ZoneRequest,
     entry: &Arc<Entry>,
     clock: u64,
 ) -> Option<ReusableResponse> {
-    let is_keyed = entry.selector.names.iter().all(|name| KEYED_HEADERS.contains(&name.as_str()));
+    let is_keyed = entry
+        .selector
+        .names
+        .iter()
+        .all(|name| name == FORWARDED_HOST || KEYED_HEADERS.contains(&name.as_str()));
     let (root, size) =
         entry.parts.state.lock().only_ref().filter(|_| is_keyed && entry.status == StatusCode::OK)?;
-    let (cache, zone, entry) = (Arc::clone(cache), Arc::clone(zone), Arc::clone(entry));
-    let hit = StoredHit { cache, zone, entry, root, clock, used_at: AtomicU64::new(u64::MAX) };
+    let hit = StoredHit {
+        cache: Arc::clone(cache),
+        zone: Arc::clone(&request.zone),
+        rule: Arc::clone(&request.rule),
+        entry: Arc::clone(entry),
+        root,
+        clock,
+        used_at: AtomicU64::new(u64::MAX),
+    };
     Some(ReusableResponse { root, size, entry: Arc::new(hit) })
 }
 
@@ -56,7 +71,11 @@ impl ReusableEntry for StoredHit {
             cache.entries.get(&entry.key);
             cache.record_use(self.root);
         }
-        Some(age)
+        Some(if self.rule.browser_ttl(entry.status).is_some() { Duration::ZERO } else { age })
+    }
+
+    fn applies_to(&self, request: &HeaderMap) -> bool {
+        !self.rule.bypasses(request)
     }
 
     fn record_hit(&self, size: ByteCount) {

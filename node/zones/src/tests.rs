@@ -6,6 +6,7 @@ mod damage;
 mod isolation;
 mod large_files;
 mod origins;
+mod policies;
 mod purges;
 mod relaying;
 mod requests;

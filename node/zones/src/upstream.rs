@@ -7,18 +7,21 @@ use futures::future::join_all;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
+use pop_gateway::internal::OriginSocket;
 use tokio::time::{sleep, timeout};
 
 use crate::download::{Download, Sender};
 use crate::failure::Failure;
+use crate::key::Key;
 use crate::limits::Limits;
 use crate::members::{MemberOrder, Members};
 use crate::origin::OriginClient;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::freshness::RequestTraits;
 use crate::rules::range::content_length;
+use crate::rules::terms::is_event_stream;
 use crate::shares::Shares;
-use crate::zone::{ActiveZone, Key};
+use crate::zone::ActiveZone;
 
 /// The value of [`MEMBER_HEADER`] in a response that the member has stored.
 pub(crate) const STORED: &str = "stored";
@@ -34,6 +37,8 @@ const MAX_TRIED: usize = 2;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// After the origin was silent for a member, each further source gets one in this many parts of the usual time.
 const SECOND_TRY_DIVISOR: u32 = 6;
+/// How long a stream of server-sent events may be quiet.
+const EVENT_SILENCE: Duration = Duration::from_secs(3600);
 /// The number of requests of all zones that depend on an origin or a member, unless the node sets another.
 const MAX_REQUESTS: usize = 1536;
 
@@ -87,6 +92,11 @@ impl Upstream {
         Self { members: RwLock::default(), origin: OriginClient::new(requests.clone()), requests, limits }
     }
 
+    /// Returns how long the origins of a zone may be silent.
+    fn silence(&self, zone: &ActiveZone) -> Duration {
+        zone.timeout.unwrap_or(self.limits.silence)
+    }
+
     /// Gives a request its place in the share of its zone, unless it has one.
     pub(crate) fn admit(&self, request: &ZoneRequest) -> Result<(), Failure> {
         if request.permit.get().is_none() {
@@ -122,8 +132,8 @@ impl Upstream {
                 return Ok(attempt.finish(reply, is_verbatim));
             }
         }
-        let silence = attempt.shorter.unwrap_or(self.limits.silence);
-        let failure = match self.origin.send(request, attempt.head.clone(), None, silence).await {
+        let silence = attempt.shorter.unwrap_or(self.silence(zone));
+        let failure = match self.origin.send(request, &attempt.head, None, silence).await {
             Ok(response) => {
                 let reply = self.reply(request, attempt.head.method(), response, None);
                 return Ok(attempt.finish(reply, is_verbatim));
@@ -133,7 +143,7 @@ impl Upstream {
         };
         // The fault may be that of this node's network.
         if failure != Failure::Unreachable {
-            attempt.shorter = Some(self.limits.silence / SECOND_TRY_DIVISOR);
+            attempt.shorter = Some(self.silence(zone) / SECOND_TRY_DIVISOR);
         }
         for member in usable(after).take(usize::from(tried < MAX_TRIED)) {
             if let Some(reply) = self.read_from_member(&mut attempt, member).await {
@@ -153,7 +163,7 @@ impl Upstream {
             // The fault may be that of the member's network.
             attempt.failed.push(member);
             if matches!(response.status().as_u16(), 503 | 504) {
-                attempt.shorter = Some(self.limits.silence / SECOND_TRY_DIVISOR);
+                attempt.shorter = Some(self.silence(&request.zone) / SECOND_TRY_DIVISOR);
             }
             return None;
         }
@@ -169,7 +179,7 @@ impl Upstream {
     /// Avoids a member whose origin has failed, if the origin answers this node.
     pub(crate) async fn check_member(&self, request: &ZoneRequest, member: u32) {
         let head = head(request, Method::HEAD, HeaderMap::new());
-        let response = self.origin.send(request, head, None, self.limits.silence).await;
+        let response = self.origin.send(request, &head, None, self.silence(&request.zone)).await;
         if response.is_ok_and(|response| !response.status().is_server_error()) {
             request.zone.pause_member(member);
         }
@@ -180,8 +190,22 @@ impl Upstream {
         self.admit(request)?;
         let head = head(request, request.method.clone(), request.conditions.clone());
         let body = (!matches!(request.method, Method::GET | Method::HEAD)).then_some(body);
-        let response = self.origin.send(request, head, body, self.limits.silence).await?;
+        let response = self.origin.send(request, &head, body, self.silence(&request.zone)).await?;
         Ok(self.reply(request, &request.method, response, None))
+    }
+
+    /// Sends the handshake of a WebSocket to the origin. An open one counts as a connection of the gateway, not as a request.
+    pub(crate) async fn open_web_socket(&self, request: &ZoneRequest) -> Result<Response<Body>, Failure> {
+        self.admit(request)?;
+        let head = head(request, Method::GET, HeaderMap::new());
+        let mut response = self.origin.send(request, &head, None, self.silence(&request.zone)).await?;
+        if response.status() != StatusCode::SWITCHING_PROTOCOLS {
+            return Ok(self.reply(request, &Method::GET, response, None).into_response());
+        }
+        let origin = OriginSocket::new(hyper::upgrade::on(&mut response));
+        response.extensions_mut().clear();
+        response.extensions_mut().insert(origin);
+        Ok(response.map(|_| Body::empty()))
     }
 
     /// Makes the other members drop a URL: first the owner, so that no other gets a new copy from it. Returns whether
@@ -228,7 +252,7 @@ impl Upstream {
         tokio::select! {
             biased;
             response = self.ask(member, zone, request) => response,
-            _ = timeout(self.limits.silence + self.limits.member, probes) => {
+            _ = timeout(self.silence(zone) + self.limits.member, probes) => {
                 zone.pause_member(member);
                 None
             }
@@ -237,7 +261,8 @@ impl Upstream {
 
     async fn ask(&self, member: u32, zone: &ActiveZone, mut request: Request<()>) -> Option<Response<Body>> {
         let members = self.members.read().clone()?;
-        request.headers_mut().insert(MEMBER_HEADER, zone.id.into());
+        let id = zone.id_for(request.method(), request.uri().path());
+        request.headers_mut().insert(MEMBER_HEADER, id.into());
         let response = members.send(member, request).await;
         response.inspect_err(|error| tracing::debug!(member, %error, "cannot ask a member")).ok()
     }
@@ -256,7 +281,9 @@ impl Upstream {
             Sender { zone: Arc::clone(&request.zone), member, _permit: request.permit.get().cloned() };
         let is_from_member = member.is_some();
         // A member reports a silent origin itself.
-        let silence = self.limits.silence + if is_from_member { self.limits.member } else { Duration::ZERO };
+        let silence =
+            if is_event_stream(&head.headers) { EVENT_SILENCE } else { self.silence(&request.zone) };
+        let silence = silence + if is_from_member { self.limits.member } else { Duration::ZERO };
         Reply {
             status: head.status,
             headers: head.headers,

@@ -4,29 +4,39 @@ use std::collections::HashMap;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
-use http::Uri;
+use http::{Method, Uri};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
-use pop_config::Zone;
-use pop_dag::hash::{Digest, sha256};
+use pop_config::{Zone, ZonePolicy};
+use pop_dag::hash::sha256;
 use pop_rpc::ZoneEntry;
 
+use crate::failover::Failover;
 use crate::failure::Failure;
 use crate::health::OriginHealth;
+use crate::key::{Key, short_hash, without_query};
+use crate::policy::{PathRule, PathRules};
 use crate::rules::location;
 
 /// How long a member that has failed is not asked for the responses of a zone.
 const MEMBER_PAUSE: Duration = Duration::from_secs(10);
 
-/// The hash of a zone with a path and a query. The entries of a key differ in scheme and variant.
-pub(crate) type Key = Digest;
+/// How long the origins of a zone with a policy may be silent, unless it says so.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A zone that this node serves.
 #[derive(Debug)]
 pub(crate) struct ActiveZone {
     pub(crate) config: Zone,
-    /// A hash of the whole setting. A zone with another origin has other entries.
+    /// A hash of `config`. A zone with another first origin has other entries, but one with another policy does not.
     pub(crate) id: u64,
+    /// The URLs of the origins in their order, without slashes at their ends.
+    pub(crate) origins: Vec<String>,
+    pub(crate) failover: Mutex<Failover>,
+    pub(crate) host: OriginHost,
+    /// How long an origin may be silent, if the zone has a policy.
+    pub(crate) timeout: Option<Duration>,
+    pub(crate) rules: PathRules,
     /// The counters, which a zone of the same name takes over.
     pub(crate) stats: Arc<Mutex<ZoneEntry>>,
     /// Why the last request to the origin got no response.
@@ -40,9 +50,30 @@ pub(crate) struct ActiveZone {
     pub(crate) stale_warning: Once,
 }
 
+/// The name that origins get in `Host` and for TLS.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum OriginHost {
+    /// That in the URL of each.
+    Own,
+    Visitor,
+    Fixed(String),
+}
+
 impl ActiveZone {
-    pub(crate) fn new(config: Zone, stats: Arc<Mutex<ZoneEntry>>) -> Self {
+    pub(crate) fn new(config: Zone, policy: Option<&ZonePolicy>, stats: Arc<Mutex<ZoneEntry>>) -> Self {
+        let timeout = policy.map(|policy| policy.timeout.map_or(TIMEOUT, |timeout| timeout.as_duration()));
+        let policy = policy.cloned().unwrap_or_default();
+        let fallback =
+            |url: &String| Some(Zone::new(config.name(), url, None, false).ok()?.origin().to_owned());
+        let fallbacks = policy.fallback_origins.iter().filter_map(fallback);
+        let origins: Vec<_> = [config.origin().to_owned()].into_iter().chain(fallbacks).collect();
+        let fixed = policy.host.clone().map_or(OriginHost::Own, OriginHost::Fixed);
         Self {
+            failover: Mutex::new(Failover::new(origins.len())),
+            origins,
+            host: if policy.keeps_host() { OriginHost::Visitor } else { fixed },
+            timeout,
+            rules: PathRules::new(&policy),
             id: short_hash(config.to_string().as_bytes()),
             config,
             stats,
@@ -86,43 +117,50 @@ impl ActiveZone {
         let (mut entry, zone) = (self.stats.lock().clone(), &self.config);
         (entry.zone, entry.origin) = (zone.name().to_owned(), zone.origin().to_owned());
         (entry.path, entry.share) = (zone.path().to_owned(), zone.is_shared());
+        entry.fallback_origins = self.origins.iter().skip(1).cloned().collect();
         entry.origin_silent = self.is_origin_silent();
         entry.origin_error.clone_from(&self.last_error.lock());
         entry
     }
 
-    /// Returns the key of a path with its query, exactly as clients send them.
+    /// Returns the key of a path with its query, exactly as the origin gets them.
     pub(crate) fn key(&self, target: &str) -> Key {
-        sha256(&[&self.id.to_be_bytes(), target.as_bytes()].concat())
+        self.key_with(self.rules.find(target), target)
     }
 
-    /// Returns the URL at the origin for a path with its query.
+    /// The same if the rule for the target is known.
+    pub(crate) fn key_with(&self, rule: &PathRule, target: &str) -> Key {
+        sha256(&[&(self.id ^ rule.fingerprint).to_be_bytes(), target.as_bytes()].concat())
+    }
+
+    /// Returns the target under which the response for a client's target is stored.
+    pub(crate) fn stored_target(&self, target: String) -> String {
+        self.rules.find(&target).reduce_query(&target).unwrap_or(target)
+    }
+
+    /// Returns the ID of the zone in a request between members. A read finds only a member that stores on the same terms.
+    pub(crate) fn id_for(&self, method: &Method, path: &str) -> u64 {
+        let is_read = matches!(*method, Method::GET | Method::HEAD);
+        self.id ^ if is_read { self.rules.find(path).fingerprint } else { 0 }
+    }
+
+    /// Returns the URL at one of the origins for a path with its query.
     ///
     /// # Errors
     /// The origin could resolve the path to one outside of the zone.
-    pub(crate) fn origin_url(&self, target: &str) -> Result<Uri, Failure> {
+    pub(crate) fn url_at(&self, origin: &str, target: &str) -> Result<Uri, Failure> {
         let rest = target.strip_prefix(self.config.path()).ok_or(Failure::Path)?;
-        if !self.origin_path().is_empty() {
+        if !location::split_origin(origin).path.is_empty() {
             let path: Vec<u8> = percent_decode_str(without_query(rest)).collect();
             if path.split(|byte| b"/\\;".contains(byte)).any(|segment| segment == b"..") {
                 return Err(Failure::Path);
             }
         }
-        format!("{}/{rest}", self.config.origin()).parse().map_err(|_| Failure::Path)
+        format!("{origin}/{rest}").parse().map_err(|_| Failure::Path)
     }
 
-    /// Returns the path of the origin without a slash at its end.
-    fn origin_path(&self) -> &str {
-        location::split_origin(self.config.origin()).path
+    /// The same for the first origin.
+    pub(crate) fn origin_url(&self, target: &str) -> Result<Uri, Failure> {
+        self.url_at(self.config.origin(), target)
     }
-}
-
-/// Returns the path of a request's target.
-pub(crate) fn without_query(target: &str) -> &str {
-    target.split_once('?').map_or(target, |(path, _)| path)
-}
-
-/// Returns a hash that is the same on all members.
-pub(crate) fn short_hash(bytes: &[u8]) -> u64 {
-    sha256(bytes).first_chunk().copied().map_or(0, u64::from_be_bytes)
 }

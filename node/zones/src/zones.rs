@@ -7,7 +7,7 @@ use std::time::Duration;
 use http::{Method, Request, Response, StatusCode, Uri};
 use parking_lot::RwLock;
 use pop_api_error::ApiError;
-use pop_config::{Config, Toggle, Zone};
+use pop_config::{Config, Toggle, Zone, ZonePolicies};
 use pop_gateway::hosts::{Body, PurgeScope, ZoneHandler};
 use pop_limiter::Shaper;
 use pop_records::{Confirmations, Records};
@@ -42,6 +42,7 @@ pub struct Zones {
     pub(crate) cache: Arc<Cache>,
     /// In the order in which they apply.
     handlers: Arc<RwLock<Vec<Arc<Handler>>>>,
+    policies: Arc<RwLock<ZonePolicies>>,
     /// Locked by the one task that writes.
     commits: Arc<tokio::sync::Mutex<mpsc::Receiver<Commit>>>,
 }
@@ -67,7 +68,17 @@ impl Zones {
         for entry in cache.entries.all() {
             cache.records.advance_clock(entry.freshness.times.requested);
         }
-        Ok(Self { cache, handlers: Arc::default(), commits: Arc::new(commits.into()) })
+        Ok(Self {
+            cache,
+            handlers: Arc::default(),
+            policies: Arc::default(),
+            commits: Arc::new(commits.into()),
+        })
+    }
+
+    /// Sets the policies that the next change of the zones applies. Only responses whose terms it changes are dropped.
+    pub fn set_policies(&self, policies: ZonePolicies) {
+        *self.policies.write() = policies;
     }
 
     /// Replaces the zones. One whose setting has changed starts without entries. Running requests are not affected.
@@ -78,7 +89,7 @@ impl Zones {
             let stats = known.map(|known| Arc::clone(&known.zone.stats)).unwrap_or_default();
             Arc::new(Handler {
                 cache: Arc::clone(&self.cache),
-                zone: Arc::new(ActiveZone::new(zone.clone(), stats)),
+                zone: Arc::new(ActiveZone::new(zone.clone(), self.policies.read().get(zone.name()), stats)),
             })
         };
         let mut new: Vec<_> = zones.iter().map(handler).collect();
@@ -140,7 +151,8 @@ impl Zones {
     /// future is dropped, a fetch goes on.
     pub async fn respond_to_member(&self, mut request: Request<()>) -> Response<Body> {
         let id = request.headers_mut().remove(MEMBER_HEADER).and_then(|id| fields::number(id.as_bytes()));
-        let Some(handler) = self.find(|zone| Some(zone.id) == id) else {
+        let Some(handler) = self.find(|zone| Some(zone.id_for(request.method(), request.uri().path())) == id)
+        else {
             return empty(StatusCode::NOT_FOUND);
         };
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str()).to_owned();
@@ -202,6 +214,7 @@ impl Zones {
             .ok_or_else(|| no_zone(format!("no zone of this node applies to {url:?}")))?;
         let target =
             uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()));
+        let target = handler.zone.stored_target(target);
         handler.zone.origin_url(&target).map_err(|_| invalid())?;
         Ok(explain::explain(&self.cache, &handler.zone, &target).await?)
     }
@@ -215,8 +228,7 @@ impl Zones {
                 if let Some(at) = roots.iter().position(|wanted| *wanted == root)
                     && let Some(handler) = self.find(|zone| zone.id == entry.zone)
                 {
-                    let (zone, path) =
-                        (handler.zone.config.name(), crate::zone::without_query(&entry.target));
+                    let (zone, path) = (handler.zone.config.name(), crate::key::without_query(&entry.target));
                     bodies.push(pop_rpc::ZoneBody::new(
                         roots.swap_remove(at).into(),
                         zone.into(),
@@ -294,8 +306,8 @@ impl Zones {
     /// Removes the entries that no request can use. Blocks the thread.
     pub(crate) fn sweep(&self) {
         for entry in self.cache.entries.all().iter().take_while(|_| !self.cache.stop.is_cancelled()) {
-            let handler = self.find(|zone| zone.id == entry.zone);
-            if handler
+            if self
+                .find_entry(entry)
                 .is_some_and(|handler| !purge::is_purged(&self.cache.records, &handler.zone.config, entry))
             {
                 self.cache.forget_evicted(entry);
@@ -308,11 +320,15 @@ impl Zones {
     /// Removes the entries without a zone, and those for which `is_unwanted` returns true.
     fn remove_entries(&self, is_unwanted: impl Fn(&Zone, &Entry) -> bool) {
         for entry in self.cache.entries.all() {
-            let handler = self.find(|zone| zone.id == entry.zone);
-            if handler.is_none_or(|handler| is_unwanted(&handler.zone.config, &entry)) {
+            if self.find_entry(&entry).is_none_or(|handler| is_unwanted(&handler.zone.config, &entry)) {
                 self.cache.entries.remove(&entry);
             }
         }
+    }
+
+    /// Returns the zone of an entry, unless that is removed, or has other terms for its path.
+    fn find_entry(&self, entry: &Entry) -> Option<Arc<Handler>> {
+        self.find(|zone| zone.id == entry.zone && zone.key(&entry.target) == entry.key)
     }
 
     fn find_url(&self, host: &str, path: &str) -> Option<Arc<Handler>> {

@@ -13,6 +13,9 @@ results! {
         pub zone: String,
         /// The URL of the origin server.
         pub origin: String,
+        /// The URLs of the origins that take over if it does not answer.
+        #[serde(default)]
+        pub fallback_origins: Vec<String>,
         /// The prefix of the zone's paths.
         pub path: String,
         /// The certificate for its host name. Absent without HTTPS, and for a zone on all hosts.
@@ -71,6 +74,8 @@ results! {
         pub stored: Vec<StoredResponse>,
         /// Why no response is stored, if there is none.
         pub reason: Option<String>,
+        /// The path and the options of the rule that applies, if one does.
+        pub rule: Option<String>,
     }
 
     /// A response in the cache of a zone.

@@ -13,6 +13,7 @@ use pop_limiter::{Meter, RemoteEndpoint, ShapedStream, Shaper};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
+use tokio_util::either::Either;
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt};
 
@@ -23,8 +24,9 @@ pub(super) type Connector = BoxCloneSyncService<Uri, TokioIo<OriginConnection>, 
 
 /// A TCP connection to an origin. It lies below TLS and HTTP, so their overhead and their buffers count too.
 pub(super) struct OriginConnection {
-    stream: Compat<ShapedStream<Compat<TcpStream>>>,
-    meter: Meter,
+    stream: Either<TcpStream, Compat<ShapedStream<Compat<TcpStream>>>>,
+    /// `None` for an origin on this machine.
+    meter: Option<Meter>,
 }
 
 /// Returns whether traffic to a URL stays on this machine, and so is not counted.
@@ -39,12 +41,14 @@ pub(super) fn connector(shaper: Shaper) -> Connector {
     tcp.set_nodelay(true);
     tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
     Connector::new(tower::service_fn(move |url: Uri| {
-        let shaper = if is_local(&url) { Shaper::default() } else { shaper.clone() };
-        let meter = shaper.meter(RemoteEndpoint::Server(url.to_string()));
+        let meter = (!is_local(&url)).then(|| shaper.meter(RemoteEndpoint::Server(url.to_string())));
         let connecting = tcp.clone().oneshot(url);
         async move {
             let socket = connecting.await?.into_inner();
-            let stream = ShapedStream::new(socket.compat(), meter.clone()).compat();
+            let stream = match meter.clone() {
+                Some(meter) => Either::Right(ShapedStream::new(socket.compat(), meter).compat()),
+                None => Either::Left(socket),
+            };
             Ok(TokioIo::new(OriginConnection { stream, meter }))
         }
     }))
@@ -53,12 +57,12 @@ pub(super) fn connector(shaper: Shaper) -> Connector {
 impl Drop for OriginConnection {
     /// Counts the bytes that have arrived but were not read, as after an aborted download.
     fn drop(&mut self) {
-        let unread = rustix::io::ioctl_fionread(self.stream.get_ref().get_ref().get_ref()).unwrap_or(0);
+        let (Either::Right(stream), Some(meter)) = (&self.stream, self.meter.take()) else { return };
+        let unread = rustix::io::ioctl_fionread(stream.get_ref().get_ref().get_ref()).unwrap_or(0);
         if let (Ok(unread @ 1..), Ok(runtime)) =
             (usize::try_from(unread), tokio::runtime::Handle::try_current())
         {
             // New connections to the origin wait in the same queue, which bounds the number of these tasks.
-            let meter = self.meter.clone();
             runtime.spawn(async move { meter.receive(unread).await });
         }
     }

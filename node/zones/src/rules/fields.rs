@@ -5,6 +5,7 @@ use std::time::SystemTime;
 use http::header::{self, AsHeaderName};
 use http::{HeaderMap, HeaderName, HeaderValue};
 
+pub(crate) const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 /// The fields that are neither forwarded nor stored (§3.1).
 const HOP_BY_HOP: [&str; 10] = [
     "connection",

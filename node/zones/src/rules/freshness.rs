@@ -6,6 +6,7 @@ use http::{HeaderMap, StatusCode, header};
 use serde::{Deserialize, Serialize};
 
 use super::directives::{Directives, seconds};
+use super::terms::Terms;
 use super::{credentials, fields};
 
 /// The limit of a lifetime that is estimated from `Last-Modified`.
@@ -59,6 +60,10 @@ pub(crate) enum Refusal {
         "the response has no explicit lifetime or was stale on arrival, and the request may have had a credential"
     )]
     Credential,
+    #[error(
+        "the zone is an application, and the response lacks `public`, `s-maxage` and `CDN-Cache-Control`"
+    )]
+    NotPublic,
     #[error("the request had `no-store`")]
     Request,
     #[error("the response has the status {0}, and no lifetime that applies to it")]
@@ -148,35 +153,44 @@ impl Freshness {
         let may_be_stale =
             !(directives.must_revalidate || directives.no_cache || directives.proxy_revalidate);
         let window = |window: Option<Duration>| window.filter(|_| may_be_stale).unwrap_or_default();
-        let lifetime = if directives.no_cache { Duration::ZERO } else { explicit.unwrap_or(heuristic) };
+        let stated = if directives.no_cache { Some(Duration::ZERO) } else { explicit };
+        let terms = Terms::of(headers).for_response(status, headers);
+        let lifetime = terms.force_ttl.or(stated).or(terms.ttl).unwrap_or(heuristic);
+        let stale_if_error =
+            directives.stale_if_error.or(terms.stale_if_error.filter(|_| !lifetime.is_zero()));
         // Without a lifetime, only a validation shows that a response is meant for the next client too.
         let unasked = (!lifetime.is_zero() && !is_strict).then_some(Duration::MAX);
         let initial_age = initial_age(headers, date, times);
-        let is_for_all = explicit.is_some() && initial_age < lifetime;
+        let no_store = directives.no_store && !directives.must_understand;
+        // Only the origin can say so, and no rule.
+        let is_for_all = stated.is_some_and(|stated| initial_age < stated)
+            && !(terms.has_own_vary || directives.private || no_store);
         let freshness = Self {
             is_for_all,
             times,
             lifetime,
             initial_age,
             while_revalidating: window(directives.stale_while_revalidate),
-            if_error: window(directives.stale_if_error),
-            if_unreachable: window(directives.stale_if_error.or(unasked)),
+            if_error: window(stale_if_error),
+            if_unreachable: window(directives.stale_if_error.or(unasked).or(stale_if_error)),
             is_public: is_strict || directives.public,
             has_s_maxage: directives.s_maxage.is_some(),
         };
         let code = status.as_u16();
         let is_unknown = directives.must_understand && status.canonical_reason().is_none();
         let has_lifetime = explicit.is_some() || directives.public || HEURISTIC_STATUSES.contains(&code);
+        let is_marked = directives.public || directives.s_maxage.is_some() || targeted.is_some();
         let has_validator = modified.is_some() || headers.contains_key(header::ETAG);
         let is_useless = !has_validator
             && freshness.is_always_validated(request)
             && freshness.window(freshness.if_error, request).is_zero();
         let refusals = [
-            (directives.no_store && !directives.must_understand, Refusal::NoStore),
-            (directives.private, Refusal::Private),
+            (no_store && !terms.shares_private, Refusal::NoStore),
+            (directives.private && !terms.shares_private, Refusal::Private),
             (headers.contains_key(header::SET_COOKIE), Refusal::SetCookie),
             (fields::items(headers, header::VARY).any(|name| name == b"*"), Refusal::VaryStar),
             (is_unknown || !has_lifetime || REQUEST_STATUSES.contains(&code), Refusal::Status(code)),
+            (terms.is_app && !is_marked && terms.ttl.or(terms.force_ttl).is_none(), Refusal::NotPublic),
             (is_useless, Refusal::NoLifetime),
             (!freshness.applies_to(request), Refusal::Authorization),
             (request.has_cookie && !is_for_all, Refusal::Cookie),

@@ -18,6 +18,10 @@ pub(crate) struct OriginUrl<'a> {
 #[derive(Clone, Copy)]
 pub(crate) struct Visit<'a> {
     pub(crate) zone: &'a Zone,
+    /// The URL of the origin that has answered.
+    pub(crate) origin: &'a str,
+    /// The name that it has got in `Host`, if that is neither its own nor the client's.
+    pub(crate) host: Option<&'a str>,
     pub(crate) method: &'a Method,
     pub(crate) target: &'a str,
     pub(crate) is_https: bool,
@@ -51,13 +55,13 @@ pub(crate) fn rewrite(visit: Visit<'_>, status: StatusCode, headers: &mut Header
 
 /// Returns the URL in the zone, or `None` if a URL stays. `is_final` says that the same request would be redirected again.
 fn to_zone(visit: Visit<'_>, url: &[u8], is_final: bool) -> Option<Vec<u8>> {
-    let origin = split_origin(visit.zone.origin());
+    let origin = split_origin(visit.origin);
     let schemes = [("https://", Some(true), ":443"), ("http://", Some(false), ":80"), ("//", None, "")];
     let absolute =
         schemes.into_iter().find_map(|(scheme, is_https, port)| Some((strip(url, scheme)?, is_https, port)));
     let (rest, is_https) = match absolute {
         Some((rest, is_https, port)) => {
-            let rest = strip(rest, origin.authority)?;
+            let rest = strip(rest, origin.authority).or_else(|| strip(rest, visit.host?))?;
             (strip(rest, port).unwrap_or(rest), is_https)
         }
         None => (url, None),

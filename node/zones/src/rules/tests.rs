@@ -219,7 +219,14 @@ fn urls_of_the_origin_become_those_of_the_zone() {
     ] {
         let (method, scheme) = request.split_once(' ').unwrap();
         let (method, mut response) = (method.parse().unwrap(), headers(&format!("location: {sent}")));
-        let visit = Visit { zone: &zone, method: &method, target: "/login", is_https: scheme == "https" };
+        let visit = Visit {
+            zone: &zone,
+            origin: zone.origin(),
+            host: None,
+            method: &method,
+            target: "/login",
+            is_https: scheme == "https",
+        };
         location::rewrite(visit, StatusCode::from_u16(status).unwrap(), &mut response);
         assert_eq!(response["location"].as_bytes(), expected.as_bytes(), "{request} {status} {sent}");
     }

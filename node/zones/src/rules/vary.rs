@@ -3,7 +3,8 @@
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use pop_dag::hash::{Digest, sha256};
 
-use super::fields;
+use super::fields::{self, FORWARDED_HOST};
+use super::terms::Terms;
 
 /// The fields of the request that a response was made for. Only their hash is kept, because they may be secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,7 +26,9 @@ impl Selector {
         let names =
             fields::items(response, header::VARY).filter_map(|name| HeaderName::from_bytes(name).ok());
         let encoding = response.contains_key(header::CONTENT_ENCODING).then_some(header::ACCEPT_ENCODING);
-        let mut names: Vec<_> = names.chain(encoding).collect();
+        // The origin can write the client's port into links.
+        let host = Terms::of(response).varies_by_host.then_some(FORWARDED_HOST);
+        let mut names: Vec<_> = names.chain(encoding).chain(host).collect();
         names.sort_by(|one, other| one.as_str().cmp(other.as_str()));
         names.dedup();
         Self { names, digest }
@@ -36,9 +39,9 @@ impl Selector {
         self.digest_of(request) == self.digest
     }
 
-    /// Returns whether the response may be meant for one client: it varies by more than the `Accept` fields.
+    /// Returns whether the response may be meant for one client: it varies by more than the host and the `Accept` fields.
     pub(crate) fn is_personal(&self) -> bool {
-        self.names.iter().any(|name| !name.as_str().starts_with("accept"))
+        self.names.iter().any(|name| !name.as_str().starts_with("accept") && name != FORWARDED_HOST)
     }
 
     /// Returns a line for each field, with a fingerprint of the values.

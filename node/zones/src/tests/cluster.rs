@@ -7,7 +7,7 @@ use crate::{MemberOrder, Members};
 
 /// How a member fails.
 #[derive(Clone, Copy)]
-enum Fault {
+pub(super) enum Fault {
     Dead,
     Silent,
 }
@@ -40,7 +40,7 @@ impl Members for Transport {
     }
 }
 
-fn cluster(origin: &Origin, limits: Limits) -> ([Node; 3], Faults) {
+pub(super) fn cluster(origin: &Origin, limits: Limits) -> ([Node; 3], Faults) {
     let (nodes, faults) =
         ([(); 3].map(|()| Node::with(origin, limits, Options::default())), Faults::default());
     for (own, node) in (0..).zip(&nodes) {

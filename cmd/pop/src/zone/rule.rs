@@ -1,0 +1,171 @@
+//! `zone rule`: what a zone does for some of its paths.
+
+use clap::{Args, Subcommand};
+use pop_node::config::{Config, ZonePolicies, ZonePolicy, ZoneRule};
+use pop_rpc::{Error, ErrorCode};
+use pop_units::HumanDuration;
+use serde_json::json;
+
+use super::{change_zones, find_daemon, find_zone, running_setting, usage_error};
+use crate::client::connect;
+use crate::context::Context;
+use crate::output::{print_warning, table};
+
+/// The subcommands of `pop zone rule`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum RuleCommand {
+    /// Add a rule, or replace the one for this path
+    Add {
+        /// Name of the zone
+        zone: String,
+        #[command(flatten)]
+        rule: Box<RuleArgs>,
+    },
+    /// List the rules in their order; the first one that matches a path applies
+    List {
+        /// Name of the zone
+        zone: String,
+    },
+    /// Remove a rule
+    Rm {
+        /// Name of the zone
+        zone: String,
+        /// Path of the rule, as `pop zone rule list` shows it
+        path: String,
+    },
+}
+
+/// The path and the options of a rule.
+#[derive(Debug, Args)]
+pub(crate) struct RuleArgs {
+    /// Path like /about or '/static/*'
+    path: String,
+    /// Store responses for this time if the origin states no lifetime
+    #[arg(long, value_name = "DURATION")]
+    ttl: Option<HumanDuration>,
+    /// Store responses for this time, whatever lifetime the origin states
+    #[arg(long, value_name = "DURATION")]
+    force_ttl: Option<HumanDuration>,
+    /// Tell browsers to keep stored responses for this time
+    #[arg(long, value_name = "DURATION")]
+    browser_ttl: Option<HumanDuration>,
+    /// Serve a stale response for this time while the origin answers with errors
+    #[arg(long, value_name = "DURATION")]
+    stale_if_error: Option<HumanDuration>,
+    /// Send all requests past the cache
+    #[arg(long)]
+    bypass: bool,
+    /// Send requests with this cookie past the cache; can end with *, and be repeated
+    #[arg(long, value_name = "NAME")]
+    bypass_cookie: Vec<String>,
+    /// Remove the cookies from requests that use the cache
+    #[arg(long)]
+    ignore_cookies: bool,
+    /// Remove the query from requests that use the cache
+    #[arg(long)]
+    ignore_query: bool,
+    /// Remove only this parameter from their queries; can end with *, and be repeated
+    #[arg(long, value_name = "NAME")]
+    ignore_param: Vec<String>,
+    /// Set a header in responses, like 'Access-Control-Allow-Origin: *'; can be repeated
+    #[arg(long, value_name = "HEADER")]
+    set_header: Vec<String>,
+    /// Remove a header from responses; can be repeated
+    #[arg(long, value_name = "NAME")]
+    remove_header: Vec<String>,
+    /// With --force-ttl, also give all visitors responses with private or no-store, and drop Set-Cookie
+    #[arg(long)]
+    share_private_responses: bool,
+}
+
+impl From<RuleArgs> for ZoneRule {
+    fn from(args: RuleArgs) -> Self {
+        let mut rule = Self::default();
+        rule.path = args.path;
+        rule.ttl = args.ttl;
+        rule.force_ttl = args.force_ttl;
+        rule.browser_ttl = args.browser_ttl;
+        rule.stale_if_error = args.stale_if_error;
+        rule.bypass = args.bypass;
+        rule.bypass_cookies = args.bypass_cookie;
+        rule.ignore_cookies = args.ignore_cookies;
+        rule.ignore_query = args.ignore_query;
+        rule.ignore_params = args.ignore_param;
+        rule.set_headers = args.set_header;
+        rule.remove_headers = args.remove_header;
+        rule.share_private_responses = args.share_private_responses;
+        rule
+    }
+}
+
+/// Runs a subcommand of `pop zone rule`.
+pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), Error> {
+    let (zone, policy) = match command {
+        RuleCommand::Add { zone, rule } => {
+            let rule = ZoneRule::from(*rule);
+            let changed = change_policy(&zone, context, |policy| {
+                policy.add_rule(rule.clone());
+                Ok(())
+            });
+            let changed = changed.await?;
+            rule.risks().into_iter().for_each(|risk| print_warning(risk, context.output));
+            changed
+        }
+        RuleCommand::Rm { zone, path } => {
+            let remove = |policy: &mut ZonePolicy| {
+                let index = policy.rules.iter().position(|rule| rule.path == path).ok_or_else(|| {
+                    let error = Error::new(ErrorCode::NotFound, format!("there is no rule for {path:?}"));
+                    error.with_hint("`pop zone rule list ZONE` shows the rules")
+                })?;
+                policy.rules.remove(index);
+                Ok(())
+            };
+            change_policy(&zone, context, remove).await?
+        }
+        RuleCommand::List { zone } => {
+            let config = settings_in_use(context).await?;
+            let name = find_zone(&config.zones, &zone)?.name();
+            (name.to_owned(), config.zone_policy.get(name).cloned().unwrap_or_default())
+        }
+    };
+    context.output.show(&json!({ "zone": zone, "rules": policy.rules }), |_| match &policy.rules[..] {
+        [] => format!("{zone} has no rules; `pop zone rule add {zone} PATH` creates one"),
+        rules => {
+            table(&["path", "options"], rules.iter().map(|rule| vec![rule.path.clone(), rule.to_string()]))
+        }
+    });
+    Ok(())
+}
+
+/// Changes the policy of a zone. Returns the name of the zone, and the new policy.
+async fn change_policy(
+    zone: &str,
+    context: &Context,
+    change: impl FnOnce(&mut ZonePolicy) -> Result<(), Error>,
+) -> Result<(String, ZonePolicy), Error> {
+    let daemon = find_daemon(context).await?;
+    let change = |config: &mut Config| {
+        let zone = find_zone(&config.zones, zone)?.clone();
+        let mut policy = config.zone_policy.get(zone.name()).cloned().unwrap_or_default();
+        change(&mut policy)?;
+        config.zone_policy.set(zone.name(), policy.clone()).map_err(|error| usage_error(&error))?;
+        Ok((zone.name().to_owned(), policy))
+    };
+    change_zones(daemon.as_ref(), context, change).await
+}
+
+/// Returns settings with the zones and policies of the daemon, or those of the file if none runs.
+async fn settings_in_use(context: &Context) -> Result<Config, Error> {
+    let client = match connect(&context.repo).await {
+        Err(error) if error.code == ErrorCode::NoDaemon => return context.load_config(),
+        connected => connected?,
+    };
+    let mut config = Config::default();
+    let zones = running_setting(&client, "zones").await?.1;
+    config.zones =
+        zones.as_array().into_iter().flatten().filter_map(|zone| zone.as_str()?.parse().ok()).collect();
+    let policies = running_setting(&client, "zone_policy").await?.1;
+    let policies = policies.as_str().unwrap_or_default().parse::<ZonePolicies>();
+    config.zone_policy = policies.map_err(|error| usage_error(&error))?;
+    Ok(config)
+}

@@ -1,0 +1,115 @@
+//! Rules, `Host` and WebSockets, through the commands and the gateway.
+
+use std::fs;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+use pop_testkit::{HttpServer, Node, Reply};
+use serde_json::json;
+
+use super::{GATEWAY, request, start_origin};
+use crate::daemon::TIMEOUT;
+
+#[test]
+fn a_rule_applies_at_once_also_to_repeated_hits_and_a_wrong_one_changes_nothing() {
+    let (origin, mut node) = (start_origin("o"), Node::start(&GATEWAY).unwrap());
+    let get = |node: &Node, cookie: &str| {
+        request(node, "GET /x", &format!("host: a.example\r\ncookie: {cookie}")).text()
+    };
+    node.call(&["zone", "add", "a.example", "--origin", &origin.url()]).unwrap();
+    assert_eq!(get(&node, "a=1"), "o /x 1");
+    node.call(&["zone", "rule", "add", "A.example", "/*", "--bypass-cookie", "login*"]).unwrap();
+    let added = node.call(&["zone", "rule", "add", "a.example", "/s/*", "--ttl", "7d"]).unwrap();
+    assert_eq!(json!([added["rules"][0]["path"], added["rules"][1]["path"]]), json!(["/s/*", "/*"]));
+    // The gateway repeats a hit by itself once its body is committed, which a restart ensures.
+    node.stop().unwrap();
+    node.start_daemon().unwrap();
+    assert_eq!(
+        ["a=1", "a=1", "a=1", "login=1"].map(|cookie| get(&node, cookie)),
+        ["o /x 1", "o /x 1", "o /x 1", "o /x 2"]
+    );
+    assert_eq!(node.call(&["zone", "explain", "a.example/s/a"]).unwrap()["rule"], "/s/* ttl 168h");
+
+    let path = node.repo().join("config.toml");
+    let valid = fs::read_to_string(&path).unwrap();
+    node.call(&["zone", "rule", "add", "a.example", "*.css"]).unwrap_err().assert_code(2);
+    node.call(&["zone", "rule", "rm", "a.example", "/none"]).unwrap_err().assert_code(4);
+    assert_eq!(fs::read_to_string(&path).unwrap(), valid);
+    fs::write(&path, format!("{valid}tll = \"1h\"\n")).unwrap();
+    let refused = node.call(&["reload"]).unwrap_err().to_string();
+    assert!(refused.contains(&format!("line {})", valid.lines().count() + 1)), "{refused}");
+    assert_eq!(node.call(&["zone", "rule", "list", "a.example"]).unwrap(), added);
+    assert_eq!(get(&node, "login=1"), "o /x 3");
+
+    fs::write(&path, valid).unwrap();
+    node.call(&["zone", "add", "a.example", "--origin", &origin.url(), "--timeout", "5m"]).unwrap();
+    assert_eq!(node.call(&["zone", "rule", "list", "a.example"]).unwrap(), added);
+    node.call(&["zone", "rm", "a.example"]).unwrap();
+    let config = fs::read_to_string(&path).unwrap();
+    assert!(
+        config.lines().all(|line| line.starts_with('#') || !line.contains("zone")),
+        "earlier releases refuse the key"
+    );
+}
+
+#[test]
+fn the_origin_gets_the_visitors_host_and_each_port_has_its_own_response() {
+    let echo = |request: &pop_testkit::Request| {
+        let host = request.head.text.lines().find_map(|line| line.strip_prefix("host: ")).unwrap().to_owned();
+        Reply { headers: "cache-control: max-age=600\r\n".to_owned(), ..Reply::ok(host.into()) }
+    };
+    let (origin, node) = (HttpServer::start(echo).unwrap(), Node::start(&GATEWAY).unwrap());
+    node.call(&["zone", "add", "a.example", "--origin", &origin.url(), "--host", "keep"]).unwrap();
+    let answers = ["a.example:1337", "A.example", "a.example:80", "a.example:1337"]
+        .map(|host| request(&node, "GET /", &format!("host: {host}")).text());
+    assert_eq!(answers, ["a.example:1337", "a.example", "a.example", "a.example:1337"]);
+    assert_eq!(node.call(&["zone", "list"]).unwrap()[0]["origin_requests"], 2);
+}
+
+/// Reads the head of a request or a response, in lower case.
+fn read_head(stream: &mut BufReader<TcpStream>) -> String {
+    stream.get_ref().set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut head = String::new();
+    while stream.read_line(&mut head).unwrap() > 2 {}
+    head.to_lowercase()
+}
+
+#[test]
+fn a_web_socket_reaches_the_origin_and_ends_with_the_node() {
+    let (origin, mut node) = (TcpListener::bind("127.0.0.1:0").unwrap(), Node::start(&GATEWAY).unwrap());
+    node.call(&["zone", "add", "a.example", "--origin", &format!("http://{}", origin.local_addr().unwrap())])
+        .unwrap();
+    let open = |answer: &str| {
+        let mut client = BufReader::new(TcpStream::connect(node.gateway().unwrap()).unwrap());
+        let headers =
+            "connection: keep-alive, Upgrade\r\nupgrade: websocket\r\nsec-websocket-key: k\r\ncookie: a=1";
+        write!(client.get_mut(), "GET /ws?a HTTP/1.1\r\nhost: a.example\r\n{headers}\r\n\r\n").unwrap();
+        let mut server = BufReader::new(origin.accept().unwrap().0);
+        let head = read_head(&mut server);
+        for part in
+            ["get /ws?a ", "connection: upgrade", "upgrade: websocket", "sec-websocket-key: k", "cookie: a=1"]
+        {
+            assert!(head.contains(part), "{part}: {head}");
+        }
+        server.get_mut().write_all(answer.as_bytes()).unwrap();
+        (read_head(&mut client), client, server)
+    };
+    let (head, ..) = open("HTTP/1.1 403 Forbidden\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+    assert!(head.starts_with("http/1.1 403") && head.contains("connection: close"), "{head}");
+
+    let (head, mut client, mut server) = open(
+        "HTTP/1.1 101 Yes\r\nconnection: upgrade\r\nupgrade: websocket\r\nsec-websocket-accept: a\r\n\r\nping",
+    );
+    assert!(
+        head.starts_with("http/1.1 101") && head.contains("upgrade: websocket") && head.contains("accept: a"),
+        "{head}"
+    );
+    let mut word = [0; 4];
+    client.read_exact(&mut word).unwrap();
+    assert_eq!(&word, b"ping");
+    client.get_mut().write_all(b"pong").unwrap();
+    server.read_exact(&mut word).unwrap();
+    assert_eq!(&word, b"pong");
+    assert!(node.stop().unwrap().success());
+    assert_eq!([client.read(&mut word).unwrap(), server.read(&mut word).unwrap()], [0, 0]);
+}

@@ -1,0 +1,247 @@
+//! The policies of zones: how they reach their origins, and their rules by path.
+//!
+//! A [`Zone`](super::Zone) is the identity of a cache, and its policy can change while the cache stays. In `config.toml`,
+//! policies are tables. Flags and variables have the same structure in JSON.
+
+mod rule;
+pub(crate) mod tables;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use pop_units::HumanDuration;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+pub use self::rule::ZoneRule;
+use super::zone::Zone;
+
+/// The value of [`ZonePolicy::host`] that stands for the visitor's host.
+const KEEP: &str = "keep";
+/// The maximum number of further origins. A request can wait for each of them.
+const MAX_FALLBACKS: usize = 7;
+/// The maximum number of rules of a zone. A request that is not a repeated hit is compared with each of them.
+const MAX_RULES: usize = 100;
+/// The shortest and the longest timeout.
+const TIMEOUTS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3600)];
+
+/// The policies of all zones that have one, by the names of the zones.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ZonePolicies(BTreeMap<String, ZonePolicy>);
+
+/// How a zone reaches its origins, and what it does for some paths.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ZonePolicy {
+    /// The URLs of the origins that take over in this order if the first one does not answer.
+    pub fallback_origins: Vec<String>,
+    /// The name in `Host` and for TLS: `keep` for the visitor's, or a host name. Without one, that of the origin's URL.
+    pub host: Option<String>,
+    /// Whether the origin is an application with logins, of which only public responses are stored.
+    pub app: bool,
+    /// How long an origin may be silent.
+    pub timeout: Option<HumanDuration>,
+    /// The rules. The first one whose path matches applies.
+    pub rules: Vec<ZoneRule>,
+}
+
+/// A mistake in a policy, with its place.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ZonePolicyError {
+    zone: Option<String>,
+    /// The index of the rule.
+    rule: Option<usize>,
+    key: Option<String>,
+    why: String,
+}
+
+impl ZonePolicies {
+    /// Returns the policy of a zone, unless it has none.
+    pub fn get(&self, zone: &str) -> Option<&ZonePolicy> {
+        self.0.get(zone)
+    }
+
+    /// Replaces the policy of a zone. The default policy is the same as none.
+    ///
+    /// # Errors
+    /// The policy is invalid.
+    pub fn set(&mut self, zone: &str, policy: ZonePolicy) -> Result<(), ZonePolicyError> {
+        policy.check().map_err(|error| error.in_zone(zone))?;
+        if policy == ZonePolicy::default() {
+            self.0.remove(zone);
+        } else {
+            self.0.insert(zone.to_owned(), policy);
+        }
+        Ok(())
+    }
+
+    /// Checks that each policy belongs to one of the zones, so that a misspelt name does not leave a zone without its rules.
+    pub(crate) fn check_zones(&self, zones: &[Zone]) -> Result<(), String> {
+        for (name, policy) in &self.0 {
+            let Some(zone) = zones.iter().find(|zone| zone.name() == name) else {
+                return Err(format!("there is no zone {name:?}: correct the name, or remove its policy"));
+            };
+            if zone.host().is_none() && policy.keeps_host() {
+                return Err(format!("the zone {name} applies to every host, so it has no host to keep"));
+            }
+        }
+        Ok(())
+    }
+
+    fn from_json(zones: Value) -> Result<Self, ZonePolicyError> {
+        let mut policies = Self::default();
+        for (written, policy) in into_table(zones)? {
+            let name = written.trim_end_matches('.').to_ascii_lowercase();
+            if policies.0.contains_key(&name) {
+                return Err(ZonePolicyError::new("the zone has two policies").in_zone(&written));
+            }
+            let added = ZonePolicy::from_json(policy).and_then(|policy| policies.set(&name, policy));
+            added.map_err(|error| error.in_zone(&written))?;
+        }
+        Ok(policies)
+    }
+}
+
+impl FromStr for ZonePolicies {
+    type Err = ZonePolicyError;
+
+    fn from_str(json: &str) -> Result<Self, Self::Err> {
+        if json.trim().is_empty() {
+            return Ok(Self::default());
+        }
+        let invalid = |error| format!(r#"{error}; write JSON like {{"a.example": {{"host": "keep"}}}}"#);
+        Self::from_json(serde_json::from_str(json).map_err(|error| ZonePolicyError::new(invalid(error)))?)
+    }
+}
+
+impl fmt::Display for ZonePolicies {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.0.is_empty() { Ok(()) } else { Value::Object(changed_keys(&self.0)).fmt(f) }
+    }
+}
+
+impl ZonePolicy {
+    /// Returns whether the origin gets the visitor's `Host`.
+    pub fn keeps_host(&self) -> bool {
+        self.host.as_deref().map_or(self.app, |host| host == KEEP)
+    }
+
+    /// Adds a rule before the first one that would hide it, or replaces the one with its path. Returns its index.
+    pub fn add_rule(&mut self, rule: ZoneRule) -> usize {
+        let index = self.rules.iter().position(|other| other.covers(&rule)).unwrap_or(self.rules.len());
+        match self.rules.get_mut(index).filter(|other| rule.covers(other)) {
+            Some(same) => *same = rule,
+            None => self.rules.insert(index, rule),
+        }
+        index
+    }
+
+    fn from_json(policy: Value) -> Result<Self, ZonePolicyError> {
+        let rules = policy.get("rules").and_then(Value::as_array).into_iter().flatten();
+        for (index, rule) in rules.enumerate() {
+            read_table::<ZoneRule>(rule.clone()).map_err(|error| error.in_rule(index))?;
+        }
+        read_table(policy)
+    }
+
+    fn check(&self) -> Result<(), ZonePolicyError> {
+        for origin in &self.fallback_origins {
+            Zone::new("a", origin, None, false).map_err(|error| mistake("fallback_origins", error))?;
+        }
+        if self.fallback_origins.len() > MAX_FALLBACKS {
+            return Err(mistake("fallback_origins", format!("a zone can have at most {MAX_FALLBACKS}")));
+        }
+        if let Some(host) = self.host.as_ref().filter(|host| !super::zone::is_host_name(host)) {
+            let why = format!("invalid host {host:?}: write keep, or a name without scheme or port");
+            return Err(mistake("host", why));
+        }
+        let [shortest, longest] = TIMEOUTS;
+        if self.timeout.is_some_and(|timeout| !(shortest..=longest).contains(&timeout.as_duration())) {
+            return Err(mistake("timeout", "choose a time from 1s to 1h"));
+        }
+        if self.rules.len() > MAX_RULES {
+            return Err(mistake("rules", format!("a zone can have at most {MAX_RULES}")));
+        }
+        for (index, rule) in self.rules.iter().enumerate() {
+            rule.check().map_err(|error| error.in_rule(index))?;
+            if let Some(earlier) = self.rules.iter().take(index).find(|earlier| earlier.covers(rule)) {
+                let why = format!("the rule for {} matches all its paths first; swap them", earlier.path);
+                return Err(mistake("path", why).in_rule(index));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ZonePolicyError {
+    fn new(why: impl fmt::Display) -> Self {
+        Self { why: why.to_string(), ..Self::default() }
+    }
+
+    fn in_zone(self, zone: &str) -> Self {
+        Self { zone: Some(zone.to_owned()), ..self }
+    }
+
+    fn in_rule(self, index: usize) -> Self {
+        Self { rule: Some(index), ..self }
+    }
+}
+
+impl fmt::Display for ZonePolicyError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let zone = self.zone.iter().map(|zone| format!("zone {}", zone.escape_debug()));
+        let rule = self.rule.map(|index| format!("rule {}", index + 1));
+        let key = self.key.iter().map(|key| key.escape_debug().to_string());
+        let place = zone.chain(rule).chain(key).collect::<Vec<_>>().join(", ");
+        write!(f, "{place}{}{}", if place.is_empty() { "" } else { ": " }, self.why)
+    }
+}
+
+impl std::error::Error for ZonePolicyError {}
+
+/// Returns the error for the value of a key.
+fn mistake(key: &str, why: impl fmt::Display) -> ZonePolicyError {
+    ZonePolicyError { key: Some(key.to_owned()), ..ZonePolicyError::new(why) }
+}
+
+fn into_table(value: Value) -> Result<Map<String, Value>, ZonePolicyError> {
+    match value {
+        Value::Object(table) => Ok(table),
+        _ => Err(ZonePolicyError::new(r#"expected a table, such as [zone_policy."a.example"]"#)),
+    }
+}
+
+/// Reads a table whose keys are all optional. Each is first read alone, so that an error names it.
+fn read_table<T: DeserializeOwned>(table: Value) -> Result<T, ZonePolicyError> {
+    let table = into_table(table)?;
+    for (key, value) in &table {
+        let alone = Map::from_iter([(key.clone(), value.clone())]);
+        if let Err(error) = serde_json::from_value::<T>(alone.into()) {
+            // TOML reads the dots in a name without quotes as nested tables.
+            let advice = if value.is_object() { "; write a name with dots in quotes" } else { "" };
+            return Err(mistake(key, format!("{error}{advice}")));
+        }
+    }
+    serde_json::from_value(table.into()).map_err(ZonePolicyError::new)
+}
+
+/// Returns the keys of a struct or map, and of all that it contains, which do not have their default values.
+fn changed_keys(table: &impl Serialize) -> Map<String, Value> {
+    let changed = |value: Value| match value {
+        Value::Null | Value::Bool(false) => None,
+        Value::Array(items) if items.is_empty() => None,
+        Value::Array(items) if items.iter().all(Value::is_object) => {
+            Some(items.iter().map(|item| Value::Object(changed_keys(item))).collect())
+        }
+        Value::Object(inner) => Some(changed_keys(&inner).into()),
+        value => Some(value),
+    };
+    let table = into_table(serde_json::to_value(table).unwrap_or_default()).unwrap_or_default();
+    table.into_iter().filter_map(|(key, value)| Some((key, changed(value)?))).collect()
+}

@@ -1,0 +1,100 @@
+use super::*;
+use crate::{Config, LockedConfigFile, set_in_file, write_template};
+
+const ZONES: &str = "zones = [\"a.example=http://o\"]\n";
+
+fn load(text: &str) -> Result<Config, String> {
+    let repo = tempfile::tempdir().unwrap();
+    std::fs::write(repo.path().join("config.toml"), text).unwrap();
+    let config = Config::load(repo.path(), &[]).map_err(|error| error.to_string())?;
+    config.check_consistency().map_err(|error| error.to_string()).map(|()| config)
+}
+
+fn rule(path: &str) -> ZoneRule {
+    ZoneRule { path: path.to_owned(), ignore_cookies: true, ..ZoneRule::default() }
+}
+
+#[test]
+fn tables_and_json_give_the_same_policy() {
+    let json =
+        r#"{"a.example":{"app":true,"rules":[{"ignore_params":["utm_*"],"path":"/s/*","ttl":"168h"}]}}"#;
+    for text in [
+        "[zone_policy.\"A.example\"]\napp = true\n[[zone_policy.\"A.example\".rules]]\npath = '/s/*'\nttl = '7d'\nignore_params = ['utm_*']",
+        "[zone_policy]\n'a.example' = { app = true, rules = [{ path = '/s/*', ttl = '7d', ignore_params = ['utm_*'] }] }",
+        &format!("zone_policy = '{json}'"),
+    ] {
+        let policies = load(&format!("{ZONES}{text}")).unwrap().zone_policy;
+        assert_eq!(policies, json.parse().unwrap(), "{text}");
+        assert_eq!(policies.to_string().parse(), Ok(policies));
+    }
+}
+
+#[test]
+fn a_mistake_is_named_with_its_line() {
+    let start = "[zone_policy.'a.example']\n[[zone_policy.'a.example'.rules]]\npath = '/a/*'\n[[zone_policy.'a.example'.rules]]\n";
+    for (rule, message, line) in [
+        ("path = '/b'\ntll = '1h'", "rule 2, tll: unknown field", 7),
+        ("path = '/b'\nttl = 60", "60s", 7),
+        ("path = '/b'\nbypass = 'yes'", "bypass: invalid type", 7),
+        ("path = 'b'", "does not begin with a slash", 6),
+        ("path = '/*.css'", "continues after its *", 6),
+        ("path = '/b?x=1'", "only paths are matched", 6),
+        ("path = '/a/b'", "the rule for /a/* matches all its paths first", 6),
+        ("ttl = '1h'", "does not begin with a slash", 5),
+        ("path = '/b'\nttl = '1h'\nforce_ttl = '1h'", "no effect beside force_ttl", 7),
+        ("path = '/b'\nbypass = true\nttl = '1h'", "nothing is cached", 7),
+        ("path = '/b'\nshare_private_responses = true", "needs force_ttl", 7),
+        ("path = '/b'\nbypass_cookies = ['a, b']", "write one name", 7),
+        ("path = '/b'\nset_headers = ['X-A']", "Name: value", 7),
+        ("path = '/b'\nremove_headers = ['Set-Cookie']", "share_private_responses", 7),
+        ("path = '/b'\nset_headers = ['Content-Length: 1']", "cannot be changed", 7),
+    ] {
+        let error = load(&format!("{ZONES}{start}{rule}")).unwrap_err();
+        assert!(error.contains(message) && error.contains(&format!("line {line})")), "{rule}: {error}");
+    }
+    for (table, message) in [
+        ("[zone_policy.a.example]\napp = true", "in quotes"),
+        ("[zone_policy.'b.example']\napp = true", "there is no zone \"b.example\""),
+        ("[zone_policy.'a.example']\nhost = 'https://a'", "write keep"),
+        ("[zone_policy.'a.example']\ntimeout = '0s'", "from 1s to 1h"),
+        ("[zone_policy.'a.example']\nfallback_origins = ['http://me:secret@o']", "invalid origin"),
+    ] {
+        let error = load(&format!("{ZONES}{table}")).unwrap_err();
+        assert!(error.contains(message) && !error.contains("secret"), "{table}: {error}");
+    }
+}
+
+#[test]
+fn a_new_rule_comes_before_those_that_would_hide_it() {
+    let mut policy = ZonePolicy::default();
+    let added = ["/*", "/s/*", "/other", "/s/a", "/s/*", "/wp-*", "/wp-admin/*"]
+        .map(|path| policy.add_rule(rule(path)));
+    assert_eq!(added, [0, 0, 1, 0, 1, 3, 3]);
+    let paths: Vec<_> = policy.rules.iter().map(|rule| rule.path.as_str()).collect();
+    assert_eq!(paths, ["/s/a", "/s/*", "/other", "/wp-admin/*", "/wp-*", "/*"]);
+    assert_eq!(policy.check(), Ok(()));
+}
+
+#[test]
+fn changes_keep_comments_and_leave_the_other_settings_above_the_tables() {
+    let repo = tempfile::tempdir().unwrap();
+    let path = &repo.path().join("config.toml");
+    let read = || std::fs::read_to_string(path).unwrap();
+    let change = |path_of_rule: &str| {
+        let mut config = Config::load(repo.path(), &[]).unwrap();
+        let mut policy = config.zone_policy.get("a.example").cloned().unwrap_or_default();
+        policy.add_rule(rule(path_of_rule));
+        config.zone_policy.set("a.example", policy).unwrap();
+        LockedConfigFile::lock(path).unwrap().set_zones(&config.zones, &config.zone_policy).unwrap();
+        assert_eq!(Config::load(repo.path(), &[]).unwrap().zone_policy, config.zone_policy, "{}", read());
+    };
+    write_template(path, &[("zones", "a.example=http://o".to_owned())]).unwrap();
+    let template = read();
+    change("/*");
+    assert!(read().starts_with(&template), "{}", read());
+    std::fs::write(path, read() + "ttl = \"7d\" # a week\n").unwrap();
+    change("/static/*");
+    assert!(read().ends_with("ttl = \"7d\" # a week\n"), "{}", read());
+    set_in_file(path, "zone_policy", "").unwrap();
+    assert_eq!(read(), template);
+}

@@ -1,0 +1,118 @@
+//! One request to one origin, with its deadline.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response, StatusCode, header};
+use hyper::body::{Body as HttpBody, Frame};
+use hyper_util::client::legacy::Error;
+use parking_lot::Mutex;
+use pop_gateway::hosts::Body;
+use tokio::time::{Instant, timeout_at};
+
+use super::PooledClient;
+use crate::failure::Failure;
+
+/// The body of a request. Clones share it, so it is still there if a connection could not be opened.
+#[derive(Clone)]
+pub(super) struct RequestBody(Arc<Mutex<Sending>>);
+
+struct Sending {
+    body: Body,
+    /// When the origin has last got something.
+    active: Instant,
+}
+
+/// The reason why an origin has sent no response.
+pub(super) struct NoResponse {
+    pub(super) failure: Failure,
+    /// The cause, for the operator.
+    pub(super) cause: String,
+    /// Whether the origin cannot have got any of the request.
+    pub(super) is_unsent: bool,
+}
+
+impl RequestBody {
+    pub(super) fn new(body: Body) -> Self {
+        Self(Arc::new(Mutex::new(Sending { body, active: Instant::now() })))
+    }
+
+    /// Returns when the request has begun, or the origin has got the last part of the body.
+    pub(super) fn active(&self) -> Instant {
+        self.0.lock().active
+    }
+}
+
+impl HttpBody for RequestBody {
+    type Data = Bytes;
+    type Error = <Body as HttpBody>::Error;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        let mut sending = self.0.lock();
+        let frame = ready!(Pin::new(&mut sending.body).poll_frame(context));
+        sending.active = Instant::now();
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.lock().body.is_end_stream()
+    }
+}
+
+/// Sends a request, and waits for at most `silence` after its last byte.
+pub(super) async fn exchange(
+    client: &PooledClient,
+    head: impl Fn() -> Request<()> + Sync,
+    body: &RequestBody,
+    may_repeat: bool,
+    silence: Duration,
+) -> Result<Response<Body>, NoResponse> {
+    body.0.lock().active = Instant::now();
+    let send = || client.request(head().map(|()| body.clone()));
+    let mut response = Box::pin(async {
+        match send().await {
+            // The origin may have closed a connection of the pool while the request was on its way.
+            Err(error) if may_repeat && !error.is_connect() => send().await,
+            result => result,
+        }
+    });
+    let is_final = |status: StatusCode| {
+        !status.is_informational()
+            || (status == StatusCode::SWITCHING_PROTOCOLS && head().headers().contains_key(header::UPGRADE))
+    };
+    let sent = |failure, cause| Err(NoResponse { failure, cause, is_unsent: false });
+    loop {
+        let since = body.active();
+        return match timeout_at(since + silence, &mut response).await {
+            Ok(Ok(response)) if is_final(response.status()) => Ok(response.map(Body::new)),
+            Ok(Ok(response)) => {
+                sent(Failure::Unreachable, format!("unexpected status {}", response.status()))
+            }
+            Ok(Err(error)) => Err(NoResponse {
+                failure: to_failure(&error),
+                cause: pop_task::error_chain(&error),
+                is_unsent: error.is_connect(),
+            }),
+            Err(_) if body.active() == since => {
+                sent(Failure::TimedOut, format!("no response within {} s", silence.as_secs()))
+            }
+            Err(_) => continue,
+        };
+    }
+}
+
+fn to_failure(error: &Error) -> Failure {
+    let mut sources = std::iter::successors(std::error::Error::source(error), |error| error.source());
+    match sources.find_map(|source| source.downcast_ref().map(io::Error::kind)) {
+        Some(io::ErrorKind::TimedOut) => Failure::TimedOut,
+        Some(io::ErrorKind::QuotaExceeded) => Failure::TrafficCap,
+        _ => Failure::Unreachable,
+    }
+}

@@ -1,0 +1,159 @@
+//! The rules of a zone by path, applied to requests and responses without I/O.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use pop_config::{ZonePolicy, ZoneRule};
+use pop_serving::internal::{PathPattern, decode_path};
+use pop_units::HumanDuration;
+
+use crate::key::short_hash;
+use crate::rules::fields;
+use crate::rules::terms::{TERMS_HEADER, Terms};
+
+/// The rules of a zone.
+#[derive(Debug)]
+pub(crate) struct PathRules {
+    rules: Vec<(PathPattern, Arc<PathRule>)>,
+    /// For the paths that match no pattern.
+    other: Arc<PathRule>,
+    /// For a path that the origin may read differently, such as one with `..`.
+    ambiguous: Arc<PathRule>,
+}
+
+/// What a zone does for some paths.
+#[derive(Debug)]
+pub(crate) struct PathRule {
+    pub(crate) config: ZoneRule,
+    /// A hash of all options that change what a stored response means, or zero without any. It is part of the keys, so a
+    /// response is only used under the options that it was stored with, on this node and between members.
+    pub(crate) fingerprint: u64,
+    terms: Terms,
+    /// The changes of `Vary`, which apply before a response is stored.
+    vary: Vec<HeaderChange>,
+    /// The changes of other headers, which apply when it is sent.
+    headers: Vec<HeaderChange>,
+}
+
+/// The removal of a header, or a line that is added after all removals.
+type HeaderChange = (HeaderName, Option<HeaderValue>);
+
+impl PathRules {
+    pub(crate) fn new(policy: &ZonePolicy) -> Self {
+        let rule = |rule: &ZoneRule| Arc::new(PathRule::new(policy, rule.clone()));
+        let with_pattern = |config: &ZoneRule| Some((PathPattern::parse(&config.path).ok()?, rule(config)));
+        let mut bypass = ZoneRule::default();
+        bypass.bypass = true;
+        Self {
+            rules: policy.rules.iter().filter_map(with_pattern).collect(),
+            other: rule(&ZoneRule::default()),
+            ambiguous: rule(&bypass),
+        }
+    }
+
+    /// Returns the first rule that matches the path of a target.
+    pub(crate) fn find(&self, target: &str) -> &Arc<PathRule> {
+        if self.rules.is_empty() {
+            return &self.other;
+        }
+        let Ok(path) = decode_path(crate::key::without_query(target)) else { return &self.ambiguous };
+        if path.segments.iter().any(|name| name.split(['/', '\\', ';']).any(|part| part == "..")) {
+            return &self.ambiguous;
+        }
+        let matches =
+            |pattern: &PathPattern| pattern.match_path(&path.segments, path.has_trailing_slash).is_some();
+        self.rules.iter().find(|(pattern, _)| matches(pattern)).map_or(&self.other, |(_, rule)| rule)
+    }
+}
+
+impl PathRule {
+    fn new(policy: &ZonePolicy, config: ZoneRule) -> Self {
+        let removed = config.headers_to_remove().chain(config.headers_to_set().map(|(name, _)| name));
+        let added = config.headers_to_set().map(|(name, value)| (name, Some(value)));
+        let (vary, headers): (Vec<_>, Vec<_>) =
+            removed.map(|name| (name, None)).chain(added).partition(|(name, _)| name == header::VARY);
+        let host = if policy.keeps_host() { Some("keep") } else { policy.host.as_deref() };
+        let terms = Terms {
+            ttl: config.ttl.map(HumanDuration::as_duration),
+            force_ttl: config.force_ttl.map(HumanDuration::as_duration),
+            stale_if_error: config.stale_if_error.map(HumanDuration::as_duration),
+            is_app: policy.app,
+            shares_private: config.share_private_responses,
+            has_own_vary: !vary.is_empty(),
+            varies_by_host: host.is_some(),
+        };
+        let fingerprint = terms.to_value().map_or(0, |terms| {
+            let lines = vary.iter().filter_map(|(_, line)| Some(line.as_ref()?.as_bytes()));
+            let parts = [terms.as_bytes(), host.unwrap_or_default().as_bytes()].into_iter().chain(lines);
+            short_hash(&parts.collect::<Vec<_>>().join(&b'\n'))
+        });
+        Self { config, fingerprint, terms, vary, headers }
+    }
+
+    /// Returns whether a request with these headers goes past the cache.
+    pub(crate) fn bypasses(&self, request: &HeaderMap) -> bool {
+        let patterns = &self.config.bypass_cookies;
+        let has_cookie = |line: &HeaderValue| {
+            line.as_bytes().split(|byte| *byte == b';').any(|cookie| is_named(cookie.trim_ascii(), patterns))
+        };
+        self.config.bypass || (!patterns.is_empty() && request.get_all(header::COOKIE).iter().any(has_cookie))
+    }
+
+    /// Returns a target without the parameters that the rule ignores, or `None` if it stays as it is.
+    pub(crate) fn reduce_query(&self, target: &str) -> Option<String> {
+        let ZoneRule { ignore_query, ignore_params, .. } = &self.config;
+        let (path, query) = target.split_once('?').filter(|_| *ignore_query || !ignore_params.is_empty())?;
+        let is_kept = |parameter: &&str| !ignore_query && !is_named(parameter.as_bytes(), ignore_params);
+        let kept = query.split('&').filter(is_kept).collect::<Vec<_>>();
+        Some(if kept.is_empty() { path.to_owned() } else { format!("{path}?{}", kept.join("&")) })
+    }
+
+    /// Prepares a response of the origin for the cache. `is_anonymous` says that its request had no credential.
+    pub(crate) fn on_response(&self, status: StatusCode, headers: &mut HeaderMap, is_anonymous: bool) {
+        let is_part = matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED);
+        let terms = self.terms.for_response(if is_part { StatusCode::OK } else { status }, headers);
+        if terms.shares_private && is_anonymous {
+            headers.remove(header::SET_COOKIE);
+        }
+        change(headers, &self.vary);
+        headers.extend(self.terms.to_value().map(|terms| (TERMS_HEADER, terms)));
+    }
+
+    /// Prepares the headers of a response for a client.
+    pub(crate) fn for_client(&self, status: StatusCode, headers: &mut HeaderMap, is_stored: bool) {
+        headers.remove(TERMS_HEADER);
+        change(headers, &self.headers);
+        if let Some(time) = self.browser_ttl(status).filter(|_| is_stored) {
+            headers.insert(header::CACHE_CONTROL, fields::value(format!("max-age={}", time.as_secs())));
+            // The time counts from now. The gateway adds the date.
+            headers.insert(header::AGE, 0.into());
+            headers.remove(header::DATE);
+            headers.remove(header::EXPIRES);
+        }
+    }
+
+    /// Returns the lifetime that clients are told for a stored response. Errors and temporary redirects keep theirs.
+    pub(crate) fn browser_ttl(&self, status: StatusCode) -> Option<Duration> {
+        let is_lasting = status.is_success() || matches!(status.as_u16(), 301 | 304 | 308);
+        self.config.browser_ttl.filter(|_| is_lasting).map(HumanDuration::as_duration)
+    }
+}
+
+fn change(headers: &mut HeaderMap, changes: &[HeaderChange]) {
+    for (name, value) in changes {
+        match value {
+            Some(value) => drop(headers.append(name, value.clone())),
+            None => drop(headers.remove(name)),
+        }
+    }
+}
+
+/// Returns whether one of the patterns matches the name in `name=value`.
+fn is_named(pair: &[u8], patterns: &[String]) -> bool {
+    let name = pair.split(|byte| *byte == b'=').next().unwrap_or_default().trim_ascii_end();
+    patterns.iter().any(|pattern| match pattern.strip_suffix('*') {
+        Some(start) => name.starts_with(start.as_bytes()),
+        None => name == pattern.as_bytes(),
+    })
+}

@@ -1,0 +1,85 @@
+//! The terms that the policy of a zone adds to the origin's headers.
+//!
+//! They are a header of the response, which clients never get. So an entry keeps them on disk, and a member gets them with
+//! its copy.
+
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+
+use super::directives::seconds;
+use super::fields;
+
+pub(crate) const TERMS_HEADER: HeaderName = HeaderName::from_static("pop-terms");
+/// The statuses that get the lifetime of a rule. Errors and temporary redirects keep what the origin states.
+const RULED_STATUSES: [u16; 5] = [200, 203, 204, 301, 308];
+
+/// The part of a policy that decides whether a response is stored, and for how long.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Terms {
+    pub(crate) ttl: Option<Duration>,
+    pub(crate) force_ttl: Option<Duration>,
+    pub(crate) stale_if_error: Option<Duration>,
+    /// Whether only public responses are stored, and those that get a lifetime from a rule.
+    pub(crate) is_app: bool,
+    /// Whether `force_ttl` overrides `private` and `no-store`.
+    pub(crate) shares_private: bool,
+    /// Whether `Vary` is not the origin's, so that a response to a credential may be personal.
+    pub(crate) has_own_vary: bool,
+    /// Whether the origin learns the port of the client's URL.
+    pub(crate) varies_by_host: bool,
+}
+
+impl Terms {
+    /// Reads the terms of a response.
+    pub(crate) fn of(response: &HeaderMap) -> Self {
+        let mut terms = Self::default();
+        for item in fields::items(response, TERMS_HEADER) {
+            let mut words = item.splitn(2, |byte| *byte == b'=');
+            let name = words.next().unwrap_or_default();
+            let time = words.next().and_then(fields::number).map(seconds);
+            match name {
+                b"ttl" => terms.ttl = time,
+                b"force" => terms.force_ttl = time,
+                b"stale" => terms.stale_if_error = time,
+                b"app" => terms.is_app = true,
+                b"private" => terms.shares_private = true,
+                b"vary" => terms.has_own_vary = true,
+                b"host" => terms.varies_by_host = true,
+                _ => {}
+            }
+        }
+        terms
+    }
+
+    /// Returns the value of the header, or `None` if the terms add nothing.
+    pub(crate) fn to_value(self) -> Option<HeaderValue> {
+        let times = [("ttl", self.ttl), ("force", self.force_ttl), ("stale", self.stale_if_error)];
+        let times = times.into_iter().filter_map(|(name, time)| Some(format!("{name}={}", time?.as_secs())));
+        let flags = [
+            ("app", self.is_app),
+            ("private", self.shares_private),
+            ("vary", self.has_own_vary),
+            ("host", self.varies_by_host),
+        ];
+        let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned());
+        let text = times.chain(flags).collect::<Vec<_>>().join(",");
+        (!text.is_empty()).then(|| fields::value(text))
+    }
+
+    /// Returns the terms without the lifetimes, unless a response can get them.
+    pub(crate) fn for_response(self, status: StatusCode, headers: &HeaderMap) -> Self {
+        if RULED_STATUSES.contains(&status.as_u16()) && !is_event_stream(headers) {
+            self
+        } else {
+            Self { ttl: None, force_ttl: None, shares_private: false, ..self }
+        }
+    }
+}
+
+/// Returns whether a response consists of server-sent events.
+pub(crate) fn is_event_stream(response: &HeaderMap) -> bool {
+    const TYPE: &[u8] = b"text/event-stream";
+    let start = response.get(header::CONTENT_TYPE).and_then(|kind| kind.as_bytes().get(..TYPE.len()));
+    start.is_some_and(|start| start.eq_ignore_ascii_case(TYPE))
+}

@@ -109,6 +109,7 @@ check_values() {
     check_rendered "peers.hostPort=true,peers.announce={/dns/\$(NODE_NAME)}" "+announce=/dns/\$(NODE_NAME)/udp/41504" \
         "+fieldPath: spec.nodeName" -/ip4/
     check_rendered "zones[0].name=a,zones[0].origin=http://b,zones[0].path=/c/,zones[0].share=true" "+zones=a=http://b;path=/c/;share"
+    check_rendered "zones[0].name=a,zones[0].origin=http://b,zones[0].policy.app=true" '+zone-policy={\"a\":{\"app\":true}}'
     check_rendered gateway.tokenSecret=mine "+secretName: mine" +upload-token-file= -zones=
     # `helm upgrade --reuse-values` lacks the values that the installed chart did not have.
     check_rendered "$type=NodePort,peers.hostPort=true$(printf ',%s=null' serviceAccount extra{Env,Volumes,VolumeMounts} \

@@ -48,7 +48,8 @@ gateway:
 
 # HTTP servers whose responses the nodes cache, like {name: assets.example, origin: "https://origin.example"}. The name is
 # the host that clients ask for. Optional: `path: /debian/` limits a zone to a prefix, and `share: true` offers its bodies to
-# nodes outside of the cluster.
+# nodes outside of the cluster. `policy` has the keys of docs/reference/zone-policy.md, like
+# {host: keep, rules: [{path: "/static/*", ttl: 7d}]}.
 zones: []
 
 backingStore:

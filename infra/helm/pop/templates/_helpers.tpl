@@ -86,8 +86,13 @@ true
 {{- end }}
 {{- end }}
 {{- end }}
+{{- $policies := dict }}
 {{- range .Values.zones }}
+{{- if .policy }}{{ $_ := set $policies .name .policy }}{{ end }}
 - "--zones={{ .name }}={{ .origin }}{{ with .path }};path={{ . }}{{ end }}{{ if .share }};share{{ end }}"
+{{- end }}
+{{- with $policies }}
+- {{ printf "--zone-policy=%s" (toJson .) | quote }}
 {{- end }}
 {{- with .Values.backingStore.url }}
 - --backing-store={{ . }}

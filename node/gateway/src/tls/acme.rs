@@ -48,7 +48,7 @@ use self::client::AuthorityClient;
 pub(super) use self::config::AcmeConfig;
 use self::host_certificates::HostCertificates;
 use self::lookup::Lookups;
-use self::order::OrderError;
+use self::order::{OrderError, store_backoff};
 use self::renewal_time::{Backoff, MAX_ACCOUNT_PAUSE};
 use super::status::{Certificates, Problem};
 use crate::hosts::HostNames;
@@ -479,13 +479,6 @@ impl AcmeRenewal {
 
     fn covers_all_names(&self, certificate: &Certificate) -> bool {
         self.config.domains.iter().all(|domain| certificate.names.contains(domain))
-    }
-}
-
-fn store_backoff(cache: &AcmeCache, backoff: &Backoff) {
-    let json = serde_json::to_vec(backoff).unwrap_or_default();
-    if let Err(error) = cache.store_backoff(&json) {
-        warn!(error = error_chain(&error), "cannot record the order; a restart would repeat it at once");
     }
 }
 

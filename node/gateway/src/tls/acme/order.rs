@@ -17,6 +17,7 @@ use super::cache::AcmeCache;
 use super::challenges::{Answers, Challenges};
 use super::client::AuthorityClient;
 use super::config::AcmeConfig;
+use super::renewal_time::Backoff;
 
 /// The policy for polling the validation of challenges and the issued certificate.
 const POLL_POLICY: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(120));
@@ -250,6 +251,13 @@ pub(super) fn forget_unknown_account(error: &OrderError, cache: &AcmeCache) -> b
 fn is_busy(error: &instant_acme::Error) -> bool {
     has_type(error, "rateLimited")
         || matches!(error, instant_acme::Error::Api(problem) if matches!(problem.status, Some(429 | 503)))
+}
+
+pub(super) fn store_backoff(cache: &AcmeCache, backoff: &Backoff) {
+    let json = serde_json::to_vec(backoff).unwrap_or_default();
+    if let Err(error) = cache.store_backoff(&json) {
+        warn!(error = error_chain(&error), "cannot record the order; a restart would repeat it at once");
+    }
 }
 
 /// Returns whether an error is a problem of this type (RFC 8555, section 6.7).

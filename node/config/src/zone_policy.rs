@@ -142,6 +142,29 @@ impl ZonePolicy {
         index
     }
 
+    /// Returns the warnings for a rule that was added to `before`: how it can give a visitor a response that was meant for
+    /// another one.
+    pub fn warnings(&self, added: &ZoneRule, before: &Self) -> Vec<String> {
+        let mut warnings: Vec<_> = added.risks().into_iter().map(str::to_owned).collect();
+        for (index, first) in self.rules.iter().enumerate() {
+            let hidden = self.rules.iter().skip(index + 1).filter(|later| first.undoes_bypass(later));
+            warnings.extend(hidden.filter(|later| [first, later].contains(&added)).map(|later| {
+                format!(
+                    "only one rule applies to a path, so {} lacks the bypass of {}",
+                    first.path, later.path
+                )
+            }));
+        }
+        let replaced = before.rules.iter().find(|old| !self.rules.contains(old));
+        warnings.extend(replaced.map(|old| format!("this replaces the options of {}: {old}", old.path)));
+        if !added.bypass_cookies.is_empty() && !before.rules.contains(added) {
+            warnings.push(
+                "stored responses stay; if one may be personal, run `pop zone purge ZONE --all`".to_owned(),
+            );
+        }
+        warnings
+    }
+
     fn from_json(policy: Value) -> Result<Self, ZonePolicyError> {
         let rules = policy.get("rules").and_then(Value::as_array).into_iter().flatten();
         for (index, rule) in rules.enumerate() {

@@ -59,6 +59,22 @@ impl PathPattern {
         others.next().is_none()
     }
 
+    /// Returns whether a path can match both patterns.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        use SegmentPattern::{Any, Name, Prefix, Rest};
+
+        for pair in self.0.iter().zip(&other.0) {
+            match pair {
+                (Rest, _) | (_, Rest) | (Prefix(_), Any(_)) | (Any(_), Prefix(_)) => return true,
+                (Prefix(own), Prefix(start)) => return own.starts_with(start) || start.starts_with(own),
+                (Prefix(start), Name(name)) | (Name(name), Prefix(start)) => return name.starts_with(start),
+                (Name(own), Name(name)) if own != name => return false,
+                (Name(_) | Any(_), Name(_) | Any(_)) => {}
+            }
+        }
+        self.0.len() == other.0.len()
+    }
+
     /// Returns the values of the placeholders for the decoded segments of a path; `None` if it does not match.
     pub fn match_path(&self, segments: &[String], slash: bool) -> Option<Placeholders<'_>> {
         let mut placeholders = Vec::new();

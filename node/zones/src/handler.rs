@@ -68,8 +68,9 @@ impl Handler {
                 .map(|name| reply.headers.get(name)?.to_str().ok());
             let named =
                 named.into_iter().flatten().filter(|target| target.starts_with(self.zone.config.path()));
-            let stored = |target: &str| self.zone.stored_target(target.to_owned());
-            let mut targets: Vec<_> = named.chain([request.target.as_str()]).map(stored).collect();
+            // Another member may have a rule that ignores other parameters.
+            let stored = |target: &str| [self.zone.stored_target(target.to_owned()), target.to_owned()];
+            let mut targets: Vec<_> = named.chain([request.target.as_str()]).flat_map(stored).collect();
             targets.dedup();
             // A task finishes this even if the client leaves.
             let (done, finished) = tokio::sync::oneshot::channel::<()>();

@@ -154,11 +154,13 @@ async fn try_origins(
                     if zone.origins.len() > 1 { format!("{origin}: {}", error.cause) } else { error.cause },
                 );
                 failure = error.failure;
-                // The fault may be that of the client's body.
+                // Otherwise, the fault may be that of the client's body.
+                if error.is_unsent || body.is_complete() {
+                    failover.record(index, false, Instant::now().into_std());
+                }
                 if !is_read && !error.is_unsent {
                     break;
                 }
-                failover.record(index, false, Instant::now().into_std());
             }
         }
     }

@@ -9,6 +9,7 @@ use pop_serving::internal::{PathPattern, decode_path};
 use pop_units::HumanDuration;
 
 use crate::key::short_hash;
+use crate::rules::directives::Directives;
 use crate::rules::fields;
 use crate::rules::terms::{TERMS_HEADER, Terms};
 
@@ -124,7 +125,12 @@ impl PathRule {
     pub(crate) fn for_client(&self, status: StatusCode, headers: &mut HeaderMap, is_stored: bool) {
         headers.remove(TERMS_HEADER);
         change(headers, &self.headers);
-        if let Some(time) = self.browser_ttl(status).filter(|_| is_stored) {
+        // `CDN-Cache-Control` can allow this cache what `Cache-Control` forbids all others.
+        let is_private = |sent: Directives| sent.private || sent.no_store;
+        let may_replace = |_: &Duration| {
+            is_stored && (self.terms.shares_private || !is_private(Directives::parse(headers)))
+        };
+        if let Some(time) = self.browser_ttl(status).filter(may_replace) {
             headers.insert(header::CACHE_CONTROL, fields::value(format!("max-age={}", time.as_secs())));
             // The time counts from now. The gateway adds the date.
             headers.insert(header::AGE, 0.into());

@@ -158,10 +158,11 @@ impl Zones {
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str()).to_owned();
         match *request.method() {
             Method::GET | Method::HEAD => handler.respond_to_member(request).await,
-            Method::DELETE
-                if self.cache.entries.invalidate(&handler.zone.key(&target), self.cache.records.now()) =>
-            {
-                empty(StatusCode::OK)
+            Method::DELETE => {
+                let (zone, now) = (&handler.zone, self.cache.records.now());
+                let targets = [zone.stored_target(target.clone()), target];
+                let found = targets.map(|target| self.cache.entries.invalidate(&zone.key(&target), now));
+                empty(if found.contains(&true) { StatusCode::OK } else { StatusCode::NOT_FOUND })
             }
             Method::OPTIONS => {
                 let answer = explain::summarize(&self.cache, &handler.zone, &target).await;

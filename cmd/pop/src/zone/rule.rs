@@ -103,12 +103,15 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
     let (zone, policy) = match command {
         RuleCommand::Add { zone, rule } => {
             let rule = ZoneRule::from(*rule);
+            let mut warnings = Vec::new();
             let changed = change_policy(&zone, context, |policy| {
+                let before = policy.clone();
                 policy.add_rule(rule.clone());
+                warnings = policy.warnings(&rule, &before);
                 Ok(())
             });
             let changed = changed.await?;
-            rule.risks().into_iter().for_each(|risk| print_warning(risk, context.output));
+            warnings.iter().for_each(|warning| print_warning(warning, context.output));
             changed
         }
         RuleCommand::Rm { zone, path } => {

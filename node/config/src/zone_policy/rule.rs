@@ -71,7 +71,7 @@ impl ZoneRule {
     }
 
     /// Returns the ways in which the rule can give a visitor a response that was meant for another one.
-    pub fn risks(&self) -> Vec<&'static str> {
+    pub(super) fn risks(&self) -> Vec<&'static str> {
         let risks = [
             (
                 self.share_private_responses,
@@ -92,6 +92,15 @@ impl ZoneRule {
     /// Returns whether this rule matches all paths of another one.
     pub(super) fn covers(&self, other: &Self) -> bool {
         matches!([&self.path, &other.path].map(|path| PathPattern::parse(path)), [Ok(own), Ok(other)] if own.covers(&other))
+    }
+
+    /// Returns whether this rule lets requests use the cache, with their cookies, that a later one would send past it.
+    pub(super) fn undoes_bypass(&self, later: &Self) -> bool {
+        let lacks_cookie = later.bypass_cookies.iter().any(|name| !self.bypass_cookies.contains(name));
+        let patterns = [&self.path, &later.path].map(|path| PathPattern::parse(path));
+        !self.bypass
+            && (later.bypass || (lacks_cookie && !self.ignore_cookies))
+            && matches!(patterns, [Ok(own), Ok(later)] if own.overlaps(&later))
     }
 
     pub(super) fn check(&self) -> Result<(), ZonePolicyError> {

@@ -25,6 +25,7 @@ struct Sending {
     body: Body,
     /// When the origin has last got something.
     active: Instant,
+    has_ended: bool,
 }
 
 /// The reason why an origin has sent no response.
@@ -38,12 +39,18 @@ pub(super) struct NoResponse {
 
 impl RequestBody {
     pub(super) fn new(body: Body) -> Self {
-        Self(Arc::new(Mutex::new(Sending { body, active: Instant::now() })))
+        Self(Arc::new(Mutex::new(Sending { body, active: Instant::now(), has_ended: false })))
     }
 
     /// Returns when the request has begun, or the origin has got the last part of the body.
     pub(super) fn active(&self) -> Instant {
         self.0.lock().active
+    }
+
+    /// Returns whether the client has sent all of it.
+    pub(super) fn is_complete(&self) -> bool {
+        let sending = self.0.lock();
+        sending.has_ended || sending.body.is_end_stream()
     }
 }
 
@@ -58,6 +65,7 @@ impl HttpBody for RequestBody {
         let mut sending = self.0.lock();
         let frame = ready!(Pin::new(&mut sending.body).poll_frame(context));
         sending.active = Instant::now();
+        sending.has_ended = frame.is_none();
         Poll::Ready(frame)
     }
 

@@ -162,9 +162,12 @@ impl Freshness {
         let unasked = (!lifetime.is_zero() && !is_strict).then_some(Duration::MAX);
         let initial_age = initial_age(headers, date, times);
         let no_store = directives.no_store && !directives.must_understand;
-        // Only the origin can say so, and no rule.
+        let is_marked = directives.public || directives.s_maxage.is_some() || targeted.is_some();
+        // Only the origin can say so, and only for its own lifetime and variants.
         let is_for_all = stated.is_some_and(|stated| initial_age < stated)
-            && !(terms.has_own_vary || directives.private || no_store);
+            && (is_marked || !terms.is_app)
+            && terms.force_ttl.is_none()
+            && !terms.has_own_vary;
         let freshness = Self {
             is_for_all,
             times,
@@ -179,7 +182,6 @@ impl Freshness {
         let code = status.as_u16();
         let is_unknown = directives.must_understand && status.canonical_reason().is_none();
         let has_lifetime = explicit.is_some() || directives.public || HEURISTIC_STATUSES.contains(&code);
-        let is_marked = directives.public || directives.s_maxage.is_some() || targeted.is_some();
         let has_validator = modified.is_some() || headers.contains_key(header::ETAG);
         let is_useless = !has_validator
             && freshness.is_always_validated(request)

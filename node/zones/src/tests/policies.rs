@@ -38,6 +38,7 @@ async fn a_policy_decides_what_is_stored_and_for_how_long() {
         (&rule("'ttl': '1h', 'ignore_cookies': true"), "cookie: a=1", 200, "", Some(60)),
         (force, "", 200, "cache-control: no-cache, max-age=0", Some(60)),
         (force, "cookie: a=1", 200, "cache-control: max-age=0", None),
+        (force, "cookie: a=1", 200, "cache-control: max-age=60", None),
         (force, "", 200, "cache-control: private", None),
         (force, "", 200, "cache-control: no-store", None),
         (force, "", 200, "set-cookie: a=1", None),
@@ -49,6 +50,7 @@ async fn a_policy_decides_what_is_stored_and_for_how_long() {
         (app, "", 200, "cache-control: public, max-age=600", Some(10)),
         (app, "", 200, "cdn-cache-control: max-age=600", Some(10)),
         (named, "", 200, "", Some(60)),
+        (named, "cookie: a=1", 200, "cache-control: max-age=600", None),
         (no_vary, "", 200, "cache-control: max-age=600 | vary: *", Some(10)),
         (no_vary, "cookie: a=1", 200, "cache-control: max-age=600 | vary: cookie", None),
         (&"{}".to_owned(), "", 200, "pop-terms: force=3600", None),
@@ -107,6 +109,9 @@ async fn headers_change_on_the_way_to_the_client() {
     assert!(!hit.headers.contains_key("server") && !hit.headers.contains_key("date"));
     let private = node.fill(&origin, "/y", "cache-control: private", "").await;
     assert_eq!([&private.headers["cache-control"], &private.headers["x-a"]], ["private", "new"]);
+    let targeted =
+        node.fill(&origin, "/z", "cache-control: private | cdn-cache-control: max-age=60", "").await;
+    assert_eq!(targeted.headers["cache-control"], "private");
 }
 
 #[tokio::test]
@@ -196,6 +201,7 @@ async fn the_next_origin_takes_over_but_gets_no_change_that_the_first_may_have_m
     drop(first.next().await);
     assert_eq!(finish(change).await.status, 502);
 
+    set_policy(&node, &first, &policy);
     let read = node.begin("/x", "");
     first.cut_off().await;
     assert!(second.answer(302, "location: /b/y", "").await.starts_with("GET /b/x "));
@@ -209,6 +215,33 @@ async fn the_next_origin_takes_over_but_gets_no_change_that_the_first_may_have_m
     soon(exchange.stream.read_exact(&mut body)).await.unwrap();
     exchange.answer(200, "", "").await;
     assert_eq!((finish(change).await.status, &body), (200, b"form"));
+}
+
+#[tokio::test]
+async fn an_origin_that_fails_a_whole_change_comes_last() {
+    let second = Origin::new().await;
+    let (first, node) = start(&format!("{{'fallback_origins': ['{}']}}", second.url())).await;
+    let failed = node.send("DELETE /x", "", "");
+    drop(first.next().await);
+    assert_eq!(finish(failed).await.status, 502);
+    let next = node.send("DELETE /y", "", "");
+    assert!(second.answer(200, "", "").await.starts_with("DELETE /y "));
+    assert_eq!(finish(next).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_change_reaches_members_that_ignore_other_parameters() {
+    let origin = Origin::new().await;
+    let (nodes, _) = cluster(&origin, limits());
+    set_policy(&nodes[0], &origin, &rule("'ignore_query': true"));
+    for (changed, other) in [(0, 1), (1, 0)] {
+        nodes[0].fill(&origin, "/x?a=1", FRESH, "").await;
+        nodes[1].fill(&origin, "/x?a=1", FRESH, "").await;
+        let change = nodes[changed].send("POST /x?a=1", "", "");
+        origin.answer(200, "", "").await;
+        finish(change).await;
+        assert_eq!(nodes[other].count_stored("/x?a=1").await, 0);
+    }
 }
 
 #[tokio::test]

@@ -440,6 +440,7 @@ mod tests {
             ("pop-payments", "pop-ledger"),
             ("pop-sim", "pop-exchange"),
             ("pop-backing-store", "pop-upstream"),
+            ("pop-config", "pop-serving"),
         ];
         for user in CRATES {
             for used in user.may_use.iter().filter(|used| **used != ANY_LOWER) {

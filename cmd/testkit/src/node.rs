@@ -33,7 +33,7 @@ pub struct Node {
     flags: Vec<String>,
     daemon: Option<Child>,
     /// Deletes the folder on drop.
-    _temporary: Option<TempDir>,
+    temporary: Option<TempDir>,
 }
 
 impl Node {
@@ -70,7 +70,7 @@ impl Node {
             .context("CARGO_BIN_EXE_pop is not set; run the test with cargo")?;
         let temporary = tempfile::Builder::new().prefix("pop-test-").tempdir()?;
         let mut node = Self::create(program, temporary.path(), flags)?;
-        node._temporary = Some(temporary);
+        node.temporary = Some(temporary);
         Ok(node)
     }
 
@@ -82,7 +82,7 @@ impl Node {
         std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
         let flags = ["--listen", LISTEN].iter().chain(flags).map(|&flag| flag.to_owned()).collect();
         let (folder, repo) = (folder.to_owned(), folder.join("repo"));
-        Ok(Self { program: program.into(), folder, repo, flags, daemon: None, _temporary: None })
+        Ok(Self { program: program.into(), folder, repo, flags, daemon: None, temporary: None })
     }
 
     /// Changes the directory name of the repo. Must be called before the daemon is started.
@@ -213,6 +213,10 @@ impl Node {
         let mut command = Command::new(&self.program);
         command.env_clear().envs(std::env::vars_os().filter(|(name, _)| name == "PATH" || name == "TMPDIR"));
         command.env("HOME", &self.folder).env("POP_REPO", &self.repo).current_dir(&self.folder);
+        // A program without optimization spends a third of its start on reading the authorities of the system.
+        if let Some(package) = std::env::var_os("CARGO_MANIFEST_DIR").filter(|_| self.temporary.is_some()) {
+            command.env("SSL_CERT_FILE", Path::new(&package).join("../../testdata/authority.pem"));
+        }
         command.args(args).stdin(Stdio::null());
         command
     }

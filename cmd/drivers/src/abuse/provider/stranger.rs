@@ -78,6 +78,8 @@ impl Stranger {
     pub(super) async fn connect(target: &Target) -> Result<Self> {
         let mut config = NetConfig::new(Keypair::generate_ed25519());
         config.topics = vec![query_topic(REGION)];
+        // With the agent of pop and so few protocols, the provider would answer in the form of the first release.
+        config.agent = "stranger".to_owned();
         config.protocols = [TRANSFER, OFFER, DISPATCH].map(str::to_owned).to_vec();
         config.limits.target_peers = 0;
         let stop = CancellationToken::new();

@@ -55,6 +55,12 @@ mod zone;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-fn main() -> std::process::ExitCode {
-    cli::run()
+/// Runs the command, and ends the process without the exit handlers of C libraries. Those of mimalloc and AWS-LC free state
+/// that other threads, which nothing waits for, may still use.
+fn main() {
+    let code = cli::run();
+    // A command has reported its own failure to write.
+    let _ = std::io::Write::flush(&mut std::io::stdout());
+    let number = (0..=u8::MAX).find(|number| std::process::ExitCode::from(*number) == code);
+    signal_hook::low_level::exit(number.map_or(1, i32::from));
 }

@@ -243,7 +243,8 @@ fn add_metrics(text: &str, surface: &mut Surface) {
 fn observe_settings(node: &Node, surface: &mut Surface) {
     let run = |args: &[&str], variables: &[(&str, &str)]| {
         let output = node.command(&["--json"]).args(args).envs(variables.iter().copied()).output().unwrap();
-        (output.status.code().unwrap(), serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default())
+        let code = output.status.code().unwrap_or_else(|| panic!("{variables:?} {args:?}: {output:?}"));
+        (code, serde_json::from_slice::<Value>(&output.stdout).unwrap_or_default())
     };
     let show = ["--repo", "empty", "config", "show"];
     let (_, defaults) = run(&show, &[]);

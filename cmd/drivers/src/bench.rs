@@ -58,6 +58,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["store-process", args @ ..] => store::run_process(args),
         ["transfer", flags @ ..] => transfer::run(flags),
         ["zone", flags @ ..] => zone::run(flags),
+        ["zone-origin"] => zone::run_origin(),
         _ => {
             bail!(
                 "bench needs one of: cache, cluster, evict, gateway, hash, ilp, import, ipfs, ledger, money, network, \

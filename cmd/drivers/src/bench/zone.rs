@@ -1,6 +1,7 @@
 //! `cargo drivers bench zone`: compares a zone with nginx's `proxy_cache` and with Varnish, in front of the same origin,
 //! and measures a site and its deploys.
 
+mod applications;
 mod hits;
 mod large_file;
 mod origin;
@@ -45,7 +46,7 @@ struct ZoneBench {
     varnish: Varnish,
 }
 
-const MEASUREMENTS: [Measurement<ZoneBench>; 9] = [
+const MEASUREMENTS: [Measurement<ZoneBench>; 13] = [
     ("hits", |bench| hits::measure_zone(bench, SMALL_SIZE, false)),
     ("hits-tls", |bench| hits::measure_zone(bench, SMALL_SIZE, true)),
     ("hits-1mib", |bench| hits::measure_zone(bench, ByteCount::MIB, false)),
@@ -55,6 +56,10 @@ const MEASUREMENTS: [Measurement<ZoneBench>; 9] = [
     ("large", large_file::measure),
     ("memory", measure_memory),
     ("deploy", measure_deploy),
+    ("rules", hits::measure_rules),
+    ("failover", applications::measure_failover),
+    ("websockets", applications::measure_websockets),
+    ("upload", applications::measure_upload),
 ];
 
 /// Runs the benchmark.
@@ -82,6 +87,13 @@ pub(super) fn run(args: &[&str]) -> Result<bool> {
         pop,
     };
     run_measurements(&bench, &MEASUREMENTS, &only, flags.has_switch("--json"))
+}
+
+/// Runs an origin that the benchmark can kill: prints its address, and serves until stdin is closed.
+pub(super) fn run_origin() -> Result<bool> {
+    println!("{}", Origin::start()?.address);
+    std::io::read_to_string(std::io::stdin())?;
+    Ok(true)
 }
 
 fn add_zone(node: &Node, origin: &Origin) -> Result<()> {

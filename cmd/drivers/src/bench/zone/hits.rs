@@ -89,6 +89,31 @@ pub(super) fn measure_zone(
     Ok(vec![row("nginx", 1.1, &nginx), row(other, 1.0, &varnish)])
 }
 
+/// Compares a zone in which the last of 20 rules applies with one without rules. All requests have cookies.
+pub(super) fn measure_rules(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
+    let (node, origin) = (&bench.pop.node, format!("http://{}", bench.origin.address));
+    let (hosts, folder) = (["rules.test", "plain.test"], format!("/fast/{}/", SMALL_SIZE.get()));
+    for host in hosts {
+        node.call(&["zone", "add", host, "--origin", &origin])?;
+    }
+    for path in (1..20).map(|number| format!("/folder{number}/*")).chain(["/*".to_owned()]) {
+        let options = ["--ttl", "1h", "--ignore-cookies", "--bypass-cookie", "login_*"];
+        node.call(&[&["zone", "rule", "add", hosts[0], &path][..], &options].concat())?;
+    }
+    let mut zones =
+        hosts.map(|host| Objects::new(bench, &bench.pop.address, host, &folder, SMALL_SIZE, false));
+    for objects in &mut zones {
+        objects.load.setup = objects.load.setup.replace("{ Host", "{ Cookie = '_ga=1; theme=dark', Host");
+        objects.prepare(|_, path| bench.origin.body(path, SMALL_SIZE.get()))?;
+    }
+    crate::bench::flush_disks();
+    let before = bench.origin.sent();
+    let [rules, plain] = measure_in_turn(bench.rounds, zones, |objects| objects.measure(bench))?;
+    ensure!(bench.origin.sent() == before, "some requests were not hits");
+    let name = "hits of 4 KiB with 20 rules ÷ without rules";
+    Ok(vec![compare(name, RowLimit::AtLeast(0.95), Counted::Requests, &rules, &plain)])
+}
+
 /// Compares a site with the same files by their CID, and from nginx.
 pub(super) fn measure_site(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     const SITE: &str = "files.test";

@@ -1,15 +1,16 @@
 //! An origin server with generated content, which counts the bytes that it sends.
 //!
 //! `/SPEED/SIZE/ANYTHING` has `SIZE` bytes. `SPEED` is `fast`, or `slow` for a distant server. No two paths have equal blocks.
+//! The body of a request is discarded, and a WebSocket returns the bytes that it gets.
 
 use std::hash::{BuildHasher, RandomState};
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use pop_testkit::http::ResponseHead;
 use pop_testkit::random_bytes;
 
@@ -72,7 +73,7 @@ impl Origin {
     }
 
     /// Answers the requests of one connection.
-    fn serve(&self, stream: &TcpStream) -> Result<()> {
+    fn serve(&self, mut stream: &TcpStream) -> Result<()> {
         stream.set_nodelay(true)?;
         let mut reader = BufReader::new(stream);
         loop {
@@ -82,7 +83,18 @@ impl Origin {
                     return Ok(());
                 }
             }
-            self.respond(&ResponseHead { status: 0, text }, stream)?;
+            let request = ResponseHead { status: 0, text };
+            if request.header("upgrade").is_some() {
+                stream.write_all(
+                    b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n",
+                )?;
+                return Ok(std::io::copy(&mut reader, &mut stream).map(drop)?);
+            }
+            if let Some(length) = request.content_length() {
+                let received = std::io::copy(&mut reader.by_ref().take(length), &mut std::io::sink())?;
+                ensure!(received == length, "incomplete body");
+            }
+            self.respond(&request, stream)?;
         }
     }
 

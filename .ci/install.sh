@@ -107,7 +107,8 @@ npm_install() {
 need_javascript_tools() {
     export POP_BROWSER_MODULES=${cache:?}/npm-dashboard
     need node=nodejs npm=npm &&
-        npm_install "$POP_BROWSER_MODULES" @biomejs/biome@2.6.11 axe-core@4.14.1 playwright-core@1.56.1 typescript@5.9.3
+        npm_install "$POP_BROWSER_MODULES" @biomejs/biome@2.6.11 axe-core@4.14.1 playwright-core@1.56.1 typescript@5.9.3 \
+            @types/node@20.19.43 @types/ws@8.18.2
 }
 
 # Installs Chromium. For other users than root it runs in its sandbox, which some systems do not allow.

@@ -4,7 +4,7 @@
 //! fail: before the request, instead of the response, or in its middle.
 
 mod failing_proxy;
-mod seaweed;
+pub(crate) mod seaweed;
 
 use std::fs;
 use std::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! `cargo drivers`: benchmarks, attacks, crash tests and client compatibility tests, all with the real program.
 //!
-//! Only `clients`, `bitswap` and `bench ilp` use the network, to install packages from npm. Everything else connects only to loopback.
+//! Only `clients`, `bitswap`, `websites` and `bench ilp` use the network, to install packages from npm. Everything else connects only to loopback.
 
 /// Prints a line to stdout, and ignores errors. In all modules below, this replaces the macro of the standard library,
 /// which panics if stdout is closed.
@@ -38,6 +38,7 @@ mod raw_http;
 mod soak;
 mod store_contents;
 mod table;
+mod websites;
 
 use std::process::ExitCode;
 
@@ -93,8 +94,8 @@ usage: cargo drivers COMMAND
       [--only paid,nginx,free,noise,forwarded,tree,providers] [--pop PATH] [--dir DIR] [--json]
   bench zone        compare a zone with nginx and Varnish, and measure a site; needs
                     `apt-get install nginx-light varnish hitch wrk`
-      [--repeat 5] [--seconds 3] [--only hits,hits-tls,hits-1mib,hits-1mib-tls,site,misses,large,memory,deploy]
-      [--pop PATH] [--dir DIR] [--json]
+      [--repeat 5] [--seconds 3] [--only hits,hits-tls,hits-1mib,hits-1mib-tls,site,misses,large,memory,deploy,
+      rules,failover,websockets,upload] [--pop PATH] [--dir DIR] [--json]
   bitswap           exchange a file and a folder with Kubo and Helia in both directions; needs npm and Node.js 22
       --kubo PATH [--only kubo,helia] [--node PATH] [--modules DIR] [--pop PATH] [--dir DIR]
   clients           read a site with curl, wget, Chromium, @helia/verified-fetch and ipfs-car;
@@ -116,6 +117,10 @@ usage: cargo drivers COMMAND
       [--dir DIR] [--json]
   soak              run a cluster with a zone, a site, paid transfers and evictions, and kill its nodes in turn
       [--minutes 30] [--kill-seconds 60] [--pace 1] [--seed 1] [--pop PATH] [--dir DIR] [--json]
+  websites          use WordPress, Django, a chat and a bucket through zones, in Chromium with HTTPS; needs SeaweedFS and
+                    `apt-get install chromium npm wordpress wordpress-theme-twentytwentythree php-cli mariadb-server
+                    python3-django python3-boto3`
+      [--only wordpress,django,streams,bucket] [--weed PATH] [--modules DIR] [--pop PATH] [--dir DIR]
 
 --pop PATH      use this `pop` program instead of building a release
 --weed PATH     use this program of SeaweedFS
@@ -140,6 +145,7 @@ fn main() -> ExitCode {
         ["ipfs", flags @ ..] => ipfs::run(flags),
         ["load", flags @ ..] => load::run(flags),
         ["soak", flags @ ..] => soak::run(flags),
+        ["websites", flags @ ..] => websites::run(flags),
         _ => {
             eprintln!("{USAGE}");
             return ExitCode::from(2);

@@ -13,27 +13,28 @@ use serde_json::json;
 
 use crate::program::KillOnDrop;
 
-pub(super) const BUCKET: &str = "pop";
-pub(super) const ACCESS_KEY: &str = "access-key";
-pub(super) const SECRET_KEY: &str = "secret-key";
+pub(crate) const BUCKET: &str = "pop";
+pub(crate) const ACCESS_KEY: &str = "access-key";
+pub(crate) const SECRET_KEY: &str = "secret-key";
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A running SeaweedFS server with one bucket.
-pub(super) struct SeaweedServer {
+/// A running SeaweedFS server with one private bucket. If a client creates the bucket `public`, reading it needs no
+/// credentials.
+pub(crate) struct SeaweedServer {
     address: SocketAddr,
     _process: KillOnDrop,
 }
 
 impl SeaweedServer {
     /// Starts the program `weed` with its data in `folder`.
-    pub(super) fn start(weed: &str, folder: &Path) -> Result<Self> {
+    pub(crate) fn start(weed: &str, folder: &Path) -> Result<Self> {
         let data = folder.join("weed");
         std::fs::create_dir(&data)?;
         let users = json!({"identities": [{
             "name": "pop",
             "credentials": [{"accessKey": ACCESS_KEY, "secretKey": SECRET_KEY}],
             "actions": ["Admin", "Read", "Write", "List"],
-        }]});
+        }, {"name": "anonymous", "actions": ["Read:public"]}]});
         let config = folder.join("s3.json");
         std::fs::write(&config, users.to_string())?;
         let [master, master_grpc, volume, volume_grpc, filer, filer_grpc, s3, s3_grpc] = free_ports()?;
@@ -69,7 +70,7 @@ impl SeaweedServer {
     }
 
     /// Returns the address of the S3 API.
-    pub(super) fn address(&self) -> SocketAddr {
+    pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
 }
@@ -86,7 +87,7 @@ fn create_bucket(filer: SocketAddr) -> Result<bool> {
 }
 
 /// Returns ports that were free a moment ago, because the server cannot choose them itself.
-fn free_ports<const N: usize>() -> Result<[u16; N]> {
+pub(crate) fn free_ports<const N: usize>() -> Result<[u16; N]> {
     let listeners: Vec<_> = (0..N).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<_, _>>()?;
     let mut ports = [0; N];
     for (port, listener) in ports.iter_mut().zip(&listeners) {

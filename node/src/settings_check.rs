@@ -1,15 +1,20 @@
 //! The findings about settings, sites and zones that have no effect.
 
+use pop_config::Config;
+use pop_config::internal::read_request_headers;
 use pop_rpc::{CheckStatus, Finding};
+use pop_serving::internal::SigningKeys;
 
 use crate::node::NodeState;
 
 /// Checks the settings that a restart would use, and the sites and zones. Cancel safe.
 pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
     let (config, repo) = (node.settings.borrow().clone(), node.repo.clone());
+    let signed = config.zone_policy.iter().find(|(_, policy)| policy.signed).map(|(zone, _)| zone.to_owned());
     let check = move || {
+        let secrets = check_secret_files(&config, signed.as_deref());
         let next = config.reload(&repo, |_, _| false).map(|change| change.next);
-        next.unwrap_or(config).settings_without_effect(&repo)
+        [next.unwrap_or(config).settings_without_effect(&repo), secrets].concat()
     };
     // Fails only if the node is stopping.
     let mut findings = node.pool.run(check).await.unwrap_or_default();
@@ -17,15 +22,44 @@ pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
     findings
 }
 
+/// Checks the files with the keys for signed URLs and with headers for origins. `signed` is a site or a zone that needs the
+/// keys. Blocks the thread.
+fn check_secret_files(config: &Config, signed: Option<&str>) -> Vec<Finding> {
+    let keys = signed.and_then(|name| {
+        let why = match &config.signing_key_file {
+            Some(path) => SigningKeys::read(path).err()?,
+            None => "signing_key_file is not set".to_owned(),
+        };
+        let next = "write a key from `openssl rand -hex 32` to a file, and run `pop config set signing_key_file FILE`";
+        Some((format!("{name} cannot check signed URLs: {why}"), next))
+    });
+    let headers = config.zone_policy.iter().filter_map(|(zone, policy)| {
+        let why = read_request_headers(policy.request_headers_file.as_ref()?).err()?;
+        Some((
+            format!("the zone {zone} asks no origin: {why}"),
+            "correct the file; the node reads it again by itself",
+        ))
+    });
+    let finding = |(message, next): (String, &str)| Finding {
+        check: "secrets".to_owned(),
+        status: CheckStatus::Error,
+        message,
+        next_step: Some(next.to_owned()),
+    };
+    keys.into_iter().chain(headers).map(finding).collect()
+}
+
 /// Checks that the gateway serves all sites and zones.
 pub(crate) fn check_hosts(node: &NodeState) -> Vec<Finding> {
-    let (sites, zones) = (node.sites.host_names().borrow().clone(), node.settings.borrow().zones.clone());
-    let hidden = zones.iter().filter(|zone| zone.path() == "/" && sites.contains(zone.name()));
-    let hidden = hidden.map(|zone| zone.name()).map(|name| Finding {
+    let (sites, config) = (node.sites.host_names().borrow().clone(), node.settings.borrow().clone());
+    let zones = &config.zones;
+    let hosts = zones.iter().filter(|zone| zone.path() == "/");
+    let hosts = hosts.flat_map(|zone| config.zone_policy.hosts(zone).map(|host| (zone.name(), host)));
+    let hidden = hosts.filter(|(_, host)| sites.contains(*host)).map(|(zone, site)| Finding {
         check: "sites".to_owned(),
         status: CheckStatus::Warning,
-        message: format!("the zone {name} hides the site {name}, so no version of the site is served"),
-        next_step: Some(format!("remove one of them: `pop zone rm {name}` or `pop site rm {name}`")),
+        message: format!("the zone {zone} hides the site {site}, so no version of the site is served"),
+        next_step: Some(format!("remove one of them: `pop zone rm {zone}` or `pop site rm {site}`")),
     });
     let is_unserved = node.config.gateway_listen.is_none() && !(sites.is_empty() && zones.is_empty());
     let unserved = is_unserved.then(|| Finding {

@@ -39,7 +39,7 @@ impl Component for ZonesComponent {
     async fn reload(&self, node: &NodeState, change: &SettingsChange) {
         node.zones.set_policies(change.running.zone_policy.clone());
         node.zones.replace_zones(&change.running.zones).await;
-        if change.applied.contains(&"zones") {
+        if change.applied.iter().any(|key| key.starts_with("zone")) {
             crate::settings_check::log_hosts(node);
         }
     }
@@ -62,9 +62,10 @@ async fn follow_host_names(node: NodeState) {
     let (mut settings, mut sites) = (node.settings.subscribe(), node.sites.host_names());
     loop {
         let mut names = sites.borrow_and_update().clone();
-        names.extend(
-            settings.borrow_and_update().zones.iter().filter_map(|zone| zone.host().map(str::to_owned)),
-        );
+        let config = settings.borrow_and_update().clone();
+        let hosts = config.zones.iter().flat_map(|zone| config.zone_policy.hosts(zone));
+        // An authority issues a wildcard only for a proof in the DNS.
+        names.extend(hosts.filter(|host| !host.starts_with('*')).map(str::to_owned));
         node.host_names.send_if_modified(|known| std::mem::replace(known, names) != *known);
         // The node has both senders, so neither channel is closed.
         let _ = futures::future::select(settings.changed().boxed(), sites.changed().boxed()).await;
@@ -110,7 +111,7 @@ pub(crate) async fn purge_for_client(
 /// Returns a finding of `pop doctor` for each zone whose last request to the origin got no response, or that has rejected requests.
 fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
     zones.iter().filter_map(|zone| {
-        let (name, state) = (&zone.zone, if zone.origin_silent { "is silent" } else { "has failed" });
+        let (name, state) = (&zone.label, if zone.origin_silent { "is silent" } else { "has failed" });
         let (message, next_step) = match &zone.origin_error {
             Some(error) => (
                 format!("the origin of the zone {name} {state}: {error}"),
@@ -151,7 +152,7 @@ fn samples(zones: &[ZoneEntry]) -> Vec<Sample> {
                 ..Sample::counter("pop_zone_origin_seconds_total", latency, 0)
             },
         ]
-        .map(|sample| sample.with_label("zone", &zone.zone))
+        .map(|sample| sample.with_label("zone", &zone.label))
     };
     let mut samples: Vec<_> = zones.iter().flat_map(samples).collect();
     samples.sort_by_key(|sample| sample.name);
@@ -181,7 +182,7 @@ mod tests {
             ),
         ] {
             let mut zone = ZoneEntry::default();
-            zone.zone = "a.example".to_owned();
+            zone.label = "a.example".to_owned();
             zone.origin = "http://origin.example".to_owned();
             zone.rejected = rejected;
             zone.origin_error = error.map(str::to_owned);

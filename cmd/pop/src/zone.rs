@@ -1,8 +1,12 @@
 //! `zone`: caches other HTTP servers. Zones are a setting, so `add`, `rule` and `rm` change `config.toml` and need no daemon.
 
 mod rule;
+pub(crate) mod sign;
+
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use pop_config::internal::{self, read_request_headers};
 use pop_node::config::{Config, LockedConfigFile, Origin, Zone, ZonePolicies, ZonePolicy};
 use pop_rpc::{
     Client, Error, ErrorCode, NoParams, PurgeTarget, StoredResponse, ZoneEntry, ZoneExplainParams,
@@ -17,34 +21,13 @@ use crate::config;
 use crate::context::Context;
 use crate::errors::{file_error, write_error};
 use crate::output::{fields, print_warning};
-use crate::paths::command_for;
+use crate::paths::{command_for, to_absolute};
 
 /// The subcommands of `pop zone`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ZoneCommand {
     /// Cache an HTTP server under a host name, or change a zone
-    Add {
-        /// Host name that clients ask for, like assets.example.org; with --path, a name without a dot applies to all hosts
-        zone: String,
-        /// URL of the server, like https://origin.example.org; further ones take over in their order
-        #[arg(long, value_name = "URL", required = true)]
-        origin: Vec<String>,
-        /// Serve only the paths with this prefix, which the path of the origin replaces [default: /]
-        #[arg(long, value_name = "PREFIX")]
-        path: Option<String>,
-        /// Offer the cached bodies to other nodes by their CIDs
-        #[arg(long)]
-        share: bool,
-        /// Name for the origin in Host and for TLS: keep for the visitor's, or a host name [default: that in its URL]
-        #[arg(long, value_name = "keep|NAME")]
-        host: Option<String>,
-        /// The origin is an application with logins: keep Host, and store only what it marks as public
-        #[arg(long)]
-        app: bool,
-        /// How long an origin may be silent [default: 30s, or 60s with --host, --app, further origins or rules]
-        #[arg(long, value_name = "DURATION")]
-        timeout: Option<HumanDuration>,
-    },
+    Add(Box<AddArgs>),
     /// Change what a zone does for some paths: lifetimes, cookies, queries and headers
     #[command(subcommand)]
     Rule(RuleCommand),
@@ -65,11 +48,90 @@ pub(crate) enum ZoneCommand {
         /// URL as clients request it, like https://assets.example.org/app.js
         url: String,
     },
+    /// Make a URL that a zone or a site with --signed answers for a time
+    Sign {
+        /// URL as clients request it, like https://files.example.org/report.pdf
+        url: String,
+        /// How long the URL is valid
+        #[arg(long, value_name = "DURATION", default_value = "1h")]
+        expires: HumanDuration,
+    },
     /// Remove a zone
     Rm {
-        /// Name of the zone
+        /// Name of the zone; with its path if the host has several, like www.example.org/api/
         zone: String,
     },
+}
+
+/// The arguments of `pop zone add`.
+#[derive(Debug, Args)]
+pub(crate) struct AddArgs {
+    /// Host name that clients ask for, like assets.example.org or '*.example.org'; with --path, a name without a dot applies to all hosts
+    zone: String,
+    /// URL of the server, like https://origin.example.org; further ones take over in their order
+    #[arg(long, value_name = "URL", required = true)]
+    origin: Vec<String>,
+    /// Serve only the paths with this prefix, which the path of the origin replaces [default: /]
+    #[arg(long, value_name = "PREFIX")]
+    path: Option<String>,
+    /// Serve this name too, like example.org or '*.example.org'; can be repeated
+    #[arg(long, value_name = "NAME")]
+    alias: Vec<String>,
+    /// Offer the cached bodies to other nodes by their CIDs
+    #[arg(long)]
+    share: bool,
+    /// Name for the origin in Host and for TLS: keep for the visitor's, or a host name [default: that in its URL]
+    #[arg(long, value_name = "keep|NAME")]
+    host: Option<String>,
+    /// The origin is an application with logins: keep Host, and store only what it marks as public
+    #[arg(long)]
+    app: bool,
+    /// How long an origin may be silent [default: 60s, or 30s without rules and without the options from --alias on]
+    #[arg(long, value_name = "DURATION")]
+    timeout: Option<HumanDuration>,
+    /// Compress stored text with brotli and gzip
+    #[arg(long)]
+    compress: bool,
+    /// Send the origin this header, like 'X-From: pop'; can be repeated
+    #[arg(long, value_name = "HEADER")]
+    request_header: Vec<String>,
+    /// Send the origin the secret headers in this file, one per line
+    #[arg(long, value_name = "FILE")]
+    request_headers_file: Option<PathBuf>,
+    /// The origin is a private S3 bucket: read its objects with the node's AWS credentials
+    #[arg(long)]
+    s3: bool,
+    /// Answer only the URLs that `pop zone sign` makes
+    #[arg(long)]
+    signed: bool,
+}
+
+impl AddArgs {
+    /// Returns the zone, and its policy without rules.
+    fn into_zone(self) -> Result<(Zone, ZonePolicy), Error> {
+        let mut origins = self.origin.into_iter();
+        let origin = origins.next().unwrap_or_default();
+        let zone = Zone::new(&self.zone, &origin, self.path.as_deref(), self.share).map_err(|error| {
+            let hint = "write https://BUCKET.s3.REGION.amazonaws.com or https://SERVER/BUCKET, and add --s3";
+            if origin.starts_with("s3:") { usage_error(&error).with_hint(hint) } else { usage_error(&error) }
+        })?;
+        let mut policy = ZonePolicy::default();
+        policy.fallback_origins = origins.collect();
+        policy.aliases =
+            self.alias.iter().map(|name| name.trim_end_matches('.').to_ascii_lowercase()).collect();
+        policy.host = self.host;
+        policy.app = self.app;
+        policy.timeout = self.timeout;
+        policy.compress = self.compress;
+        policy.request_headers = self.request_header;
+        policy.request_headers_file = self.request_headers_file.as_deref().map(to_absolute).transpose()?;
+        policy.s3 = self.s3;
+        policy.signed = self.signed;
+        if let Some(path) = &policy.request_headers_file {
+            read_request_headers(path).map_err(|why| Error::new(ErrorCode::BadInput, why))?;
+        }
+        Ok((zone, policy))
+    }
 }
 
 /// The responses that `pop zone purge` removes.
@@ -93,16 +155,11 @@ pub(crate) struct PurgeArgs {
 pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), Error> {
     let output = context.output;
     match command {
-        ZoneCommand::Add { zone, origin, path, share, host, app, timeout } => {
-            let mut origins = origin.into_iter();
-            let zone = Zone::new(&zone, &origins.next().unwrap_or_default(), path.as_deref(), share);
-            let mut policy = ZonePolicy::default();
-            policy.fallback_origins = origins.collect();
-            policy.host = host;
-            policy.app = app;
-            policy.timeout = timeout;
-            add(zone.map_err(|error| usage_error(&error))?, policy, context).await?;
+        ZoneCommand::Add(args) => {
+            let (zone, policy) = args.into_zone()?;
+            add(zone, policy, context).await?;
         }
+        ZoneCommand::Sign { url, expires } => sign::run(&url, expires, context).await?,
         ZoneCommand::Rule(command) => rule::run(command, context).await?,
         ZoneCommand::Rm { zone } => remove(&zone, context).await?,
         ZoneCommand::List => {
@@ -140,21 +197,26 @@ pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), E
 async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<(), Error> {
     let (daemon, command) = (find_daemon(context).await?, command_for(&context.repo));
     if let Some(client) = daemon.as_ref().filter(|_| zone.path() == "/")
-        && client.site_list(NoParams {}).await?.iter().any(|site| site.site == zone.name())
+        && let sites = client.site_list(NoParams {}).await?
+        && let Some(site) =
+            sites.iter().find(|site| site.site == zone.name() || policy.aliases.contains(&site.site))
     {
-        let error = Error::new(ErrorCode::Usage, format!("{} is the name of a site", zone.name()));
+        let error = Error::new(ErrorCode::Usage, format!("{} is the name of a site", site.site));
         return Err(
             error.with_hint("remove the site with `pop site rm`, or cache only a part of it with --path")
         );
+    }
+    if policy.signed {
+        sign::key_file(context).await?;
     }
     let has_gateway = match &daemon {
         Some(client) => !is_empty(&running_setting(client, "gateway_listen").await?.1),
         None => context.load_config()?.gateway_listen.is_some(),
     };
     let change = |config: &mut Config| {
-        let old = config.zone_policy.get(zone.name()).cloned().unwrap_or_default();
+        let old = config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
         policy.rules.clone_from(&old.rules);
-        config.zone_policy.set(zone.name(), policy.clone()).map_err(|error| usage_error(&error))?;
+        config.zone_policy.set(&zone.label(), policy.clone()).map_err(|error| usage_error(&error))?;
         Ok((insert(&mut config.zones, &zone)?, old))
     };
     let (replaced, old_policy) = change_zones(daemon.as_ref(), context, change).await?;
@@ -173,12 +235,7 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
     context
         .output
         .show(&shown, |_| format!("{host}{} is a cache for {}/{state}", zone.path(), zone.origin()));
-    if policy.app {
-        let warning = "everyone who reaches the gateway can reach the application; pop adds no login";
-        print_warning(warning, context.output);
-    } else if old_policy.app {
-        print_warning("the zone is no longer an application; to keep that, repeat --app", context.output);
-    }
+    option_warnings(&zone, &policy, &old_policy).for_each(|warning| print_warning(warning, context.output));
     let start = if daemon.is_some() { "restart" } else { "start" };
     if !has_gateway {
         let warning = format!(
@@ -198,7 +255,10 @@ async fn remove(name: &str, context: &Context) -> Result<(), Error> {
     let take = |config: &mut Config| {
         let removed = find_zone(&config.zones, name)?.clone();
         config.zones.retain(|zone| *zone != removed);
-        config.zone_policy.set(removed.name(), ZonePolicy::default()).map_err(|error| usage_error(&error))?;
+        config
+            .zone_policy
+            .set(&removed.label(), ZonePolicy::default())
+            .map_err(|error| usage_error(&error))?;
         if daemon.is_none() {
             let folder = pop_node::repo::Repo::removed_zones(&context.repo);
             let noted = std::fs::create_dir_all(&folder)
@@ -208,7 +268,7 @@ async fn remove(name: &str, context: &Context) -> Result<(), Error> {
         Ok(removed)
     };
     let removed = change_zones(daemon.as_ref(), context, take).await?;
-    context.output.show(&json!({ "zone": removed.name() }), |_| format!("removed {}", removed.name()));
+    context.output.show(&json!({ "zone": removed.name() }), |_| format!("removed {}", removed.label()));
     Ok(())
 }
 
@@ -251,10 +311,8 @@ fn usage_error(error: &(impl std::error::Error + 'static)) -> Error {
 }
 
 fn find_zone<'a>(zones: &'a [Zone], name: &str) -> Result<&'a Zone, Error> {
-    zones.iter().find(|zone| zone.name().eq_ignore_ascii_case(name.trim_end_matches('.'))).ok_or_else(|| {
-        Error::new(ErrorCode::NotFound, format!("there is no zone {name:?}"))
-            .with_hint("`pop zone list` shows the zones")
-    })
+    internal::find_zone(zones, name)
+        .map_err(|why| Error::new(ErrorCode::NotFound, why).with_hint("`pop zone list` shows the zones"))
 }
 
 fn is_empty(value: &Value) -> bool {
@@ -303,10 +361,34 @@ async fn change_zones<T>(
     Ok(result)
 }
 
+/// Returns what the owner should know about the options of a zone that had the policy `old`.
+fn option_warnings(zone: &Zone, policy: &ZonePolicy, old: &ZonePolicy) -> impl Iterator<Item = &'static str> {
+    let has_wildcard =
+        zone.name().starts_with('*') || policy.aliases.iter().any(|name| name.starts_with('*'));
+    let warnings = [
+        (
+            policy.app && !policy.signed,
+            "everyone who reaches the gateway can reach the application; pop adds no login",
+        ),
+        (old.app && !policy.app, "the zone is no longer an application; to keep that, repeat --app"),
+        (old.signed && !policy.signed, "the zone no longer needs signed URLs; to keep that, repeat --signed"),
+        (
+            policy.s3 && !policy.signed,
+            "everyone who reaches the gateway can read all objects below the origin's URL",
+        ),
+        (
+            has_wildcard,
+            "no certificate is ordered for a wildcard; for HTTPS, add each name with --alias, or set tls_cert_file",
+        ),
+    ];
+    warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning)
+}
+
 /// Adds a zone to a list. Returns the zone with the same name and path that it replaces.
 fn insert(zones: &mut Vec<Zone>, zone: &Zone) -> Result<Option<Zone>, Error> {
     let name = zone.name();
-    let replaced = zones.iter().position(|other| other.name() == name).map(|index| zones.remove(index));
+    let replaced =
+        zones.iter().position(|other| other.label() == zone.label()).map(|index| zones.remove(index));
     if let Some(other) = replaced.as_ref().filter(|other| other.path() != zone.path()) {
         let message =
             format!("the zone {name} already serves {}, and a zone has only one path", other.path());
@@ -322,6 +404,9 @@ fn zones_table(zones: &[ZoneEntry]) -> String {
     if zones.is_empty() {
         return "no zones; `pop zone add HOST --origin URL` creates one".to_owned();
     }
+    let has_options = zones.iter().any(|zone| !zone.options.is_empty());
+    let mut names = vec!["zone", "path", "origin", "requests", "hits", "saved", "origin errors"];
+    names.extend(has_options.then_some("options"));
     let row = |zone: &ZoneEntry| {
         let counts = [zone.requests, zone.hits].map(|count| count.to_string());
         let origins = [std::slice::from_ref(&zone.origin), &zone.fallback_origins].concat();
@@ -330,10 +415,11 @@ fn zones_table(zones: &[ZoneEntry]) -> String {
             .into_iter()
             .chain(counts)
             .chain([zone.saved.to_string(), zone.origin_errors.to_string()])
+            .chain(has_options.then(|| zone.options.clone()))
             .collect()
     };
     crate::certificate::table_with_certificates(
-        &["zone", "path", "origin", "requests", "hits", "saved", "origin errors"],
+        &names,
         zones.iter().map(|zone| (row(zone), zone.certificate.as_ref())),
     )
 }

@@ -52,7 +52,7 @@ fn setup(url: &BackingStoreUrl, error: &dyn std::error::Error) -> Error {
 }
 
 #[cfg(feature = "cloud")]
-mod cloud {
+pub(crate) mod cloud {
     use std::time::Duration;
 
     use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
@@ -89,6 +89,11 @@ mod cloud {
 
     /// Creates the client for a bucket of S3 or a compatible server.
     pub(super) fn s3(bucket: &str) -> Result<Box<dyn ObjectStore>, Box<dyn std::error::Error>> {
+        Ok(Box::new(s3_builder(bucket)?.build()?))
+    }
+
+    /// Returns the settings for that client, from the environment and the profile.
+    pub(crate) fn s3_builder(bucket: &str) -> Result<AmazonS3Builder, Box<dyn std::error::Error>> {
         // Deleting objects one by one works with all compatible servers, and costs nothing.
         let mut builder = AmazonS3Builder::from_env()
             .with_bucket_name(bucket)
@@ -99,7 +104,7 @@ mod cloud {
             builder = builder.with_config(AmazonS3ConfigKey::Client(key), value);
         }
         let files = ProfileFiles::new(&|name| std::env::var_os(name));
-        Ok(Box::new(with_profile(builder, files)?.build()?))
+        Ok(with_profile(builder, files)?)
     }
 
     /// Creates the client for a bucket of Google Cloud Storage.

@@ -42,6 +42,7 @@ mod private;
 #[cfg(feature = "cloud")]
 mod region;
 mod removal;
+mod signer;
 mod upload;
 mod url;
 mod verification;
@@ -54,6 +55,13 @@ pub use self::fetch::{FetchedPart, StoredPart};
 pub use self::listing::{ListedRoot, Listing};
 pub use self::private::PrivateCopy;
 pub use self::url::{BackingStoreUrl, ParseUrlError};
+
+#[doc(hidden)]
+pub mod internal {
+    //! Items for the other crates of pop, which can change in any release.
+
+    pub use crate::signer::S3Signer;
+}
 
 #[cfg(test)]
 mod tests;

@@ -335,7 +335,7 @@ impl Config {
             let is_same_place =
                 |other: &&super::Zone| (other.host(), other.path()) == (zone.host(), zone.path());
             if let Some(other) =
-                self.zones[..index].iter().find(|other| other.name() == zone.name() || is_same_place(other))
+                self.zones[..index].iter().find(|other| other.label() == zone.label() || is_same_place(other))
             {
                 let why = format!("{other} and {zone} have the same name or serve the same path: remove one");
                 return Err(ConfigCheckError::Wrong { key: "zones", why });
@@ -382,6 +382,7 @@ impl Config {
             ("gateway_deny_file", &self.gateway_deny_file),
             ("gateway_allow_file", &self.gateway_allow_file),
             ("upload_token_file", &self.upload_token_file),
+            ("signing_key_file", &self.signing_key_file),
             ("acme_roots_file", &self.acme_roots_file),
             ("acme_eab_key_file", &self.acme_eab_key_file),
             ("tls_cert_file", &self.tls_cert_file),

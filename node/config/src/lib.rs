@@ -280,6 +280,8 @@ settings! {
     zones: Vec<Zone> = "" => LIVE;
     /// Further origins, options and rules of zones; `pop zone add` and `pop zone rule` write them as tables.
     zone_policy: ZonePolicies = "" => LIVE;
+    /// File with the keys for signed URLs, one per line; the first one signs.
+    signing_key_file: Option<PathBuf> = "" => LIVE;
     /// Whether zones obey stale-while-revalidate and stale-if-error in responses with s-maxage, which RFC 9111 forbids.
     stale_with_s_maxage: Toggle = "off";
     /// Maximum number of concurrent connections to the gateway.
@@ -438,6 +440,9 @@ impl Config {
 #[doc(hidden)]
 pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
+
+    pub use crate::zone::{find_zone, matches_wildcard};
+    pub use crate::zone_policy::request_headers::read_request_headers;
 
     /// Returns whether a running node applies a change of this setting without a restart.
     pub fn is_live(key: &str) -> bool {

@@ -10,7 +10,7 @@ const MAX_NAME: usize = 253;
 
 /// A zone, written as `NAME=ORIGIN[;path=/PREFIX/][;share]`.
 ///
-/// The name is the host that clients ask for. A zone with a path and a name without a dot applies to every host. The path
+/// The name is the host that clients ask for, or `*.DOMAIN` for all hosts below a domain. A zone with a path and a name without a dot applies to every host. The path
 /// of the origin replaces that of the zone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Zone {
@@ -56,7 +56,7 @@ impl Zone {
     /// The name, the origin or the path is invalid.
     pub fn new(name: &str, origin: &str, path: Option<&str>, share: bool) -> Result<Self, ParseZoneError> {
         let host = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
-        if !is_host_name(&host) {
+        if !is_host_pattern(&host) {
             return Err(ParseZoneError::Name(name.to_owned()));
         }
         let origin = origin.parse::<BaseUrl>().map_err(|_| ParseZoneError::Origin)?.to_string();
@@ -76,6 +76,11 @@ impl Zone {
     /// Returns the name, in lower case.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Returns what tells the zone from others of its host: its name, with its path if it has both a host and a path.
+    pub fn label(&self) -> String {
+        format!("{}{}", self.name, self.host().and(self.path.as_deref()).unwrap_or_default())
     }
 
     /// Returns the host that selects the zone, or `None` if its path selects it on every host.
@@ -128,6 +133,43 @@ impl fmt::Display for Zone {
     }
 }
 
+/// Returns the zone with a label, as a user types it, or else the only one with this name.
+///
+/// # Errors
+/// No zone has this name, or several have.
+pub fn find_zone<'a>(zones: &'a [Zone], text: &str) -> Result<&'a Zone, String> {
+    let wanted = normalize_label(text);
+    let named: Vec<_> = zones.iter().filter(|zone| zone.name == wanted).collect();
+    match (zones.iter().find(|zone| zone.label() == wanted), named.as_slice()) {
+        (Some(zone), _) | (None, &[zone]) => Ok(zone),
+        (None, []) => Err(format!("there is no zone {text:?}")),
+        (None, _) => {
+            let labels: Vec<_> = named.iter().map(|zone| zone.label()).collect();
+            Err(format!("{wanted} has several zones; name one of {}", labels.join(", ")))
+        }
+    }
+}
+
+/// Returns a label with its host in lower case, and with a slash at the end of its path.
+pub(crate) fn normalize_label(text: &str) -> String {
+    let (name, path) = text.split_once('/').unwrap_or((text, ""));
+    let name = name.trim_end_matches('.').to_ascii_lowercase();
+    match path.trim_end_matches('/') {
+        "" => name,
+        path => format!("{name}/{path}/"),
+    }
+}
+
+/// Returns whether a name such as `*.example` covers a host.
+pub fn matches_wildcard(name: &str, host: &str) -> bool {
+    name.strip_prefix('*').and_then(|domain| host.strip_suffix(domain)).is_some_and(is_host_name)
+}
+
+/// Returns whether a text is a DNS name, or `*.` and a DNS name.
+pub(crate) fn is_host_pattern(text: &str) -> bool {
+    is_host_name(text.strip_prefix("*.").unwrap_or(text))
+}
+
 /// Returns whether a text is a DNS name without a dot at its end.
 pub(crate) fn is_host_name(text: &str) -> bool {
     text.len() <= MAX_NAME && text.split('.').all(|label| is_word(label, "-_"))
@@ -161,6 +203,27 @@ mod tests {
             let zone: Zone = line.parse().unwrap();
             assert_eq!((zone.to_string().as_str(), zone.host()), (normal, host));
             assert_eq!(normal.parse(), Ok(zone));
+        }
+    }
+
+    #[test]
+    fn a_zone_is_found_by_its_label_or_its_only_name() {
+        let lines = [
+            "a.b=http://o",
+            "a.b=http://o;path=/x",
+            "*.b=http://o;path=/x",
+            "c.b=http://o;path=/x",
+            "c.b=http://o;path=/y",
+        ];
+        let zones = lines.map(|line| line.parse().unwrap());
+        for (text, expected) in [
+            ("A.b.", Ok("a.b")),
+            ("a.b/x", Ok("a.b/x/")),
+            ("*.b", Ok("*.b/x/")),
+            ("c.b", Err("c.b has several zones; name one of c.b/x/, c.b/y/")),
+            ("a.b/y", Err("there is no zone \"a.b/y\"")),
+        ] {
+            assert_eq!(find_zone(&zones, text).map(Zone::label).as_deref().map_err(String::as_str), expected);
         }
     }
 

@@ -3,13 +3,15 @@
 //! A [`Zone`](super::Zone) is the identity of a cache, and its policy can change while the cache stays. In `config.toml`,
 //! policies are tables. Flags and variables have the same structure in JSON.
 
+pub(crate) mod request_headers;
 mod rule;
 pub(crate) mod tables;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -19,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 pub use self::rule::ZoneRule;
-use super::zone::Zone;
+use super::zone::{Zone, is_host_name, is_host_pattern, normalize_label};
 
 /// The value of [`ZonePolicy::host`] that stands for the visitor's host.
 const KEEP: &str = "keep";
@@ -30,7 +32,7 @@ const MAX_RULES: usize = 100;
 /// The shortest and the longest timeout.
 const TIMEOUTS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3600)];
 
-/// The policies of all zones that have one, by the names of the zones.
+/// The policies of all zones that have one, by the [labels](Zone::label) of the zones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ZonePolicies(BTreeMap<String, ZonePolicy>);
 
@@ -47,6 +49,18 @@ pub struct ZonePolicy {
     pub app: bool,
     /// How long an origin may be silent.
     pub timeout: Option<HumanDuration>,
+    /// Further names of the zone, such as `example.org` or `*.example.org`.
+    pub aliases: Vec<String>,
+    /// The headers that origins get instead of the client's, each as `Name: value`.
+    pub request_headers: Vec<String>,
+    /// A file with more such lines, for secrets.
+    pub request_headers_file: Option<PathBuf>,
+    /// Whether the origins are private S3 buckets.
+    pub s3: bool,
+    /// Whether text is compressed before it is stored.
+    pub compress: bool,
+    /// Whether the zone answers only signed URLs.
+    pub signed: bool,
     /// The rules. The first one whose path matches applies.
     pub rules: Vec<ZoneRule>,
 }
@@ -67,6 +81,17 @@ impl ZonePolicies {
         self.0.get(zone)
     }
 
+    /// Returns the hosts of a zone: its name and its aliases, or none if it applies to every host.
+    pub fn hosts<'a>(&'a self, zone: &'a Zone) -> impl Iterator<Item = &'a str> {
+        let aliases = self.get(&zone.label()).into_iter().flat_map(|policy| &policy.aliases);
+        zone.host().into_iter().chain(aliases.map(String::as_str))
+    }
+
+    /// Returns all policies with the labels of their zones.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &ZonePolicy)> {
+        self.0.iter().map(|(label, policy)| (label.as_str(), policy))
+    }
+
     /// Replaces the policy of a zone. The default policy is the same as none.
     ///
     /// # Errors
@@ -84,11 +109,32 @@ impl ZonePolicies {
     /// Checks that each policy belongs to one of the zones, so that a misspelt name does not leave a zone without its rules.
     pub(crate) fn check_zones(&self, zones: &[Zone]) -> Result<(), String> {
         for (name, policy) in &self.0 {
-            let Some(zone) = zones.iter().find(|zone| zone.name() == name) else {
-                return Err(format!("there is no zone {name:?}: correct the name, or remove its policy"));
+            let Some(zone) = zones.iter().find(|zone| zone.label() == *name) else {
+                let labels =
+                    zones.iter().filter(|zone| zone.name() == name).map(Zone::label).collect::<Vec<_>>();
+                let next = if labels.is_empty() {
+                    "correct the name".to_owned()
+                } else {
+                    format!("write {}", labels.join(" or "))
+                };
+                return Err(format!("there is no zone {name:?}: {next}, or remove its policy"));
             };
-            if zone.host().is_none() && policy.keeps_host() {
-                return Err(format!("the zone {name} applies to every host, so it has no host to keep"));
+            if zone.host().is_none() && (policy.keeps_host() || !policy.aliases.is_empty()) {
+                return Err(format!(
+                    "the zone {name} applies to every host, so it has no host to keep and no aliases"
+                ));
+            }
+            if zone.is_shared() && policy.signed {
+                return Err(format!("the zone {name} needs signed URLs, so it cannot share its bodies"));
+            }
+        }
+        let mut places = BTreeSet::new();
+        for zone in zones {
+            if let Some(host) = self.hosts(zone).find(|host| !places.insert((*host, zone.path()))) {
+                return Err(format!(
+                    "{host}{} is named twice as a zone or an alias: remove one",
+                    zone.path()
+                ));
             }
         }
         Ok(())
@@ -97,7 +143,7 @@ impl ZonePolicies {
     fn from_json(zones: Value) -> Result<Self, ZonePolicyError> {
         let mut policies = Self::default();
         for (written, policy) in into_table(zones)? {
-            let name = written.trim_end_matches('.').to_ascii_lowercase();
+            let name = normalize_label(&written);
             if policies.0.contains_key(&name) {
                 return Err(ZonePolicyError::new("the zone has two policies").in_zone(&written));
             }
@@ -130,6 +176,22 @@ impl ZonePolicy {
     /// Returns whether the origin gets the visitor's `Host`.
     pub fn keeps_host(&self) -> bool {
         self.host.as_deref().map_or(self.app, |host| host == KEEP)
+    }
+
+    /// Returns the headers of `request_headers`, or none if one is invalid.
+    pub fn headers_for_origin(&self) -> http::HeaderMap {
+        self.parse_request_headers().unwrap_or_default()
+    }
+
+    /// Returns the options without the origins and the rules, and without the values of headers.
+    pub fn summary(&self) -> String {
+        let mut shown = Self { fallback_origins: Vec::new(), rules: Vec::new(), ..self.clone() };
+        shown.request_headers = self.headers_for_origin().keys().map(ToString::to_string).collect();
+        describe(changed_keys(&shown))
+    }
+
+    fn parse_request_headers(&self) -> Result<http::HeaderMap, String> {
+        request_headers::parse("header", (1..).zip(self.request_headers.iter().map(String::as_str)))
     }
 
     /// Adds a rule before the first one that would hide it, or replaces the one with its path. Returns its index.
@@ -180,9 +242,27 @@ impl ZonePolicy {
         if self.fallback_origins.len() > MAX_FALLBACKS {
             return Err(mistake("fallback_origins", format!("a zone can have at most {MAX_FALLBACKS}")));
         }
-        if let Some(host) = self.host.as_ref().filter(|host| !super::zone::is_host_name(host)) {
+        if let Some(host) = self.host.as_ref().filter(|host| !is_host_name(host)) {
             let why = format!("invalid host {host:?}: write keep, or a name without scheme or port");
             return Err(mistake("host", why));
+        }
+        let is_normal = |name: &&String| is_host_pattern(name) && **name == name.to_ascii_lowercase();
+        if let Some(alias) = self.aliases.iter().find(|alias| !is_normal(alias)) {
+            let why = format!(
+                "invalid name {alias:?}: write it like example.org or *.example.org, in lower case and in ASCII"
+            );
+            return Err(mistake("aliases", why));
+        }
+        self.parse_request_headers().map_err(|why| mistake("request_headers", why))?;
+        if self.request_headers_file.as_ref().is_some_and(|path| !path.is_absolute()) {
+            return Err(mistake("request_headers_file", "write an absolute path"));
+        }
+        let has_headers = !self.request_headers.is_empty() || self.request_headers_file.is_some();
+        if self.s3 && (self.app || self.host.is_some() || has_headers) {
+            return Err(mistake(
+                "s3",
+                "a bucket gets signed requests, so it takes no host, app or request headers",
+            ));
         }
         let [shortest, longest] = TIMEOUTS;
         if self.timeout.is_some_and(|timeout| !(shortest..=longest).contains(&timeout.as_duration())) {
@@ -252,6 +332,16 @@ fn read_table<T: DeserializeOwned>(table: Value) -> Result<T, ZonePolicyError> {
         }
     }
     serde_json::from_value(table.into()).map_err(ZonePolicyError::new)
+}
+
+/// Formats options for a user.
+fn describe(options: Map<String, Value>) -> String {
+    let options = options.into_iter().map(|(key, value)| match value.as_str() {
+        Some(text) => format!("{key} {text}"),
+        None if value.is_boolean() => key,
+        None => format!("{key} {value}"),
+    });
+    options.collect::<Vec<_>>().join(", ")
 }
 
 /// Returns the keys of a struct or map, and of all that it contains, which do not have their default values.

@@ -47,14 +47,17 @@ impl SecretPaths {
             &config.identity_seed_file,
             &config.chain_token_file,
             &config.upload_token_file,
+            &config.signing_key_file,
             &config.tls_key_file,
             &config.acme_eab_key_file,
             &config.acme_storage,
         ];
-        let profile =
-            config.backing_store.as_ref().and(std::env::home_dir()).map(|home| home.join(".aws/credentials"));
+        let policies = || config.zone_policy.iter().map(|(_, policy)| policy);
+        let has_bucket = config.backing_store.is_some() || policies().any(|policy| policy.s3);
+        let profile = std::env::home_dir().filter(|_| has_bucket).map(|home| home.join(".aws/credentials"));
         let mut keys = in_repo(REPO_KEYS);
         keys.extend(named.into_iter().flatten().cloned().chain(profile));
+        keys.extend(policies().filter_map(|policy| policy.request_headers_file.clone()));
         keys.extend(VARIABLES.iter().filter_map(std::env::var_os).map(PathBuf::from));
         Self { keys, state: in_repo(REPO_STATE) }
     }

@@ -16,6 +16,7 @@ use pop_dag::Cid;
 use pop_serving::{ContentOffer, Retrieval, RetrievalError, RetrievalRequest, SharedBlocks};
 use pop_units::ByteCount;
 
+use crate::hosts::service::HostService;
 use crate::hosts::{DeployBody, DeployOptions, HostError, HostNames, Hosted, PurgeScope};
 use crate::names::NameService;
 use crate::upload_sink::{Upload, UploadError, UploadOptions};
@@ -129,6 +130,12 @@ pub trait Content: Send + Sync + 'static {
 
     /// Returns the resolver for IPNS names and DNSLink, if the node has one.
     fn names(&self) -> Option<&dyn NameService> {
+        None
+    }
+
+    /// Returns the further services for sites and zones. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    fn hosts(&self) -> Option<&dyn HostService> {
         None
     }
 

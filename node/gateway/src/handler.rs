@@ -8,6 +8,7 @@ mod hosted;
 mod names;
 mod prepared;
 mod routing_api;
+mod signed;
 mod site;
 
 use std::net::IpAddr;

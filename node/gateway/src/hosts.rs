@@ -3,6 +3,7 @@
 //! The node provides them through [`Content::hosted`](crate::Content::hosted) and the methods after it.
 
 mod header_rules;
+pub(crate) mod service;
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -77,6 +78,12 @@ pub trait ZoneHandler: Send + Sync + 'static {
     /// Returns whether the handler also gets requests for WebSockets. That is only for the crates of this workspace.
     #[doc(hidden)]
     fn forwards_web_sockets(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the gateway must pass only requests with a signed URL. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    fn needs_signature(&self) -> bool {
         false
     }
 }

@@ -75,6 +75,7 @@
 
 pub mod admin;
 mod admission;
+mod compression;
 #[cfg(test)]
 mod conformance;
 mod content;
@@ -92,6 +93,7 @@ mod prepared;
 mod reader;
 mod request;
 mod response;
+mod secret_file;
 mod server;
 pub mod settings;
 mod state;
@@ -120,6 +122,9 @@ pub use crate::upload_sink::{
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::compression::Encoding;
     pub use crate::extensions::{OriginSocket, WebSocketRequest};
+    pub use crate::hosts::service::HostService;
     pub use crate::request::range::RangeSpec;
+    pub use crate::secret_file::SecretFile;
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pop_serving::internal::ContentLists;
+use pop_serving::internal::{ContentLists, SigningKeys};
 
 use crate::admission::UploadLimiter;
 use crate::content::Content;
@@ -14,6 +14,7 @@ use crate::https_redirect::HttpsRedirect;
 use crate::memory::send_budget::SendBudget;
 use crate::metrics::GatewayMetrics;
 use crate::prepared::PreparedResponses;
+use crate::secret_file::SecretFile;
 use crate::settings::GatewaySettings;
 use crate::tls::Challenges;
 
@@ -36,6 +37,7 @@ pub(crate) struct GatewayState {
     /// Caches for blocks, paths, file nodes and media types.
     pub(crate) cache: ContentCache,
     pub(crate) sites: SiteCache,
+    pub(crate) signing_keys: SecretFile<SigningKeys>,
     pub(crate) prepared: PreparedResponses,
     pub(crate) metrics: GatewayMetrics,
     /// The memory limit for data that is waiting to be sent.
@@ -51,6 +53,7 @@ impl GatewayState {
             lists: ContentLists::new(settings.lists.deny.clone(), settings.lists.allow.clone()),
             cache: ContentCache::new(),
             sites: SiteCache::new(),
+            signing_keys: SecretFile::new(SigningKeys::read),
             prepared: PreparedResponses::new(),
             budget: SendBudget::new(settings.limits.send_memory),
             https_redirect: None,

@@ -236,7 +236,7 @@ impl RecorderState {
             let (hits, misses) = metrics.cache_counts();
             CacheCounts::new(hits.saturating_add(misses), hits, metrics.sent_for_hits())
         });
-        let counts = |zone: ZoneEntry| (zone.zone, CacheCounts::new(zone.requests, zone.hits, zone.saved));
+        let counts = |zone: ZoneEntry| (zone.label, CacheCounts::new(zone.requests, zone.hits, zone.saved));
         Reading {
             uptime: self.started.elapsed().as_secs(),
             traffic: self.parts.shaper.traffic(),

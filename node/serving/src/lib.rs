@@ -3,11 +3,13 @@
 //!
 //! The HTTP gateway shares them with the parts of the node that retrieve content, or send it to peers.
 
+mod body_key;
 mod cid;
 mod lists;
 mod path_pattern;
 mod redirects;
 mod retrieval;
+mod signed_url;
 mod url_path;
 
 pub use crate::lists::{DenyList, ListError};
@@ -19,10 +21,12 @@ pub use crate::retrieval::{
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::body_key::BodyKey;
     pub use crate::cid::{MAX_LABEL, is_ipns_label, is_ipns_name, parse_any_base};
     pub use crate::lists::{ContentLists, Denied};
     pub use crate::path_pattern::{PathPattern, Placeholders};
     pub use crate::redirects::RedirectRule;
     pub use crate::retrieval::as_text;
+    pub use crate::signed_url::{SignatureError, SigningKeys};
     pub use crate::url_path::{DecodedPath, PathError, decode_path, encode_path, encode_segment};
 }

@@ -3,13 +3,13 @@
 //! Only changed directories are read, and only changed files are compressed.
 
 use std::collections::BTreeMap;
-use std::io::{self, Read};
 
 use pop_api_error::{ApiError, Cancelled, Result};
 use pop_dag::unixfs::{
     self, ChunkingOptions, Entry, EntryKind, MAX_NAME, Profile, add_file, write_directory, write_file,
 };
 use pop_dag::{BlockSink, BlockSource, Cid};
+use pop_gateway::internal::Encoding;
 use pop_rpc::{ErrorCode, Reporter};
 use pop_task::Cancel;
 
@@ -22,8 +22,6 @@ const SIZES: std::ops::RangeInclusive<u64> = 256..=64 << 20;
 const BEST_QUALITY_BUDGET: u64 = 2 << 20;
 /// What a small file costs of that budget, because the encoder takes time to start.
 const MIN_COST: u64 = 4 << 10;
-/// The best quality of brotli, and one that is about as fast as gzip.
-const QUALITIES: [u32; 2] = [11, 5];
 
 /// The entries of a directory by their names.
 type Entries = BTreeMap<String, Entry>;
@@ -108,19 +106,15 @@ impl<'a> Compressor<'a> {
         if !is_compressible || !SIZES.contains(&size) || name.len() > MAX_NAME {
             return Ok(None);
         }
-        let (mut plain, mut packed) = (Vec::new(), Vec::new());
+        let mut plain = Vec::new();
         write_file(&file.cid, self.blocks, &mut plain, &mut |_| {})?;
-        let encoded: io::Result<usize> = if name.ends_with(".br") {
+        let packed = if name.ends_with(".br") {
             let left = self.budget.checked_sub(size.max(MIN_COST));
             (self.budget, self.done) = (left.unwrap_or(self.budget), self.done.saturating_add(size));
-            // A window that is no larger than the file saves time here, and memory in the browser.
-            let window = size.ilog2().saturating_add(1).clamp(17, 22);
-            let quality = QUALITIES[usize::from(left.is_none())];
-            brotli::CompressorReader::new(&plain[..], 64 << 10, quality, window).read_to_end(&mut packed)
+            Encoding::Brotli.compress(&plain, left.is_some())
         } else {
-            flate2::read::GzEncoder::new(&plain[..], flate2::Compression::best()).read_to_end(&mut packed)
+            Encoding::Gzip.compress(&plain, true)
         };
-        encoded.map_err(|error| ApiError::of(ErrorCode::Internal, &error))?;
         self.progress.report("compress", self.done, None);
         if packed.len() > plain.len() - plain.len() / 10 {
             return Ok(None);

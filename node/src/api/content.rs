@@ -4,7 +4,6 @@ use pop_api_error::{ApiError, Result};
 use pop_content::archive::CarVersion;
 use pop_content::commit::CommitOptions;
 use pop_content::output::OutputRecord;
-use pop_content::secrets::SecretPaths;
 use pop_content::{
     add as adding, archive, commit as committing, find as finding, import as importing, listing,
     put as putting, remove as removing, site,
@@ -153,7 +152,7 @@ fn resolve_paths(node: &NodeState, params: &mut PutParams) -> Result<()> {
 pub(super) async fn put(node: &NodeState, mut params: PutParams, progress: Reporter) -> Result<PutResult> {
     resolve_paths(node, &mut params)?;
     putting::check_paths(&params.paths)?;
-    let job = putting::PutJob::from_params(params)?.without(SecretPaths::new(&node.repo, &node.config));
+    let job = putting::PutJob::from_params(params)?.without(node.secret_paths());
     let lock = node.tx.clone().lock_owned().await;
     let cancel = Cancel::default();
     let _guard = cancel.cancel_on_drop();
@@ -190,7 +189,7 @@ pub(super) async fn add(
     }
     let private = node.private.clone();
     let options = CommitOptions { pin: params.pin, private: (!params.private).then(|| private.clone()) };
-    let job = putting::PutJob::from_params(params.put)?.without(SecretPaths::new(&node.repo, &node.config));
+    let job = putting::PutJob::from_params(params.put)?.without(node.secret_paths());
     let cancel = Cancel::default();
     let guard = cancel.cancel_on_drop();
     let reporter = progress.clone();

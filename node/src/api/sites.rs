@@ -1,6 +1,7 @@
 //! API methods for sites.
 
 use pop_api_error::{ApiError, Result};
+use pop_config::Zone;
 use pop_content::secrets::SecretPaths;
 use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployParams, SiteEntry, SiteRollbackParams};
 use pop_sites::DeploySource;
@@ -23,6 +24,11 @@ impl NodeState {
         Ok(SiteChange { current: with_url(self, change.current), ..change })
     }
 
+    /// Returns the files that must not become content, with the settings that apply now.
+    pub(crate) fn secret_paths(&self) -> SecretPaths {
+        SecretPaths::new(&self.repo, &self.settings.borrow())
+    }
+
     /// Parses the name of a site, and fails if the gateway uses it for something else.
     fn free_site_name(&self, site: &str) -> Result<String> {
         let site = pop_sites::parse_name(site)?;
@@ -30,9 +36,12 @@ impl NodeState {
             let error = ApiError::new(ErrorCode::Usage, format!("{site} is a name of the gateway itself"));
             return Err(error.with_hint(format!("choose another one, like www.{site}")));
         }
-        if self.zones.stats().iter().any(|zone| zone.zone == site && zone.path == "/") {
+        let config = self.settings.borrow();
+        let is_named =
+            |zone: &&Zone| zone.path() == "/" && config.zone_policy.hosts(zone).any(|host| host == site);
+        if let Some(zone) = config.zones.iter().find(is_named) {
             let error = ApiError::new(ErrorCode::Usage, format!("{site} is the name of a zone"));
-            return Err(error.with_hint(format!("remove it first: `pop zone rm {site}`")));
+            return Err(error.with_hint(format!("remove it first: `pop zone rm {}`", zone.name())));
         }
         Ok(site)
     }
@@ -44,8 +53,7 @@ pub(super) async fn deploy(
     params: SiteDeployParams,
     progress: Reporter,
 ) -> Result<SiteChange> {
-    let source =
-        DeploySource::Directory(node.resolve_path(&params.path)?, SecretPaths::new(&node.repo, &node.config));
+    let source = DeploySource::Directory(node.resolve_path(&params.path)?, node.secret_paths());
     node.deploy_site(&params.site, source, params.no_fallback, progress).await
 }
 

@@ -197,6 +197,15 @@ impl Content for NodeContent {
         let zone = self.node.zones.lookup(host, path).map(Hosted::Zone);
         zone.or_else(|| self.node.sites.served(host).map(Hosted::Site))
             .or_else(|| super::unknown_host::handler(&self.node, host, path))
+            .or_else(|| {
+                let zone = self.node.zones.lookup_wildcard(host, path)?;
+                (!super::unknown_host::is_gateway_host(&self.node, host)).then_some(Hosted::Zone(zone))
+            })
+    }
+
+    /// Returns the services for signed URLs.
+    fn hosts(&self) -> Option<&dyn pop_gateway::internal::HostService> {
+        Some(&self.node)
     }
 
     /// Returns whether a client is in `gateway_fetch_for`. Zones always fetch, so `gateway_fetch` does not count.

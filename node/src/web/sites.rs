@@ -1,9 +1,11 @@
 //! The gateway's access to sites: deploys over HTTP, and retrievals of blocks that this node does not have yet.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use pop_api_error::ApiError;
 use pop_gateway::hosts::{DeployBody, DeployOptions, HostError};
+use pop_gateway::internal::HostService;
 use pop_gateway::{Retrieval, RetrievalError, RetrievalRequest, UploadError};
 use pop_retrieval::shared::RetrievalManager;
 use pop_rpc::{ErrorCode, Reporter};
@@ -15,6 +17,12 @@ use crate::node::NodeState;
 
 /// How long a request waits for the next block, in seconds.
 const TIMEOUT_S: u16 = 30;
+
+impl HostService for NodeState {
+    fn signing_key_file(&self) -> Option<PathBuf> {
+        self.settings.borrow().signing_key_file.clone()
+    }
+}
 
 /// Starts or joins the retrieval of a part of a site. Any client can cause it, so it pays nothing and asks no strangers.
 pub(super) fn retrieve(

@@ -18,14 +18,18 @@ pub(super) fn handler(node: &NodeState, host: &str, path: &str) -> Option<Hosted
     if !node.records.is_blank() {
         return None;
     }
+    let is_for_gateway =
+        is_gateway_host(node, host) || ["/ipfs/", "/ipns/"].iter().any(|prefix| path.starts_with(prefix));
+    (!is_for_gateway).then(|| Hosted::Zone(Arc::new(Unavailable)))
+}
+
+/// Returns whether a host is an address, or a name of the gateway itself.
+pub(super) fn is_gateway_host(node: &NodeState, host: &str) -> bool {
     let is_own = |name: &String| {
         let name = name.to_ascii_lowercase();
         host == name || [".ipfs.", ".ipns."].iter().any(|kind| host.ends_with(&format!("{kind}{name}")))
     };
-    let is_for_gateway = host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || node.config.gateway_hosts.iter().any(is_own)
-        || ["/ipfs/", "/ipns/"].iter().any(|prefix| path.starts_with(prefix));
-    (!is_for_gateway).then(|| Hosted::Zone(Arc::new(Unavailable)))
+    host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() || node.config.gateway_hosts.iter().any(is_own)
 }
 
 impl ZoneHandler for Unavailable {

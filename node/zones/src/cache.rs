@@ -43,6 +43,9 @@ const MAX_READS: usize = 2;
 /// The number of different refs whose use is counted in one second.
 const MAX_USES: usize = 4096;
 
+/// The memory in MiB for bodies that are being compressed. Further ones wait.
+const COMPRESSION_MIB: usize = 128;
+
 /// The state of the cache.
 pub(crate) struct Cache {
     pub(crate) store: Store,
@@ -55,6 +58,7 @@ pub(crate) struct Cache {
     /// The name of this node in `CDN-Loop`.
     pub(crate) name: HeaderValue,
     pub(crate) fills: Shares,
+    pub(crate) compression_mib: Semaphore,
     /// Whether `stale-while-revalidate` and `stale-if-error` apply in spite of `s-maxage`.
     pub(crate) is_stale_with_s_maxage: AtomicBool,
     /// When the store was last found to be full.
@@ -62,6 +66,8 @@ pub(crate) struct Cache {
     pub(crate) commits: mpsc::Sender<Commit>,
     /// The refs that hits have read since the store was last told.
     pub(crate) uses: Mutex<HashSet<Cid>>,
+    /// The plain bodies of zones that now need signed URLs, which the writer deletes.
+    pub(crate) exposed: Mutex<Vec<Cid>>,
     /// The staging areas that the writer discards.
     pub(crate) unused: Arc<Mutex<Vec<Staging>>>,
     /// The space of the store that is not pinned, as the writer has last seen it.
@@ -104,6 +110,8 @@ impl Cache {
             upstream: Upstream::new(limits),
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
             fills: Shares::new(MAX_FILLS),
+            compression_mib: Semaphore::new(COMPRESSION_MIB),
+            exposed: Mutex::default(),
             is_stale_with_s_maxage: AtomicBool::new(false),
             full_at: Mutex::new((!store.has_disk_space()).then(Instant::now)),
             uses: Mutex::default(),

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use futures::stream;
 use http_body_util::BodyExt;
 use pop_gateway::hosts::Body;
+use pop_serving::internal::BodyKey;
 use pop_units::ByteCount;
+use tokio::time::{Instant, timeout_at};
 
 use crate::failure::Failure;
 use crate::shares::SharePermit;
@@ -24,6 +26,8 @@ pub(crate) struct Download {
     skipped: u64,
     /// The number of bytes after which the rest is ignored.
     wanted: u64,
+    /// The key with which the bytes are encrypted, and the offset of the next one that `body` returns.
+    cipher: Option<(BodyKey, u64)>,
     silence: Duration,
     sender: Sender,
 }
@@ -39,7 +43,46 @@ pub(crate) struct Sender {
 
 impl Download {
     pub(crate) fn new(body: Body, expected: Option<u64>, silence: Duration, sender: Sender) -> Self {
-        Self { body, expected, unread: Bytes::new(), skipped: 0, wanted: u64::MAX, silence, sender }
+        Self {
+            body,
+            expected,
+            unread: Bytes::new(),
+            skipped: 0,
+            wanted: u64::MAX,
+            cipher: None,
+            silence,
+            sender,
+        }
+    }
+
+    /// Encrypts all that has not been returned, if there is a key. `offset` is that of its first byte in the whole body.
+    pub(crate) fn encrypt(&mut self, key: Option<BodyKey>, offset: u64) {
+        if let Some(key) = key {
+            self.unread = key.apply(offset, &self.unread);
+            self.cipher = Some((key, offset.saturating_add(ByteCount::of(&self.unread).get())));
+        }
+    }
+
+    /// Replaces a body that was read to its end.
+    pub(crate) fn replace(&mut self, data: Bytes) {
+        self.expected = Some(ByteCount::of(&data).get());
+        self.body = Body::from(data);
+    }
+
+    /// Returns the whole body if it has at most `limit` bytes and arrives in time. Otherwise it stays unread.
+    pub(crate) async fn read_whole(
+        &mut self,
+        limit: u64,
+        deadline: Instant,
+    ) -> Result<Option<Bytes>, Failure> {
+        let mut data = Vec::new();
+        while ByteCount::of(&data).get() <= limit {
+            let Ok(next) = timeout_at(deadline, self.next(limit)).await else { break };
+            let Some(next) = next? else { return Ok(Some(data.into())) };
+            data.extend_from_slice(&next);
+        }
+        self.unread(data.into());
+        Ok(None)
     }
 
     /// Drops the next `skipped` bytes, and ends after `wanted` further ones.
@@ -90,7 +133,9 @@ impl Download {
         if let Some(expected) = &mut self.expected {
             *expected = expected.checked_sub(ByteCount::of(&data).get()).ok_or(Failure::WrongLength)?;
         }
-        Ok(Some(data))
+        let Some((key, offset)) = &mut self.cipher else { return Ok(Some(data)) };
+        let start = std::mem::replace(offset, offset.saturating_add(ByteCount::of(&data).get()));
+        Ok(Some(key.apply(start, &data)))
     }
 }
 

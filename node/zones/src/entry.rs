@@ -8,6 +8,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use pop_dag::Cid;
 use pop_dag::hash::Digest;
+use pop_serving::internal::BodyKey;
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
@@ -27,6 +28,8 @@ const BYTES_PER_MEMORY: u64 = 32 << 10;
 pub(crate) struct Entry {
     pub(crate) key: Key,
     pub(crate) zone: u64,
+    /// See [`ActiveZone::alias`](crate::zone::ActiveZone::alias).
+    pub(crate) alias: Box<str>,
     pub(crate) target: Box<str>,
     pub(crate) is_https: bool,
     pub(crate) selector: Selector,
@@ -57,6 +60,10 @@ pub(crate) struct SavedEntry {
     size: u64,
     is_resumable: bool,
     refs: Vec<(Range<u64>, Cid)>,
+    #[serde(default, skip_serializing_if = "str::is_empty")]
+    alias: Box<str>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    body_key: Option<BodyKey>,
 }
 
 impl Entry {
@@ -74,6 +81,7 @@ impl Entry {
         Arc::new(Self {
             key: request.key,
             zone: request.zone.id,
+            alias: request.alias.as_str().into(),
             target: request.target.as_str().into(),
             is_https: request.is_https,
             selector: Selector::new(headers, &request.headers),
@@ -89,10 +97,23 @@ impl Entry {
 
     /// Reverses [`Self::save`]. Returns `None` if today's rules do not store the response.
     pub(crate) fn restore(key: Key, saved: SavedEntry) -> Option<Arc<Self>> {
-        let SavedEntry { zone, target, is_https, variant, status, head, times, size, is_resumable, refs } =
-            saved;
+        let SavedEntry {
+            zone,
+            target,
+            is_https,
+            variant,
+            status,
+            head,
+            times,
+            size,
+            is_resumable,
+            refs,
+            alias,
+            body_key,
+        } = saved;
         let (status, headers) = (StatusCode::from_u16(status).ok()?, parse_head(&head));
-        let parts = Parts::new(Some(size), validation::strong_validator(&headers).filter(|_| is_resumable));
+        let parts =
+            Parts::new(Some(size), validation::strong_validator(&headers).filter(|_| is_resumable), body_key);
         for (range, root) in refs.into_iter().filter(|(range, _)| !range.is_empty()) {
             parts.state.lock().insert(range, PartSource::Ref(root));
         }
@@ -104,6 +125,7 @@ impl Entry {
             changed_at: AtomicU64::new(0),
             key,
             zone,
+            alias,
             target,
             is_https,
             status,
@@ -120,6 +142,8 @@ impl Entry {
             size: state.size?,
             refs: state.refs(),
             zone: self.zone,
+            alias: self.alias.clone(),
+            body_key: self.parts.key,
             target: self.target.clone(),
             is_https: self.is_https,
             variant: self.selector.digest,

@@ -21,16 +21,17 @@ const MAX_ANSWER: usize = 4096;
 pub(crate) async fn explain(
     cache: &Arc<Cache>,
     zone: &Arc<ActiveZone>,
+    alias: &str,
     target: &str,
 ) -> Result<ZoneExplanation, PoolClosed> {
-    let mut explanation = explain_here(cache, zone, target).await?;
-    let Some(owner) = cache.upstream.order(&zone.key(target)).before.first().copied() else {
+    let mut explanation = explain_here(cache, zone, alias, target).await?;
+    let Some(owner) = cache.upstream.order(&zone.key(alias, target)).before.first().copied() else {
         return Ok(explanation);
     };
     explanation.owner = Some(format!("member {owner}"));
     if explanation.stored.is_empty() {
         let answer = async {
-            let response = cache.upstream.ask_briefly(owner, zone, Method::OPTIONS, target).await?;
+            let response = cache.upstream.ask_briefly(owner, zone, Method::OPTIONS, alias, target).await?;
             let body = Some(response).filter(|response| response.status().is_success())?.into_body();
             let body =
                 tokio::time::timeout(cache.limits.member, Limited::new(body, MAX_ANSWER).collect()).await;
@@ -46,9 +47,10 @@ pub(crate) async fn explain(
 pub(crate) async fn summarize(
     cache: &Arc<Cache>,
     zone: &Arc<ActiveZone>,
+    alias: &str,
     target: &str,
 ) -> Result<String, PoolClosed> {
-    let ZoneExplanation { stored, reason, .. } = explain_here(cache, zone, target).await?;
+    let ZoneExplanation { stored, reason, .. } = explain_here(cache, zone, alias, target).await?;
     let fresh_for = stored.iter().map(|response| response.fresh_for_s).max().unwrap_or(0);
     Ok(reason.unwrap_or_else(|| format!("stored, and fresh for {fresh_for} s")))
 }
@@ -56,9 +58,10 @@ pub(crate) async fn summarize(
 async fn explain_here(
     cache: &Arc<Cache>,
     zone: &Arc<ActiveZone>,
+    alias: &str,
     target: &str,
 ) -> Result<ZoneExplanation, PoolClosed> {
-    let (mut explanation, key) = (ZoneExplanation::default(), zone.key(target));
+    let (mut explanation, key) = (ZoneExplanation::default(), zone.key(alias, target));
     let (shared, variants) = (Arc::clone(cache), cache.variants(zone, &key));
     cache.pool.run(move || variants.iter().for_each(|entry| shared.forget_evicted(entry))).await?;
     explanation.zone = zone.config.name().to_owned();

@@ -49,6 +49,9 @@ impl Failure {
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+        if matches!(self, Self::Denied { status: StatusCode::METHOD_NOT_ALLOWED, .. }) {
+            headers.insert(header::ALLOW, HeaderValue::from_static("GET, HEAD, OPTIONS"));
+        }
         if matches!(self, Self::Busy | Self::Silent) {
             headers.insert(header::RETRY_AFTER, HeaderValue::from_static("5"));
             // The idle connections of all rejected clients would use up those of the gateway.

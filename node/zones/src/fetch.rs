@@ -5,11 +5,13 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode, header};
+use pop_serving::internal::BodyKey;
 use pop_units::ByteCount;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 use crate::cache::{Cache, Commit, CommitContent};
+use crate::compress::compress;
 use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::fill::Filler;
@@ -18,7 +20,7 @@ use crate::parts::{PartSource, Parts};
 use crate::request::ZoneRequest;
 use crate::rules::freshness::{ExchangeTimes, Freshness, Refusal};
 use crate::rules::range::{ContentRange, LEAF, WantedRange, round_up};
-use crate::rules::validation;
+use crate::rules::{compression, validation};
 use crate::upstream::Reply;
 
 /// The size up to which a body waits in memory for its commit.
@@ -87,7 +89,7 @@ impl Fetch {
             }
             if reply.status == StatusCode::NOT_MODIFIED {
                 validated = validation::update(stale.headers(), &reply.headers)
-                    .map(|headers| self.refresh(stale, &headers, &reply));
+                    .map(|headers| self.refresh(stale, headers, &reply));
                 if validated.is_none() {
                     reply = self.send(None).await?;
                 }
@@ -96,7 +98,17 @@ impl Fetch {
         let (status, is_from_member) = (reply.status, reply.is_from_member);
         let outcome = match validated {
             Some(outcome) => outcome,
-            None => self.store(reply).await?,
+            None => {
+                // What is not stored may be personal, and its compressed size would reveal parts of it.
+                let status = if status == StatusCode::PARTIAL_CONTENT { StatusCode::OK } else { status };
+                if self.request.zone.policy.compress
+                    && !is_from_member
+                    && self.admit(status, &reply.headers, &reply).is_ok()
+                {
+                    Box::pin(compress(&self.cache, &self.request, &mut reply)).await?;
+                }
+                self.store(reply).await?
+            }
         };
         Ok(Fetched { outcome, status, is_from_member })
     }
@@ -127,7 +139,11 @@ impl Fetch {
     }
 
     /// Replaces a validated entry by one with these headers.
-    fn refresh(&self, stale: &Entry, headers: &HeaderMap, reply: &Reply) -> FetchOutcome {
+    fn refresh(&self, stale: &Entry, mut headers: HeaderMap, reply: &Reply) -> FetchOutcome {
+        if self.request.zone.policy.compress && stale.selector.names.contains(&header::ACCEPT_ENCODING) {
+            compression::add_vary(&mut headers);
+        }
+        let headers = &headers;
         let entry =
             |freshness| Entry::new(&self.request, stale.status, headers, freshness, Arc::clone(&stale.parts));
         match self.admit(stale.status, headers, reply) {
@@ -170,11 +186,13 @@ impl Fetch {
         };
         let validator = validation::strong_validator(&headers).filter(|_| status == StatusCode::OK);
         let is_whole = sent == (0..size.unwrap_or(u64::MAX));
+        let key = self.request.zone.policy.signed.then(BodyKey::random);
         if is_whole
             && size <= Some(SMALL)
             && let Some(data) = self.read_small(&mut reply).await?
         {
-            let parts = Parts::new(Some(ByteCount::of(&data).get()), validator);
+            let parts = Parts::new(Some(ByteCount::of(&data).get()), validator, key);
+            let data = key.map(|key| key.apply(0, &data)).unwrap_or(data);
             let entry = Entry::new(&self.request, status, &headers, freshness, parts);
             return self.store_small(entry, data, reply.is_from_member).await;
         }
@@ -194,11 +212,12 @@ impl Fetch {
         let Some(permit) = self.cache.fills.try_acquire(self.request.zone.id) else {
             return Ok(FetchOutcome::Passed(Box::new(reply)));
         };
-        let (parts, conditions) = (Parts::new(size, validator), &self.request.conditions);
+        let (parts, conditions) = (Parts::new(size, validator, key), &self.request.conditions);
         let asked_for_range = !self.is_background
             && WantedRange::parse(conditions).is_some()
             && !conditions.contains_key(header::IF_RANGE);
         parts.state.lock().ignores_ranges = asked_for_range && reply.status != StatusCode::PARTIAL_CONTENT;
+        reply.body.encrypt(key, sent.start);
         reply.body = reply.body.narrow(claimed.start - sent.start, claimed.end - claimed.start);
         let entry = Entry::new(&self.request, status, &headers, freshness, Arc::clone(&parts));
         let filler = Filler::new(&self.cache, &self.request, &entry, parts.claim(claimed), permit);
@@ -209,16 +228,9 @@ impl Fetch {
 
     /// Returns the whole body if it is small and arrives at once. Otherwise the body stays unread.
     async fn read_small(&self, reply: &mut Reply) -> Result<Option<Bytes>, Failure> {
-        let (deadline, mut data) = (Instant::now() + self.cache.limits.hold_back, Vec::new());
-        while ByteCount::of(&data).get() <= SMALL {
-            let Ok(next) = timeout_at(deadline, reply.body.next(SMALL)).await else { break };
-            // After the failure of a member, the request starts again without it.
-            let next = next.map_err(|failure| if reply.is_from_member { Failure::Gone } else { failure });
-            let Some(next) = next? else { return Ok(Some(data.into())) };
-            data.extend_from_slice(&next);
-        }
-        reply.body.unread(data.into());
-        Ok(None)
+        let read = reply.body.read_whole(SMALL, Instant::now() + self.cache.limits.hold_back).await;
+        // After the failure of a member, the request starts again without it.
+        read.map_err(|failure| if reply.is_from_member { Failure::Gone } else { failure })
     }
 
     async fn store_small(

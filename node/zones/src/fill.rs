@@ -301,6 +301,7 @@ pub(crate) async fn request_range(
         entry.parts.state.lock().ignores_ranges = true;
     }
     reply.body.expected = Some(sent.range.end - sent.range.start);
+    reply.body.encrypt(entry.parts.key, sent.range.start);
     reply.body = reply.body.narrow(range.start - sent.range.start, range.end - range.start);
     Ok(reply)
 }

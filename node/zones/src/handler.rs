@@ -72,10 +72,12 @@ impl Handler {
             let stored = |target: &str| [self.zone.stored_target(target.to_owned()), target.to_owned()];
             let mut targets: Vec<_> = named.chain([request.target.as_str()]).flat_map(stored).collect();
             targets.dedup();
+            let alias = request.alias.clone();
             // A task finishes this even if the client leaves.
             let (done, finished) = tokio::sync::oneshot::channel::<()>();
             Arc::clone(&self.cache).spawn(async move {
-                futures::future::join_all(targets.into_iter().map(|target| self.invalidate(target))).await;
+                let invalidate = |target| self.invalidate(&alias, target);
+                futures::future::join_all(targets.into_iter().map(invalidate)).await;
                 drop(done);
             });
             let _ = finished.await;
@@ -84,10 +86,10 @@ impl Handler {
     }
 
     /// Drops a URL on all members. If it may have been stored, a purge carries that through crashes and to absent members.
-    async fn invalidate(&self, target: String) {
-        let key = self.zone.key(&target);
+    async fn invalidate(&self, alias: &str, target: String) {
+        let key = self.zone.key(alias, &target);
         let was_here = self.cache.entries.invalidate(&key, self.cache.records.now());
-        let was_elsewhere = !self.cache.upstream.invalidate(&self.zone, &target).await;
+        let was_elsewhere = !self.cache.upstream.invalidate(&self.zone, alias, &target).await;
         // In the meantime, this node may have got a copy.
         if (self.cache.entries.invalidate(&key, self.cache.records.now()) || was_here || was_elsewhere)
             && let Err(error) = purge::record_url(&self.cache.records, &self.zone.config, &target).await
@@ -100,6 +102,10 @@ impl Handler {
 impl ZoneHandler for Handler {
     fn forwards_web_sockets(&self) -> bool {
         true
+    }
+
+    fn needs_signature(&self) -> bool {
+        self.zone.policy.signed
     }
 
     fn respond(

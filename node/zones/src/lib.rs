@@ -5,6 +5,7 @@
 //! each client's `reader` follows it, and the `writer` commits the parts in groups.
 
 mod cache;
+mod compress;
 mod download;
 mod entries;
 mod entry;

@@ -1,5 +1,6 @@
 //! The HTTP client for origins. It sends URLs unchanged, follows no redirects and decompresses nothing.
 
+mod bucket;
 mod connection;
 mod exchange;
 
@@ -7,7 +8,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use http::{HeaderMap, Request, Response, Uri, header};
+use http::{HeaderMap, Method, Request, Response, Uri, header};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
@@ -19,11 +20,13 @@ use rustls::ClientConfig;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
+use self::bucket::Buckets;
 use self::connection::{Connector, connector, is_local};
 use self::exchange::{RequestBody, exchange};
 use crate::failure::Failure;
 use crate::key::short_hash;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
+use crate::rules::compression::COMPRESSED_HEADER;
 use crate::rules::fields::{self, FORWARDED_HOST};
 use crate::rules::location::{self, Visit};
 use crate::rules::terms::TERMS_HEADER;
@@ -36,6 +39,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const POOL_AGE: Duration = Duration::from_secs(60);
 /// The number of unused connections that are kept for each origin, or an eighth of the limit for requests if that is less.
 const MAX_IDLE: usize = 256;
+/// The number of pools. Each host of a wildcard has its own, so a further one replaces all.
+const MAX_POOLS: usize = 128;
 /// The size of the read buffer of a connection, which also limits the head of a response.
 const BUFFER: usize = 64 << 10;
 /// The number of header lines of a response.
@@ -49,6 +54,7 @@ pub(crate) struct OriginClient {
     tls: OnceCell<ClientConfig>,
     pools: Mutex<Pools>,
     requests: Shares,
+    buckets: Buckets,
     pub(crate) shaper: RwLock<Shaper>,
 }
 
@@ -60,7 +66,13 @@ struct Pools {
 
 impl OriginClient {
     pub(crate) fn new(requests: Shares) -> Self {
-        Self { tls: OnceCell::new(), pools: Mutex::new(Pools::new()), requests, shaper: RwLock::default() }
+        Self {
+            tls: OnceCell::new(),
+            pools: Mutex::new(Pools::new()),
+            requests,
+            buckets: Buckets::default(),
+            shaper: RwLock::default(),
+        }
     }
 
     /// Sends a request with these headers to the first origin that answers, and waits at each for at most `silence` after its
@@ -78,15 +90,21 @@ impl OriginClient {
         }
         let tls_name = match &zone.host {
             OriginHost::Own => None,
-            OriginHost::Visitor => Some(zone.config.name()),
+            OriginHost::Visitor => request.host(),
             OriginHost::Fixed(name) => Some(name.as_str()),
         };
-        let client = self.client(tls_name).await?;
+        let has_tls = zone.origins.iter().any(|origin| origin.starts_with("https"));
+        let client = self.client(tls_name.filter(|_| has_tls)).await?;
+        let mut head = head.clone();
+        head.headers_mut().extend(zone.request_headers().await.map_err(|error| {
+            report(zone, error);
+            Failure::Unreachable
+        })?);
         let (started, is_read) = (Instant::now().into_std(), body.is_none());
         if !zone.health.lock().admit(started) {
             return Err(Failure::Silent);
         }
-        let result = try_origins(&client, request, head, body, silence).await;
+        let result = try_origins(&client, &self.buckets, request, &head, body, silence).await;
         let (now, path) = (Instant::now().into_std(), short_hash(request.target.path().as_bytes()));
         match &result {
             Err(Failure::TimedOut) if is_read => zone.health.lock().on_timeout(path, started, now),
@@ -104,7 +122,7 @@ impl OriginClient {
         let load = async || tokio::task::spawn_blocking(tls_config).await.ok().flatten().ok_or(Failure::Busy);
         let tls = self.tls.get_or_try_init(load).await?;
         let mut pools = self.pools.lock();
-        if pools.created.elapsed() >= POOL_AGE {
+        if pools.created.elapsed() >= POOL_AGE || pools.by_name.len() > MAX_POOLS {
             *pools = Pools::new();
         }
         let max_idle = MAX_IDLE.min(self.requests.limit() / 8);
@@ -122,6 +140,7 @@ impl Pools {
 /// Sends a request to one origin after the other, until one answers or the request must not be repeated.
 async fn try_origins(
     client: &PooledClient,
+    buckets: &Buckets,
     request: &ZoneRequest,
     head: &Request<()>,
     body: Option<Body>,
@@ -132,8 +151,17 @@ async fn try_origins(
     let order = zone.failover.lock().order(is_read, Instant::now().into_std());
     let mut failure = Failure::Unreachable;
     for (index, origin) in order.into_iter().filter_map(|index| Some((index, zone.origins.get(index)?))) {
-        let url = zone.url_at(origin, request.target.as_str())?;
-        let result = exchange(client, || for_origin(zone, head, url.clone()), &body, is_read, silence).await;
+        let mut head = for_origin(zone, head, zone.url_at(origin, request.target.as_str())?);
+        let result = if zone.policy.s3 {
+            let read_object = async {
+                buckets.sign(&mut head).await?;
+                let response = exchange(client, || head.clone(), &body, is_read, silence).await?;
+                bucket::filter(response, head.method() != Method::OPTIONS).await
+            };
+            Box::pin(read_object).await
+        } else {
+            exchange(client, || head.clone(), &body, is_read, silence).await
+        };
         {
             let mut stats = zone.stats.lock();
             stats.origin_requests += 1;
@@ -189,8 +217,15 @@ fn adapt(request: &ZoneRequest, origin: &str, response: Response<Body>) -> Respo
         OriginHost::Own | OriginHost::Visitor => None,
     };
     let (method, target) = (&request.method, request.target.as_str());
-    let visit =
-        Visit { zone: &request.zone.config, origin, host, method, target, is_https: request.is_https };
+    let visit = Visit {
+        zone: &request.zone.config,
+        name: request.host(),
+        origin,
+        host,
+        method,
+        target,
+        is_https: request.is_https,
+    };
     location::rewrite(visit, head.status, &mut head.headers);
     if request.uses_cache() {
         request.rule.on_response(head.status, &mut head.headers, !request.traits.has_credential);
@@ -202,7 +237,10 @@ fn adapt(request: &ZoneRequest, origin: &str, response: Response<Body>) -> Respo
 fn clean(mut headers: HeaderMap) -> HeaderMap {
     let is_chunked = headers.contains_key(header::TRANSFER_ENCODING);
     fields::remove_hop_by_hop(&mut headers, |name| {
-        name == MEMBER_HEADER || name == TERMS_HEADER || (is_chunked && name == "content-length")
+        name == MEMBER_HEADER
+            || name == TERMS_HEADER
+            || name == COMPRESSED_HEADER
+            || (is_chunked && name == "content-length")
     });
     headers.entry(header::DATE).or_insert_with(|| fields::value(httpdate::fmt_http_date(SystemTime::now())));
     headers

@@ -11,6 +11,7 @@ use http::HeaderValue;
 use parking_lot::Mutex;
 use pop_dag::Cid;
 use pop_gateway::hosts::StoredRange;
+use pop_serving::internal::BodyKey;
 use pop_store::Staging;
 use pop_units::ByteCount;
 use tokio::sync::Notify;
@@ -28,6 +29,8 @@ const MAX_FILLS: usize = 8;
 pub(crate) struct Parts {
     /// The value for `If-Range`, if missing parts can be fetched.
     pub(crate) validator: Option<HeaderValue>,
+    /// The key with which all parts are encrypted, in a zone with signed URLs.
+    pub(crate) key: Option<BodyKey>,
     pub(crate) state: Mutex<PartsState>,
     /// Notified after each change of the state.
     pub(crate) changed: Notify,
@@ -115,13 +118,14 @@ pub(crate) enum Step {
 
 impl Parts {
     /// Creates a body without parts.
-    pub(crate) fn new(size: Option<u64>, validator: Option<&HeaderValue>) -> Arc<Self> {
+    pub(crate) fn new(size: Option<u64>, validator: Option<&HeaderValue>, key: Option<BodyKey>) -> Arc<Self> {
         // A copy, because the value keeps the whole buffer of its connection in memory.
         let validator = validator
             .filter(|_| size.is_some())
             .and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok());
         Arc::new(Self {
             validator,
+            key,
             state: Mutex::new(PartsState { size, ..PartsState::default() }),
             changed: Notify::new(),
         })

@@ -10,8 +10,8 @@ use pop_units::HumanDuration;
 
 use crate::key::short_hash;
 use crate::rules::directives::Directives;
-use crate::rules::fields;
 use crate::rules::terms::{TERMS_HEADER, Terms};
+use crate::rules::{compression, fields};
 
 /// The rules of a zone.
 #[derive(Debug)]
@@ -84,11 +84,13 @@ impl PathRule {
             has_own_vary: !vary.is_empty(),
             varies_by_host: host.is_some(),
         };
-        let fingerprint = terms.to_value().map_or(0, |terms| {
-            let lines = vary.iter().filter_map(|(_, line)| Some(line.as_ref()?.as_bytes()));
-            let parts = [terms.as_bytes(), host.unwrap_or_default().as_bytes()].into_iter().chain(lines);
-            short_hash(&parts.collect::<Vec<_>>().join(&b'\n'))
-        });
+        let flags = [("s3", policy.s3), ("compress", policy.compress), ("signed", policy.signed)];
+        let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name);
+        let others = host.into_iter().chain(flags).chain(policy.request_headers.iter().map(String::as_str));
+        let value = terms.to_value();
+        let lines = value.iter().chain(vary.iter().filter_map(|(_, line)| line.as_ref()));
+        let parts: Vec<_> = lines.map(HeaderValue::as_bytes).chain(others.map(str::as_bytes)).collect();
+        let fingerprint = if parts.is_empty() { 0 } else { short_hash(&parts.join(&b'\n')) };
         Self { config, fingerprint, terms, vary, headers }
     }
 
@@ -124,6 +126,7 @@ impl PathRule {
     /// Prepares the headers of a response for a client.
     pub(crate) fn for_client(&self, status: StatusCode, headers: &mut HeaderMap, is_stored: bool) {
         headers.remove(TERMS_HEADER);
+        compression::for_client(headers);
         change(headers, &self.headers);
         // `CDN-Cache-Control` can allow this cache what `Cache-Control` forbids all others.
         let is_private = |sent: Directives| sent.private || sent.no_store;

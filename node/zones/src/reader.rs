@@ -98,7 +98,10 @@ impl Reader {
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Failure> {
-        let data = self.read().await?;
+        let data = match (self.read().await?, self.entry.parts.key) {
+            (Some(data), Some(key)) => Some(key.apply(self.wanted.start, &data)),
+            (data, _) => data,
+        };
         let size = data.as_ref().map_or(ByteCount::ZERO, |data| ByteCount::of(data));
         (self.wanted.start, self.attempts) = (self.wanted.start + size.get(), 0);
         self.failures = self.entry.parts.state.lock().failures;
@@ -252,9 +255,10 @@ impl Reader {
         let start = self.wanted.start - self.wanted.start % LEAF;
         let range =
             HeaderMap::from_iter([(header::RANGE, WantedRange::Between(start, start + LEAF).to_value())]);
-        let reply = self.cache.upstream.read(&self.request, Method::GET, range).await.ok()?;
+        let mut reply = self.cache.upstream.read(&self.request, Method::GET, range).await.ok()?;
         let is_part = reply.status == StatusCode::PARTIAL_CONTENT;
         let sent_from = if is_part { ContentRange::parse(&reply.headers)?.range.start } else { 0 };
+        reply.body.encrypt(self.entry.parts.key, sent_from);
         let (mut body, mut data) = (reply.body.narrow(start.checked_sub(sent_from)?, LEAF), Vec::new());
         while let Some(piece) = body.next(LEAF).await.ok()? {
             data.extend_from_slice(&piece);

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 
 use http::request::Parts;
 use http::uri::PathAndQuery;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use pop_gateway::hosts::{StoredFiles, ZoneContext};
 use pop_gateway::internal::WebSocketRequest;
 
@@ -13,7 +13,7 @@ use crate::key::Key;
 use crate::policy::PathRule;
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::RequestTraits;
-use crate::rules::{fields, validation, vary};
+use crate::rules::{bucket, fields, validation, vary};
 use crate::shares::SharePermit;
 use crate::zone::{ActiveZone, OriginHost};
 
@@ -72,6 +72,8 @@ pub(crate) struct ZoneRequest {
     /// Whether the rule sends it past the cache, or it opens a WebSocket.
     pub(crate) is_bypass: bool,
     pub(crate) method: Method,
+    /// See [`ActiveZone::alias`].
+    pub(crate) alias: String,
     pub(crate) target: PathAndQuery,
     pub(crate) key: Key,
     pub(crate) is_https: bool,
@@ -95,8 +97,13 @@ impl ZoneRequest {
         node: &HeaderValue,
     ) -> Result<Self, Failure> {
         let (is_read, headers) = (matches!(head.method, Method::GET | Method::HEAD), &mut head.headers);
-        let is_web_socket = head.extensions.get::<WebSocketRequest>().is_some();
+        let is_web_socket = head.extensions.get::<WebSocketRequest>().is_some() && !zone.policy.s3;
+        if !zone.allows(&head.method) {
+            let why = "this zone does not forward this method".to_owned();
+            return Err(Failure::Denied { status: StatusCode::METHOD_NOT_ALLOWED, why });
+        }
         fields::remove_hop_by_hop(headers, |name| match name {
+            _ if zone.policy.s3 && !bucket::is_forwarded(name) => true,
             // The body of a read is not forwarded, because it is not part of the key.
             "content-length" => is_read,
             "cache-control" | "pragma" => is_read && !context.is_trusted,
@@ -105,6 +112,12 @@ impl ZoneRequest {
             _ if name.contains('_') => is_replaced(&name.replace('_', "-")),
             _ => is_replaced(name),
         });
+        // A part of a compressed body is of no use to a client, and such a body has no strong validator.
+        if zone.policy.compress
+            && [header::RANGE, header::IF_MATCH].iter().any(|name| headers.contains_key(name))
+        {
+            headers.remove(header::ACCEPT_ENCODING);
+        }
         if is_read {
             vary::reduce_encodings(headers);
         }
@@ -119,7 +132,8 @@ impl ZoneRequest {
             FORWARDED_PROTO,
             HeaderValue::from_static(if context.is_https { "https" } else { "http" }),
         );
-        if let Some(host) = zone.config.host() {
+        if let Some(name) = zone.config.host() {
+            let host = Some(zone.alias(&context.host)).filter(|alias| !alias.is_empty()).unwrap_or(name);
             let usual = if context.is_https { 443 } else { 80 };
             let port = context.port.filter(|port| *port != usual && zone.host != OriginHost::Own);
             let host = port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
@@ -176,8 +190,10 @@ impl ZoneRequest {
             headers.remove(name);
         }
         let target = uri.into_parts().path_and_query.ok_or(Failure::Path)?;
+        let alias = alias_of(&zone, &headers).to_owned();
         Ok(Self {
-            key: zone.key_with(&rule, target.as_str()),
+            key: zone.key_with(&rule, &alias, target.as_str()),
+            alias,
             is_https: headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https"),
             traits: RequestTraits::of(&headers),
             files: None,
@@ -216,9 +232,20 @@ impl ZoneRequest {
         self.zone.config.is_shared() && !selector.is_personal()
     }
 
+    /// Returns the host that the origin knows the request by, unless the zone applies to every host.
+    pub(crate) fn host(&self) -> Option<&str> {
+        if self.alias.is_empty() { self.zone.config.host() } else { Some(&self.alias) }
+    }
+
     pub(crate) fn is_from_member(&self) -> bool {
         self.files.is_none()
     }
+}
+
+/// Returns the alias in the headers that a node has prepared.
+pub(crate) fn alias_of<'a>(zone: &ActiveZone, headers: &'a HeaderMap) -> &'a str {
+    let host = headers.get(FORWARDED_HOST).and_then(|host| host.to_str().ok()?.split(':').next());
+    zone.alias(host.unwrap_or_default())
 }
 
 fn is_replaced(name: &str) -> bool {

@@ -33,6 +33,7 @@ pub(crate) async fn request_rest(
     {
         return Err(Failure::Gone);
     }
+    reply.body.encrypt(entry.parts.key, 0);
     // The last leaf that is checked can reach into the range.
     let (mut position, mut wanted) = (0, Vec::new());
     for leaf in sent {

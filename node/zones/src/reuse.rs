@@ -43,8 +43,12 @@ pub(crate) fn offer(
         .names
         .iter()
         .all(|name| name == FORWARDED_HOST || KEYED_HEADERS.contains(&name.as_str()));
-    let (root, size) =
-        entry.parts.state.lock().only_ref().filter(|_| is_keyed && entry.status == StatusCode::OK)?;
+    let (root, size) = entry
+        .parts
+        .state
+        .lock()
+        .only_ref()
+        .filter(|_| is_keyed && entry.status == StatusCode::OK && entry.parts.key.is_none())?;
     let hit = StoredHit {
         cache: Arc::clone(cache),
         zone: Arc::clone(&request.zone),

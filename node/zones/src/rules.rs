@@ -1,5 +1,7 @@
 //! The rules of a shared HTTP cache, without I/O. Sections are those of RFC 9111 unless another RFC is named.
 
+pub(crate) mod bucket;
+pub(crate) mod compression;
 pub(crate) mod credentials;
 pub(crate) mod directives;
 pub(crate) mod fields;

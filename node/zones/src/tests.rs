@@ -5,6 +5,7 @@ mod collapsing;
 mod damage;
 mod isolation;
 mod large_files;
+mod options;
 mod origins;
 mod policies;
 mod purges;

@@ -17,6 +17,7 @@ use crate::limits::Limits;
 use crate::members::{MemberOrder, Members};
 use crate::origin::OriginClient;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
+use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::RequestTraits;
 use crate::rules::range::content_length;
 use crate::rules::terms::is_event_stream;
@@ -210,11 +211,11 @@ impl Upstream {
 
     /// Makes the other members drop a URL: first the owner, so that no other gets a new copy from it. Returns whether
     /// all have confirmed that they had no entry.
-    pub(crate) async fn invalidate(&self, zone: &ActiveZone, target: &str) -> bool {
-        let MemberOrder { before, after } = self.order(&zone.key(target));
+    pub(crate) async fn invalidate(&self, zone: &ActiveZone, alias: &str, target: &str) -> bool {
+        let MemberOrder { before, after } = self.order(&zone.key(alias, target));
         let (members, mut is_unknown) = ([before, after].concat(), true);
         let invalidate = async |member: &u32| {
-            let response = self.ask_briefly(*member, zone, Method::DELETE, target).await;
+            let response = self.ask_briefly(*member, zone, Method::DELETE, alias, target).await;
             response.is_some_and(|response| response.status() == StatusCode::NOT_FOUND)
         };
         let (first, others) = members.split_at(members.len().min(1));
@@ -230,9 +231,11 @@ impl Upstream {
         member: u32,
         zone: &ActiveZone,
         method: Method,
+        alias: &str,
         target: &str,
     ) -> Option<Response<Body>> {
-        let request = Request::builder().method(method).uri(target).body(()).ok()?;
+        let request =
+            Request::builder().method(method).uri(target).header(FORWARDED_HOST, alias).body(()).ok()?;
         timeout(self.limits.member, self.ask(member, zone, request)).await.ok()?
     }
 
@@ -245,7 +248,7 @@ impl Upstream {
     ) -> Option<Response<Body>> {
         let probes = async {
             sleep(PROBE_INTERVAL).await;
-            while self.ask_briefly(member, zone, Method::TRACE, "/").await.is_some() {
+            while self.ask_briefly(member, zone, Method::TRACE, "", "/").await.is_some() {
                 sleep(PROBE_INTERVAL).await;
             }
         };

@@ -49,6 +49,12 @@ pub(crate) fn commit(cache: &Cache, commits: Vec<Commit>) {
 /// Saves the entries and the uses, and frees the leaves that no reader needs. Blocks the thread.
 pub(crate) fn flush(cache: &Cache, has_zones: bool) {
     discard_unused(cache);
+    let exposed = std::mem::take(&mut *cache.exposed.lock());
+    for root in exposed.iter().filter(|root| cache.store.is_unlisted(root).unwrap_or(false)) {
+        if let Err(error) = cache.store.remove(root) {
+            tracing::warn!(%root, error = %error_chain(&error), "cannot delete a body that now needs a signed URL");
+        }
+    }
     cache.space.store(cache.store.max_ref_size().get(), Ordering::Relaxed);
     if has_zones && !cache.store.has_disk_space() {
         cache.on_full();

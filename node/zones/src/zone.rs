@@ -4,11 +4,13 @@ use std::collections::HashMap;
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant};
 
-use http::{Method, Uri};
+use http::{HeaderMap, Method, Uri};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
+use pop_config::internal::read_request_headers;
 use pop_config::{Zone, ZonePolicy};
 use pop_dag::hash::sha256;
+use pop_gateway::internal::SecretFile;
 use pop_rpc::ZoneEntry;
 
 use crate::failover::Failover;
@@ -16,7 +18,7 @@ use crate::failure::Failure;
 use crate::health::OriginHealth;
 use crate::key::{Key, short_hash, without_query};
 use crate::policy::{PathRule, PathRules};
-use crate::rules::location;
+use crate::rules::{bucket, location};
 
 /// How long a member that has failed is not asked for the responses of a zone.
 const MEMBER_PAUSE: Duration = Duration::from_secs(10);
@@ -28,6 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 pub(crate) struct ActiveZone {
     pub(crate) config: Zone,
+    pub(crate) policy: ZonePolicy,
     /// A hash of `config`. A zone with another first origin has other entries, but one with another policy does not.
     pub(crate) id: u64,
     /// The URLs of the origins in their order, without slashes at their ends.
@@ -37,6 +40,8 @@ pub(crate) struct ActiveZone {
     /// How long an origin may be silent, if the zone has a policy.
     pub(crate) timeout: Option<Duration>,
     pub(crate) rules: PathRules,
+    request_headers: HeaderMap,
+    secret_headers: SecretFile<HeaderMap>,
     /// The counters, which a zone of the same name takes over.
     pub(crate) stats: Arc<Mutex<ZoneEntry>>,
     /// Why the last request to the origin got no response.
@@ -75,6 +80,9 @@ impl ActiveZone {
             timeout,
             rules: PathRules::new(&policy),
             id: short_hash(config.to_string().as_bytes()),
+            request_headers: policy.headers_for_origin(),
+            secret_headers: SecretFile::new(read_request_headers),
+            policy,
             config,
             stats,
             last_error: Mutex::default(),
@@ -83,6 +91,55 @@ impl ActiveZone {
             checked: Mutex::default(),
             stale_warning: Once::new(),
         }
+    }
+
+    /// Returns the name and the aliases, or nothing if the zone applies to every host.
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = &str> {
+        self.config.host().into_iter().chain(self.policy.aliases.iter().map(String::as_str))
+    }
+
+    /// Returns whether a path belongs to the zone. One with signed URLs also takes the other spellings of its paths, which
+    /// it then refuses. Otherwise, they would reach the same files through a zone for the rest of the host.
+    pub(crate) fn covers(&self, path: &str) -> bool {
+        let own = self.config.path();
+        if path.starts_with(own) || !self.policy.signed {
+            return path.starts_with(own);
+        }
+        let decoded = percent_decode_str(path).decode_utf8_lossy().to_ascii_lowercase();
+        let mut resolved = Vec::new();
+        for segment in decoded.split(['/', '\\']).filter_map(|segment| segment.split(';').next()) {
+            match segment {
+                "" | "." => {}
+                ".." => _ = resolved.pop(),
+                name => resolved.push(name),
+            }
+        }
+        format!("/{}/", resolved.join("/")).starts_with(&own.to_ascii_lowercase())
+    }
+
+    /// Returns a client's host if it has responses of its own, because the origin learns it. Returns an empty text for the
+    /// zone's name, and for the aliases that share its responses.
+    pub(crate) fn alias<'a>(&self, host: &'a str) -> &'a str {
+        let is_told = self.host == OriginHost::Visitor || self.config.name().starts_with('*');
+        if is_told && host != self.config.name() { host } else { "" }
+    }
+
+    /// Returns the headers that the origins get instead of the client's. Cancel safe.
+    pub(crate) async fn request_headers(&self) -> Result<HeaderMap, String> {
+        let mut headers = self.request_headers.clone();
+        if let Some(path) = &self.policy.request_headers_file {
+            headers.extend(HeaderMap::clone(&*self.secret_headers.get(path).await?));
+        }
+        Ok(headers)
+    }
+
+    /// Returns whether a method may reach the origin with the credentials that the zone adds. `TRACE` would echo them.
+    pub(crate) fn allows(&self, method: &Method) -> bool {
+        if self.policy.s3 {
+            return matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
+        }
+        let has_headers = !self.request_headers.is_empty() || self.policy.request_headers_file.is_some();
+        !has_headers || !["TRACE", "TRACK"].iter().any(|name| method.as_str().eq_ignore_ascii_case(name))
     }
 
     pub(crate) fn is_origin_silent(&self) -> bool {
@@ -118,19 +175,20 @@ impl ActiveZone {
         (entry.zone, entry.origin) = (zone.name().to_owned(), zone.origin().to_owned());
         (entry.path, entry.share) = (zone.path().to_owned(), zone.is_shared());
         entry.fallback_origins = self.origins.iter().skip(1).cloned().collect();
+        entry.options = self.policy.summary();
         entry.origin_silent = self.is_origin_silent();
         entry.origin_error.clone_from(&self.last_error.lock());
         entry
     }
 
-    /// Returns the key of a path with its query, exactly as the origin gets them.
-    pub(crate) fn key(&self, target: &str) -> Key {
-        self.key_with(self.rules.find(target), target)
+    /// Returns the key of a path with its query, exactly as the origin gets them, under an [alias](Self::alias).
+    pub(crate) fn key(&self, alias: &str, target: &str) -> Key {
+        self.key_with(self.rules.find(target), alias, target)
     }
 
     /// The same if the rule for the target is known.
-    pub(crate) fn key_with(&self, rule: &PathRule, target: &str) -> Key {
-        sha256(&[&(self.id ^ rule.fingerprint).to_be_bytes(), target.as_bytes()].concat())
+    pub(crate) fn key_with(&self, rule: &PathRule, alias: &str, target: &str) -> Key {
+        sha256(&[&(self.id ^ rule.fingerprint).to_be_bytes(), alias.as_bytes(), target.as_bytes()].concat())
     }
 
     /// Returns the target under which the response for a client's target is stored.
@@ -150,6 +208,9 @@ impl ActiveZone {
     /// The origin could resolve the path to one outside of the zone.
     pub(crate) fn url_at(&self, origin: &str, target: &str) -> Result<Uri, Failure> {
         let rest = target.strip_prefix(self.config.path()).ok_or(Failure::Path)?;
+        if self.policy.s3 {
+            return bucket::object_url(origin, rest).ok_or(Failure::Path);
+        }
         if !location::split_origin(origin).path.is_empty() {
             let path: Vec<u8> = percent_decode_str(without_query(rest)).collect();
             if path.split(|byte| b"/\\;".contains(byte)).any(|segment| segment == b"..") {

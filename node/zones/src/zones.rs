@@ -7,6 +7,7 @@ use std::time::Duration;
 use http::{Method, Request, Response, StatusCode, Uri};
 use parking_lot::RwLock;
 use pop_api_error::ApiError;
+use pop_config::internal::{find_zone, matches_wildcard};
 use pop_config::{Config, Toggle, Zone, ZonePolicies};
 use pop_gateway::hosts::{Body, PurgeScope, ZoneHandler};
 use pop_limiter::Shaper;
@@ -24,7 +25,7 @@ use crate::handler::Handler;
 use crate::limits::Limits;
 use crate::members::Members;
 use crate::purge;
-use crate::request::MEMBER_HEADER;
+use crate::request::{MEMBER_HEADER, alias_of};
 use crate::rules::fields;
 use crate::writer;
 use crate::zone::ActiveZone;
@@ -85,11 +86,11 @@ impl Zones {
     pub fn set_zones(&self, zones: &[Zone]) {
         let mut handlers = self.handlers.write();
         let handler = |zone: &Zone| {
-            let known = handlers.iter().find(|known| known.zone.config.name() == zone.name());
+            let known = handlers.iter().find(|known| known.zone.config.label() == zone.label());
             let stats = known.map(|known| Arc::clone(&known.zone.stats)).unwrap_or_default();
             Arc::new(Handler {
                 cache: Arc::clone(&self.cache),
-                zone: Arc::new(ActiveZone::new(zone.clone(), self.policies.read().get(zone.name()), stats)),
+                zone: Arc::new(ActiveZone::new(zone.clone(), self.policies.read().get(&zone.label()), stats)),
             })
         };
         let mut new: Vec<_> = zones.iter().map(handler).collect();
@@ -108,8 +109,11 @@ impl Zones {
         let old = self.handlers.read().clone();
         self.set_zones(zones);
         for old in old.iter().filter(|old| self.find(|zone| zone.id == old.zone.id).is_none()) {
-            if let Err(error) = self.purge_removed(old.zone.config.name()).await {
-                tracing::warn!(zone = old.zone.config.name(), %error, "cannot purge a removed zone");
+            let zone = &old.zone.config;
+            let is_alone = zones.iter().all(|new| new.name() != zone.name() || new.path() == zone.path());
+            let scope = if is_alone { PurgeScope::All } else { PurgeScope::Prefix(zone.path().to_owned()) };
+            if let Err(error) = purge::record(&self.cache.records, zone, &scope).await {
+                tracing::warn!(zone = zone.name(), %error, "cannot purge a removed zone");
             }
         }
     }
@@ -147,6 +151,11 @@ impl Zones {
         Some(self.find_url(host, path)?)
     }
 
+    /// Returns the zone with the longest wildcard for a host, which applies only if nothing has exactly this name.
+    pub fn lookup_wildcard(&self, host: &str, path: &str) -> Option<Arc<dyn ZoneHandler>> {
+        Some(self.find_wildcard(host, path)?)
+    }
+
     /// Answers a request that a member has sent with [`Members::send`]. It is never passed to another member. If the
     /// future is dropped, a fetch goes on.
     pub async fn respond_to_member(&self, mut request: Request<()>) -> Response<Body> {
@@ -156,16 +165,18 @@ impl Zones {
             return empty(StatusCode::NOT_FOUND);
         };
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str()).to_owned();
+        let alias = alias_of(&handler.zone, request.headers()).to_owned();
         match *request.method() {
             Method::GET | Method::HEAD => handler.respond_to_member(request).await,
             Method::DELETE => {
                 let (zone, now) = (&handler.zone, self.cache.records.now());
                 let targets = [zone.stored_target(target.clone()), target];
-                let found = targets.map(|target| self.cache.entries.invalidate(&zone.key(&target), now));
+                let found =
+                    targets.map(|target| self.cache.entries.invalidate(&zone.key(&alias, &target), now));
                 empty(if found.contains(&true) { StatusCode::OK } else { StatusCode::NOT_FOUND })
             }
             Method::OPTIONS => {
-                let answer = explain::summarize(&self.cache, &handler.zone, &target).await;
+                let answer = explain::summarize(&self.cache, &handler.zone, &alias, &target).await;
                 answer.map_or_else(
                     |_| empty(StatusCode::SERVICE_UNAVAILABLE),
                     |answer| Response::new(Body::from(answer)),
@@ -182,13 +193,26 @@ impl Zones {
     /// # Errors
     /// There is no such zone, the scope is outside of it, or the purge cannot be stored.
     pub async fn purge(&self, name: &str, scope: &PurgeScope) -> Result<ZonePurge, ApiError> {
-        let handler = self.find(|zone| zone.config.name().eq_ignore_ascii_case(name.trim_end_matches('.')));
-        let handler = handler.ok_or_else(|| no_zone(format!("this node has no zone {name:?}")))?;
-        purge::record(&self.cache.records, &handler.zone.config, scope).await?;
+        let zones: Vec<_> = self.handlers.read().iter().map(|handler| handler.zone.config.clone()).collect();
+        // A name stands for all zones of its host, which share their purges.
+        let named: Vec<_> = zones
+            .iter()
+            .filter(|zone| zone.name().eq_ignore_ascii_case(name.trim_end_matches('.')))
+            .collect();
+        let zone = match scope {
+            PurgeScope::Path(text) | PurgeScope::Prefix(text) => named.iter().find(|zone| {
+                text.starts_with(zone.path()) || zone.path().starts_with(text.trim_end_matches('*'))
+            }),
+            PurgeScope::Group(_) | PurgeScope::All => None,
+        };
+        let zone = zone.or(named.last()).copied().or_else(|| find_zone(&zones, name).ok());
+        let zone = zone.ok_or_else(|| no_zone(format!("this node has no zone {name:?}")))?;
+        let own_paths = PurgeScope::Prefix(zone.path().to_owned());
+        let scope = if named.is_empty() && *scope == PurgeScope::All { &own_paths } else { scope };
+        purge::record(&self.cache.records, zone, scope).await?;
         let (mut purge, Confirmations { confirmed, missing }) =
             (ZonePurge::default(), self.cache.records.replicated().await);
-        (purge.zone, purge.confirmed, purge.missing) =
-            (handler.zone.config.name().to_owned(), confirmed, missing);
+        (purge.zone, purge.confirmed, purge.missing) = (zone.name().to_owned(), confirmed, missing);
         Ok(purge)
     }
 
@@ -212,12 +236,13 @@ impl Zones {
         let host = uri.host().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
         let handler = self
             .find_url(&host, uri.path())
+            .or_else(|| self.find_wildcard(&host, uri.path()))
             .ok_or_else(|| no_zone(format!("no zone of this node applies to {url:?}")))?;
         let target =
             uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()));
         let target = handler.zone.stored_target(target);
         handler.zone.origin_url(&target).map_err(|_| invalid())?;
-        Ok(explain::explain(&self.cache, &handler.zone, &target).await?)
+        Ok(explain::explain(&self.cache, &handler.zone, handler.zone.alias(&host), &target).await?)
     }
 
     /// Returns a URL for each of these roots that is the body of a response, or a part of one. Blocks the thread.
@@ -243,7 +268,14 @@ impl Zones {
 
     /// Returns the zones with their counters. Requests of members count only in the saved bytes and for the origin.
     pub fn stats(&self) -> Vec<ZoneEntry> {
-        self.handlers.read().iter().map(|handler| handler.zone.describe()).collect()
+        let handlers = self.handlers.read();
+        let describe = |handler: &Arc<Handler>| {
+            let (mut entry, zone) = (handler.zone.describe(), &handler.zone.config);
+            let count = handlers.iter().filter(|other| other.zone.config.name() == zone.name()).count();
+            entry.label = if count > 1 { zone.label() } else { zone.name().to_owned() };
+            entry
+        };
+        handlers.iter().map(describe).collect()
     }
 
     /// Writes responses to the store until [`Self::close`]. Without it, misses soon wait. Cancel safe.
@@ -323,19 +355,35 @@ impl Zones {
         for entry in self.cache.entries.all() {
             if self.find_entry(&entry).is_none_or(|handler| is_unwanted(&handler.zone.config, &entry)) {
                 self.cache.entries.remove(&entry);
+                if entry.parts.key.is_none()
+                    && self.find(|zone| zone.id == entry.zone && zone.policy.signed).is_some()
+                {
+                    let refs = entry.parts.state.lock().refs();
+                    self.cache.exposed.lock().extend(refs.into_iter().map(|(_, root)| root));
+                }
             }
         }
     }
 
     /// Returns the zone of an entry, unless that is removed, or has other terms for its path.
     fn find_entry(&self, entry: &Entry) -> Option<Arc<Handler>> {
-        self.find(|zone| zone.id == entry.zone && zone.key(&entry.target) == entry.key)
+        self.find(|zone| zone.id == entry.zone && zone.key(&entry.alias, &entry.target) == entry.key)
     }
 
     fn find_url(&self, host: &str, path: &str) -> Option<Arc<Handler>> {
-        self.find(|zone| {
-            zone.config.host().is_none_or(|own| own == host) && path.starts_with(zone.config.path())
-        })
+        // A client can send the wildcard itself as its host.
+        let is_named = |zone: &ActiveZone| zone.hosts().any(|own| own == host && !own.starts_with('*'));
+        self.find(|zone| (zone.config.host().is_none() || is_named(zone)) && zone.covers(path))
+    }
+
+    fn find_wildcard(&self, host: &str, path: &str) -> Option<Arc<Handler>> {
+        let length = |handler: &Handler| {
+            handler.zone.hosts().filter(|name| matches_wildcard(name, host)).map(str::len).max()
+        };
+        let handlers = self.handlers.read();
+        let matching =
+            handlers.iter().filter(|handler| length(handler).is_some() && handler.zone.covers(path));
+        matching.rev().max_by_key(|handler| length(handler)).cloned()
     }
 
     fn find(&self, is_wanted: impl Fn(&ActiveZone) -> bool) -> Option<Arc<Handler>> {

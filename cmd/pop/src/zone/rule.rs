@@ -127,8 +127,8 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
         }
         RuleCommand::List { zone } => {
             let config = settings_in_use(context).await?;
-            let name = find_zone(&config.zones, &zone)?.name();
-            (name.to_owned(), config.zone_policy.get(name).cloned().unwrap_or_default())
+            let name = find_zone(&config.zones, &zone)?.label();
+            (name.clone(), config.zone_policy.get(&name).cloned().unwrap_or_default())
         }
     };
     context.output.show(&json!({ "zone": zone, "rules": policy.rules }), |_| match &policy.rules[..] {
@@ -148,11 +148,11 @@ async fn change_policy(
 ) -> Result<(String, ZonePolicy), Error> {
     let daemon = find_daemon(context).await?;
     let change = |config: &mut Config| {
-        let zone = find_zone(&config.zones, zone)?.clone();
-        let mut policy = config.zone_policy.get(zone.name()).cloned().unwrap_or_default();
+        let zone = find_zone(&config.zones, zone)?.label();
+        let mut policy = config.zone_policy.get(&zone).cloned().unwrap_or_default();
         change(&mut policy)?;
-        config.zone_policy.set(zone.name(), policy.clone()).map_err(|error| usage_error(&error))?;
-        Ok((zone.name().to_owned(), policy))
+        config.zone_policy.set(&zone, policy.clone()).map_err(|error| usage_error(&error))?;
+        Ok((zone, policy))
     };
     change_zones(daemon.as_ref(), context, change).await
 }

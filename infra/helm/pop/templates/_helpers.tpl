@@ -88,7 +88,8 @@ true
 {{- end }}
 {{- $policies := dict }}
 {{- range .Values.zones }}
-{{- if .policy }}{{ $_ := set $policies .name .policy }}{{ end }}
+{{- $label := ternary (print .name (.path | default "")) .name (contains "." .name) }}
+{{- if .policy }}{{ $_ := set $policies $label .policy }}{{ end }}
 - "--zones={{ .name }}={{ .origin }}{{ with .path }};path={{ . }}{{ end }}{{ if .share }};share{{ end }}"
 {{- end }}
 {{- with $policies }}

@@ -7,7 +7,7 @@ use pop_serving::internal::PathPattern;
 use pop_units::HumanDuration;
 use serde::{Deserialize, Serialize};
 
-use super::{ZonePolicyError, changed_keys, mistake};
+use super::{ZonePolicyError, changed_keys, describe, mistake};
 
 /// The headers that describe the connection or the bytes of a body, or that other options control.
 const FIXED_HEADERS: &[&str] = &[
@@ -182,18 +182,13 @@ impl ZoneRule {
 /// Formats the options, without the path.
 impl fmt::Display for ZoneRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let options = changed_keys(self).into_iter().filter(|(key, _)| key != "path").map(|(key, value)| {
-            match value.as_str() {
-                Some(text) => format!("{key} {text}"),
-                None if value.is_boolean() => key,
-                None => format!("{key} {value}"),
-            }
-        });
-        f.write_str(&options.collect::<Vec<_>>().join(", "))
+        let mut options = changed_keys(self);
+        options.remove("path");
+        f.write_str(&describe(options))
     }
 }
 
-fn parse_header(line: &str) -> Option<(HeaderName, HeaderValue)> {
+pub(super) fn parse_header(line: &str) -> Option<(HeaderName, HeaderValue)> {
     let (name, value) = line.split_once(':')?;
     Some((name.trim().parse().ok()?, value.trim().parse().ok()?))
 }

@@ -188,15 +188,16 @@ fn version_table(versions: &[SiteEntry], context: &PageContext) -> Markup {
 
 fn zone_table(zones: &[ZoneEntry], context: &PageContext) -> Markup {
     let row = |zone: &ZoneEntry| {
-        let name = text(&zone.zone);
+        let label = if zone.label.is_empty() { &zone.zone } else { &zone.label };
+        let name = text(label);
         let question = format!("Remove all cached responses of {name}? Its origin gets the next requests.");
         let cells = vec![
-            html! { bdi.name { (name) } @if zone.path != "/" { span.soft { (text(&zone.path)) } } },
+            html! { bdi.name { (text(&zone.zone)) } @if zone.path != "/" { span.soft { (text(&zone.path)) } } },
             html! { (count(zone.requests)) },
             html! { (percent(CacheCounts::new(zone.requests, zone.hits, zone.saved).hit_ratio())) },
             size(zone.saved),
             html! { span.bad[zone.origin_errors > 0] { (count(zone.origin_errors)) } },
-            context.button("Purge", &name, &Action::Purge { zone: zone.zone.clone() }, Some(question)),
+            context.button("Purge", &name, &Action::Purge { zone: label.clone() }, Some(question)),
         ];
         (format!("zone-{name}"), cells)
     };

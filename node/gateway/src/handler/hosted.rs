@@ -7,6 +7,7 @@ use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
 
+use super::signed;
 use crate::error::HttpError;
 use crate::extensions::{NoTimeLimit, OriginSocket, RequestTransport, Upgrade, WebSocketRequest};
 use crate::headers;
@@ -48,10 +49,27 @@ impl HostRoute {
     }
 
     /// Returns the response of the site or zone.
-    pub(super) async fn respond(self, state: Arc<GatewayState>, head: Parts, body: Body) -> Response<Body> {
+    pub(super) async fn respond(
+        self,
+        state: Arc<GatewayState>,
+        mut head: Parts,
+        body: Body,
+    ) -> Response<Body> {
         if let Err(error) = self.check(&state, &head) {
             return error.into_response_for(&head.headers);
         }
+        if !matches!(&self.hosted, Hosted::Zone(zone) if zone.needs_signature()) {
+            return self.dispatch(state, head, body).await;
+        }
+        if let Err(error) = signed::admit(&state, &self.host.name, &mut head).await {
+            return error.into_response_for(&head.headers);
+        }
+        let mut response = self.dispatch(state, head, body).await;
+        signed::keep_private(&mut response);
+        response
+    }
+
+    async fn dispatch(self, state: Arc<GatewayState>, head: Parts, body: Body) -> Response<Body> {
         let Self { host, hosted, peer } = self;
         match hosted {
             Hosted::Site(version) => super::site::respond(&state, &version, host, head, peer).await,

@@ -15,6 +15,7 @@ use http::{HeaderValue, Method, Response, StatusCode, header};
 use pop_serving::internal::{decode_path, encode_path};
 
 use self::files::{SiteFile, SiteFiles};
+use crate::compression::Encoding;
 use crate::error::{ErrorCaching, HttpError};
 use crate::extensions::SentFile;
 use crate::headers;
@@ -87,7 +88,7 @@ pub(super) async fn respond(
 }
 
 /// A response, and the encoding of its body if that depends on `Accept-Encoding`.
-type Answer = (Response<Body>, Option<encoding::Encoding>);
+type Answer = (Response<Body>, Option<Encoding>);
 
 /// Responds to a request according to its method. `OPTIONS` succeeds, so that `_headers` can allow preflight requests.
 async fn respond_to_method(files: &SiteFiles<'_>, request: &mut ContentRequest) -> Result<Answer, HttpError> {
@@ -200,7 +201,7 @@ async fn respond_with_file(
             overrides.content_type = Some(detected.await?);
             (encoding, copy.resolved, copy.reader)
         }
-        None => (encoding::Encoding::Identity, file.resolved, file.reader),
+        None => (Encoding::Identity, file.resolved, file.reader),
     };
     let mut response = file::respond(request, &resolved, reader.clone(), overrides).await?;
     reader.set_head_complete();

@@ -11,6 +11,12 @@ results! {
     pub struct ZoneEntry {
         /// The name, which is usually the host that clients ask for.
         pub zone: String,
+        /// How commands and metrics name the zone: the name, with the path if that is needed to tell it from others.
+        #[serde(default)]
+        pub label: String,
+        /// The options of its policy, without origins and rules.
+        #[serde(default)]
+        pub options: String,
         /// The URL of the origin server.
         pub origin: String,
         /// The URLs of the origins that take over if it does not answer.

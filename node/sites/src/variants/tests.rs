@@ -1,5 +1,7 @@
 //! Tests of which variants are written, and of their reuse.
 
+use std::io::Read;
+
 use pop_content::upload::UploadTree;
 use pop_dag::{Block, MemoryBlocks, SinkError};
 use pop_testkit::random_bytes;

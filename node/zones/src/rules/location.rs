@@ -18,6 +18,8 @@ pub(crate) struct OriginUrl<'a> {
 #[derive(Clone, Copy)]
 pub(crate) struct Visit<'a> {
     pub(crate) zone: &'a Zone,
+    /// The host that the client has asked for, unless the zone applies to every host.
+    pub(crate) name: Option<&'a str>,
     /// The URL of the origin that has answered.
     pub(crate) origin: &'a str,
     /// The name that it has got in `Host`, if that is neither its own nor the client's.
@@ -82,7 +84,7 @@ fn to_zone(visit: Visit<'_>, url: &[u8], is_final: bool) -> Option<Vec<u8>> {
     }
     // A redirect to itself can only be meant to change the scheme, and as a path it would never end.
     match is_https {
-        Some(true) if !visit.is_https => Some([b"https://", visit.zone.host()?.as_bytes(), &target].concat()),
+        Some(true) if !visit.is_https => Some([b"https://", visit.name?.as_bytes(), &target].concat()),
         Some(is_https) if is_https != origin.is_https => None,
         Some(_) | None => Some(target),
     }

@@ -221,6 +221,7 @@ fn urls_of_the_origin_become_those_of_the_zone() {
         let (method, mut response) = (method.parse().unwrap(), headers(&format!("location: {sent}")));
         let visit = Visit {
             zone: &zone,
+            name: zone.host(),
             origin: zone.origin(),
             host: None,
             method: &method,

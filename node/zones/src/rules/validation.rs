@@ -2,10 +2,13 @@
 
 use http::{HeaderMap, HeaderValue, header};
 
-use super::fields;
+use super::{compression, fields};
 
 /// Returns the conditions that ask the origin whether a stored response is current.
 pub(crate) fn conditions(stored: &HeaderMap) -> HeaderMap {
+    if compression::is_postponed(stored) {
+        return HeaderMap::new();
+    }
     let pairs = [(header::IF_NONE_MATCH, header::ETAG), (header::IF_MODIFIED_SINCE, header::LAST_MODIFIED)];
     pairs.into_iter().filter_map(|(condition, name)| Some((condition, stored.get(name)?.clone()))).collect()
 }
@@ -58,6 +61,8 @@ pub(crate) fn meets_preconditions(request: &HeaderMap, response: &HeaderMap) -> 
 /// a time of modification that lies before `Date` (RFC 9110 §8.8.2.2).
 pub(crate) fn strong_validator(response: &HeaderMap) -> Option<&HeaderValue> {
     match response.get(header::ETAG) {
+        // The origin has other bytes.
+        _ if compression::is_done(response) => None,
         Some(tag) => tag.as_bytes().starts_with(b"\"").then_some(tag),
         None => strong_date(response),
     }

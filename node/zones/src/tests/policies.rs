@@ -4,12 +4,12 @@ use super::cluster::cluster;
 use super::*;
 
 /// Gives the zone of a node a policy in JSON, in which `'` stands for `"`.
-fn set_policy(node: &Node, origin: &Origin, policy: &str) {
+pub(super) fn set_policy(node: &Node, origin: &Origin, policy: &str) {
     node.zones.set_policies(format!("{{'a.example': {policy}}}").replace('\'', "\"").parse().unwrap());
     node.zones.set_zones(&[format!("a.example={}", origin.url()).parse().unwrap()]);
 }
 
-async fn start(policy: &str) -> (Origin, Node) {
+pub(super) async fn start(policy: &str) -> (Origin, Node) {
     let origin = Origin::new().await;
     let node = Node::new(&origin);
     set_policy(&node, &origin, policy);

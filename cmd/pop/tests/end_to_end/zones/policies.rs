@@ -113,3 +113,63 @@ fn a_web_socket_reaches_the_origin_and_ends_with_the_node() {
     assert!(node.stop().unwrap().success());
     assert_eq!([client.read(&mut word).unwrap(), server.read(&mut word).unwrap()], [0, 0]);
 }
+
+#[test]
+fn a_signed_zone_answers_only_its_urls_and_keeps_no_body_under_its_cid() {
+    let (origin, node) = (start_origin("o"), Node::start(&GATEWAY).unwrap());
+    let add = ["zone", "add", "*.example", "--origin", &origin.url(), "--signed"];
+    assert!(node.call(&add).unwrap_err().to_string().contains("signing_key_file"));
+    fs::write(node.file("key"), "k".repeat(32)).unwrap();
+    node.call(&["config", "set", "signing_key_file", "key"]).unwrap();
+    node.call(&add).unwrap();
+    let sign = |expires: &str| {
+        let signed = node
+            .call(&["zone", "sign", "https://A.example:8443/\u{e4} x?a=1", "--expires", expires])
+            .unwrap();
+        signed["url"].as_str().unwrap().strip_prefix("https://a.example:8443").unwrap().to_owned()
+    };
+    for expires in ["1h", "2h"] {
+        let answer = request(&node, &format!("GET {}", sign(expires)), "host: a.example");
+        assert_eq!(answer.text(), "o /%C3%A4%20x?a=1 1");
+        assert!(answer.head.header("cache-control").unwrap().starts_with("private"));
+    }
+    for (line, host, status) in [
+        ("GET /%C3%A4%20x?a=1".to_owned(), "a.example", 403),
+        (format!("GET {}", sign("1h")), "b.example", 403),
+        (format!("DELETE {}", sign("1h")), "a.example", 405),
+    ] {
+        assert_eq!(request(&node, &line, &format!("host: {host}")).head.status, status, "{line}");
+    }
+    let stored = || {
+        Ok(node
+            .call(&["list"])?
+            .to_string()
+            .split('"')
+            .find(|word| word.starts_with("baf"))
+            .map(str::to_owned))
+    };
+    let root = pop_testkit::wait_for("the stored body", TIMEOUT, stored).unwrap();
+    assert!(!request(&node, &format!("GET /ipfs/{root}"), "host: 127.0.0.1").text().contains("a=1"));
+    assert!(node.call(&["put", "key"]).unwrap_err().to_string().contains("secret"));
+}
+
+#[test]
+fn a_bucket_gets_only_signed_reads_of_objects() {
+    let echo = |request: &pop_testkit::Request| Reply {
+        headers: "etag: \"1\"\r\n".to_owned(),
+        ..Reply::ok(request.head.text.clone().into())
+    };
+    let (bucket, folder) = (HttpServer::start(echo).unwrap(), tempfile::tempdir().unwrap());
+    let mut node = Node::create(env!("CARGO_BIN_EXE_pop"), folder.path(), &GATEWAY).unwrap();
+    let keys = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "key"), ("AWS_REGION", "here")];
+    node.start_daemon_with(|command| Ok(command.envs(keys).spawn()?)).unwrap();
+    node.call(&["zone", "add", "a.example", "--origin", &format!("{}/b", bucket.url()), "--s3"]).unwrap();
+    let head =
+        request(&node, "GET /d/?acl", "host: a.example\r\nx-amz-acl: a\r\ncookie: a=1").text().to_lowercase();
+    assert!(
+        head.starts_with("get /b/d/index.html ") && !head.contains("acl") && !head.contains("cookie"),
+        "{head}"
+    );
+    assert!(head.contains("credential=id/") && head.contains("/here/s3/aws4_request"), "{head}");
+    assert_eq!(request(&node, "DELETE /a", "host: a.example").head.status, 405);
+}

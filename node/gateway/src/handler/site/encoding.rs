@@ -3,36 +3,9 @@
 use http::{HeaderMap, header};
 
 use super::files::{self, SiteFile, SiteFiles};
+use crate::compression::Encoding;
 use crate::content::media_type;
 use crate::headers;
-
-/// The content coding of a response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Encoding {
-    Identity,
-    Brotli,
-    Gzip,
-}
-
-impl Encoding {
-    /// Returns the value of `Content-Encoding`.
-    pub(super) const fn name(self) -> Option<&'static str> {
-        match self {
-            Self::Identity => None,
-            Self::Brotli => Some("br"),
-            Self::Gzip => Some("gzip"),
-        }
-    }
-
-    /// Returns what is appended to the name of a file for its copy.
-    const fn ending(self) -> &'static str {
-        match self {
-            Self::Identity => "",
-            Self::Brotli => ".br",
-            Self::Gzip => ".gz",
-        }
-    }
-}
 
 /// Returns whether a file may have compressed copies. Audio and video have none, so their responses need no `Vary`.
 pub(super) fn may_be_compressed(name: &str) -> bool {

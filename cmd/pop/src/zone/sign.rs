@@ -1,0 +1,53 @@
+//! `zone sign`: makes a URL that a site or a zone with signed URLs answers for a time.
+
+use std::path::PathBuf;
+
+use pop_rpc::{Error, ErrorCode};
+use pop_serving::internal::SigningKeys;
+use pop_units::HumanDuration;
+use serde_json::json;
+use url::{Position, Url};
+
+use super::running_setting;
+use crate::client::connect;
+use crate::context::Context;
+use crate::output::unix_seconds;
+use crate::paths::command_for;
+
+/// Runs `pop zone sign`.
+pub(super) async fn run(text: &str, lifetime: HumanDuration, context: &Context) -> Result<(), Error> {
+    // The parser escapes a URL as browsers do, and the signature covers what they send.
+    let full = if text.contains("://") { text.to_owned() } else { format!("https://{text}") };
+    let is_web = |url: &Url| matches!(url.scheme(), "http" | "https") && !text.starts_with('/');
+    let url = Url::parse(&full).ok().filter(is_web).ok_or_else(|| {
+        Error::new(
+            ErrorCode::Usage,
+            format!("invalid URL {text:?}: write it like https://files.example/report.pdf"),
+        )
+    })?;
+    if lifetime.as_duration().as_secs() == 0 {
+        return Err(Error::new(ErrorCode::Usage, "--expires must be at least 1s"));
+    }
+    let keys =
+        SigningKeys::read(&key_file(context).await?).map_err(|why| Error::new(ErrorCode::BadInput, why))?;
+    let expires = unix_seconds().saturating_add(lifetime.as_duration().as_secs());
+    let host = url.host_str().unwrap_or_default().trim_end_matches('.');
+    let target = keys.sign(host, &url[Position::BeforePath..Position::AfterQuery], expires);
+    let signed = format!("{}{target}{}", &url[..Position::BeforePath], &url[Position::AfterQuery..]);
+    context.output.show(&json!({ "url": signed, "expires_s": expires }), |_| signed.clone());
+    Ok(())
+}
+
+/// Returns the file with the keys of the daemon, or that of the settings if none runs.
+pub(crate) async fn key_file(context: &Context) -> Result<PathBuf, Error> {
+    let path = match connect(&context.repo).await {
+        Err(error) if error.code == ErrorCode::NoDaemon => context.load_config()?.signing_key_file,
+        client => running_setting(&client?, "signing_key_file").await?.1.as_str().map(PathBuf::from),
+    };
+    path.filter(|path| !path.as_os_str().is_empty()).ok_or_else(|| {
+        let command = command_for(&context.repo);
+        Error::new(ErrorCode::Refused, "this node has no key for signed URLs").with_hint(format!(
+            "run `(umask 077; openssl rand -hex 32 > signing.key)` and `{command} config set signing_key_file signing.key`"
+        ))
+    })
+}

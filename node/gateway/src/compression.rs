@@ -1,0 +1,55 @@
+//! The content codings that sites and zones make.
+
+use std::io::Read;
+
+/// The content coding of a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encoding {
+    /// None.
+    Identity,
+    /// RFC 7932.
+    Brotli,
+    /// RFC 1952.
+    Gzip,
+}
+
+impl Encoding {
+    /// Returns the value of `Content-Encoding`.
+    pub const fn name(self) -> Option<&'static str> {
+        match self {
+            Self::Identity => None,
+            Self::Brotli => Some("br"),
+            Self::Gzip => Some("gzip"),
+        }
+    }
+
+    /// Returns what is appended to the name of a file for its copy.
+    pub const fn ending(self) -> &'static str {
+        match self {
+            Self::Identity => "",
+            Self::Brotli => ".br",
+            Self::Gzip => ".gz",
+        }
+    }
+
+    /// Compresses a body. With `is_best`, brotli saves a tenth more and takes fifty times as long. Blocks the thread.
+    pub fn compress(self, mut plain: &[u8], is_best: bool) -> Vec<u8> {
+        let mut packed = Vec::new();
+        // A window that is no larger than the body saves time here, and memory in the browser.
+        let window = plain.len().max(1).ilog2().saturating_add(1).clamp(17, 22);
+        let read = match self {
+            Self::Identity => plain.read_to_end(&mut packed),
+            Self::Brotli => {
+                let quality = if is_best { 11 } else { 5 };
+                brotli::CompressorReader::new(plain, 64 << 10, quality, window).read_to_end(&mut packed)
+            }
+            Self::Gzip => {
+                let level =
+                    if is_best { flate2::Compression::best() } else { flate2::Compression::default() };
+                flate2::read::GzEncoder::new(plain, level).read_to_end(&mut packed)
+            }
+        };
+        read.expect("memory can be read and written");
+        packed
+    }
+}

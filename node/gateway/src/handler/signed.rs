@@ -1,0 +1,53 @@
+//! Sites and zones that answer only signed URLs.
+
+use axum::body::Body;
+use http::request::Parts;
+use http::{HeaderValue, Method, Response, StatusCode, header};
+
+use crate::error::{ErrorCaching, HttpError};
+use crate::extensions::SentFile;
+use crate::headers;
+use crate::hosts::ReusableResponse;
+use crate::state::GatewayState;
+
+/// Checks the signature of a request, and removes it from the URL.
+///
+/// # Errors
+/// The request gets no access, or the node has no keys.
+pub(super) async fn admit(state: &GatewayState, host: &str, head: &mut Parts) -> Result<(), HttpError> {
+    // A signature does not cover the method.
+    if !matches!(head.method, Method::GET | Method::HEAD | Method::OPTIONS) {
+        return Err(super::method_not_allowed_error(false));
+    }
+    let unavailable = || {
+        HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "this server cannot check signatures")
+            .with_hint("`pop doctor` tells its owner why")
+    };
+    let path = state.content.hosts().and_then(|hosts| hosts.signing_key_file()).ok_or_else(unavailable)?;
+    let keys = state.signing_keys.get(&path).await.map_err(|_| unavailable())?;
+    let target = head.uri.path_and_query().map_or("/", |target| target.as_str());
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let plain = keys.verify(host, target, now).map_err(|error| {
+        HttpError::new(StatusCode::FORBIDDEN, error.to_string()).with_caching(ErrorCaching::Never)
+    })?;
+    head.uri = plain.parse().map_err(|_| HttpError::bad_request("invalid URL"))?;
+    Ok(())
+}
+
+/// Keeps a response from the caches that would not check when its URL expires: the gateway's own, and shared ones.
+pub(super) fn keep_private(response: &mut Response<Body>) {
+    response.extensions_mut().remove::<SentFile>();
+    response.extensions_mut().remove::<ReusableResponse>();
+    let sent = headers::joined(response.headers(), "cache-control").to_ascii_lowercase();
+    let is_kept = |directive: &&str| {
+        !directive.is_empty()
+            && !["public", "private", "s-maxage"].iter().any(|name| directive.starts_with(name))
+    };
+    let directives: Vec<_> =
+        ["private"].into_iter().chain(sent.split(',').map(str::trim).filter(is_kept)).collect();
+    let value = HeaderValue::try_from(directives.join(", ")).unwrap_or(HeaderValue::from_static("no-store"));
+    response.headers_mut().insert(header::CACHE_CONTROL, value);
+    for name in ["cdn-cache-control", "surrogate-control"] {
+        response.headers_mut().remove(name);
+    }
+}

@@ -1,0 +1,59 @@
+//! The files of a site with signed URLs: encrypted, in one directory, under names that do not reveal their paths.
+
+use std::io::{self, Read};
+
+use pop_api_error::Result;
+use pop_dag::unixfs::{ChunkingOptions, Entry, ImportedRoot, Profile, add_file, read_range, write_directory};
+use pop_dag::{BlockSink, BlockSource, Buf, Cid};
+use pop_serving::internal::BodyKey;
+use pop_task::Cancel;
+use pop_units::ByteCount;
+
+use crate::file_tree::FileTree;
+
+/// A reader of a stored file that returns its bytes encrypted.
+struct SealingReader<'a> {
+    blocks: &'a dyn BlockSource,
+    cancel: &'a Cancel,
+    file: Cid,
+    key: BodyKey,
+    /// The offset of the byte after `piece`.
+    offset: u64,
+    piece: Buf,
+}
+
+impl Read for SealingReader<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        if self.cancel.is_cancelled() {
+            return Err(io::Error::other(pop_api_error::Cancelled));
+        }
+        if self.piece.is_empty() {
+            let (range, mut plain) = (self.offset..self.offset + ByteCount::MIB.get(), Vec::new());
+            let size = read_range(&self.file, range, self.blocks, &mut plain, &mut |_| {}).map_err(io::Error::other)?;
+            self.piece = self.key.apply(self.offset, &plain);
+            self.offset += size.get();
+        }
+        let length = self.piece.len().min(into.len());
+        into[..length].copy_from_slice(&self.piece.split_to(length));
+        Ok(length)
+    }
+}
+
+/// Writes the encrypted form of the files below `root`, and returns its root. Blocks the thread.
+pub(crate) fn seal(
+    blocks: &dyn BlockSource,
+    root: ImportedRoot,
+    key: BodyKey,
+    sink: &mut dyn BlockSink,
+    cancel: &Cancel,
+) -> Result<ImportedRoot> {
+    let mut entries = Vec::new();
+    for (path, file) in FileTree::read(blocks, root.cid)?.regular_files() {
+        let (name, key) = key.for_file(path);
+        let mut reader = SealingReader { blocks, cancel, file, key, offset: 0, piece: Buf::new() };
+        let sealed = add_file(&mut reader, &ChunkingOptions::default(), sink, &mut |_| {})?;
+        entries.push(Entry { name, cid: sealed.cid, tsize: sealed.tsize });
+    }
+    let (block, tsize) = write_directory(entries, &Profile::default(), sink)?;
+    Ok(ImportedRoot { cid: *block.cid(), size: root.size, tsize })
+}

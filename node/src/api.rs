@@ -111,7 +111,7 @@ impl Api for NodeState {
         share(ShareParams) -> ShareResult = share::share;
         share_private(SharePrivateParams) -> ShareResult = share::share_private;
         share_public(ShareParams) -> ShareResult = share::share_public;
-        site_deploy(SiteDeployParams, Reporter) -> SiteChange = sites::deploy;
+        site_deploy_with(Extended<SiteDeployParams, pop_rpc::SiteDeployOptions>, Reporter) -> SiteChange = sites::deploy;
         site_rollback(SiteRollbackParams, Reporter) -> SiteChange = sites::rollback;
         zone_purge(ZonePurgeParams) -> ZonePurge = crate::zones::purge;
     }
@@ -235,14 +235,9 @@ impl Api for NodeState {
     /// Returns an encrypted backup of the keys, payments and settings.
     async fn backup(&self, params: BackupParams) -> Result<BackupResult> {
         let node = self.clone();
+        let config = self.settings.borrow().clone();
         let create = move |_: &Store| {
-            pop_backup::create_backup(
-                &node.repo,
-                &node.config,
-                &node.store,
-                &node.private,
-                &params.passphrase,
-            )
+            pop_backup::create_backup(&node.repo, &config, &node.store, &node.private, &params.passphrase)
         };
         Ok(content::run_on_store(self, create).await?)
     }
@@ -402,6 +397,11 @@ impl Api for NodeState {
     /// Retrieves, verifies and stores content, and optionally writes it to a file.
     async fn get(&self, params: GetParams, progress: Reporter) -> Result<GetResult> {
         self.get_with(params.into(), progress).await
+    }
+
+    /// Makes a directory the current version of a site.
+    async fn site_deploy(&self, params: SiteDeployParams, progress: Reporter) -> Result<SiteChange> {
+        self.site_deploy_with(params.into(), progress).await
     }
 
     /// Lists the running transfers with other nodes.

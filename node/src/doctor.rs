@@ -191,6 +191,7 @@ pub(crate) async fn check_running(node: &NodeState) -> Diagnosis {
     });
     let mut diagnosis = diagnose(&facts);
     diagnosis.findings.extend(crate::settings_check::check_hosts(node));
+    diagnosis.findings.extend(crate::settings_check::check_secrets(node).await);
     diagnosis.findings.extend(rules::check_ledger(&config));
     diagnosis.findings.extend(records::check(node));
     node.backed.iter().for_each(|backed| backed.correct_finding(&mut diagnosis.findings));

@@ -10,11 +10,9 @@ use crate::node::NodeState;
 /// Checks the settings that a restart would use, and the sites and zones. Cancel safe.
 pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
     let (config, repo) = (node.settings.borrow().clone(), node.repo.clone());
-    let signed = config.zone_policy.iter().find(|(_, policy)| policy.signed).map(|(zone, _)| zone.to_owned());
     let check = move || {
-        let secrets = check_secret_files(&config, signed.as_deref());
         let next = config.reload(&repo, |_, _| false).map(|change| change.next);
-        [next.unwrap_or(config).settings_without_effect(&repo), secrets].concat()
+        next.unwrap_or(config).settings_without_effect(&repo)
     };
     // Fails only if the node is stopping.
     let mut findings = node.pool.run(check).await.unwrap_or_default();
@@ -22,15 +20,23 @@ pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
     findings
 }
 
-/// Checks the files with the keys for signed URLs and with headers for origins. `signed` is a site or a zone that needs the
-/// keys. Blocks the thread.
+/// Checks the files with the keys for signed URLs and with headers for origins. Cancel safe.
+pub(crate) async fn check_secrets(node: &NodeState) -> Vec<Finding> {
+    let config = node.settings.borrow().clone();
+    let signed = config.zone_policy.iter().find(|(_, policy)| policy.signed).map(|(zone, _)| zone.to_owned());
+    let signed = signed.or_else(|| node.sites.find_signed());
+    // Fails only if the node is stopping.
+    node.pool.run(move || check_secret_files(&config, signed.as_deref())).await.unwrap_or_default()
+}
+
+/// `signed` is a site or a zone that needs the keys. Blocks the thread.
 fn check_secret_files(config: &Config, signed: Option<&str>) -> Vec<Finding> {
     let keys = signed.and_then(|name| {
         let why = match &config.signing_key_file {
             Some(path) => SigningKeys::read(path).err()?,
             None => "signing_key_file is not set".to_owned(),
         };
-        let next = "write a key from `openssl rand -hex 32` to a file, and run `pop config set signing_key_file FILE`";
+        let next = "write a key from `openssl rand -hex 32` to a file, and run `pop config set signing_key_file FILE` and `pop reload`";
         Some((format!("{name} cannot check signed URLs: {why}"), next))
     });
     let headers = config.zone_policy.iter().filter_map(|(zone, policy)| {

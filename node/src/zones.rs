@@ -113,6 +113,12 @@ fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
     zones.iter().filter_map(|zone| {
         let (name, state) = (&zone.label, if zone.origin_silent { "is silent" } else { "has failed" });
         let (message, next_step) = match &zone.origin_error {
+            // The check of the secret files names this.
+            Some(error) if error.starts_with("cannot use ") => return None,
+            Some(error) if error.contains("the bucket answers") || error.contains("no credentials for S3") => (
+                format!("the zone {name} cannot read its bucket: {error}"),
+                "check the AWS credentials and the region of the node, its clock, and the name of the bucket".to_owned(),
+            ),
             Some(error) => (
                 format!("the origin of the zone {name} {state}: {error}"),
                 format!("check that {} runs, and that this machine reaches it", if zone.fallback_origins.is_empty() { &zone.origin } else { "this origin" }),

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use pop_rpc::{Error, NoParams, SiteChange, SiteDeployParams, SiteEntry, SiteParams, SiteRollbackParams};
-use pop_rpc::{Extended, SiteAdoptParams, SiteDetails, SiteVersionParams};
+use pop_rpc::{Extended, SiteAdoptParams, SiteDeployOptions, SiteDetails, SiteVersionParams};
 
 use crate::certificate::{note_after_deploy, table_with_certificates};
 use crate::client::{connect, finish};
@@ -30,6 +30,12 @@ pub(crate) enum SiteCommand {
         /// Stop serving the scripts and styles of the previous version at once, not after a day
         #[arg(long)]
         no_fallback: bool,
+        /// Answer only the URLs that `pop zone sign` makes, also after later deploys
+        #[arg(long)]
+        signed: bool,
+        /// Make a site with signed URLs public
+        #[arg(long, conflicts_with = "signed")]
+        no_signed: bool,
     },
     /// List the sites with their current versions
     List,
@@ -67,14 +73,21 @@ pub(crate) enum SiteCommand {
 pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), Error> {
     let (client, output) = (connect(&context.repo).await?, context.output);
     match command {
-        SiteCommand::Deploy { site, directory, no_fallback } => {
+        SiteCommand::Deploy { site, directory, no_fallback, signed, no_signed } => {
+            let mut options = SiteDeployOptions::default();
+            options.signed = (signed || no_signed).then_some(signed);
+            if signed {
+                // This also fails for a daemon that would ignore the option.
+                crate::zone::sign::key_file(context).await?;
+            }
             let mut path =
                 directory.canonicalize().map_err(|error| errors::file_error(&directory, &error))?;
             let shared_dir = SharedDir::create_if_needed(&client, &context.repo)?;
             if let Some(shared_dir) = &shared_dir {
                 path = shared_dir.copy_in(vec![path]).await?.remove(0);
             }
-            let deploy = client.site_deploy(SiteDeployParams { site, path, no_fallback }).await?;
+            let deploy =
+                client.site_deploy_with(SiteDeployParams { site, path, no_fallback }, options).await?;
             let change = finish(deploy, output).await?;
             show_change(&change, output);
             note_after_deploy(&client, &change.current.site, output).await;

@@ -236,6 +236,12 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
         .output
         .show(&shown, |_| format!("{host}{} is a cache for {}/{state}", zone.path(), zone.origin()));
     option_warnings(&zone, &policy, &old_policy).for_each(|warning| print_warning(warning, context.output));
+    if old_policy.summary().split(", ").any(|option| !policy.summary().contains(option)) {
+        print_warning(
+            &format!("`zone add` sets all options at once; the zone had: {}", old_policy.summary()),
+            context.output,
+        );
+    }
     let start = if daemon.is_some() { "restart" } else { "start" };
     if !has_gateway {
         let warning = format!(
@@ -265,10 +271,15 @@ async fn remove(name: &str, context: &Context) -> Result<(), Error> {
                 .and_then(|()| std::fs::write(folder.join(removed.name()), []));
             noted.map_err(|error| file_error(&folder, &error))?;
         }
-        Ok(removed)
+        let others: Vec<_> =
+            config.zones.iter().filter(|zone| zone.name() == removed.name()).map(Zone::label).collect();
+        Ok((removed, others))
     };
-    let removed = change_zones(daemon.as_ref(), context, take).await?;
+    let (removed, others) = change_zones(daemon.as_ref(), context, take).await?;
     context.output.show(&json!({ "zone": removed.name() }), |_| format!("removed {}", removed.label()));
+    if !others.is_empty() {
+        print_warning(&format!("the other zones of this host stay: {}", others.join(", ")), context.output);
+    }
     Ok(())
 }
 

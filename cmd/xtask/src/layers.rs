@@ -166,6 +166,8 @@ const CRATES: &[Crate] = &[
             "pop-chain",
             "pop-sim",
             "pop-net",
+            "pop-config",
+            "pop-serving",
             "pop-node",
             "pop-update",
             "pop-ilp",

@@ -133,8 +133,7 @@ pub trait Content: Send + Sync + 'static {
         None
     }
 
-    /// Returns the further services for sites and zones. That is only for the crates of this workspace.
-    #[doc(hidden)]
+    /// Returns the further services for sites and zones.
     fn hosts(&self) -> Option<&dyn HostService> {
         None
     }

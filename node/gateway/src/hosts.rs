@@ -23,6 +23,7 @@ use rustls::pki_types::DnsName;
 use tokio::sync::watch;
 
 pub use self::header_rules::{HeaderRules, HeaderRulesError};
+pub use self::service::{HostService, ServedSite};
 use crate::upload_sink::UploadError;
 
 /// The names of all sites and zones, in lower case. The gateway orders a certificate for each.
@@ -231,6 +232,12 @@ pub enum HostError {
     /// The files could not be stored.
     #[error(transparent)]
     Upload(#[from] UploadError),
+}
+
+/// Like [`parse_name`], but also accepts the name of a zone such as `*.example`.
+pub(crate) fn parse_zone_name(text: &str) -> Result<String, HostError> {
+    text.strip_prefix("*.")
+        .map_or_else(|| parse_name(text), |domain| Ok(format!("*.{}", parse_name(domain)?)))
 }
 
 /// Returns the name of a site or a zone in lower case and without a trailing dot.

@@ -16,8 +16,8 @@ use crate::description::{MethodDescription, describe};
 #[cfg(feature = "server")]
 use crate::extended::{extend_all, released};
 use crate::{
-    AccountDetails, Client, CopyOptions, Diagnosis, Extended, OutputOptions, RouteOptions, Watch,
-    WebhookDetails, params::*, result::*,
+    AccountDetails, Client, CopyOptions, Diagnosis, Extended, OutputOptions, RouteOptions, SiteDeployOptions,
+    Watch, WebhookDetails, params::*, result::*,
 };
 
 macro_rules! contract {
@@ -370,6 +370,7 @@ contract! {
         /// Takes over sites that nodes with other peer IDs have left in the backing store.
         site_adopt = "pop_siteAdopt", SiteAdoptParams => Vec<SiteChange>;
         /// Makes a directory the current version of a site.
+        #[doc(hidden)]
         site_deploy = "pop_siteDeploy", SiteDeployParams => SiteChange;
         /// Makes an earlier version of a site the current one.
         site_rollback = "pop_siteRollback", SiteRollbackParams => SiteChange;
@@ -385,6 +386,8 @@ contract! {
         export_with = export "pop_export", ExportParams, OutputOptions => ExportResult;
         /// Retrieves and verifies content, and stores it.
         get_with = get "pop_get", GetParams, OutputOptions => GetResult;
+        /// Makes a directory the current version of a site.
+        site_deploy_with = site_deploy "pop_siteDeploy", SiteDeployParams, SiteDeployOptions => SiteChange;
     }
     grown {
         /// Lists the accounts with other nodes, with their debts and static routes.

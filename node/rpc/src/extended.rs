@@ -92,6 +92,15 @@ pub struct OutputOptions {
     pub umask: Option<u32>,
 }
 
+/// Further options of a deploy.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SiteDeployOptions {
+    /// Whether the version answers only signed URLs. By default, as the current version does.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signed: Option<bool>,
+}
+
 /// Options for the nodes that get copies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "GivenCopyOptions")]

@@ -62,7 +62,9 @@ pub use client::{Call, Client, Watch};
 pub use contract::Api;
 pub use diagnosis::{CheckStatus, Diagnosis, Finding};
 pub use error::{Error, ErrorCode};
-pub use extended::{AccountDetails, CopyOptions, Extended, OutputOptions, RouteOptions, WebhookDetails};
+pub use extended::{
+    AccountDetails, CopyOptions, Extended, OutputOptions, RouteOptions, SiteDeployOptions, WebhookDetails,
+};
 pub use openrpc::openrpc;
 pub use params::*;
 pub use progress::{Event, Progress, Reporter};

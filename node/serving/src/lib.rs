@@ -27,6 +27,6 @@ pub mod internal {
     pub use crate::path_pattern::{PathPattern, Placeholders};
     pub use crate::redirects::RedirectRule;
     pub use crate::retrieval::as_text;
-    pub use crate::signed_url::{SignatureError, SigningKeys};
+    pub use crate::signed_url::{SignatureError, SigningKeys, without_signature};
     pub use crate::url_path::{DecodedPath, PathError, decode_path, encode_path, encode_segment};
 }

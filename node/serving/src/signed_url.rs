@@ -7,6 +7,8 @@ use sha2::Sha256;
 
 /// The length of the shortest key. A signed URL lets its receiver try keys offline.
 const MIN_KEY: usize = 32;
+/// The year 5138. A later time is in milliseconds by mistake, and would never expire.
+const MAX_TIME: u64 = 100_000_000_000;
 const EXPIRES: &str = "expires=";
 const SIGNATURE: &str = "&signature=";
 
@@ -24,6 +26,9 @@ pub enum SignatureError {
     /// The signature is that of another URL or key.
     #[error("the signature of this URL is wrong")]
     Wrong,
+    /// The signed time is invalid.
+    #[error("expires is not a time in seconds since 1970")]
+    Time,
     /// The time of the URL has passed.
     #[error("this URL has expired")]
     Expired,
@@ -71,14 +76,13 @@ impl SigningKeys {
     /// # Errors
     /// The URL has no valid signature at the time `now`, in seconds since 1970.
     pub fn verify<'a>(&self, host: &str, target: &'a str, now: u64) -> Result<&'a str, SignatureError> {
-        let (signed, rest) = target.rsplit_once(SIGNATURE).ok_or(SignatureError::Missing)?;
-        let (plain, expires) = signed.rsplit_once(EXPIRES).ok_or(SignatureError::Missing)?;
-        let plain = plain.strip_suffix(['?', '&']).ok_or(SignatureError::Missing)?;
-        let signature = hex::decode(rest.split('&').next().unwrap_or(rest)).unwrap_or_default();
+        let SignedTarget { plain, signed, expires, signature } =
+            split(target).ok_or(SignatureError::Missing)?;
+        let signature = hex::decode(signature).unwrap_or_default();
         if !self.macs(host, signed).any(|mac| mac.verify_slice(&signature).is_ok()) {
             return Err(SignatureError::Wrong);
         }
-        let expires: u64 = expires.parse().map_err(|_| SignatureError::Wrong)?;
+        let expires = expires.parse().ok().filter(|time| *time < MAX_TIME).ok_or(SignatureError::Time)?;
         if now < expires { Ok(plain) } else { Err(SignatureError::Expired) }
     }
 
@@ -87,9 +91,34 @@ impl SigningKeys {
     }
 }
 
+/// The parts of a signed path with its query.
+struct SignedTarget<'a> {
+    plain: &'a str,
+    /// `plain` with the time.
+    signed: &'a str,
+    expires: &'a str,
+    signature: &'a str,
+}
+
+fn split(target: &str) -> Option<SignedTarget<'_>> {
+    let (signed, rest) = target.rsplit_once(SIGNATURE)?;
+    let (plain, expires) = signed.rsplit_once(EXPIRES)?;
+    Some(SignedTarget {
+        plain: plain.strip_suffix(['?', '&'])?,
+        signed,
+        expires,
+        signature: rest.split('&').next()?,
+    })
+}
+
+/// Returns a path with its query as it was before it was signed, without checking the signature.
+pub fn without_signature(target: &str) -> &str {
+    split(target).map_or(target, |parts| parts.plain)
+}
+
 #[cfg(test)]
 mod tests {
-    use super::SignatureError::{Expired, Missing, Wrong};
+    use super::SignatureError::{Expired, Missing, Time, Wrong};
     use super::*;
 
     const KEY: &str = "0123456789abcdef0123456789abcdef";
@@ -115,6 +144,7 @@ mod tests {
             ("a.example", url.replace("=100", "=101"), 99, Err(Wrong)),
             ("a.example", url[..url.len() - 2].to_owned(), 99, Err(Wrong)),
             ("a.example", "/x?expires=100&signature=".to_owned(), 99, Err(Wrong)),
+            ("a.example", keys.sign("a.example", "/x", 1_800_000_000_000), 99, Err(Time)),
             ("a.example", "/x".to_owned(), 99, Err(Missing)),
         ] {
             assert_eq!(keys.verify(host, &target, now), expected, "{host}{target}");

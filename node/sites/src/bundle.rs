@@ -103,6 +103,7 @@ pub(crate) fn pack(
             root: files.cid.into(),
             variants: (*variants.cid()).into(),
             size: files.size,
+            key: None,
         };
         Ok((Ref { keys: ref_entries(&cid, staging), ..Ref::new(cid) }, (bundle, store.protect(&cid))))
     })

@@ -11,7 +11,8 @@ use pop_content::secrets::SecretPaths;
 use pop_content::site::{SiteFiles, commit_new, stage_directory};
 use pop_dag::Buf;
 use pop_records::{BACKING_STORE, Confirmations};
-use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteRemoval};
+use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions, SiteRemoval};
+use pop_serving::internal::BodyKey;
 use pop_store::{EvictionGuard, Ref, Staging, Store};
 use pop_task::{Cancel, NameLock, PoolClosed, unix_seconds};
 use serde::{Deserialize, Serialize};
@@ -22,6 +23,7 @@ use crate::bundle;
 use crate::history::{Bundle, MAX_VERSIONS, Version, folder, removals, unknown_site};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
 use crate::room::{Room, RoomSink};
+use crate::sealing::seal;
 use crate::sites::{AnnouncedBundle, Sites, parse_name, record_error};
 
 /// The name of the calls between members.
@@ -69,9 +71,28 @@ impl Sites {
         no_fallback: bool,
         progress: Reporter,
     ) -> Result<SiteChange> {
+        self.deploy_with(site, source, no_fallback, SiteDeployOptions::default(), progress).await
+    }
+
+    /// Like [`Self::deploy`], with further options. If the future is dropped, the site has the old or the new version.
+    ///
+    /// # Errors
+    /// As [`Self::deploy`].
+    pub async fn deploy_with(
+        &self,
+        site: &str,
+        source: DeploySource,
+        no_fallback: bool,
+        options: SiteDeployOptions,
+        progress: Reporter,
+    ) -> Result<SiteChange> {
         let (site, cancel) = (parse_name(site)?, Cancel::default());
+        self.0.parts.records.caught_up().await;
+        let was_signed = self.is_signed(&site);
+        let key = options.signed.unwrap_or(was_signed).then(BodyKey::random);
         let _cancel = cancel.cancel_on_drop();
-        let (mut files, _files_guard) = self.import(&site, source, cancel.clone(), progress.clone()).await?;
+        let (mut files, _files_guard) =
+            self.import(&site, source, key, cancel.clone(), progress.clone()).await?;
         let lock = self.lock(&site).await;
         let (kept, reporter) = (self.load(&site).kept(), progress.clone());
         let (mut room, root) = (Room::new(self, &site), files.root);
@@ -87,7 +108,13 @@ impl Sites {
             Ok((packed?, evicted, lock))
         };
         let ((bundle, _bundle_guard), evicted, lock) = self.with_store(pack).await?;
+        let bundle = Bundle { key, ..bundle };
         files.warnings.extend(evicted);
+        if key.is_some() && self.load(&site).kept().iter().any(|earlier| earlier.key.is_none()) {
+            files.warnings.push(format!(
+                "earlier versions stay public by their CIDs until `pop site rm {site} VERSION`"
+            ));
+        }
         self.pin(&site, bundle).await?;
         self.switch(
             lock,
@@ -125,6 +152,9 @@ impl Sites {
             warnings.push(format!(
                 "nothing has changed, because {site} already serves the files of version {number}"
             ));
+        }
+        if bundle.key.is_none() && self.is_signed(&site) {
+            warnings.push(format!("version {number} needs no signed URLs, so {site} is public again"));
         }
         let leak = self.leak(&site, bundle.root.0).await;
         warnings.extend(leak.map(|leak| format!("version {number} is public, but {leak}")));
@@ -177,6 +207,7 @@ impl Sites {
         &self,
         site: &str,
         source: DeploySource,
+        key: Option<BodyKey>,
         cancel: Cancel,
         progress: Reporter,
     ) -> Result<(SiteFiles, EvictionGuard)> {
@@ -211,6 +242,11 @@ impl Sites {
                     }
                 }
                 files.warnings.extend(bundle::check(staging, &root)?);
+                if let Some(key) = key {
+                    files.root =
+                        seal(staging, files.root, key, &mut RoomSink { room: &mut room, staging }, &cancel)?;
+                }
+                let root = files.root.cid;
                 Ok((
                     Ref { keys: ref_entries(&root, staging), ..Ref::new(root) },
                     (files, store.protect(&root)),

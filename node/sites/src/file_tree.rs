@@ -38,6 +38,13 @@ impl<'a> FileTree<'a> {
         self.files.contains_key(path)
     }
 
+    /// Returns the paths and the CIDs of all files, without symlinks.
+    pub(crate) fn regular_files(&self) -> impl Iterator<Item = (&str, Cid)> {
+        let files =
+            self.files.iter().filter(|(_, (_, kind))| matches!(kind, EntryKind::File | EntryKind::Raw));
+        files.map(|(path, (cid, _))| (path.as_str(), *cid))
+    }
+
     /// Returns the paths that start with `prefix`.
     pub(crate) fn below<'b>(&'b self, prefix: &'b str) -> impl Iterator<Item = &'b str> {
         let paths = self.files.range(prefix.to_owned()..).map(|(path, _)| path.as_str());

@@ -8,6 +8,7 @@ use pop_api_error::{ApiError, Result};
 use pop_gateway::hosts::{FallbackRoot, SiteVersion};
 use pop_records::{Record, Records, Stamp};
 use pop_rpc::{CidText, ErrorCode};
+use pop_serving::internal::BodyKey;
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +34,9 @@ pub(crate) struct Bundle {
     pub(crate) variants: CidText,
     /// The total size of the files.
     pub(crate) size: ByteCount,
+    /// The key with which the files are encrypted, if they need signed URLs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) key: Option<BodyKey>,
 }
 
 /// The value of a record. Later releases may only add fields.
@@ -204,7 +208,7 @@ mod tests {
 
     fn bundle(files: u8) -> Bundle {
         let cid = |part: u8| CidText(*Block::of(Codec::Raw, vec![files, part].into()).cid());
-        Bundle { cid: cid(0), root: cid(1), variants: cid(2), size: ByteCount::ZERO }
+        Bundle { cid: cid(0), root: cid(1), variants: cid(2), size: ByteCount::ZERO, key: None }
     }
 
     fn deployed(files: impl IntoIterator<Item = u8>) -> History {

@@ -19,6 +19,7 @@ mod host_files;
 mod pins;
 mod removal;
 mod room;
+mod sealing;
 mod sites;
 mod variants;
 

@@ -29,7 +29,8 @@ impl Read for SealingReader<'_> {
         }
         if self.piece.is_empty() {
             let (range, mut plain) = (self.offset..self.offset + ByteCount::MIB.get(), Vec::new());
-            let size = read_range(&self.file, range, self.blocks, &mut plain, &mut |_| {}).map_err(io::Error::other)?;
+            let size = read_range(&self.file, range, self.blocks, &mut plain, &mut |_| {})
+                .map_err(io::Error::other)?;
             self.piece = self.key.apply(self.offset, &plain);
             self.offset += size.get();
         }

@@ -10,7 +10,8 @@ use pop_backup::backing_store::BackedContent;
 use pop_content::private::PrivateContent;
 use pop_dag::Cid;
 use pop_gateway::RetrievalRequest;
-use pop_gateway::hosts::{self, FallbackRoot, HostNames, SiteVersion};
+use pop_gateway::hosts::{self, FallbackRoot, HostNames, ServedSite, SiteVersion};
+use pop_gateway::internal::served_site;
 use pop_records::{RecordError, Records, Stamp};
 use pop_retrieval::Retriever;
 use pop_rpc::{ErrorCode, SiteEntry};
@@ -69,7 +70,7 @@ pub(crate) struct SharedSites {
 #[derive(Default)]
 pub(crate) struct SiteState {
     /// The current version for the gateway, with the stamp of its record.
-    pub(crate) served: Option<(Stamp, Arc<SiteVersion>)>,
+    pub(crate) served: Option<(Stamp, ServedSite)>,
     pub(crate) announced: Option<AnnouncedBundle>,
     /// For each inspected root, a description of what a deploy would not publish of it.
     pub(crate) leaks: HashMap<Cid, Option<String>>,
@@ -126,6 +127,20 @@ impl Sites {
 
     /// Returns the current version of a site for the gateway. Does not block.
     pub fn served(&self, site: &str) -> Option<Arc<SiteVersion>> {
+        Some(self.served_with_key(site)?.into_version())
+    }
+
+    /// Returns the name of a site that needs signed URLs, if there is any.
+    pub fn find_signed(&self) -> Option<String> {
+        self.names().into_iter().find(|site| self.is_signed(site))
+    }
+
+    pub(crate) fn is_signed(&self, site: &str) -> bool {
+        self.served_with_key(site).is_some_and(|served| served.needs_signature())
+    }
+
+    /// Like [`Self::served`], with the key of the files.
+    pub fn served_with_key(&self, site: &str) -> Option<ServedSite> {
         // The record decides, so a member serves a version from the moment at which it confirms it.
         let stamp = self.0.parts.records.last(&folder(site))?.stamp;
         let cached = self.0.states.read().get(site).and_then(|state| state.served.clone());
@@ -141,7 +156,8 @@ impl Sites {
         served
             .fallbacks
             .extend(next.map(|next| FallbackRoot { root: next.bundle.root.0, until: next.until }));
-        Some(Arc::clone(&state.served.insert((history.stamp?, Arc::new(served))).1))
+        let served = served_site(served, history.current()?.bundle.key);
+        Some(state.served.insert((history.stamp?, served)).1.clone())
     }
 
     /// Returns the same request with the bundle as its root, by which the backing store knows the content. Returns `None`

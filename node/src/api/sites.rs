@@ -3,7 +3,10 @@
 use pop_api_error::{ApiError, Result};
 use pop_config::Zone;
 use pop_content::secrets::SecretPaths;
-use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployParams, SiteEntry, SiteRollbackParams};
+use pop_rpc::{
+    ErrorCode, Extended, Reporter, SiteChange, SiteDeployOptions, SiteDeployParams, SiteEntry,
+    SiteRollbackParams,
+};
 use pop_sites::DeploySource;
 
 use crate::node::NodeState;
@@ -15,11 +18,12 @@ impl NodeState {
         site: &str,
         source: DeploySource,
         no_fallback: bool,
+        options: SiteDeployOptions,
         progress: Reporter,
     ) -> Result<SiteChange> {
         let site = self.free_site_name(site)?;
         let is_local = matches!(source, DeploySource::Directory(..));
-        let mut change = self.sites.deploy(&site, source, no_fallback, progress).await?;
+        let mut change = self.sites.deploy_with(&site, source, no_fallback, options, progress).await?;
         change.warnings.extend(crate::certificates::after_deploy(self, &site, is_local).await);
         Ok(SiteChange { current: with_url(self, change.current), ..change })
     }
@@ -50,11 +54,11 @@ impl NodeState {
 /// Makes a directory the current version of a site.
 pub(super) async fn deploy(
     node: &NodeState,
-    params: SiteDeployParams,
+    Extended { params, options }: Extended<SiteDeployParams, SiteDeployOptions>,
     progress: Reporter,
 ) -> Result<SiteChange> {
     let source = DeploySource::Directory(node.resolve_path(&params.path)?, node.secret_paths());
-    node.deploy_site(&params.site, source, params.no_fallback, progress).await
+    node.deploy_site(&params.site, source, params.no_fallback, options, progress).await
 }
 
 /// Makes an earlier version of a site the current one.

@@ -204,7 +204,7 @@ impl Content for NodeContent {
     }
 
     /// Returns the services for signed URLs.
-    fn hosts(&self) -> Option<&dyn pop_gateway::internal::HostService> {
+    fn hosts(&self) -> Option<&dyn pop_gateway::hosts::HostService> {
         Some(&self.node)
     }
 

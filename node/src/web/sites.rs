@@ -4,11 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use pop_api_error::ApiError;
-use pop_gateway::hosts::{DeployBody, DeployOptions, HostError};
-use pop_gateway::internal::HostService;
+use pop_gateway::hosts::{DeployBody, DeployOptions, HostError, HostService, ServedSite};
 use pop_gateway::{Retrieval, RetrievalError, RetrievalRequest, UploadError};
 use pop_retrieval::shared::RetrievalManager;
-use pop_rpc::{ErrorCode, Reporter};
+use pop_rpc::{ErrorCode, Reporter, SiteDeployOptions};
 use pop_sites::{Archive, DeploySource};
 use pop_units::{AttoFil, PricePerByte};
 use pop_wire::cluster::RetrievalTerms;
@@ -19,6 +18,10 @@ use crate::node::NodeState;
 const TIMEOUT_S: u16 = 30;
 
 impl HostService for NodeState {
+    fn site(&self, host: &str) -> Option<ServedSite> {
+        self.sites.served_with_key(host)
+    }
+
     fn signing_key_file(&self) -> Option<PathBuf> {
         self.settings.borrow().signing_key_file.clone()
     }
@@ -59,7 +62,9 @@ pub(super) async fn deploy(
     body: DeployBody,
 ) -> Result<serde_json::Value, HostError> {
     let source = DeploySource::Archive(Archive { body, limit: node.config.upload_limit });
-    let deployed = node.deploy_site(site, source, options.no_fallback, Reporter::mute()).await;
+    let deployed = node
+        .deploy_site(site, source, options.no_fallback, SiteDeployOptions::default(), Reporter::mute())
+        .await;
     let change = deployed.map_err(|error| host_error(site, error))?;
     serde_json::to_value(change).map_err(|error| HostError::Failed { why: error.to_string() })
 }

@@ -1,7 +1,7 @@
 //! `zone rule`: what a zone does for some of its paths.
 
 use clap::{Args, Subcommand};
-use pop_node::config::{Config, ZonePolicies, ZonePolicy, ZoneRule};
+use pop_node::config::{Config, Zone, ZonePolicies, ZonePolicy, ZoneRule};
 use pop_rpc::{Error, ErrorCode};
 use pop_units::HumanDuration;
 use serde_json::json;
@@ -111,6 +111,15 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
                 Ok(())
             });
             let changed = changed.await?;
+            let zones = context.load_config()?.zones;
+            let own = find_zone(&zones, &changed.0)?;
+            let is_owner = |zone: &&Zone| zone.name() == own.name() && rule.path.starts_with(zone.path());
+            let owner = zones.iter().filter(is_owner).max_by_key(|zone| zone.path().len());
+            let other = owner.filter(|zone| zone.path().len() > own.path().len()).map(Zone::label);
+            warnings
+                .extend(other.map(|zone| {
+                    format!("this rule never applies, because the zone {zone} serves its paths")
+                }));
             warnings.iter().for_each(|warning| print_warning(warning, context.output));
             changed
         }

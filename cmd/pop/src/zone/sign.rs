@@ -47,7 +47,7 @@ pub(crate) async fn key_file(context: &Context) -> Result<PathBuf, Error> {
     path.filter(|path| !path.as_os_str().is_empty()).ok_or_else(|| {
         let command = command_for(&context.repo);
         Error::new(ErrorCode::Refused, "this node has no key for signed URLs").with_hint(format!(
-            "run `(umask 077; openssl rand -hex 32 > signing.key)` and `{command} config set signing_key_file signing.key`"
+            "run `(umask 077; openssl rand -hex 32 > ~/signing.key)`, `{command} config set signing_key_file ~/signing.key` and `{command} reload`"
         ))
     })
 }

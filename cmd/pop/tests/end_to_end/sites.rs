@@ -121,6 +121,41 @@ fn deploys_and_rollbacks_are_served_at_once() {
 }
 
 #[test]
+fn a_signed_site_is_readable_only_through_signed_urls() {
+    let (mut node, large) = (start_with_token(&[]), "secret words ".repeat(200_000));
+    fs::write(node.file("key"), "k".repeat(32)).unwrap();
+    node.call(&["config", "set", "signing_key_file", node.file("key").to_str().unwrap()]).unwrap();
+    node.call(&["reload"]).unwrap();
+    build(&node, 1, &[("d/secret.txt", &large), ("empty", ""), ("_headers", "/*\n  X-A: b\n")]);
+    node.call(&["site", "deploy", SITE, "dist", "--signed"]).unwrap();
+    let root = post(&node).json().unwrap()["root"].as_str().unwrap().to_owned();
+    node.stop().unwrap();
+    node.start_daemon().unwrap();
+    let fetch = |path: &str, headers: &str| {
+        let signed = node.call(&["zone", "sign", &format!("http://{SITE}{path}")]).unwrap();
+        let target = signed["url"].as_str().unwrap().split_once(SITE).unwrap().1.to_owned();
+        request(node.gateway().unwrap(), &format!("GET {target} HTTP/1.1{headers}"), b"")
+    };
+    for _ in 0..2 {
+        let whole = fetch("/d/secret.txt", "");
+        assert!(whole.text() == large && whole.head.header("x-a") == Some("b"));
+        assert_eq!(fetch("/d/secret.txt", "\r\nRange: bytes=1300007-1300011").text(), "words");
+        assert_eq!([fetch("/", "").text(), fetch("/empty", "").text()], ["1", ""]);
+        assert_eq!([get(&node, "/").head.status, fetch("/_headers", "").head.status], [403, 404]);
+    }
+    let by_cid = |target: String| pop_testkit::http::get(node.gateway().unwrap(), &target).unwrap();
+    let car = by_cid(format!("/ipfs/{root}?format=car")).expect_ok();
+    assert!(car.len() > large.len() && !String::from_utf8_lossy(&car).contains("secret"));
+    let plain = pop_dag::Block::of(pop_dag::Codec::Raw, script(1).into());
+    assert_eq!(by_cid(format!("/ipfs/{}", plain.cid())).head.status, 404);
+
+    node.call(&["site", "deploy", SITE, "dist", "--no-signed"]).unwrap();
+    assert_eq!(served(&node), 1);
+    node.call(&["site", "rollback", SITE]).unwrap();
+    assert_eq!((get(&node, "/").head.status, fetch("/", "").text()), (403, "1".to_owned()));
+}
+
+#[test]
 fn text_is_served_compressed() {
     let node = Node::start(&GATEWAY).unwrap();
     deploy(&node, 1);

@@ -38,11 +38,11 @@ impl Grant {
     fn parse(word: &str) -> Option<Result<Self, &'static str>> {
         let (action, name) = word.split_once('=')?;
         let grant = match action {
-            "deploy" => Self::Deploy,
-            "purge" => Self::Purge,
+            "deploy" => hosts::parse_name(name).map(Self::Deploy),
+            "purge" => hosts::parse_zone_name(name).map(Self::Purge),
             _ => return None,
         };
-        Some(hosts::parse_name(name).map(grant).map_err(|_| "deploy= and purge= need one host name each"))
+        Some(grant.map_err(|_| "deploy= and purge= need one host name each"))
     }
 }
 

@@ -7,6 +7,8 @@ use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
 
+use pop_serving::internal::BodyKey;
+
 use super::signed;
 use crate::error::HttpError;
 use crate::extensions::{NoTimeLimit, OriginSocket, RequestTransport, Upgrade, WebSocketRequest};
@@ -22,6 +24,8 @@ pub(super) struct HostRoute {
     /// The host, in lower case.
     host: RequestHost,
     hosted: Hosted,
+    /// The key of a site that needs signed URLs.
+    key: Option<BodyKey>,
     peer: IpAddr,
 }
 
@@ -40,7 +44,11 @@ impl HostRoute {
             && is_web_socket(head)
             && host.is_https
             && head.uri.path() == "/";
-        (!is_peer).then_some(Self { host, hosted, peer })
+        // The version and its key must come from the same moment.
+        let hosts = state.content.hosts().filter(|_| matches!(hosted, Hosted::Site(_)));
+        let site = hosts.and_then(|hosts| hosts.site(&host.name));
+        let (hosted, key) = site.map_or((hosted, None), |site| (Hosted::Site(site.version), site.key));
+        (!is_peer).then_some(Self { host, hosted, key, peer })
     }
 
     /// Returns the site or zone.
@@ -58,7 +66,7 @@ impl HostRoute {
         if let Err(error) = self.check(&state, &head) {
             return error.into_response_for(&head.headers);
         }
-        if !matches!(&self.hosted, Hosted::Zone(zone) if zone.needs_signature()) {
+        if self.key.is_none() && !matches!(&self.hosted, Hosted::Zone(zone) if zone.needs_signature()) {
             return self.dispatch(state, head, body).await;
         }
         if let Err(error) = signed::admit(&state, &self.host.name, &mut head).await {
@@ -70,9 +78,9 @@ impl HostRoute {
     }
 
     async fn dispatch(self, state: Arc<GatewayState>, head: Parts, body: Body) -> Response<Body> {
-        let Self { host, hosted, peer } = self;
+        let Self { host, hosted, key, peer } = self;
         match hosted {
-            Hosted::Site(version) => super::site::respond(&state, &version, host, head, peer).await,
+            Hosted::Site(version) => super::site::respond(&state, &version, key, host, head, peer).await,
             Hosted::Zone(zone) => {
                 let client = host::client_address(&state.settings, &head.headers, peer);
                 let context = ZoneContext {

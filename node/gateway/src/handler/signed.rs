@@ -4,6 +4,10 @@ use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 
+use futures::TryStreamExt;
+use http_body::Body as _;
+use pop_serving::internal::BodyKey;
+
 use crate::error::{ErrorCaching, HttpError};
 use crate::extensions::SentFile;
 use crate::headers;
@@ -34,6 +38,23 @@ pub(super) async fn admit(state: &GatewayState, host: &str, head: &mut Parts) ->
     Ok(())
 }
 
+/// Decrypts the body of a response with a file, or with one range of it.
+pub(super) fn decrypt(response: Response<Body>, key: BodyKey) -> Response<Body> {
+    if response.body().is_end_stream() {
+        return response;
+    }
+    let range = response.headers().get(header::CONTENT_RANGE).and_then(|range| range.to_str().ok());
+    let start = range.and_then(|range| range.strip_prefix("bytes ")?.split('-').next()?.parse().ok());
+    let mut offset: u64 = start.unwrap_or(0);
+    response.map(|body| {
+        Body::from_stream(body.into_data_stream().map_ok(move |data| {
+            let plain = key.apply(offset, &data);
+            offset = offset.saturating_add(pop_units::ByteCount::of(&data).get());
+            plain
+        }))
+    })
+}
+
 /// Keeps a response from the caches that would not check when its URL expires: the gateway's own, and shared ones.
 pub(super) fn keep_private(response: &mut Response<Body>) {
     response.extensions_mut().remove::<SentFile>();
@@ -47,7 +68,13 @@ pub(super) fn keep_private(response: &mut Response<Body>) {
         ["private"].into_iter().chain(sent.split(',').map(str::trim).filter(is_kept)).collect();
     let value = HeaderValue::try_from(directives.join(", ")).unwrap_or(HeaderValue::from_static("no-store"));
     response.headers_mut().insert(header::CACHE_CONTROL, value);
-    for name in ["cdn-cache-control", "surrogate-control"] {
+    for name in [
+        "cdn-cache-control",
+        "cloudflare-cdn-cache-control",
+        "edge-control",
+        "surrogate-control",
+        "x-accel-expires",
+    ] {
         response.headers_mut().remove(name);
     }
 }

@@ -12,10 +12,11 @@ use std::time::SystemTime;
 use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, header};
-use pop_serving::internal::{decode_path, encode_path};
+use pop_serving::internal::{BodyKey, decode_path, encode_path};
 
 use self::files::{SiteFile, SiteFiles};
 use crate::compression::Encoding;
+use crate::content::media_type::{self, Charset};
 use crate::error::{ErrorCaching, HttpError};
 use crate::extensions::SentFile;
 use crate::headers;
@@ -43,6 +44,7 @@ const RETRY_AFTER: u64 = 5;
 pub(super) async fn respond(
     state: &Arc<GatewayState>,
     version: &SiteVersion,
+    key: Option<BodyKey>,
     host: RequestHost,
     head: Parts,
     peer: IpAddr,
@@ -67,7 +69,7 @@ pub(super) async fn respond(
         is_local: false,
         may_fetch: true,
     };
-    let files = SiteFiles::new(state, version, &request);
+    let files = SiteFiles::new(state, version, key, &request);
     let rules = match files.header_rules().await {
         Ok(rules) => rules,
         Err(error) => return error_response(error, &request),
@@ -190,11 +192,17 @@ async fn respond_with_file(
     file: SiteFile,
 ) -> Result<Answer, HttpError> {
     let is_negotiated = file.path.last().is_some_and(|name| encoding::may_be_compressed(name));
+    let is_negotiated = is_negotiated && file.key.is_none();
     let copy = if is_negotiated { encoding::find_copy(files, &file, &request.headers).await } else { None };
     // The name of the file determines the media type.
     request.target.segments = file.path;
     // An earlier deploy is used only for a time.
     let (is_current, mut overrides) = (file.root == files.version.root, FileOverrides::default());
+    if file.key.is_some() {
+        let kind = request.target.segments.last().and_then(|name| media_type::from_name(name));
+        overrides.content_type =
+            Some(media_type::content_type(kind.unwrap_or(media_type::UNKNOWN), Charset::Ascii));
+    }
     let (encoding, resolved, reader) = match copy {
         Some((encoding, copy)) => {
             let detected = file::detect_content_type(request, &file.resolved, &file.reader, &overrides, true);
@@ -204,6 +212,9 @@ async fn respond_with_file(
         None => (Encoding::Identity, file.resolved, file.reader),
     };
     let mut response = file::respond(request, &resolved, reader.clone(), overrides).await?;
+    if let Some(key) = file.key {
+        response = super::signed::decrypt(response, key);
+    }
     reader.set_head_complete();
     let status = if reader.has_started_retrieval() { "pop; fwd=uri-miss; stored" } else { "pop; hit" };
     response.headers_mut().insert("cache-status", HeaderValue::from_static(status));

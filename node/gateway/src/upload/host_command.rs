@@ -49,7 +49,7 @@ impl HostCommand<'_> {
     ) -> Result<Value, HttpError> {
         let grant = match self {
             Self::Deploy(name) => Grant::Deploy(hosts::parse_name(name)?),
-            Self::Purge(name) => Grant::Purge(hosts::parse_name(name)?),
+            Self::Purge(name) => Grant::Purge(hosts::parse_zone_name(name)?),
         };
         let client =
             access::authorize(admission.tokens.as_ref().ok_or_else(no_tokens_error)?, head, &grant).await?;

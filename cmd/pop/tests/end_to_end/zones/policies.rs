@@ -120,7 +120,8 @@ fn a_signed_zone_answers_only_its_urls_and_keeps_no_body_under_its_cid() {
     let add = ["zone", "add", "*.example", "--origin", &origin.url(), "--signed"];
     assert!(node.call(&add).unwrap_err().to_string().contains("signing_key_file"));
     fs::write(node.file("key"), "k".repeat(32)).unwrap();
-    node.call(&["config", "set", "signing_key_file", "key"]).unwrap();
+    node.call(&["config", "set", "signing_key_file", node.file("key").to_str().unwrap()]).unwrap();
+    node.call(&["reload"]).unwrap();
     node.call(&add).unwrap();
     let sign = |expires: &str| {
         let signed = node
@@ -151,6 +152,15 @@ fn a_signed_zone_answers_only_its_urls_and_keeps_no_body_under_its_cid() {
     let root = pop_testkit::wait_for("the stored body", TIMEOUT, stored).unwrap();
     assert!(!request(&node, &format!("GET /ipfs/{root}"), "host: 127.0.0.1").text().contains("a=1"));
     assert!(node.call(&["put", "key"]).unwrap_err().to_string().contains("secret"));
+
+    fs::write(node.file("passphrase"), "a passphrase for tests").unwrap();
+    node.call(&["backup", "backup", "--passphrase-file", "passphrase"]).unwrap();
+    fs::write(node.file("key"), "short").unwrap();
+    let report = String::from_utf8(node.command(&["doctor"]).output().unwrap().stdout).unwrap();
+    assert!(report.contains("*.example cannot check signed URLs"), "{report}");
+    fs::remove_file(node.file("key")).unwrap();
+    node.call(&["--repo", "new", "restore", "backup", "--passphrase-file", "passphrase"]).unwrap();
+    assert_eq!(fs::read_to_string(node.file("new/restored/signing_key_file")).unwrap(), "k".repeat(32));
 }
 
 #[test]
@@ -162,7 +172,8 @@ fn a_bucket_gets_only_signed_reads_of_objects() {
     let (bucket, folder) = (HttpServer::start(echo).unwrap(), tempfile::tempdir().unwrap());
     let mut node = Node::create(env!("CARGO_BIN_EXE_pop"), folder.path(), &GATEWAY).unwrap();
     let keys = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "key"), ("AWS_REGION", "here")];
-    node.start_daemon_with(|command| Ok(command.envs(keys).spawn()?)).unwrap();
+    node.start_daemon_with(|command| Ok(command.envs(keys).stderr(std::process::Stdio::null()).spawn()?))
+        .unwrap();
     node.call(&["zone", "add", "a.example", "--origin", &format!("{}/b", bucket.url()), "--s3"]).unwrap();
     let head =
         request(&node, "GET /d/?acl", "host: a.example\r\nx-amz-acl: a\r\ncookie: a=1").text().to_lowercase();
@@ -171,5 +182,6 @@ fn a_bucket_gets_only_signed_reads_of_objects() {
         "{head}"
     );
     assert!(head.contains("credential=id/") && head.contains("/here/s3/aws4_request"), "{head}");
+    assert!(!head.contains("x-forwarded-host"), "{head}");
     assert_eq!(request(&node, "DELETE /a", "host: a.example").head.status, 405);
 }

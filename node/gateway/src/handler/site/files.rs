@@ -7,7 +7,7 @@ use http::StatusCode;
 use pop_dag::walk::ByteRange;
 use pop_dag::{Cid, DagScope};
 use pop_serving::RetrievalRequest;
-use pop_serving::internal::RedirectRule;
+use pop_serving::internal::{BodyKey, RedirectRule};
 use pop_units::ByteCount;
 use sha2::{Digest, Sha256};
 
@@ -27,6 +27,7 @@ const PRIVATE: [&str; 2] = ["netlify.toml", "_worker.js"];
 pub(super) struct SiteFiles<'a> {
     state: &'a Arc<GatewayState>,
     pub(super) version: &'a SiteVersion,
+    key: Option<BodyKey>,
     cdn_loop: String,
     bytes: Option<ByteRange>,
     has_failed: AtomicBool,
@@ -38,17 +39,21 @@ pub(super) struct SiteFile {
     pub(super) path: Vec<String>,
     pub(super) resolved: ResolvedPath,
     pub(super) reader: ContentReader,
+    /// The key with which the file is encrypted.
+    pub(super) key: Option<BodyKey>,
 }
 
 impl<'a> SiteFiles<'a> {
     pub(super) fn new(
         state: &'a Arc<GatewayState>,
         version: &'a SiteVersion,
+        key: Option<BodyKey>,
         request: &ContentRequest,
     ) -> Self {
         Self {
             state,
             version,
+            key,
             cdn_loop: headers::joined(&request.headers, "cdn-loop"),
             bytes: request.needed_bytes(),
             has_failed: AtomicBool::new(false),
@@ -105,6 +110,7 @@ impl<'a> SiteFiles<'a> {
         if let Some(file) = self.find_any(root, vec![HeaderRules::FILE_NAME.to_owned()]).await? {
             let (cid, max) = (file.resolved.cid, HeaderRules::MAX_SIZE.saturating_add(ByteCount::new(1)));
             text = file.reader.read(move |blocks| body::read_head(blocks, &cid, max)).await?.0;
+            text = file.key.map(|key| key.apply(0, &text).into()).unwrap_or(text);
         }
         let invalid = |error| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}"));
         let rules = Arc::new(HeaderRules::parse(&text).map_err(invalid)?);
@@ -114,17 +120,23 @@ impl<'a> SiteFiles<'a> {
 
     /// Finds a file, even one that is not served.
     async fn find_any(&self, root: Cid, path: Vec<String>) -> Result<Option<SiteFile>, HttpError> {
+        let sealed = self.key.map(|key| key.for_file(&path.join("/")));
+        let (stored, file_key) =
+            sealed.map_or_else(|| (path.clone(), None), |(name, key)| (vec![name], Some(key)));
         // No name contains NUL.
         let hash = Sha256::new_with_prefix(root.to_bytes());
-        let key: [u8; 32] =
-            path.iter().fold(hash, |hash, name| hash.chain_update([0]).chain_update(name)).finalize().into();
+        let key: [u8; 32] = stored
+            .iter()
+            .fold(hash, |hash, name| hash.chain_update([0]).chain_update(name))
+            .finalize()
+            .into();
         if self.state.sites.missing.get(&key).is_some() {
             return Ok(None);
         }
-        let (reader, target) = (self.reader(root, path.clone()), target(root, path, false));
+        let (reader, target) = (self.reader(root, stored.clone()), target(root, stored, false));
         match resolve::resolve(&reader, &target).await {
             Ok(resolved) if matches!(resolved.kind, ContentKind::File(_)) => {
-                return Ok(Some(SiteFile { root, path: target.segments, resolved, reader }));
+                return Ok(Some(SiteFile { root, path, resolved, reader, key: file_key }));
             }
             Err(error) if !redirects::is_path_not_found(&error) => {
                 self.has_failed.store(true, Ordering::Relaxed);

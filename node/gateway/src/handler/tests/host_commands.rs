@@ -5,7 +5,7 @@ use crate::testing::hosting::{self, HostingContent};
 
 const TOKENS: &str = "upload:upload-upload-upload\n\
     ci: deploy-deploy-deploy  deploy=WWW.example deploy=b.example # two sites\n\
-    purge-purge-purge-purge purge=www.example\n";
+    purge-purge-purge-purge purge=www.example purge=*.b.example\n";
 
 struct Setup {
     state: Arc<GatewayState>,
@@ -57,6 +57,8 @@ async fn a_token_allows_only_what_it_was_granted() {
         ("/.pop/deploy/www.example", "upload", 403),
         ("/.pop/deploy/www.example", "unknown", 401),
         ("/.pop/purge/www.example?all", "purge", 200),
+        ("/.pop/purge/*.b.example?all", "purge", 200),
+        ("/.pop/purge/a.b.example?all", "purge", 403),
         ("/.pop/purge/b.example?all", "purge", 403),
         ("/.pop/purge/www.example?all", "deploy", 403),
         ("/.pop/purge/www.example?all", "upload", 403),
@@ -65,7 +67,10 @@ async fn a_token_allows_only_what_it_was_granted() {
     ] {
         assert_eq!(setup.post(path, token, "tar").await, expected, "{path} {token}");
     }
-    assert_eq!(setup.commands(), ["www.example false tar", "b.example true tar", "www.example All"]);
+    assert_eq!(
+        setup.commands(),
+        ["www.example false tar", "b.example true tar", "www.example All", "*.b.example All"]
+    );
     std::fs::write(setup.folder.path().join("tokens"), "").unwrap();
     assert_eq!(setup.post("/.pop/deploy/www.example", "deploy", "tar").await, 401);
 }

@@ -79,6 +79,10 @@ impl BackupContent {
 
     /// Adds the settings that are not in `config.toml`, and the files that settings name.
     fn add_settings(&mut self, repo: &Path, config: &Config) {
+        let headers = config.zone_policy.iter().filter_map(|(zone, policy)| {
+            Some(format!("{:?} with the request headers of {zone}", policy.request_headers_file.as_ref()?))
+        });
+        self.left_out.extend(headers);
         let mut space = MAX_NAMED;
         for entry in config.entries().into_iter().filter(|entry| entry.origin != Origin::Default) {
             let (key, is_in_config) = (entry.key.to_owned(), entry.origin == Origin::File);

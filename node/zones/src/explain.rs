@@ -93,7 +93,9 @@ fn describe(entry: &Entry) -> StoredResponse {
     (response.age_s, response.fresh_for_s) =
         (age.as_secs(), entry.freshness.lifetime.saturating_sub(age).as_secs());
     let scheme = format!("scheme: {}", if entry.is_https { "https" } else { "http" });
-    response.variant = [scheme].into_iter().chain(entry.selector.describe()).collect();
+    let encoding = entry.headers().remove(http::header::CONTENT_ENCODING);
+    let encoding = encoding.and_then(|name| Some(format!("content-encoding: {}", name.to_str().ok()?)));
+    response.variant = [scheme].into_iter().chain(entry.selector.describe()).chain(encoding).collect();
     response.groups = fields::groups(&entry.headers());
     response
 }

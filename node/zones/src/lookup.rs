@@ -164,6 +164,7 @@ impl<'a> Lookup<'a> {
             (self.trace.forward, self.trace.is_collapsed) = (Some("partial"), false);
             // Without a validator, the range cannot be combined with the arriving body.
             if (is_far && entry.parts.validator.is_none())
+                || self.request.has_signed_range()
                 || !entry.freshness.takes_parts_from(self.request.traits)
             {
                 return Box::pin(self.pass()).await;
@@ -209,7 +210,7 @@ impl<'a> Lookup<'a> {
         may_wait: bool,
         stale: Option<Arc<Entry>>,
     ) -> Result<Option<Response<Body>>, Failure> {
-        if self.request.method == Method::HEAD {
+        if self.request.method == Method::HEAD || self.request.has_signed_range() {
             return self.pass().await.map(Some);
         }
         let traits = self.request.traits;

@@ -198,6 +198,10 @@ async fn try_origins(
 /// Returns a copy of a request for a URL at an origin, with the `Host` that the zone chooses.
 fn for_origin(zone: &ActiveZone, head: &Request<()>, url: Uri) -> Request<()> {
     let mut head = head.clone();
+    if zone.policy.s3 {
+        // SeaweedFS would take the signature for one of this host.
+        head.headers_mut().remove(FORWARDED_HOST);
+    }
     let host = match &zone.host {
         OriginHost::Own => None,
         OriginHost::Visitor => head.headers().get(FORWARDED_HOST).cloned(),

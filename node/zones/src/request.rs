@@ -227,6 +227,12 @@ impl ZoneRequest {
         !has_any || validation::meets_preconditions(&self.headers, &response())
     }
 
+    /// Returns whether the client has signed its range, as S3 clients do. The origin would refuse any other.
+    pub(crate) fn has_signed_range(&self) -> bool {
+        let credential = self.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
+        credential.is_some_and(|text| text.contains(";range")) && self.conditions.contains_key(header::RANGE)
+    }
+
     /// Returns whether the body of a response with this selector may be offered to other nodes.
     pub(crate) fn may_share(&self, selector: &vary::Selector) -> bool {
         self.zone.config.is_shared() && !selector.is_personal()

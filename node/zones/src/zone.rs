@@ -31,6 +31,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct ActiveZone {
     pub(crate) config: Zone,
     pub(crate) policy: ZonePolicy,
+    /// The aliases of the zone for the rest of its host, which apply to this one too.
+    pub(crate) inherited: Vec<String>,
     /// A hash of `config`. A zone with another first origin has other entries, but one with another policy does not.
     pub(crate) id: u64,
     /// The URLs of the origins in their order, without slashes at their ends.
@@ -82,6 +84,7 @@ impl ActiveZone {
             id: short_hash(config.to_string().as_bytes()),
             request_headers: policy.headers_for_origin(),
             secret_headers: SecretFile::new(read_request_headers),
+            inherited: Vec::new(),
             policy,
             config,
             stats,
@@ -95,7 +98,10 @@ impl ActiveZone {
 
     /// Returns the name and the aliases, or nothing if the zone applies to every host.
     pub(crate) fn hosts(&self) -> impl Iterator<Item = &str> {
-        self.config.host().into_iter().chain(self.policy.aliases.iter().map(String::as_str))
+        self.config
+            .host()
+            .into_iter()
+            .chain(self.policy.aliases.iter().chain(&self.inherited).map(String::as_str))
     }
 
     /// Returns whether a path belongs to the zone. One with signed URLs also takes the other spellings of its paths, which

@@ -13,6 +13,7 @@ use pop_gateway::hosts::{Body, PurgeScope, ZoneHandler};
 use pop_limiter::Shaper;
 use pop_records::{Confirmations, Records};
 use pop_rpc::{ErrorCode, ZoneEntry, ZoneExplanation, ZonePurge};
+use pop_serving::internal::without_signature;
 use pop_store::{KeyValueError, Store};
 use pop_task::Pool;
 use tokio::sync::mpsc;
@@ -88,10 +89,10 @@ impl Zones {
         let handler = |zone: &Zone| {
             let known = handlers.iter().find(|known| known.zone.config.label() == zone.label());
             let stats = known.map(|known| Arc::clone(&known.zone.stats)).unwrap_or_default();
-            Arc::new(Handler {
-                cache: Arc::clone(&self.cache),
-                zone: Arc::new(ActiveZone::new(zone.clone(), self.policies.read().get(&zone.label()), stats)),
-            })
+            let policies = self.policies.read();
+            let mut active = ActiveZone::new(zone.clone(), policies.get(&zone.label()), stats);
+            active.inherited = inherited_aliases(zone, zones, &policies);
+            Arc::new(Handler { cache: Arc::clone(&self.cache), zone: Arc::new(active) })
         };
         let mut new: Vec<_> = zones.iter().map(handler).collect();
         new.sort_by_key(|handler| {
@@ -193,6 +194,11 @@ impl Zones {
     /// # Errors
     /// There is no such zone, the scope is outside of it, or the purge cannot be stored.
     pub async fn purge(&self, name: &str, scope: &PurgeScope) -> Result<ZonePurge, ApiError> {
+        let by_alias =
+            self.find(|zone| zone.policy.aliases.iter().any(|alias| alias.eq_ignore_ascii_case(name)));
+        let by_alias =
+            by_alias.filter(|_| self.find(|zone| zone.config.name().eq_ignore_ascii_case(name)).is_none());
+        let name = by_alias.as_ref().map_or(name, |handler| handler.zone.config.name());
         let zones: Vec<_> = self.handlers.read().iter().map(|handler| handler.zone.config.clone()).collect();
         // A name stands for all zones of its host, which share their purges.
         let named: Vec<_> = zones
@@ -240,6 +246,7 @@ impl Zones {
             .ok_or_else(|| no_zone(format!("no zone of this node applies to {url:?}")))?;
         let target =
             uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()));
+        let target = if handler.zone.policy.signed { without_signature(&target).to_owned() } else { target };
         let target = handler.zone.stored_target(target);
         handler.zone.origin_url(&target).map_err(|_| invalid())?;
         Ok(explain::explain(&self.cache, &handler.zone, handler.zone.alias(&host), &target).await?)
@@ -395,6 +402,16 @@ impl std::fmt::Debug for Zones {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Zones").finish_non_exhaustive()
     }
+}
+
+/// Returns the aliases of the zones that a zone has taken its path from, unless they have a zone for that path themselves.
+fn inherited_aliases(zone: &Zone, all: &[Zone], policies: &ZonePolicies) -> Vec<String> {
+    let outer =
+        all.iter().filter(|other| other.name() == zone.name() && zone.path().starts_with(other.path()));
+    let is_taken = |host: &str| {
+        all.iter().any(|other| other.path() == zone.path() && policies.hosts(other).any(|own| own == host))
+    };
+    outer.flat_map(|other| policies.hosts(other)).filter(|host| !is_taken(host)).map(str::to_owned).collect()
 }
 
 fn no_zone(message: String) -> ApiError {

@@ -78,7 +78,7 @@ await check("boto3 downloads in ranges, which are hits the second time", async (
   return `${statuses.length} ranges`;
 });
 
-// The signature covers Range, so the origin rejects the wider range with which the zone fills a slice.
+// The signature covers Range, so the zone relays the ranges that it has not stored.
 await check("boto3 downloads with signed requests", async () => {
   const statuses = downloadTwice(bucket, "");
   return `${statuses.filter(isHit).length} of ${statuses.length} ranges are hits the second time`;

@@ -108,7 +108,7 @@ await check("hits after the first visit", async () => {
 await check("a script arrives with brotli", async () => {
   const script = (await visit(post)).responses.find((response) => response.request().resourceType() === "script");
   assert.equal(script?.headers()["content-encoding"], "br", `${script?.url()} ${JSON.stringify(script?.headers())}`);
-  const response = await admin.goto("/wp-includes/js/jquery/jquery.js");
+  const response = await (await newVisitor(SITE)).goto("/wp-includes/js/jquery/jquery.js");
   assert.equal(response?.headers()["content-encoding"], "br");
   assert((await response.body()).equals(readFileSync("wordpress/wp-includes/js/jquery/jquery.js")), "the bytes differ");
 });

@@ -54,9 +54,7 @@ pub(super) async fn filter(response: Response<Body>, is_read: bool) -> Result<Re
     let (mut head, body) = response.into_parts();
     // A listing is the only success without a tag.
     let is_listing = is_read && head.status.is_success() && !head.headers.contains_key(header::ETAG);
-    for name in
-        Vec::from_iter(head.headers.keys().filter(|name| name.as_str().starts_with("x-amz-")).cloned())
-    {
+    for name in Vec::from_iter(head.headers.keys().filter(|name| name.as_str().contains("x-amz-")).cloned()) {
         head.headers.remove(name);
     }
     if is_listing {

@@ -100,6 +100,8 @@ async fn a_name_has_its_own_responses_only_if_the_origin_learns_it() {
     assert!(origin.answer(200, FRESH, "one").await.contains("x-forwarded-host: a.example\r"));
     finish(request).await;
     assert_eq!(node.get("/x", "").await.text(), "one");
+    node.zones.purge("b.example", &PurgeScope::All).await.unwrap();
+    assert_eq!(node.count_stored("/x").await, 0);
 
     let (nodes, _) = cluster(&origin, limits());
     nodes.iter().for_each(|node| set_policy(node, &origin, "{'aliases': ['b.example'], 'host': 'keep'}"));
@@ -129,7 +131,9 @@ async fn the_most_exact_zone_answers() {
         "*.example=http://any",
         "*.b.example=http://b",
     ];
-    node.zones.set_policies(r#"{"a.example/s": {"signed": true}}"#.parse().unwrap());
+    node.zones.set_policies(
+        r#"{"a.example/s": {"signed": true}, "a.example": {"aliases": ["c.example"]}}"#.parse().unwrap(),
+    );
     node.zones.set_zones(&zones.map(|zone| zone.parse().unwrap()));
     for (url, expected) in [
         ("a.example/apis", Some("http://root/apis")),
@@ -139,6 +143,7 @@ async fn the_most_exact_zone_answers() {
         ("b.example/x", Some("http://any/x")),
         ("example/x", None),
         ("a.example/s/x", Some("http://s/x")),
+        ("c.example/s/x?expires=1&signature=2", Some("http://s/x")),
         ("a.example//s/x", None),
         ("a.example/x/..%2f%53/x", None),
     ] {
@@ -190,4 +195,22 @@ async fn the_origin_gets_the_headers_of_the_zone_or_no_request() {
     assert_eq!([node.get("/x", "").await.status, node.get("/y", "").await.status], [200, 502]);
     let error = node.zones.stats()[0].origin_error.clone().unwrap();
     assert!(error.contains("line 1") && !error.contains("hunter2"), "{error}");
+}
+
+#[tokio::test]
+async fn a_range_that_the_client_has_signed_is_never_changed() {
+    let (origin, data) = (Origin::new().await, content(7 * MIB, 1));
+    let (node, file) =
+        (Node::new(&origin), origin.serve(&data, "cache-control: public, max-age=60 | etag: \"1\""));
+    let signed = async |start: usize| {
+        let headers =
+            format!("authorization: AWS4 SignedHeaders=host;range | range: bytes={start}-{}", start + 9);
+        assert!(node.get("/x", &headers).await.is(206, &data[start..start + 10]));
+    };
+    signed(5).await;
+    node.get("/x", "range: bytes=0-9").await;
+    node.wait_for_refs(1).await;
+    signed(6_000_000).await;
+    signed(5).await;
+    assert_eq!(file.lock().requests, ["bytes=5-14", "bytes=0-2097151", "bytes=6000000-6000009"]);
 }

@@ -94,6 +94,10 @@ impl Sites {
         let (mut files, _files_guard) =
             self.import(&site, source, key, cancel.clone(), progress.clone()).await?;
         let lock = self.lock(&site).await;
+        if key.is_none() && options.signed.is_none() && self.is_signed(&site) {
+            let message = format!("{site} has begun to need signed URLs during this deploy; deploy again");
+            return Err(ApiError::new(ErrorCode::Refused, message).with_hint("the site is unchanged"));
+        }
         let (kept, reporter) = (self.load(&site).kept(), progress.clone());
         let (mut room, root) = (Room::new(self, &site), files.root);
         let pack = move |store: &Store| {

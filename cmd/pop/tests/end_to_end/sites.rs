@@ -151,7 +151,24 @@ fn a_signed_site_is_readable_only_through_signed_urls() {
 
     node.call(&["site", "deploy", SITE, "dist", "--no-signed"]).unwrap();
     assert_eq!(served(&node), 1);
+    let tar =
+        Command::new("tar").args(["-cf", "-", "index.html"]).current_dir(node.file("dist")).output().unwrap();
+    let mut slow = TcpStream::connect(node.gateway().unwrap()).unwrap();
+    slow.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let headers = "Authorization: Bearer right-0123456789abcdef\r\nExpect: 100-continue\r\nConnection: close";
+    let length = tar.stdout.len();
+    write!(
+        slow,
+        "POST /.pop/deploy/{SITE} HTTP/1.1\r\nHost: {SITE}\r\n{headers}\r\nContent-Length: {length}\r\n\r\n"
+    )
+    .unwrap();
+    slow.read_exact(&mut [0; 12]).unwrap();
     node.call(&["site", "rollback", SITE]).unwrap();
+    slow.write_all(&tar.stdout).unwrap();
+    assert!(
+        std::io::read_to_string(slow).unwrap().contains("deploy again"),
+        "an earlier deploy makes nothing public"
+    );
     assert_eq!((get(&node, "/").head.status, fetch("/", "").text()), (403, "1".to_owned()));
 }
 

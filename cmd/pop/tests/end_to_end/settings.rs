@@ -77,12 +77,20 @@ fn simultaneous_changes_all_arrive_in_the_file_and_in_the_node() {
 fn a_zone_is_replaced_only_by_one_with_the_same_path() {
     let node = Node::start(&GATEWAY).unwrap();
     run(&node, &format!("zone add www.test --origin {ORIGIN}/a"));
-    let error = node.call(&["zone", "add", "www.test", "--path", "/api/", "--origin", ORIGIN]).unwrap_err();
-    assert!(error.code == Some(6) && error.json.to_string().contains("zone rm www.test"), "{error}");
+    run(&node, &format!("zone add www.test --path /api/ --origin {ORIGIN}"));
+    assert_eq!(zones(&node).len(), 2);
+    let text = run(&node, "zone rule add www.test /api/* --bypass");
+    assert!(text.contains("the zone www.test/api/ serves its paths"), "{text}");
+    let text = run(&node, "zone rm www.test/api");
+    assert!(text.contains("the other zones of this host stay: www.test"), "{text}");
     assert_eq!(zones(&node), ["www.test/"]);
     let text = run(&node, &format!("zone add www.test --origin {ORIGIN}/b"));
     assert!(text.contains(&format!("replaces www.test={ORIGIN}/a")), "{text}");
     assert_eq!(node.call(&["zone", "list"]).unwrap()[0]["origin"], format!("{ORIGIN}/b"));
+
+    run(&node, &format!("zone add debian --path /a/ --origin {ORIGIN}"));
+    let error = node.call(&["zone", "add", "debian", "--path", "/b/", "--origin", ORIGIN]).unwrap_err();
+    assert!(error.code == Some(6) && error.json.to_string().contains("zone rm debian"), "{error}");
 }
 
 #[test]

@@ -112,6 +112,8 @@ impl Api for NodeState {
         share_private(SharePrivateParams) -> ShareResult = share::share_private;
         share_public(ShareParams) -> ShareResult = share::share_public;
         site_deploy_with(Extended<SiteDeployParams, pop_rpc::SiteDeployOptions>, Reporter) -> SiteChange = sites::deploy;
+        site_alias(pop_rpc::SiteAliasParams) -> pop_rpc::SiteAlias = sites::alias;
+        site_promote(pop_rpc::SitePromoteParams, Reporter) -> SiteChange = sites::promote;
         site_rollback(SiteRollbackParams, Reporter) -> SiteChange = sites::rollback;
         zone_purge(ZonePurgeParams) -> ZonePurge = crate::zones::purge;
     }
@@ -152,6 +154,10 @@ impl Api for NodeState {
         let with_certificate = |entry: SiteEntry| {
             let mut options = pop_rpc::SiteDetails::default();
             options.certificate = crate::certificates::find(self, &entry.site);
+            options.aliases = Some(self.sites.aliases_of(&entry.site)).filter(|aliases| !aliases.is_empty());
+            let preview = self.sites.preview_details(&entry.site);
+            (options.preview_of, options.expires_s) =
+                preview.map(|(site, expires)| (site.to_owned(), expires)).unzip();
             Extended { params: entry, options }
         };
         Ok(self.site_list(params).await?.into_iter().map(with_certificate).collect())

@@ -23,6 +23,7 @@ pub(crate) fn open(node: &NodeParts) -> Sites {
         members: node.members.clone(),
         backed: node.backed.clone(),
     })
+    .with_temp_dir(node.repo.join("tmp"))
 }
 
 #[async_trait]

@@ -1,18 +1,20 @@
 //! `site`: deploys websites under host names, and manages their versions.
 
-use std::path::PathBuf;
+mod deploy;
 
 use clap::Subcommand;
-use pop_rpc::{Error, NoParams, SiteChange, SiteDeployParams, SiteEntry, SiteParams, SiteRollbackParams};
-use pop_rpc::{Extended, SiteAdoptParams, SiteDeployOptions, SiteDetails, SiteVersionParams};
+use pop_rpc::{
+    Client, Error, NoParams, SiteAliasParams, SiteChange, SiteEntry, SiteParams, SitePromoteParams,
+    SiteRollbackParams,
+};
+use pop_rpc::{Extended, SiteAdoptParams, SiteDetails, SiteVersionParams};
 
+use self::deploy::DeployArgs;
 use crate::certificate::{note_after_deploy, table_with_certificates};
 use crate::client::{connect, finish};
 use crate::content::format_age;
 use crate::context::Context;
-use crate::errors;
 use crate::output::{Output, fields, print_warning, unix_seconds};
-use crate::shared_dir::SharedDir;
 
 /// The note for a node that has sites, but cannot serve them.
 const NO_GATEWAY: &str = "this node has no gateway, so it serves no site: run `pop config set gateway_listen \
@@ -22,22 +24,25 @@ const NO_GATEWAY: &str = "this node has no gateway, so it serves no site: run `p
 #[derive(Debug, Subcommand)]
 pub(crate) enum SiteCommand {
     /// Publish a directory as the new version of a site
-    Deploy {
-        /// Host name of the site, like www.example.org
+    Deploy(DeployArgs),
+    /// Make the files of a preview the new version of its site
+    Promote {
+        /// Host name of the site
         site: String,
-        /// Directory with the files; hidden ones are left out, except .well-known
-        directory: PathBuf,
-        /// Stop serving the scripts and styles of the previous version at once, not after a day
+        /// Name of the preview
+        preview: String,
+        /// Stop serving the files of the previous version at once, not after a day
         #[arg(long)]
         no_fallback: bool,
-        /// Answer only the URLs that `pop zone sign` makes, also after later deploys
-        #[arg(long)]
-        signed: bool,
-        /// Make a site with signed URLs public
-        #[arg(long, conflicts_with = "signed")]
-        no_signed: bool,
     },
-    /// List the sites with their current versions
+    /// Redirect a further name to a site
+    Alias {
+        /// Host name of the site, like www.example.org
+        site: String,
+        /// Host name that redirects to it, like example.org
+        alias: String,
+    },
+    /// List the sites with their current versions, aliases and previews
     List,
     /// List the versions of a site, the newest first
     History {
@@ -50,13 +55,13 @@ pub(crate) enum SiteCommand {
         site: String,
         /// Number of the version [default: the previous one]
         version: Option<u64>,
-        /// Stop serving the scripts and styles of the current version at once, not after a day
+        /// Stop serving the files of the current version at once, not after a day
         #[arg(long)]
         no_fallback: bool,
     },
-    /// Remove a site with all its versions, or one earlier version
+    /// Remove a site with all its versions, one earlier version, an alias or a preview
     Rm {
-        /// Host name of the site
+        /// Host name of the site, the alias or the preview
         site: String,
         /// Number of the version whose files are removed [default: the whole site]
         version: Option<u64>,
@@ -73,24 +78,20 @@ pub(crate) enum SiteCommand {
 pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), Error> {
     let (client, output) = (connect(&context.repo).await?, context.output);
     match command {
-        SiteCommand::Deploy { site, directory, no_fallback, signed, no_signed } => {
-            let mut options = SiteDeployOptions::default();
-            options.signed = (signed || no_signed).then_some(signed);
-            if signed {
-                // This also fails for a daemon that would ignore the option.
-                crate::zone::sign::key_file(context).await?;
-            }
-            let mut path =
-                directory.canonicalize().map_err(|error| errors::file_error(&directory, &error))?;
-            let shared_dir = SharedDir::create_if_needed(&client, &context.repo)?;
-            if let Some(shared_dir) = &shared_dir {
-                path = shared_dir.copy_in(vec![path]).await?.remove(0);
-            }
-            let deploy =
-                client.site_deploy_with(SiteDeployParams { site, path, no_fallback }, options).await?;
-            let change = finish(deploy, output).await?;
-            show_change(&change, output);
-            note_after_deploy(&client, &change.current.site, output).await;
+        SiteCommand::Deploy(args) => {
+            show_deploy(&client, args.deploy(&client, context).await?, output).await?
+        }
+        SiteCommand::Promote { site, preview, no_fallback } => {
+            let mut params = SitePromoteParams::new(site, preview);
+            params.no_fallback = Some(no_fallback);
+            show_deploy(&client, finish(client.site_promote(params).await?, output).await?, output).await?;
+        }
+        SiteCommand::Alias { site, alias } => {
+            let added = client.site_alias(SiteAliasParams::new(site, alias)).await?;
+            output.show(&added, |added| format!("{} redirects to {}", added.alias, added.site));
+            added.warnings.iter().filter(|_| !output.json).for_each(|warning| print_warning(warning, output));
+            warn_of_missing(&added.missing, output);
+            note_after_deploy(&client, &added.alias, output).await;
         }
         SiteCommand::Rollback { site, version, no_fallback } => {
             let rollback = client.site_rollback(SiteRollbackParams { site, version, no_fallback }).await?;
@@ -124,6 +125,35 @@ pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), E
     }
     crate::reload::warn_of_no_effect(&client, |check| check == "sites", context).await;
     Ok(())
+}
+
+/// Prints the result of a deploy, with the state of its certificate and the end of a preview.
+async fn show_deploy(client: &Client, change: SiteChange, output: Output) -> Result<(), Error> {
+    show_change(&change, output);
+    note_after_deploy(client, &change.current.site, output).await;
+    if change.current.site.contains(".preview.") {
+        let entries = client.site_list_with(NoParams {}).await?;
+        entries
+            .iter()
+            .filter(|entry| entry.params.site == change.current.site)
+            .flat_map(notes)
+            .for_each(|note| output.note(&note));
+    }
+    Ok(())
+}
+
+/// Returns a line for each alias of a site, or for the end of a preview.
+fn notes(entry: &Extended<SiteEntry, SiteDetails>) -> Vec<String> {
+    let (host, details) = (&entry.params.site, &entry.options);
+    let mut notes: Vec<_> =
+        details.aliases.iter().flatten().map(|alias| format!("{alias} redirects to {host}")).collect();
+    if let (Some(site), Some(expires)) = (&details.preview_of, details.expires_s) {
+        let (name, left) =
+            (host.split('.').next().unwrap_or(host), format_age(unix_seconds(), expires.saturating_add(30)));
+        let left = left.strip_suffix(" ago").unwrap_or("less than a minute");
+        notes.push(format!("{host} expires in {left}; `pop site promote {site} {name}` makes it current"));
+    }
+    notes
 }
 
 /// Prints the result of a deploy or a rollback, and its warnings.
@@ -164,10 +194,13 @@ fn show_versions(entries: &[Extended<SiteEntry, SiteDetails>], output: Output) {
     };
     output.show(&entries, |entries| match entries {
         [] => "no sites; `pop site deploy HOST DIRECTORY` creates one".to_owned(),
-        entries => table_with_certificates(
-            &["site", "version", "deployed", "size", "stored", "root"],
-            entries.iter().map(|entry| (row(&entry.params), entry.options.certificate.as_ref())),
-        ),
+        entries => {
+            let table = table_with_certificates(
+                &["site", "version", "deployed", "size", "stored", "root"],
+                entries.iter().map(|entry| (row(&entry.params), entry.options.certificate.as_ref())),
+            );
+            entries.iter().flat_map(notes).fold(table, |text, note| format!("{}\n{note}", text.trim_end()))
+        }
     });
     if entries.iter().any(|entry| entry.params.url.is_none()) {
         print_warning(NO_GATEWAY, output);

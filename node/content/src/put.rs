@@ -40,6 +40,7 @@ pub struct PutJob {
     chunking: ChunkingOptions,
     options: AddOptions,
     secrets: SecretPaths,
+    is_site: bool,
 }
 
 impl PutJob {
@@ -82,12 +83,30 @@ impl PutJob {
             .map_err(|error| usage(error.to_string(), "write patterns as in a .gitignore file"))?;
         let options = AddOptions { exclude, preserve: params.preserve };
         let PutParams { paths, name, pipes, codec, .. } = params;
-        Ok(Self { paths, name, pipes, codec, chunking, options, secrets: SecretPaths::default() })
+        Ok(Self {
+            paths,
+            name,
+            pipes,
+            codec,
+            chunking,
+            options,
+            secrets: SecretPaths::default(),
+            is_site: false,
+        })
     }
 
     /// Makes the job leave out the secrets of this node. It leaves out repositories in any case.
     pub fn without(self, secrets: SecretPaths) -> Self {
         Self { secrets, ..self }
+    }
+
+    /// Makes the job leave out hidden files, and name them.
+    pub(super) fn for_site(self) -> Self {
+        Self {
+            options: AddOptions { exclude: ExcludePatterns::for_site(), ..self.options },
+            is_site: true,
+            ..self
+        }
     }
 
     /// Adds all files to the open transaction; on failure, it does not change. Blocks the thread.
@@ -153,7 +172,7 @@ impl PutJob {
         progress: &Reporter,
     ) -> Result<AddedEntries> {
         let (secrets, cancel) = (self.secrets.load(), space.cancel);
-        let mut survey = Survey::default();
+        let mut survey = Survey::new(self.is_site);
         self.paths.iter().try_for_each(|path| survey.add_tree(path, &self.options, &secrets, cancel))?;
         space.check(survey.size, survey.entries, |sink| {
             let mut on_chunk = report_chunks(progress, "check", Some(survey.size));

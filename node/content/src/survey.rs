@@ -48,6 +48,9 @@ pub(super) struct Survey {
     left_out: Warnings,
     sensitive: Warnings,
     links: Warnings,
+    hidden: Warnings,
+    /// Whether the files are those of a site, which follows its symlinks and cannot have special files.
+    is_site: bool,
 }
 
 /// The first warnings of one kind, and the number of the others.
@@ -64,6 +67,10 @@ impl Warnings {
 }
 
 impl Survey {
+    pub(super) fn new(is_site: bool) -> Self {
+        Self { is_site, ..Self::default() }
+    }
+
     /// Adds the tree at `root`. Blocks the thread.
     ///
     /// # Errors
@@ -82,30 +89,45 @@ impl Survey {
             return Err(secret_error(root, kind));
         }
         let resolved = fs::canonicalize(root).unwrap_or_default();
-        SourceTree::new(root, options).visit(&mut |path, found| {
-            let shown =
-                root.parent().and_then(|parent| path.strip_prefix(parent).ok()).unwrap_or(path).display();
-            if let Some(kind) = secrets.kind_of(path, found) {
-                self.left_out.push(format!("left out {shown}, which is {kind}"));
-                return false;
-            }
-            self.count(found);
-            if is_sensitive(path) {
-                self.sensitive.push(format!(
-                    "{shown} may contain secrets; --exclude or a .popignore file leaves it out"
-                ));
-            }
-            if let Some(target) = found.is_symlink().then(|| fs::read_link(path).ok()).flatten() {
-                let leads_outside = fs::canonicalize(path).is_ok_and(|target| !target.starts_with(&resolved));
-                if path == root || target.is_absolute() || leads_outside {
-                    let target = target.display();
-                    self.links.push(format!(
-                        "{shown} is a symlink to {target}; only the link is added, not what it leads to"
+        let mut hidden = std::mem::take(&mut self.hidden);
+        let on_hidden = &mut |path: &Path| {
+            let warning = crate::site::hidden_warning(path.strip_prefix(root).unwrap_or(path));
+            warning.into_iter().for_each(|warning| hidden.push(warning));
+        };
+        SourceTree::new(root, options).visit_all(
+            &mut |path, found| {
+                let shown =
+                    root.parent().and_then(|parent| path.strip_prefix(parent).ok()).unwrap_or(path).display();
+                if let Some(kind) = secrets.kind_of(path, found) {
+                    self.left_out.push(format!("left out {shown}, which is {kind}"));
+                    return false;
+                }
+                self.count(found);
+                if self.is_site && !(found.is_file() || found.is_dir() || found.is_symlink()) {
+                    self.left_out.push(format!("left out {shown}, which is not a regular file"));
+                }
+                if is_sensitive(path) {
+                    self.sensitive.push(format!(
+                        "{shown} may contain secrets; --exclude or a .popignore file leaves it out"
                     ));
                 }
-            }
-            !cancel.is_cancelled()
-        })?;
+                if let Some(target) =
+                    (found.is_symlink() && !self.is_site).then(|| fs::read_link(path).ok()).flatten()
+                {
+                    let leads_outside =
+                        fs::canonicalize(path).is_ok_and(|target| !target.starts_with(&resolved));
+                    if path == root || target.is_absolute() || leads_outside {
+                        let target = target.display();
+                        self.links.push(format!(
+                            "{shown} is a symlink to {target}; only the link is added, not what it leads to"
+                        ));
+                    }
+                }
+                !cancel.is_cancelled()
+            },
+            on_hidden,
+        )?;
+        self.hidden = hidden;
         if cancel.is_cancelled() { Err(SinkError::new(Cancelled).into()) } else { Ok(()) }
     }
 
@@ -114,7 +136,7 @@ impl Survey {
         let lines = |Warnings { first, more }| {
             first.into_iter().chain((more > 0).then(|| format!("and {more} more of this kind")))
         };
-        [self.left_out, self.sensitive, self.links].into_iter().flat_map(lines).collect()
+        [self.left_out, self.sensitive, self.links, self.hidden].into_iter().flat_map(lines).collect()
     }
 
     /// Counts an entry that is added.
@@ -133,7 +155,7 @@ pub(super) fn secret_error(path: &Path, kind: &str) -> ApiError {
 }
 
 /// Returns whether the name of an entry suggests that it contains secrets.
-fn is_sensitive(path: &Path) -> bool {
+pub(super) fn is_sensitive(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
     let (stem, extension) = name.rsplit_once('.').unwrap_or_default();
     SENSITIVE_NAMES.contains(&&*name)

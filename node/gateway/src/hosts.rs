@@ -23,7 +23,7 @@ use rustls::pki_types::DnsName;
 use tokio::sync::watch;
 
 pub use self::header_rules::{HeaderRules, HeaderRulesError};
-pub use self::service::{HostService, ServedSite};
+pub use self::service::{HostService, ServedSite, SiteAction, SiteCommand};
 use crate::upload_sink::UploadError;
 
 /// The names of all sites and zones, in lower case. The gateway orders a certificate for each.
@@ -51,7 +51,7 @@ pub struct SiteVersion {
     pub headers: Option<Arc<HeaderRules>>,
 }
 
-/// Another deploy, in which scripts and styles are looked up that the current one lacks.
+/// Another deploy, in which files are looked up that the current one lacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FallbackRoot {
     /// Its root.
@@ -187,7 +187,7 @@ pub enum StoredFileError {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DeployOptions {
-    /// Whether the scripts and styles of the previous deploy are withdrawn at once.
+    /// Whether the files of the previous deploy are withdrawn at once.
     pub no_fallback: bool,
 }
 
@@ -217,6 +217,9 @@ pub enum HostError {
         /// The name.
         name: String,
     },
+    /// The site has no such version or preview (404).
+    #[error("{0}")]
+    Missing(String),
     /// The request or the files have a mistake (400).
     #[error("{why}")]
     Invalid {
@@ -247,8 +250,14 @@ pub(crate) fn parse_zone_name(text: &str) -> Result<String, HostError> {
 pub fn parse_name(text: &str) -> Result<String, HostError> {
     let name = text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase();
     if name.ends_with('.') || DnsName::try_from(name.as_str()).is_err() {
-        let why =
-            format!("invalid host name {text:?}: write it like www.example.org, in ASCII and without a port");
+        let why = match url::Host::parse(&name) {
+            Ok(url::Host::Domain(ascii)) if !name.is_ascii() => {
+                format!("invalid host name {text:?}: write it in ASCII, as {ascii}")
+            }
+            Ok(_) | Err(_) => format!(
+                "invalid host name {text:?}: write it like www.example.org, in ASCII and without a port"
+            ),
+        };
         return Err(HostError::Invalid { why });
     }
     Ok(name)

@@ -124,7 +124,7 @@ pub use crate::upload_sink::{
 pub mod internal {
     pub use crate::compression::Encoding;
     pub use crate::extensions::{OriginSocket, WebSocketRequest};
-    pub use crate::hosts::service::served_site;
+    pub use crate::hosts::service::{SiteTerms, served_site};
     pub use crate::request::range::RangeSpec;
     pub use crate::secret_file::SecretFile;
 }

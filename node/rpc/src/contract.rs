@@ -318,7 +318,9 @@ contract! {
         site_list = "pop_siteList", NoParams => Vec<SiteEntry>;
         /// Lists the versions of a site, the newest first.
         site_history = "pop_siteHistory", SiteParams => Vec<SiteEntry>;
-        /// Removes a site with all its versions.
+        /// Makes a further name redirect to a site.
+        site_alias = "pop_siteAlias", SiteAliasParams => SiteAlias;
+        /// Removes an alias, a preview, or a site with all its versions, aliases and previews.
         site_rm = "pop_siteRm", SiteParams => SiteRemoval;
         /// Removes an earlier version of a site with its files, and returns the current one.
         site_rm_version = "pop_siteRmVersion", SiteVersionParams => SiteChange;
@@ -372,6 +374,8 @@ contract! {
         /// Makes a directory the current version of a site.
         #[doc(hidden)]
         site_deploy = "pop_siteDeploy", SiteDeployParams => SiteChange;
+        /// Makes the files of a preview the current version of its site.
+        site_promote = "pop_sitePromote", SitePromoteParams => SiteChange;
         /// Makes an earlier version of a site the current one.
         site_rollback = "pop_siteRollback", SiteRollbackParams => SiteChange;
     }

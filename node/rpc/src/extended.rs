@@ -99,6 +99,25 @@ pub struct SiteDeployOptions {
     /// Whether the version answers only signed URLs. By default, as the current version does.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signed: Option<bool>,
+    /// The password that visitors need, also after later deploys. `signed` ends it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<String>,
+    /// The name of a preview, like `pr-12`, which gets the files instead of the site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preview: Option<String>,
+    /// The lifetime of that preview, like `12h`. By default, seven days.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<String>")]
+    pub expires: Option<pop_units::HumanDuration>,
+    /// Whether a warning about the files fails the deploy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub strict: Option<bool>,
+    /// Whether a rule with a part missing is skipped with a warning, instead of failing the deploy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skip_invalid: Option<bool>,
+    /// The text of a `netlify.toml`, which is used instead of the one in the directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub netlify_toml: Option<String>,
 }
 
 /// Options for the nodes that get copies.

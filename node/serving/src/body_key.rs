@@ -1,4 +1,4 @@
-//! The encryption of bodies that need a signed URL.
+//! The encryption of bodies that need a signed URL or a password.
 //!
 //! The store serves every block by its CID, to peers and through the gateway. So it gets such a body only encrypted, and
 //! the key stays with the name of the body. The cipher needs no tag, because CIDs verify the blocks.
@@ -46,6 +46,26 @@ impl BodyKey {
         let inner = sha256(&[&self.0, path.as_bytes()].concat());
         let derive = |purpose: u8| sha256(&[&inner[..], &[purpose]].concat());
         (hex::encode(derive(0)), Self(derive(1)))
+    }
+}
+
+/// A salted hash of the password of a site. Each request is checked against it, so it is a fast one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PasswordHash {
+    salt: BodyKey,
+    hash: BodyKey,
+}
+
+impl PasswordHash {
+    /// Hashes a password with a new salt.
+    pub fn new(password: &str) -> Self {
+        let salt = BodyKey::random();
+        Self { salt, hash: salt.for_file(password).1 }
+    }
+
+    /// Returns whether this is the hash of a password. The salt is secret, so the time of the comparison reveals nothing.
+    pub fn matches(&self, password: &str) -> bool {
+        self.salt.for_file(password).1 == self.hash
     }
 }
 

@@ -10,6 +10,7 @@ mod path_pattern;
 mod redirects;
 mod retrieval;
 mod signed_url;
+mod site_rules;
 mod url_path;
 
 pub use crate::lists::{DenyList, ListError};
@@ -21,12 +22,16 @@ pub use crate::retrieval::{
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::body_key::BodyKey;
+    pub use crate::body_key::{BodyKey, PasswordHash};
     pub use crate::cid::{MAX_LABEL, is_ipns_label, is_ipns_name, parse_any_base};
     pub use crate::lists::{ContentLists, Denied};
-    pub use crate::path_pattern::{PathPattern, Placeholders};
+    pub use crate::path_pattern::{PathPattern, Placeholders, RulePath};
     pub use crate::redirects::RedirectRule;
     pub use crate::retrieval::as_text;
     pub use crate::signed_url::{SignatureError, SigningKeys, without_signature};
+    pub use crate::site_rules::{
+        DeployedSite, HeaderChanges, Remark, RemarkKind, RuleAction, RuleOutcome, RuleRequest, SiteHeaders,
+        SiteRedirects, decode_rules,
+    };
     pub use crate::url_path::{DecodedPath, PathError, decode_path, encode_path, encode_segment};
 }

@@ -1,136 +1,313 @@
-//! Patterns for paths, as in `_redirects` files and in the rules of zones.
+//! Patterns for paths, as in `_redirects` and `_headers` files and in the rules of zones.
 
-use std::collections::HashSet;
-
-use percent_encoding::percent_decode_str;
+use std::ops::Range;
 
 use crate::url_path::encode_segment;
 
-/// The name of the placeholder for the segments that `*` matches.
+/// The name of the placeholder for the text that `*` matches.
 const SPLAT: &str = "splat";
+/// The maximum number of wildcards in a pattern of a site. Matching takes time and stack for each.
+const MAX_WILDCARDS: usize = 32;
+/// The maximum length of a text after its placeholders are replaced. They may occur repeatedly and have long values.
+pub(crate) const MAX_EXPANDED: usize = 8 << 10;
+/// The text that stands for a wildcard in an example path. No pattern names it.
+const ANY: &str = "%01";
 
-/// A pattern such as `/about`, `/news/*` or `/users/:name`.
+/// A pattern such as `/about`, `/news/*` or `/users/:name`. A slash at the end of a path is optional.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PathPattern(Vec<SegmentPattern>);
+pub struct PathPattern {
+    parts: Vec<Part>,
+    /// Whether `/news/*` also matches `/news`.
+    matches_parent: bool,
+}
 
-/// A segment of a pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum SegmentPattern {
-    /// One segment with this name.
-    Name(String),
-    /// Any single segment, captured as a placeholder: `:name`.
-    Any(String),
-    /// A segment with this prefix and everything after it: `prefix*`.
-    Prefix(String),
-    /// All remaining segments: `*`.
-    Rest,
+enum Part {
+    /// Text in the form of [`RulePath::decoded`].
+    Text(Vec<u8>),
+    /// `:name`, which matches at least one byte within a segment.
+    Placeholder(String),
+    /// `*`, which matches any text.
+    Splat,
+}
+
+/// The path of a URL, prepared so that escapes and repeated slashes do not avoid a pattern.
+#[derive(Clone, Debug)]
+pub struct RulePath<'a> {
+    raw: &'a str,
+    /// The decoded path, always with a slash at its end. A slash inside of a name is NUL.
+    decoded: Vec<u8>,
+    has_slash: bool,
 }
 
 /// The placeholders of a pattern with their percent-encoded values for one path.
 pub type Placeholders<'a> = Vec<(&'a str, String)>;
 
+impl<'a> RulePath<'a> {
+    /// Prepares a path as a client has sent it, without the query.
+    pub fn new(raw: &'a str) -> Self {
+        let mut decoded = Vec::with_capacity(raw.len() + 1);
+        decoded.extend(decode(raw).map(|(_, byte)| byte));
+        let has_slash = decoded.ends_with(b"/");
+        decoded.extend((!has_slash).then_some(b'/'));
+        Self { raw, decoded, has_slash }
+    }
+
+    /// Returns the decoded path with a slash at its end.
+    pub(crate) fn with_slash(&self) -> &[u8] {
+        &self.decoded
+    }
+
+    /// Returns the decoded path.
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        if self.has_slash { &self.decoded } else { self.without_slash() }
+    }
+
+    fn without_slash(&self) -> &[u8] {
+        self.decoded.strip_suffix(b"/").unwrap_or_default()
+    }
+
+    /// Returns a range of the decoded path as the client has written it.
+    fn as_sent(&self, range: Range<usize>) -> String {
+        let offset = |at: usize| decode(self.raw).nth(at).map_or(self.raw.len(), |(offset, _)| offset);
+        let raw = self.raw.as_bytes().get(offset(range.start)..offset(range.end));
+        String::from_utf8_lossy(raw.unwrap_or_default()).into_owned()
+    }
+}
+
 impl PathPattern {
-    /// Parses a pattern.
+    /// Parses a pattern whose placeholders are whole segments, and which has a `*` only at its end.
     ///
     /// # Errors
     /// It is not a path, continues after a `*`, or repeats a placeholder.
     pub fn parse(text: &str) -> Result<Self, String> {
-        parse_from(text).map(Self)
+        if !text.starts_with('/') {
+            return Err(format!("the path {text:?} does not begin with a slash"));
+        }
+        if text.find('*').is_some_and(|at| at + 1 < text.len()) {
+            return Err(format!("the path {text:?} continues after its *"));
+        }
+        let name = |rest: &str, is_first| (is_first && !rest.ends_with('*')).then_some(rest.len());
+        let pattern = Self { parts: split_parts(text, name), matches_parent: false };
+        let mut names: Vec<_> = pattern.names().collect();
+        names.sort_unstable();
+        if names.windows(2).any(|pair| pair.first() == pair.last()) {
+            return Err(format!("a placeholder occurs twice in {text:?}"));
+        }
+        Ok(pattern)
     }
 
-    /// Returns whether the last segment is a name with a `*` at its end.
-    pub(crate) fn has_prefix(&self) -> bool {
-        matches!(self.0.last(), Some(SegmentPattern::Prefix(_)))
+    /// Parses a pattern of a site, which can have `*` and `:name` anywhere. With the `target` of a redirect, `:name` inside of
+    /// a segment counts only if the target uses it, so that `/wiki/File:Cat` is a plain path.
+    pub(crate) fn parse_for_site(text: &str, target: Option<&str>) -> Result<Self, String> {
+        let name = |rest: &str, is_first: bool| {
+            let short = placeholder_name(rest);
+            let is_word = rest.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
+            match target {
+                Some(_) if is_first && is_word => Some(rest.len()),
+                Some(target) if !is_first && !target.contains(&format!(":{short}")) => None,
+                Some(_) | None => Some(short.len()),
+            }
+        };
+        let pattern = Self { parts: split_parts(&format!("/{text}"), name), matches_parent: true };
+        if pattern.names().count() > MAX_WILDCARDS {
+            return Err(format!("the path has more than {MAX_WILDCARDS} wildcards"));
+        }
+        Ok(pattern)
+    }
+
+    /// Returns the names of the wildcards, in their order.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.parts.iter().filter_map(|part| match part {
+            Part::Text(_) => None,
+            Part::Placeholder(name) => Some(name.as_str()),
+            Part::Splat => Some(SPLAT),
+        })
+    }
+
+    pub(crate) fn has_splat(&self) -> bool {
+        self.parts.contains(&Part::Splat)
+    }
+
+    /// Returns the decoded text with which [`RulePath::with_slash`] begins for all matching paths. It ends with a slash.
+    pub(crate) fn folder(&self) -> Vec<u8> {
+        match self.parts.as_slice() {
+            [Part::Text(path)] => [path, &b"/"[..]].concat(),
+            [Part::Text(start), ..] => start
+                .iter()
+                .take(start.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1))
+                .copied()
+                .collect(),
+            _ => b"/".to_vec(),
+        }
+    }
+
+    /// Returns the shortest and a long path that the pattern matches. Their wildcards are text that only wildcards match.
+    pub(crate) fn examples(&self) -> [String; 2] {
+        let encode = |name: &[u8]| encode_segment(&pop_units::name::to_text(name).replace('\0', "/"));
+        let example = |splat: &str| {
+            let parts = self.parts.iter().map(|part| match part {
+                Part::Text(text) => {
+                    text.split(|byte| *byte == b'/').map(encode).collect::<Vec<_>>().join("/")
+                }
+                Part::Placeholder(_) => ANY.to_owned(),
+                Part::Splat => splat.to_owned(),
+            });
+            Some(parts.collect::<String>()).filter(|path| !path.is_empty()).unwrap_or_else(|| "/".to_owned())
+        };
+        [example(""), example(&[ANY; 9].join("/"))]
     }
 
     /// Returns whether the pattern matches all paths that `other` matches.
     pub fn covers(&self, other: &Self) -> bool {
-        use SegmentPattern::{Any, Name, Prefix, Rest};
-        let mut others = other.0.iter();
-        for own in &self.0 {
-            match (own, others.next()) {
-                (Rest, Some(_)) => return true,
-                (Prefix(own), Some(Name(name) | Prefix(name))) => return name.starts_with(own),
-                (Any(_), Some(Any(_) | Name(_))) => {}
-                (Name(own), Some(Name(name))) if own == name => {}
-                _ => return false,
-            }
-        }
-        others.next().is_none()
+        other.examples().iter().all(|path| self.matches(&RulePath::new(path)))
     }
 
-    /// Returns whether a path can match both patterns.
+    /// Returns whether a path can match two patterns from [`Self::parse`].
     pub fn overlaps(&self, other: &Self) -> bool {
-        use SegmentPattern::{Any, Name, Prefix, Rest};
-
-        for pair in self.0.iter().zip(&other.0) {
-            match pair {
-                (Rest, _) | (_, Rest) | (Prefix(_), Any(_)) | (Any(_), Prefix(_)) => return true,
-                (Prefix(own), Prefix(start)) => return own.starts_with(start) || start.starts_with(own),
-                (Prefix(start), Name(name)) | (Name(name), Prefix(start)) => return name.starts_with(start),
-                (Name(own), Name(name)) if own != name => return false,
-                (Name(_) | Any(_), Name(_) | Any(_)) => {}
-            }
-        }
-        self.0.len() == other.0.len()
-    }
-
-    /// Returns the values of the placeholders for the decoded segments of a path; `None` if it does not match.
-    pub fn match_path(&self, segments: &[String], slash: bool) -> Option<Placeholders<'_>> {
-        let mut placeholders = Vec::new();
-        let mut left = segments.iter();
-        for part in &self.0 {
-            match part {
-                SegmentPattern::Name(name) if left.next() == Some(name) => {}
-                SegmentPattern::Name(_) => return None,
-                SegmentPattern::Any(name) => placeholders.push((name.as_str(), encode_segment(left.next()?))),
-                SegmentPattern::Prefix(start) => {
-                    let is_match = left.next().is_some_and(|name| name.starts_with(start));
-                    return is_match.then_some(placeholders);
-                }
-                SegmentPattern::Rest => {
-                    let rest: Vec<String> = left.by_ref().map(|name| encode_segment(name)).collect();
-                    if rest.is_empty() && !slash {
-                        return None;
-                    }
-                    placeholders.push((SPLAT, rest.join("/")));
-                }
-            }
-        }
-        left.next().is_none().then_some(placeholders)
-    }
-}
-
-/// Parses the path pattern of a `_redirects` rule.
-fn parse_from(text: &str) -> Result<Vec<SegmentPattern>, String> {
-    let path =
-        text.strip_prefix('/').ok_or_else(|| format!("the path {text:?} does not begin with a slash"))?;
-    if text.find('*').is_some_and(|at| at + 1 < text.len()) {
-        return Err(format!("the path {text:?} continues after its *"));
-    }
-    let mut parts = Vec::new();
-    let mut names = HashSet::new();
-    for piece in path.split('/').filter(|piece| !piece.is_empty()) {
-        let part = match (piece, piece.strip_prefix(':'), piece.strip_suffix('*')) {
-            ("*", ..) => SegmentPattern::Rest,
-            (_, Some(name), None) if !name.is_empty() => SegmentPattern::Any(name.to_owned()),
-            (_, _, Some(start)) => SegmentPattern::Prefix(percent_decode(start)),
-            (piece, ..) => SegmentPattern::Name(percent_decode(piece)),
+        let [[own, _], [others, _]] = [self, other].map(Self::examples);
+        let [own, others] = [&own, &others].map(|path| path.split('/').collect::<Vec<_>>());
+        let specific = |at: usize| {
+            let names = [own.get(at), others.get(at)].into_iter().flatten().copied();
+            names.max_by_key(|name| (name.trim_start_matches(ANY).len(), name.len()))
         };
-        let name = match &part {
-            SegmentPattern::Any(name) => Some(name.as_str()),
-            SegmentPattern::Rest => Some(SPLAT),
-            SegmentPattern::Name(_) | SegmentPattern::Prefix(_) => None,
-        };
-        if name.is_some_and(|name| !names.insert(name.to_owned())) {
-            return Err(format!("a placeholder occurs twice in {text:?}"));
-        }
-        parts.push(part);
+        let path = (0..).map_while(specific).collect::<Vec<_>>().join("/");
+        [self, other].iter().all(|pattern| pattern.matches(&RulePath::new(&path)))
     }
-    Ok(parts)
+
+    /// Returns whether the pattern matches a path.
+    pub fn matches(&self, path: &RulePath<'_>) -> bool {
+        self.find(path).is_some()
+    }
+
+    /// Returns the values of the placeholders as they are written in a path; `None` if it does not match.
+    pub(crate) fn capture(&self, path: &RulePath<'_>) -> Option<Placeholders<'_>> {
+        let values = self.find(path)?.into_iter().rev().map(|range| path.as_sent(range));
+        Some(self.names().zip(values).collect())
+    }
+
+    /// Returns the ranges that the wildcards match, the last first.
+    fn find(&self, path: &RulePath<'_>) -> Option<Vec<Range<usize>>> {
+        let find = |text: &[u8]| match self.parts.as_slice() {
+            [Part::Text(whole)] => (whole == text).then(Vec::new),
+            [Part::Text(start), ..] if !text.starts_with(start) => None,
+            parts => match_parts(parts, &mut vec![usize::MAX; parts.len()], text, 0),
+        };
+        if self.parts.last() != Some(&Part::Splat) {
+            return find(path.without_slash());
+        }
+        find(path.as_bytes()).or_else(|| find(Some(path.with_slash()).filter(|_| self.matches_parent)?))
+    }
 }
 
-/// Decodes percent-encoded text.
-fn percent_decode(text: &str) -> String {
-    percent_decode_str(text).decode_utf8_lossy().into_owned()
+/// Returns the name at the start of a text that follows a colon: a letter, and then letters, digits and `_`.
+pub(crate) fn placeholder_name(text: &str) -> &str {
+    let name = text.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').next();
+    name.filter(|name| name.starts_with(|first: char| first.is_ascii_alphabetic())).unwrap_or_default()
 }
+
+/// Replaces the placeholders in a text; `None` if it gets too long. If names such as `:a` and `:ab` fit, the longest applies.
+pub(crate) fn expand(template: &str, placeholders: &[(&str, String)]) -> Option<String> {
+    let mut pieces = template.split(':');
+    let mut text = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        let named = placeholders.iter().filter_map(|(name, value)| Some((piece.strip_prefix(name)?, value)));
+        match named.min_by_key(|(rest, _)| rest.len()) {
+            // The `*` of `/blog*` includes the slash of `/blog/a`.
+            Some((rest, value)) if text.ends_with('/') => text.extend([value.trim_start_matches('/'), rest]),
+            Some((rest, value)) => text.extend([value.as_str(), rest]),
+            None => text.extend([":", piece]),
+        }
+        if text.len() > MAX_EXPANDED.max(template.len()) {
+            return None;
+        }
+    }
+    Some(text)
+}
+
+/// Returns the decoded bytes of a path with their offsets, without repeated slashes. `%2F` becomes NUL.
+fn decode(raw: &str) -> impl Iterator<Item = (usize, u8)> {
+    let (raw, mut next) = (raw.as_bytes(), 0);
+    std::iter::from_fn(move || {
+        let (at, byte, mut escaped) = (next, *raw.get(next)?, [0]);
+        next += 1;
+        if byte == b'%'
+            && hex::decode_to_slice(raw.get(next..next + 2).unwrap_or_default(), &mut escaped).is_ok()
+        {
+            next += 2;
+            return Some((at, if escaped == *b"/" { 0 } else { escaped[0] }));
+        }
+        while byte == b'/' && raw.get(next) == Some(&b'/') {
+            next += 1;
+        }
+        Some((at, byte))
+    })
+}
+
+/// Splits a pattern into its parts. `name` returns the length of the name in the rest of a segment after a colon, and learns
+/// whether that colon begins the segment.
+fn split_parts(text: &str, name: impl Fn(&str, bool) -> Option<usize>) -> Vec<Part> {
+    let (mut parts, mut plain) = (Vec::new(), String::new());
+    let flush = |plain: &mut String| {
+        let text: Vec<u8> = decode(&std::mem::take(plain)).map(|(_, byte)| byte).collect();
+        (!text.is_empty()).then_some(Part::Text(text))
+    };
+    for segment in text.split('/').filter(|segment| !segment.is_empty()) {
+        plain.push('/');
+        let mut letters = segment.chars();
+        while let Some(letter) = letters.next() {
+            let rest = letters.as_str();
+            let length = (letter == ':').then(|| name(rest, rest.len() + 1 == segment.len())).flatten();
+            let wildcard = match length.filter(|length| *length > 0).and_then(|at| rest.split_at_checked(at))
+            {
+                Some((name, after)) => {
+                    letters = after.chars();
+                    Part::Placeholder(name.to_owned())
+                }
+                None if letter == '*' => Part::Splat,
+                None => {
+                    plain.push(letter);
+                    continue;
+                }
+            };
+            parts.extend(flush(&mut plain).into_iter().chain([wildcard]));
+        }
+    }
+    parts.extend(flush(&mut plain));
+    parts
+}
+
+/// Matches the text from `at` on, and returns the ranges of the wildcards, the last first. Each takes as much as it can.
+///
+/// `tried` has the lowest end that each part has tried. All higher ones have failed, so the time is linear in the text.
+fn match_parts(parts: &[Part], tried: &mut [usize], text: &[u8], at: usize) -> Option<Vec<Range<usize>>> {
+    let (Some((part, later)), Some((lowest, tried))) = (parts.split_first(), tried.split_first_mut()) else {
+        return (at == text.len()).then(Vec::new);
+    };
+    let (rest, limit) = (text.get(at..)?, (*lowest).min(text.len() + 1));
+    let ends = match part {
+        Part::Text(plain) if rest.starts_with(plain) => {
+            return match_parts(later, tried, text, at + plain.len());
+        }
+        Part::Text(_) => return None,
+        Part::Placeholder(_) => {
+            let length = rest.iter().take(limit.saturating_sub(at)).take_while(|byte| **byte != b'/').count();
+            at + 1..limit.min(at + length + 1)
+        }
+        Part::Splat => {
+            // `/a/*/b` matches `/a/b`.
+            let is_segment = text.get(..at)?.ends_with(b"/")
+                && matches!(later.first(), Some(Part::Text(next)) if next.starts_with(b"/"));
+            at - usize::from(is_segment)..limit
+        }
+    };
+    ends.rev().find_map(|end| {
+        *lowest = end;
+        let mut ranges = match_parts(later, tried, text, end)?;
+        ranges.push(at..end.max(at));
+        Some(ranges)
+    })
+}
+
+#[cfg(test)]
+mod tests;

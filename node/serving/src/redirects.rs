@@ -1,15 +1,13 @@
-//! The rules of a `_redirects` file: `from to [status]`.
+//! The rules of a `_redirects` file as IPFS specifies them: `from to [status]`.
 
 use http::StatusCode;
 use pop_units::ByteCount;
 
-use crate::path_pattern::{PathPattern, Placeholders};
+use crate::path_pattern::{MAX_EXPANDED, PathPattern, Placeholders, RulePath, expand};
+use crate::url_path::encode_path;
 
 /// The schemes of URLs that a rule can redirect to.
-const SCHEMES: [&str; 4] = ["https://", "http://", "ipfs://", "ipns://"];
-
-/// The maximum length of a target after its placeholders are replaced. They may occur repeatedly and have long values.
-const MAX_LENGTH: usize = 8 << 10;
+pub(crate) const SCHEMES: [&str; 4] = ["https://", "http://", "ipfs://", "ipns://"];
 
 /// A rule of a `_redirects` file, which maps a path pattern to a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,12 +61,13 @@ impl RedirectRule {
             return Err(format!("invalid target {to:?}: neither a path nor a URL"));
         }
         let has_query = from.contains(['?', '#']);
+        let has_prefix = from.ends_with('*') && !from.ends_with("/*");
         let from = PathPattern::parse(from)?;
         let unsupported = if !conditions.is_empty() {
             Some("conditions on a request are not supported")
         } else if is_url && !status.is_redirection() {
             Some("content of other sites cannot be shown in place of a path; use a redirect, such as 302")
-        } else if from.has_prefix() {
+        } else if has_prefix {
             Some("* must be a whole segment, as in /news/*")
         } else {
             None
@@ -101,7 +100,11 @@ impl RedirectRule {
     /// Matches the rule's pattern against a path and returns the values of its placeholders; `None` if it does not
     /// match.
     pub fn match_path(&self, segments: &[String], slash: bool) -> Option<Placeholders<'_>> {
-        self.from.match_path(segments, slash)
+        let path = encode_path(segments.iter().map(String::as_str), slash);
+        let mut placeholders = self.from.capture(&RulePath::new(&path))?;
+        // The specification's splat has no slash at its end.
+        placeholders.iter_mut().for_each(|(_, value)| value.truncate(value.trim_end_matches('/').len()));
+        Some(placeholders)
     }
 
     /// Returns the target of the rule, with its placeholders replaced.
@@ -109,25 +112,8 @@ impl RedirectRule {
     /// # Errors
     /// The target is too long.
     pub fn expand_target(&self, placeholders: &Placeholders<'_>) -> Result<String, String> {
-        let mut pieces = self.to.split(':');
-        let mut target = pieces.next().unwrap_or_default().to_owned();
-        for piece in pieces {
-            // If several placeholders match, such as `:a` and `:ab`, the longest one applies.
-            let named =
-                placeholders.iter().filter_map(|(name, value)| Some((piece.strip_prefix(name)?, value)));
-            match named.min_by_key(|(rest, _)| rest.len()) {
-                Some((rest, value)) => target.extend([value.as_str(), rest]),
-                None => target.extend([":", piece]),
-            }
-            if target.len() > MAX_LENGTH {
-                break;
-            }
-        }
-        if target.len() > MAX_LENGTH {
-            Err(format!("the target of a rule is longer than {MAX_LENGTH} bytes"))
-        } else {
-            Ok(target)
-        }
+        let target = expand(&self.to, placeholders).filter(|target| target.len() <= MAX_EXPANDED);
+        target.ok_or_else(|| format!("the target of a rule is longer than {MAX_EXPANDED} bytes"))
     }
 }
 
@@ -162,7 +148,7 @@ pub fn validate_redirects(file: &[u8]) -> Result<Vec<String>, String> {
 
 /// Returns whether a word in a `_redirects` rule is a condition, such as `Country=us` or `id=:id`, which only other
 /// hosting services support.
-fn is_condition(word: &str) -> bool {
+pub(crate) fn is_condition(word: &str) -> bool {
     word.split_once('=').is_some_and(|(name, _)| {
         !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte))
     })

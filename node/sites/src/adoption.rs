@@ -7,7 +7,7 @@ use pop_api_error::{ApiError, Result};
 use pop_records::{BACKING_STORE, Confirmations, Record, Update};
 use pop_rpc::{ErrorCode, SiteChange};
 
-use crate::history::{FOLDER, History, folder, removals};
+use crate::history::{ALIASES, FOLDER, History, folder, removals};
 use crate::sites::{Sites, parse_name, record_error};
 
 /// A site that the backing store has only in the records of other nodes.
@@ -65,8 +65,10 @@ impl Sites {
         for (site, (record, peer, copy)) in last {
             if !record.key.ends_with('/') && !names.contains(site) && parse_name(site).is_ok() {
                 let folders = [folder(site), removals(site)];
-                let is_of_site =
-                    |record: &&Arc<Record>| folders.iter().any(|own| record.key.starts_with(own));
+                let is_of_site = |record: &&Arc<Record>| {
+                    folders.iter().any(|own| record.key.starts_with(own))
+                        || (record.key.starts_with(ALIASES) && record.value == site.as_bytes())
+                };
                 let records = copy.records.iter().filter(is_of_site).cloned().collect();
                 found.push(ForeignSite { site: site.to_owned(), peer: peer.clone(), records });
             }

@@ -1,15 +1,16 @@
-//! Reads the files of a deploy over HTTP from a tar archive, which may be compressed with gzip. No name reaches a file system.
+//! Reads the files of a deploy over HTTP from a tar, tar.gz or zip archive. No name reaches a file system.
 
 use std::cell::Cell;
-use std::collections::HashMap;
-use std::io::{self, Read};
+use std::collections::{BTreeSet, HashMap};
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
 
 use futures::StreamExt;
 use pop_api_error::{ApiError, Result};
-use pop_content::site::{SiteFiles, WELL_KNOWN};
-use pop_content::upload::UploadTree;
-use pop_dag::unixfs::{ChunkingOptions, ImportError, ImportedRoot, Profile, add_file};
-use pop_dag::{BlockSink, Buf};
+use pop_content::site::hidden_warning;
+use pop_dag::unixfs::{ChunkingOptions, ExcludePatterns, ImportError, add_file};
+use pop_dag::{BlockSink, BlockSource, Buf};
 use pop_gateway::hosts::DeployBody;
 use pop_rpc::ErrorCode;
 use pop_units::ByteCount;
@@ -17,7 +18,9 @@ use tar::EntryType;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
+use crate::file_tree::{FileTree, Listing, folders, split};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
+use crate::prepare::first_warnings;
 
 /// The size of a header, and of each of the two empty blocks at the end of an archive.
 const BLOCK: u64 = 512;
@@ -25,10 +28,8 @@ const BLOCK: u64 = 512;
 const MAX_HEADERS: u64 = 64 << 10;
 /// The maximum size of the padding after the last entry. `tar` pads to 10 KiB by default.
 const MAX_PADDING: u64 = 4 << 20;
-/// The maximum number of entries that warnings name.
-const MAX_WARNINGS: usize = 10;
 
-/// A tar archive that a client is sending.
+/// An archive that a client is sending.
 pub struct Archive {
     /// The body of the request.
     pub body: DeployBody,
@@ -69,77 +70,221 @@ impl Read for MeteredReader<'_> {
     fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
         let length = self.inner.read(into)?;
         let left = self.allowed.get().checked_sub(ByteCount::of(&into[..length]).get());
-        self.allowed.set(left.ok_or_else(|| io::Error::other("its headers or its padding are too long"))?);
+        self.allowed
+            .set(left.ok_or_else(|| io::Error::other("an entry, its headers or the padding are too long"))?);
         Ok(length)
     }
 }
 
-/// Writes the files of an archive to `sink`, without the hidden ones. Blocks the thread.
-pub(crate) fn unpack(mut input: impl Read, limit: ByteCount, sink: &mut dyn BlockSink) -> Result<SiteFiles> {
-    let mut magic = [0; 2];
-    input.read_exact(&mut magic).map_err(unreadable)?;
-    let input = magic.as_slice().chain(input);
-    let inner: Box<dyn Read> = if magic == [0x1f, 0x8b] {
-        Box::new(flate2::read::MultiGzDecoder::new(input))
-    } else {
-        Box::new(input)
-    };
-    let (allowed, mut left) = (Cell::new(MAX_HEADERS), limit.get());
-    let mut archive = tar::Archive::new(MeteredReader { inner, allowed: &allowed });
-    let (mut tree, mut files, mut warnings) = (UploadTree::default(), HashMap::new(), Vec::new());
-    let too_large = || invalid(format!("the unpacked archive is larger than {limit}, the limit of uploads"));
-    for entry in archive.entries().map_err(unreadable)? {
-        let mut entry = entry.map_err(unreadable)?;
-        let (size, headers) = (entry.size(), MAX_HEADERS - allowed.get());
-        left = left.checked_sub(size.saturating_add(headers)).ok_or_else(too_large)?;
-        allowed.set(size);
-        let is_entry = |name: &&str| entry.path().is_ok_and(|path| path.ends_with(name));
-        if let Some(name) = IGNORE_FILES.into_iter().find(is_entry).filter(|_| warnings.len() < MAX_WARNINGS)
-        {
-            warnings.push(ignore_warning(name));
-        }
-        let file = match (entry.header().entry_type(), visible_path(&entry.path_bytes())?) {
-            (EntryType::Directory | EntryType::XGlobalHeader, _) | (_, None) => None,
-            (EntryType::Regular | EntryType::Continuous, Some(path)) => {
-                let file = add_file(&mut entry, &ChunkingOptions::default(), sink, &mut |_| {});
-                Some((path, file.map_err(import_error)?))
-            }
-            (kind, Some(path)) => {
-                let target = entry.link_name_bytes().filter(|_| kind == EntryType::Link);
-                let target = target.map(|target| visible_path(&target)).transpose()?.flatten();
-                let file: Option<ImportedRoot> = target.and_then(|target| files.get(&target).copied());
-                // The deploy compresses each link like a file of its own.
-                left = left.checked_sub(file.map_or(0, |file| file.size.get())).ok_or_else(too_large)?;
-                if file.is_none() && warnings.len() < MAX_WARNINGS {
-                    warnings.push(format!("left out {path}, which is not a regular file"));
-                }
-                file.map(|file| (path, file))
-            }
-        };
-        if let Some((path, file)) = file {
-            tree.insert(&path, file).map_err(|error| ApiError::of(ErrorCode::BadInput, &error))?;
-            files.insert(path, file);
-        }
-        io::copy(&mut entry, &mut io::sink()).map_err(unreadable)?;
-        allowed.set(MAX_HEADERS);
-    }
-    // An archive that was cut lacks its last empty block. Reading to the end also verifies the checksum of gzip.
-    allowed.set(MAX_PADDING);
-    if io::copy(&mut archive.into_inner(), &mut io::sink()).map_err(unreadable)? < BLOCK {
-        return Err(unreadable(io::ErrorKind::UnexpectedEof.into()));
-    }
-    Ok(SiteFiles { root: tree.write_root(&Profile::default(), sink)?, warnings })
+/// The entries of an archive, with the hidden ones.
+#[derive(Debug)]
+pub(crate) struct Unpacked {
+    listing: Listing,
+    /// The paths that are left out because of their kind.
+    special: Vec<String>,
+    /// The hidden directories of version control, which are not even read.
+    unread: BTreeSet<String>,
+    limit: ByteCount,
+    /// How many more bytes the archive may have.
+    left: u64,
 }
 
-/// Returns a path of the archive without `./` and empty parts, or `None` if it is hidden.
-fn visible_path(path: &[u8]) -> Result<Option<String>> {
+/// Writes the files of an archive to `sink`. Blocks the thread.
+pub(crate) fn unpack(
+    mut input: impl Read,
+    limit: ByteCount,
+    temp_dir: Option<PathBuf>,
+    sink: &mut dyn BlockSink,
+) -> Result<Unpacked> {
+    let mut magic = [0; 4];
+    input.read_exact(&mut magic).map_err(unreadable)?;
+    let input = magic.as_slice().chain(input);
+    let mut unpacked = Unpacked {
+        listing: Listing::default(),
+        special: Vec::new(),
+        unread: BTreeSet::new(),
+        limit,
+        left: limit.get(),
+    };
+    match magic {
+        [b'P', b'K', 3, 4] | [b'P', b'K', 5, 6] => unpacked.read_zip(spool(input, temp_dir)?, sink)?,
+        [0x1f, 0x8b, ..] => unpacked.read_tar(Box::new(flate2::read::MultiGzDecoder::new(input)), sink)?,
+        _ => unpacked.read_tar(Box::new(input), sink)?,
+    }
+    Ok(unpacked)
+}
+
+impl Unpacked {
+    /// Returns the files without the hidden ones and those of `.popignore`, and the warnings. Blocks the thread.
+    pub(crate) fn into_tree(self, blocks: &dyn BlockSource) -> Result<(FileTree<'_>, Vec<String>)> {
+        let (mut tree, mut patterns) = (FileTree::new(blocks, self.listing), HashMap::new());
+        for path in tree.below("").filter(|path| split(path).1 == ".popignore") {
+            let text =
+                pop_text::decode(&tree.bytes(path)?).map_err(|error| invalid(format!("{path}: {error}")))?;
+            let parsed = ExcludePatterns::from_file(Path::new(path), &text);
+            patterns.insert(
+                split(path).0.to_owned(),
+                parsed.map_err(|error| ApiError::of(ErrorCode::BadInput, &error))?,
+            );
+        }
+        // Returns the first part of a path that is left out, and whether only its dot is the reason.
+        let find_left_out = |path: &str| {
+            let parts = folders(path).skip(1).map(|folder| (folder.trim_end_matches('/'), true));
+            parts.chain([(path, false)]).find_map(|(part, is_directory)| {
+                let nearest = folders(part).collect::<Vec<_>>().into_iter().rev();
+                let own = nearest
+                    .filter_map(|folder| Some((patterns.get(folder)?, Path::new(part.get(folder.len()..)?))));
+                let is_hidden = ExcludePatterns::check_for_site(own, Path::new(part), is_directory)?;
+                Some((part.to_owned(), is_hidden))
+            })
+        };
+        let paths = tree.below("").chain(tree.listing.links.keys().map(String::as_str));
+        let hidden =
+            paths.filter_map(find_left_out).filter(|(_, is_hidden)| *is_hidden).map(|(path, _)| path);
+        let unread =
+            self.unread.into_iter().filter(|path| find_left_out(path).is_none_or(|(_, is_hidden)| is_hidden));
+        let hidden: BTreeSet<_> = hidden.chain(unread).collect();
+        let mut warnings = first_warnings(
+            hidden.iter().filter_map(|path| hidden_warning(Path::new(path))),
+            "hidden entries",
+        );
+        let ignore_files =
+            IGNORE_FILES.into_iter().filter(|name| tree.below("").any(|path| split(path).1 == *name));
+        warnings.extend(ignore_files.map(ignore_warning));
+        let special = self.special.iter().filter(|path| find_left_out(path).is_none());
+        warnings.extend(first_warnings(
+            special.map(|path| format!("left out {path}, which is not a regular file")),
+            "special files",
+        ));
+        tree.retain(|path| find_left_out(path).is_none());
+        tree.listing.links.retain(|path, _| find_left_out(path).is_none());
+        Ok((tree, warnings))
+    }
+
+    fn read_tar(&mut self, inner: Box<dyn Read + '_>, sink: &mut dyn BlockSink) -> Result<()> {
+        let allowed = Cell::new(MAX_HEADERS);
+        let mut archive = tar::Archive::new(MeteredReader { inner, allowed: &allowed });
+        for entry in archive.entries().map_err(unreadable)? {
+            let mut entry = entry.map_err(unreadable)?;
+            self.count(entry.size().saturating_add(MAX_HEADERS - allowed.get()))?;
+            allowed.set(entry.size());
+            let (path, target) =
+                (clean_path(&entry.path_bytes())?, entry.link_name_bytes().unwrap_or_default().into_owned());
+            match entry.header().entry_type() {
+                EntryType::Directory | EntryType::XGlobalHeader => {}
+                _ if !self.admit(&path, target.len())? => {}
+                EntryType::Regular | EntryType::Continuous => self.add_file(path, &mut entry, sink)?,
+                EntryType::Symlink => {
+                    _ = self.listing.links.insert(path, pop_units::name::to_text(&target).into_owned())
+                }
+                kind => {
+                    // A hard link does not bring back a hidden file.
+                    let target =
+                        Some(clean_path(&target)?).filter(|target| !format!("/{target}").contains("/."));
+                    match target
+                        .and_then(|target| self.listing.files.get(&target).copied())
+                        .filter(|_| kind.is_hard_link())
+                    {
+                        Some(file) => {
+                            self.count(file.size.get())?;
+                            self.listing.files.insert(path, file);
+                        }
+                        None => self.special.push(path),
+                    }
+                }
+            }
+            io::copy(&mut entry, &mut io::sink()).map_err(unreadable)?;
+            allowed.set(MAX_HEADERS);
+        }
+        // An archive that was cut lacks its last empty block. Reading to the end also verifies the checksum of gzip.
+        allowed.set(MAX_PADDING);
+        if io::copy(&mut archive.into_inner(), &mut io::sink()).map_err(unreadable)? < BLOCK {
+            return Err(unreadable(io::ErrorKind::UnexpectedEof.into()));
+        }
+        Ok(())
+    }
+
+    fn read_zip(&mut self, file: File, sink: &mut dyn BlockSink) -> Result<()> {
+        let damaged = |error| invalid(format!("cannot read the zip archive: {error}"));
+        let mut archive = zip::ZipArchive::new(io::BufReader::new(file)).map_err(damaged)?;
+        for index in 0..archive.len() {
+            let entry = archive.by_index(index).map_err(damaged)?;
+            // Programs write UTF-8 without its flag, and backslashes on Windows.
+            let name = str::from_utf8(entry.name_raw())
+                .map(Into::into)
+                .or_else(|_| entry.name())
+                .map_err(damaged)?
+                .replace('\\', "/");
+            let (path, size, is_link) = (clean_path(name.as_bytes())?, entry.size(), entry.is_symlink());
+            self.count(size.saturating_add(BLOCK))?;
+            let (allowed, mut target) =
+                (Cell::new(if is_link { size.min(MAX_HEADERS) } else { size }), String::new());
+            let mut content = MeteredReader { inner: Box::new(entry), allowed: &allowed };
+            if is_link {
+                content.read_to_string(&mut target).map_err(unreadable)?;
+            }
+            if name.ends_with('/') || !self.admit(&path, target.len())? {
+                continue;
+            }
+            if is_link {
+                self.listing.links.insert(path, target);
+            } else {
+                self.add_file(path, &mut content, sink)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts unpacked bytes against the limit.
+    fn count(&mut self, size: u64) -> Result<()> {
+        let too_large =
+            || invalid(format!("the unpacked archive is larger than {}, the limit of uploads", self.limit));
+        self.left = self.left.checked_sub(size).ok_or_else(too_large)?;
+        Ok(())
+    }
+
+    /// Checks the path of a new entry, and returns whether the entry is read.
+    fn admit(&mut self, path: &str, target_length: usize) -> Result<bool> {
+        self.listing.reserve(path.len() + target_length)?;
+        if self.listing.files.contains_key(path) || self.listing.links.contains_key(path) {
+            return Err(invalid(format!("two files are named {path:?}")));
+        }
+        let unread =
+            folders(path).map(|folder| folder.trim_end_matches('/')).find(|folder| split(folder).1 == ".git");
+        self.unread.extend(unread.map(str::to_owned));
+        Ok(unread.is_none())
+    }
+
+    fn add_file(&mut self, path: String, content: &mut dyn Read, sink: &mut dyn BlockSink) -> Result<()> {
+        let file = add_file(content, &ChunkingOptions::default(), sink, &mut |_| {}).map_err(import_error)?;
+        self.listing.files.insert(path, file);
+        Ok(())
+    }
+}
+
+/// Copies a zip archive to a file without a name, because its list of entries is at its end. Blocks the thread.
+fn spool(mut input: impl Read, directory: Option<PathBuf>) -> Result<File> {
+    let directory = directory.unwrap_or_else(std::env::temp_dir);
+    let failed = |error: io::Error| {
+        ApiError::new(ErrorCode::Storage, format!("cannot write to {}: {error}", directory.display()))
+    };
+    let (mut file, mut piece) = (tempfile::tempfile_in(&directory).map_err(failed)?, vec![0; 64 << 10]);
+    loop {
+        match input.read(&mut piece).map_err(unreadable)? {
+            0 => return Ok(file),
+            length => file.write_all(&piece[..length]).map_err(failed)?,
+        }
+    }
+}
+
+/// Returns a path of the archive without `./` and empty parts.
+fn clean_path(path: &[u8]) -> Result<String> {
     let parts = path.split(|byte| *byte == b'/').filter(|part| !matches!(part, [] | [b'.']));
     let parts: Vec<_> = parts.map(pop_units::name::to_text).collect();
     if path.starts_with(b"/") || parts.iter().any(|part| part == "..") {
         return Err(invalid(format!("the path {:?} leads out of the site", String::from_utf8_lossy(path))));
     }
-    let is_hidden = parts.iter().any(|part| part.starts_with('.') && part != WELL_KNOWN);
-    Ok((!is_hidden).then(|| parts.join("/")))
+    Ok(parts.join("/"))
 }
 
 fn import_error(error: ImportError) -> ApiError {
@@ -150,7 +295,7 @@ fn import_error(error: ImportError) -> ApiError {
 }
 
 fn unreadable(error: io::Error) -> ApiError {
-    invalid(format!("the body is not a complete tar or tar.gz archive: {error}"))
+    invalid(format!("the body is not a complete tar, tar.gz or zip archive: {error}"))
 }
 
 fn invalid(message: String) -> ApiError {

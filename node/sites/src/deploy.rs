@@ -1,8 +1,6 @@
 //! The changes of a site: deploy, rollback and removal.
 
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::{Duration, SystemTime};
 
 use pop_api_error::{ApiError, Result};
 use pop_content::archive::ref_entries;
@@ -10,30 +8,26 @@ use pop_content::commit::private_error;
 use pop_content::secrets::SecretPaths;
 use pop_content::site::{SiteFiles, commit_new, stage_directory};
 use pop_dag::Buf;
+use pop_dag::unixfs::ImportedRoot;
 use pop_records::{BACKING_STORE, Confirmations};
 use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions, SiteRemoval};
-use pop_serving::internal::BodyKey;
+use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_store::{EvictionGuard, Ref, Staging, Store};
 use pop_task::{Cancel, NameLock, PoolClosed, unix_seconds};
-use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 
 use crate::archive::{self, Archive, BodyReader};
-use crate::bundle;
+use crate::file_tree::FileTree;
 use crate::history::{Bundle, MAX_VERSIONS, Version, folder, removals, unknown_site};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
+use crate::prepare::Preparation;
 use crate::room::{Room, RoomSink};
 use crate::sealing::seal;
-use crate::sites::{AnnouncedBundle, Sites, parse_name, record_error};
+use crate::sites::{Sites, parse_name, record_error};
+use crate::{bundle, symlinks};
 
-/// The name of the calls between members.
-const SERVICE: &str = "sites";
-/// How long a deploy waits for members to fetch a bundle, in addition to a second for each MiB.
-const MEMBER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How much longer a member keeps an announced bundle. The upload to the backing store may take that time.
-const ANNOUNCEMENT_GRACE: Duration = Duration::from_secs(300);
-/// The pauses before a member tries again to fetch an announced bundle. A busy sender can miss a ping.
-const MEMBER_RETRIES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(1)];
+/// The length of the shortest password. Nothing slows a client that guesses.
+const MIN_PASSWORD: usize = 12;
 
 /// The files of a deploy.
 pub enum DeploySource {
@@ -43,19 +37,23 @@ pub enum DeploySource {
     Archive(Archive),
 }
 
-/// The request that a member fetches a bundle. The response is empty, or the text of an error.
-#[derive(Serialize, Deserialize)]
-struct Announcement {
-    site: String,
-    bundle: Bundle,
+/// A change that makes a bundle the current version.
+pub(crate) struct Switch {
+    pub(crate) bundle: Bundle,
+    pub(crate) no_fallback: bool,
+    pub(crate) rollback_to: Option<u64>,
+    /// The end of a preview.
+    pub(crate) expires: Option<u64>,
+    pub(crate) warnings: Vec<String>,
 }
 
-/// A change that makes a bundle the current version.
-struct Switch {
-    bundle: Bundle,
-    no_fallback: bool,
-    rollback_to: Option<u64>,
-    warnings: Vec<String>,
+/// A bundle that is committed and protected, but not pinned yet.
+pub(crate) struct PackedBundle {
+    pub(crate) bundle: Bundle,
+    _guard: EvictionGuard,
+    /// A warning for each version that was evicted for it.
+    pub(crate) evicted: Vec<String>,
+    pub(crate) lock: NameLock,
 }
 
 impl Sites {
@@ -87,45 +85,91 @@ impl Sites {
         progress: Reporter,
     ) -> Result<SiteChange> {
         let (site, cancel) = (parse_name(site)?, Cancel::default());
+        let (host, _) = Self::deploy_target(&site, &options)?;
         self.0.parts.records.caught_up().await;
-        let was_signed = self.is_signed(&site);
-        let key = options.signed.unwrap_or(was_signed).then(BodyKey::random);
-        let _cancel = cancel.cancel_on_drop();
+        let (is_private, _) = self.terms(&host, &site, &options)?;
+        let (key, _cancel) = (is_private.then(BodyKey::random), cancel.cancel_on_drop());
+        let is_archive = matches!(source, DeploySource::Archive(_));
+        let preparation = Preparation {
+            aliases: self.aliases_of(&site),
+            site: site.clone(),
+            options: options.clone(),
+            is_archive,
+        };
         let (mut files, _files_guard) =
-            self.import(&site, source, key, cancel.clone(), progress.clone()).await?;
-        let lock = self.lock(&site).await;
-        if key.is_none() && options.signed.is_none() && self.is_signed(&site) {
-            let message = format!("{site} has begun to need signed URLs during this deploy; deploy again");
+            self.import(&host, source, preparation, key, cancel.clone(), progress.clone()).await?;
+        let lock = self.lock(&host).await;
+        let (is_still_private, password) = self.terms(&host, &site, &options)?;
+        if is_still_private != is_private {
+            let message = format!("{site} has become public or private during this deploy; deploy again");
             return Err(ApiError::new(ErrorCode::Refused, message).with_hint("the site is unchanged"));
         }
-        let (kept, reporter) = (self.load(&site).kept(), progress.clone());
-        let (mut room, root) = (Room::new(self, &site), files.root);
-        let pack = move |store: &Store| {
-            let is_stored =
-                |bundle: &&Bundle| matches!(store.ref_meta(&bundle.cid.0), Ok(Some(found)) if found.complete);
-            let stored: Vec<_> = kept.iter().filter(is_stored).copied().collect();
-            let previous = stored.iter().find(|bundle| bundle.root.0 == root.cid).or(stored.first());
-            let _previous_guard = previous.map(|bundle| store.protect(&bundle.cid.0));
-            let packed =
-                room.retry(|| bundle::pack(store, lock.name(), root, previous.copied(), &cancel, &reporter));
-            let evicted = room.settle();
-            Ok((packed?, evicted, lock))
-        };
-        let ((bundle, _bundle_guard), evicted, lock) = self.with_store(pack).await?;
-        let bundle = Bundle { key, ..bundle };
-        files.warnings.extend(evicted);
-        if key.is_some() && self.load(&site).kept().iter().any(|earlier| earlier.key.is_none()) {
+        let (kept, (_, expires)) = (self.load(&host).kept(), Self::deploy_target(&site, &options)?);
+        if is_private && expires.is_none() && kept.iter().any(|earlier| earlier.key.is_none()) {
             files.warnings.push(format!(
                 "earlier versions stay public by their CIDs until `pop site rm {site} VERSION`"
             ));
         }
-        self.pin(&site, bundle).await?;
+        let earlier = [kept, self.load(&site).kept()].concat();
+        let packed = self.pack(lock, files.root, earlier, cancel, &progress).await?;
+        let (bundle, warnings) =
+            (Bundle { key, password, ..packed.bundle }, [files.warnings, packed.evicted].concat());
+        self.pin(&host, bundle).await?;
+        let no_fallback = no_fallback || expires.is_some();
         self.switch(
-            lock,
-            Switch { bundle, no_fallback, rollback_to: None, warnings: files.warnings },
+            packed.lock,
+            Switch { bundle, no_fallback, rollback_to: None, expires, warnings },
             &progress,
         )
         .await
+    }
+
+    /// Returns whether a deploy to `host` is private, and its password. Without options, it is like the current version, and a
+    /// preview that is not private itself is like its site.
+    fn terms(
+        &self,
+        host: &str,
+        site: &str,
+        options: &SiteDeployOptions,
+    ) -> Result<(bool, Option<PasswordHash>)> {
+        self.check_deploy(host, Self::deploy_target(site, options)?.1)?;
+        let mut current = [host, site].into_iter().filter_map(|name| Some(self.load(name).current()?.bundle));
+        let usage = |message: String| Err(ApiError::new(ErrorCode::Usage, message));
+        match (options.password.as_deref(), options.signed) {
+            (Some(_), Some(_)) => usage("a site has either a password or signed URLs".to_owned()),
+            (Some(password), None) if password.chars().count() < MIN_PASSWORD => {
+                usage(format!("the password of a site needs at least {MIN_PASSWORD} characters"))
+            }
+            (Some(password), None) => Ok((true, Some(PasswordHash::new(password)))),
+            (None, Some(is_signed)) => Ok((is_signed, None)),
+            (None, None) => Ok(current
+                .find(|bundle| bundle.key.is_some())
+                .map_or((false, None), |bundle| (true, bundle.password))),
+        }
+    }
+
+    /// Commits the bundle of the locked site for stored files. One of the `earlier` bundles can lend its variants.
+    pub(crate) async fn pack(
+        &self,
+        lock: NameLock,
+        root: ImportedRoot,
+        mut earlier: Vec<Bundle>,
+        cancel: Cancel,
+        progress: &Reporter,
+    ) -> Result<PackedBundle> {
+        let (mut room, progress) = (Room::new(self, lock.name()), progress.clone());
+        let pack = move |store: &Store| {
+            earlier
+                .retain(|bundle| matches!(store.ref_meta(&bundle.cid.0), Ok(Some(found)) if found.complete));
+            let previous = earlier.iter().find(|bundle| bundle.root.0 == root.cid).or(earlier.first());
+            let _previous_guard = previous.map(|bundle| store.protect(&bundle.cid.0));
+            let packed =
+                room.retry(|| bundle::pack(store, lock.name(), root, previous.copied(), &cancel, &progress));
+            let evicted = room.settle();
+            let (bundle, _guard) = packed?;
+            Ok(PackedBundle { bundle, _guard, evicted, lock })
+        };
+        self.with_store(pack).await
     }
 
     /// Adds a version with the files of an earlier one. If the future is dropped, the site has either version.
@@ -139,10 +183,45 @@ impl Sites {
         no_fallback: bool,
         progress: Reporter,
     ) -> Result<SiteChange> {
+        self.restore(site, number, no_fallback, true, progress).await
+    }
+
+    /// Like [`Self::rollback`], for a caller that must not change who can read the site.
+    ///
+    /// # Errors
+    /// As [`Self::rollback`], or the site is private and that version has other terms.
+    pub async fn rollback_on_same_terms(
+        &self,
+        site: &str,
+        number: Option<u64>,
+        no_fallback: bool,
+    ) -> Result<SiteChange> {
+        self.restore(site, number, no_fallback, false, Reporter::mute()).await
+    }
+
+    async fn restore(
+        &self,
+        site: &str,
+        number: Option<u64>,
+        no_fallback: bool,
+        may_open: bool,
+        progress: Reporter,
+    ) -> Result<SiteChange> {
         let site = parse_name(site)?;
         let lock = self.lock(&site).await;
         let history = self.load(&site);
-        let Version { number, bundle, rollback_to, .. } = history.rollback_target(&site, number)?;
+        let Version { number, mut bundle, rollback_to, .. } = history.rollback_target(&site, number)?;
+        let current = history.current().ok_or_else(|| unknown_site(&site))?;
+        let opens = current.bundle.key.is_some() && bundle.key.is_none();
+        if opens && !may_open {
+            let message =
+                format!("version {number} would make {site} public; only `pop site rollback` can do that");
+            return Err(ApiError::new(ErrorCode::Refused, message));
+        }
+        // A password that was replaced does not come back.
+        if current.bundle.key.is_some() && !opens {
+            bundle.password = current.bundle.password;
+        }
         let mut warnings = self.pin_with_room(&site, bundle).await.map_err(|error| match error.0.code {
             ErrorCode::NotFound => {
                 ApiError::new(ErrorCode::NotFound, format!("version {number} of {site} is no longer stored"))
@@ -157,45 +236,53 @@ impl Sites {
                 "nothing has changed, because {site} already serves the files of version {number}"
             ));
         }
-        if bundle.key.is_none() && self.is_signed(&site) {
-            warnings.push(format!("version {number} needs no signed URLs, so {site} is public again"));
+        if opens {
+            warnings.push(format!(
+                "version {number} needs no signed URLs and no password, so {site} is public again"
+            ));
         }
         let leak = self.leak(&site, bundle.root.0).await;
         warnings.extend(leak.map(|leak| format!("version {number} is public, but {leak}")));
         let rollback_to = rollback_to.or(Some(number));
-        self.switch(lock, Switch { bundle, no_fallback, rollback_to, warnings }, &progress).await
+        self.switch(
+            lock,
+            Switch { bundle, no_fallback, rollback_to, expires: current.expires, warnings },
+            &progress,
+        )
+        .await
     }
 
-    /// Removes a site with all its versions. If the future is dropped, it may still be removed.
+    /// Removes an alias, or a site with all its versions, aliases and previews. If the future is dropped, it may still be removed.
     ///
     /// # Errors
     /// The site does not exist, or the store fails.
     pub async fn remove(&self, site: &str) -> Result<SiteRemoval> {
         let (site, records) = (parse_name(site)?, &self.0.parts.records);
         let lock = self.lock(&site).await;
-        self.load(&site).stamp.ok_or_else(|| unknown_site(&site))?;
-        records.delete(&folder(&site)).await.map_err(record_error)?;
-        if records.last(&removals(&site)).is_some() {
-            records.delete(&removals(&site)).await.map_err(record_error)?;
+        let is_alias = self.load(&site).stamp.is_none() && self.alias_target(&site).is_some();
+        if is_alias {
+            self.remove_alias(&site).await?;
+        } else {
+            self.load(&site).stamp.ok_or_else(|| unknown_site(&site))?;
+        }
+        for alias in self.aliases_of(&site) {
+            self.remove_alias(&alias).await?;
+        }
+        let hosts =
+            if is_alias { Vec::new() } else { [self.previews_of(&site), vec![site.clone()]].concat() };
+        for host in &hosts {
+            records.delete(&folder(host)).await.map_err(record_error)?;
+            if records.last(&removals(host)).is_some() {
+                records.delete(&removals(host)).await.map_err(record_error)?;
+            }
         }
         drop(lock);
         self.publish_roots();
-        self.release(&site).await?;
+        for host in &hosts {
+            self.release(host).await?;
+        }
         let Confirmations { confirmed, missing } = records.replicated().await;
         Ok(SiteRemoval { site, confirmed, missing })
-    }
-
-    /// Answers the announcements of other members from now on.
-    pub(crate) fn serve_members(&self) {
-        let Some(members) = &self.0.parts.members else { return };
-        let shared = Arc::downgrade(&self.0);
-        members.serve_calls(SERVICE, move |request: Buf| {
-            let sites = shared.upgrade().map(Self).ok_or(PoolClosed);
-            async move {
-                let fetched = async { sites?.on_announcement(&request).await };
-                fetched.await.map_or_else(|error| Buf::from(error.to_string()), |()| Buf::new())
-            }
-        });
     }
 
     /// Locks a site once this node knows its history. The pins are checked when the lock is released, however that happens.
@@ -211,6 +298,7 @@ impl Sites {
         &self,
         site: &str,
         source: DeploySource,
+        preparation: Preparation,
         key: Option<BodyKey>,
         cancel: Cancel,
         progress: Reporter,
@@ -219,33 +307,42 @@ impl Sites {
         let pool = if matches!(source, DeploySource::Archive(_)) { &self.0.archives } else { &parts.pool };
         let (store, private, stop) = (parts.store.clone(), parts.private.clone(), self.0.stop.child_token());
         let (_stop, runtime) = (stop.clone().drop_guard(), Handle::current());
-        let mut room = Room::new(self, site);
+        let (mut room, temp_dir) = (Room::new(self, site), self.0.temp_dir.get().cloned());
         let import = move || {
             let imported = commit_new(&store, |staging: &mut Staging| {
-                let mut files = match source {
+                let (mut tree, imported, mut warnings) = match source {
                     DeploySource::Directory(path, secrets) => {
-                        let mut files = room.retry(|| {
+                        let SiteFiles { root, mut warnings } = room.retry(|| {
                             stage_directory(&store, staging, &path, secrets.clone(), &cancel, &progress)
                         })?;
-                        let found = IGNORE_FILES.into_iter().filter(|name| path.join(name).exists());
-                        files.warnings.extend(found.map(ignore_warning));
-                        files
+                        warnings.extend(
+                            IGNORE_FILES
+                                .into_iter()
+                                .filter(|name| path.join(name).exists())
+                                .map(ignore_warning),
+                        );
+                        let mut tree = FileTree::read(staging, root.cid)?;
+                        symlinks::make_relative(&mut tree.listing, &path);
+                        (tree, Some(root), warnings)
                     }
-                    DeploySource::Archive(Archive { body, limit }) => archive::unpack(
-                        BodyReader { body, stop, runtime, piece: Buf::new() },
-                        limit,
-                        &mut RoomSink { room: &mut room, staging },
-                    )?,
+                    DeploySource::Archive(Archive { body, limit }) => {
+                        let (input, sink) = (
+                            BodyReader { body, stop, runtime, piece: Buf::new() },
+                            &mut RoomSink { room: &mut room, staging },
+                        );
+                        let (tree, warnings) =
+                            archive::unpack(input, limit, temp_dir, sink)?.into_tree(staging)?;
+                        (tree, None, warnings)
+                    }
                 };
-                let whole = files.root.cid;
-                bundle::keep_public(staging, &mut files, &mut RoomSink { room: &mut room, staging })?;
-                let root = files.root.cid;
-                for root in [whole, root] {
-                    if private.contains(&root)? {
-                        return Err(private_error(&root));
+                let sink = &mut RoomSink { room: &mut room, staging };
+                preparation.run(&mut tree, &mut warnings, sink)?;
+                let mut files = SiteFiles { root: tree.write(imported, sink)?, warnings };
+                for root in imported.into_iter().chain([files.root]) {
+                    if private.contains(&root.cid)? {
+                        return Err(private_error(&root.cid));
                     }
                 }
-                files.warnings.extend(bundle::check(staging, &root)?);
                 if let Some(key) = key {
                     files.root =
                         seal(staging, files.root, key, &mut RoomSink { room: &mut room, staging }, &cancel)?;
@@ -265,8 +362,13 @@ impl Sites {
     }
 
     /// Copies a pinned bundle to the members and the backing store, and then makes it the current version.
-    async fn switch(&self, lock: NameLock, switch: Switch, progress: &Reporter) -> Result<SiteChange> {
-        let Switch { bundle, no_fallback, rollback_to, mut warnings } = switch;
+    pub(crate) async fn switch(
+        &self,
+        lock: NameLock,
+        switch: Switch,
+        progress: &Reporter,
+    ) -> Result<SiteChange> {
+        let Switch { bundle, no_fallback, rollback_to, expires, mut warnings } = switch;
         let (site, parts) = (lock.name().to_owned(), &self.0.parts);
         let upload = async {
             let Some(backed) = self.writable_backing_store() else { return Ok(()) };
@@ -287,8 +389,12 @@ impl Sites {
         let (fetched, ()) =
             tokio::try_join!(async { Ok(self.announce(&site, bundle, progress).await) }, upload)?;
         let history = self.load(&site);
-        let next =
-            history.next(bundle, no_fallback, unix_seconds()).map(|next| Version { rollback_to, ..next });
+        // The same files give a preview a new lifetime.
+        let renewed = history.current().filter(|current| current.expires != expires);
+        let renewed =
+            renewed.map(|current| Version { number: history.next_number(), time: unix_seconds(), ..current });
+        let next = history.next(bundle, no_fallback, unix_seconds()).or(renewed);
+        let next = next.map(|next| Version { rollback_to, expires, ..next });
         if let Some(next) = next {
             self.append(lock, next).await?;
         }
@@ -329,52 +435,4 @@ impl Sites {
         });
         append.await.map_err(|_| PoolClosed)?
     }
-
-    /// Asks the reachable members to fetch a bundle, and returns the outcome for each.
-    async fn announce(
-        &self,
-        site: &str,
-        bundle: Bundle,
-        progress: &Reporter,
-    ) -> Vec<(String, Result<(), String>)> {
-        let Some(members) = &self.0.parts.members else { return Vec::new() };
-        progress.note("send", "copying to the members of the cluster");
-        let request = serde_json::to_vec(&Announcement { site: site.to_owned(), bundle });
-        let request = Buf::from(request.expect("an announcement has plain values"));
-        let responses = members.call_all(SERVICE, request, member_timeout(&bundle)).await;
-        let outcome = |response: std::io::Result<Buf>| match response {
-            Ok(text) if text.is_empty() => Ok(()),
-            Ok(text) => Err(String::from_utf8_lossy(&text).into_owned()),
-            Err(error) => Err(error.to_string()),
-        };
-        responses.into_iter().map(|(member, response)| (member, outcome(response))).collect()
-    }
-
-    /// Fetches and pins the bundle that another member has announced.
-    async fn on_announcement(&self, request: &[u8]) -> Result<()> {
-        let Announcement { site, bundle } =
-            serde_json::from_slice(request).map_err(|error| ApiError::of(ErrorCode::BadInput, &error))?;
-        let (site, until) =
-            (parse_name(&site)?, SystemTime::now() + member_timeout(&bundle) + ANNOUNCEMENT_GRACE);
-        let announced = Some(AnnouncedBundle { bundle, after: self.load(&site).stamp, until });
-        {
-            let mut states = self.0.states.write();
-            let state = states.entry(site.clone()).or_default();
-            (state.announced, state.served) = (announced, None);
-        }
-        // This task releases the bundle if the deploy is abandoned.
-        self.update_pins(&site);
-        for pause in MEMBER_RETRIES {
-            if self.pin_with_room(&site, bundle).await.is_ok() {
-                return Ok(());
-            }
-            tokio::time::sleep(pause).await;
-        }
-        self.pin_with_room(&site, bundle).await.map(drop)
-    }
-}
-
-/// Returns how long a member may take to fetch a bundle: at most an hour more than for an empty one.
-fn member_timeout(bundle: &Bundle) -> Duration {
-    MEMBER_TIMEOUT + Duration::from_secs((bundle.size.get() >> 20).min(3600))
 }

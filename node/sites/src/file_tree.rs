@@ -1,116 +1,141 @@
-//! The files of a site by their paths, and the same tree without some of them.
+//! The files of a site by their paths. A deploy changes them here, and then writes the directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use pop_api_error::Result;
-use pop_dag::unixfs::{self, Entry, EntryKind, ImportedRoot, Profile, read_range, write_directory};
+use pop_api_error::{ApiError, Result};
+use pop_content::upload::UploadTree;
+use pop_dag::unixfs::{self, ChunkingOptions, EntryKind, ImportedRoot, Profile, add_file, read_range};
 use pop_dag::{BlockSink, BlockSource, Cid};
+use pop_rpc::ErrorCode;
+use pop_serving::internal::decode_rules;
 use pop_units::ByteCount;
 
-/// How much of a file is read to recognize it. Larger files with rules fail a deploy.
-const MAX_READ: u64 = 1 << 20;
+/// How much of a file is read to recognize it: as much as a file with rules can have.
+const MAX_READ: ByteCount = pop_serving::internal::SiteRedirects::MAX_SIZE;
+/// The memory for the paths that an archive or symlinks add, which is enough for a million files.
+const MAX_PATH_MEMORY: usize = 256 << 20;
+/// The memory of a file without its path.
+const FILE_MEMORY: usize = 200;
 
-/// The files and symlinks below a directory.
+/// Files and symlinks by their paths.
+#[derive(Debug, Default)]
+pub(crate) struct Listing {
+    pub(crate) files: BTreeMap<String, ImportedRoot>,
+    /// The symlinks with their targets.
+    pub(crate) links: BTreeMap<String, String>,
+    /// The estimated memory of what [`Self::reserve`] has admitted.
+    memory: usize,
+}
+
+/// The files below a directory, with access to their bytes.
 pub(crate) struct FileTree<'a> {
     blocks: &'a dyn BlockSource,
-    files: BTreeMap<String, (Cid, EntryKind)>,
+    pub(crate) listing: Listing,
+    /// The directory with exactly these files, if it is written already.
+    root: Option<Cid>,
+}
+
+impl Listing {
+    /// Admits one more entry with a text of this length.
+    pub(crate) fn reserve(&mut self, length: usize) -> Result<()> {
+        self.memory = self.memory.saturating_add(FILE_MEMORY + length);
+        if self.memory > MAX_PATH_MEMORY {
+            let message = "the archive, or the symlinks of the site, have more than about a million files";
+            return Err(ApiError::new(ErrorCode::BadInput, message));
+        }
+        Ok(())
+    }
 }
 
 impl<'a> FileTree<'a> {
+    pub(crate) const fn new(blocks: &'a dyn BlockSource, listing: Listing) -> Self {
+        Self { blocks, listing, root: None }
+    }
+
     /// Lists all directories below `root`. Blocks the thread.
     pub(crate) fn read(blocks: &'a dyn BlockSource, root: Cid) -> Result<Self> {
-        let (mut files, mut pending) = (BTreeMap::new(), vec![(String::new(), root)]);
+        let (mut listing, mut pending) = (Listing::default(), vec![(String::new(), root)]);
         while let Some((folder, cid)) = pending.pop() {
             for entry in unixfs::list(&cid, blocks)? {
-                let read = || unixfs::resolve(&entry.cid, &[], blocks).map(|found| found.kind);
-                let kind = entry.kind_from_cid().map_or_else(read, Ok)?;
-                if kind == EntryKind::Directory {
-                    pending.push((format!("{folder}{}/", entry.name), entry.cid));
-                } else {
-                    files.insert(format!("{folder}{}", entry.name), (entry.cid, kind));
+                let read = || unixfs::resolve(&entry.cid, &[], blocks).map(|found| (found.kind, found.size));
+                let (kind, size) = entry.kind_from_cid().map_or_else(read, |kind| Ok((kind, entry.tsize)))?;
+                let (path, cid, tsize) = (format!("{folder}{}", entry.name), entry.cid, entry.tsize);
+                match kind {
+                    EntryKind::Directory => pending.push((format!("{path}/"), cid)),
+                    EntryKind::Symlink => {
+                        _ = listing.links.insert(path, unixfs::symlink_target(&cid, blocks)?)
+                    }
+                    EntryKind::File | EntryKind::Raw => {
+                        _ = listing.files.insert(path, ImportedRoot { cid, size, tsize })
+                    }
+                    EntryKind::Value => {}
                 }
             }
         }
-        Ok(Self { blocks, files })
+        Ok(Self { blocks, root: listing.links.is_empty().then_some(root), listing })
     }
 
     pub(crate) fn has(&self, path: &str) -> bool {
-        self.files.contains_key(path)
+        self.listing.files.contains_key(path)
     }
 
-    /// Returns the paths and the CIDs of all files, without symlinks.
-    pub(crate) fn regular_files(&self) -> impl Iterator<Item = (&str, Cid)> {
-        let files =
-            self.files.iter().filter(|(_, (_, kind))| matches!(kind, EntryKind::File | EntryKind::Raw));
-        files.map(|(path, (cid, _))| (path.as_str(), *cid))
-    }
-
-    /// Returns the paths that start with `prefix`.
+    /// Returns the paths of the files that start with `prefix`.
     pub(crate) fn below<'b>(&'b self, prefix: &'b str) -> impl Iterator<Item = &'b str> {
-        let paths = self.files.range(prefix.to_owned()..).map(|(path, _)| path.as_str());
-        paths.take_while(move |path| path.starts_with(prefix))
+        below(&self.listing.files, prefix).map(|(path, _)| path.as_str())
     }
 
-    /// Returns the path of the file that a symlink names, or else `path` itself.
-    pub(crate) fn target(&self, path: &str) -> Result<String> {
-        let Some((cid, EntryKind::Symlink)) = self.files.get(path) else { return Ok(path.to_owned()) };
-        Ok(join(split(path).0, &unixfs::symlink_target(cid, self.blocks)?))
-    }
-
-    /// Returns the start of a file in lower case, or nothing if there is no such file. Follows one symlink.
-    pub(crate) fn text(&self, path: &str) -> Result<String> {
+    /// Returns the start of a file, or nothing if there is no such file.
+    pub(crate) fn bytes(&self, path: &str) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        if let Some((cid, EntryKind::File | EntryKind::Raw)) = self.files.get(&self.target(path)?) {
-            read_range(cid, 0..MAX_READ, self.blocks, &mut bytes, &mut |_| {})?;
+        if let Some(file) = self.listing.files.get(path) {
+            read_range(&file.cid, 0..MAX_READ.get() + 1, self.blocks, &mut bytes, &mut |_| {})?;
         }
-        let text = pop_text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
-        Ok(text.to_lowercase())
+        Ok(bytes)
     }
 
-    /// Writes the directory `root` without files, and without folders, whose paths end with a slash. Blocks the thread.
-    pub(crate) fn write_without(
-        &self,
-        root: ImportedRoot,
-        paths: &BTreeSet<String>,
+    /// Returns [`Self::bytes`] as text in lower case.
+    pub(crate) fn text(&self, path: &str) -> Result<String> {
+        Ok(decode_rules(&self.bytes(path)?).to_lowercase())
+    }
+
+    /// Adds or replaces a file. Blocks the thread.
+    pub(crate) fn put(&mut self, path: &str, text: &str, sink: &mut dyn BlockSink) -> Result<()> {
+        let file = add_file(&mut text.as_bytes(), &ChunkingOptions::default(), sink, &mut |_| {})?;
+        self.listing.files.insert(path.to_owned(), file);
+        self.root = None;
+        Ok(())
+    }
+
+    /// Removes the files for whose paths `is_kept` returns false.
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        let count = self.listing.files.len();
+        self.listing.files.retain(|path, _| is_kept(path));
+        self.root = self.root.filter(|_| count == self.listing.files.len());
+    }
+
+    /// Returns the directory with the files. That is `imported` if nothing has changed. Blocks the thread.
+    pub(crate) fn write(
+        self,
+        imported: Option<ImportedRoot>,
         sink: &mut dyn BlockSink,
     ) -> Result<ImportedRoot> {
-        if paths.is_empty() {
+        if let Some(root) = imported.filter(|root| Some(root.cid) == self.root) {
             return Ok(root);
         }
-        let mut size = root.size;
-        for (path, (cid, kind)) in &self.files {
-            if *kind != EntryKind::Symlink && is_within(path, paths) {
-                size = size.saturating_sub(unixfs::resolve(cid, &[], self.blocks)?.size);
-            }
+        let mut tree = UploadTree::unlimited();
+        for (path, file) in self.listing.files {
+            tree.insert(&path, file).map_err(|error| ApiError::of(ErrorCode::BadInput, &error))?;
         }
-        let (cid, tsize) = self.write_folder(&root.cid, "", paths, sink)?;
-        Ok(ImportedRoot { cid, size, tsize })
+        Ok(tree.write_root(&Profile::default(), sink)?)
     }
+}
 
-    /// Writes one folder for [`Self::write_without`]. The depth limit of imports bounds the recursion.
-    fn write_folder(
-        &self,
-        cid: &Cid,
-        folder: &str,
-        paths: &BTreeSet<String>,
-        sink: &mut dyn BlockSink,
-    ) -> Result<(Cid, ByteCount)> {
-        let mut entries = Vec::new();
-        for entry in unixfs::list(cid, self.blocks)? {
-            let (file, inner) = (format!("{folder}{}", entry.name), format!("{folder}{}/", entry.name));
-            if paths.contains(&file) || paths.contains(&inner) {
-                continue;
-            }
-            if paths.range(inner.clone()..).next().is_some_and(|path| path.starts_with(&inner)) {
-                let (cid, tsize) = self.write_folder(&entry.cid, &inner, paths, sink)?;
-                entries.push(Entry { cid, tsize, ..entry });
-            } else {
-                entries.push(entry);
-            }
-        }
-        let (block, tsize) = write_directory(entries, &Profile::default(), sink)?;
-        Ok((*block.cid(), tsize))
-    }
+/// Returns the entries whose paths start with `prefix`.
+pub(crate) fn below<'a, T>(
+    entries: &'a BTreeMap<String, T>,
+    prefix: &str,
+) -> impl Iterator<Item = (&'a String, &'a T)> {
+    entries.range(prefix.to_owned()..).take_while(move |(path, _)| path.starts_with(prefix))
 }
 
 /// Splits a path into its folder, which is empty or ends with a slash, and its name.

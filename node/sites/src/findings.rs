@@ -7,9 +7,9 @@ use pop_dag::Cid;
 use pop_rpc::{CheckStatus, ErrorCode, Finding};
 use pop_store::Store;
 
-use crate::bundle::summarize;
 use crate::file_tree::FileTree;
 use crate::host_files::HostFiles;
+use crate::prepare::summarize;
 use crate::sites::Sites;
 
 /// How long `doctor` waits for the records of other nodes. It has another finding for a backing store that fails.
@@ -74,7 +74,11 @@ impl Sites {
         if let Some(known) = self.0.states.read().get(site).and_then(|state| state.leaks.get(&root)) {
             return known.clone();
         }
-        let find = move |store: &Store| HostFiles::find(&FileTree::read(store, root)?);
+        let find = move |store: &Store| {
+            let mut tree = FileTree::read(store, root)?;
+            crate::symlinks::follow(&mut tree.listing)?;
+            HostFiles::find(&tree)
+        };
         let HostFiles { protections, private } = self.with_store(find).await.ok()?;
         let private = private.iter().map(|path| format!("{path} is private on other hosts"));
         let leak = Some(summarize(protections.into_iter().chain(private))).filter(|text| !text.is_empty());

@@ -8,7 +8,7 @@ use pop_api_error::{ApiError, Result};
 use pop_gateway::hosts::{FallbackRoot, SiteVersion};
 use pop_records::{Record, Records, Stamp};
 use pop_rpc::{CidText, ErrorCode};
-use pop_serving::internal::BodyKey;
+use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
@@ -16,11 +16,13 @@ use serde::{Deserialize, Serialize};
 pub(crate) const FOLDER: &str = "site/";
 /// The folder of the records that remove earlier versions. A value is the root of the files, in JSON.
 pub(crate) const REMOVALS: &str = "site-removal/";
+/// The folder of the records of aliases.
+pub(crate) const ALIASES: &str = "site-alias/";
 /// The number of versions that a history lists.
 pub(crate) const MAX_VERSIONS: usize = 100;
 /// The number of different bundles that stay pinned.
 const KEPT: usize = 5;
-/// How long the scripts and styles of the previous version are served, for pages that are still open.
+/// How long the files of the previous version are served, for pages that are still open.
 const FALLBACK: Duration = Duration::from_secs(24 * 3600);
 
 /// The roots of a version.
@@ -34,9 +36,12 @@ pub(crate) struct Bundle {
     pub(crate) variants: CidText,
     /// The total size of the files.
     pub(crate) size: ByteCount,
-    /// The key with which the files are encrypted, if they need signed URLs.
+    /// The key with which the files are encrypted, if they need signed URLs or a password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) key: Option<BodyKey>,
+    /// The password of the visitors. It needs a key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) password: Option<PasswordHash>,
 }
 
 /// The value of a record. Later releases may only add fields.
@@ -46,9 +51,12 @@ pub(crate) struct Version {
     pub(crate) bundle: Bundle,
     /// Seconds since 1970.
     pub(crate) time: u64,
-    /// The root in which missing scripts and styles are looked up.
+    /// The root in which missing files are looked up.
     pub(crate) fallback: Option<CidText>,
     pub(crate) rollback_to: Option<u64>,
+    /// The end of a preview, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) expires: Option<u64>,
 }
 
 /// The versions of a site at one moment.
@@ -131,8 +139,9 @@ impl History {
     /// Returns the last version of each bundle that stays pinned, the newest first.
     pub(crate) fn kept_versions(&self) -> Vec<Version> {
         let mut kept: Vec<Version> = Vec::new();
+        let limit = if self.current().is_some_and(|current| current.expires.is_some()) { 1 } else { KEPT };
         for version in self.versions.iter().rev() {
-            if kept.len() < KEPT && kept.iter().all(|newer| newer.bundle != version.bundle) {
+            if kept.len() < limit && kept.iter().all(|newer| newer.bundle != version.bundle) {
                 kept.push(*version);
             }
         }
@@ -152,7 +161,8 @@ impl History {
         if current.is_some_and(|current| current.bundle == bundle && current.fallback == fallback) {
             return None;
         }
-        Some(Version { number: self.next_number(), bundle, time: now, fallback, rollback_to: None })
+        let expires = current.and_then(|current| current.expires);
+        Some(Version { number: self.next_number(), bundle, time: now, fallback, rollback_to: None, expires })
     }
 
     /// Returns the version with a number. Without one, returns the last version with other files before the deploy of the
@@ -179,7 +189,7 @@ impl History {
         self.versions.push(Version { number: version.number.max(self.next_number()), ..version });
     }
 
-    fn next_number(&self) -> u64 {
+    pub(crate) fn next_number(&self) -> u64 {
         self.current().map_or(1, |current| current.number.saturating_add(1))
     }
 }
@@ -208,7 +218,14 @@ mod tests {
 
     fn bundle(files: u8) -> Bundle {
         let cid = |part: u8| CidText(*Block::of(Codec::Raw, vec![files, part].into()).cid());
-        Bundle { cid: cid(0), root: cid(1), variants: cid(2), size: ByteCount::ZERO, key: None }
+        Bundle {
+            cid: cid(0),
+            root: cid(1),
+            variants: cid(2),
+            size: ByteCount::ZERO,
+            key: None,
+            password: None,
+        }
     }
 
     fn deployed(files: impl IntoIterator<Item = u8>) -> History {

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use pop_api_error::Result;
+use pop_content::site::is_secret_name;
 use serde_json::Value;
 
 use crate::file_tree::{FileTree, folders, is_within, join, split};
@@ -68,6 +69,7 @@ impl HostFiles {
         }
         for path in tree.below("") {
             found.add_file(tree, path, &tops)?;
+            found.private.extend(folders(path).chain([path]).find(|part| is_secret(part)).map(str::to_owned));
         }
         for path in tree.below("").filter(|path| is_within(path, &found.private)) {
             if asks_for_login(tree, path)? {
@@ -80,7 +82,9 @@ impl HostFiles {
     /// Returns a warning for each path that is left out.
     pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
         self.private.iter().map(|path| {
-            if SETTINGS.contains(&split(path).1) {
+            if is_secret(path) {
+                format!("left out {path}, which can have secrets, although a pattern includes it")
+            } else if SETTINGS.contains(&split(path).1) {
                 format!("left out {path}, which has settings for another host; they do not apply here")
             } else {
                 format!("left out {path}, which is server code for another host; it does not run here")
@@ -185,8 +189,7 @@ impl HostFiles {
             _ => is_top && SETTINGS.contains(&name),
         };
         if is_private {
-            let target = Some(tree.target(path)?).filter(|target| tree.has(target));
-            self.private.extend(target.into_iter().chain([path.to_owned()]));
+            self.private.insert(path.to_owned());
         }
         Ok(())
     }
@@ -197,6 +200,11 @@ pub(crate) fn ignore_warning(name: &str) -> String {
     format!(
         "{name} does not apply here, so the files that it names are public; delete them, or list them in .popignore"
     )
+}
+
+/// Returns whether the last name of a file or folder is one like `.env`.
+fn is_secret(path: &str) -> bool {
+    is_secret_name(split(path.trim_end_matches('/')).1)
 }
 
 /// Returns whether a private file runs before the pages, and demands a login for them.

@@ -8,6 +8,8 @@
 //! pins never collide with those of the owner or of another site. One task for each site derives the pins from the records.
 
 mod adoption;
+mod aliases;
+mod announcement;
 mod archive;
 mod bundle;
 mod conflicts;
@@ -16,14 +18,20 @@ mod file_tree;
 mod findings;
 mod history;
 mod host_files;
+mod netlify;
 mod pins;
+mod prepare;
+mod previews;
 mod removal;
 mod room;
+mod rule_files;
 mod sealing;
 mod sites;
+mod symlinks;
 mod variants;
 
 pub use self::adoption::ForeignSite;
 pub use self::archive::Archive;
 pub use self::deploy::DeploySource;
+pub use self::previews::preview_host;
 pub use self::sites::{Parts, Sites, parse_name};

@@ -36,7 +36,7 @@ impl Sites {
         let stop_tasks = self.0.stop.clone().drop_guard();
         let (records, mut known) = (&self.0.parts.records, BTreeMap::new());
         let follow = async {
-            let (mut changed, mut cursor) = (records.subscribe_lasting(), 0);
+            let (mut changed, mut cursor, mut aliases) = (records.subscribe_lasting(), 0, BTreeMap::new());
             records.caught_up().await;
             match self.with_store(|store| load_pins(store, "")).await {
                 Ok(pins) => pins.iter().for_each(|(site, _)| self.update_pins(site)),
@@ -45,6 +45,9 @@ impl Sites {
             loop {
                 crate::conflicts::log_new(records, &mut cursor);
                 let stamps = self.stamps();
+                if std::mem::replace(&mut aliases, self.aliases()) != aliases {
+                    self.publish_roots();
+                }
                 if stamps != known {
                     self.publish_roots();
                     let is_changed = |site: &&String| stamps.get(*site) != known.get(*site);
@@ -175,6 +178,7 @@ impl Sites {
     async fn keep_pins(self, site: String) {
         let [mut pause, longest] = RETRY;
         loop {
+            let lifetime = self.expire(&site).await;
             let is_last = self.wanted(&site, &self.load(&site)).is_empty();
             let mut outcome = self.release(&site).await;
             let (permit, history) = (self.0.updates.acquire().await, self.load(&site));
@@ -188,9 +192,9 @@ impl Sites {
                 });
             }
             drop(permit);
-            match outcome {
-                Ok(()) if is_last => return,
-                Ok(()) => tokio::time::sleep(CHECK_INTERVAL).await,
+            match outcome.and(lifetime) {
+                Ok(_) if is_last => return,
+                Ok(left) => tokio::time::sleep(left.unwrap_or(CHECK_INTERVAL).min(CHECK_INTERVAL)).await,
                 Err(error) => {
                     if pause < longest {
                         tracing::warn!(site, %error, "cannot get all versions of a site; trying again");

@@ -72,7 +72,13 @@ impl Room {
     /// Unpins the next versions, and returns whether there were any.
     fn grow(&mut self) -> Result<bool> {
         let (store, mut earlier) = (&self.sites.0.parts.store, Vec::new());
-        let mut roots = Vec::new();
+        let (mut roots, current) = (Vec::new(), self.sites.load(&self.site).current());
+        // A preview must not cost a site its rollbacks.
+        if crate::previews::site_of(&self.site).is_some()
+            && current.is_none_or(|current| current.expires.is_some())
+        {
+            return Ok(false);
+        }
         for site in self.sites.names() {
             let history = self.sites.load(&site);
             roots.extend(history.kept().iter().map(|bundle| bundle.root.0));

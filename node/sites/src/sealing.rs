@@ -1,4 +1,4 @@
-//! The files of a site with signed URLs: encrypted, in one directory, under names that do not reveal their paths.
+//! The files of a site with signed URLs or a password: encrypted, in one directory, under names that do not reveal their paths.
 
 use std::io::{self, Read};
 
@@ -49,9 +49,9 @@ pub(crate) fn seal(
     cancel: &Cancel,
 ) -> Result<ImportedRoot> {
     let mut entries = Vec::new();
-    for (path, file) in FileTree::read(blocks, root.cid)?.regular_files() {
-        let (name, key) = key.for_file(path);
-        let mut reader = SealingReader { blocks, cancel, file, key, offset: 0, piece: Buf::new() };
+    for (path, file) in FileTree::read(blocks, root.cid)?.listing.files {
+        let (name, key) = key.for_file(&path);
+        let mut reader = SealingReader { blocks, cancel, file: file.cid, key, offset: 0, piece: Buf::new() };
         let sealed = add_file(&mut reader, &ChunkingOptions::default(), sink, &mut |_| {})?;
         entries.push(Entry { name, cid: sealed.cid, tsize: sealed.tsize });
     }

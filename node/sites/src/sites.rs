@@ -1,7 +1,8 @@
 //! The handle to the sites of a node, and what can be read through it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use parking_lot::RwLock;
@@ -11,12 +12,12 @@ use pop_content::private::PrivateContent;
 use pop_dag::Cid;
 use pop_gateway::RetrievalRequest;
 use pop_gateway::hosts::{self, FallbackRoot, HostNames, ServedSite, SiteVersion};
-use pop_gateway::internal::served_site;
+use pop_gateway::internal::{SiteTerms, served_site};
 use pop_records::{RecordError, Records, Stamp};
 use pop_retrieval::Retriever;
 use pop_rpc::{ErrorCode, SiteEntry};
 use pop_store::Store;
-use pop_task::{NameLocks, Pool};
+use pop_task::{NameLocks, Pool, unix_seconds};
 use pop_trade::MemberLinks;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -60,6 +61,7 @@ pub(crate) struct SharedSites {
     roots: watch::Sender<BTreeMap<String, Cid>>,
     host_names: watch::Sender<BTreeSet<String>>,
     pub(crate) archives: Pool,
+    pub(crate) temp_dir: OnceLock<PathBuf>,
     pub(crate) updates: Semaphore,
     pub(crate) tasks: TaskTracker,
     /// Cancelled when the node stops.
@@ -69,8 +71,7 @@ pub(crate) struct SharedSites {
 /// What this node has in memory about a site.
 #[derive(Default)]
 pub(crate) struct SiteState {
-    /// The current version for the gateway, with the stamp of its record.
-    pub(crate) served: Option<(Stamp, ServedSite)>,
+    pub(crate) served: Option<CurrentVersion>,
     pub(crate) announced: Option<AnnouncedBundle>,
     /// For each inspected root, a description of what a deploy would not publish of it.
     pub(crate) leaks: HashMap<Cid, Option<String>>,
@@ -78,6 +79,15 @@ pub(crate) struct SiteState {
     pub(crate) failure: Option<ApiError>,
     /// Stops the task that keeps the pins up to date.
     pub(crate) task: Option<DropGuard>,
+}
+
+/// The current version of a site for the gateway.
+#[derive(Clone)]
+pub(crate) struct CurrentVersion {
+    /// The stamp of its record.
+    stamp: Stamp,
+    expires: Option<u64>,
+    site: ServedSite,
 }
 
 /// A bundle that another member is about to make current.
@@ -106,6 +116,7 @@ impl Sites {
             roots: watch::Sender::default(),
             host_names: watch::Sender::default(),
             archives: Pool::with_limit(MAX_ARCHIVES),
+            temp_dir: OnceLock::new(),
             updates: Semaphore::new(MAX_UPDATES),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
@@ -115,12 +126,19 @@ impl Sites {
         sites
     }
 
+    /// Sets the directory in which a zip archive waits until it is complete. By default, it is that of the system.
+    #[must_use]
+    pub fn with_temp_dir(self, directory: PathBuf) -> Self {
+        self.0.temp_dir.get_or_init(|| directory);
+        self
+    }
+
     /// Returns a receiver of the current root of each site, which follows the deploys of all members.
     pub fn roots(&self) -> watch::Receiver<BTreeMap<String, Cid>> {
         self.0.roots.subscribe()
     }
 
-    /// Returns a receiver of the names of all sites.
+    /// Returns a receiver of the names of all sites, with their aliases and previews.
     pub fn host_names(&self) -> HostNames {
         self.0.host_names.subscribe()
     }
@@ -135,29 +153,44 @@ impl Sites {
         self.names().into_iter().find(|site| self.is_signed(site))
     }
 
-    pub(crate) fn is_signed(&self, site: &str) -> bool {
+    fn is_signed(&self, site: &str) -> bool {
         self.served_with_key(site).is_some_and(|served| served.needs_signature())
     }
 
-    /// Like [`Self::served`], with the key of the files.
-    pub fn served_with_key(&self, site: &str) -> Option<ServedSite> {
+    /// Like [`Self::served`], with the key of the files and the other terms.
+    pub fn served_with_key(&self, host: &str) -> Option<ServedSite> {
+        self.current_version(host).or_else(|| {
+            let site = self.alias_target(host)?;
+            Some(self.current_version(&site)?.into_alias(site))
+        })
+    }
+
+    /// Returns the current version of a site, unless it is a preview that has expired.
+    fn current_version(&self, site: &str) -> Option<ServedSite> {
         // The record decides, so a member serves a version from the moment at which it confirms it.
         let stamp = self.0.parts.records.last(&folder(site))?.stamp;
         let cached = self.0.states.read().get(site).and_then(|state| state.served.clone());
-        if let Some((_, served)) = cached.filter(|(known, _)| *known == stamp) {
-            return Some(served);
-        }
+        let current = cached.filter(|current| current.stamp == stamp).or_else(|| self.load_current(site))?;
+        current.expires.is_none_or(|expires| unix_seconds() < expires).then_some(current.site)
+    }
+
+    fn load_current(&self, site: &str) -> Option<CurrentVersion> {
         let history = self.load(site);
-        let mut served = history.current()?.to_served();
+        let current = history.current()?;
+        let (mut version, Bundle { key, password, .. }, expires) =
+            (current.to_served(), current.bundle, current.expires);
         let mut states = self.0.states.write();
         let state = states.entry(site.to_owned()).or_default();
         // The pages of a member that has switched a moment earlier ask for the new scripts.
         let next = state.announced(&history);
-        served
+        version
             .fallbacks
             .extend(next.map(|next| FallbackRoot { root: next.bundle.root.0, until: next.until }));
-        let served = served_site(served, history.current()?.bundle.key);
-        Some(state.served.insert((history.stamp?, served)).1.clone())
+        let site = served_site(
+            Arc::new(version),
+            SiteTerms { key, password, is_preview: expires.is_some(), alias_of: None },
+        );
+        Some(state.served.insert(CurrentVersion { stamp: history.stamp?, expires, site }).clone())
     }
 
     /// Returns the same request with the bundle as its root, by which the backing store knows the content. Returns `None`
@@ -262,9 +295,8 @@ impl Sites {
         self.0.roots.send_if_modified(|roots| {
             let current = |site: String| Some((site.clone(), self.served(&site)?.root));
             let new: BTreeMap<_, _> = self.names().into_iter().filter_map(current).collect();
-            if !roots.keys().eq(new.keys()) {
-                self.0.host_names.send_replace(new.keys().cloned().collect());
-            }
+            let names = new.keys().cloned().chain(self.aliases().into_keys()).collect();
+            self.0.host_names.send_if_modified(|known| std::mem::replace(known, names) != *known);
             std::mem::replace(roots, new) != *roots
         });
     }

@@ -2,7 +2,7 @@
 //!
 //! Only changed directories are read, and only changed files are compressed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
 use pop_api_error::{ApiError, Cancelled, Result};
 use pop_dag::unixfs::{
@@ -19,7 +19,7 @@ const COMPRESSIBLE: &str = "atom bmp cjs css csv eot geojson gltf htm html ico i
 /// The sizes of files that are compressed. Smaller ones fit into a packet, and a file is in memory while it is compressed.
 const SIZES: std::ops::RangeInclusive<u64> = 256..=64 << 20;
 /// How many bytes of a deploy get brotli's best quality, which compresses only about 300 KB per second.
-const BEST_QUALITY_BUDGET: u64 = 2 << 20;
+const BEST_QUALITY_BUDGET: u64 = 256 << 10;
 /// What a small file costs of that budget, because the encoder takes time to start.
 const MIN_COST: u64 = 4 << 10;
 
@@ -40,6 +40,8 @@ pub(crate) struct Compressor<'a> {
     cancel: &'a Cancel,
     progress: &'a Reporter,
     budget: u64,
+    /// The variants of the files that were compressed, with brotli or not. Symlinks make many files equal.
+    known: HashMap<(Cid, bool), Option<Entry>>,
     /// The total size of the files that were compressed.
     done: u64,
 }
@@ -51,7 +53,7 @@ impl<'a> Compressor<'a> {
         cancel: &'a Cancel,
         progress: &'a Reporter,
     ) -> Self {
-        Self { blocks, sink, cancel, progress, budget: BEST_QUALITY_BUDGET, done: 0 }
+        Self { blocks, sink, cancel, progress, budget: BEST_QUALITY_BUDGET, known: HashMap::new(), done: 0 }
     }
 
     /// Writes the variants below a directory, and returns the entries for it. The depth limit of imports bounds the
@@ -106,9 +108,13 @@ impl<'a> Compressor<'a> {
         if !is_compressible || !SIZES.contains(&size) || name.len() > MAX_NAME {
             return Ok(None);
         }
+        let key = (file.cid, name.ends_with(".br"));
+        if let Some(known) = self.known.get(&key) {
+            return Ok(known.clone().map(|variant| Entry { name, ..variant }));
+        }
         let mut plain = Vec::new();
         write_file(&file.cid, self.blocks, &mut plain, &mut |_| {})?;
-        let packed = if name.ends_with(".br") {
+        let packed = if key.1 {
             let left = self.budget.checked_sub(size.max(MIN_COST));
             (self.budget, self.done) = (left.unwrap_or(self.budget), self.done.saturating_add(size));
             Encoding::Brotli.compress(&plain, left.is_some())
@@ -116,11 +122,11 @@ impl<'a> Compressor<'a> {
             Encoding::Gzip.compress(&plain, true)
         };
         self.progress.report("compress", self.done, None);
-        if packed.len() > plain.len() - plain.len() / 10 {
-            return Ok(None);
-        }
-        let added = add_file(&mut &packed[..], &ChunkingOptions::default(), self.sink, &mut |_| {})?;
-        Ok(Some(Entry { name, cid: added.cid, tsize: added.tsize }))
+        let add = || add_file(&mut &packed[..], &ChunkingOptions::default(), self.sink, &mut |_| {});
+        let added = (packed.len() <= plain.len() - plain.len() / 10).then(add).transpose()?;
+        let variant = added.map(|added| Entry { name, cid: added.cid, tsize: added.tsize });
+        self.known.insert(key, variant.clone());
+        Ok(variant)
     }
 
     /// Returns what an entry of the previous version offers for reuse: nothing unless it was a directory too.

@@ -4,8 +4,8 @@ use pop_api_error::{ApiError, Result};
 use pop_config::Zone;
 use pop_content::secrets::SecretPaths;
 use pop_rpc::{
-    ErrorCode, Extended, Reporter, SiteChange, SiteDeployOptions, SiteDeployParams, SiteEntry,
-    SiteRollbackParams,
+    ErrorCode, Extended, Reporter, SiteAlias, SiteAliasParams, SiteChange, SiteDeployOptions,
+    SiteDeployParams, SiteEntry, SitePromoteParams, SiteRollbackParams,
 };
 use pop_sites::DeploySource;
 
@@ -22,10 +22,35 @@ impl NodeState {
         progress: Reporter,
     ) -> Result<SiteChange> {
         let site = self.free_site_name(site)?;
+        if let Some(name) = &options.preview {
+            self.free_site_name(&pop_sites::preview_host(&site, name)?)?;
+        }
         let is_local = matches!(source, DeploySource::Directory(..));
-        let mut change = self.sites.deploy_with(&site, source, no_fallback, options, progress).await?;
-        change.warnings.extend(crate::certificates::after_deploy(self, &site, is_local).await);
-        Ok(SiteChange { current: with_url(self, change.current), ..change })
+        let change = self.sites.deploy_with(&site, source, no_fallback, options, progress).await?;
+        Ok(self.after_deploy(change, is_local).await)
+    }
+
+    /// Makes a preview the current version of its site, for the control API and for the gateway.
+    pub(crate) async fn promote_site(
+        &self,
+        params: SitePromoteParams,
+        is_local: bool,
+        progress: Reporter,
+    ) -> Result<SiteChange> {
+        let (site, no_fallback) = (self.free_site_name(&params.site)?, params.no_fallback.unwrap_or(false));
+        let change = self.sites.promote(&site, &params.preview, no_fallback, progress).await?;
+        Ok(self.after_deploy(change, is_local).await)
+    }
+
+    /// Adds the URL to a change, and the problem of its certificate.
+    async fn after_deploy(&self, mut change: SiteChange, is_local: bool) -> SiteChange {
+        change.warnings.extend(crate::certificates::after_deploy(self, &change.current.site, is_local).await);
+        self.with_site_url(change)
+    }
+
+    /// Adds the URL of its site to a change.
+    pub(crate) fn with_site_url(&self, change: SiteChange) -> SiteChange {
+        SiteChange { current: with_url(self, change.current), ..change }
     }
 
     /// Returns the files that must not become content, with the settings that apply now.
@@ -72,13 +97,28 @@ pub(super) async fn rollback(
     change
         .warnings
         .extend(hidden.map(|why| format!("this node does not serve the site, because {}", why.0.message)));
-    Ok(SiteChange { current: with_url(node, change.current), ..change })
+    Ok(node.with_site_url(change))
+}
+
+/// Makes a preview the current version of its site.
+pub(super) async fn promote(
+    node: &NodeState,
+    params: SitePromoteParams,
+    progress: Reporter,
+) -> Result<SiteChange> {
+    node.promote_site(params, true, progress).await
+}
+
+/// Makes a further name redirect to a site, and orders its certificate.
+pub(super) async fn alias(node: &NodeState, params: SiteAliasParams) -> Result<SiteAlias> {
+    let mut added = node.sites.add_alias(&params.site, &node.free_site_name(&params.alias)?).await?;
+    added.warnings.extend(crate::certificates::after_deploy(node, &added.alias, true).await);
+    Ok(added)
 }
 
 /// Removes an earlier version of a site.
 pub(super) async fn remove_version(node: &NodeState, site: &str, version: u64) -> Result<SiteChange> {
-    let change = node.sites.remove_version(site, version).await?;
-    Ok(SiteChange { current: with_url(node, change.current), ..change })
+    Ok(node.with_site_url(node.sites.remove_version(site, version).await?))
 }
 
 /// Takes over the named sites of other nodes in the backing store, or all of them.
@@ -87,8 +127,7 @@ pub(super) async fn adopt(node: &NodeState, names: &[String]) -> Result<Vec<Site
     let foreign = node.sites.select_foreign_sites(names).await?;
     foreign.iter().try_for_each(|found| node.free_site_name(&found.site).map(drop))?;
     for found in foreign {
-        let change = node.sites.adopt(found).await?;
-        changes.push(SiteChange { current: with_url(node, change.current), ..change });
+        changes.push(node.with_site_url(node.sites.adopt(found).await?));
     }
     Ok(changes)
 }

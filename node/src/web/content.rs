@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use pop_config::SellChoice;
 use pop_dag::Cid;
-use pop_gateway::hosts::{DeployBody, DeployOptions, HostError, HostNames, Hosted, PurgeScope};
+use pop_gateway::hosts::{HostError, HostNames, Hosted, PurgeScope};
 use pop_gateway::{
     Content, ContentGuard, ContentOffer, PriceUnknown, Retrieval, RetrievalError, RetrievalRequest,
     SharedBlocks, UpgradedStream, Upload, UploadError, UploadOptions,
@@ -201,9 +201,10 @@ impl Content for NodeContent {
                 let zone = self.node.zones.lookup_wildcard(host, path)?;
                 (!super::unknown_host::is_gateway_host(&self.node, host)).then_some(Hosted::Zone(zone))
             })
+            .or_else(|| super::unknown_host::missing_preview(&self.node, host))
     }
 
-    /// Returns the services for signed URLs.
+    /// Returns the services for sites and signed URLs.
     fn hosts(&self) -> Option<&dyn pop_gateway::hosts::HostService> {
         Some(&self.node)
     }
@@ -231,15 +232,5 @@ impl Content for NodeContent {
     /// Retrieves missing blocks of a site.
     async fn retrieve_site(&self, wanted: RetrievalRequest) -> Result<Retrieval, RetrievalError> {
         sites::retrieve(&self.node, &self.retrievals, wanted)
-    }
-
-    /// Deploys the archive in the body of a request.
-    async fn deploy(
-        &self,
-        site: &str,
-        options: DeployOptions,
-        body: DeployBody,
-    ) -> Result<serde_json::Value, HostError> {
-        sites::deploy(&self.node, site, options, body).await
     }
 }

@@ -1,22 +1,25 @@
-//! The gateway's access to sites: deploys over HTTP, and retrievals of blocks that this node does not have yet.
+//! The gateway's access to sites: commands over HTTP, and retrievals of blocks that this node does not have yet.
 
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use pop_api_error::ApiError;
-use pop_gateway::hosts::{DeployBody, DeployOptions, HostError, HostService, ServedSite};
+use pop_gateway::hosts::{DeployBody, HostError, HostService, ServedSite, SiteAction, SiteCommand};
 use pop_gateway::{Retrieval, RetrievalError, RetrievalRequest, UploadError};
 use pop_retrieval::shared::RetrievalManager;
-use pop_rpc::{ErrorCode, Reporter, SiteDeployOptions};
+use pop_rpc::{Api, ErrorCode, Reporter, SiteDeployOptions, SiteParams, SitePromoteParams};
 use pop_sites::{Archive, DeploySource};
 use pop_units::{AttoFil, PricePerByte};
 use pop_wire::cluster::RetrievalTerms;
+use serde_json::{Value, json};
 
 use crate::node::NodeState;
 
 /// How long a request waits for the next block, in seconds.
 const TIMEOUT_S: u16 = 30;
 
+#[async_trait]
 impl HostService for NodeState {
     fn site(&self, host: &str) -> Option<ServedSite> {
         self.sites.served_with_key(host)
@@ -24,6 +27,11 @@ impl HostService for NodeState {
 
     fn signing_key_file(&self) -> Option<PathBuf> {
         self.settings.borrow().signing_key_file.clone()
+    }
+
+    async fn run(&self, command: SiteCommand, body: DeployBody) -> Result<Value, HostError> {
+        let site = command.site.clone();
+        run(self, command, body).await.map_err(|error| host_error(&site, error))
     }
 }
 
@@ -54,23 +62,44 @@ pub(super) fn retrieve_for_free(
     retrievals.start_for_member(RetrievalRequest { only_backing_store: false, ..wanted }, terms)
 }
 
-/// Deploys the archive in the body of a request, and returns the JSON of `pop site deploy`.
-pub(super) async fn deploy(
-    node: &NodeState,
-    site: &str,
-    options: DeployOptions,
-    body: DeployBody,
-) -> Result<serde_json::Value, HostError> {
-    let source = DeploySource::Archive(Archive { body, limit: node.config.upload_limit });
-    let deployed = node
-        .deploy_site(site, source, options.no_fallback, SiteDeployOptions::default(), Reporter::mute())
-        .await;
-    let change = deployed.map_err(|error| host_error(site, error))?;
-    serde_json::to_value(change).map_err(|error| HostError::Failed { why: error.to_string() })
+/// Runs a command for a client, and returns the JSON of the same command of `pop site`.
+async fn run(node: &NodeState, command: SiteCommand, body: DeployBody) -> Result<Value, ApiError> {
+    let SiteCommand { action, site, preview, version, no_fallback, .. } = command;
+    let usage = |message: &str| Err(ApiError::new(ErrorCode::Usage, message));
+    let host = match &preview {
+        Some(name) if action != SiteAction::Deploy => node.sites.find_preview(&site, name).await?,
+        Some(_) | None => site.clone(),
+    };
+    let change = match (action, preview, version) {
+        (SiteAction::Deploy, preview, _) => {
+            let mut options = SiteDeployOptions::default();
+            (options.preview, options.expires) = (preview, command.expires);
+            (options.strict, options.skip_invalid) = (Some(command.strict), Some(command.skip_invalid));
+            let source = DeploySource::Archive(Archive { body, limit: node.config.upload_limit });
+            node.deploy_site(&site, source, no_fallback, options, Reporter::mute()).await?
+        }
+        (SiteAction::History, ..) => {
+            return Ok(json!(node.site_history(SiteParams { site: host }).await.map_err(ApiError)?));
+        }
+        (SiteAction::Rollback, ..) => node.sites.rollback_on_same_terms(&site, version, no_fallback).await?,
+        (SiteAction::Promote, Some(preview), _) => {
+            let mut params = SitePromoteParams::new(site, preview);
+            params.no_fallback = Some(no_fallback);
+            node.promote_site(params, false, Reporter::mute()).await?
+        }
+        (SiteAction::Promote, None, _) => return usage("name the preview with ?preview=NAME"),
+        (SiteAction::Remove, Some(_), None) => return Ok(json!(node.sites.remove(&host).await?)),
+        (SiteAction::Remove, None, Some(version)) => node.sites.remove_version(&site, version).await?,
+        _ => return usage("a token can remove ?preview=NAME or ?version=NUMBER, but not a site"),
+    };
+    Ok(json!(node.with_site_url(change)))
 }
 
-/// Converts the error of a deploy to one that the client may see, without paths of this machine.
+/// Converts the error of a command to one that the client may see, without paths of this machine.
 fn host_error(site: &str, ApiError(error): ApiError) -> HostError {
+    if error.code == ErrorCode::NotFound {
+        return HostError::Missing(error.message);
+    }
     if matches!(error.code, ErrorCode::Usage | ErrorCode::BadInput | ErrorCode::Refused) {
         return HostError::Invalid { why: error.message };
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use pop_config::{ZonePolicy, ZoneRule};
-use pop_serving::internal::{PathPattern, decode_path};
+use pop_serving::internal::{PathPattern, RulePath, decode_path};
 use pop_units::HumanDuration;
 
 use crate::key::short_hash;
@@ -62,9 +62,8 @@ impl PathRules {
         if path.segments.iter().any(|name| name.split(['/', '\\', ';']).any(|part| part == "..")) {
             return &self.ambiguous;
         }
-        let matches =
-            |pattern: &PathPattern| pattern.match_path(&path.segments, path.has_trailing_slash).is_some();
-        self.rules.iter().find(|(pattern, _)| matches(pattern)).map_or(&self.other, |(_, rule)| rule)
+        let path = RulePath::new(crate::key::without_query(target));
+        self.rules.iter().find(|(pattern, _)| pattern.matches(&path)).map_or(&self.other, |(_, rule)| rule)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Sites: deploys with the command and over HTTP, their versions and their pins.
 
 mod durability;
+mod names;
 mod other_hosts;
 mod versions;
 
@@ -41,10 +42,14 @@ fn deploy(node: &Node, version: u32) -> Value {
 
 /// Sends a request for the site. `head` is the request line, with further headers.
 fn request(gateway: SocketAddr, head: &str, body: &[u8]) -> HttpResponse {
+    request_for(SITE, gateway, head, body)
+}
+
+fn request_for(host: &str, gateway: SocketAddr, head: &str, body: &[u8]) -> HttpResponse {
     let mut stream = TcpStream::connect(gateway).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let head =
-        format!("{head}\r\nHost: {SITE}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len());
+        format!("{head}\r\nHost: {host}\r\nConnection: close\r\nContent-Length: {}\r\n\r\n", body.len());
     stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
     let mut bytes = Vec::new();
     let was_reset = stream.read_to_end(&mut bytes).is_err();
@@ -55,7 +60,11 @@ fn request(gateway: SocketAddr, head: &str, body: &[u8]) -> HttpResponse {
 fn start_with_token(flags: &[&str]) -> Node {
     let mut node = Node::new(&[&GATEWAY, flags].concat()).unwrap();
     fs::create_dir_all(node.repo()).unwrap();
-    fs::write(node.repo().join("tokens"), format!("ci:right-0123456789abcdef deploy={SITE}\n")).unwrap();
+    fs::write(
+        node.repo().join("tokens"),
+        format!("ci:right-0123456789abcdef deploy={SITE}\npr:guest-0123456789abcdef preview={SITE}\n"),
+    )
+    .unwrap();
     fs::write(node.repo().join("config.toml"), "upload_token_file = \"tokens\"\n").unwrap();
     node.start_daemon().unwrap();
     node
@@ -200,6 +209,37 @@ fn hidden_files_and_secrets_stay_out() {
     build(&node, 1, &more[2..3]);
     assert_eq!(node.call(&["site", "deploy", SITE, "dist"]).unwrap()["root"], deployed["root"]);
     node.call(&["site", "deploy", SITE, "repo"]).unwrap_err().assert_code(6);
+}
+
+#[test]
+fn a_directory_and_its_archives_give_the_same_site() {
+    let node = start_with_token(&[]);
+    let toml = "[[redirects]]\nfrom = '/old'\nto = '/latest/'\n";
+    build(
+        &node,
+        1,
+        &[
+            ("2.0/index.html", "docs"),
+            ("tags/.NET/index.html", "tag"),
+            (".popignore", "!.NET"),
+            (".env", ""),
+            ("netlify.toml", toml),
+        ],
+    );
+    std::os::unix::fs::symlink("2.0", node.file("dist/latest")).unwrap();
+    std::os::unix::fs::symlink("../repo", node.file("dist/outside")).unwrap();
+    let message = node.call(&["site", "deploy", SITE, "dist", "--strict"]).unwrap_err().assert_code(7);
+    assert!(message.contains("left out .env") && message.contains("left out outside"), "{message}");
+    let (local, remote) =
+        (node.call(&["site", "deploy", SITE, "dist"]).unwrap(), post(&node).json().unwrap());
+    assert_eq!((&remote["changed"], &remote["warnings"]), (&json!(false), &local["warnings"]));
+    assert_eq!(local["warnings"].as_array().unwrap().len(), 2);
+    assert_eq!([get(&node, "/latest/").text(), get(&node, "/tags/.NET/").text()], ["docs", "tag"]);
+    assert_eq!(["/old", "/netlify.toml"].map(|path| get(&node, path).head.status), [301, 404]);
+
+    fs::write(node.file("other.toml"), toml.replace("/old", "/older")).unwrap();
+    node.call(&["site", "deploy", SITE, "dist", "--netlify-toml", "other.toml"]).unwrap();
+    assert_eq!(["/old", "/older"].map(|path| get(&node, path).head.status), [404, 301]);
 }
 
 #[test]

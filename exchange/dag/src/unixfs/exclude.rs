@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use ignore::Match;
-use ignore::gitignore::{Gitignore, GitignoreBuilder};
+use ignore::gitignore::{Gitignore, GitignoreBuilder, Glob};
 use pop_text::{Limited, Line};
 
 use super::ImportError;
@@ -29,7 +29,11 @@ pub struct PatternError {
 
 /// Gitignore-style patterns for the files and directories that an import skips, relative to the root of its tree.
 #[derive(Clone)]
-pub struct ExcludePatterns(Gitignore);
+pub struct ExcludePatterns {
+    patterns: Gitignore,
+    /// Whether hidden entries are left out too.
+    is_for_site: bool,
+}
 
 impl ExcludePatterns {
     /// Parses one pattern from each string. Later patterns override earlier ones, and a leading `!` re-includes
@@ -42,19 +46,44 @@ impl ExcludePatterns {
         for pattern in patterns {
             add_pattern(&mut builder, pattern, pop_text::trim(pattern))?;
         }
-        builder.build().map(Self).map_err(|error| convert_pattern_error("", error))
+        let patterns = builder.build().map_err(|error| convert_pattern_error("", error))?;
+        Ok(Self { patterns, is_for_site: false })
+    }
+
+    /// Returns patterns that leave out hidden entries, except `.well-known` and those that a `.popignore` file names with `!`.
+    pub fn for_site() -> Self {
+        Self { is_for_site: true, ..Self::default() }
+    }
+
+    /// Parses the text of the `.popignore` file at `path`.
+    ///
+    /// # Errors
+    /// The text is too large, or a pattern is invalid.
+    pub fn from_file(path: &Path, text: &str) -> Result<Self, ImportError> {
+        Limited::new(text.as_bytes(), MAX_FILE).into_bytes().map_err(|error| read_error(path, error))?;
+        Ok(Self { patterns: parse_ignore_file(Path::new("."), path, text)?, is_for_site: false })
+    }
+
+    /// Returns whether an import with [`Self::for_site`] would leave out an entry, and if so, whether only its dot is the reason.
+    /// `files` are the `.popignore` files above it, the nearest first, each with the path of the entry below its directory.
+    pub fn check_for_site<'a>(
+        files: impl Iterator<Item = (&'a Self, &'a Path)>,
+        path: &Path,
+        is_directory: bool,
+    ) -> Option<bool> {
+        decide(files.map(|(file, path)| file.patterns.matched(path, is_directory)), is_hidden(path))
     }
 }
 
 impl Default for ExcludePatterns {
     fn default() -> Self {
-        Self(Gitignore::empty())
+        Self { patterns: Gitignore::empty(), is_for_site: false }
     }
 }
 
 impl fmt::Debug for ExcludePatterns {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Patterns").field("len", &self.0.len()).finish()
+        f.debug_struct("Patterns").field("len", &self.patterns.len()).finish()
     }
 }
 
@@ -85,16 +114,30 @@ impl<'a> ExcludeFilter<'a> {
         self.files.pop();
     }
 
-    /// Returns true if an entry of the current directory is excluded, together with everything below it.
+    /// Returns whether an entry of the current directory is left out, together with everything below it, and if so, whether
+    /// only the dot at the start of its name is the reason.
     ///
     /// The patterns of the caller take precedence, followed by those of the nearest directory.
-    pub(super) fn excludes(&self, path: &Path, is_directory: bool) -> bool {
-        let given = self.given.0.matched(path.strip_prefix(self.root).unwrap_or(path), is_directory);
+    pub(super) fn check(&self, path: &Path, is_directory: bool) -> Option<bool> {
+        let given = self.given.patterns.matched(path.strip_prefix(self.root).unwrap_or(path), is_directory);
         let files = self.files.iter().rev().map(|patterns| patterns.matched(path, is_directory));
-        std::iter::once(given).chain(files).find(|found| !found.is_none()).is_some_and(|found| match found {
-            Match::Ignore(_) => true,
-            Match::None | Match::Whitelist(_) => false,
-        })
+        decide(std::iter::once(given).chain(files), self.given.is_for_site && is_hidden(path))
+    }
+}
+
+/// Returns whether a website leaves out an entry because of its name. `.well-known` belongs to it (RFC 8615).
+fn is_hidden(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".") && name != ".well-known")
+}
+
+/// Returns the result of [`ExcludeFilter::check`] from the first pattern that matches. A hidden entry needs one that spells out
+/// its dot, so that `!*.html` or `!*/` publish no secret.
+fn decide<'a>(mut matches: impl Iterator<Item = Match<&'a Glob>>, is_hidden: bool) -> Option<bool> {
+    let names_dot = |glob: &Glob| glob.actual().rsplit('/').next().is_some_and(|name| name.starts_with('.'));
+    match matches.find(|found| !found.is_none()) {
+        Some(Match::Ignore(_)) => Some(false),
+        Some(Match::Whitelist(glob)) if names_dot(glob) => None,
+        Some(Match::None | Match::Whitelist(_)) | None => is_hidden.then_some(true),
     }
 }
 
@@ -103,12 +146,17 @@ fn read_ignore_file(directory: &Path) -> Result<Gitignore, ImportError> {
     let path = directory.join(IGNORE_FILE);
     let Some(file) = open_regular(&path)? else { return Ok(Gitignore::empty()) };
     let text = pop_text::read_text(Limited::new(file, MAX_FILE)).map_err(|error| read_error(&path, error))?;
+    parse_ignore_file(directory, &path, &text)
+}
+
+/// Parses the ignore file at `path`, whose patterns are relative to `directory`.
+fn parse_ignore_file(directory: &Path, path: &Path, text: &str) -> Result<Gitignore, ImportError> {
     let mut builder = GitignoreBuilder::new(directory);
-    for line in pop_text::lines(&text) {
+    for line in pop_text::lines(text) {
         // Skipping an invalid pattern could publish files that it was meant to exclude.
-        add_line(&mut builder, line).map_err(|error| invalid_line_error(&path, line.number(), error))?;
+        add_line(&mut builder, line).map_err(|error| invalid_line_error(path, line.number(), error))?;
     }
-    builder.build().map_err(|error| invalid_line_error(&path, 0, convert_pattern_error("", error)))
+    builder.build().map_err(|error| invalid_line_error(path, 0, convert_pattern_error("", error)))
 }
 
 /// Adds the pattern in a line of an ignore file, which may end with a comment.

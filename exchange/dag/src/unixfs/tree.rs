@@ -101,7 +101,19 @@ impl<'a> SourceTree<'a> {
     /// # Errors
     /// A directory cannot be read or is nested too deeply, or a `.popignore` file is invalid.
     pub fn visit(self, visit: &mut dyn FnMut(&Path, &Metadata) -> bool) -> Result<(), ImportError> {
-        visit_entry(self.path, 0, &mut ExcludeFilter::new(self.path, &self.options.exclude), visit)
+        self.visit_all(visit, &mut |_| {})
+    }
+
+    /// Like [`Self::visit`], and calls `on_hidden` for each entry that is left out only because it is hidden.
+    ///
+    /// # Errors
+    /// As [`Self::visit`].
+    pub fn visit_all(
+        self,
+        visit: &mut dyn FnMut(&Path, &Metadata) -> bool,
+        on_hidden: &mut dyn FnMut(&Path),
+    ) -> Result<(), ImportError> {
+        visit_entry(self.path, 0, &mut ExcludeFilter::new(self.path, &self.options.exclude), visit, on_hidden)
     }
 
     /// Imports the tree, like [`add_tree`].
@@ -130,10 +142,15 @@ fn visit_entry(
     depth: u32,
     filter: &mut ExcludeFilter<'_>,
     visit: &mut dyn FnMut(&Path, &Metadata) -> bool,
+    on_hidden: &mut dyn FnMut(&Path),
 ) -> Result<(), ImportError> {
     // The import reports an entry that has disappeared, unless it is excluded.
     let Ok(found) = fs::symlink_metadata(path) else { return Ok(()) };
-    if depth > 0 && filter.excludes(path, found.is_dir()) || !visit(path, &found) || !found.is_dir() {
+    let left_out = filter.check(path, found.is_dir()).filter(|_| depth > 0);
+    if left_out == Some(true) {
+        on_hidden(path);
+    }
+    if left_out.is_some() || !visit(path, &found) || !found.is_dir() {
         return Ok(());
     }
     if depth == MAX_TREE_DEPTH {
@@ -141,7 +158,9 @@ fn visit_entry(
     }
     let (_, names) = list_directory(path)?;
     filter.enter_directory(path, names.iter().any(|(name, _)| name == IGNORE_FILE))?;
-    names.iter().try_for_each(|(name, _)| visit_entry(&path.join(name), depth + 1, filter, visit))?;
+    names
+        .iter()
+        .try_for_each(|(name, _)| visit_entry(&path.join(name), depth + 1, filter, visit, on_hidden))?;
     filter.leave_directory();
     Ok(())
 }
@@ -170,7 +189,7 @@ impl Importer<'_> {
 
     /// Returns true if an entry must be skipped, and updates the counts of skipped entries.
     fn should_skip(&mut self, path: &Path, kind: FileType) -> bool {
-        if self.filter.excludes(path, kind == FileType::Directory) {
+        if self.filter.check(path, kind == FileType::Directory).is_some() {
             self.skipped.excluded += 1;
             return true;
         }

@@ -39,6 +39,7 @@ pub enum NameError {
 pub struct UploadTree {
     top: BTreeMap<String, TreeNode>,
     nodes: usize,
+    is_unlimited: bool,
 }
 
 /// A file or directory in the tree of an upload.
@@ -49,6 +50,11 @@ enum TreeNode {
 }
 
 impl UploadTree {
+    /// Creates a tree for any number of files. The caller must limit them.
+    pub fn unlimited() -> Self {
+        Self { is_unlimited: true, ..Self::default() }
+    }
+
     /// Checks that a file with this path can be added to the tree.
     pub(super) fn check_new_path(&self, name: &str) -> Result<(), NameError> {
         let parts: Vec<_> = name.split('/').collect();
@@ -59,7 +65,7 @@ impl UploadTree {
         let mut here = &self.top;
         for (index, part) in parts.iter().enumerate() {
             match here.get(*part) {
-                None if self.nodes.saturating_add(parts.len() - index) > MAX_NODES => {
+                None if !self.is_unlimited && self.nodes.saturating_add(parts.len() - index) > MAX_NODES => {
                     return Err(NameError::TooMany);
                 }
                 None => return Ok(()),

@@ -26,23 +26,25 @@ pub(crate) struct Uploader {
     grants: Arc<[Grant]>,
 }
 
-/// The permission to deploy one site or to purge one zone.
+/// The permission to change one site, to change only its previews, or to purge one zone.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Grant {
     Deploy(String),
+    Preview(String),
     Purge(String),
 }
 
 impl Grant {
-    /// Parses `deploy=NAME` or `purge=NAME`; `None` for another word.
+    /// Parses `deploy=NAME`, `preview=NAME` or `purge=NAME`; `None` for another word.
     fn parse(word: &str) -> Option<Result<Self, &'static str>> {
         let (action, name) = word.split_once('=')?;
         let grant = match action {
             "deploy" => hosts::parse_name(name).map(Self::Deploy),
+            "preview" => hosts::parse_name(name).map(Self::Preview),
             "purge" => hosts::parse_zone_name(name).map(Self::Purge),
             _ => return None,
         };
-        Some(grant.map_err(|_| "deploy= and purge= need one host name each"))
+        Some(grant.map_err(|_| "deploy=, preview= and purge= need one host name each"))
     }
 }
 
@@ -50,6 +52,7 @@ impl std::fmt::Display for Grant {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Deploy(site) => write!(f, "deploy={site}"),
+            Self::Preview(site) => write!(f, "preview={site}"),
             Self::Purge(zone) => write!(f, "purge={zone}"),
         }
     }
@@ -68,6 +71,7 @@ impl Uploader {
     /// Returns whether the token allows a deploy or a purge.
     pub(crate) fn has_grant(&self, grant: &Grant) -> bool {
         self.grants.contains(grant)
+            || matches!(grant, Grant::Preview(site) if self.grants.contains(&Grant::Deploy(site.clone())))
     }
 
     /// Returns the uploader that represents all programs on this machine.
@@ -206,7 +210,7 @@ fn parse_line<'a>(text: &'a str, line: Line<'_>) -> Result<(Option<&'a str>, &'a
         return Err("it is empty, has a space or is not ASCII");
     }
     if Grant::parse(token).is_some() {
-        return Err("a token must come before deploy= and purge=");
+        return Err("a token must come before deploy=, preview= and purge=");
     }
     let is_like_name = token.len() < MIN_LENGTH || token.contains('@');
     let Some(name) = name else {

@@ -13,7 +13,7 @@ pub(crate) const UNKNOWN: &str = "application/octet-stream";
 const UTF8_BOM: &[u8] = &[0xef, 0xbb, 0xbf];
 
 const TEXT: &str = "text/plain";
-const HTML: &str = "text/html";
+pub(crate) const HTML: &str = "text/html";
 const SVG: &str = "image/svg+xml";
 
 /// Extensions that `mime_guess` does not know, or maps to an unusual type.
@@ -21,6 +21,7 @@ const OVERRIDES: &[(&str, &str)] = &[
     ("avif", "image/avif"),
     ("car", "application/vnd.ipld.car"),
     ("cbor", "application/cbor"),
+    ("cjs", "text/javascript"),
     ("js", "text/javascript"),
     ("jxl", "image/jxl"),
     ("m3u8", "application/vnd.apple.mpegurl"),
@@ -116,6 +117,20 @@ pub(crate) fn content_type(kind: &'static str, charset: Charset) -> Cow<'static,
         Charset::Other => return kind.into(),
     };
     if needs_charset(kind) { format!("{kind}; charset={charset}").into() } else { kind.into() }
+}
+
+/// Returns the `Content-Type` for a page of a site from its first bytes: UTF-8, unless the page has or declares another encoding.
+pub(crate) fn page_type(head: &[u8], is_all: bool) -> Cow<'static, str> {
+    let text = String::from_utf8_lossy(head).to_ascii_lowercase();
+    let mut declared =
+        text.split("<meta").skip(1).filter_map(|tag| tag.split('>').next()?.split_once("charset"));
+    let declares_other =
+        declared.any(|(_, value)| !value.trim_start_matches(['=', ' ', '"', '\'']).starts_with("utf"));
+    match Charset::detect(head, is_all) {
+        Charset::Ascii if declares_other => HTML.into(),
+        Charset::Ascii => content_type(HTML, Charset::Utf8),
+        charset => content_type(HTML, charset),
+    }
 }
 
 /// Returns whether `Content-Type` needs a charset for this type. XML declares its own, and JSON is always UTF-8.

@@ -7,12 +7,11 @@ use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
 
-use pop_serving::internal::BodyKey;
-
 use super::signed;
 use crate::error::HttpError;
 use crate::extensions::{NoTimeLimit, OriginSocket, RequestTransport, Upgrade, WebSocketRequest};
 use crate::headers;
+use crate::hosts::service::{SiteTerms, served_site};
 use crate::hosts::{Hosted, ZoneContext, ZoneHandler};
 use crate::request::client;
 use crate::request::host::{self, RequestHost};
@@ -24,8 +23,8 @@ pub(super) struct HostRoute {
     /// The host, in lower case.
     host: RequestHost,
     hosted: Hosted,
-    /// The key of a site that needs signed URLs.
-    key: Option<BodyKey>,
+    /// The terms of a site.
+    terms: SiteTerms,
     peer: IpAddr,
 }
 
@@ -44,11 +43,12 @@ impl HostRoute {
             && is_web_socket(head)
             && host.is_https
             && head.uri.path() == "/";
-        // The version and its key must come from the same moment.
+        // The version and its terms must come from the same moment.
         let hosts = state.content.hosts().filter(|_| matches!(hosted, Hosted::Site(_)));
         let site = hosts.and_then(|hosts| hosts.site(&host.name));
-        let (hosted, key) = site.map_or((hosted, None), |site| (Hosted::Site(site.version), site.key));
-        (!is_peer).then_some(Self { host, hosted, key, peer })
+        let (hosted, terms) =
+            site.map_or((hosted, SiteTerms::default()), |site| (Hosted::Site(site.version), site.terms));
+        (!is_peer).then_some(Self { host, hosted, terms, peer })
     }
 
     /// Returns the site or zone.
@@ -57,7 +57,16 @@ impl HostRoute {
     }
 
     /// Returns the response of the site or zone.
-    pub(super) async fn respond(
+    pub(super) async fn respond(self, state: Arc<GatewayState>, head: Parts, body: Body) -> Response<Body> {
+        let is_preview = self.terms.is_preview;
+        let mut response = self.respond_if_allowed(state, head, body).await;
+        if is_preview {
+            response.headers_mut().insert("x-robots-tag", HeaderValue::from_static("noindex"));
+        }
+        response
+    }
+
+    async fn respond_if_allowed(
         self,
         state: Arc<GatewayState>,
         mut head: Parts,
@@ -66,10 +75,14 @@ impl HostRoute {
         if let Err(error) = self.check(&state, &head) {
             return error.into_response_for(&head.headers);
         }
-        if self.key.is_none() && !matches!(&self.hosted, Hosted::Zone(zone) if zone.needs_signature()) {
+        if self.terms.key.is_none() && !matches!(&self.hosted, Hosted::Zone(zone) if zone.needs_signature()) {
             return self.dispatch(state, head, body).await;
         }
-        if let Err(error) = signed::admit(&state, &self.host.name, &mut head).await {
+        let admitted = match &self.terms.password {
+            Some(password) => signed::check_password(password, &head),
+            None => signed::admit(&state, &self.host.name, &mut head).await,
+        };
+        if let Err(error) = admitted {
             return error.into_response_for(&head.headers);
         }
         let mut response = self.dispatch(state, head, body).await;
@@ -78,9 +91,11 @@ impl HostRoute {
     }
 
     async fn dispatch(self, state: Arc<GatewayState>, head: Parts, body: Body) -> Response<Body> {
-        let Self { host, hosted, key, peer } = self;
+        let Self { host, hosted, terms, peer } = self;
         match hosted {
-            Hosted::Site(version) => super::site::respond(&state, &version, key, host, head, peer).await,
+            Hosted::Site(version) => {
+                super::site::respond(&state, &served_site(version, terms), host, head, peer).await
+            }
             Hosted::Zone(zone) => {
                 let client = host::client_address(&state.settings, &head.headers, peer);
                 let context = ZoneContext {

@@ -1,18 +1,49 @@
-//! Sites and zones that answer only signed URLs.
+//! Sites and zones that answer only signed URLs, and sites with a password.
 
 use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 
+use base64::Engine;
 use futures::TryStreamExt;
 use http_body::Body as _;
-use pop_serving::internal::BodyKey;
+use pop_serving::internal::{BodyKey, PasswordHash};
 
 use crate::error::{ErrorCaching, HttpError};
 use crate::extensions::SentFile;
 use crate::headers;
 use crate::hosts::ReusableResponse;
 use crate::state::GatewayState;
+
+/// The headers that tell only shared caches how long to keep a response.
+pub(super) const CDN_CACHE_HEADERS: [&str; 5] = [
+    "cdn-cache-control",
+    "cloudflare-cdn-cache-control",
+    "edge-control",
+    "surrogate-control",
+    "x-accel-expires",
+];
+
+/// Checks the password of a request (RFC 7617), with any user name.
+///
+/// # Errors
+/// It is missing or wrong.
+pub(super) fn check_password(password: &PasswordHash, head: &Parts) -> Result<(), HttpError> {
+    let sent = || {
+        let (scheme, login) = head.headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+        let login = base64::prelude::BASE64_STANDARD.decode(login.trim()).ok()?;
+        Some(
+            scheme.eq_ignore_ascii_case("basic")
+                && password.matches(str::from_utf8(&login).ok()?.split_once(':')?.1),
+        )
+    };
+    if sent() == Some(true) {
+        return Ok(());
+    }
+    let challenge = HeaderValue::from_static("Basic realm=\"site\", charset=\"UTF-8\"");
+    let error = HttpError::new(StatusCode::UNAUTHORIZED, "this site needs a password");
+    Err(error.with_header(header::WWW_AUTHENTICATE, challenge).with_caching(ErrorCaching::Never))
+}
 
 /// Checks the signature of a request, and removes it from the URL.
 ///
@@ -68,13 +99,7 @@ pub(super) fn keep_private(response: &mut Response<Body>) {
         ["private"].into_iter().chain(sent.split(',').map(str::trim).filter(is_kept)).collect();
     let value = HeaderValue::try_from(directives.join(", ")).unwrap_or(HeaderValue::from_static("no-store"));
     response.headers_mut().insert(header::CACHE_CONTROL, value);
-    for name in [
-        "cdn-cache-control",
-        "cloudflare-cdn-cache-control",
-        "edge-control",
-        "surrogate-control",
-        "x-accel-expires",
-    ] {
+    for name in CDN_CACHE_HEADERS {
         response.headers_mut().remove(name);
     }
 }

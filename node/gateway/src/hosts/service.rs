@@ -3,24 +3,86 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use pop_serving::internal::BodyKey;
+use async_trait::async_trait;
+use pop_serving::internal::{BodyKey, PasswordHash};
+use pop_units::HumanDuration;
 
-use super::SiteVersion;
+use super::{DeployBody, HostError, SiteVersion};
 
-/// The node's side of signed URLs.
+/// The node's side of private sites, previews and aliases, and of the commands for sites over HTTP.
+#[async_trait]
 pub trait HostService: Send + Sync {
     /// Returns the site with this name. Must not block.
     fn site(&self, host: &str) -> Option<ServedSite>;
 
     /// Returns the file with the keys for signed URLs, if one is set. Must not block.
     fn signing_key_file(&self) -> Option<PathBuf>;
+
+    /// Runs a command for a client whose token allows it, instead of [`Content::deploy`](crate::Content::deploy). Returns the
+    /// JSON for the client. The future is dropped if the client disconnects or exceeds a limit.
+    ///
+    /// # Errors
+    /// The site or the version does not exist, the archive in `body` is invalid, or the store fails.
+    async fn run(&self, command: SiteCommand, body: DeployBody) -> Result<serde_json::Value, HostError>;
 }
 
-/// The current version of a site, with the key of its files if they are encrypted.
+/// A command for a site over HTTP, with the options from its query.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SiteCommand {
+    /// What is done.
+    pub action: SiteAction,
+    /// The name of the site, in lower case.
+    pub site: String,
+    /// The name of the preview that is meant instead of the site itself.
+    pub preview: Option<String>,
+    /// The lifetime of a preview.
+    pub expires: Option<HumanDuration>,
+    /// The number of a version.
+    pub version: Option<u64>,
+    /// Whether the files of the previous deploy are withdrawn at once.
+    pub no_fallback: bool,
+    /// Whether a warning about the files fails a deploy.
+    pub strict: bool,
+    /// Whether incomplete rules are skipped.
+    pub skip_invalid: bool,
+}
+
+/// What a [`SiteCommand`] does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SiteAction {
+    /// Deploys the archive in the body.
+    #[default]
+    Deploy,
+    /// Lists the versions.
+    History,
+    /// Serves an earlier version again.
+    Rollback,
+    /// Makes a preview the current version.
+    Promote,
+    /// Removes a preview or an earlier version.
+    Remove,
+}
+
+/// The current version of a site, with the terms on which it is served under one name.
 #[derive(Clone, Debug)]
 pub struct ServedSite {
     pub(crate) version: Arc<SiteVersion>,
-    pub(crate) key: Option<BodyKey>,
+    pub(crate) terms: SiteTerms,
+}
+
+/// The terms on which a version is served.
+#[derive(Clone, Debug, Default)]
+pub struct SiteTerms {
+    /// The key with which the files are encrypted. Visitors then need the password, or else a signed URL.
+    pub key: Option<BodyKey>,
+    /// The password of the visitors.
+    pub password: Option<PasswordHash>,
+    /// Whether search engines must ignore the responses.
+    pub is_preview: bool,
+    /// The name to which requests are redirected.
+    pub alias_of: Option<String>,
 }
 
 impl ServedSite {
@@ -31,11 +93,17 @@ impl ServedSite {
 
     /// Returns whether the site answers only signed URLs.
     pub const fn needs_signature(&self) -> bool {
-        self.key.is_some()
+        self.terms.key.is_some() && self.terms.password.is_none()
+    }
+
+    /// Returns what an alias of the site serves. It has no key, so it reveals no rule of a private site.
+    #[must_use]
+    pub fn into_alias(self, site: String) -> Self {
+        Self { terms: SiteTerms { alias_of: Some(site), ..SiteTerms::default() }, ..self }
     }
 }
 
-/// Joins a version with the key of its files.
-pub fn served_site(version: SiteVersion, key: Option<BodyKey>) -> ServedSite {
-    ServedSite { version: Arc::new(version), key }
+/// Joins a version with its terms.
+pub const fn served_site(version: Arc<SiteVersion>, terms: SiteTerms) -> ServedSite {
+    ServedSite { version, terms }
 }

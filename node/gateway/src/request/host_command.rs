@@ -1,25 +1,32 @@
-//! The paths of deploys and purges, which every host has.
+//! The paths of the commands for sites and zones, which every host has.
 
 use http::Method;
 use http::request::Parts;
 
-/// A request for a deploy or a purge, with the name as the client wrote it.
+use crate::hosts::SiteAction;
+
+/// A request for a command, with the name of the site or zone as the client wrote it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum HostCommand<'a> {
-    Deploy(&'a str),
+    Site(SiteAction, &'a str),
     Purge(&'a str),
 }
 
 impl<'a> HostCommand<'a> {
     /// Returns the command of a request; `None` if it has another method or path. `PUT` is what `curl -T` sends.
     pub(crate) fn from_request(head: &'a Parts) -> Option<Self> {
-        let path = head
-            .uri
-            .path()
-            .strip_prefix("/.pop/")
-            .filter(|_| matches!(head.method, Method::POST | Method::PUT))?;
-        path.strip_prefix("deploy/")
-            .map(Self::Deploy)
-            .or_else(|| path.strip_prefix("purge/").map(Self::Purge))
+        let (word, name) = head.uri.path().strip_prefix("/.pop/")?.split_once('/')?;
+        let command = match word {
+            "deploy" => Self::Site(SiteAction::Deploy, name),
+            "history" => Self::Site(SiteAction::History, name),
+            "rollback" => Self::Site(SiteAction::Rollback, name),
+            "promote" => Self::Site(SiteAction::Promote, name),
+            "rm" => Self::Site(SiteAction::Remove, name),
+            "purge" => Self::Purge(name),
+            _ => return None,
+        };
+        // A site would answer a mistaken GET with a page and 200.
+        let is_get = head.method == Method::GET && !matches!(word, "deploy" | "purge");
+        (is_get || matches!(head.method, Method::POST | Method::PUT)).then_some(command)
     }
 }

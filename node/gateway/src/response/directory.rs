@@ -51,8 +51,11 @@ pub(crate) async fn respond(
         return Ok(redirect);
     }
     if let Some(index) = find_index_page(resolved, &reader).await? {
-        let named =
-            FileOverrides { name: Some(INDEX_PAGE.to_owned()), tag: Some(resolved.cid), content_type: None };
+        let named = FileOverrides {
+            name: Some(INDEX_PAGE.to_owned()),
+            tag: Some(resolved.cid),
+            ..FileOverrides::default()
+        };
         return file::respond(request, &index, reader, named).await;
     }
     respond_with_listing(request, resolved, reader).await

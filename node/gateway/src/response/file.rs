@@ -29,6 +29,8 @@ pub(crate) struct FileOverrides {
     pub(crate) name: Option<String>,
     /// The CID for the entity tag, instead of the file's CID.
     pub(crate) tag: Option<Cid>,
+    /// A text that is appended to the entity tag.
+    pub(crate) tag_suffix: Option<String>,
     /// The `Content-Type`, instead of the detected one.
     pub(crate) content_type: Option<Cow<'static, str>>,
 }
@@ -44,7 +46,8 @@ pub(crate) async fn respond(
     reader: ContentReader,
     overrides: FileOverrides,
 ) -> Result<Response<Body>, HttpError> {
-    let tag = format!("\"{}\"", overrides.tag.as_ref().unwrap_or(&resolved.cid));
+    let suffix = overrides.tag_suffix.as_ref().map(|suffix| format!(".{suffix}")).unwrap_or_default();
+    let tag = format!("\"{}{suffix}\"", overrides.tag.as_ref().unwrap_or(&resolved.cid));
     let size = match resolved.kind {
         ContentKind::File(size) => Some(size.get()),
         ContentKind::Symlink => None,

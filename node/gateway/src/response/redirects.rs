@@ -117,7 +117,7 @@ fn apply_rule(request: &ContentRequest, status: StatusCode, to: &str) -> Result<
 }
 
 /// Converts an `ipfs://` or `ipns://` URL to a URL of this gateway, because few clients follow redirects to such URLs.
-fn to_http_url(request: &ContentRequest, to: &str) -> String {
+pub(crate) fn to_http_url(request: &ContentRequest, to: &str) -> String {
     let content = ["ipfs", "ipns"]
         .into_iter()
         .find_map(|name| Some((name, to.strip_prefix(name)?.strip_prefix("://")?)));

@@ -1,4 +1,4 @@
-//! Deploys and purges over HTTP: `POST /.pop/deploy/SITE` and `POST /.pop/purge/ZONE`, on every host.
+//! The commands for sites and zones over HTTP, such as `POST /.pop/deploy/SITE`, on every host.
 //!
 //! Each needs a token that was granted for this name, also on loopback. A deploy has the limits of an upload.
 
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use futures::{StreamExt, stream};
 use http::request::Parts;
-use http::{HeaderValue, Response, StatusCode, header};
+use http::{HeaderValue, Method, Response, StatusCode, header};
 use pop_dag::Buf;
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -18,7 +18,7 @@ use super::body::UploadBody;
 use crate::admission::tokens::{Grant, Uploader};
 use crate::admission::{UploadLimiter, UploadPermit};
 use crate::error::HttpError;
-use crate::hosts::{self, DeployBody, DeployOptions, HostError, PurgeScope};
+use crate::hosts::{self, DeployBody, DeployOptions, HostError, PurgeScope, SiteAction, SiteCommand};
 use crate::request::host_command::HostCommand;
 use crate::state::GatewayState;
 
@@ -47,30 +47,41 @@ impl HostCommand<'_> {
         head: &Parts,
         body: &mut UploadBody,
     ) -> Result<Value, HttpError> {
-        let grant = match self {
-            Self::Deploy(name) => Grant::Deploy(hosts::parse_name(name)?),
-            Self::Purge(name) => Grant::Purge(hosts::parse_zone_name(name)?),
-        };
-        let client =
-            access::authorize(admission.tokens.as_ref().ok_or_else(no_tokens_error)?, head, &grant).await?;
+        let tokens = admission.tokens.as_ref().ok_or_else(no_tokens_error)?;
         let query = head.uri.query().unwrap_or_default();
-        match grant {
-            Grant::Deploy(site) => {
-                let options = parse_deploy_options(query)?;
-                let mut permit = super::admit(state, admission, client.clone(), head).await?;
-                let result = deploy(state, &site, options, body, &mut permit).await;
-                permit.set_stored(result.is_ok());
-                if result.is_ok() {
-                    record_deploy(state, admission, &client, &site, &permit).await;
-                }
-                result
-            }
-            Grant::Purge(zone) => {
+        let (action, site) = match self {
+            Self::Site(action, name) => (action, hosts::parse_name(name)?),
+            Self::Purge(name) => {
+                let zone = hosts::parse_zone_name(name)?;
+                let client = access::authorize(tokens, head, &Grant::Purge(zone.clone())).await?;
                 let result = state.content.purge(&zone, parse_purge_scope(query)?).await?;
                 tracing::info!(client = client.name(), zone, "zone purged over HTTP");
-                Ok(result)
+                return Ok(result);
             }
+        };
+        let command = parse_site_command(action, &site, query);
+        let is_for_preview =
+            action != SiteAction::Promote && command.as_ref().is_ok_and(|command| command.preview.is_some());
+        let grant = if is_for_preview { Grant::Preview(site.clone()) } else { Grant::Deploy(site.clone()) };
+        // A client that may only make previews learns of a mistake in its query too.
+        let least = if command.is_ok() { grant } else { Grant::Preview(site.clone()) };
+        let (client, command) = (access::authorize(tokens, head, &least).await?, command?);
+        if action != SiteAction::History && head.method == Method::GET {
+            let error = HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "this command needs POST");
+            return Err(error.with_header(header::ALLOW, HeaderValue::from_static("POST, PUT")));
         }
+        if action != SiteAction::Deploy {
+            let result = run_on_node(state, command, stream::empty().boxed()).await?;
+            tracing::info!(client = client.name(), site, ?action, "site command run over HTTP");
+            return Ok(result);
+        }
+        let mut permit = super::admit(state, admission, client.clone(), head).await?;
+        let result = deploy(state, command, body, &mut permit).await;
+        permit.set_stored(result.is_ok());
+        if result.is_ok() {
+            record_deploy(state, admission, &client, &site, &permit).await;
+        }
+        result
     }
 }
 
@@ -80,11 +91,30 @@ fn no_tokens_error() -> HttpError {
     error.with_hint("the owner of this node has to set upload_token_file")
 }
 
+/// Passes a command to the node. One without a [`HostService`](hosts::HostService) has only plain deploys.
+async fn run_on_node(
+    state: &GatewayState,
+    command: SiteCommand,
+    body: DeployBody,
+) -> Result<Value, HostError> {
+    let plain = SiteCommand {
+        site: command.site.clone(),
+        no_fallback: command.no_fallback,
+        ..SiteCommand::default()
+    };
+    match state.content.hosts() {
+        Some(hosts) => hosts.run(command, body).await,
+        None if command == plain => {
+            state.content.deploy(&plain.site, DeployOptions { no_fallback: plain.no_fallback }, body).await
+        }
+        None => Err(HostError::Invalid { why: "this node has only plain deploys".to_owned() }),
+    }
+}
+
 /// Passes the body of a deploy to the node while it arrives.
 async fn deploy(
     state: &GatewayState,
-    site: &str,
-    options: DeployOptions,
+    command: SiteCommand,
     body: &mut UploadBody,
     permit: &mut UploadPermit,
 ) -> Result<Value, HttpError> {
@@ -102,7 +132,7 @@ async fn deploy(
     };
     tokio::select! {
         biased;
-        result = state.content.deploy(site, options, deploy_body(receiver)) => Ok(result?),
+        result = run_on_node(state, command, deploy_body(receiver)) => Ok(result?),
         Err(error) = receive => Err(error),
     }
 }
@@ -135,14 +165,39 @@ async fn record_deploy(
     tracing::info!(client = client.name(), site, "site deployed over HTTP");
 }
 
-/// Parses the query of a deploy.
-fn parse_deploy_options(query: &str) -> Result<DeployOptions, HttpError> {
-    match query {
-        "" | "no-fallback=false" => Ok(DeployOptions::default()),
-        "no-fallback" | "no-fallback=true" => Ok(DeployOptions { no_fallback: true }),
-        _ => Err(HttpError::bad_header(format!("invalid query {query:?}"))
-            .with_hint("a deploy has only ?no-fallback")),
+/// Parses the query of a command for a site.
+fn parse_site_command(action: SiteAction, site: &str, query: &str) -> Result<SiteCommand, HttpError> {
+    let known: &[&str] = match action {
+        SiteAction::Deploy => &["no-fallback", "strict", "skip-invalid", "preview", "expires"],
+        SiteAction::History => &["preview"],
+        SiteAction::Rollback => &["no-fallback", "version"],
+        SiteAction::Promote => &["no-fallback", "preview"],
+        SiteAction::Remove => &["preview", "version"],
+    };
+    let invalid = || {
+        let error = HttpError::bad_header(format!("invalid query {query:?}"));
+        error.with_hint(format!("this command has only {}", known.join(", ")))
+    };
+    let mut command = SiteCommand { action, site: site.to_owned(), ..SiteCommand::default() };
+    for (name, value) in form_urlencoded::parse(query.as_bytes()) {
+        let flag = || if value.is_empty() { Ok(true) } else { value.parse().map_err(|_| invalid()) };
+        match known.iter().copied().find(|known| *known == name).unwrap_or_default() {
+            "no-fallback" => command.no_fallback = flag()?,
+            "strict" => command.strict = flag()?,
+            "skip-invalid" => command.skip_invalid = flag()?,
+            "preview" => command.preview = Some(value.into_owned()),
+            "expires" => {
+                command.expires =
+                    Some(value.parse().map_err(|_| invalid().with_hint("write expires like 12h or 30d"))?)
+            }
+            "version" => {
+                command.version =
+                    Some(value.parse().map_err(|_| invalid().with_hint("a version is a number"))?)
+            }
+            _ => return Err(invalid()),
+        }
     }
+    Ok(command)
 }
 
 /// Parses the query of a purge. There is no default, so that a mistake does not empty the cache.
@@ -166,7 +221,7 @@ impl From<HostError> for HttpError {
     fn from(error: HostError) -> Self {
         let message = error.to_string();
         match error {
-            HostError::NotFound { .. } => Self::new(StatusCode::NOT_FOUND, message),
+            HostError::NotFound { .. } | HostError::Missing(_) => Self::new(StatusCode::NOT_FOUND, message),
             HostError::Invalid { .. } => Self::bad_header(message),
             HostError::Failed { .. } => Self::new(StatusCode::INTERNAL_SERVER_ERROR, message),
             HostError::Upload(error) => error.into(),

@@ -20,7 +20,7 @@ params! {
         #[serde(with = "crate::path")]
         #[schemars(with = "PathBuf")]
         pub path: PathBuf,
-        /// Whether the scripts and styles of the previous version are withdrawn at once.
+        /// Whether the files of the previous version are withdrawn at once.
         #[serde(default)]
         pub no_fallback: bool,
     }
@@ -32,7 +32,7 @@ params! {
         /// The number of the version. By default, the one before the current files.
         #[serde(default)]
         pub version: Option<u64>,
-        /// Whether the scripts and styles of the current version are withdrawn at once.
+        /// Whether the files of the current version are withdrawn at once.
         #[serde(default)]
         pub no_fallback: bool,
     }
@@ -48,6 +48,26 @@ params! {
         /// The number of the version.
         pub version: u64,
         ..new()
+    }
+
+    /// A further name for a site.
+    pub struct SiteAliasParams {
+        /// The host name of the site.
+        pub site: String,
+        /// The host name that redirects to it.
+        pub alias: String,
+        ..new()
+    }
+
+    /// A preview that becomes the current version of its site.
+    pub struct SitePromoteParams {
+        /// The host name of the site.
+        pub site: String,
+        /// The name of the preview.
+        pub preview: String,
+        ..new()
+        /// Whether the files of the previous version are withdrawn at once.
+        pub no_fallback: Option<bool>,
     }
 
     /// The sites of other nodes that are adopted.

@@ -32,6 +32,12 @@ results! {
         ..default()
         /// The certificate for its name. Absent without HTTPS.
         pub certificate: Option<CertificateEntry>,
+        /// The names that redirect to it. Absent without any.
+        pub aliases: Option<Vec<String>>,
+        /// For a preview, the host name of its site.
+        pub preview_of: Option<String>,
+        /// For a preview, when it expires, in seconds since 1970.
+        pub expires_s: Option<u64>,
     }
 }
 

@@ -53,3 +53,22 @@ results! {
         pub missing: Vec<String>,
     }
 }
+
+results! {
+    growing:
+
+    /// A name that redirects to a site.
+    pub struct SiteAlias {
+        /// The host name of the site.
+        pub site: String,
+        /// The host name that redirects to it.
+        pub alias: String,
+        /// The other members of the cluster, and the backing store, that have recorded it.
+        pub confirmed: Vec<String>,
+        /// Those that have not recorded it yet.
+        pub missing: Vec<String>,
+        /// What the owner should know about its certificate.
+        pub warnings: Vec<String>,
+        ..new()
+    }
+}

@@ -1,7 +1,6 @@
 //! Tests of valid, damaged and oversized archives.
 
 use pop_dag::MemoryBlocks;
-use pop_dag::unixfs::list;
 use pop_testkit::fixtures::with_mutations;
 
 use super::*;
@@ -32,10 +31,25 @@ fn gzip(plain: &[u8]) -> Vec<u8> {
     packed
 }
 
-fn read(archive: &[u8]) -> Result<(Vec<String>, SiteFiles)> {
+/// Returns the paths of the files and symlinks, and the warnings.
+fn read(archive: &[u8]) -> Result<(String, Vec<String>)> {
     let mut blocks = MemoryBlocks::new();
-    let files = unpack(archive, ByteCount::MIB, &mut blocks)?;
-    Ok((list(&files.root.cid, &blocks).unwrap().into_iter().map(|entry| entry.name).collect(), files))
+    let (tree, warnings) = unpack(archive, ByteCount::MIB, None, &mut blocks)?.into_tree(&blocks)?;
+    Ok((
+        tree.below("").chain(tree.listing.links.keys().map(String::as_str)).collect::<Vec<_>>().join(" "),
+        warnings,
+    ))
+}
+
+/// Returns a zip archive as a pipe gets it, with the sizes after the files.
+fn zip(files: &[(&str, &str)]) -> Vec<u8> {
+    let (mut writer, options) =
+        (zip::ZipWriter::new_stream(Vec::new()), zip::write::SimpleFileOptions::default());
+    for (path, content) in files {
+        writer.start_file(*path, options).unwrap();
+        writer.write_all(content.as_bytes()).unwrap();
+    }
+    writer.finish().unwrap().into_inner()
 }
 
 fn site() -> Vec<u8> {
@@ -55,15 +69,25 @@ fn site() -> Vec<u8> {
 #[test]
 fn only_visible_files_are_unpacked() {
     for archive in [site(), gzip(&site())] {
-        let (names, files) = read(&archive).unwrap();
-        assert_eq!(names, [".well-known", "copy.html", "index.html"]);
-        assert_eq!((files.root.size.get(), files.warnings.len()), (17, 2));
+        let (paths, warnings) = read(&archive).unwrap();
+        assert_eq!(paths, ".well-known/security.txt copy.html index.html link");
+        let named: Vec<_> = warnings.iter().map(|warning| warning.split(',').next().unwrap()).collect();
+        assert_eq!(named, ["left out .env", "left out a/.git", "left out env"]);
     }
 }
 
 #[test]
+fn popignore_includes_only_the_hidden_files_that_it_names() {
+    let files = ["tags\\.NET\\ü.html", "a/.env.html", "a/draft", "a/.b/c", ".cache/d", ".nojekyll"]
+        .map(|path| (path, "text"));
+    let patterns = [("a/.popignore", "draft"), (".popignore", "!.NET/\n!*.html\n!a/*\n.cache")];
+    let (paths, warnings) = read(&zip(&[&files[..], &patterns].concat())).unwrap();
+    assert_eq!((paths.as_str(), warnings.len()), ("tags/.NET/ü.html", 2), "{warnings:?}");
+}
+
+#[test]
 fn an_archive_that_was_cut_is_refused() {
-    for archive in [site(), gzip(&site())] {
+    for archive in [site(), gzip(&site()), zip(&[("a", "b")])] {
         for length in (0..archive.len()).step_by(if archive.len() > 1024 { 128 } else { 1 }) {
             assert_eq!(read(&archive[..length]).unwrap_err().0.code, ErrorCode::BadInput, "{length}");
         }
@@ -80,7 +104,9 @@ fn mistakes_are_named() {
         (gzip(&tar(&[(".hidden", file, &large)])), "larger than 1"),
         (tar(&[("a", file, &large[1 << 19..]), ("b", EntryType::Link, "a")]), "larger than 1"),
         (gzip(&tar(&[("name", EntryType::GNULongName, &large), ("a", file, "")])), "too long"),
-        (b"PK\x03\x04".repeat(300), "not a complete tar"),
+        (b"7z".repeat(600), "not a complete tar"),
+        (zip(&[("../a", "")]), "leads out of the site"),
+        (zip(&[("a", &large)]), "larger than 1"),
     ] {
         let message = read(&archive).unwrap_err().0.message;
         assert!(message.contains(expected), "{message}");
@@ -89,7 +115,9 @@ fn mistakes_are_named() {
 
 #[test]
 fn damaged_archives_are_read_or_refused_as_bad_input() {
-    for archive in with_mutations(&site(), 300) {
+    for archive in
+        [site(), zip(&[("a", "b"), ("c/d", "e")])].iter().flat_map(|archive| with_mutations(archive, 300))
+    {
         assert!(read(&archive).err().is_none_or(|error| error.0.code == ErrorCode::BadInput));
     }
 }
@@ -98,5 +126,5 @@ fn damaged_archives_are_read_or_refused_as_bad_input() {
 fn an_ignore_file_of_another_host_causes_a_warning() {
     let archive =
         tar(&[("index.html", EntryType::Regular, "a"), ("./.assetsignore", EntryType::Regular, "b")]);
-    assert_eq!(read(&archive).unwrap().1.warnings, [ignore_warning(".assetsignore")]);
+    assert_eq!(read(&archive).unwrap().1, [ignore_warning(".assetsignore")]);
 }

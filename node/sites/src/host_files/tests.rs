@@ -140,7 +140,9 @@ fn a_tree_without_private_files_equals_one_that_never_had_them() {
     let private = [("_worker.js", "code"), ("netlify/functions/a.js", "more code")];
     let (mut blocks, mut written) = (MemoryBlocks::new(), MemoryBlocks::new());
     let root = write(&mut blocks, &[public, private].concat());
-    let tree = FileTree::read(&blocks, root.cid).unwrap();
-    let cleaned = tree.write_without(root, &HostFiles::find(&tree).unwrap().private, &mut written).unwrap();
+    let mut tree = FileTree::read(&blocks, root.cid).unwrap();
+    let found = HostFiles::find(&tree).unwrap();
+    tree.retain(|path| !is_within(path, &found.private));
+    let cleaned = tree.write(Some(root), &mut written).unwrap();
     assert_eq!(cleaned, write(&mut written, &public));
 }

@@ -1,27 +1,33 @@
 //! Lookup of files in the roots of a site.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::StatusCode;
 use pop_dag::walk::ByteRange;
-use pop_dag::{Cid, DagScope};
+use pop_dag::{Buf, Cid, DagScope};
 use pop_serving::RetrievalRequest;
-use pop_serving::internal::{BodyKey, RedirectRule};
+use pop_serving::internal::{BodyKey, RedirectRule, SiteHeaders, SiteRedirects, decode_rules};
 use pop_units::ByteCount;
 use sha2::{Digest, Sha256};
 
+use crate::content::media_type;
 use crate::content::resolved_path::{ContentKind, ResolvedPath};
+use crate::content::site_cache::SiteRules;
 use crate::error::HttpError;
 use crate::headers;
 use crate::hosts::{HeaderRules, SiteVersion};
 use crate::reader::{ContentReader, resolve};
 use crate::request::content_request::{ContentRequest, RequestTarget, UrlStyle};
+use crate::response::directory::INDEX_PAGE;
 use crate::response::{body, redirects};
 use crate::state::GatewayState;
 
 /// The entries with passwords or server code for other hosts. A deploy leaves them out, but a stored version can have them.
 const PRIVATE: [&str; 2] = ["netlify.toml", "_worker.js"];
+/// How much of a page is searched for the declaration of its encoding.
+const PAGE_HEAD: ByteCount = ByteCount::new(8 << 10);
 
 /// The files of one version of a site, for one request.
 pub(super) struct SiteFiles<'a> {
@@ -41,6 +47,20 @@ pub(super) struct SiteFile {
     pub(super) reader: ContentReader,
     /// The key with which the file is encrypted.
     pub(super) key: Option<BodyKey>,
+}
+
+impl SiteFile {
+    /// Returns whether the name is that of an HTML file.
+    pub(super) fn is_page(&self) -> bool {
+        self.path.last().and_then(|name| media_type::from_name(name)) == Some(media_type::HTML)
+    }
+
+    /// Returns the first bytes, decrypted, and whether they are all.
+    async fn read_head(&self, max: ByteCount) -> Result<(Buf, bool), HttpError> {
+        let cid = self.resolved.cid;
+        let (head, is_all) = self.reader.read(move |blocks| body::read_head(blocks, &cid, max)).await?;
+        Ok((self.key.map(|key| key.apply(0, &head)).unwrap_or_else(|| head.into()), is_all))
+    }
 }
 
 impl<'a> SiteFiles<'a> {
@@ -66,7 +86,7 @@ impl<'a> SiteFiles<'a> {
     }
 
     /// Returns a reader for a path, which retrieves missing blocks for every client.
-    pub(super) fn reader(&self, root: Cid, path: Vec<String>) -> ContentReader {
+    fn reader(&self, root: Cid, path: Vec<String>) -> ContentReader {
         let (bytes, cdn_loop) = (self.bytes, self.cdn_loop.clone());
         let request = RetrievalRequest {
             root,
@@ -97,25 +117,67 @@ impl<'a> SiteFiles<'a> {
         Ok(Some(file))
     }
 
-    /// Returns the rules of the `_headers` file.
+    /// Finds the file for a URL path: the index page if the path ends in a slash, else the file with its name or with `.html`
+    /// appended.
+    pub(super) async fn find_page(
+        &self,
+        root: Cid,
+        path: &[String],
+        has_slash: bool,
+    ) -> Result<Option<SiteFile>, HttpError> {
+        if has_slash || path.is_empty() {
+            return self.find(root, [path, &[INDEX_PAGE.to_owned()]].concat()).await;
+        }
+        match self.find(root, path.to_vec()).await? {
+            Some(file) => Ok(Some(file)),
+            None => self.find(root, with_ending(path, ".html")).await,
+        }
+    }
+
+    /// Returns the rules of the files `_redirects` and `_headers`.
     ///
     /// # Errors
-    /// The file cannot be read or is invalid. The site must not be served without its security headers.
-    pub(super) async fn header_rules(&self) -> Result<Arc<HeaderRules>, HttpError> {
-        let (root, cache) = (self.version.root, &self.state.sites.rules);
-        if let Some(rules) = self.version.headers.clone().or_else(|| cache.get(&root)) {
+    /// A file cannot be read. The site must not be served without its security headers.
+    pub(super) async fn rules(&self) -> Result<Arc<SiteRules>, HttpError> {
+        let cache = &self.state.sites.rules;
+        if let Some(rules) = cache.get(&self.version.root) {
             return Ok(rules);
         }
-        let mut text = Vec::new();
-        if let Some(file) = self.find_any(root, vec![HeaderRules::FILE_NAME.to_owned()]).await? {
-            let (cid, max) = (file.resolved.cid, HeaderRules::MAX_SIZE.saturating_add(ByteCount::new(1)));
-            text = file.reader.read(move |blocks| body::read_head(blocks, &cid, max)).await?.0;
-            text = file.key.map(|key| key.apply(0, &text).into()).unwrap_or(text);
+        let redirects = self.read_rules(RedirectRule::FILE_NAME, SiteRedirects::MAX_SIZE).await?;
+        let headers = self.read_rules(HeaderRules::FILE_NAME, SiteHeaders::MAX_SIZE).await?;
+        let parse = move || SiteRules {
+            redirects: SiteRedirects::parse(&decode_rules(&redirects), "").0,
+            headers: SiteHeaders::parse(&decode_rules(&headers)).0,
+            size: ByteCount::of(&redirects).saturating_add(ByteCount::of(&headers)).get(),
+        };
+        // Requests that arrive together parse the files once.
+        let parsed = async { tokio::task::spawn_blocking(parse).await.map(Arc::new) };
+        let rules = cache.get_or_insert_async(&self.version.root, parsed).await;
+        rules
+            .map_err(|_| HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "cannot read the rules of the site"))
+    }
+
+    /// Returns the `Content-Type` of an HTML file.
+    pub(super) async fn page_type(&self, file: &SiteFile) -> Result<Cow<'static, str>, HttpError> {
+        let cache = &self.state.sites.page_types;
+        if let Some(kind) = cache.get(&file.resolved.cid) {
+            return Ok(kind);
         }
-        let invalid = |error| HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{error}"));
-        let rules = Arc::new(HeaderRules::parse(&text).map_err(invalid)?);
-        cache.insert(root, Arc::clone(&rules));
-        Ok(rules)
+        let (head, is_all) = file.read_head(PAGE_HEAD).await?;
+        let kind = media_type::page_type(&head, is_all);
+        cache.insert(file.resolved.cid, kind.clone());
+        Ok(kind)
+    }
+
+    /// Reads a file with rules, which is empty if it is missing.
+    async fn read_rules(&self, name: &str, max: ByteCount) -> Result<Buf, HttpError> {
+        let Some(file) = self.find_any(self.version.root, vec![name.to_owned()]).await? else {
+            return Ok(Buf::new());
+        };
+        let (text, is_all) = file.read_head(max).await?;
+        let too_large =
+            || HttpError::new(StatusCode::INTERNAL_SERVER_ERROR, format!("{name} is larger than {max}"));
+        is_all.then_some(text).ok_or_else(too_large)
     }
 
     /// Finds a file, even one that is not served.

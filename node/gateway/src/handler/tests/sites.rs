@@ -148,8 +148,9 @@ async fn header_rules_do_not_make_a_missing_file_immutable() {
     assert!(show(&missing)[2].starts_with("text/html"));
     let (answer, preflight) = ask(&state, "OPTIONS", "/", &[]).await;
     assert_eq!((answer.as_str(), show(&preflight)[0].as_str()), ("204 ", "DENY"));
-    let broken = ask(&site(&["index.html", "_headers=/\nX"]), "GET", "/", &[]).await.0;
-    assert!(broken.starts_with("500 _headers: line 2"), "{broken}");
+    let large = format!("_headers={}", "#".repeat(300_000));
+    let broken = ask(&site(&["index.html", &large]), "GET", "/", &[]).await.0;
+    assert!(broken.starts_with("500 _headers is larger"), "{broken}");
 }
 
 #[tokio::test]
@@ -186,26 +187,105 @@ async fn compressed_copies_have_their_own_tags_and_the_type_of_the_file() {
 }
 
 #[tokio::test]
-async fn scripts_of_the_previous_deploy_are_served_until_they_expire() {
+async fn open_pages_get_the_files_of_the_previous_deploy_until_they_expire() {
     let mut blocks = MemoryBlocks::new();
-    let root = tree(&["index.html", "same.js=new", "_redirects=/* /index.html 200"], &mut blocks);
+    let rules = "_redirects=/w.js /v2/w.js\n/gone/* /missing 410\n/* /index.html 200";
+    let root = tree(&["index.html", "same.js=new", rules], &mut blocks);
     let (now, hour) = (SystemTime::now(), Duration::from_secs(3600));
+    let old = ["same.js", "a/old.js", "old.png", "old.html", "w.js", "gone/a.js", "robots.txt"];
     let fallbacks = vec![
         FallbackRoot { root: tree(&["expired.js"], &mut blocks), until: now - hour },
-        FallbackRoot {
-            root: tree(&["same.js", "a/old.js", "old.css", "old.html"], &mut blocks),
-            until: now + hour,
-        },
+        FallbackRoot { root: tree(&old, &mut blocks), until: now + hour },
     ];
     let (state, _) = serve(SiteVersion { fallbacks, ..version(root) }, blocks);
-    for (path, expected) in [
-        ("/same.js", "200 new"),
-        ("/a/old.js", "200 a/old.js"),
-        ("/old.css", "200 old.css"),
-        ("/old.html", "200 index.html"),
-        ("/expired.js", "200 index.html"),
+    let [page, script] = ["document", "empty"].map(|destination| ("sec-fetch-dest", destination));
+    for (path, headers, expected) in [
+        ("/same.js", &[][..], "200 new"),
+        ("/a/old.js", &[], "200 a/old.js"),
+        ("/old.png", &[], "200 old.png"),
+        ("/old.png", &[page], "200 index.html"),
+        ("/old.png", &[page, ("sec-fetch-site", "same-origin")], "200 old.png"),
+        ("/old.html", &[], "200 index.html"),
+        ("/old.html", &[script], "200 old.html"),
+        ("/old.html", &[page, ("sec-fetch-site", "same-origin")], "200 index.html"),
+        ("/expired.js", &[], "200 index.html"),
+        ("/robots.txt", &[], "200 index.html"),
+        ("/w.js", &[], "301 /v2/w.js"),
+        ("/gone/a.js", &[], "410 gone"),
     ] {
-        assert_eq!(ask(&state, "GET", path, &[]).await.0, expected, "{path}");
+        assert_eq!(ask(&state, "GET", path, headers).await.0, expected, "{path} {headers:?}");
+    }
+}
+
+#[tokio::test]
+async fn only_forced_rules_replace_files() {
+    let rules = "_redirects=/a.html /b 302!\n/c.html /b\n/d/ /d 301!\n/ /c.html 200! Language=de\n/form /new 308\n/e/* /:splat";
+    let state = site(&["index.html", "a.html", "c.html", "d/index.html", rules]);
+    // The second round is answered from the caches.
+    for (method, path, language, expected, varies) in [
+        ("GET", "/a.html", "", "302 /b", false),
+        ("GET", "/c.html", "de", "200 c.html", false),
+        ("GET", "/d/", "", "301 /d", false),
+        ("GET", "/d", "", "200 d/index.html", false),
+        ("GET", "/", "en", "200 index.html", true),
+        ("GET", "/", "de", "200 c.html", true),
+        ("POST", "/form", "", "308 /new", false),
+        ("POST", "/a.html", "", "405 method not allowed", false),
+        ("GET", "/e/%2Fevil.example", "", "301 /%2Fevil.example", false),
+        ("GET", "/e/\\evil.example", "", "301 /%5Cevil.example", false),
+    ]
+    .repeat(2)
+    {
+        let (answer, headers) = ask(&state, method, path, &[("accept-language", language)]).await;
+        assert_eq!(
+            (answer.as_str(), header_text(&headers, "vary").contains("Accept-Language")),
+            (expected, varies),
+            "{path}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_page_for_a_missing_file_is_always_revalidated() {
+    let headers = "_headers=/*\n Cache-Control: immutable\n CDN-Cache-Control: max-age=9\n/me/*\n ! Cache-Control\n Cache-Control: no-store";
+    let state = site(&["index.html", "a.js", headers, "_redirects=/v1/* /:splat 200\n/* /index.html 200"]);
+    for (path, expected) in [("/gone.js", REVALIDATE), ("/v1/a.js", "immutable"), ("/me/a", "no-store")] {
+        let (_, headers) = ask(&state, "GET", path, &[]).await;
+        let (_, unchanged) =
+            ask(&state, "GET", path, &[("if-none-match", &header_text(&headers, "etag"))]).await;
+        assert_eq!([&headers["cache-control"], &unchanged["cache-control"]], [expected; 2], "{path}");
+        assert_eq!(headers.contains_key("cdn-cache-control"), expected == "immutable", "{path}");
+    }
+}
+
+#[tokio::test]
+async fn other_headers_give_a_file_another_tag() {
+    let mut tags = std::collections::HashSet::new();
+    for rules in ["", "/\n X: 1", "/\n X: 2", "/\n Y: 1", "/\n ! Cache-Control", "/other\n X: 1", "/*\n X: 1"]
+    {
+        tags.insert(header_text(
+            &ask(&site(&["index.html", &format!("_headers={rules}")]), "GET", "/", &[]).await.1,
+            "etag",
+        ));
+    }
+    assert_eq!(tags.len(), 5);
+}
+
+#[tokio::test]
+async fn types_are_those_that_browsers_need() {
+    let late = format!("late.html={}ü", " ".repeat(9000));
+    let state = site(&[&late, "latin.html=<META charset='ISO-8859-1'>", "a.cjs", "a.svgz"]);
+    for (path, kind, encoding) in [
+        ("/late", "text/html; charset=utf-8", ""),
+        ("/latin", "text/html", ""),
+        ("/a.cjs", "text/javascript; charset=utf-8", ""),
+        ("/a.svgz", "image/svg+xml", "gzip"),
+    ] {
+        let (_, headers) = ask(&state, "GET", path, &[]).await;
+        assert_eq!(
+            ["content-type", "content-encoding"].map(|name| header_text(&headers, name)),
+            [kind, encoding]
+        );
     }
 }
 

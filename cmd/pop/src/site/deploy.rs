@@ -1,0 +1,92 @@
+//! The options of `site deploy`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use pop_rpc::{Client, Error, SiteChange, SiteDeployOptions, SiteDeployParams};
+use pop_text::Passphrase;
+use pop_units::HumanDuration;
+
+use crate::client::finish;
+use crate::context::Context;
+use crate::errors;
+use crate::input::{read_passphrase, read_text};
+use crate::shared_dir::SharedDir;
+
+/// The name of Netlify's file with settings.
+const NETLIFY_TOML: &str = "netlify.toml";
+/// The maximum size of that file.
+const MAX_NETLIFY_TOML: u64 = 2 << 20;
+
+/// The arguments of `pop site deploy`.
+#[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
+pub(crate) struct DeployArgs {
+    /// Host name of the site, like www.example.org
+    site: String,
+    /// Directory with the files; hidden ones are left out, except .well-known
+    directory: PathBuf,
+    /// Publish the files at NAME.preview.SITE instead, hidden from search engines
+    #[arg(long, value_name = "NAME")]
+    preview: Option<String>,
+    /// Remove the preview after this time [default: 7d]
+    #[arg(long, value_name = "DURATION", requires = "preview")]
+    expires: Option<HumanDuration>,
+    /// Read redirects and headers from this file [default: netlify.toml in the directory]
+    #[arg(long, value_name = "FILE")]
+    netlify_toml: Option<PathBuf>,
+    /// Fail if there is any warning about the files
+    #[arg(long)]
+    strict: bool,
+    /// Skip rules with a part missing, instead of failing
+    #[arg(long, conflicts_with = "strict")]
+    skip_invalid: bool,
+    /// Stop serving the files of the previous version at once, not after a day
+    #[arg(long)]
+    no_fallback: bool,
+    /// Ask visitors for the password in this file, also after later deploys
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["signed", "no_signed"])]
+    password_file: Option<PathBuf>,
+    /// Answer only the URLs that `pop zone sign` makes, also after later deploys
+    #[arg(long)]
+    signed: bool,
+    /// Make a site with signed URLs or a password public
+    #[arg(long, visible_alias = "no-password", conflicts_with = "signed")]
+    no_signed: bool,
+}
+
+impl DeployArgs {
+    /// Sends the deploy to the daemon, and waits for it.
+    pub(super) async fn deploy(self, client: &Client, context: &Context) -> Result<SiteChange, Error> {
+        let Self { site, directory, no_fallback, signed, no_signed, .. } = self;
+        let mut options = SiteDeployOptions::default();
+        (options.preview, options.expires) = (self.preview, self.expires);
+        (options.strict, options.skip_invalid) =
+            (self.strict.then_some(true), self.skip_invalid.then_some(true));
+        options.signed = (signed || no_signed).then_some(signed);
+        if signed {
+            // This also fails for a daemon that would ignore the option.
+            crate::zone::sign::key_file(context).await?;
+        }
+        if let Some(file) = &self.password_file {
+            options.password = Some(read_passphrase(file, Passphrase::MAX_NEW_FILE).await?.text().to_owned());
+        }
+        let mut path = directory.canonicalize().map_err(|error| errors::file_error(&directory, &error))?;
+        if let Some(file) = &self.netlify_toml {
+            options.netlify_toml = Some(read_text(file, MAX_NETLIFY_TOML).await?);
+        } else if !path.join(NETLIFY_TOML).exists() && path.with_file_name(NETLIFY_TOML).exists() {
+            context.output.note(
+                "the netlify.toml next to the directory is not read; --netlify-toml FILE applies its rules",
+            );
+        }
+        let shared_dir = SharedDir::create_if_needed(client, &context.repo)?;
+        if let Some(shared_dir) = &shared_dir {
+            path = shared_dir.copy_in(vec![path]).await?.remove(0);
+        }
+        finish(
+            client.site_deploy_with(SiteDeployParams { site, path, no_fallback }, options).await?,
+            context.output,
+        )
+        .await
+    }
+}

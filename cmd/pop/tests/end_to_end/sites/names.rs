@@ -1,0 +1,167 @@
+//! Aliases, previews and passwords, and the commands for sites over HTTP.
+
+use super::*;
+
+const PREVIEW: &str = "pr-1.preview.www.example";
+/// The header for the user `a` with the password `twelve letters`.
+const LOGIN: &str = "\r\nAuthorization: Basic YTp0d2VsdmUgbGV0dGVycw==";
+
+fn get_from(node: &Node, host: &str, target: &str, headers: &str) -> HttpResponse {
+    request_for(host, node.gateway().unwrap(), &format!("GET {target} HTTP/1.1{headers}"), b"")
+}
+
+/// Sends a command with the token `right` or `guest`. A deploy has the directory `dist`.
+fn command(node: &Node, token: &str, name: &str, query: &str) -> HttpResponse {
+    let tar = Command::new("tar").args(["-cf", "-", "."]).current_dir(node.file("dist")).output().unwrap();
+    let method = if name == "history" { "GET" } else { "POST" };
+    let head = format!(
+        "{method} /.pop/{name}/{SITE}?{query} HTTP/1.1\r\nAuthorization: Bearer {token}-0123456789abcdef"
+    );
+    request(node.gateway().unwrap(), &head, if name == "deploy" { &tar.stdout } else { b"" })
+}
+
+#[test]
+fn an_alias_redirects_until_it_or_its_site_is_removed() {
+    let mut node = Node::start(&GATEWAY).unwrap();
+    build(&node, 1, &[("_redirects", "https://blog.example/* https://www.example/blog/:splat 302\n/a /b")]);
+    let warnings = node.call(&["site", "deploy", SITE, "dist"]).unwrap()["warnings"].to_string();
+    assert!(warnings.contains("pop site alias www.example blog.example"), "{warnings}");
+    for alias in ["Example.org", "blog.example"] {
+        node.call(&["site", "alias", SITE, alias]).unwrap();
+    }
+    assert_eq!(node.call(&["site", "deploy", SITE, "dist"]).unwrap()["warnings"], json!([]));
+    node.stop().unwrap();
+    node.start_daemon().unwrap();
+    let location =
+        |host: &str| get_from(&node, host, "/a?b=%20", "").head.header("location").map(str::to_owned);
+    assert_eq!(location("example.org:81").unwrap(), "http://www.example:81/a?b=%20");
+    assert_eq!(location("blog.example").unwrap(), "https://www.example/blog/a?b=%20");
+    assert_eq!(node.call(&["site", "list"]).unwrap()[0]["aliases"], json!(["blog.example", "example.org"]));
+    for (args, code, text) in [
+        (["alias", "a.example", SITE], 6, "is a site"),
+        (["alias", "example.org", "a.example"], 4, "no site"),
+        (["alias", SITE, "bücher.example"], 2, "xn--bcher-kva.example"),
+        (["deploy", "example.org", "dist"], 6, "is an alias"),
+    ] {
+        let message = node.call(&[&["site"], &args[..]].concat()).unwrap_err().assert_code(code);
+        assert!(message.contains(text), "{message}");
+    }
+    node.call(&["site", "rm", "example.org"]).unwrap();
+    assert_eq!((location("example.org"), served(&node)), (None, 1));
+    node.call(&["site", "rm", SITE]).unwrap();
+    deploy(&node, 1);
+    assert_eq!(location("blog.example"), None);
+}
+
+#[test]
+fn a_preview_is_hidden_can_be_promoted_and_expires() {
+    let node = Node::start(&GATEWAY).unwrap();
+    deploy(&node, 1);
+    build(&node, 2, &[("_headers", "/*\n X-Robots-Tag: all")]);
+    let preview = |more: &[&str]| {
+        node.call(&[&["site", "deploy", SITE, "dist", "--preview", "PR-1"], more].concat()).unwrap()
+    };
+    let root = preview(&[])["root"].clone();
+    for path in ["/", "/", "/missing"] {
+        assert_eq!(get_from(&node, PREVIEW, path, "").head.header("x-robots-tag"), Some("noindex"));
+    }
+    assert_eq!((served(&node), get_from(&node, PREVIEW, "/", "").text()), (1, "2".to_owned()));
+    assert_eq!(node.call(&["site", "list"]).unwrap()[0]["preview_of"], SITE);
+    node.call(&["site", "deploy", PREVIEW, "dist"]).unwrap_err().assert_code(6);
+    let promoted = node.call(&["site", "promote", SITE, "pr-1"]).unwrap();
+    assert_eq!((&promoted["root"], &promoted["version"]), (&root, &json!(2)));
+
+    preview(&["--expires", "1s"]);
+    wait_for_pins(&node, 2);
+    assert_eq!((get_from(&node, PREVIEW, "/", "").head.status, served(&node)), (404, 2));
+    assert_eq!(get(&node, "/").head.header("x-robots-tag"), Some("all"));
+    node.call(&["site", "promote", SITE, "pr-1"]).unwrap_err().assert_code(4);
+    preview(&[]);
+    node.call(&["site", "rm", SITE]).unwrap();
+    assert_eq!((node.call(&["site", "list"]).unwrap(), pinned(&node).len()), (json!([]), 0));
+}
+
+#[test]
+fn a_token_for_previews_cannot_change_a_site() {
+    let node = start_with_token(&[]);
+    deploy(&node, 1);
+    node.call(&["site", "deploy", "own.preview.www.example", "dist"]).unwrap();
+    build(&node, 2, &[]);
+    for (token, name, query, status, version) in [
+        ("guest", "deploy", "preview=pr-1&expires=1h&strict", 200, 1),
+        ("guest", "deploy", "", 403, 1),
+        ("guest", "deploy", "preview=", 400, 1),
+        ("guest", "deploy", "preview=a.b", 400, 1),
+        ("guest", "deploy", "preview=own", 400, 1),
+        ("guest", "rm", "preview=own", 404, 1),
+        ("guest", "rm", "preview=pr-1&version=1", 400, 1),
+        ("guest", "rm", "version=1", 403, 1),
+        ("guest", "rollback", "preview=pr-1", 400, 1),
+        ("guest", "history", "", 403, 1),
+        ("guest", "history", "preview=pr-1", 200, 1),
+        ("guest", "promote", "preview=pr-1", 403, 1),
+        ("right", "promote", "preview=pr-1", 200, 2),
+        ("right", "rollback", "version=9", 404, 2),
+        ("right", "rollback", "", 200, 1),
+        ("right", "rm", "", 400, 1),
+        ("right", "rm", "version=2", 200, 1),
+        ("guest", "rm", "preview=pr-1", 200, 1),
+        ("right", "promote", "preview=pr-1", 404, 1),
+    ] {
+        let response = command(&node, token, name, query);
+        assert_eq!(
+            (response.head.status, served(&node)),
+            (status, version),
+            "{token} {name} {query}: {}",
+            response.text()
+        );
+    }
+    assert_eq!(
+        command(&node, "right", "history", "").json().unwrap(),
+        node.call(&["site", "history", SITE]).unwrap()
+    );
+}
+
+#[test]
+fn a_password_protects_a_site_its_later_deploys_and_its_previews() {
+    let node = start_with_token(&[]);
+    deploy(&node, 1);
+    fs::write(node.file("password"), "twelve letters\r\n").unwrap();
+    build(&node, 2, &[("_redirects", "/a /b")]);
+    node.call(&["site", "deploy", SITE, "dist", "--password-file", "password"]).unwrap();
+    assert_eq!(
+        command(&node, "right", "rollback", "").head.status,
+        400,
+        "a token does not make a site public"
+    );
+    for (name, query) in [("deploy", ""), ("deploy", "preview=pr-1"), ("promote", "preview=pr-1")] {
+        let root = command(&node, "right", name, query).json().unwrap()["root"].as_str().unwrap().to_owned();
+        let by_cid =
+            pop_testkit::http::get(node.gateway().unwrap(), &format!("/ipfs/{root}/index.html")).unwrap();
+        assert_eq!(by_cid.head.status, 404);
+    }
+    for host in [SITE, PREVIEW] {
+        let page = get_from(&node, host, "/", LOGIN);
+        assert!(page.text() == "2" && page.head.header("cache-control").unwrap().starts_with("private"));
+        let requests = [("/a", LOGIN), ("/", ""), ("/a", ""), ("/", "\r\nAuthorization: Basic YTpi")];
+        assert_eq!(
+            requests.map(|(path, login)| get_from(&node, host, path, login).head.status),
+            [301, 401, 401, 401]
+        );
+    }
+    node.call(&["site", "deploy", SITE, "dist", "--no-password"]).unwrap();
+    assert_eq!(served(&node), 2);
+}
+
+#[test]
+fn members_serve_and_promote_the_aliases_and_previews_of_each_other() {
+    let (_folder, mut members) = durability::start_cluster(&[["--capacity", "1GiB"]; 2]);
+    let (first, second) = (members.remove(0), members.remove(0));
+    build(&first, 2, &[]);
+    first.call(&["site", "deploy", SITE, "dist", "--preview", "pr-1"]).unwrap();
+    first.call(&["site", "alias", SITE, "example.org"]).unwrap();
+    assert_eq!(get_from(&second, "example.org", "/", "").head.status, 301);
+    assert_eq!(get_from(&second, PREVIEW, "/", "").head.header("x-robots-tag"), Some("noindex"));
+    second.call(&["site", "promote", SITE, "pr-1"]).unwrap();
+    assert_eq!(served(&first), 2);
+}

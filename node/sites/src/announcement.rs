@@ -1,0 +1,92 @@
+//! The announcement of a bundle, on which the other members fetch it before it becomes current.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use pop_api_error::{ApiError, Result};
+use pop_dag::Buf;
+use pop_rpc::{ErrorCode, Reporter};
+use pop_task::PoolClosed;
+use serde::{Deserialize, Serialize};
+
+use crate::history::Bundle;
+use crate::sites::{AnnouncedBundle, Sites, parse_name};
+
+/// The name of the calls between members.
+const SERVICE: &str = "sites";
+/// How long a deploy waits for members to fetch a bundle, in addition to a second for each MiB.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How much longer a member keeps an announced bundle. The upload to the backing store may take that time.
+const ANNOUNCEMENT_GRACE: Duration = Duration::from_secs(300);
+/// The pauses before a member tries again to fetch an announced bundle. A busy sender can miss a ping.
+const MEMBER_RETRIES: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(1)];
+
+/// The request that a member fetches a bundle. The response is empty, or the text of an error.
+#[derive(Serialize, Deserialize)]
+struct Announcement {
+    site: String,
+    bundle: Bundle,
+}
+
+impl Sites {
+    /// Answers the announcements of other members from now on.
+    pub(crate) fn serve_members(&self) {
+        let Some(members) = &self.0.parts.members else { return };
+        let shared = Arc::downgrade(&self.0);
+        members.serve_calls(SERVICE, move |request: Buf| {
+            let sites = shared.upgrade().map(Self).ok_or(PoolClosed);
+            async move {
+                let fetched = async { sites?.on_announcement(&request).await };
+                fetched.await.map_or_else(|error| Buf::from(error.to_string()), |()| Buf::new())
+            }
+        });
+    }
+
+    /// Asks the reachable members to fetch a bundle, and returns the outcome for each.
+    pub(crate) async fn announce(
+        &self,
+        site: &str,
+        bundle: Bundle,
+        progress: &Reporter,
+    ) -> Vec<(String, Result<(), String>)> {
+        let Some(members) = &self.0.parts.members else { return Vec::new() };
+        progress.note("send", "copying to the members of the cluster");
+        let request = serde_json::to_vec(&Announcement { site: site.to_owned(), bundle });
+        let request = Buf::from(request.expect("an announcement has plain values"));
+        let responses = members.call_all(SERVICE, request, member_timeout(&bundle)).await;
+        let outcome = |response: std::io::Result<Buf>| match response {
+            Ok(text) if text.is_empty() => Ok(()),
+            Ok(text) => Err(String::from_utf8_lossy(&text).into_owned()),
+            Err(error) => Err(error.to_string()),
+        };
+        responses.into_iter().map(|(member, response)| (member, outcome(response))).collect()
+    }
+
+    /// Fetches and pins the bundle that another member has announced.
+    async fn on_announcement(&self, request: &[u8]) -> Result<()> {
+        let Announcement { site, bundle } =
+            serde_json::from_slice(request).map_err(|error| ApiError::of(ErrorCode::BadInput, &error))?;
+        let (site, until) =
+            (parse_name(&site)?, SystemTime::now() + member_timeout(&bundle) + ANNOUNCEMENT_GRACE);
+        let announced = Some(AnnouncedBundle { bundle, after: self.load(&site).stamp, until });
+        {
+            let mut states = self.0.states.write();
+            let state = states.entry(site.clone()).or_default();
+            (state.announced, state.served) = (announced, None);
+        }
+        // This task releases the bundle if the deploy is abandoned.
+        self.update_pins(&site);
+        for pause in MEMBER_RETRIES {
+            if self.pin_with_room(&site, bundle).await.is_ok() {
+                return Ok(());
+            }
+            tokio::time::sleep(pause).await;
+        }
+        self.pin_with_room(&site, bundle).await.map(drop)
+    }
+}
+
+/// Returns how long a member may take to fetch a bundle: at most an hour more than for an empty one.
+fn member_timeout(bundle: &Bundle) -> Duration {
+    MEMBER_TIMEOUT + Duration::from_secs((bundle.size.get() >> 20).min(3600))
+}

@@ -1,0 +1,133 @@
+//! Makes the files of a deploy what the site serves: follows symlinks, leaves out what is private, and checks the rules.
+
+use std::collections::BTreeSet;
+
+use pop_api_error::{ApiError, Result};
+use pop_dag::BlockSink;
+use pop_rpc::{ErrorCode, SiteDeployOptions};
+use pop_serving::internal::decode_rules;
+
+use crate::file_tree::{FileTree, is_within};
+use crate::host_files::HostFiles;
+use crate::netlify::{self, NetlifyRules};
+use crate::{rule_files, symlinks};
+
+/// The maximum number of files or lines that a message names.
+const MAX_NAMED: usize = 10;
+
+/// What the checks need to know about a deploy.
+pub(crate) struct Preparation {
+    /// The name of the site, also for its previews.
+    pub(crate) site: String,
+    pub(crate) aliases: Vec<String>,
+    pub(crate) options: SiteDeployOptions,
+    pub(crate) is_archive: bool,
+}
+
+impl Preparation {
+    /// Changes the files, and adds to the warnings about them. Blocks the thread.
+    pub(crate) fn run(
+        &self,
+        tree: &mut FileTree<'_>,
+        warnings: &mut Vec<String>,
+        sink: &mut dyn BlockSink,
+    ) -> Result<()> {
+        let links = symlinks::follow(&mut tree.listing)?;
+        warnings.extend(first_warnings(links.warnings.into_iter(), "symlinks"));
+        let given = self.options.netlify_toml.as_ref();
+        let netlify = match given {
+            Some(text) => NetlifyRules::parse(text),
+            None => NetlifyRules::parse(&decode_rules(&tree.bytes(netlify::FILE_NAME)?)),
+        };
+        let mut found = HostFiles::find(tree)?;
+        if found.protections.is_empty() {
+            let describe = |line| format!("line {line} of {} has a password or a role", netlify::FILE_NAME);
+            found.protections.extend(netlify.protections.iter().map(describe));
+        }
+        if !found.protections.is_empty() {
+            return Err(invalid(format!(
+                "{}, but all files of a site are public; remove that and the pages that it protects, or give the whole site a \
+                 password with --password-file",
+                summarize(found.protections.into_iter())
+            )));
+        }
+        // A private file is private under each of its names.
+        let original = |path: &str| links.originals.get(path).map_or(path, String::as_str).to_owned();
+        let private: BTreeSet<_> =
+            tree.below("").filter(|path| is_within(path, &found.private)).map(original).collect();
+        let other_names = tree
+            .below("")
+            .filter(|path| private.contains(&original(path)) && !is_within(path, &found.private));
+        let other_names = other_names
+            .map(|path| format!("left out {path}, which a symlink makes the same as a private file"));
+        warnings.extend(first_warnings(other_names, "symlinks"));
+        tree.retain(|path| !private.contains(&original(path)));
+        if given.is_none() && !(netlify.redirects.is_empty() && netlify.headers.is_empty()) {
+            found.private.remove(netlify::FILE_NAME);
+        }
+        warnings.extend(first_warnings(found.warnings(), "files for another host"));
+        if tree.listing.files.is_empty() {
+            return Err(invalid(
+                "there are no files to deploy, apart from hidden ones and server code".to_owned(),
+            ));
+        }
+        let report = rule_files::check(tree, netlify, &self.site, &self.aliases, sink)?;
+        if !report.incomplete.is_empty() && self.options.skip_invalid != Some(true) {
+            let all = [report.incomplete, report.others].concat().join("; ");
+            return Err(invalid(format!("{all}. The option skip-invalid deploys without the invalid lines")));
+        }
+        warnings.extend(report.incomplete.into_iter().chain(report.others).chain(self.check_index(tree)));
+        if self.options.strict == Some(true) && !warnings.is_empty() {
+            return Err(invalid(format!("a strict deploy allows no warning: {}", warnings.join("; "))));
+        }
+        Ok(())
+    }
+
+    /// Returns a warning if the site has no page at `/`.
+    fn check_index(&self, tree: &FileTree<'_>) -> Option<String> {
+        if tree.has("index.html") {
+            return None;
+        }
+        let folders = tree.below("").filter_map(|path| path.strip_suffix("/index.html"));
+        let is_all = |folder: &&str| {
+            tree.below("").all(|path| path.starts_with(&format!("{folder}/")) || !path.contains('/'))
+        };
+        let Some(folder) = folders.min_by_key(|folder| folder.len()).filter(is_all) else {
+            return Some("there is no index.html, so the site has no page at /".to_owned());
+        };
+        if !self.is_archive {
+            return Some(format!("index.html is in a subdirectory; deploy that to serve it at / ({folder})"));
+        }
+        let is_plain = folder.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-._".contains(&byte));
+        let folder =
+            if is_plain { folder.to_owned() } else { format!("'{}'", folder.replace('\'', r"'\''")) };
+        Some(format!(
+            "index.html is in a subdirectory, so the site has no page at /; make the archive with `tar -czf - -C {folder} .`"
+        ))
+    }
+}
+
+/// Returns the first warnings about entries that are left out, and one that counts the rest.
+pub(crate) fn first_warnings(mut warnings: impl Iterator<Item = String>, what: &str) -> Vec<String> {
+    let mut first: Vec<_> = warnings.by_ref().take(MAX_NAMED).collect();
+    first.extend(
+        Some(warnings.count()).filter(|more| *more > 0).map(|more| format!("left out {more} more {what}")),
+    );
+    first
+}
+
+/// Joins the first texts, and counts the rest.
+pub(crate) fn summarize(mut texts: impl Iterator<Item = String>) -> String {
+    let first = texts.by_ref().take(MAX_NAMED).collect::<Vec<_>>().join(", ");
+    match texts.count() {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
+
+fn invalid(why: String) -> ApiError {
+    ApiError::new(ErrorCode::BadInput, why).with_hint("the site is unchanged")
+}
+
+#[cfg(test)]
+mod tests;

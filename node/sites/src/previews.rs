@@ -1,0 +1,168 @@
+//! Previews: deploys with an address of their own, `NAME.preview.SITE`.
+//!
+//! A preview is a site whose version has an expiry, so it is stored, copied and served like any other.
+
+use std::time::Duration;
+
+use pop_api_error::{ApiError, Result};
+use pop_dag::unixfs::{ImportedRoot, lookup};
+use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions};
+use pop_task::{Cancel, unix_seconds};
+
+use crate::deploy::Switch;
+use crate::history::{Version, folder};
+use crate::sites::{Sites, parse_name, record_error};
+
+/// The text between the name of a preview and that of its site.
+const INFIX: &str = ".preview.";
+/// The lifetime of a preview, unless its deploy names one.
+const LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The maximum number of previews of a site. Each is pinned, and may get a certificate.
+const MAX_PREVIEWS: usize = 100;
+
+/// Returns the host name of a preview. `name` can also be that host name itself.
+///
+/// # Errors
+/// The name is not one label of a host name.
+pub fn preview_host(site: &str, name: &str) -> Result<String> {
+    let end = format!("{INFIX}{}", parse_name(site)?);
+    let label = name.strip_suffix(&end).unwrap_or(name);
+    let is_label = label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    parse_name(&format!("{label}{end}")).ok().filter(|_| is_label).ok_or_else(|| {
+        let message = format!(
+            "invalid name of a preview {name:?}: use up to 63 letters, digits and hyphens, like pr-12"
+        );
+        ApiError::new(ErrorCode::Usage, message)
+    })
+}
+
+/// Returns the site whose preview would have this host name.
+pub(crate) fn site_of(host: &str) -> Option<&str> {
+    host.get(host.find('.')?..)?.strip_prefix(INFIX)
+}
+
+impl Sites {
+    /// Returns the site and the expiry of a preview in seconds since 1970; `None` for another name.
+    pub fn preview_details<'a>(&self, host: &'a str) -> Option<(&'a str, u64)> {
+        Some((site_of(host)?, self.load(host).current()?.expires?))
+    }
+
+    /// Returns whether a name is that of a preview of one of the sites, even if that preview does not exist. Does not block.
+    pub fn is_preview_name(&self, host: &str) -> bool {
+        site_of(host).is_some_and(|site| self.0.parts.records.last(&folder(site)).is_some())
+    }
+
+    /// Returns the host name of a preview that exists. Cancel safe.
+    ///
+    /// # Errors
+    /// The name is invalid, or there is no such preview.
+    pub async fn find_preview(&self, site: &str, name: &str) -> Result<String> {
+        let host = preview_host(site, name)?;
+        self.0.parts.records.caught_up().await;
+        self.live_preview(&host).map(|_| host)
+    }
+
+    /// Makes the files of a preview the current version of its site. If the future is dropped, the site has either version.
+    ///
+    /// # Errors
+    /// There is no such preview, it would make a private site public, or the store or the backing store fails.
+    pub async fn promote(
+        &self,
+        site: &str,
+        name: &str,
+        no_fallback: bool,
+        progress: Reporter,
+    ) -> Result<SiteChange> {
+        let (host, site) = (self.find_preview(site, name).await?, parse_name(site)?);
+        let (lock, cancel) = (self.lock(&site).await, Cancel::default());
+        self.check_deploy(&site, None)?;
+        let (mut preview, _cancel) = (self.live_preview(&host)?.bundle, cancel.cancel_on_drop());
+        // The site keeps its own terms, which the encryption of the files must fit.
+        if let Some(own) = self.load(&site).current().map(|current| current.bundle) {
+            if own.key.is_some() != preview.key.is_some() {
+                let message =
+                    format!("only one of {site} and {host} is public; deploy the files to the site instead");
+                return Err(ApiError::new(ErrorCode::Refused, message));
+            }
+            preview.password = own.password;
+        }
+        let _guard = self.with_store(move |store| Ok(store.protect(&preview.cid.0))).await?;
+        self.pin(&host, preview).await?;
+        let tsize = self
+            .with_store(move |store| Ok(lookup(&preview.cid.0, &host, store)?.map(|entry| entry.tsize)))
+            .await?;
+        let root =
+            ImportedRoot { cid: preview.root.0, size: preview.size, tsize: tsize.unwrap_or(preview.size) };
+        let packed = self.pack(lock, root, vec![preview], cancel, &progress).await?;
+        let bundle = crate::history::Bundle { key: preview.key, password: preview.password, ..packed.bundle };
+        self.pin(&site, bundle).await?;
+        let switch =
+            Switch { bundle, no_fallback, rollback_to: None, expires: None, warnings: packed.evicted };
+        self.switch(packed.lock, switch, &progress).await
+    }
+
+    /// Returns the host name that a deploy changes, and the expiry if that is a preview.
+    pub(crate) fn deploy_target(site: &str, options: &SiteDeployOptions) -> Result<(String, Option<u64>)> {
+        let Some(name) = &options.preview else {
+            let misplaced =
+                || ApiError::new(ErrorCode::Usage, "only a preview can expire; give it a name with preview");
+            return options.expires.map_or_else(|| Ok((site.to_owned(), None)), |_| Err(misplaced()));
+        };
+        let lifetime = options.expires.map_or(LIFETIME, pop_units::HumanDuration::as_duration).as_secs();
+        if lifetime == 0 {
+            return Err(ApiError::new(ErrorCode::Usage, "a preview must last at least a second"));
+        }
+        Ok((preview_host(site, name)?, Some(unix_seconds().saturating_add(lifetime))))
+    }
+
+    /// Fails if a deploy would change the kind of a name: a token for previews must not replace a site.
+    pub(crate) fn check_deploy(&self, host: &str, expires: Option<u64>) -> Result<()> {
+        let current = self.load(host).current();
+        let message = match (current.map(|current| current.expires), expires, self.alias_target(host)) {
+            (None, _, Some(site)) => {
+                format!("{host} is an alias of {site}; deploy that, or run `pop site rm {host}`")
+            }
+            (Some(None), Some(_), _) => format!("{host} is a site; choose another name for the preview"),
+            (Some(Some(_)), None, _) => {
+                format!("{host} is a preview; deploy to its site with the option preview")
+            }
+            (None, Some(_), None)
+                if self.previews_of(site_of(host).unwrap_or(host)).len() >= MAX_PREVIEWS =>
+            {
+                format!("a site can have {MAX_PREVIEWS} previews; remove one, or wait until one expires")
+            }
+            _ => return Ok(()),
+        };
+        Err(ApiError::new(ErrorCode::Refused, message))
+    }
+
+    /// Returns the host names of the previews of a site.
+    pub(crate) fn previews_of(&self, site: &str) -> Vec<String> {
+        self.names()
+            .into_iter()
+            .filter(|host| self.preview_details(host).is_some_and(|(own, _)| own == site))
+            .collect()
+    }
+
+    /// Removes a preview if it has expired. Returns how long one that has not will last. Cancel safe.
+    pub(crate) async fn expire(&self, host: &str) -> Result<Option<Duration>> {
+        let _lock = self.0.locks.lock(host).await;
+        let Some((_, expires)) = self.preview_details(host) else { return Ok(None) };
+        let left = expires.saturating_sub(unix_seconds());
+        if left == 0 {
+            // Unlike a deletion, this spares a later deploy of another member.
+            self.0.parts.records.trim(&folder(host), 0).await.map_err(record_error)?;
+            tracing::info!(site = host, "preview expired");
+        }
+        Ok((left > 0).then(|| Duration::from_secs(left)))
+    }
+
+    fn live_preview(&self, host: &str) -> Result<Version> {
+        let current =
+            self.load(host).current().filter(|current| current.expires.is_some_and(|at| at > unix_seconds()));
+        current.ok_or_else(|| {
+            ApiError::new(ErrorCode::NotFound, format!("there is no preview {host}"))
+                .with_hint("`pop site list` shows the previews")
+        })
+    }
+}

@@ -46,12 +46,14 @@ struct ZoneBench {
     varnish: Varnish,
 }
 
-const MEASUREMENTS: [Measurement<ZoneBench>; 13] = [
+const MEASUREMENTS: [Measurement<ZoneBench>; 15] = [
     ("hits", |bench| hits::measure_zone(bench, SMALL_SIZE, false)),
     ("hits-tls", |bench| hits::measure_zone(bench, SMALL_SIZE, true)),
     ("hits-1mib", |bench| hits::measure_zone(bench, ByteCount::MIB, false)),
     ("hits-1mib-tls", |bench| hits::measure_zone(bench, ByteCount::MIB, true)),
     ("site", hits::measure_site),
+    ("site-rules", hits::measure_site_rules),
+    ("first-deploy", measure_first_deploy),
     ("misses", measure_misses),
     ("large", large_file::measure),
     ("memory", measure_memory),
@@ -173,4 +175,28 @@ fn measure_deploy(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     let times = (0..bench.rounds).map(change).collect::<Result<_>>()?;
     let row = MeasurementRow::new("deploy of 10,000 pages, one changed", RowLimit::AtMost(2.0), "s", times);
     Ok(vec![row.with_note(&format!("the first deploy took {first:.1} s"))])
+}
+
+/// Deploys sites with 2.5 MiB of text that is as varied as real scripts, so that it compresses as slowly.
+fn measure_first_deploy(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
+    let deploy = |round: u32| -> Result<f64> {
+        let (name, noise) = (format!("first{round}.test"), pop_testkit::random_bytes(1 << 20, round.into()));
+        let word = |pair: &[u8]| {
+            format!(
+                "{:x}{}",
+                u32::from(pair[0]).pow(3),
+                b" .(=;,\n)".map(char::from)[usize::from(pair[1] % 8)]
+            )
+        };
+        let (text, site) = (noise.chunks(2).map(word).collect::<String>(), bench.content.path(&name));
+        std::fs::create_dir(&site)?;
+        for (number, file) in text.as_bytes().chunks(64 << 10).take(40).enumerate() {
+            std::fs::write(site.join(format!("{number}.js")), file)?;
+        }
+        let started = Instant::now();
+        bench.pop.node.call(&["site", "deploy", &name, path_to_str(&site)?])?;
+        Ok(started.elapsed().as_secs_f64())
+    };
+    let times = (0..bench.rounds).map(deploy).collect::<Result<_>>()?;
+    Ok(vec![MeasurementRow::new("first deploy of 2.5 MiB of text", RowLimit::AtMost(3.0), "s", times)])
 }

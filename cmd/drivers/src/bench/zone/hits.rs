@@ -130,3 +130,28 @@ pub(super) fn measure_site(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     };
     Ok(vec![row("the gateway by CID", &by_cid), row("nginx with files", &nginx)])
 }
+
+/// Compares a site with 2,000 forced redirects and one without rules: for hits, and for requests that no prepared response answers.
+pub(super) fn measure_site_rules(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
+    let (hosts, directory) = (["redirects.test", "no-redirects.test"], bench.content.path("content"));
+    let deploy = |host| bench.pop.node.call(&["site", "deploy", host, path_to_str(&directory)?]);
+    let rule = |number| {
+        format!("/small/old-{number}{} /new/{number} 301!\n", if number % 20 == 0 { "-*" } else { "" })
+    };
+    std::fs::write(directory.join("_redirects"), (0..2000).map(rule).collect::<String>())?;
+    deploy(hosts[0])?;
+    std::fs::remove_file(directory.join("_redirects"))?;
+    deploy(hosts[1])?;
+    let measure = |(name, header): (&str, &str)| {
+        let mut sites =
+            hosts.map(|host| Objects::new(bench, &bench.pop.address, host, "/small/", SMALL_SIZE, false));
+        for objects in &mut sites {
+            objects.load.setup = objects.load.setup.replace("{ Host", &format!("{{ {header}Host"));
+            objects.prepare(|number, _| Ok(std::fs::read(bench.content.small_file(number))?))?;
+        }
+        let [rules, plain] = measure_in_turn(bench.rounds, sites, |objects| objects.measure(bench))?;
+        let name = format!("{name} of a site with 2,000 rules ÷ without rules");
+        Ok(compare(name, RowLimit::AtLeast(0.9), Counted::Requests, &rules, &plain))
+    };
+    [("hits", ""), ("reloads", "Pragma = 'no-cache', ")].into_iter().map(measure).collect()
+}

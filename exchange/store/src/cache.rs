@@ -7,6 +7,7 @@ mod activity;
 mod policy_log;
 mod restore;
 mod summary;
+mod unsaved_uses;
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
@@ -17,6 +18,7 @@ use pop_units::ByteCount;
 use self::activity::RefActivity;
 use self::policy_log::PolicyLog;
 pub(crate) use self::summary::RefSummary;
+use self::unsaved_uses::UnsavedUses;
 use crate::refs::{self, RefMeta};
 
 /// The maximum number of pairs in each of the two sets of [`RecentProbationUses`], at 8 bytes per pair. At least this many
@@ -34,6 +36,7 @@ pub(crate) struct CacheState {
     log: PolicyLog,
     pub(crate) totals: RefSummary,
     pub(crate) activity: RefActivity,
+    pub(crate) unsaved: UnsavedUses,
 }
 
 /// The refs on probation that were used recently, each with the peer that used it.
@@ -77,6 +80,7 @@ impl CacheState {
             log,
             totals,
             activity: RefActivity::default(),
+            unsaved: UnsavedUses::default(),
         }
     }
 
@@ -91,7 +95,10 @@ impl CacheState {
     /// Updates the policy and the totals after a ref has changed from `old` to `new`. `None` means that the ref did not
     /// exist before, or was deleted.
     pub(crate) fn update_ref(&mut self, old: Option<&RefMeta>, new: Option<&RefMeta>) {
-        old.or(new).into_iter().for_each(|meta| self.activity.mark_changed(&meta.root));
+        if let Some(meta) = old.or(new) {
+            self.activity.mark_changed(&meta.root);
+            self.unsaved.on_changed(&meta.root, new);
+        }
         if let Some(old) = old {
             self.totals.sub(old);
         }
@@ -142,9 +149,10 @@ impl CacheState {
         true
     }
 
-    /// Updates the totals for a ref whose counters change.
+    /// Updates the totals for a ref whose row gets new counters. They must include the unsaved ones.
     pub(crate) fn update_revenue(&mut self, old: &RefMeta, new: &RefMeta) {
         self.activity.mark_changed(&new.root);
+        self.unsaved.on_changed(&new.root, None);
         self.totals.sub(old);
         self.totals.add(new);
     }

@@ -394,12 +394,13 @@ impl StoreInner {
         if self.closed.load(Ordering::Acquire) { Err(Error::Closed) } else { Ok(()) }
     }
 
-    /// Returns the last state of a ref in which all its blocks can be read, or `None` if its first commit has not
-    /// finished.
+    /// Returns the last state of a ref in which all its blocks can be read, with its unsaved counters, or `None` if its first
+    /// commit has not finished.
     ///
     /// The rows must be read before this call: if their commit has finished in the meantime, its blocks are visible
     /// now.
     fn last_readable_ref(&self, meta: RefMeta, names: Names) -> Option<(RefMeta, Names)> {
+        let meta = self.cache.lock().unsaved.add_to(meta);
         match self.committing.lock().get(&refs::ref_id(&meta.root)) {
             Some(before) => before.restore(names),
             None => Some((meta, names)),

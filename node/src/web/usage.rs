@@ -1,6 +1,6 @@
 //! Usage statistics of content that was sent over HTTP, as input for the eviction policy.
 //!
-//! Sent bytes are counted in memory, and a task writes them to the store once a second. HTTP requests are free, so
+//! Sent bytes are counted in memory, and a task passes them to the store once a second. HTTP requests are free, so
 //! they must not be able to inflate the statistics: each client counts as at most one use of a root per hour, and only
 //! after it has received a significant part of the root. All addresses of an IPv6 network count as one client.
 
@@ -12,16 +12,20 @@ use std::time::{Duration, Instant};
 
 use pop_dag::Cid;
 use pop_limiter::client_network;
-use pop_store::{CompletedTransfer, Store};
+use pop_store::Store;
 use pop_task::{Pool, unix_seconds};
-use pop_units::{AttoFil, ByteCount};
+use pop_units::ByteCount;
 use tokio_util::sync::CancellationToken;
 
-/// Maximum number of root and client pairs in one flush. Bytes for further pairs are not counted.
-const MAX_PENDING: usize = 4096;
-/// Maximum number of root and client pairs with an hourly window, at about 50 bytes each. Further pairs cause no uses until
-/// a window expires.
+/// Maximum number of root and client pairs in one flush, at about 140 bytes each. Bytes for further pairs are not counted.
+const MAX_PENDING: usize = 100_000;
+/// Maximum number of root and client pairs with an hourly window, at about 50 bytes each. Further pairs count only if they
+/// receive enough in one second.
 const MAX_WINDOWS: usize = 200_000;
+/// The size of each of the two Bloom filters for these further pairs, in bits.
+const FILTER_BITS: u64 = 1 << 25;
+/// The number of pairs after which a filter is replaced early, because it would hide more than 2 % of the new ones.
+const FILTER_PAIRS: usize = 3_000_000;
 /// The minimum time between two searches for expired windows.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval at which the statistics are written to the store.
@@ -50,6 +54,16 @@ struct UsageWindows {
     /// The windows by a hash of the root and the client, whose key clients do not know.
     by_hash: HashMap<u64, UsageWindow>,
     swept_at: Option<Instant>,
+    overflow: CountedPairs,
+}
+
+/// The pairs without a window that have counted in the last one to two hours: two Bloom filters that take turns.
+#[derive(Debug, Default)]
+struct CountedPairs {
+    /// The newer filter first. Each is empty until it is needed.
+    filters: [Vec<u8>; 2],
+    pairs: usize,
+    turned_at: Option<Instant>,
 }
 
 /// How much one client has received of one root in the current hour.
@@ -88,13 +102,17 @@ impl UsageCounter {
     /// Writes the bytes to the store that were recorded since the last call.
     async fn flush(&self, store: &Store, pool: &Pool, now: Instant) {
         let pending = self.take_pending();
-        if pending.is_empty() {
-            return;
-        }
-        let (store, windows) = (store.clone(), Arc::clone(&self.windows));
+        let (store, windows, seconds) = (store.clone(), Arc::clone(&self.windows), unix_seconds());
         let written = pool.run(move || {
             let mut windows = windows.lock().unwrap_or_else(PoisonError::into_inner);
-            pending.into_iter().try_for_each(|(key, size)| write_usage(&store, &mut windows, key, size, now))
+            for ((root, client), size) in pending {
+                // Cannot collide with a peer ID, which is a multihash.
+                let user = |root_size| {
+                    windows.add((root, client), size, root_size, now).then(|| format!("http:{client}"))
+                };
+                store.count_use(&root, size, seconds, user)?;
+            }
+            store.save_uses(seconds)
         });
         if let Ok(Err(error)) = written.await {
             tracing::warn!(%error, "cannot write usage statistics");
@@ -112,8 +130,14 @@ impl UsageWindows {
             self.by_hash.retain(|_, window| !is_expired(window));
         }
         let key = self.by_hash.hasher().hash_one(key);
-        if self.by_hash.len() >= MAX_WINDOWS && !self.by_hash.contains_key(&key) {
-            return false;
+        let required = ByteCount::new(root_size.get() / USE_DIVISOR).clamp(ByteCount::new(1), USE_SIZE);
+        if !self.by_hash.contains_key(&key) {
+            if self.overflow.contains(key, now) {
+                return false;
+            }
+            if self.by_hash.len() >= MAX_WINDOWS {
+                return (size >= required).then(|| self.overflow.insert(key)).is_some();
+            }
         }
         let new = UsageWindow { bytes: ByteCount::ZERO, is_counted: false, started_at: now };
         let window = self.by_hash.entry(key).or_insert(new);
@@ -121,7 +145,6 @@ impl UsageWindows {
             *window = new;
         }
         window.bytes = window.bytes.saturating_add(size);
-        let required = ByteCount::new(root_size.get() / USE_DIVISOR).clamp(ByteCount::new(1), USE_SIZE);
         let is_use = !window.is_counted && window.bytes >= required;
         if is_use {
             (window.is_counted, window.started_at) = (true, now);
@@ -130,25 +153,30 @@ impl UsageWindows {
     }
 }
 
-/// Adds the bytes that a client has received over HTTP to the statistics of the root, and one use if the client has
-/// received enough. Does nothing if the store has no ref for the root. Blocks the thread.
-fn write_usage(
-    store: &Store,
-    windows: &mut UsageWindows,
-    key: RootAndClient,
-    bytes: ByteCount,
-    now: Instant,
-) -> Result<(), pop_store::Error> {
-    let (root, client) = key;
-    let Some(meta) = store.ref_meta(&root)? else { return Ok(()) };
-    if !windows.add((root, client), bytes, meta.size, now) {
-        return store.record_sent_bytes(&root, bytes).map(drop);
+impl CountedPairs {
+    /// Returns whether a pair has probably counted, after dropping the filters that are too old or too full.
+    fn contains(&mut self, hash: u64, now: Instant) -> bool {
+        let age = now.saturating_duration_since(*self.turned_at.get_or_insert(now));
+        if age >= WINDOW || self.pairs >= FILTER_PAIRS {
+            let older = Some(std::mem::take(&mut self.filters[0])).filter(|_| age < 2 * WINDOW);
+            *self = Self { filters: [Vec::new(), older.unwrap_or_default()], pairs: 0, turned_at: Some(now) };
+        }
+        let has_all =
+            |filter: &Vec<u8>| bits(hash).all(|(at, bit)| filter.get(at).is_some_and(|byte| byte & bit != 0));
+        self.filters.iter().any(has_all)
     }
-    // Cannot collide with a peer ID, which is a multihash.
-    let peer = format!("http:{client}");
-    let serve =
-        CompletedTransfer { peer: peer.as_bytes(), bytes, revenue: AttoFil::ZERO, now: unix_seconds() };
-    store.record_delivery(&root, serve).map(drop)
+
+    fn insert(&mut self, hash: u64) {
+        self.filters[0].resize(ByteCount::new(FILTER_BITS / 8).as_usize(), 0);
+        bits(hash).for_each(|(at, bit)| self.filters[0][at] |= bit);
+        self.pairs += 1;
+    }
+}
+
+/// Returns the three places of a pair in a filter, each as a byte and a mask.
+fn bits(hash: u64) -> impl Iterator<Item = (usize, u8)> {
+    let places = (0..3).map(move |round| hash.wrapping_add(round * (hash >> 32)) % FILTER_BITS);
+    places.map(|place| (ByteCount::new(place / 8).as_usize(), 1 << (place % 8)))
 }
 
 #[cfg(test)]
@@ -220,7 +248,14 @@ mod tests {
         }
         assert_eq!(usage.take_pending().len(), MAX_PENDING);
         assert_eq!(windows.by_hash.len(), MAX_WINDOWS);
-        assert!(windows.add((root, IpAddr::V4(200_000.into())), one, one, now + WINDOW));
+        let late = (root, IpAddr::V4(300_000.into()));
+        assert_eq!(
+            [(); 2].map(|()| windows.add(late, one, one, now)),
+            [true, false],
+            "a pair without a window counts once"
+        );
+        assert!(!windows.add(late, one, one, now + WINDOW));
+        assert!(windows.add(late, one, one, now + 2 * WINDOW));
         assert_eq!(windows.by_hash.len(), 1, "expired windows are dropped");
     }
 }

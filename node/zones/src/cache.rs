@@ -40,8 +40,8 @@ const MAX_FILLS: usize = 384;
 /// The number of chunks of arriving bodies that are read at once. Further readers wait outside of the pool, so that a
 /// crowd of clients neither delays the fill nor starts many threads.
 const MAX_READS: usize = 2;
-/// The number of different refs whose use is counted in one second.
-const MAX_USES: usize = 4096;
+/// The number of different refs whose use is counted in one second: more than a node can send.
+const MAX_USES: usize = 1 << 18;
 
 /// The memory in MiB for bodies that are being compressed. Further ones wait.
 const COMPRESSION_MIB: usize = 128;

@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering;
 
 use pop_dag::unixfs::link_file_parts;
 use pop_dag::{Block, Cid, Codec};
-use pop_store::{CompletedTransfer, Ref, Staging};
+use pop_store::{Ref, Staging};
 use pop_task::{error_chain, unix_seconds};
-use pop_units::{AttoFil, ByteCount};
+use pop_units::ByteCount;
 
 use crate::cache::{Cache, Commit, CommitContent};
 use crate::parts::PartSource;
@@ -61,9 +61,8 @@ pub(crate) fn flush(cache: &Cache, has_zones: bool) {
     }
     let (uses, now) = (std::mem::take(&mut *cache.uses.lock()), unix_seconds());
     // The store counts one use for each peer. Many clients can share an address, so each second stands for a peer.
-    let hit =
-        CompletedTransfer { peer: &now.to_be_bytes(), bytes: ByteCount::ZERO, revenue: AttoFil::ZERO, now };
-    let counted = uses.iter().try_for_each(|root| cache.store.record_delivery(root, hit).map(drop));
+    let count = |root| cache.store.count_use(root, ByteCount::ZERO, now, |_| Some(now.to_be_bytes()));
+    let counted = uses.iter().try_for_each(count).and_then(|()| cache.store.save_uses(now));
     let saved = cache.entries.save(&cache.store.state());
     if let Err(error) = saved.map_err(pop_store::Error::from).and(counted)
         && !error.is_full()

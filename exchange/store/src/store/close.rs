@@ -17,6 +17,8 @@ impl StoreInner {
         let _eviction = self.eviction.lock();
         let _ops = self.ops.lock();
         self.check_open()?;
+        // A full disk must not keep the store open for statistics.
+        let _ = self.save_counters();
         {
             // Earlier puts have finished when this lock is acquired, and later ones see the flag.
             let _writer = self.log.lock();

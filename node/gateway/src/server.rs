@@ -10,6 +10,7 @@ mod access_log;
 mod client_limits;
 mod connection;
 mod http2_streams;
+mod joined_writes;
 mod metered_stream;
 mod relay;
 mod request_body;

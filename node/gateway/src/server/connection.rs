@@ -27,6 +27,7 @@ use crate::extensions::{NoTimeLimit, OriginSocket, RequestTransport, Upgrade};
 use crate::metrics::{AbortReason, RejectReason};
 use crate::server::client_limits::{Rejection, RequestPermit};
 use crate::server::http2_streams::{StreamExecutor, StreamStats};
+use crate::server::joined_writes::JoinedWrites;
 use crate::server::metered_stream::ConnectionStats;
 use crate::server::metered_stream::request_record::{RequestHead, RequestRecord};
 use crate::server::request_id::X_REQUEST_ID;
@@ -183,9 +184,13 @@ async fn serve_http(
 ) {
     let executor = StreamExecutor::new(state.connections.clone(), Arc::clone(&state.limits));
     let builder = http_builder(executor.clone());
+    let stream = JoinedWrites::new(stream);
     let service = service_fn(|request: Request<Incoming>| {
         let is_http2 = request.version() == Version::HTTP_2;
         stats.start_request(is_http2);
+        if is_http2 {
+            stream.start_joining();
+        }
         let context = RequestContext {
             state: Arc::clone(&state),
             connection_stats: Arc::clone(&stats),
@@ -197,14 +202,15 @@ async fn serve_http(
         // hyper reserves space for this future for the lifetime of the connection. Boxing reduces it to a pointer.
         Box::pin(context.respond(request))
     });
-    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
+    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream.share()), service));
     let mut timeout_checks = TimeoutChecks::new(&state.limits, Arc::clone(&stats));
     let mut stop = pin!(state.stop.cancelled());
     let mut abort = pin!(state.abort.cancelled());
     let mut is_registered = false;
     let mut is_shutting_down = false;
     poll_fn(|context| {
-        if connection.as_mut().poll(context).is_ready() {
+        let is_done = connection.as_mut().poll(context).is_ready();
+        if matches!(stream.poll_send(context), Poll::Ready(Err(_))) || is_done {
             return Poll::Ready(());
         }
         // One poll registers the task's waker. After that, reading the phase is cheaper than polling the tokens.
@@ -231,7 +237,7 @@ async fn serve_http(
         if shut_down && !is_shutting_down {
             is_shutting_down = true;
             connection.as_mut().graceful_shutdown();
-            return connection.as_mut().poll(context).map(drop);
+            context.waker().wake_by_ref();
         }
         Poll::Pending
     })

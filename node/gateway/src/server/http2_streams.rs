@@ -1,5 +1,5 @@
-//! The streams of an HTTP/2 connection. Each response has its own task and timeouts, and can be aborted without
-//! affecting others.
+//! The streams of an HTTP/2 connection. Each response that has to wait gets its own task and timeouts, and can be aborted
+//! without affecting others.
 
 use std::future::Future;
 use std::pin::pin;
@@ -76,11 +76,16 @@ impl StreamExecutor {
 impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for StreamExecutor {
     fn execute(&self, stream: F) {
         let next = self.next.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let mut stream = stream.map(drop).boxed();
+        // Most hits are ready at once. The first poll of the task registers its waker.
+        if next.is_some() && (&mut stream).now_or_never().is_some() {
+            return;
+        }
         let limits = Arc::clone(&self.limits);
         let task = async move {
             match next {
                 Some(stats) => run_stream(stream, &stats, &limits).await,
-                None => drop(stream.await),
+                None => stream.await,
             }
         };
         self.tasks.spawn(task.boxed());

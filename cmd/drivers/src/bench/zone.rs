@@ -46,11 +46,13 @@ struct ZoneBench {
     varnish: Varnish,
 }
 
-const MEASUREMENTS: [Measurement<ZoneBench>; 15] = [
+const MEASUREMENTS: [Measurement<ZoneBench>; 17] = [
     ("hits", |bench| hits::measure_zone(bench, SMALL_SIZE, false)),
     ("hits-tls", |bench| hits::measure_zone(bench, SMALL_SIZE, true)),
     ("hits-1mib", |bench| hits::measure_zone(bench, ByteCount::MIB, false)),
     ("hits-1mib-tls", |bench| hits::measure_zone(bench, ByteCount::MIB, true)),
+    ("hits-http2", hits::measure_http2),
+    ("many-urls", hits::measure_many_urls),
     ("site", hits::measure_site),
     ("site-rules", hits::measure_site_rules),
     ("first-deploy", measure_first_deploy),
@@ -69,9 +71,9 @@ pub(super) fn run(args: &[&str]) -> Result<bool> {
     let flags = Flags::parse(args, &["--repeat", "--seconds", "--only", "--pop", "--dir"], &["--json"])?;
     let only = flags.selected_names(MEASUREMENTS.map(|(name, _)| name))?;
     program::check_installed(&[("nginx", "nginx-light"), ("varnishd", "varnish"), ("wrk", "wrk")])?;
-    let uses_tls = only.iter().any(|name| name.ends_with("tls"));
+    let uses_tls = only.iter().any(|name| name.ends_with("tls") || name.ends_with("http2"));
     if uses_tls {
-        program::check_installed(&[("hitch", "hitch")])?;
+        program::check_installed(&[("hitch", "hitch"), ("h2load", "nghttp2-client")])?;
     }
     let (binary, folder) = (binary::find_or_build(flags.value("--pop"))?, flags.temporary_folder()?);
     let origin = Origin::start()?;
@@ -111,7 +113,7 @@ fn start_nginx(content: &BenchContent, origin: &Origin) -> Result<Nginx> {
             proxy_cache_path {} levels=1:2 keys_zone=all:128m use_temp_path=off;
             proxy_cache all; proxy_cache_lock on; proxy_http_version 1.1; proxy_set_header Connection '';
             server {{
-                listen {listen}; listen {tls} ssl; server_name {HOST};
+                listen {listen}; listen {tls} ssl http2; server_name {HOST};
                 location / {{ proxy_pass http://origin; }}
                 location /fast/4096/ {{ proxy_pass http://origin; tcp_nopush on; }}
             }}

@@ -79,6 +79,18 @@ pub(crate) fn compare(
     MeasurementRow::from_ratios(name, limit, &pairs, unit).with_note(&note)
 }
 
+/// Returns a row with the ratio of the requests for each second of CPU time.
+pub(crate) fn compare_cpu(
+    name: String,
+    limit: RowLimit,
+    ours: &[Sample],
+    baseline: &[Sample],
+) -> MeasurementRow {
+    let rate = |sample: &Sample| sample.amount / sample.cpu_seconds;
+    let pairs: Vec<_> = baseline.iter().zip(ours).map(|(other, ours)| (rate(other), rate(ours))).collect();
+    MeasurementRow::from_ratios(name, limit, &pairs, "requests/CPU second")
+}
+
 /// Returns the CPU time that the processes `pids` and their descendants have used, in user space and in the kernel.
 pub(crate) fn cpu_seconds(pids: &[u32]) -> Result<f64> {
     let read = |entry: std::fs::DirEntry| {

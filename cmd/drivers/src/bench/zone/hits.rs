@@ -1,18 +1,24 @@
 //! Requests for stored objects of a zone, and for the files of a site.
 
+use std::process::Command;
+
 use anyhow::{Context, Result, ensure};
 use pop_testkit::path_to_str;
 use pop_units::ByteCount;
 
 use super::{HOST, OBJECTS, ZoneBench};
 use crate::bench::gateway::connection::Connection;
-use crate::bench::gateway::sample::{Counted, Sample, compare, measure_in_turn};
+use crate::bench::gateway::sample::{Counted, Sample, compare, compare_cpu, measure_in_turn};
 use crate::bench::gateway::servers::{self, SMALL_SIZE, ServerAddress};
 use crate::bench::gateway::wrk::{WrkLoad, WrkTarget};
+use crate::program;
 use crate::table::{MeasurementRow, RowLimit};
 
 /// The number of objects of 1 MiB: more than fit into the caches of a CPU.
 const LARGE_OBJECTS: u32 = 200;
+
+/// The number of URLs that do not all fit into the table of prepared responses.
+const MANY_URLS: u32 = 30_000;
 
 /// The objects that one server is asked for.
 struct Objects<'a> {
@@ -89,6 +95,82 @@ pub(super) fn measure_zone(
     Ok(vec![row("nginx", 1.1, &nginx), row(other, 1.0, &varnish)])
 }
 
+/// Compares hits over HTTP/2, with ten streams on each of 16 connections.
+pub(super) fn measure_http2(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
+    let (folder, list) = (format!("/fast/{}/", SMALL_SIZE.get()), bench.content.path("urls"));
+    let servers = [&bench.pop.address, &bench.nginx.address];
+    let run = |server: &&ServerAddress| {
+        let url = |number| format!("https://{}{folder}{number:04}.bin\n", server.tls);
+        std::fs::write(&list, (0..OBJECTS).map(url).collect::<String>())?;
+        let (requests, mut command) = (bench.seconds.max(1) * 40_000, Command::new("h2load"));
+        command
+            .args(["-c16", "-m10", &format!("-n{requests}"), &format!("-H:authority: {HOST}"), "-i"])
+            .arg(&list);
+        Sample::measure(&server.pids, || {
+            let output = program::run(command.arg("--tls13-ciphers=TLS_AES_128_GCM_SHA256"))?;
+            let expected = [
+                "protocol: h2".to_owned(),
+                format!("{requests} 2xx"),
+                format!("({}) data", requests * SMALL_SIZE.get()),
+            ];
+            ensure!(expected.iter().all(|text| output.contains(text)), "output of h2load:\n{output}");
+            Ok(crate::table::to_f64(requests))
+        })
+    };
+    for server in servers {
+        let objects = Objects::new(bench, server, HOST, &folder, SMALL_SIZE, true);
+        objects.prepare(|_, path| bench.origin.body(path, SMALL_SIZE.get()))?;
+        run(&server)?;
+    }
+    compare_hits(bench, "hits of 4 KiB over HTTP/2", 1.1, servers, run)
+}
+
+/// Compares hits of URLs that are each requested less than once a second.
+pub(super) fn measure_many_urls(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
+    let (folder, servers) =
+        (format!("/fast/{}/many-", SMALL_SIZE.get()), [&bench.pop.address, &bench.nginx.address]);
+    for server in servers {
+        let mut connection = Connection::connect_plain(server)?;
+        for path in (0..MANY_URLS).map(|number| format!("{folder}{number:04}.bin")) {
+            ensure!(
+                connection.fetch(HOST, &path)? == bench.origin.body(&path, SMALL_SIZE.get())?,
+                "{path}: the bytes differ"
+            );
+        }
+    }
+    let load = WrkLoad::of_files(&bench.content.path("wrk"), HOST, &folder, MANY_URLS, SMALL_SIZE);
+    // A run includes the work that a server has put off for a second.
+    let run = |server: &&ServerAddress| {
+        let (target, mut seconds) = (WrkTarget::new(server, false), 0.0);
+        let sample = Sample::measure(&server.pids, || {
+            let sample = load.run(&target, bench.seconds)?;
+            std::thread::sleep(std::time::Duration::from_millis(1500));
+            seconds = sample.seconds;
+            Ok(sample.amount)
+        })?;
+        Ok(Sample { seconds, ..sample })
+    };
+    compare_hits(bench, "hits of 4 KiB, any of 30,000 URLs", 0.9, servers, run)
+}
+
+/// Returns the rows for the rate and the CPU time of pop and nginx, whose caches are filled.
+fn compare_hits<T>(
+    bench: &ZoneBench,
+    name: &str,
+    least: f64,
+    servers: [T; 2],
+    run: impl FnMut(&T) -> Result<Sample>,
+) -> Result<Vec<MeasurementRow>> {
+    crate::bench::flush_disks();
+    let (before, limit) = (bench.origin.sent(), RowLimit::AtLeast(least));
+    let [pop, nginx] = measure_in_turn(bench.rounds, servers, run)?;
+    ensure!(bench.origin.sent() == before, "some requests were not hits");
+    Ok(vec![
+        compare(format!("{name} ÷ nginx"), limit, Counted::Requests, &pop, &nginx),
+        compare_cpu(format!("{name}: CPU time of nginx ÷ pop"), limit, &pop, &nginx),
+    ])
+}
+
 /// Compares a zone in which the last of 20 rules applies with one without rules. All requests have cookies.
 pub(super) fn measure_rules(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     let (node, origin) = (&bench.pop.node, format!("http://{}", bench.origin.address));
@@ -134,7 +216,8 @@ pub(super) fn measure_site(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
 /// Compares a site with 2,000 forced redirects and one without rules: for hits, and for requests that no prepared response answers.
 pub(super) fn measure_site_rules(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     let (hosts, directory) = (["redirects.test", "no-redirects.test"], bench.content.path("content"));
-    let deploy = |host| bench.pop.node.call(&["site", "deploy", host, path_to_str(&directory)?]);
+    let path = path_to_str(&directory)?;
+    let deploy = |host| bench.pop.node.call(&["site", "deploy", host, path]);
     let rule = |number| {
         format!("/small/old-{number}{} /new/{number} 301!\n", if number % 20 == 0 { "-*" } else { "" })
     };

@@ -107,8 +107,9 @@ impl Survey {
                     self.left_out.push(format!("left out {shown}, which is not a regular file"));
                 }
                 if is_sensitive(path) {
+                    let option = if self.is_site { "" } else { "--exclude or " };
                     self.sensitive.push(format!(
-                        "{shown} may contain secrets; --exclude or a .popignore file leaves it out"
+                        "{shown} may contain secrets; {option}a .popignore file leaves it out"
                     ));
                 }
                 if let Some(target) =

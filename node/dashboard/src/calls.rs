@@ -2,10 +2,11 @@
 
 use futures::future::BoxFuture;
 use pop_rpc::{
-    Api, ClusterStatus, Diagnosis, FreedSpace, History, HistoryParams, Income, IncomeParams, ListPageParams,
-    NoParams, NodeEvent, PeerEntry, PinState, PingParams, Pong, ReplicasParams, ReplicatedRoot, Reporter,
-    Result, RootPage, RootParams, SiteChange, SiteEntry, SiteParams, SiteRollbackParams, Statistics,
-    StoreStatistics, Transfer, TransfersParams, ZoneEntry, ZonePurge, ZonePurgeParams,
+    Api, ClusterStatus, Diagnosis, Extended, FreedSpace, History, HistoryParams, Income, IncomeParams,
+    ListPageParams, NoParams, NodeEvent, PeerEntry, PinState, PingParams, Pong, ReplicasParams,
+    ReplicatedRoot, Reporter, Result, RootPage, RootParams, SiteChange, SiteDetails, SiteEntry, SiteParams,
+    SiteRollbackParams, Statistics, StoreStatistics, Transfer, TransfersParams, ZoneEntry, ZonePurge,
+    ZonePurgeParams,
 };
 
 macro_rules! calls {
@@ -31,7 +32,7 @@ calls! {
     events(NoParams) -> Vec<NodeEvent>;
     store(NoParams) -> StoreStatistics;
     list_page(ListPageParams) -> RootPage;
-    site_list(NoParams) -> Vec<SiteEntry>;
+    site_list_with(NoParams) -> Vec<Extended<SiteEntry, SiteDetails>>;
     site_history(SiteParams) -> Vec<SiteEntry>;
     zone_list(NoParams) -> Vec<ZoneEntry>;
     certificate_list(NoParams) -> Vec<pop_rpc::CertificateEntry>;

@@ -72,7 +72,7 @@ impl NodeSource {
                 let (roots, store, sites, versions, zones, certificates) = join!(
                     self.roots(view.order.value, 15, Some(view)),
                     limit(api.store(NoParams {})),
-                    limit(api.site_list(NoParams {})),
+                    limit(api.site_list_with(NoParams {})),
                     versions,
                     limit(api.zone_list(NoParams {})),
                     limit(api.certificate_list(NoParams {})),

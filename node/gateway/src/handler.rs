@@ -103,7 +103,7 @@ async fn route(
         https_redirect.check(&state.settings, head, peer)?;
     }
     if let Some(command) = HostCommand::from_request(head) {
-        return command.respond(state, head, body).await;
+        return command.respond(state, head, body, peer).await;
     }
     if let Some(request) = RoutingRequest::find(state, head, peer) {
         return Box::pin(request.respond(body)).await;

@@ -213,9 +213,12 @@ pub(crate) fn expand(template: &str, placeholders: &[(&str, String)]) -> Option<
     for piece in pieces {
         let named = placeholders.iter().filter_map(|(name, value)| Some((piece.strip_prefix(name)?, value)));
         match named.min_by_key(|(rest, _)| rest.len()) {
-            // The `*` of `/blog*` includes the slash of `/blog/a`.
-            Some((rest, value)) if text.ends_with('/') => text.extend([value.trim_start_matches('/'), rest]),
-            Some((rest, value)) => text.extend([value.as_str(), rest]),
+            // A value can have the slashes that the template has around it.
+            Some((rest, value)) => {
+                for part in [value.as_str(), rest] {
+                    text.push_str(if text.ends_with('/') { part.trim_start_matches('/') } else { part });
+                }
+            }
             None => text.extend([":", piece]),
         }
         if text.len() > MAX_EXPANDED.max(template.len()) {

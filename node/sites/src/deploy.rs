@@ -140,7 +140,10 @@ impl Sites {
             (Some(password), None) if password.chars().count() < MIN_PASSWORD => {
                 usage(format!("the password of a site needs at least {MIN_PASSWORD} characters"))
             }
-            (Some(password), None) => Ok((true, Some(PasswordHash::new(password)))),
+            (Some(password), None) => {
+                let same = current.filter_map(|bundle| bundle.password).find(|hash| hash.matches(password));
+                Ok((true, Some(same.unwrap_or_else(|| PasswordHash::new(password)))))
+            }
             (None, Some(is_signed)) => Ok((is_signed, None)),
             (None, None) => Ok(current
                 .find(|bundle| bundle.key.is_some())
@@ -396,6 +399,8 @@ impl Sites {
         let next = history.next(bundle, no_fallback, unix_seconds()).or(renewed);
         let next = next.map(|next| Version { rollback_to, expires, ..next });
         if let Some(next) = next {
+            let old = history.current().map(|current| current.bundle);
+            warnings.extend(self.remove_open_previews(&site, old, bundle).await?);
             self.append(lock, next).await?;
         }
         let version = next.or(history.current()).ok_or_else(|| unknown_site(&site))?;

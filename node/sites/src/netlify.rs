@@ -17,6 +17,8 @@ pub(crate) struct NetlifyRules {
     pub(crate) headers: Vec<RuleLine>,
     /// The lines that are not converted, each with the reason.
     pub(crate) skipped: Vec<RuleLine>,
+    /// Whether the file seems to have rules, but is not valid TOML.
+    pub(crate) is_invalid: bool,
     /// The lines with a password or a role.
     pub(crate) protections: Vec<usize>,
 }
@@ -34,6 +36,7 @@ impl NetlifyRules {
                 let why =
                     format!("it is not valid TOML, so no rule of the file applies: {}", error.message());
                 rules.skipped.push((line_of(error.span()), why));
+                rules.is_invalid = text.contains("redirects") || text.contains("headers");
                 return rules;
             }
         };
@@ -42,6 +45,9 @@ impl NetlifyRules {
         }
         for (span, entry) in entries(document.get("headers")) {
             rules.add_headers(line_of(span), entry, &|item| line_of(item.span()));
+        }
+        for (span, _) in ["redirect", "header"].into_iter().flat_map(|key| entries(document.get(key))) {
+            rules.skipped.push((line_of(span), "write [[redirects]] or [[headers]]".to_owned()));
         }
         let contexts =
             document.get("context").and_then(Item::as_table_like).into_iter().flat_map(TableLike::iter);

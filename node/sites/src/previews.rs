@@ -10,13 +10,15 @@ use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions};
 use pop_task::{Cancel, unix_seconds};
 
 use crate::deploy::Switch;
-use crate::history::{Version, folder};
+use crate::history::{Bundle, Version, folder};
 use crate::sites::{Sites, parse_name, record_error};
 
 /// The text between the name of a preview and that of its site.
 const INFIX: &str = ".preview.";
 /// The lifetime of a preview, unless its deploy names one.
 const LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The longest lifetime, so that a token for previews cannot keep space for good.
+const MAX_LIFETIME: Duration = Duration::from_secs(90 * 24 * 3600);
 /// The maximum number of previews of a site. Each is pinned, and may get a certificate.
 const MAX_PREVIEWS: usize = 100;
 
@@ -94,7 +96,7 @@ impl Sites {
         let root =
             ImportedRoot { cid: preview.root.0, size: preview.size, tsize: tsize.unwrap_or(preview.size) };
         let packed = self.pack(lock, root, vec![preview], cancel, &progress).await?;
-        let bundle = crate::history::Bundle { key: preview.key, password: preview.password, ..packed.bundle };
+        let bundle = Bundle { key: preview.key, password: preview.password, ..packed.bundle };
         self.pin(&site, bundle).await?;
         let switch =
             Switch { bundle, no_fallback, rollback_to: None, expires: None, warnings: packed.evicted };
@@ -109,8 +111,8 @@ impl Sites {
             return options.expires.map_or_else(|| Ok((site.to_owned(), None)), |_| Err(misplaced()));
         };
         let lifetime = options.expires.map_or(LIFETIME, pop_units::HumanDuration::as_duration).as_secs();
-        if lifetime == 0 {
-            return Err(ApiError::new(ErrorCode::Usage, "a preview must last at least a second"));
+        if !(1..=MAX_LIFETIME.as_secs()).contains(&lifetime) {
+            return Err(ApiError::new(ErrorCode::Usage, "a preview can last from a second to 90 days"));
         }
         Ok((preview_host(site, name)?, Some(unix_seconds().saturating_add(lifetime))))
     }
@@ -118,8 +120,10 @@ impl Sites {
     /// Fails if a deploy would change the kind of a name: a token for previews must not replace a site.
     pub(crate) fn check_deploy(&self, host: &str, expires: Option<u64>) -> Result<()> {
         let current = self.load(host).current();
-        let message = match (current.map(|current| current.expires), expires, self.alias_target(host)) {
-            (None, _, Some(site)) => {
+        let mut names = [Some(host), site_of(host).filter(|_| expires.is_some())].into_iter().flatten();
+        let alias = names.find_map(|name| Some((name, self.alias_target(name)?)));
+        let message = match (current.map(|current| current.expires), expires, alias) {
+            (None, _, Some((host, site))) => {
                 format!("{host} is an alias of {site}; deploy that, or run `pop site rm {host}`")
             }
             (Some(None), Some(_), _) => format!("{host} is a site; choose another name for the preview"),
@@ -142,6 +146,31 @@ impl Sites {
             .into_iter()
             .filter(|host| self.preview_details(host).is_some_and(|(own, _)| own == site))
             .collect()
+    }
+
+    /// Removes the previews that a site's new terms would not protect: public ones, and those with its `old` terms. Returns a
+    /// warning for each.
+    pub(crate) async fn remove_open_previews(
+        &self,
+        site: &str,
+        old: Option<Bundle>,
+        new: Bundle,
+    ) -> Result<Vec<String>> {
+        let terms = |bundle: Bundle| (bundle.key.is_some(), bundle.password);
+        let mut warnings = Vec::new();
+        for host in self
+            .previews_of(site)
+            .into_iter()
+            .filter(|_| new.key.is_some() && old.map(terms) != Some(terms(new)))
+        {
+            let own = self.load(&host).current().map(|current| terms(current.bundle));
+            if own.is_some_and(|own| own != terms(new) && (!own.0 || Some(own) == old.map(terms))) {
+                self.0.parts.records.delete(&folder(&host)).await.map_err(record_error)?;
+                warnings
+                    .push(format!("removed {host}, which the new password or signed URLs would not protect"));
+            }
+        }
+        Ok(warnings)
     }
 
     /// Removes a preview if it has expired. Returns how long one that has not will last. Cancel safe.

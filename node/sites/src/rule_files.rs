@@ -122,7 +122,8 @@ pub(crate) fn check(
     headers.report(remarks, &mut report);
 
     let skipped = |(line, why)| format!("line {line} of {} is skipped: {why}", netlify::FILE_NAME);
-    report.others.extend(netlify.skipped.into_iter().take(MAX_DESCRIBED).map(skipped));
+    let list = if netlify.is_invalid { &mut report.incomplete } else { &mut report.others };
+    list.extend(netlify.skipped.into_iter().take(MAX_DESCRIBED).map(skipped));
     let misspelled = MISSPELLED.into_iter().filter(|name| tree.has(name));
     report.others.extend(
         misspelled.map(|name| format!("{name} is served as a file; rules belong in _redirects or _headers")),

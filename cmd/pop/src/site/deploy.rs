@@ -3,14 +3,13 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use pop_rpc::{Client, Error, SiteChange, SiteDeployOptions, SiteDeployParams};
-use pop_text::Passphrase;
+use pop_rpc::{Client, Error, ErrorCode, SiteChange, SiteDeployOptions, SiteDeployParams};
 use pop_units::HumanDuration;
 
 use crate::client::finish;
 use crate::context::Context;
 use crate::errors;
-use crate::input::{read_passphrase, read_text};
+use crate::input::read_text;
 use crate::shared_dir::SharedDir;
 
 /// The name of Netlify's file with settings.
@@ -69,7 +68,19 @@ impl DeployArgs {
             crate::zone::sign::key_file(context).await?;
         }
         if let Some(file) = &self.password_file {
-            options.password = Some(read_passphrase(file, Passphrase::MAX_NEW_FILE).await?.text().to_owned());
+            // Visitors cannot see blank characters around it.
+            let text = read_text(file, pop_text::MAX_SECRET_FILE).await?;
+            let mut lines = pop_text::lines(&text)
+                .map(|line| pop_text::trim(line.text()))
+                .filter(|line| !line.is_empty());
+            let invalid = || {
+                Error::new(
+                    ErrorCode::Usage,
+                    format!("{} must have one line with the password", file.display()),
+                )
+            };
+            options.password =
+                Some(lines.next().filter(|_| lines.next().is_none()).ok_or_else(invalid)?.to_owned());
         }
         let mut path = directory.canonicalize().map_err(|error| errors::file_error(&directory, &error))?;
         if let Some(file) = &self.netlify_toml {

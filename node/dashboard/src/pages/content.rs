@@ -2,14 +2,14 @@
 
 use maud::{Markup, html};
 use pop_rpc::{
-    CacheCounts, CertificateEntry, RefEntry, Result, RootPage, SiteEntry, StoreStatistics, ZoneBody,
-    ZoneEntry,
+    CacheCounts, CertificateEntry, Extended, RefEntry, Result, RootPage, SiteDetails, SiteEntry,
+    StoreStatistics, ZoneBody, ZoneEntry,
 };
 
 use super::PageContext;
 use super::certificates::certificate_panel;
 use super::parts::{
-    age, amount, card, count, panel, percent, root_name, short_id, size, table, text, unavailable,
+    age, amount, card, count, duration, panel, percent, root_name, short_id, size, table, text, unavailable,
 };
 use crate::view::{Action, ORDERS};
 
@@ -22,7 +22,7 @@ const MIN_GAIN: f64 = 0.02;
 pub(crate) struct ContentPage {
     pub(crate) roots: Result<RootPage>,
     pub(crate) store: Result<StoreStatistics>,
-    pub(crate) sites: Result<Vec<SiteEntry>>,
+    pub(crate) sites: Result<Vec<Extended<SiteEntry, SiteDetails>>>,
     /// The versions of the site that the view names.
     pub(crate) versions: Option<Result<Vec<SiteEntry>>>,
     pub(crate) zones: Result<Vec<ZoneEntry>>,
@@ -145,13 +145,18 @@ fn external_link(name: &str, url: Option<&str>) -> Markup {
     }
 }
 
-fn site_table(sites: &[SiteEntry], context: &PageContext) -> Markup {
-    let row = |site: &SiteEntry| {
+fn site_table(sites: &[Extended<SiteEntry, SiteDetails>], context: &PageContext) -> Markup {
+    let row = |Extended { params: site, options }: &Extended<SiteEntry, SiteDetails>| {
         let (name, is_open) = (text(&site.site), context.view.site.as_ref() == Some(&site.site));
         let link = context.view.link(|view| view.site = (!is_open).then(|| site.site.clone()));
         let verb = if is_open { "Hide versions" } else { "Versions" };
         let cells = vec![
-            html! { (external_link(&name, site.url.as_deref())) @if !site.stored { " " span.tag.warn { "files missing" } } },
+            html! {
+                (external_link(&name, site.url.as_deref()))
+                @if !site.stored { " " span.tag.warn { "files missing" } }
+                @if let Some(end) = options.expires_s { " " span.tag { "preview for " (duration(end.saturating_sub(context.now))) } }
+                @for alias in options.aliases.iter().flatten() { " " span.tag { "alias " (text(alias)) } }
+            },
             html! { (site.version) },
             size(site.size),
             html! { (age(site.time_s, context.now)) },

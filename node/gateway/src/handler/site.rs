@@ -102,15 +102,13 @@ fn redirect_from_alias(
     site: &RequestHost,
     uri: &Uri,
 ) -> HttpError {
-    if let Some(action) = rules.action.as_ref().filter(|action| action.status.is_redirection()) {
+    if let Some(action) = &rules.action {
         return select::redirect_for(action, request);
     }
-    let scheme = if site.is_https { "https" } else { "http" };
-    let port = site.port.map(|port| format!(":{port}")).unwrap_or_default();
     let target = uri.path_and_query().map(|target| target.as_str()).filter(|target| target.starts_with('/'));
     let is_get = matches!(request.method, Method::GET | Method::HEAD);
     let status = if is_get { StatusCode::MOVED_PERMANENTLY } else { StatusCode::PERMANENT_REDIRECT };
-    redirect::from_redirects_file(status, &format!("{scheme}://{}{port}{}", site.name, target.unwrap_or("/")))
+    redirect::from_redirects_file(status, &format!("{}{}", site.to_url(), target.unwrap_or("/")))
 }
 
 /// Responds to a request according to its method. `OPTIONS` succeeds, so that `_headers` can allow preflight requests.

@@ -192,6 +192,12 @@ fn split_subdomain<'a>(hosts: &[String], host: &'a str, namespace: &str) -> Opti
 }
 
 impl RequestHost {
+    /// Returns the URL of the host, without a path.
+    pub(crate) fn to_url(&self) -> String {
+        let port = self.port.map(|port| format!(":{port}")).unwrap_or_default();
+        format!("{}://{}{port}", if self.is_https { "https" } else { "http" }, self.name)
+    }
+
     /// Returns the origin of the gateway in the client's URL, without the content's subdomain.
     pub(crate) fn gateway_origin(&self, hosts: &[String], url_style: UrlStyle) -> UrlOrigin {
         let host = match url_style {

@@ -3,6 +3,7 @@
 //! Each needs a token that was granted for this name, also on loopback. A deploy has the limits of an upload.
 
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -20,6 +21,7 @@ use crate::admission::{UploadLimiter, UploadPermit};
 use crate::error::HttpError;
 use crate::hosts::{self, DeployBody, DeployOptions, HostError, PurgeScope, SiteAction, SiteCommand};
 use crate::request::host_command::HostCommand;
+use crate::request::{client, host};
 use crate::state::GatewayState;
 
 impl HostCommand<'_> {
@@ -29,11 +31,20 @@ impl HostCommand<'_> {
         state: &Arc<GatewayState>,
         head: &Parts,
         body: Body,
+        peer: IpAddr,
     ) -> Result<Response<Body>, HttpError> {
         let admission = state.uploads.as_ref().ok_or_else(no_tokens_error)?;
         let mut body = super::limit_body(state, admission, head, body);
-        let result = self.run(state, admission, head, &mut body).await;
+        let mut result = self.run(state, admission, head, &mut body).await;
         body.discard_rest(admission);
+        if let (Ok(result), true) = (
+            &mut result,
+            client::came_through_proxy(&head.headers) && host::is_trusted_proxy(&state.settings, peer),
+        ) {
+            host::of_request(&state.settings, head, peer)
+                .iter()
+                .for_each(|proxy| use_proxy_in_urls(result, proxy));
+        }
         let mut response = Response::new(Body::from(format!("{}\n", result?)));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -82,6 +93,15 @@ impl HostCommand<'_> {
             record_deploy(state, admission, &client, &site, &permit).await;
         }
         result
+    }
+}
+
+/// Gives the URLs of sites in a result the scheme and the port of the proxy, which the node does not know.
+fn use_proxy_in_urls(result: &mut Value, proxy: &host::RequestHost) {
+    if let Value::Array(entries) = result {
+        entries.iter_mut().for_each(|entry| use_proxy_in_urls(entry, proxy));
+    } else if let (Some(site), true) = (result["site"].as_str(), result["url"].is_string()) {
+        result["url"] = format!("{}/", host::RequestHost { name: site.to_owned(), ..*proxy }.to_url()).into();
     }
 }
 

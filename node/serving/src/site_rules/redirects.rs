@@ -71,7 +71,7 @@ impl SiteRedirects {
         (all, remarks)
     }
 
-    /// Finds the first rule for a request. With `needs_host`, only the rules that name a host count.
+    /// Finds the first rule for a request. With `needs_host`, only the redirects that name a host count.
     pub fn find(&self, request: &RuleRequest<'_>, needs_host: bool) -> RuleOutcome {
         let (mut outcome, path) = (RuleOutcome::default(), request.path.with_slash());
         let folders =
@@ -80,7 +80,8 @@ impl SiteRedirects {
             folders.filter_map(|folder| self.by_folder.get(folder)).flatten().collect();
         candidates.sort();
         let rules = candidates.into_iter().filter_map(|at| self.rules.get(*at));
-        for rule in rules.filter(|rule| rule.host.is_some() || !needs_host) {
+        for rule in rules.filter(|rule| !needs_host || (rule.host.is_some() && rule.status.is_redirection()))
+        {
             let Some(placeholders) = rule.match_url(request) else { continue };
             let Some(action) = rule.action(request, &placeholders) else { continue };
             if rule.has_arrived(request, &action.target) {
@@ -119,6 +120,9 @@ impl SiteRedirects {
                 "it is for another name, until `pop site alias {} {host}` adds that",
                 site.name
             ));
+        }
+        if is_alias && !rule.status.is_redirection() {
+            return remark(format!("an alias can only redirect; deploy these files as the site {host}"));
         }
         let ([short, long], headers) = (rule.from.examples(), HeaderMap::new());
         let is_https = !rule.is_plain_only;

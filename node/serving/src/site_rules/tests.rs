@@ -40,6 +40,8 @@ fn the_first_matching_rule_gives_the_target() {
         ("/blog/* /news/:splat", "/blogs", ""),
         ("/blog/* /:splat", "/blog//evil.example", "301 /evil.example"),
         ("/blog* /news/:splat", "/blog/a", "301 /news/a"),
+        ("/a/* /b/:splat/", "/a/c/", "301 /b/c/"),
+        ("/a/* /b/:splat/", "/a", "301 /b/"),
         ("/blog* /news:splat", "/blog/a", "301 /news/a"),
         ("/*/index.php /:splat", "/a/b/index.php", "301 /a/b"),
         ("/*/index.php /:splat", "/index.php", "301 /"),
@@ -131,6 +133,7 @@ fn each_redirect_without_effect_is_named() {
         ("/h/i /h/i/", ""),
         ("/h/i/ /x", ""),
         ("/g/ /x", ""),
+        ("https://alias.example/* /blog/:splat 200!", "has no effect: an alias can only redirect"),
     ];
     let (rules, mut remarks) = SiteRedirects::parse(&cases.map(|(line, _)| line).join("\n"), "www.example");
     let find_page = |path: &str| (path == "/old").then(|| "old.html".to_owned());

@@ -112,6 +112,12 @@ fn options_decide_which_remarks_fail_a_deploy() {
     let message = prepare(&incomplete, |_| {}).err().unwrap();
     assert!((1..=3).all(|line| message.contains(&format!("line {line} of _redirects"))), "{message}");
     assert_eq!(prepare(&incomplete, |options| options.skip_invalid = Some(true)).unwrap().warnings.len(), 3);
+    assert!(
+        prepare(&[PAGE, ("netlify.toml", "[[redirects]]\nfrom = '/a")], |_| {})
+            .err()
+            .unwrap()
+            .contains("not valid TOML")
+    );
     let strict = |options: &mut SiteDeployOptions| options.strict = Some(true);
     assert_eq!(prepare(&[PAGE], strict).unwrap().paths, "index.html");
     for (files, expected) in [

@@ -116,6 +116,9 @@ fn a_token_for_previews_cannot_change_a_site() {
             response.text()
         );
     }
+    let proxied = "\r\nAuthorization: Bearer right-0123456789abcdef\r\nX-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https";
+    let history = get_from(&node, SITE, "/.pop/history/www.example", proxied).json().unwrap();
+    assert_eq!(history[0]["url"], "https://www.example/");
     assert_eq!(
         command(&node, "right", "history", "").json().unwrap(),
         node.call(&["site", "history", SITE]).unwrap()
@@ -147,6 +150,15 @@ fn a_password_protects_a_site_its_later_deploys_and_its_previews() {
         assert_eq!(
             requests.map(|(path, login)| get_from(&node, host, path, login).head.status),
             [301, 401, 401, 401]
+        );
+    }
+    for (password, status) in [(" twelve letters \n  \n", 200), ("thirteen letters", 404)] {
+        fs::write(node.file("password"), password).unwrap();
+        node.call(&["site", "deploy", SITE, "dist", "--password-file", "password"]).unwrap();
+        assert_eq!(
+            get_from(&node, PREVIEW, "/", LOGIN).head.status,
+            status,
+            "a preview does not keep an old password"
         );
     }
     node.call(&["site", "deploy", SITE, "dist", "--no-password"]).unwrap();

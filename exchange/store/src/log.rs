@@ -386,9 +386,12 @@ impl SegmentLog {
 
     /// Marks a record as dead. Its space is freed by [`Self::reclaim`].
     pub(crate) fn mark_dead(&self, writer: &mut LogWriter, entry: &BlockLocation, span: u64) {
-        writer.recent.mark_dead(entry.segment, entry.offset);
         if let Some(segment) = self.table.load().get(&entry.segment) {
             segment.sub_live(span);
+            // A record that a socket may be sending stays until its whole file is deleted.
+            if !segment.is_lent(entry.offset) {
+                writer.recent.mark_dead(entry.segment, entry.offset);
+            }
         }
     }
 

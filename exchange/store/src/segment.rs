@@ -5,8 +5,10 @@ use std::io;
 use std::num::NonZeroU64;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 
+use parking_lot::Mutex;
 use rustix::buffer::spare_capacity;
 
 use crate::bytes_at::{len_u64, to_usize};
@@ -15,7 +17,9 @@ use crate::record::{PUT, ScannedRecord};
 /// A segment file. Readers share it through an `Arc`, so they can finish after the file is deleted.
 pub(crate) struct Segment {
     pub(crate) id: u32,
-    file: File,
+    pub(crate) file: Arc<File>,
+    /// The end of the last record whose pages may wait in a socket. A truncation below it would change what the client gets.
+    lent: Mutex<u64>,
     len: AtomicU64,
     live: AtomicU64,
     /// Incremented at the start and at the end of a truncation. If it is odd or changes during a read, the read bytes
@@ -72,7 +76,9 @@ impl Segment {
     fn new(id: u32, file: File, len: u64, oldest: u64) -> Self {
         Self {
             id,
-            file,
+            file: Arc::new(file),
+            // The sockets of an earlier process can still be sending.
+            lent: Mutex::new(len),
             len: AtomicU64::new(len),
             live: AtomicU64::new(0),
             truncations: AtomicU64::new(0),
@@ -217,11 +223,24 @@ impl Segment {
         Ok((self.truncations.load(Ordering::SeqCst) == before).then_some(bytes))
     }
 
+    /// Keeps the segment from being truncated below the end of a record. Returns false if it is shorter, or if a truncation runs.
+    pub(crate) fn lend_up_to(&self, end: u64) -> bool {
+        self.lent.try_lock().filter(|_| end <= self.len()).map(|mut lent| *lent = end.max(*lent)).is_some()
+    }
+
+    /// Returns whether the record at an offset must not be cut off.
+    pub(crate) fn is_lent(&self, offset: u64) -> bool {
+        offset < *self.lent.lock()
+    }
+
     /// Truncates the segment while other threads may read it. Nothing may refer to the removed part, and the caller
     /// must hold the writer lock. The truncation is not synced: records that reappear after a power failure have no ref
     /// or an invalid checksum.
     pub(crate) fn truncate(&self, len: u64) -> io::Result<()> {
-        let old = self.len();
+        let (old, lent) = (self.len(), self.lent.lock());
+        if len < *lent {
+            return Err(io::ErrorKind::ResourceBusy.into());
+        }
         self.truncations.fetch_add(1, Ordering::SeqCst);
         self.write_back_begun.fetch_min(len, Ordering::Relaxed);
         self.len.store(len, Ordering::SeqCst);
@@ -288,6 +307,8 @@ impl Segment {
     pub(crate) fn truncate_synced(&self, len: u64) -> io::Result<()> {
         self.file.set_len(len)?;
         self.file.sync_all()?;
+        let mut lent = self.lent.lock();
+        *lent = len.min(*lent);
         self.len.store(len, Ordering::Release);
         Ok(())
     }

@@ -13,6 +13,7 @@ pub(crate) mod evict;
 pub(crate) mod eviction_guard;
 mod format;
 pub(crate) mod idle;
+mod lend;
 pub(crate) mod open;
 mod read_part;
 mod removal;
@@ -82,6 +83,7 @@ pub(crate) struct StoreInner {
     pub(crate) unreported_damage: Mutex<Vec<DamagedBlock>>,
     pub(crate) buffers: BufferPool,
     pub(crate) chunk_checksums: ChunkChecksums,
+    checked_pages: lend::CheckedPages,
     pub(crate) state: KeyValueStore,
     pub(crate) report: OpenReport,
     pub(crate) closed: AtomicBool,

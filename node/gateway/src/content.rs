@@ -36,6 +36,12 @@ pub trait Content: Send + Sync + 'static {
     /// Returns the node's stored blocks.
     fn blocks(&self) -> SharedBlocks;
 
+    /// Returns the file and the offsets of a stored block for `sendfile`, if its bytes are checked, are in the page cache, and
+    /// never change afterwards. Must not wait for a disk.
+    fn lend(&self, _block: &Cid) -> Option<(std::sync::Arc<std::fs::File>, std::ops::Range<u64>)> {
+        None
+    }
+
     /// Returns a number that changes whenever blocks may have been removed, which invalidates the gateway's caches.
     fn removal_count(&self) -> u64;
 

@@ -158,6 +158,15 @@ pub trait StoredFiles: Send + Sync + 'static {
     /// # Errors
     /// The first bytes cannot be read, or a root is on the deny list.
     fn read(self: Arc<Self>, parts: Vec<StoredRange>) -> BoxFuture<'static, Result<Body, StoredFileError>>;
+
+    /// Like [`Self::read`], for a body whose frames go to the client unread. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    fn read_for_client(
+        self: Arc<Self>,
+        parts: Vec<StoredRange>,
+    ) -> BoxFuture<'static, Result<Body, StoredFileError>> {
+        self.read(parts)
+    }
 }
 
 /// The reason why a stored file cannot be sent.

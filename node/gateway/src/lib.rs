@@ -81,6 +81,7 @@ mod conformance;
 mod content;
 mod error;
 mod extensions;
+mod file_spans;
 mod handler;
 mod headers;
 pub mod hosts;

@@ -83,6 +83,7 @@ pub(crate) fn parse(
         client: host::client_address(settings, &head.headers, peer),
         is_local: client::is_local(settings, &head.headers, peer),
         may_fetch: client::may_retrieve(settings, head, peer, &host),
+        spans: head.extensions.get().cloned(),
     };
     Ok(ParsedRequest::Content(Box::new(request), choice))
 }

@@ -10,7 +10,7 @@ mod error;
 pub(crate) mod file;
 pub(crate) mod raw;
 pub(crate) mod redirects;
-mod stored;
+pub(crate) mod stored;
 pub(crate) mod tar;
 
 use std::io;

@@ -75,6 +75,11 @@ impl Content for NodeContent {
         Arc::new(self.node.store.clone())
     }
 
+    /// Returns the place of a block in the store's files.
+    fn lend(&self, block: &Cid) -> Option<(Arc<std::fs::File>, std::ops::Range<u64>)> {
+        self.node.store.lend(block)
+    }
+
     /// Returns the number of blocks that have been removed from the store.
     fn removal_count(&self) -> u64 {
         self.node.store.removals()

@@ -197,7 +197,8 @@ impl Reader {
                 let data = self.cache.read_chunk(move || read_chunk(&store, &part)).await?;
                 data.map(Body::from).ok_or(StoredFileError::Missing)
             }
-            Some(files) => Arc::clone(files).read(vec![part]).await,
+            Some(files) if self.entry.parts.key.is_some() => Arc::clone(files).read(vec![part]).await,
+            Some(files) => Arc::clone(files).read_for_client(vec![part]).await,
             None => {
                 let (store, Range { start, end }) = (self.cache.store.clone(), part.range);
                 let (range, mut data) = (start..end.min(round_up(start + 1, LEAF)), Vec::new());

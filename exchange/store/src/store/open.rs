@@ -108,6 +108,7 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
         unreported_damage: Mutex::default(),
         buffers: BufferPool::default(),
         chunk_checksums: ChunkChecksums::default(),
+        checked_pages: super::lend::CheckedPages::default(),
         eviction_guards: GuardCounts::default(),
         expected_size: 0.into(),
         cache: Mutex::new(cache),

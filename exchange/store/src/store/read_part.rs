@@ -21,6 +21,8 @@ use crate::segment::Segment;
 
 /// The size up to which a block is always read as a whole.
 const SMALL_BLOCK: u64 = 64 << 10;
+/// The number of bytes that are checked at once, so that they stay in the cache of the processor.
+const CHECK_STEP: u64 = 16 * CHUNK;
 
 impl StoreInner {
     /// Reads and verifies the bytes of a block that are in `range`, if `admit` accepts the block.
@@ -59,6 +61,23 @@ impl StoreInner {
         let bytes =
             segment.read_consistent(entry.offset, span, || read(&segment, entry.offset, span)).ok()??;
         self.cut(checked_payload(&bytes, &entry, &key).ok()??, range)
+    }
+
+    /// Verifies a whole block if it is in the page cache. Returns `None` if it is not, or if it is damaged.
+    pub(super) fn check_cached(&self, entry: &BlockLocation, key: &[u8]) -> Option<()> {
+        let read =
+            |segment: &Segment, at, len| self.buffers.fill(to_usize(len), |to| segment.read_cached(at, to));
+        let mut starts = (0..u64::from(entry.len)).step_by(to_usize(CHECK_STEP));
+        if starts.all(|at| self.read_chunks(entry, key, &(at..at + CHECK_STEP), read).is_some()) {
+            return Some(());
+        }
+        let (segment, span) =
+            (self.log.table().get(&entry.segment).cloned()?, record::record_len(key.len(), entry.len));
+        let bytes =
+            segment.read_consistent(entry.offset, span, || read(&segment, entry.offset, span)).ok()??;
+        let data = checked_payload(&bytes, entry, key).ok()??;
+        self.chunk_checksums.0.insert((entry.segment, entry.offset), checksums(&data).collect());
+        Some(())
     }
 
     /// Returns the bytes of a block that are in `range`, if the checksums of their chunks are known and hold. `read` gets

@@ -16,6 +16,7 @@ use crate::hosts::{Hosted, ZoneContext, ZoneHandler};
 use crate::request::client;
 use crate::request::host::{self, RequestHost};
 use crate::request::host_command::HostCommand;
+use crate::response::stored::ZoneFiles;
 use crate::state::GatewayState;
 
 /// The site or zone that a request is for.
@@ -106,7 +107,7 @@ impl HostRoute {
                     host: host.name,
                     port: host.port,
                     is_https: host.is_https,
-                    files: state,
+                    files: Arc::new(ZoneFiles { state, spans: head.extensions.get().cloned() }),
                 };
                 respond_from_zone(zone, head, body, context).await
             }

@@ -125,6 +125,7 @@ impl<'a> NameRequest<'a> {
             client: host::client_address(settings, &head.headers, peer),
             is_local: client::is_local(settings, &head.headers, peer),
             may_fetch,
+            spans: head.extensions.get().cloned(),
         };
         let mut response = match super::content::respond(state, &request, &choice).await {
             Ok(response) => response,

@@ -18,6 +18,7 @@ use pop_serving::RetrievalRequest;
 use pop_units::ByteCount;
 
 use crate::extensions::{NoTimeLimit, SentFile};
+use crate::file_spans::MIN_SPAN;
 use crate::hosts::{Hosted, ReusableResponse};
 use crate::prepared::key::RequestKey;
 use crate::prepared::{Preconditions, PreparedResponse};
@@ -57,7 +58,12 @@ impl<'a> PlainRequest<'a> {
             None => None,
         };
         let range = prepared.select_range(&head.headers)?;
+        let span = head.extensions.get().filter(|_| prepared.file.size.get() >= MIN_SPAN).and_then(|spans| {
+            let (cid, state) = (prepared.file.cid, Arc::clone(self.state));
+            body::span_of_leaf(&ContentReader::for_stored(state, cid), &cid, range.clone(), spans)
+        });
         let data = match prepared.data.get() {
+            _ if span.is_some() => span,
             Some(data) => Some(slice(data, &range)),
             None if prepared.fits_in_memory() => None,
             None => body::read_short_range(self.state, &prepared.file.cid, range.clone()),
@@ -120,7 +126,8 @@ impl<'a> PlainRequest<'a> {
             let data = data.filter(|data| ByteCount::of(data) == size)?;
             return Some(slice(prepared.data.get_or_init(|| memory.attach(data)), range).into());
         }
-        let body = file::file_body(cid, reader.clone(), range, size.get()).await.ok()?;
+        let body =
+            file::file_body(cid, reader.clone(), range, size.get(), head.extensions.get()).await.ok()?;
         reader.set_head_complete();
         Some(body)
     }

@@ -56,6 +56,7 @@ pub(super) async fn respond(
         format: Format::Default,
         is_local: false,
         may_fetch: true,
+        spans: head.extensions.get().cloned().filter(|_| site.terms.key.is_none()),
     };
     let files = SiteFiles::new(state, &site.version, site.terms.key, &request);
     let rules = match files.rules().await {

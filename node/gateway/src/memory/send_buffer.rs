@@ -56,6 +56,11 @@ impl SendBuffer {
         data.changed_at = Instant::now();
     }
 
+    /// Moves an empty buffer to a later position, because the data before it is sent in another way.
+    pub(crate) fn skip_to(&self, position: u64) {
+        self.lock().position = position;
+    }
+
     /// Returns the offset in the response body after the last piece, and the size of all pieces.
     pub(crate) fn end_and_size(&self) -> (u64, u64) {
         let data = self.lock();

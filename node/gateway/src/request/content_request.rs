@@ -23,6 +23,8 @@ pub(crate) struct ContentRequest {
     pub(crate) is_local: bool,
     /// Whether missing content may be retrieved from other nodes for this client, which may cost money.
     pub(crate) may_fetch: bool,
+    /// The spans of the connection, if it can send files from the store.
+    pub(crate) spans: Option<std::sync::Arc<crate::file_spans::FileSpans>>,
     /// The scheme, host and port in the client's URL.
     pub(crate) origin: UrlOrigin,
 }

@@ -24,9 +24,10 @@ use pop_dag::{BlockSource, Buf, Cid};
 use pop_units::ByteCount;
 
 pub(crate) use self::batch::BodyBatch;
-use self::file::FileSource;
 pub(crate) use self::file::read_file;
+use self::file::{FileSource, locate_span};
 use crate::error::HttpError;
+use crate::file_spans::FileSpans;
 use crate::memory::send_budget::{FIRST_BATCH, SLOW};
 use crate::memory::send_buffer::SendBuffer;
 use crate::reader::request_blocks::RequestBlocks;
@@ -86,6 +87,8 @@ pub(crate) struct ReadAheadBody {
     job_started: Instant,
     /// The time per batch after which the client is considered slow.
     slow: Duration,
+    /// The file, if the connection can send its leaves from the store.
+    spans: Option<(Cid, Arc<FileSpans>)>,
 }
 
 /// The result of a job that reads data of a response body. The data itself is already in the buffer.
@@ -108,6 +111,25 @@ impl ReadAheadBody {
     ) -> Result<Self, HttpError> {
         let source = Box::new(FileSource { cid, end: range.end });
         Self::open(reader, source, range.start, Some(range.end)).await
+    }
+
+    /// Lets the connection send the further leaves of the file `cid` from the store. The body must reach it unchanged.
+    pub(crate) fn with_spans(self, cid: Cid, spans: Option<&Arc<FileSpans>>) -> Self {
+        Self { spans: spans.map(|spans| (cid, Arc::clone(spans))), ..self }
+    }
+
+    /// Returns the place in the store of the bytes from `position` on, if the connection can send them from there.
+    fn locate(&self, position: u64) -> Option<(Arc<std::fs::File>, Range<u64>)> {
+        locate_span(&self.reader, &self.spans.as_ref().filter(|_| self.is_protected)?.0, position..self.end?)
+    }
+
+    /// Returns a placeholder for the next bytes. The buffer must be empty.
+    fn next_span(&mut self) -> Option<Buf> {
+        let (file, range) = self.locate(self.position)?;
+        let span = self.spans.as_ref()?.1.add(file, range)?;
+        self.position = self.position.saturating_add(ByteCount::of(&span).get());
+        self.buffer.skip_to(self.position);
+        Some(span)
     }
 
     /// Creates the body for an archive and reads its first data. Cancel safe.
@@ -146,6 +168,7 @@ impl ReadAheadBody {
             is_protected: false,
             job_started: Instant::now(),
             slow: SLOW,
+            spans: None,
         };
         // A short response is read in a single batch, so its content does not need protection from eviction.
         let is_short = end.is_some_and(|end| end.saturating_sub(position) <= FIRST_BATCH);
@@ -223,6 +246,7 @@ impl ReadAheadBody {
             && buffered < limit
             && self.job_started.elapsed() <= self.slow
             && self.reader.state().budget.has_capacity(self.batch_size, self.end.is_some())
+            && self.locate(end).is_none()
         {
             self.start_next_job();
             // A future does nothing until it is polled.
@@ -258,6 +282,9 @@ impl http_body::Body for ReadAheadBody {
                 return Poll::Ready(Some(Err(error.message.clone().into())));
             }
             if body.job.is_none() {
+                if let Some(span) = body.next_span() {
+                    return Poll::Ready(Some(Ok(Frame::data(span))));
+                }
                 body.start_next_job();
             }
             ready!(body.poll_job(cx));
@@ -374,6 +401,18 @@ pub(crate) fn read_short_range(state: &Arc<GatewayState>, cid: &Cid, range: Rang
         .filter(|read| *read == len)?;
     let mut pieces = batch.into_pieces(None);
     Some(memory.attach(if pieces.len() == 1 { pieces.pop()? } else { pieces.concat().into() }))
+}
+
+/// Returns a placeholder for a range of a file that is one large leaf, if the connection can send it from the store. The open
+/// file outlasts an eviction. Does not block.
+pub(crate) fn span_of_leaf(
+    reader: &ContentReader,
+    cid: &Cid,
+    range: Range<u64>,
+    spans: &Arc<FileSpans>,
+) -> Option<Buf> {
+    let (file, range) = pop_dag::is_leaf(cid).then(|| locate_span(reader, cid, range)).flatten()?;
+    spans.add(file, range)
 }
 
 /// Reads a range of a file and returns one piece for each block.

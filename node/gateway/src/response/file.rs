@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
 use axum::body::Body;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -13,6 +14,7 @@ use crate::content::media_type::{self, Charset};
 use crate::content::resolved_path::{ContentKind, ResolvedPath};
 use crate::error::HttpError;
 use crate::extensions::SentFile;
+use crate::file_spans::FileSpans;
 use crate::reader::ContentReader;
 use crate::reader::request_blocks::RequestBlocks;
 use crate::request::content_request::ContentRequest;
@@ -81,7 +83,7 @@ pub(crate) async fn respond(
     let content = if request.is_head() {
         Body::empty()
     } else {
-        file_body(resolved.cid, reader, &range.range, size).await?
+        file_body(resolved.cid, reader, &range.range, size, request.spans.as_ref()).await?
     };
     let mut response = range.new_response(content);
     let headers = response.headers_mut();
@@ -161,18 +163,25 @@ fn known_content_type(
         .ok_or(named)
 }
 
-/// Returns the response body for a range of a file, once its first bytes are verified.
+/// Returns the response body for a range of a file, once its first bytes are verified. With `spans`, the body must reach
+/// their connection unchanged.
 pub(crate) async fn file_body(
     cid: Cid,
     reader: ContentReader,
     range: &Range<u64>,
     size: u64,
+    spans: Option<&Arc<FileSpans>>,
 ) -> Result<Body, HttpError> {
     if range.is_empty() {
         return Ok(Body::empty());
     }
     if size > SMALL.get() {
-        return Ok(Body::new(ReadAheadBody::for_file(reader, cid, range.clone()).await?));
+        if let Some(span) = spans.and_then(|spans| body::span_of_leaf(&reader, &cid, range.clone(), spans)) {
+            return Ok(Body::from(span));
+        }
+        return Ok(Body::new(
+            ReadAheadBody::for_file(reader, cid, range.clone()).await?.with_spans(cid, spans),
+        ));
     }
     let range = range.clone();
     let mut pieces = reader.read_cached(move |blocks| body::read_range(blocks, &cid, range.clone())).await?;

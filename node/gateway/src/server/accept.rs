@@ -2,7 +2,6 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,10 +32,6 @@ const MAX_REJECTIONS: usize = 64;
 
 /// The time limit for a rejected client to read the response.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The number of bytes in a socket that may wait for the network. With megabytes, they would have left the processor's
-/// caches when they are sent, and each slow client would hold them in the kernel.
-const MAX_UNSENT: u32 = 512 << 10;
 
 /// The response to a rejected connection.
 const TOO_MANY_CONNECTIONS: &[u8] = b"HTTP/1.1 429 Too Many Requests\r\n\
@@ -121,7 +116,6 @@ fn spawn_connection(
 ) {
     // Responses are written in large pieces; Nagle's algorithm would only delay the last one.
     let _ = stream.set_nodelay(true);
-    pop_platform::limit_unsent_bytes(stream.as_fd(), MAX_UNSENT);
     let stats = Arc::<ConnectionStats>::default();
     let stream = MeteredStream::new(stream, Arc::clone(&stats));
     let task_state = Arc::clone(state);

@@ -87,7 +87,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> ReadWrite for S {}
 fn http_builder(executor: StreamExecutor) -> auto::Builder<StreamExecutor> {
     let mut builder = auto::Builder::new(executor);
     // `ConnectionTimeouts` limits the time for a head; hyper's timeout also includes the time between requests.
-    builder.http1().header_read_timeout(None).max_buf_size(HTTP1_BUFFER);
+    builder.http1().header_read_timeout(None).max_buf_size(HTTP1_BUFFER).writev(true);
     builder
         .http2()
         .timer(TokioTimer::new())
@@ -185,11 +185,12 @@ async fn serve_http(
     let executor = StreamExecutor::new(state.connections.clone(), Arc::clone(&state.limits));
     let builder = http_builder(executor.clone());
     let stream = JoinedWrites::new(stream);
+    let sender = stream.sender();
     let service = service_fn(|request: Request<Incoming>| {
         let is_http2 = request.version() == Version::HTTP_2;
         stats.start_request(is_http2);
         if is_http2 {
-            stream.start_joining();
+            sender.start_joining();
         }
         let context = RequestContext {
             state: Arc::clone(&state),
@@ -202,7 +203,7 @@ async fn serve_http(
         // hyper reserves space for this future for the lifetime of the connection. Boxing reduces it to a pointer.
         Box::pin(context.respond(request))
     });
-    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream.share()), service));
+    let mut connection = pin!(builder.serve_connection_with_upgrades(TokioIo::new(stream), service));
     let mut timeout_checks = TimeoutChecks::new(&state.limits, Arc::clone(&stats));
     let mut stop = pin!(state.stop.cancelled());
     let mut abort = pin!(state.abort.cancelled());
@@ -210,7 +211,7 @@ async fn serve_http(
     let mut is_shutting_down = false;
     poll_fn(|context| {
         let is_done = connection.as_mut().poll(context).is_ready();
-        if matches!(stream.poll_send(context), Poll::Ready(Err(_))) || is_done {
+        if matches!(sender.poll_send(context), Poll::Ready(Err(_))) || is_done {
             return Poll::Ready(());
         }
         // One poll registers the task's waker. After that, reading the phase is cheaper than polling the tokens.
@@ -307,6 +308,9 @@ impl RequestContext {
                 let mut request = Request::from_parts(parts, body);
                 if self.info.is_tls {
                     request.extensions_mut().insert(RequestTransport { is_tls: true });
+                } else if self.upgrade.is_some() && cfg!(target_os = "linux") {
+                    // Neither HTTP/2 nor a tunnel. Other systems do not report what an interrupted call has sent.
+                    request.extensions_mut().insert(Arc::clone(&self.connection_stats.spans));
                 }
                 if let Some((_, kind, _)) = upgrade {
                     request.extensions_mut().insert(kind);

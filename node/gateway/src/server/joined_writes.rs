@@ -4,7 +4,7 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -12,9 +12,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 /// The size at which the buffer is written without waiting for more, in bytes.
 const LIMIT: usize = 64 << 10;
 
-/// A handle to a stream. After [`Self::start_joining`], it ignores flushes, and its owner must call [`Self::poll_send`] whenever
-/// the writer has been polled.
+/// A stream that can ignore flushes, and leave them to a [`JoinedSender`].
 pub(super) struct JoinedWrites<S>(Arc<Mutex<BufferedStream<S>>>);
+
+/// The handle that writes the buffer. It does not keep the stream, which resets its connection only if it is dropped before the
+/// open responses.
+pub(super) struct JoinedSender<S>(Weak<Mutex<BufferedStream<S>>>);
 
 struct BufferedStream<S> {
     stream: S,
@@ -33,17 +36,11 @@ impl<S: AsyncWrite + Unpin> JoinedWrites<S> {
         Self(Arc::new(Mutex::new(buffered)))
     }
 
-    /// Returns another handle to the stream.
-    pub(super) fn share(&self) -> Self {
-        Self(Arc::clone(&self.0))
+    pub(super) fn sender(&self) -> JoinedSender<S> {
+        JoinedSender(Arc::downgrade(&self.0))
     }
 
-    pub(super) fn start_joining(&self) {
-        self.lock().is_joining = true;
-    }
-
-    /// Writes and flushes the buffer.
-    pub(super) fn poll_send(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_send(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut own = self.lock();
         ready!(own.poll_drain(context))?;
         if own.needs_flush {
@@ -55,6 +52,18 @@ impl<S: AsyncWrite + Unpin> JoinedWrites<S> {
 
     fn lock(&self) -> MutexGuard<'_, BufferedStream<S>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> JoinedSender<S> {
+    /// Makes the stream ignore flushes. From now on, [`Self::poll_send`] must follow each poll of its writer.
+    pub(super) fn start_joining(&self) {
+        self.0.upgrade().into_iter().for_each(|shared| JoinedWrites(shared).lock().is_joining = true);
+    }
+
+    /// Writes and flushes the buffer.
+    pub(super) fn poll_send(&self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.0.upgrade().map_or(Poll::Ready(Ok(())), |shared| JoinedWrites(shared).poll_send(context))
     }
 }
 
@@ -136,13 +145,13 @@ mod tests {
     async fn flushed_frames_wait_until_they_are_sent_together() {
         let (near, mut far) = tokio::io::duplex(100);
         let (mut stream, mut received) = (JoinedWrites::new(near), [0; 100]);
-        stream.start_joining();
+        stream.sender().start_joining();
         for frame in [b"a", b"b"] {
             stream.write_all(frame).await.unwrap();
             stream.flush().await.unwrap();
         }
         assert!(far.read(&mut received).now_or_never().is_none());
-        std::future::poll_fn(|context| stream.poll_send(context)).await.unwrap();
+        std::future::poll_fn(|context| stream.sender().poll_send(context)).await.unwrap();
         assert_eq!((far.read(&mut received).await.unwrap(), stream.lock().buffer.capacity()), (2, 0));
     }
 
@@ -151,7 +160,7 @@ mod tests {
         let (near, mut far) = tokio::io::duplex(1000);
         let (mut stream, sent, mut received) =
             (JoinedWrites::new(near), pop_testkit::random_bytes(200_000, 1), Vec::new());
-        stream.start_joining();
+        stream.sender().start_joining();
         let write = async {
             for frame in sent.chunks(7001) {
                 stream.write_all(frame).await.unwrap();

@@ -8,16 +8,20 @@ pub(super) mod request_record;
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::num::NonZeroUsize;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::task::AtomicWaker;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 
+use crate::file_spans::FileSpans;
+use crate::memory::send_budget::SLOW;
 use crate::metrics::AbortReason;
 use crate::server::metered_stream::request_record::RequestRecord;
 use crate::server::timeouts::StatsSnapshot;
@@ -29,6 +33,12 @@ const MAX_UNWRITTEN_RESPONSES: usize = 32;
 /// The number of unwritten bytes above which a body is not polled. This is enough to keep the socket busy, but so
 /// little that a thousand stalled clients use hardly any memory.
 const WRITE_BUFFER: u64 = 16 * 1024;
+
+/// The number of bytes in a socket that may wait for the network. With megabytes, they would have left the processor's
+/// caches when they are sent, and each slow client would hold them in the kernel.
+const MAX_UNSENT: u32 = 512 << 10;
+/// The same for a fast client that gets pages of files, which are not copied.
+const MAX_UNSENT_PAGES: u32 = 8 << 20;
 
 /// The transferred bytes and the state of one HTTP connection, shared by its stream, its responses and its timeouts.
 #[derive(Default)]
@@ -60,6 +70,7 @@ pub(super) struct ConnectionStats {
     is_dropped: AtomicBool,
     /// Wakes the next request when `unwritten_response_count` drops.
     request_waker: AtomicWaker,
+    pub(super) spans: Arc<FileSpans>,
 }
 
 impl ConnectionStats {
@@ -204,13 +215,56 @@ pub(crate) struct MeteredStream {
     stream: TcpStream,
     stats: Arc<ConnectionStats>,
     is_shut_down: bool,
+    /// When the socket last refused the pages of a file.
+    blocked_at: Option<Instant>,
+    max_unsent: u32,
 }
 
 impl MeteredStream {
     pub(super) fn new(stream: TcpStream, stats: Arc<ConnectionStats>) -> Self {
-        let stream = Self { stream, stats, is_shut_down: false };
+        let mut stream = Self { stream, stats, is_shut_down: false, blocked_at: None, max_unsent: 0 };
         stream.set_reset_on_close(true);
+        stream.limit_unsent(MAX_UNSENT);
         stream
+    }
+
+    fn limit_unsent(&mut self, limit: u32) {
+        if std::mem::replace(&mut self.max_unsent, limit) != limit {
+            pop_platform::limit_unsent_bytes(self.stream.as_fd(), limit);
+        }
+    }
+
+    /// Writes the slices before the first placeholder, or else the span that it stands for.
+    fn poll_write_spans(
+        &mut self,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        if self.stats.spans.has_lost() {
+            return Poll::Ready(Err(io::Error::other("a part of a file was copied instead of sent")));
+        }
+        let (plain, rest) =
+            slices.split_at(slices.iter().take_while(|slice| !FileSpans::is_placeholder(slice)).count());
+        let Some(span) = rest.first().filter(|_| plain.iter().all(|slice| slice.is_empty())) else {
+            return Pin::new(&mut self.stream).poll_write_vectored(context, plain);
+        };
+        loop {
+            if self.stream.poll_write_ready(context)?.is_pending() {
+                self.blocked_at.get_or_insert_with(Instant::now);
+                return Poll::Pending;
+            }
+            if let Some(since) = self.blocked_at.take() {
+                self.limit_unsent(if since.elapsed() < SLOW { MAX_UNSENT_PAGES } else { MAX_UNSENT });
+            }
+            let send = |file: &std::fs::File, offset: u64| {
+                let offset = usize::try_from(offset).map_err(io::Error::other)?;
+                socket2::SockRef::from(&self.stream).sendfile(file, offset, NonZeroUsize::new(span.len()))
+            };
+            match self.stream.try_io(Interest::WRITABLE, || self.stats.spans.send(span, send)) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                sent => return Poll::Ready(sent),
+            }
+        }
     }
 
     /// Sets how the operating system closes the socket: with a reset that discards unsent data (`SO_LINGER` of zero),
@@ -260,6 +314,9 @@ impl AsyncWrite for MeteredStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
+        if self.stats.spans.is_used() {
+            return self.poll_write_vectored(context, &[IoSlice::new(bytes)]);
+        }
         let written = Pin::new(&mut self.stream).poll_write(context, bytes);
         self.record_write(written)
     }
@@ -269,7 +326,11 @@ impl AsyncWrite for MeteredStream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
+        let written = if self.stats.spans.is_used() {
+            self.poll_write_spans(context, slices)
+        } else {
+            Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+        };
         self.record_write(written)
     }
 
@@ -331,6 +392,30 @@ mod tests {
     /// Returns how the operating system closes the socket if the process is killed.
     fn linger(stream: &MeteredStream) -> Option<Duration> {
         socket2::SockRef::from(&stream.stream).linger().unwrap()
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_placeholder_is_sent_from_its_file_and_never_as_a_copy() {
+        let (listener, mut file) =
+            (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempfile().unwrap());
+        std::io::Write::write_all(&mut file, b"0123456789").unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut stream = MeteredStream::new(listener.accept().await.unwrap().0, Arc::default());
+        let (file, spans) = (Arc::new(file), Arc::clone(&stream.stats.spans));
+        let [mut first, second] = [1..6, 8..10].map(|range| spans.add(Arc::clone(&file), range).unwrap());
+        let mut all = bytes::Buf::chain(
+            bytes::Buf::chain(&b"<"[..], first.split_to(2)),
+            bytes::Buf::chain(&b">"[..], second),
+        );
+        stream.write_all_buf(&mut all).await.unwrap();
+        stream.write_all(&first).await.unwrap();
+        drop((all, first));
+        let mut received = [0; 9];
+        client.read_exact(&mut received).await.unwrap();
+        assert_eq!(&received, b"<12>89345");
+        let copy = spans.add(file, 0..5).unwrap().to_vec();
+        assert!(stream.write_all(&copy).await.is_err());
     }
 
     #[tokio::test]

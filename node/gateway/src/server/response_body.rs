@@ -72,7 +72,13 @@ impl ResponseBody {
         let length = response.headers().get(header::CONTENT_LENGTH);
         let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
         let (head, body) = response.into_parts();
-        let (inner, remaining) = if has_no_body { (Body::empty(), None) } else { (body, length) };
+        let (inner, remaining) = if has_no_body {
+            drop(body);
+            record.connection_stats().spans.forget_lost();
+            (Body::empty(), None)
+        } else {
+            (body, length)
+        };
         let body = Self {
             inner: ShapedBody::outbound(inner, meter),
             remaining,

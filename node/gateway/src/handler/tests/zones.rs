@@ -119,8 +119,10 @@ async fn stored_ranges_are_joined_and_a_missing_one_fails_the_body() {
     let settings = GatewaySettings { lists: ListSettings { deny: Some(deny), allow: None }, ..settings() };
     let state = Arc::new(GatewayState::new(settings, content.clone()));
     state.lists.load().unwrap();
-    let read =
-        |parts: &[&StoredRange]| Arc::clone(&state).read(parts.iter().map(|&part| part.clone()).collect());
+    let read = |parts: &[&StoredRange]| {
+        Arc::new(crate::response::stored::ZoneFiles { state: Arc::clone(&state), spans: None })
+            .read(parts.iter().map(|&part| part.clone()).collect())
+    };
 
     let body = read(&[&first, &second]).await.unwrap();
     assert_eq!(Arc::strong_count(&content.guards), 2, "the file is protected from eviction");

@@ -3,6 +3,7 @@
 //! Decoded file nodes are shared by all requests. The first read of a leaf reads all of it, which verifies its hash and
 //! size; later reads fetch only the needed part.
 
+use std::fs::File;
 use std::ops::Range;
 use std::sync::{Arc, MutexGuard};
 
@@ -12,8 +13,9 @@ use pop_units::ByteCount;
 
 use super::batch::BodyBatch;
 use super::{BodySource, malformed_file_error, read_error};
-use crate::reader::ReadError;
+use crate::file_spans::MIN_SPAN;
 use crate::reader::request_blocks::RequestBlocks;
+use crate::reader::{ContentReader, ReadError};
 
 /// The maximum number of bytes that are read at once from a verified leaf, so that they stay in the CPU cache until
 /// they are sent.
@@ -69,6 +71,37 @@ pub(crate) fn read_file(
     Ok(position.saturating_sub(range.start))
 }
 
+/// Returns the place in the store of the first bytes of a range of a file, up to the end of their leaf; `None` unless the leaf is
+/// large, verified and in the page cache. Does not block.
+pub(crate) fn locate_span(
+    reader: &ContentReader,
+    cid: &Cid,
+    range: Range<u64>,
+) -> Option<(Arc<File>, Range<u64>)> {
+    let (blocks, state) = (&RequestBlocks::from_cache(reader), reader.state());
+    let mut cursor = FileCursor {
+        blocks,
+        cache_version: state.cache_version(),
+        is_reserved: false,
+        unreserved_lock: None,
+        nodes: Vec::new(),
+    };
+    let length = range.end.checked_sub(range.start).filter(|length| *length >= MIN_SPAN)?;
+    let FilePart::Leaf(leaf) = cursor.find(cid, range.start, length).ok()? else { return None };
+    let size =
+        state.cache.verified_leaf(&leaf.cid).filter(|size| *size >= MIN_SPAN && leaf.range.end <= *size)?;
+    state
+        .lists
+        .check_block(&leaf.cid, &[])
+        .ok()
+        .filter(|()| leaf.stated_size.is_none_or(|stated| stated == size))?;
+    let (file, place) = state
+        .content
+        .lend(&leaf.cid)
+        .filter(|(_, place)| place.end.checked_sub(place.start) == Some(size))?;
+    Some((file, place.start + leaf.range.start..place.start + leaf.range.end))
+}
+
 /// A cursor that moves forward through a file.
 struct FileCursor<'a> {
     blocks: &'a RequestBlocks<'a>,
@@ -90,6 +123,17 @@ struct LeafPart {
     range: Range<u64>,
 }
 
+/// The place of the next bytes of a file.
+enum FilePart {
+    End,
+    /// A part of the data in a node, which has `node_len` bytes of them.
+    Inline {
+        data: Buf,
+        node_len: usize,
+    },
+    Leaf(LeafPart),
+}
+
 impl FileCursor<'_> {
     /// Appends at most `max` bytes from one block, starting at the offset `position` of the file. Returns the number of
     /// appended bytes, which is 0 at the end of the file.
@@ -100,9 +144,22 @@ impl FileCursor<'_> {
         max: u64,
         batch: &mut BodyBatch,
     ) -> Result<u64, ReadError> {
+        match self.find(root, position, max)? {
+            FilePart::End => Ok(0),
+            FilePart::Leaf(leaf) => self.read_leaf(&leaf, batch),
+            FilePart::Inline { data, node_len } => {
+                let len = ByteCount::of(&data).get();
+                batch.push_slice(data, node_len);
+                Ok(len)
+            }
+        }
+    }
+
+    /// Finds at most `max` bytes in one block, starting at the offset `position` of the file.
+    fn find(&mut self, root: &Cid, position: u64, max: u64) -> Result<FilePart, ReadError> {
         if is_leaf(root) {
             let range = position..position.saturating_add(max);
-            return self.read_leaf(&LeafPart { cid: *root, stated_size: None, range }, batch);
+            return Ok(FilePart::Leaf(LeafPart { cid: *root, stated_size: None, range }));
         }
         while self
             .nodes
@@ -114,16 +171,14 @@ impl FileCursor<'_> {
             self.nodes.push((0, node));
         }
         loop {
-            let Some((node_start, node)) = self.nodes.last() else { return Ok(0) };
+            let Some((node_start, node)) = self.nodes.last() else { return Ok(FilePart::End) };
             let node_start = *node_start;
             let (cid, start, size) = match node.locate(position.saturating_sub(node_start)) {
-                None => return Ok(0),
+                None => return Ok(FilePart::End),
                 Some(ByteLocation::Inline(inline_data)) => {
                     let inline_data =
                         inline_data.slice(..inline_data.len().min(ByteCount::new(max).as_usize()));
-                    let len = ByteCount::of(&inline_data).get();
-                    batch.push_slice(inline_data, node.inline_data().len());
-                    return Ok(len);
+                    return Ok(FilePart::Inline { data: inline_data, node_len: node.inline_data().len() });
                 }
                 Some(ByteLocation::Part { cid, start, size }) => {
                     (cid, node_start.saturating_add(start), size)
@@ -135,7 +190,7 @@ impl FileCursor<'_> {
             if is_leaf(&cid) {
                 let offset = position.saturating_sub(start);
                 let range = offset..offset.saturating_add(max).min(size);
-                return self.read_leaf(&LeafPart { cid, stated_size: Some(size), range }, batch);
+                return Ok(FilePart::Leaf(LeafPart { cid, stated_size: Some(size), range }));
             }
             let node = self.load_node(&cid, Some(ByteCount::new(size)))?;
             self.nodes.push((start, node));

@@ -12,6 +12,7 @@ use pop_task::{Cancel, unix_seconds};
 use crate::put::{PUT, PutJob};
 use crate::secrets::SecretPaths;
 use crate::space::FreeSpace;
+pub use crate::survey::{hidden_warning, is_secret_name};
 
 /// The name of the file that a gateway serves for a directory.
 const INDEX: &str = "index.html";
@@ -21,10 +22,6 @@ const REDIRECTS: &str = "_redirects";
 const MAX_READ: u64 = (64 << 10) + 1;
 /// Maximum number of warnings to list; the rest are only counted.
 const MAX_WARNINGS: usize = 5;
-
-/// The hidden files that are only for tools, and that nobody misses.
-const UNNAMED: [&str; 7] =
-    [".DS_Store", ".assetsignore", ".gitkeep", ".nojekyll", ".nowignore", ".popignore", ".vercelignore"];
 
 /// The only hidden entry that belongs to a website (RFC 8615).
 pub const WELL_KNOWN: &str = ".well-known";
@@ -77,27 +74,6 @@ pub fn stage_directory(
     let added = read.added.pop().expect("each path becomes an entry");
     let root = ImportedRoot { cid: added.cid, size: added.size, tsize: added.tsize };
     Ok(SiteFiles { root, warnings: read.warnings })
-}
-
-/// Returns the warning for a hidden entry of a site; `None` if it is only for tools.
-pub fn hidden_warning(path: &Path) -> Option<String> {
-    let name = path.file_name()?.to_string_lossy();
-    // macOS adds `._NAME` to archives.
-    (!UNNAMED.contains(&&*name) && !name.starts_with("._")).then(|| {
-        let include =
-            if is_secret_name(&name) { String::new() } else { format!(", and `!{name}` publishes it") };
-        format!(
-            "left out {}, which is hidden; in .popignore, `{name}` ends this warning{include}",
-            path.display()
-        )
-    })
-}
-
-/// Returns whether a hidden entry is known to have secrets or history, so that no pattern publishes it with a site.
-pub fn is_secret_name(name: &str) -> bool {
-    [".netlify", ".vercel", ".wrangler"].contains(&name)
-        || name.starts_with(".dev.vars")
-        || (name.starts_with('.') && crate::survey::is_sensitive(Path::new(name)))
 }
 
 /// Returns the directory of a website: the root or, if that has no index page, its only entry. Returns `None` if

@@ -39,6 +39,10 @@ const SENSITIVE_NAMES: &[&str] = &[
 /// Extensions of such files.
 const SENSITIVE_EXTENSIONS: &[&str] = &["env", "kdbx", "key", "p12", "pem", "pfx"];
 
+/// The hidden files that are only for tools, and that nobody misses.
+const UNNAMED: [&str; 7] =
+    [".DS_Store", ".assetsignore", ".gitkeep", ".nojekyll", ".nowignore", ".popignore", ".vercelignore"];
+
 /// The size of the files of a `put` or `add`, and the warnings about them.
 #[derive(Debug, Default)]
 pub(super) struct Survey {
@@ -91,7 +95,7 @@ impl Survey {
         let resolved = fs::canonicalize(root).unwrap_or_default();
         let mut hidden = std::mem::take(&mut self.hidden);
         let on_hidden = &mut |path: &Path| {
-            let warning = crate::site::hidden_warning(path.strip_prefix(root).unwrap_or(path));
+            let warning = hidden_warning(path.strip_prefix(root).unwrap_or(path));
             warning.into_iter().for_each(|warning| hidden.push(warning));
         };
         SourceTree::new(root, options).visit_all(
@@ -155,8 +159,29 @@ pub(super) fn secret_error(path: &Path, kind: &str) -> ApiError {
         .with_hint("nothing was added; `pop backup` writes an encrypted copy of the keys and settings")
 }
 
+/// Returns the warning for a hidden entry of a site; `None` if it is only for tools.
+pub fn hidden_warning(path: &Path) -> Option<String> {
+    let name = path.file_name()?.to_string_lossy();
+    // macOS adds `._NAME` to archives.
+    (!UNNAMED.contains(&&*name) && !name.starts_with("._")).then(|| {
+        let include =
+            if is_secret_name(&name) { String::new() } else { format!(", and `!{name}` publishes it") };
+        format!(
+            "left out {}, which is hidden; in .popignore, `{name}` ends this warning{include}",
+            path.display()
+        )
+    })
+}
+
+/// Returns whether a hidden entry is known to have secrets or history, so that no pattern publishes it with a site.
+pub fn is_secret_name(name: &str) -> bool {
+    [".netlify", ".vercel", ".wrangler"].contains(&name)
+        || name.starts_with(".dev.vars")
+        || (name.starts_with('.') && is_sensitive(Path::new(name)))
+}
+
 /// Returns whether the name of an entry suggests that it contains secrets.
-pub(super) fn is_sensitive(path: &Path) -> bool {
+fn is_sensitive(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
     let (stem, extension) = name.rsplit_once('.').unwrap_or_default();
     SENSITIVE_NAMES.contains(&&*name)

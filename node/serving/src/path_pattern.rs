@@ -129,15 +129,11 @@ impl PathPattern {
         self.parts.contains(&Part::Splat)
     }
 
-    /// Returns the decoded text with which [`RulePath::with_slash`] begins for all matching paths. It ends with a slash.
-    pub(crate) fn folder(&self) -> Vec<u8> {
+    /// Returns the decoded text with which [`RulePath::with_slash`] begins for all matching paths. Without wildcards, it is all.
+    pub(crate) fn prefix(&self) -> Vec<u8> {
         match self.parts.as_slice() {
             [Part::Text(path)] => [path, &b"/"[..]].concat(),
-            [Part::Text(start), ..] => start
-                .iter()
-                .take(start.iter().rposition(|byte| *byte == b'/').map_or(0, |at| at + 1))
-                .copied()
-                .collect(),
+            [Part::Text(start), ..] => start.clone(),
             _ => b"/".to_vec(),
         }
     }

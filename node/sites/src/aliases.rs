@@ -19,11 +19,7 @@ impl Sites {
         records.caught_up().await;
         let lock = self.0.locks.lock(&alias).await;
         if self.load(&alias).current().is_some() {
-            let hint = if self.load(&site).current().is_none() {
-                format!("name the site first: `pop site alias {alias} {site}`")
-            } else {
-                format!("choose another name, or remove that site with `pop site rm {alias}`")
-            };
+            let hint = format!("choose another name, or remove that site with `pop site rm {alias}`");
             return Err(ApiError::new(
                 ErrorCode::Refused,
                 format!("{alias} is a site, so it cannot be an alias"),

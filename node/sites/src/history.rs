@@ -18,6 +18,8 @@ pub(crate) const FOLDER: &str = "site/";
 pub(crate) const REMOVALS: &str = "site-removal/";
 /// The folder of the records of aliases.
 pub(crate) const ALIASES: &str = "site-alias/";
+/// The text between the name of a preview and that of its site.
+pub(crate) const PREVIEW_INFIX: &str = ".preview.";
 /// The number of versions that a history lists.
 pub(crate) const MAX_VERSIONS: usize = 100;
 /// The number of different bundles that stay pinned.
@@ -202,6 +204,11 @@ pub(crate) fn folder(site: &str) -> String {
 /// Returns the folder with the removals of a site's earlier versions.
 pub(crate) fn removals(site: &str) -> String {
     format!("{REMOVALS}{site}/")
+}
+
+/// Returns the site whose preview would have this host name.
+pub(crate) fn site_of(host: &str) -> Option<&str> {
+    host.get(host.find('.')?..)?.strip_prefix(PREVIEW_INFIX)
 }
 
 /// Returns the error for a name without versions.

@@ -10,11 +10,9 @@ use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions};
 use pop_task::{Cancel, unix_seconds};
 
 use crate::deploy::Switch;
-use crate::history::{Bundle, Version, folder};
+use crate::history::{Bundle, PREVIEW_INFIX, Version, folder, site_of};
 use crate::sites::{Sites, parse_name, record_error};
 
-/// The text between the name of a preview and that of its site.
-const INFIX: &str = ".preview.";
 /// The lifetime of a preview, unless its deploy names one.
 const LIFETIME: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The longest lifetime, so that a token for previews cannot keep space for good.
@@ -27,7 +25,7 @@ const MAX_PREVIEWS: usize = 100;
 /// # Errors
 /// The name is not one label of a host name.
 pub fn preview_host(site: &str, name: &str) -> Result<String> {
-    let end = format!("{INFIX}{}", parse_name(site)?);
+    let end = format!("{PREVIEW_INFIX}{}", parse_name(site)?);
     let label = name.strip_suffix(&end).unwrap_or(name);
     let is_label = label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     parse_name(&format!("{label}{end}")).ok().filter(|_| is_label).ok_or_else(|| {
@@ -36,11 +34,6 @@ pub fn preview_host(site: &str, name: &str) -> Result<String> {
         );
         ApiError::new(ErrorCode::Usage, message)
     })
-}
-
-/// Returns the site whose preview would have this host name.
-pub(crate) fn site_of(host: &str) -> Option<&str> {
-    host.get(host.find('.')?..)?.strip_prefix(INFIX)
 }
 
 impl Sites {

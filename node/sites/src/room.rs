@@ -8,7 +8,7 @@ use pop_dag::{Block, BlockSink, SinkError};
 use pop_rpc::ErrorCode;
 use pop_store::Staging;
 
-use crate::history::{Bundle, Version};
+use crate::history::{Bundle, Version, site_of};
 use crate::pins::{self, OWNER_PIN};
 use crate::sites::Sites;
 
@@ -74,9 +74,7 @@ impl Room {
         let (store, mut earlier) = (&self.sites.0.parts.store, Vec::new());
         let (mut roots, current) = (Vec::new(), self.sites.load(&self.site).current());
         // A preview must not cost a site its rollbacks.
-        if crate::previews::site_of(&self.site).is_some()
-            && current.is_none_or(|current| current.expires.is_some())
-        {
+        if site_of(&self.site).is_some() && current.is_none_or(|current| current.expires.is_some()) {
             return Ok(false);
         }
         for site in self.sites.names() {

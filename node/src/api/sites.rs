@@ -111,7 +111,10 @@ pub(super) async fn promote(
 
 /// Makes a further name redirect to a site, and orders its certificate.
 pub(super) async fn alias(node: &NodeState, params: SiteAliasParams) -> Result<SiteAlias> {
-    let mut added = node.sites.add_alias(&params.site, &node.free_site_name(&params.alias)?).await?;
+    let mut names = [pop_sites::parse_name(&params.site)?, pop_sites::parse_name(&params.alias)?];
+    // Only one of the names can be a site, so their order does not matter.
+    names.sort_by_key(|name| !node.sites.roots().borrow().contains_key(name));
+    let mut added = node.sites.add_alias(&names[0], &node.free_site_name(&names[1])?).await?;
     added.warnings.extend(crate::certificates::after_deploy(node, &added.alias, true).await);
     Ok(added)
 }

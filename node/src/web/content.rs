@@ -77,7 +77,7 @@ impl Content for NodeContent {
 
     /// Returns the place of a block in the store's files.
     fn lend(&self, block: &Cid) -> Option<(Arc<std::fs::File>, std::ops::Range<u64>)> {
-        self.node.store.lend(block)
+        self.node.store.lend(block, std::time::SystemTime::now())
     }
 
     /// Returns the number of blocks that have been removed from the store.

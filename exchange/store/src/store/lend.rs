@@ -6,11 +6,11 @@
 use std::fs::File;
 use std::ops::Range;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use pop_dag::Cid;
 
-use super::{Store, StoreInner};
+use super::Store;
 use crate::reachable::block_key;
 use crate::record::{self, HEADER_LEN, RecordHeader};
 
@@ -23,7 +23,7 @@ const TIME_RESOLUTION: Duration = Duration::from_millis(50);
 const MAX_CHECKED: usize = 1 << 14;
 
 /// For the segment and the offset of a block, when it was checked, and the time of modification that its file had.
-pub(crate) struct CheckedPages(quick_cache::sync::Cache<(u32, u64), (Instant, SystemTime)>);
+pub(crate) struct CheckedPages(quick_cache::sync::Cache<(u32, u64), (SystemTime, SystemTime)>);
 
 impl Default for CheckedPages {
     fn default() -> Self {
@@ -34,25 +34,21 @@ impl Default for CheckedPages {
 impl Store {
     /// Returns the file and the offsets of a large block, whose bytes then never change, even if the block is deleted. Returns
     /// `None` unless they are in the page cache and have been checked in the last seconds. Does not wait for a disk.
-    pub fn lend(&self, cid: &Cid) -> Option<(Arc<File>, Range<u64>)> {
-        self.inner.lend(cid, Instant::now())
-    }
-}
-
-impl StoreInner {
-    fn lend(&self, cid: &Cid, now: Instant) -> Option<(Arc<File>, Range<u64>)> {
-        let key = block_key(cid);
-        let entry = self.index.get_undamaged(&key).filter(|entry| entry.refs > 0)?;
+    pub fn lend(&self, cid: &Cid, now: SystemTime) -> Option<(Arc<File>, Range<u64>)> {
+        let (inner, key) = (&self.inner, block_key(cid));
+        let entry = inner.index.get_undamaged(&key).filter(|entry| entry.refs > 0)?;
         let (segment, place) =
-            (self.log.table().get(&entry.segment).cloned()?, (entry.segment, entry.offset));
+            (inner.log.table().get(&entry.segment).cloned()?, (entry.segment, entry.offset));
         let mut head = vec![0; record::payload_offset(key.len())];
         let (start, length) = (entry.offset + u64::try_from(head.len()).ok()?, u64::from(entry.len));
         let modified = segment.file.metadata().and_then(|found| found.modified()).ok()?;
-        let checked = self.checked_pages.0.get(&place);
-        if checked.is_none_or(|(at, then)| then != modified || now.duration_since(at) >= CHECK_LIFETIME) {
-            self.check_cached(&entry, &key)?;
-            if modified.elapsed().is_ok_and(|age| age >= TIME_RESOLUTION) {
-                self.checked_pages.0.insert(place, (now, modified));
+        let checked = inner.checked_pages.0.get(&place);
+        if checked.is_none_or(|(at, then)| {
+            then != modified || !now.duration_since(at).is_ok_and(|age| age < CHECK_LIFETIME)
+        }) {
+            inner.check_cached(&entry, &key)?;
+            if now.duration_since(modified).is_ok_and(|age| age >= TIME_RESOLUTION) {
+                inner.checked_pages.0.insert(place, (now, modified));
             }
         }
         // The record can have been replaced until it is marked, so its header is read afterwards.
@@ -77,6 +73,7 @@ mod tests {
     use crate::{Options, Ref};
 
     const SIZE: usize = 200_000;
+    const NOW: SystemTime = SystemTime::UNIX_EPOCH;
 
     fn add(store: &Store, byte: u8) -> Cid {
         let (block, staging) = (Block::of(Codec::Raw, vec![byte; SIZE].into()), store.stage("test").unwrap());
@@ -91,13 +88,13 @@ mod tests {
         let dir = tempfile::tempdir_in(".").unwrap();
         let store = Store::open(dir.path(), Options::default()).unwrap();
         let [_, lent] = [1, 2].map(|byte| add(&store, byte));
-        let (file, mut range) = store.lend(&lent).unwrap();
+        let (file, mut range) = store.lend(&lent, NOW).unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let sent = rustix::fs::sendfile(listener.accept().unwrap().0, &file, Some(&mut range.start), 20_000)
             .unwrap();
         store.remove(&lent).unwrap();
-        assert!(store.lend(&lent).is_none());
+        assert!(store.lend(&lent, NOW).is_none());
 
         let (used, unlent) = (store.used(), add(&store, 3));
         let mut received = Vec::new();
@@ -111,14 +108,14 @@ mod tests {
     fn a_damaged_block_is_not_lent() {
         let dir = tempfile::tempdir_in(".").unwrap();
         let store = Store::open(dir.path(), Options::default()).unwrap();
-        let (cid, now) = (add(&store, 1), Instant::now());
-        let (file, range) = store.lend(&cid).unwrap();
+        let (cid, now) = (add(&store, 1), NOW + Duration::from_secs(1));
+        let (file, range) = store.lend(&cid, NOW).unwrap();
         let restore_time = || file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
         restore_time();
-        assert!(store.inner.lend(&cid, now).is_some());
+        assert!(store.lend(&cid, now).is_some());
         file.write_all_at(&[9], range.start + 100_000).unwrap();
-        assert!(store.inner.lend(&cid, now).is_none(), "after a write");
+        assert!(store.lend(&cid, now).is_none(), "after a write");
         restore_time();
-        assert!(store.inner.lend(&cid, now + CHECK_LIFETIME).is_none(), "after a fault of the disk");
+        assert!(store.lend(&cid, now + CHECK_LIFETIME).is_none(), "after a fault of the disk");
     }
 }

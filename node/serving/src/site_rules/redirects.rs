@@ -1,6 +1,6 @@
 //! All rules of a site's `_redirects` file, of which the first that matches applies.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use http::HeaderMap;
 use pop_units::ByteCount;
@@ -16,8 +16,10 @@ const HOSTED_NAMES: [&str; 3] = [".netlify.app", ".netlify.com", ".pages.dev"];
 #[derive(Clone, Debug, Default)]
 pub struct SiteRedirects {
     rules: Vec<SiteRedirect>,
-    /// The positions of the rules by the folder of their patterns, so that a request tests few of thousands.
-    by_folder: HashMap<Vec<u8>, Vec<usize>>,
+    /// The positions of the rules by the text before their first wildcard, so that a request tests few of thousands.
+    by_prefix: HashMap<Vec<u8>, Vec<usize>>,
+    /// The lengths of these texts, for the rules that have a wildcard.
+    prefix_lengths: BTreeSet<usize>,
 }
 
 /// What the rules say about a request.
@@ -54,7 +56,8 @@ impl SiteRedirects {
             let (number, words) = (line.number(), pop_text::words(line.content()).collect::<Vec<_>>());
             match SiteRedirect::parse(number, &words, site) {
                 Ok(rule) => {
-                    all.by_folder.entry(rule.from.folder()).or_default().push(all.rules.len());
+                    all.prefix_lengths.extend(rule.from.names().next().map(|_| rule.from.prefix().len()));
+                    all.by_prefix.entry(rule.from.prefix()).or_default().push(all.rules.len());
                     all.rules.push(rule);
                 }
                 Err(_) if matches!(words[..], [path] if path.starts_with('/') && path.contains(char::is_alphanumeric) && !path.starts_with("//")) =>
@@ -74,10 +77,9 @@ impl SiteRedirects {
     /// Finds the first rule for a request. With `needs_host`, only the redirects that name a host count.
     pub fn find(&self, request: &RuleRequest<'_>, needs_host: bool) -> RuleOutcome {
         let (mut outcome, path) = (RuleOutcome::default(), request.path.with_slash());
-        let folders =
-            (1..=path.len()).filter_map(|end| path.get(..end).filter(|start| start.ends_with(b"/")));
+        let lengths = self.prefix_lengths.range(..path.len()).copied().chain([path.len()]);
         let mut candidates: Vec<_> =
-            folders.filter_map(|folder| self.by_folder.get(folder)).flatten().collect();
+            lengths.filter_map(|end| self.by_prefix.get(path.get(..end)?)).flatten().collect();
         candidates.sort();
         let rules = candidates.into_iter().filter_map(|at| self.rules.get(*at));
         for rule in rules.filter(|rule| !needs_host || (rule.host.is_some() && rule.status.is_redirection()))

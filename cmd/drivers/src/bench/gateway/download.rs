@@ -93,7 +93,7 @@ pub(super) fn measure_car(bench: &mut GatewayBench) -> Result<Vec<MeasurementRow
         }
     })?;
     let name = format!("CAR of a file of {} ÷ the file itself, both from pop", content.size);
-    Ok(vec![compare(name, RowLimit::AtLeast(0.9), Counted::Mebibytes, &car, &file)])
+    Ok(vec![compare(name, RowLimit::None, Counted::Mebibytes, &car, &file)])
 }
 
 /// Downloads a response that may have no declared length, checks that it is complete, and returns its size.

@@ -26,8 +26,8 @@ fn an_alias_redirects_until_it_or_its_site_is_removed() {
     build(&node, 1, &[("_redirects", "https://blog.example/* https://www.example/blog/:splat 302\n/a /b")]);
     let warnings = node.call(&["site", "deploy", SITE, "dist"]).unwrap()["warnings"].to_string();
     assert!(warnings.contains("pop site alias www.example blog.example"), "{warnings}");
-    for alias in ["Example.org", "blog.example"] {
-        node.call(&["site", "alias", SITE, alias]).unwrap();
+    for [first, second] in [[SITE, "Example.org"], ["blog.example", SITE]] {
+        node.call(&["site", "alias", first, second]).unwrap();
     }
     assert_eq!(node.call(&["site", "deploy", SITE, "dist"]).unwrap()["warnings"], json!([]));
     node.stop().unwrap();
@@ -38,7 +38,7 @@ fn an_alias_redirects_until_it_or_its_site_is_removed() {
     assert_eq!(location("blog.example").unwrap(), "https://www.example/blog/a?b=%20");
     assert_eq!(node.call(&["site", "list"]).unwrap()[0]["aliases"], json!(["blog.example", "example.org"]));
     for (args, code, text) in [
-        (["alias", "a.example", SITE], 6, "is a site"),
+        (["alias", SITE, SITE], 6, "is a site"),
         (["alias", "example.org", "a.example"], 4, "no site"),
         (["alias", SITE, "bücher.example"], 2, "xn--bcher-kva.example"),
         (["deploy", "example.org", "dist"], 6, "is an alias"),

@@ -84,8 +84,7 @@ mod tests {
 
     #[test]
     fn a_socket_sends_the_lent_bytes_after_the_block_is_removed() {
-        // Memory file systems cannot tell which pages are cached.
-        let dir = tempfile::tempdir_in(".").unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path(), Options::default()).unwrap();
         let [_, lent] = [1, 2].map(|byte| add(&store, byte));
         let (file, mut range) = store.lend(&lent, NOW).unwrap();
@@ -106,7 +105,7 @@ mod tests {
 
     #[test]
     fn a_damaged_block_is_not_lent() {
-        let dir = tempfile::tempdir_in(".").unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path(), Options::default()).unwrap();
         let (cid, now) = (add(&store, 1), NOW + Duration::from_secs(1));
         let (file, range) = store.lend(&cid, NOW).unwrap();

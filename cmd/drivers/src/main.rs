@@ -93,9 +93,10 @@ usage: cargo drivers COMMAND
       [--size 1GiB] [--price \"0.01 FIL/GiB\"] [--repeat 1] [--provider-limit 100Mbit/s] [--kubo PATH] [--sendme PATH]
       [--only paid,nginx,free,noise,forwarded,tree,providers] [--pop PATH] [--dir DIR] [--json]
   bench zone        compare a zone with nginx and Varnish, and measure a site; needs
-                    `apt-get install nginx-light varnish hitch wrk`
-      [--repeat 5] [--seconds 3] [--only hits,hits-tls,hits-1mib,hits-1mib-tls,site,misses,large,memory,deploy,
-      rules,failover,websockets,upload] [--pop PATH] [--dir DIR] [--json]
+                    `apt-get install nginx-light varnish hitch wrk nghttp2-client`
+      [--repeat 5] [--seconds 3] [--only hits,hits-tls,hits-1mib,hits-1mib-tls,hits-http2,many-urls,site,
+      site-rules,first-deploy,misses,large,memory,deploy,rules,failover,websockets,upload] [--pop PATH]
+      [--dir DIR] [--json]
   bitswap           exchange a file and a folder with Kubo and Helia in both directions; needs npm and Node.js 22
       --kubo PATH [--only kubo,helia] [--node PATH] [--modules DIR] [--pop PATH] [--dir DIR]
   clients           read a site with curl, wget, Chromium, @helia/verified-fetch and ipfs-car;

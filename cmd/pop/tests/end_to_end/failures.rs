@@ -44,7 +44,10 @@ fn killed_seller_keeps_its_vouchers_and_the_get_completes() {
     seller.start_daemon().unwrap();
     assert!(atto_field(&seller.call(&["pay", "list"]).unwrap()[0], "best_voucher_atto").unwrap() >= held);
     let got = get.wait_for_result().unwrap();
-    assert!(atto_field(&got, "spent_atto").unwrap() >= PRICE_PER_GIB * 48 / 1024, "both deals count: {got}");
+    // If the kill comes after the last block, there is no second deal, and the last payment stays a debt.
+    let debt = atto_field(&buyer.call(&["pay", "list"]).unwrap()[0], "exposure_atto").unwrap();
+    let spent = atto_field(&got, "spent_atto").unwrap();
+    assert!(spent + debt >= PRICE_PER_GIB * 48 / 1024, "all deals count: {got}, with a debt of {debt}");
     complete_get(&seller, &buyer, &path, 48 * MIB);
 }
 

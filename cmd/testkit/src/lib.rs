@@ -60,7 +60,8 @@ pub fn wait_for<T>(what: &str, limit: Duration, mut poll: impl FnMut() -> Result
 /// Fails if no segment contains them.
 pub fn flip_bit(repo: &Path, bytes: &[u8]) -> Result<()> {
     let first = bytes.first().context("no bytes")?;
-    for entry in std::fs::read_dir(repo.join("blocks/segs"))? {
+    let objects = std::fs::read_dir(repo.join("blocks/objects")).into_iter().flatten();
+    for entry in std::fs::read_dir(repo.join("blocks/segs"))?.chain(objects) {
         let path = entry?.path();
         let content = std::fs::read(&path)?;
         if let Some(at) =

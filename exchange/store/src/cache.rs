@@ -24,6 +24,8 @@ use crate::refs::{self, RefMeta};
 /// The maximum number of pairs in each of the two sets of [`RecentProbationUses`], at 8 bytes per pair. At least this many
 /// other transfers have to complete before another use by the same peer counts.
 const MAX_PAIRS: usize = 1 << 15;
+/// The policy plans with at least a quarter of the unpinned space.
+const MIN_SHARE: u64 = 4;
 
 /// The eviction policy, and the statistics about refs that it needs.
 pub(crate) struct CacheState {
@@ -32,6 +34,8 @@ pub(crate) struct CacheState {
     pub(crate) shadows: ShadowPolicies,
     /// The space for all refs, pinned or not.
     block_capacity: ByteCount,
+    /// The part of that space that objects have.
+    object_size: ByteCount,
     counted_uses: RecentProbationUses,
     log: PolicyLog,
     pub(crate) totals: RefSummary,
@@ -76,6 +80,7 @@ impl CacheState {
             policy: WithCopies::new(policy, capacity),
             shadows: ShadowPolicies::new(capacity, 0),
             block_capacity,
+            object_size: ByteCount::ZERO,
             counted_uses: RecentProbationUses::default(),
             log,
             totals,
@@ -87,9 +92,18 @@ impl CacheState {
     /// Sets the space for all blocks, and tells the policies how much of it the pinned refs leave.
     pub(crate) fn set_block_capacity(&mut self, block_capacity: ByteCount) {
         self.block_capacity = block_capacity;
-        let capacity = block_capacity.saturating_sub(self.totals.pinned);
+        let unpinned = block_capacity.saturating_sub(self.totals.pinned);
+        // Refs can win space back from objects only if the policy admits them.
+        let capacity =
+            unpinned.saturating_sub(self.object_size).max(ByteCount::new(unpinned.get() / MIN_SHARE));
         self.policy.set_capacity(capacity);
         self.shadows.set_capacity(capacity);
+    }
+
+    /// Tells the policies how much space the objects have.
+    pub(crate) fn set_object_size(&mut self, size: ByteCount) {
+        self.object_size = size;
+        self.set_block_capacity(self.block_capacity);
     }
 
     /// Updates the policy and the totals after a ref has changed from `old` to `new`. `None` means that the ref did not

@@ -84,11 +84,20 @@ pub(crate) fn write_stamped(
     stamp: u64,
     fill: impl FnOnce(&mut EntryWriter) -> io::Result<()>,
 ) -> io::Result<()> {
+    write_stamped_unsynced(path, stamp, fill)?.sync()
+}
+
+/// Like [`write_stamped`], but without the sync.
+pub(crate) fn write_stamped_unsynced(
+    path: &Path,
+    stamp: u64,
+    fill: impl FnOnce(&mut EntryWriter) -> io::Result<()>,
+) -> io::Result<EntryWriter> {
     let (mut writer, stamp) = (EntryWriter::open(path)?, stamp_entry(stamp));
     writer.push(&[&stamp])?;
     fill(&mut writer)?;
     writer.push(&[&stamp])?;
-    writer.sync()
+    writer.flush().map(|()| writer)
 }
 
 /// Calls `visit` for each entry of a stamped file. Returns `None` unless the file is whole and has this stamp.

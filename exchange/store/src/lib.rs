@@ -14,6 +14,7 @@
 //! |---|---|
 //! | `blocks/segs/*.seg`, `*.hint` | blocks (format: module `record`), and lists of the records in sealed segments |
 //! | `blocks/index/` | the index and the totals of the refs at the last clean shutdown; can be rebuilt |
+//! | `blocks/objects/` | the object log, a cache for the responses of zones; can be lost |
 //! | `blocks/policy` | the log of the eviction policy; can be lost |
 //! | `blocks/CLEAN` | exists only after a clean shutdown; without it, the index is rebuilt |
 //! | `blocks/lock` | locked by the process that has the store open |
@@ -56,6 +57,7 @@ mod group_sync;
 mod hint;
 mod index;
 mod log;
+mod objects;
 mod options;
 mod reachable;
 mod recent_records;
@@ -71,6 +73,14 @@ mod withheld;
 
 #[cfg(test)]
 mod tests;
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::objects::StoredObject;
+    pub use crate::objects::record::{BodyKind, MAX_BODIES, Object, ObjectBody};
+    pub use crate::store::objects::Objects;
+}
 
 pub use crate::error::{Error, KeyValueError, OpenError, SpaceLimit};
 pub use crate::options::Options;

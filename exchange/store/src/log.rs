@@ -59,6 +59,8 @@ pub(crate) struct SegmentLog {
     /// Whether the folder may have a segment whose name is not durable.
     has_unsynced_name: AtomicBool,
     used: AtomicU64,
+    /// The size of the object log, which shares the capacity.
+    pub(crate) objects: Arc<AtomicU64>,
     /// The space reserved for incoming content. It is increased only under the writer lock.
     reserved: AtomicU64,
     /// The number of bytes appended since the store was opened.
@@ -94,6 +96,7 @@ impl SegmentLog {
             unsealed: UnsealedSegments::default(),
             has_unsynced_name,
             used: AtomicU64::new(used),
+            objects: Arc::default(),
             reserved: AtomicU64::new(0),
             written: AtomicU64::new(0),
             moved: AtomicU64::new(0),
@@ -126,9 +129,9 @@ impl SegmentLog {
         self.table.load_full()
     }
 
-    /// Returns the size of all segment files.
+    /// Returns the size of all segment files and of the object log.
     pub(crate) fn used(&self) -> ByteCount {
-        ByteCount::new(self.used.load(Ordering::Relaxed))
+        ByteCount::new(self.used.load(Ordering::Relaxed).saturating_add(self.objects.load(Ordering::Relaxed)))
     }
 
     /// Returns the limits of the store.
@@ -148,7 +151,7 @@ impl SegmentLog {
 
     /// Returns how many bytes can be written without a reservation.
     pub(crate) fn available(&self) -> u64 {
-        let taken = self.used.load(Ordering::Relaxed).saturating_add(self.reserved().get());
+        let taken = self.used().get().saturating_add(self.reserved().get());
         self.sizes().block_capacity.saturating_sub(taken)
     }
 

@@ -14,6 +14,7 @@ pub(crate) mod eviction_guard;
 mod format;
 pub(crate) mod idle;
 mod lend;
+pub(crate) mod objects;
 pub(crate) mod open;
 mod read_part;
 mod removal;
@@ -47,6 +48,7 @@ use crate::chunk_checksums::ChunkChecksums;
 use crate::error::{Error, OpenError};
 use crate::index::{BlockLocation, Index};
 use crate::log::SegmentLog;
+use crate::objects::ObjectLog;
 use crate::options::{Options, SizeLimits};
 use crate::reachable::{self, BlockLookup};
 use crate::refs::names::{self, Names};
@@ -66,6 +68,8 @@ pub(crate) struct StoreInner {
     pub(crate) rows: Mutex<()>,
     /// Held during a compaction, so that only one runs at a time.
     pub(crate) compaction: Mutex<()>,
+    /// Contains the lock of its own writer, which has this position in the lock order.
+    pub(crate) objects: ObjectLog,
     /// Contains the writer lock, which has this position in the lock order.
     pub(crate) log: SegmentLog,
     pub(crate) stagings: Mutex<BTreeMap<String, Arc<StagingState>>>,
@@ -305,12 +309,13 @@ impl Store {
     }
 
     /// Durably deletes a ref, and the blocks that no other ref or staging area contains. Returns the total size of
-    /// these blocks, or zero if there is no such ref.
+    /// these blocks, or zero if there is no such ref. A response of a zone with this body is deleted too.
     ///
     /// # Errors
     /// An I/O error occurs.
     pub fn remove(&self, root: &Cid) -> Result<ByteCount, Error> {
-        self.inner.remove(root)
+        let freed = self.inner.remove(root)?;
+        Ok(freed.saturating_add(self.inner.remove_body(root)))
     }
 
     /// Compacts one segment, if there is a suitable one: moves its live blocks to another segment and frees the rest.
@@ -321,10 +326,12 @@ impl Store {
     /// # Errors
     /// The disk is full, a block is damaged, or an I/O error occurs. No data is lost.
     pub fn compact(&self, force: bool) -> Result<CompactionStats, Error> {
-        self.inner.compact_segment(if force { compact::ANY } else { compact::HALF }, u64::MAX)
+        let share = if force { compact::ANY } else { compact::HALF };
+        let stats = self.inner.compact_segment(share, u64::MAX)?;
+        Ok(if stats == CompactionStats::default() { self.inner.compact_objects(share, force) } else { stats })
     }
 
-    /// Returns the size of all segment files, including dead records.
+    /// Returns the size of all files with blocks or responses of zones, including dead records.
     pub fn used(&self) -> ByteCount {
         self.inner.log.used()
     }

@@ -8,6 +8,7 @@ mod evict;
 mod format;
 mod idle;
 mod model;
+mod objects;
 mod refs;
 mod restart;
 mod tail;

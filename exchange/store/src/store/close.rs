@@ -26,6 +26,7 @@ impl StoreInner {
         }
         // A running compaction stops at its next record.
         drop(self.compaction.lock());
+        self.objects.close();
         self.drop_unsaved_blocks()?;
         self.log.sync()?;
         self.save_withheld()?;

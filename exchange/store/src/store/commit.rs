@@ -50,7 +50,7 @@ impl StoreInner {
         refs: Vec<Ref>,
         visibility: Visibility,
     ) -> Result<(), Error> {
-        self.limit_incomplete_refs()?;
+        self.limit_refs()?;
         let _ops = self.ops.lock();
         self.check_open()?;
         staged.check_open()?;

@@ -42,7 +42,7 @@ pub struct DamagedBlock {
 impl Store {
     /// Returns the number of damaged blocks that were found since the store was opened. Does not block.
     pub fn damage_count(&self) -> u64 {
-        self.inner.index.damage_count()
+        self.inner.index.damage_count().saturating_add(self.inner.objects.damage_count())
     }
 
     /// Durably deletes the damaged blocks that reads have found and no put has replaced, and makes their refs

@@ -15,11 +15,22 @@ use crate::refs::{self, RefMeta};
 const MAX_VICTIMS: usize = 256;
 /// The limit for [`Index::excess_members`](crate::index::Index::excess_members), at about 125 bytes each.
 pub(crate) const MAX_EXCESS_MEMBERS: usize = if cfg!(test) { 1000 } else { 1 << 19 };
+/// The capacity for each cached ref, which is about what its rows and its memory need.
+const REF_COST: u64 = 1 << 10;
+/// The number of cached refs that a store of any capacity can have.
+const MIN_REFS: u64 = 4096;
 
 impl StoreInner {
-    /// Evicts incomplete refs while the lists of their blocks need too much memory. Refs that share blocks need no space on the
-    /// disk for them, so the capacity does not limit these lists.
-    pub(crate) fn limit_incomplete_refs(&self) -> Result<(), Error> {
+    /// Evicts what the size of the segments does not limit: very small refs, and incomplete refs that share their blocks, whose
+    /// lists need memory.
+    pub(crate) fn limit_refs(&self) -> Result<(), Error> {
+        let most = (self.log.sizes().capacity / REF_COST).max(MIN_REFS);
+        while self.cache.lock().policy.usage().refs > most {
+            let _eviction = self.eviction.lock();
+            if !self.evict_refs(u64::MAX)? {
+                break;
+            }
+        }
         while self.index.excess_members() > MAX_EXCESS_MEMBERS {
             let _eviction = self.eviction.lock();
             if !self.evict_matching(1, &|id| self.index.has_members(id.as_bytes()))? {
@@ -35,8 +46,32 @@ impl StoreInner {
         self.evict_matching(min_size, &|_| true)
     }
 
+    /// Deletes those of these refs that are neither pinned nor protected.
+    pub(crate) fn evict_roots(&self, roots: &[Cid]) -> Result<(), Error> {
+        roots.chunks(MAX_VICTIMS).try_for_each(|roots| {
+            let _eviction = self.eviction.lock();
+            let select = |victims: &mut Vec<RefMeta>| {
+                let protected = self.protected_ids();
+                for root in roots.iter().filter(|root| !protected.contains(&refs::ref_id(root))) {
+                    victims.extend(refs::load_meta(&self.state, root)?.filter(|meta| !meta.pinned));
+                }
+                Ok(())
+            };
+            self.evict_selected(select, false).map(drop)
+        })
+    }
+
     /// Like [`Self::evict_refs`], but only for the refs that `is_wanted` accepts.
     fn evict_matching(&self, min_size: u64, is_wanted: &dyn Fn(&RefId) -> bool) -> Result<bool, Error> {
+        self.evict_selected(|victims| self.select_victims(min_size, is_wanted, victims), true)
+    }
+
+    /// Deletes the refs that `select` adds. They count as evictions if that is done `for_space`.
+    fn evict_selected(
+        &self,
+        select: impl FnOnce(&mut Vec<RefMeta>) -> Result<(), Error>,
+        for_space: bool,
+    ) -> Result<bool, Error> {
         let _dropping = self.eviction_guards.dropping.lock();
         let deleted = {
             let _ops = self.ops.lock();
@@ -45,7 +80,7 @@ impl StoreInner {
             // Eviction guards are created under this lock, so a chosen ref cannot be guarded before it is deleted.
             let mut choosing = self.eviction_guards.choosing.lock();
             let mut victims = Vec::new();
-            let chosen = self.select_victims(min_size, is_wanted, &mut victims);
+            let chosen = select(&mut victims);
             *choosing = victims.iter().map(|meta| refs::ref_id(&meta.root)).collect();
             if chosen.is_ok() && victims.is_empty() {
                 return Ok(false);
@@ -53,7 +88,7 @@ impl StoreInner {
             match chosen.and_then(|()| self.delete_refs(victims.clone())) {
                 Ok(deleted) => {
                     let mut cache = self.cache.lock();
-                    victims.iter().for_each(|meta| cache.activity.count_eviction(meta));
+                    victims.iter().filter(|_| for_space).for_each(|meta| cache.activity.count_eviction(meta));
                     deleted
                 }
                 Err(error) => {

@@ -26,6 +26,7 @@ use crate::error::{Error, OpenError};
 use crate::hint;
 use crate::index::{BlockLocation, Index};
 use crate::log::{SegmentLog, SegmentTable};
+use crate::objects::ObjectLog;
 use crate::options::{Options, SizeLimits};
 use crate::reachable::{BlockKey, BlockLookup, ReachableBlocks};
 use crate::record::{self, PUT, ScannedRecord};
@@ -92,16 +93,19 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
     };
     opener.report.blocks = index.block_count();
     let capacity = ByteCount::new(log.sizes().block_capacity);
-    let cache = match stamp.and_then(|stamp| CacheState::load(&blocks, stamp, capacity)) {
+    let objects = ObjectLog::open(blocks.join("objects"), Arc::clone(&log.objects)).map_err(io)?;
+    let mut cache = match stamp.and_then(|stamp| CacheState::load(&blocks, stamp, capacity)) {
         Some(cache) => cache,
         None => CacheState::rebuild(&blocks, &opener.state, options.policy, capacity)?,
     };
+    cache.set_object_size(ByteCount::new(objects.size()));
     let stagings = Mutex::new(stagings);
     Ok(StoreInner {
         eviction: Mutex::new(()),
         ops: Mutex::new(()),
         rows: Mutex::new(()),
         compaction: Mutex::new(()),
+        objects,
         log,
         stagings,
         committing: Mutex::default(),

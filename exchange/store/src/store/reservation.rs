@@ -147,7 +147,12 @@ impl StoreInner {
     }
 
     /// Reserves `size` more bytes for a reservation, but at most `max` in total, evicting refs if necessary.
-    fn refill(&self, balance: &ReservationBalance, size: ByteCount, max: ByteCount) -> Result<(), Error> {
+    pub(super) fn refill(
+        &self,
+        balance: &ReservationBalance,
+        size: ByteCount,
+        max: ByteCount,
+    ) -> Result<(), Error> {
         let required = size.get().saturating_add(size.get() / OVERHEAD).min(max.get());
         let take = || {
             let mut writer = self.log.lock();
@@ -219,7 +224,7 @@ impl StoreInner {
                 continue;
             }
             let missing = goal.saturating_sub(self.log.available());
-            if self.evict_refs(missing)? {
+            if self.evict_objects_or_refs(missing)? {
                 evicted = true;
                 continue;
             }

@@ -54,7 +54,7 @@ pub struct ShadowStats {
 impl Store {
     /// Returns the current statistics. This is cheap, because it reads only counters.
     pub fn stats(&self) -> StoreStats {
-        let log = &self.inner.log;
+        let (log, objects) = (&self.inner.log, &self.inner.objects);
         let sizes = log.sizes();
         let (written, moved) = log.traffic();
         let max_ref_size = self.inner.max_ref_size();
@@ -62,7 +62,7 @@ impl Store {
         let others = cache.shadows.stats().collect();
         StoreStats {
             used: log.used(),
-            live: ByteCount::new(log.live()),
+            live: ByteCount::new(log.live().saturating_add(objects.size().saturating_sub(objects.dead()))),
             reclaimable: self.reclaimable(),
             capacity: ByteCount::new(sizes.capacity),
             low_watermark: ByteCount::new(
@@ -87,6 +87,8 @@ impl Store {
 
     /// Returns the number of bytes that repeated calls of [`Store::compact`] with `force` would free.
     pub fn reclaimable(&self) -> ByteCount {
-        ByteCount::new(self.inner.log.reclaimable(super::compact::ANY))
+        ByteCount::new(
+            self.inner.log.reclaimable(super::compact::ANY).saturating_add(self.inner.objects.dead()),
+        )
     }
 }

@@ -105,6 +105,7 @@ impl Store {
                 break;
             }
         }
+        verified.finished = verified.finished && inner.verify_objects(&mut verified, progress)?;
         suspects.iter().try_for_each(|(key, entry)| inner.confirm_damage(key, entry))?;
         let dropped = inner.drop_damaged()?;
         verified.damaged = [inner.take_unreported_damage(), dropped].concat();
@@ -113,6 +114,26 @@ impl Store {
 }
 
 impl StoreInner {
+    /// Reads all objects. A damaged one is dropped, and counts as no longer needed. Returns false if `progress` cancels.
+    fn verify_objects(
+        &self,
+        verified: &mut VerifyReport,
+        progress: &mut dyn FnMut(ByteCount) -> bool,
+    ) -> Result<bool, Error> {
+        let (damaged, mut asked) = (self.objects.damage_count(), verified.read);
+        let finished = self.objects.for_each(&mut |found| {
+            let bodies = found.object.bodies.iter().map(|body| &body.data);
+            let size = bodies.chain([&found.object.head]).map(|data| ByteCount::of(data));
+            (verified.read, verified.intact) =
+                (size.fold(verified.read, ByteCount::saturating_add), verified.intact + 1);
+            let is_due = verified.read.saturating_sub(asked).get() >= PROGRESS_STEP;
+            asked = if is_due { verified.read } else { asked };
+            !is_due || progress(verified.read)
+        });
+        verified.dead_damaged += self.objects.damage_count().saturating_sub(damaged);
+        finished.map_err(Error::io_error("reading the objects"))
+    }
+
     /// Verifies one segment, and adds the blocks that may be damaged to `suspects`. Returns false if `progress` cancels
     /// the verification.
     fn verify_segment(

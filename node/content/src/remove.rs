@@ -25,9 +25,12 @@ pub fn remove_root(store: &Store, root: &Cid) -> Result<ByteCount> {
     delete_root(store, root)
 }
 
-/// Fails if a store has neither a root nor an interrupted retrieval of it. Blocks the thread.
+/// Fails if a store has neither a root nor an interrupted retrieval of it, nor a zone has it as a body. Blocks the thread.
 pub(crate) fn check_known(store: &Store, root: &Cid) -> Result<()> {
-    if store.ref_meta(root)?.is_none() && unfinished_retrievals(store, &format!("{FETCH}{root}")).is_empty() {
+    if store.ref_meta(root)?.is_none()
+        && unfinished_retrievals(store, &format!("{FETCH}{root}")).is_empty()
+        && store.objects().read_body(root).is_none()
+    {
         return Err(pop_store::Error::NoRef { root: *root }.into());
     }
     Ok(())

@@ -116,6 +116,12 @@ pub trait ReusableEntry: Send + Sync + 'static {
         true
     }
 
+    /// Returns the body if that is not a stored file. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    fn body(&self) -> Option<Buf> {
+        None
+    }
+
     /// Counts a use of the response, with the size of its body.
     fn record_hit(&self, size: ByteCount);
 }
@@ -166,6 +172,12 @@ pub trait StoredFiles: Send + Sync + 'static {
         parts: Vec<StoredRange>,
     ) -> BoxFuture<'static, Result<Body, StoredFileError>> {
         self.read(parts)
+    }
+
+    /// Fails if a body that is not a stored file is on the deny list. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    fn check(&self, _root: &Cid) -> Result<(), StoredFileError> {
+        Ok(())
     }
 }
 

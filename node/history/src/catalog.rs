@@ -10,11 +10,13 @@ use pop_api_error::{ApiError, Result};
 use pop_content::listing::ref_entry;
 use pop_dag::Cid;
 use pop_rpc::{ErrorCode, ListPageParams, RefEntry, RootOrder, RootPage};
-use pop_store::{RefMeta, Store};
+use pop_store::{Ref, RefMeta, Store};
 use pop_units::AttoFil;
 
 const DEFAULT_LIMIT: u16 = 50;
 const MAX_LIMIT: u16 = 1000;
+/// The number of small bodies of zones that pages include. Each is read from the disk for each page.
+const MAX_BODIES: usize = 10_000;
 /// The number of entries of a root on a page.
 const SHOWN_NAMES: usize = 20;
 /// How many entries of a root are searched, and how many characters of them. Peers choose the names of their copies.
@@ -70,11 +72,17 @@ impl Catalog {
         for (summaries, store) in self.0.iter_mut().zip([Some(public), private]) {
             store.map(|store| summaries.update(store)).transpose()?;
         }
+        let bodies = public.objects();
+        let mut bodies: HashMap<Box<str>, Ref> =
+            bodies.list_bodies().take(MAX_BODIES).map(|body| (body.root.to_string().into(), body)).collect();
+        let of_bodies = Summaries(Some(
+            bodies.iter().map(|(root, body)| (root.clone(), RootSummary::of_body(body))).collect(),
+        ));
         let mut page = RootPage::default();
         let search = params.search.as_deref().unwrap_or_default().trim().to_lowercase();
         // One more than the limit tells whether there is a next page.
         let (mut first, mut revenue) = (BinaryHeap::new(), 0u128);
-        for (summaries, is_private) in self.0.iter().zip([false, true]) {
+        for (summaries, is_private) in self.0.iter().chain([&of_bodies]).zip([false, true, false]) {
             for (root, summary) in summaries.0.iter().flatten() {
                 revenue = revenue.saturating_add(summary.revenue);
                 if !(search.is_empty() || root.starts_with(&search) || summary.names.contains(&search)) {
@@ -99,7 +107,8 @@ impl Catalog {
         }
         for position in first {
             let store = private.filter(|_| position.is_private).unwrap_or(public);
-            page.roots.extend(position.read_entry(store)?);
+            page.roots
+                .extend(position.read_entry(store)?.or_else(|| bodies.remove(position.root).map(ref_entry)));
         }
         page.stored_revenue_atto = AttoFil::new(revenue);
         Ok(page)
@@ -151,6 +160,11 @@ impl RootSummary {
             name_count: meta.names,
             names,
         })
+    }
+
+    fn of_body(body: &Ref) -> Self {
+        let Ref { last_used: used, added, size, .. } = *body;
+        Self { used, added, size: size.get(), served: 0, revenue: 0, name_count: 0, names: "".into() }
     }
 
     /// Returns the value by which the root is sorted.

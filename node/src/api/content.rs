@@ -33,7 +33,7 @@ pub(super) async fn run_on_store<T: Send + 'static>(
 }
 
 /// Like [`run_on_store`], but uses the store that contains this root or block: that of private content, or the public
-/// one.
+/// one. A small body of a zone first becomes a ref.
 pub(super) async fn run_on_store_of<T: Send + 'static>(
     node: &NodeState,
     cid: &Cid,
@@ -42,7 +42,10 @@ pub(super) async fn run_on_store_of<T: Send + 'static>(
     let (private, cid) = (node.private.clone(), *cid);
     let choose = move |public: &Store| match private.store() {
         Some(store) if !public.has(&cid)? && store.has(&cid)? => work(store),
-        Some(_) | None => work(public),
+        Some(_) | None => {
+            public.objects().promote_body(&cid, pop_task::unix_seconds())?;
+            work(public)
+        }
     };
     run_on_store(node, choose).await
 }
@@ -70,7 +73,10 @@ pub(super) async fn status(node: &NodeState) -> Result<TxStatus> {
 pub(super) async fn list(node: &NodeState) -> Result<Vec<RefEntry>> {
     let private = node.private.clone();
     let rows = move |public: &Store| {
-        let mut rows: Vec<RefEntry> = public.refs()?.into_iter().map(listing::ref_entry).collect();
+        let mut refs = public.refs()?;
+        refs.extend(public.objects().list_bodies());
+        refs.sort_by_key(|found| (found.frequency, found.last_used));
+        let mut rows: Vec<RefEntry> = refs.into_iter().map(listing::ref_entry).collect();
         // The bodies of zones are recorded as incomplete, so that they are not announced.
         for row in rows.iter_mut().filter(|row| !row.complete) {
             row.complete = public.is_unlisted(&row.root.0)?;
@@ -127,8 +133,11 @@ pub(super) async fn gc(node: &NodeState, params: GcParams, progress: Reporter) -
     }
     let cancel = Cancel::default();
     let _guard = cancel.cancel_on_drop();
-    let private = node.private.clone();
+    let (private, zones) = (node.private.clone(), node.zones.clone());
     run_on_store(node, move |public| {
+        if !params.dry_run {
+            zones.sweep_until(|| cancel.is_cancelled());
+        }
         let stores = || [Some(public), private.store()].into_iter().flatten();
         let verify = || removing::verify_stores(stores(), &cancel, &progress);
         let verified = params.verify.then(verify);

@@ -1,18 +1,20 @@
 //! The node's implementation of the gateway's [`Content`] trait.
 
 use std::net::{IpAddr, SocketAddr};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use pop_config::SellChoice;
-use pop_dag::Cid;
+use pop_dag::{BlockSource, Buf, Cid, SourceError};
 use pop_gateway::hosts::{HostError, HostNames, Hosted, PurgeScope};
 use pop_gateway::{
     Content, ContentGuard, ContentOffer, PriceUnknown, Retrieval, RetrievalError, RetrievalRequest,
     SharedBlocks, UpgradedStream, Upload, UploadError, UploadOptions,
 };
 use pop_retrieval::shared::RetrievalManager;
+use pop_store::Store;
 use pop_task::unix_seconds;
 use pop_trade::daily_usage::DailyUsage;
 use pop_units::ByteCount;
@@ -68,15 +70,41 @@ impl NodeContent {
     }
 }
 
+/// The blocks of a store with the small bodies of zones, which other nodes cannot get.
+struct BlocksAndBodies(Store);
+
+impl BlockSource for BlocksAndBodies {
+    fn block(&self, cid: &Cid) -> Result<Option<Buf>, SourceError> {
+        Ok(self.0.block(cid)?.or_else(|| self.0.objects().read_body(cid)))
+    }
+
+    fn read_range(&self, cid: &Cid, range: Range<u64>) -> Result<Option<Buf>, SourceError> {
+        Ok(self.0.read_range(cid, range.clone())?.or_else(|| {
+            let body = self.0.objects().read_body(cid)?;
+            let [start, end] =
+                [range.start, range.end].map(|at| ByteCount::new(at).as_usize().min(body.len()));
+            Some(body.slice(start.min(end)..end))
+        }))
+    }
+
+    fn try_read_range(&self, cid: &Cid, range: Range<u64>) -> Option<Buf> {
+        self.0.try_read_range(cid, range)
+    }
+
+    fn has(&self, cid: &Cid) -> Result<bool, SourceError> {
+        Ok(BlockSource::has(&self.0, cid)? || self.0.objects().read_body(cid).is_some())
+    }
+}
+
 #[async_trait]
 impl Content for NodeContent {
-    /// Returns the stored blocks.
+    /// Returns the stored blocks, and the bodies of zones that can be read by CID.
     fn blocks(&self) -> SharedBlocks {
-        Arc::new(self.node.store.clone())
+        Arc::new(BlocksAndBodies(self.node.store.clone()))
     }
 
     /// Returns the place of a block in the store's files.
-    fn lend(&self, block: &Cid) -> Option<(Arc<std::fs::File>, std::ops::Range<u64>)> {
+    fn lend(&self, block: &Cid) -> Option<(Arc<std::fs::File>, Range<u64>)> {
         self.node.store.lend(block, std::time::SystemTime::now())
     }
 

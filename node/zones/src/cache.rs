@@ -26,6 +26,7 @@ use crate::limits::Limits;
 use crate::parts::StagedLeaves;
 use crate::purge;
 use crate::rules::fields;
+use crate::saved;
 use crate::shares::Shares;
 use crate::upstream::Upstream;
 use crate::zone::ActiveZone;
@@ -40,6 +41,8 @@ const MAX_FILLS: usize = 384;
 /// The number of chunks of arriving bodies that are read at once. Further readers wait outside of the pool, so that a
 /// crowd of clients neither delays the fill nor starts many threads.
 const MAX_READS: usize = 2;
+/// The number of entries that are read from the disk at once. An SSD needs that many to reach its speed.
+const MAX_LOADS: usize = 16;
 /// The number of different refs whose use is counted in one second: more than a node can send.
 const MAX_USES: usize = 1 << 18;
 
@@ -66,8 +69,10 @@ pub(crate) struct Cache {
     pub(crate) commits: mpsc::Sender<Commit>,
     /// The refs that hits have read since the store was last told.
     pub(crate) uses: Mutex<HashSet<Cid>>,
-    /// The plain bodies of zones that now need signed URLs, which the writer deletes.
-    pub(crate) exposed: Mutex<Vec<Cid>>,
+    /// A hash of the zones and their policies, or zero until they are set.
+    pub(crate) settings: AtomicU64,
+    /// The version of the records when the cache was opened.
+    pub(crate) first_version: u64,
     /// The staging areas that the writer discards.
     pub(crate) unused: Arc<Mutex<Vec<Staging>>>,
     /// The space of the store that is not pinned, as the writer has last seen it.
@@ -75,6 +80,7 @@ pub(crate) struct Cache {
     pub(crate) stop: CancellationToken,
     pub(crate) tasks: TaskTracker,
     reads: Semaphore,
+    loads: Semaphore,
     stagings: AtomicU64,
 }
 
@@ -96,7 +102,7 @@ pub(crate) enum CommitContent {
 }
 
 impl Cache {
-    /// Loads the entries. Blocks the thread.
+    /// Opens the entries. Blocks the thread.
     pub(crate) fn open(
         store: Store,
         pool: Pool,
@@ -104,14 +110,17 @@ impl Cache {
         limits: Limits,
         commits: mpsc::Sender<Commit>,
     ) -> Result<Self, KeyValueError> {
+        saved::migrate(&store.state(), &store.objects())?;
+        records.advance_clock(saved::last_request(&store.objects()));
         Ok(Self {
-            entries: Entries::load(&store.state(), limits.entry_memory)?,
+            entries: Entries::new(store.objects(), limits.entry_memory),
             flights: Flights::new(),
             upstream: Upstream::new(limits),
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
             fills: Shares::new(MAX_FILLS),
             compression_mib: Semaphore::new(COMPRESSION_MIB),
-            exposed: Mutex::default(),
+            settings: AtomicU64::new(0),
+            first_version: purge::version(&records),
             is_stale_with_s_maxage: AtomicBool::new(false),
             full_at: Mutex::new((!store.has_disk_space()).then(Instant::now)),
             uses: Mutex::default(),
@@ -120,6 +129,7 @@ impl Cache {
             stop: CancellationToken::new(),
             tasks: TaskTracker::new(),
             reads: Semaphore::new(MAX_READS),
+            loads: Semaphore::new(MAX_LOADS),
             stagings: AtomicU64::new(0),
             store,
             pool,
@@ -129,10 +139,34 @@ impl Cache {
         })
     }
 
-    /// Returns the entries of a key that are not purged, the newest first.
+    /// Brings the entries of a key into memory, where they stay while the result is held. Cancel safe.
+    pub(crate) async fn load(self: &Arc<Self>, key: Key) -> Vec<Arc<Entry>> {
+        if let Some(entries) = self.entries.try_load(&key) {
+            return entries;
+        }
+        let cache = Arc::clone(self);
+        let read = async move {
+            let _permit = cache.loads.acquire().await;
+            let shared = Arc::clone(&cache);
+            cache.pool.run(move || shared.entries.load(&key)).await.unwrap_or_default()
+        };
+        Box::pin(read).await
+    }
+
+    /// Returns whether an entry of a zone is neither purged, nor older than the zone.
+    pub(crate) fn is_usable(&self, zone: &ActiveZone, entry: &Entry) -> bool {
+        entry.freshness.times.requested >= zone.added && !purge::is_purged(&self.records, &zone.config, entry)
+    }
+
+    /// Returns whether an entry has a small body that the owner has removed, or that is private.
+    pub(crate) fn is_withheld(&self, entry: &Entry) -> bool {
+        entry.parts.small.as_ref().is_some_and(|body| self.store.is_withheld(&body.cid()))
+    }
+
+    /// Returns the usable entries of a key that is [loaded](Self::load), the newest first.
     pub(crate) fn variants(&self, zone: &ActiveZone, key: &Key) -> Vec<Arc<Entry>> {
         let mut entries = self.entries.get(key);
-        for purged in entries.extract_if(.., |entry| purge::is_purged(&self.records, &zone.config, entry)) {
+        for purged in entries.extract_if(.., |entry| !self.is_usable(zone, entry)) {
             self.entries.remove(&purged);
         }
         entries

@@ -75,10 +75,10 @@ impl Download {
         limit: u64,
         deadline: Instant,
     ) -> Result<Option<Bytes>, Failure> {
-        let mut data = Vec::new();
+        let mut data = Vec::with_capacity(ByteCount::new(self.expected.unwrap_or(0).min(limit)).as_usize());
         while ByteCount::of(&data).get() <= limit {
             let Ok(next) = timeout_at(deadline, self.next(limit)).await else { break };
-            let Some(next) = next? else { return Ok(Some(data.into())) };
+            let Some(next) = next? else { return Ok(Some(data.into_boxed_slice().into())) };
             data.extend_from_slice(&next);
         }
         self.unread(data.into());

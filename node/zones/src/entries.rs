@@ -1,39 +1,56 @@
-//! The table of all entries: in memory, with a copy on disk that a crash may leave a second behind.
+//! The entries that are in memory: those that are in use or not saved yet, and some that were used recently.
 //!
-//! The entries of a key are saved together, in as many rows as they need. The key of a row ends with its number.
+//! The entries of a key are one object of the store. A key stays in memory while anything holds one of its entries, so all
+//! requests for it share the same ones.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use parking_lot::Mutex;
-use pop_store::{Batch, KeyValueError, KeyValueStore};
+use pop_store::internal::{Objects, StoredObject};
+use tokio::sync::Notify;
 
-use crate::entry::{Entry, SavedEntry};
+use crate::entry::Entry;
 use crate::key::Key;
+use crate::parts::Parts;
+use crate::saved;
 
-/// The table on disk. Backups leave out those with this prefix, which depend on the stored blocks.
-const TABLE: &str = "store/zone-entry";
-/// The size of a row.
-const ROW: usize = 4 << 10;
 /// The number of variants for each URL. A further one replaces the oldest.
 const MAX_VARIANTS: usize = 8;
 /// The number of times of invalidation. Keys share them, which at worst keeps a response from being stored.
 const INVALIDATION_SLOTS: usize = 4096;
+/// The memory of a key without its entries.
+const KEY_MEMORY: usize = 256;
+/// The number of keys that one request examines to free memory.
+const MAX_EXAMINED: usize = 64;
+/// The number of keys that are saved at once.
+const SAVED_AT_ONCE: usize = 256;
 
 /// The entries of all zones.
 pub(crate) struct Entries {
     table: Mutex<EntryTable>,
+    pub(crate) objects: Objects,
     max_memory: usize,
+    /// Notified when there is something to save.
+    pub(crate) changed: Notify,
+    /// Notified after each save.
+    saved: Notify,
+    saving: Mutex<()>,
 }
 
+#[derive(Default)]
 struct EntryTable {
     by_key: HashMap<Key, Variants>,
-    /// The keys that differ from the disk, with the number of rows that they had.
-    changed: HashMap<Key, u32>,
+    /// All keys, in the order in which they leave memory.
+    queue: VecDeque<Key>,
+    /// The keys that differ from their objects.
+    unsaved: Vec<Key>,
+    /// The bodies that no entry has any more, until nothing reads or fills them.
+    dropped: Vec<Arc<Parts>>,
     memory: usize,
-    /// The number of uses and changes so far.
+    /// The number of changes so far.
     clock: u64,
     invalidated: Vec<SystemTime>,
 }
@@ -42,41 +59,68 @@ struct EntryTable {
 struct Variants {
     /// The most recently requested first.
     entries: Vec<Arc<Entry>>,
-    last_use: u64,
-    rows: u32,
+    /// The clock at the last change, until that is saved.
+    unsaved_at: Option<u64>,
+    /// Whether the key stays for another turn in the queue.
+    is_used: bool,
 }
 
 impl Entries {
-    /// Loads the entries, and drops those that cannot be read. Blocks the thread.
-    pub(crate) fn load(state: &KeyValueStore, max_memory: usize) -> Result<Self, KeyValueError> {
+    pub(crate) fn new(objects: Objects, max_memory: usize) -> Self {
         let invalidated = vec![SystemTime::UNIX_EPOCH; INVALIDATION_SLOTS];
-        let mut table =
-            EntryTable { by_key: HashMap::new(), changed: HashMap::new(), memory: 0, clock: 0, invalidated };
-        for rows in
-            state.scan(TABLE, &[])?.chunk_by(|one, other| one.0.first_chunk::<32>() == other.0.first_chunk())
-        {
-            let Some(key) = rows.first().and_then(|(key, _)| key.first_chunk().copied()) else { continue };
-            let bytes: Vec<u8> = rows.iter().flat_map(|(_, row)| row).copied().collect();
-            let saved: Vec<SavedEntry> = serde_ipld_dagcbor::from_slice(&bytes).unwrap_or_default();
-            let entries: Vec<_> = saved.into_iter().filter_map(|saved| Entry::restore(key, saved)).collect();
-            let rows = rows.len().try_into().unwrap_or(u32::MAX);
-            if entries.is_empty() {
-                table.changed.insert(key, rows);
-            } else {
-                table.memory += memory(&entries);
-                table.by_key.insert(key, Variants { entries, last_use: 0, rows });
-            }
+        let table = Mutex::new(EntryTable { invalidated, ..EntryTable::default() });
+        Self {
+            table,
+            objects,
+            max_memory,
+            changed: Notify::new(),
+            saved: Notify::new(),
+            saving: Mutex::new(()),
         }
-        Ok(Self { table: Mutex::new(table), max_memory })
     }
 
-    /// Returns the entries of a key, the newest first, and counts that as a use.
+    /// Returns the entries of a key that are in memory, the newest first.
     pub(crate) fn get(&self, key: &Key) -> Vec<Arc<Entry>> {
-        let table = &mut *self.table.lock();
-        table.clock += 1;
-        let Some(variants) = table.by_key.get_mut(key) else { return Vec::new() };
-        variants.last_use = table.clock;
-        variants.entries.clone()
+        self.table.lock().by_key.get(key).map(|variants| variants.entries.clone()).unwrap_or_default()
+    }
+
+    /// Returns the entries of a key, which stay in memory while they are held. Returns `None` instead of waiting for the disk.
+    pub(crate) fn try_load(&self, key: &Key) -> Option<Vec<Arc<Entry>>> {
+        if let Some(variants) = self.table.lock().by_key.get_mut(key) {
+            variants.is_used = true;
+            return Some(variants.entries.clone());
+        }
+        match self.objects.try_get(key) {
+            Some(found) => self.adopt(&found),
+            None => (!self.objects.contains(key)).then(Vec::new),
+        }
+    }
+
+    /// Like [`Self::try_load`], but blocks the thread.
+    pub(crate) fn load(&self, key: &Key) -> Vec<Arc<Entry>> {
+        std::iter::from_fn(|| self.objects.get(key)).find_map(|found| self.adopt(&found)).unwrap_or_default()
+    }
+
+    /// Returns the entries for the key of an object, which are its own unless there are some in memory. Returns `None` if the
+    /// object has changed since it was read.
+    pub(crate) fn adopt(&self, found: &StoredObject) -> Option<Vec<Arc<Entry>>> {
+        let (key, entries) = (found.object.key, saved::from_object(&found.object));
+        let mut table = self.table.lock();
+        if let Some(variants) = table.by_key.get(&key) {
+            return Some(variants.entries.clone());
+        }
+        if !self.objects.is_current(found) {
+            return None;
+        }
+        table.memory += memory(&entries);
+        table.add_key(key).entries.clone_from(&entries);
+        if entries.is_empty() {
+            self.change(&mut table, &key, |_| {});
+        }
+        let unloaded = table.unload(self.max_memory);
+        // Freeing them takes long enough to make others wait.
+        drop((table, unloaded));
+        Some(entries)
     }
 
     /// Returns a number that is less than [`Entry::changed_at`] after the next change of an entry.
@@ -84,7 +128,7 @@ impl Entries {
         self.table.lock().clock
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<Entry>> {
+    pub(crate) fn in_memory(&self) -> Vec<Arc<Entry>> {
         self.table.lock().by_key.values().flat_map(|variants| variants.entries.iter().cloned()).collect()
     }
 
@@ -94,125 +138,168 @@ impl Entries {
         if table.invalidated[slot(&entry.key)] >= requested {
             return;
         }
-        table.change(&entry.key, |entries| {
-            entries.insert(
-                entries.partition_point(|other| other.freshness.times.requested > requested),
-                Arc::clone(entry),
-            );
+        table.add_key(entry.key);
+        self.change(&mut table, &entry.key, |entries| {
+            let position = entries.partition_point(|other| other.freshness.times.requested > requested);
+            entries.insert(position, Arc::clone(entry));
+            keep_newest(entries, entry, MAX_VARIANTS + 1);
         });
-        table.trim(entry, MAX_VARIANTS + 1);
-        if table.memory > self.max_memory {
-            table.shrink();
-        }
+        let unloaded = table.unload(self.max_memory);
+        drop((table, unloaded));
     }
 
     /// Removes the older entries that `is_replaced` selects, because the body of `entry` has arrived.
     pub(crate) fn settle(&self, entry: &Entry, is_replaced: impl Fn(&Entry) -> bool) {
-        let mut table = self.table.lock();
         let is_older = |other: &Entry| other.freshness.times.requested <= entry.freshness.times.requested;
-        table.change(&entry.key, |entries| {
+        self.change(&mut self.table.lock(), &entry.key, |entries| {
             entries.retain(|other| std::ptr::eq(&**other, entry) || !(is_older(other) && is_replaced(other)));
+            keep_newest(entries, entry, MAX_VARIANTS);
         });
-        table.trim(entry, MAX_VARIANTS);
     }
 
     /// Removes an entry.
     pub(crate) fn remove(&self, entry: &Entry) {
-        self.table
-            .lock()
-            .change(&entry.key, |entries| entries.retain(|other| !std::ptr::eq(&**other, entry)));
+        let is_kept = |other: &Arc<Entry>| !std::ptr::eq(&**other, entry);
+        self.change(&mut self.table.lock(), &entry.key, |entries| entries.retain(is_kept));
     }
 
     /// Removes all entries with the body of `entry`.
     pub(crate) fn remove_body(&self, entry: &Entry) {
-        self.table
-            .lock()
-            .change(&entry.key, |entries| entries.retain(|other| !Arc::ptr_eq(&other.parts, &entry.parts)));
+        let is_kept = |other: &Arc<Entry>| !Arc::ptr_eq(&other.parts, &entry.parts);
+        self.change(&mut self.table.lock(), &entry.key, |entries| entries.retain(is_kept));
     }
 
     /// Removes the entries of a key, and refuses those that were requested before `now`. Returns whether there were any.
     pub(crate) fn invalidate(&self, key: &Key, now: SystemTime) -> bool {
         let mut table = self.table.lock();
         table.invalidated[slot(key)] = now.max(table.invalidated[slot(key)]);
-        let is_known = table.by_key.contains_key(key);
-        table.change(key, Vec::clear);
+        let in_memory = table.by_key.get(key).map(|variants| !variants.entries.is_empty());
+        let is_known = in_memory.unwrap_or_else(|| self.objects.contains(key));
+        if is_known {
+            table.add_key(*key);
+            self.change(&mut table, key, Vec::clear);
+        }
         is_known
     }
 
     /// Notes that the parts of an entry have changed.
     pub(crate) fn mark_changed(&self, key: &Key) {
-        self.table.lock().change(key, |_| {});
+        self.change(&mut self.table.lock(), key, |_| {});
     }
 
-    /// Writes the changes to disk, without a sync. Blocks the thread, and must not run twice at once.
-    pub(crate) fn save(&self, state: &KeyValueStore) -> Result<(), KeyValueError> {
-        let changed = std::mem::take(&mut self.table.lock().changed);
-        // Deletions come first and apart, because only they work on a full disk.
-        let (mut deleted, mut written) = (Batch::new(), Batch::new());
-        for (key, old_rows) in changed {
-            let entries = self
-                .table
-                .lock()
-                .by_key
-                .get(&key)
-                .map(|variants| variants.entries.clone())
-                .unwrap_or_default();
-            let saved: Vec<_> = entries.iter().filter_map(|entry| entry.save()).collect();
-            let bytes =
-                serde_ipld_dagcbor::to_vec(&saved).ok().filter(|_| !saved.is_empty()).unwrap_or_default();
-            let row_key = |number: u32| [key.as_slice(), &number.to_be_bytes()].concat();
-            deleted = (0..old_rows).fold(deleted, |batch, number| batch.delete(TABLE, row_key(number)));
-            let mut rows = 0;
-            for row in bytes.chunks(ROW) {
-                written = written.put(TABLE, row_key(rows), row);
-                rows += 1;
+    /// Returns whether unsaved entries may take too much memory.
+    pub(crate) fn has_backlog(&self) -> bool {
+        let table = self.table.lock();
+        table.memory > self.max_memory + self.max_memory / 2 && !table.unsaved.is_empty()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_saved(&self) -> bool {
+        self.table.lock().unsaved.is_empty()
+    }
+
+    /// Waits until there is no backlog. Cancel safe.
+    pub(crate) async fn wait_for_writer(&self) {
+        loop {
+            let saved = self.saved.notified();
+            if !self.has_backlog() {
+                return;
             }
-            let table = &mut *self.table.lock();
-            table.by_key.entry(key).and_modify(|variants| variants.rows = rows);
-            table.changed.entry(key).and_modify(|known| *known = rows);
+            saved.await;
         }
-        state.apply_unsynced(deleted)?;
-        state.apply_unsynced(written).map(drop)
+    }
+
+    /// Writes the changes to the store, without a sync. Entries that it does not take last as long as they are in memory.
+    /// Returns the bodies that are no longer needed. Blocks the thread.
+    pub(crate) fn save(&self) -> (Vec<Arc<Parts>>, Result<(), pop_store::Error>) {
+        let (_saving, mut result) = (self.saving.lock(), Ok(()));
+        // Only the keys that change later can have these bodies again.
+        let (keys, unneeded) = {
+            let table = &mut *self.table.lock();
+            let unneeded = table.dropped.extract_if(.., |parts| Arc::strong_count(parts) == 1).collect();
+            (table.unsaved.clone(), unneeded)
+        };
+        for keys in keys.chunks(SAVED_AT_ONCE) {
+            let (clock, mut objects) = (self.clock(), Vec::new());
+            for key in keys {
+                match saved::to_object(*key, &self.get(key)) {
+                    Some(object) => objects.push(object),
+                    None => self.objects.remove(key),
+                }
+            }
+            result = result.and(self.objects.put(&objects));
+            let mut table = self.table.lock();
+            table.unsaved.drain(..keys.len());
+            for key in keys {
+                let Some(variants) = table.by_key.get_mut(key) else { continue };
+                if variants.unsaved_at.take_if(|at| *at <= clock).is_none() {
+                    table.unsaved.push(*key);
+                }
+            }
+            drop(table);
+            self.saved.notify_waiters();
+        }
+        while !self.table.lock().unload(self.max_memory).is_empty() {}
+        (unneeded, result)
+    }
+
+    /// Changes the entries of a key that is in memory, and keeps the totals.
+    fn change(&self, table: &mut EntryTable, key: &Key, change: impl FnOnce(&mut Vec<Arc<Entry>>)) {
+        let Some(variants) = table.by_key.get_mut(key) else { return };
+        table.clock += 1;
+        let before = variants.entries.clone();
+        change(&mut variants.entries);
+        table.memory = table.memory - memory(&before) + memory(&variants.entries);
+        for Entry { parts, changed_at, .. } in before.iter().map(Arc::as_ref) {
+            changed_at.store(table.clock, Ordering::Release);
+            if !variants.entries.iter().any(|entry| Arc::ptr_eq(&entry.parts, parts))
+                && !parts.is_dropped.swap(true, Ordering::Relaxed)
+            {
+                table.dropped.push(Arc::clone(parts));
+            }
+        }
+        if variants.unsaved_at.replace(table.clock).is_none() {
+            table.unsaved.push(*key);
+        }
+        self.changed.notify_one();
     }
 }
 
 impl EntryTable {
-    /// Changes the entries of a key, and keeps the totals.
-    fn change(&mut self, key: &Key, change: impl FnOnce(&mut Vec<Arc<Entry>>)) {
-        self.clock += 1;
-        let last_use = self.clock;
-        let variants =
-            self.by_key.entry(*key).or_insert_with(|| Variants { last_use, ..Variants::default() });
-        let before = memory(&variants.entries);
-        variants.entries.iter().for_each(|entry| entry.changed_at.store(self.clock, Ordering::Release));
-        change(&mut variants.entries);
-        self.memory = self.memory - before + memory(&variants.entries);
-        if before > 0 || !variants.entries.is_empty() {
-            self.changed.entry(*key).or_insert(variants.rows);
-        }
-        if variants.entries.is_empty() {
-            self.by_key.remove(key);
-        }
+    fn add_key(&mut self, key: Key) -> &mut Variants {
+        self.by_key.entry(key).or_insert_with(|| {
+            self.queue.push_back(key);
+            self.memory += KEY_MEMORY;
+            Variants::default()
+        })
     }
 
-    /// Keeps the newest entries for the URL of `entry`.
-    fn trim(&mut self, entry: &Entry, limit: usize) {
-        let mut count = 0;
-        self.change(&entry.key, |entries| {
-            entries.retain(|other| {
-                count += usize::from(other.is_https == entry.is_https);
-                other.is_https != entry.is_https || count <= limit
-            });
-        });
+    /// Takes saved keys out of memory while there is too much, and returns them.
+    fn unload(&mut self, max_memory: usize) -> Vec<Variants> {
+        let mut unloaded = Vec::new();
+        for _ in 0..MAX_EXAMINED {
+            let Some(key) = self.queue.pop_front_if(|_| self.memory > max_memory) else { break };
+            let Some(variants) = self.by_key.get_mut(&key) else { continue };
+            let is_held = variants.entries.iter().any(|entry| Arc::strong_count(entry) > 1);
+            if std::mem::take(&mut variants.is_used) || is_held || variants.unsaved_at.is_some() {
+                self.queue.push_back(key);
+                continue;
+            }
+            variants.entries.iter().for_each(|entry| entry.changed_at.store(u64::MAX, Ordering::Release));
+            self.memory -= KEY_MEMORY + memory(&variants.entries);
+            unloaded.extend(self.by_key.remove(&key));
+        }
+        unloaded
     }
+}
 
-    /// Removes the sixteenth of the keys that were used least recently.
-    fn shrink(&mut self) {
-        let mut keys: Vec<_> = self.by_key.iter().map(|(key, variants)| (variants.last_use, *key)).collect();
-        let last = keys.len() / 16;
-        keys.select_nth_unstable(last);
-        keys.iter().take(last + 1).for_each(|(_, key)| self.change(key, Vec::clear));
-    }
+/// Keeps the newest entries for the URL of `entry`.
+fn keep_newest(entries: &mut Vec<Arc<Entry>>, entry: &Entry, limit: usize) {
+    let mut count = 0;
+    entries.retain(|other| {
+        count += usize::from(other.is_https == entry.is_https);
+        other.is_https != entry.is_https || count <= limit
+    });
 }
 
 fn memory(entries: &[Arc<Entry>]) -> usize {

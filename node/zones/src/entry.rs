@@ -2,13 +2,14 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use pop_dag::Cid;
 use pop_dag::hash::Digest;
 use pop_serving::internal::BodyKey;
+use pop_store::internal::ObjectBody;
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
@@ -44,6 +45,8 @@ pub(crate) struct Entry {
     pub(crate) unpurged_at: AtomicU64,
     /// The clock of the table when this entry was removed, or when its parts or the other entries of its key last changed.
     pub(crate) changed_at: AtomicU64,
+    /// Whether it has answered a request since it came into memory.
+    pub(crate) has_answered: AtomicBool,
 }
 
 /// An entry as it is written to disk.
@@ -59,11 +62,14 @@ pub(crate) struct SavedEntry {
     times: ExchangeTimes,
     size: u64,
     is_resumable: bool,
-    refs: Vec<(Range<u64>, Cid)>,
+    pub(crate) refs: Vec<(Range<u64>, Cid)>,
     #[serde(default, skip_serializing_if = "str::is_empty")]
     alias: Box<str>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     body_key: Option<BodyKey>,
+    /// The index of a small body among those of the object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    body: Option<usize>,
 }
 
 impl Entry {
@@ -88,6 +94,7 @@ impl Entry {
             memory: memory(request.target.as_str(), &head, &parts),
             unpurged_at: AtomicU64::new(u64::MAX),
             changed_at: AtomicU64::new(0),
+            has_answered: AtomicBool::new(true),
             status,
             head,
             freshness,
@@ -96,7 +103,7 @@ impl Entry {
     }
 
     /// Reverses [`Self::save`]. Returns `None` if today's rules do not store the response.
-    pub(crate) fn restore(key: Key, saved: SavedEntry) -> Option<Arc<Self>> {
+    pub(crate) fn restore(key: Key, saved: SavedEntry, bodies: &[ObjectBody]) -> Option<Arc<Self>> {
         let SavedEntry {
             zone,
             target,
@@ -110,10 +117,12 @@ impl Entry {
             refs,
             alias,
             body_key,
+            body,
         } = saved;
         let (status, headers) = (StatusCode::from_u16(status).ok()?, parse_head(&head));
+        let validator = validation::strong_validator(&headers).filter(|_| is_resumable);
         let parts =
-            Parts::new(Some(size), validation::strong_validator(&headers).filter(|_| is_resumable), body_key);
+            Parts::new(Some(size), validator, body_key, body.and_then(|index| bodies.get(index)).cloned());
         for (range, root) in refs.into_iter().filter(|(range, _)| !range.is_empty()) {
             parts.state.lock().insert(range, PartSource::Ref(root));
         }
@@ -123,6 +132,7 @@ impl Entry {
             memory: memory(&target, &head, &parts),
             unpurged_at: AtomicU64::new(u64::MAX),
             changed_at: AtomicU64::new(0),
+            has_answered: AtomicBool::new(false),
             key,
             zone,
             alias,
@@ -135,12 +145,16 @@ impl Entry {
         (!entry.is_useless()).then(|| Arc::new(entry))
     }
 
-    /// Returns the entry with its committed parts, once the size of its body is known.
-    pub(crate) fn save(&self) -> Option<SavedEntry> {
-        let state = self.parts.state.lock();
+    /// Returns the entry with its committed parts, once it has any and its size is known. Adds a small body to `bodies`.
+    pub(crate) fn save(&self, bodies: &mut Vec<ObjectBody>) -> Option<SavedEntry> {
+        let (state, small) = (self.parts.state.lock(), self.parts.small.as_ref());
+        let (refs, body) = (state.refs(), small.map(|_| bodies.len()));
+        let size = state.size.filter(|size| *size == 0 || small.is_some() || !refs.is_empty())?;
+        bodies.extend(small.cloned());
         Some(SavedEntry {
-            size: state.size?,
-            refs: state.refs(),
+            size,
+            refs,
+            body,
             zone: self.zone,
             alias: self.alias.clone(),
             body_key: self.parts.key,
@@ -171,7 +185,9 @@ impl Entry {
 
 fn memory(target: &str, head: &[u8], parts: &Parts) -> usize {
     let for_parts = ByteCount::new(parts.state.lock().size.unwrap_or(0) / BYTES_PER_MEMORY).as_usize();
-    for_parts.saturating_add(ENTRY_MEMORY + target.len() + head.len())
+    // A body that was read keeps its whole record, with a second copy of the head.
+    let small = parts.small.as_ref().map_or(0, |body| body.data.len() + head.len());
+    for_parts.saturating_add(ENTRY_MEMORY + target.len() + head.len() + small)
 }
 
 fn parse_head(head: &Bytes) -> HeaderMap {

@@ -62,6 +62,7 @@ async fn explain_here(
     target: &str,
 ) -> Result<ZoneExplanation, PoolClosed> {
     let (mut explanation, key) = (ZoneExplanation::default(), zone.key(alias, target));
+    let _loaded = cache.load(key).await;
     let (shared, variants) = (Arc::clone(cache), cache.variants(zone, &key));
     cache.pool.run(move || variants.iter().for_each(|entry| shared.forget_evicted(entry))).await?;
     explanation.zone = zone.config.name().to_owned();

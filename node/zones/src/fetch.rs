@@ -5,10 +5,12 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode, header};
+use pop_dag::hash::sha256;
 use pop_serving::internal::BodyKey;
+use pop_store::internal::{BodyKind, ObjectBody};
 use pop_units::ByteCount;
 use tokio::sync::oneshot;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use crate::cache::{Cache, Commit, CommitContent};
 use crate::compress::compress;
@@ -16,15 +18,12 @@ use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::fill::Filler;
 use crate::flights::{Flight, RefusalScope};
-use crate::parts::{PartSource, Parts};
+use crate::parts::{PartSource, Parts, SMALL};
 use crate::request::ZoneRequest;
 use crate::rules::freshness::{ExchangeTimes, Freshness, Refusal};
 use crate::rules::range::{ContentRange, LEAF, WantedRange, round_up};
 use crate::rules::{compression, validation};
 use crate::upstream::Reply;
-
-/// The size up to which a body waits in memory for its commit.
-const SMALL: u64 = 64 << 10;
 
 /// A request to the origin or a member.
 pub(crate) struct Fetch {
@@ -76,6 +75,11 @@ impl Fetch {
     }
 
     async fn run(&self) -> Result<Fetched, Failure> {
+        if self.cache.entries.has_backlog() {
+            timeout(self.cache.limits.silence, self.cache.entries.wait_for_writer())
+                .await
+                .map_err(|_| Failure::Busy)?;
+        }
         let mut reply = self.send(self.stale.as_deref()).await?;
         self.cache.flights.forget(&self.request.key, RefusalScope::Single);
         if let Some(member) = reply.stale_from.filter(|_| self.request.zone.may_check_member()) {
@@ -191,10 +195,15 @@ impl Fetch {
             && size <= Some(SMALL)
             && let Some(data) = self.read_small(&mut reply).await?
         {
-            let parts = Parts::new(Some(ByteCount::of(&data).get()), validator, key);
-            let data = key.map(|key| key.apply(0, &data)).unwrap_or(data);
+            let stored = key.map_or_else(|| data.clone(), |key| key.apply(0, &data));
+            let parts =
+                Parts::new(Some(ByteCount::of(&data).get()), validator, key, self.saved_with_entry(&stored));
             let entry = Entry::new(&self.request, status, &headers, freshness, parts);
-            return self.store_small(entry, data, reply.is_from_member).await;
+            if self.cache.is_withheld(&entry) {
+                reply.body.unread(data);
+                return Ok(self.pass(reply, Refusal::Withheld));
+            }
+            return self.store_small(entry, stored, reply.is_from_member).await;
         }
         let was_too_large = self.cache.flights.refusal(&self.request.key) == Some(Refusal::TooLarge);
         if size.is_none() && (was_too_large || self.cache.max_body(false) < LEAF) {
@@ -212,7 +221,7 @@ impl Fetch {
         let Some(permit) = self.cache.fills.try_acquire(self.request.zone.id) else {
             return Ok(FetchOutcome::Passed(Box::new(reply)));
         };
-        let (parts, conditions) = (Parts::new(size, validator, key), &self.request.conditions);
+        let (parts, conditions) = (Parts::new(size, validator, key, None), &self.request.conditions);
         let asked_for_range = !self.is_background
             && WantedRange::parse(conditions).is_some()
             && !conditions.contains_key(header::IF_RANGE);
@@ -233,13 +242,24 @@ impl Fetch {
         read.map_err(|failure| if reply.is_from_member { Failure::Gone } else { failure })
     }
 
+    /// Returns a small body as a part of an object. One that other nodes may get must be a ref.
+    fn saved_with_entry(&self, data: &Bytes) -> Option<ObjectBody> {
+        let zone = &self.request.zone;
+        let kind = if zone.policy.app || zone.policy.signed { BodyKind::Hidden } else { BodyKind::Public };
+        (!data.is_empty() && !zone.config.is_shared()).then(|| ObjectBody {
+            digest: sha256(data),
+            kind,
+            data: data.clone(),
+        })
+    }
+
     async fn store_small(
         &self,
         entry: Arc<Entry>,
         data: Bytes,
         is_copy: bool,
     ) -> Result<FetchOutcome, Failure> {
-        if data.is_empty() {
+        if data.is_empty() || entry.parts.small.is_some() {
             self.insert(&entry, true);
         } else {
             let place = self.cache.commits.reserve().await.map_err(|_| Failure::Busy)?;

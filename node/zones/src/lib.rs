@@ -1,4 +1,5 @@
-//! Zones: a shared HTTP cache (RFC 9111) in front of origins, whose bodies are cached refs of the store.
+//! Zones: a shared HTTP cache (RFC 9111) in front of origins, whose responses are objects of the store, with refs for
+//! large or shared bodies.
 //!
 //! A request passes through `handler`, the `policy` for its path and `lookup`, which applies the `rules` to the `entries`. On a miss, one `fetch`
 //! asks the `upstream`: the member that owns the key, or the origin. A `fill` adds the body to the `parts` of the entry,
@@ -31,7 +32,9 @@ mod response;
 mod resume;
 mod reuse;
 mod rules;
+mod saved;
 mod shares;
+mod sweep;
 #[cfg(test)]
 mod tests;
 mod upstream;

@@ -11,7 +11,7 @@ pub(crate) struct Limits {
     pub(crate) slice: u64,
     /// The size up to which a body without a declared length is stored, so that an endless one evicts little.
     pub(crate) undeclared: u64,
-    /// The memory for all entries. Beyond it, the least recently used ones are dropped.
+    /// The memory for entries with their small bodies. Others are read from the store.
     pub(crate) entry_memory: usize,
     /// How long the origin may be silent, before the head and inside of the body.
     pub(crate) silence: Duration,
@@ -29,7 +29,7 @@ impl Default for Limits {
             whole: 64 << 20,
             slice: 16 << 20,
             undeclared: 256 << 20,
-            entry_memory: 128 << 20,
+            entry_memory: 24 << 20,
             silence: Duration::from_secs(30),
             hold_back: Duration::from_millis(100),
             hang: Duration::from_secs(1),

@@ -1,6 +1,7 @@
 //! The way of a `GET` or `HEAD` through the cache: use an entry, wait for another request's fetch, or fetch.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use http::{Method, Response, StatusCode};
@@ -75,6 +76,7 @@ impl<'a> Lookup<'a> {
     /// Returns the response. If the future is dropped, fetches go on.
     pub(crate) async fn respond(&mut self) -> Result<Response<Body>, Failure> {
         for _ in 0..MAX_ROUNDS {
+            let _loaded = self.cache.load(self.request.key).await;
             let clock = self.cache.entries.clock();
             let found = self.find();
             let reuse = found
@@ -136,11 +138,13 @@ impl<'a> Lookup<'a> {
         entry.freshness.applies_to(self.request.traits) && self.request.accepts(|| entry.headers())
     }
 
-    /// Answers from a fresh entry, and lets the gateway repeat a plain hit. `clock` is from before the entry was found.
+    /// Answers from a fresh entry, and lets the gateway repeat a plain hit that is not the first in a while. `clock` is from
+    /// before the entry was found.
     async fn fresh_hit(&mut self, entry: &Arc<Entry>, clock: u64) -> Result<Response<Body>, Failure> {
         let mut response = self.hit(entry).await?;
         if self.trace.forward.is_none()
             && !self.trace.is_stale
+            && entry.has_answered.swap(true, Ordering::Relaxed)
             && let Some(reusable) = reuse::offer(self.cache, self.request, entry, clock)
         {
             response.extensions_mut().insert(reusable);

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
 use http::HeaderValue;
@@ -13,6 +14,7 @@ use pop_dag::Cid;
 use pop_gateway::hosts::StoredRange;
 use pop_serving::internal::BodyKey;
 use pop_store::Staging;
+use pop_store::internal::ObjectBody;
 use pop_units::ByteCount;
 use tokio::sync::Notify;
 
@@ -20,6 +22,8 @@ use crate::download::Download;
 use crate::failure::Failure;
 use crate::rules::range::{LEAF, round_up};
 
+/// The size up to which a body is saved with its entry, or in a shared zone waits in memory for its commit.
+pub(crate) const SMALL: u64 = 64 << 10;
 /// The distance up to which a reader waits for a fill, and starts no other.
 const NEAR: u64 = 2 * LEAF;
 /// The number of simultaneous fills of one body. Further readers get their ranges without storing them.
@@ -31,6 +35,10 @@ pub(crate) struct Parts {
     pub(crate) validator: Option<HeaderValue>,
     /// The key with which all parts are encrypted, in a zone with signed URLs.
     pub(crate) key: Option<BodyKey>,
+    /// All bytes, if they are saved with the entry and not as a ref.
+    pub(crate) small: Option<ObjectBody>,
+    /// Whether an entry with this body was the last one, and was removed.
+    pub(crate) is_dropped: AtomicBool,
     pub(crate) state: Mutex<PartsState>,
     /// Notified after each change of the state.
     pub(crate) changed: Notify,
@@ -117,18 +125,23 @@ pub(crate) enum Step {
 }
 
 impl Parts {
-    /// Creates a body without parts.
-    pub(crate) fn new(size: Option<u64>, validator: Option<&HeaderValue>, key: Option<BodyKey>) -> Arc<Self> {
+    /// Creates a body without parts, unless it is `small`.
+    pub(crate) fn new(
+        size: Option<u64>,
+        validator: Option<&HeaderValue>,
+        key: Option<BodyKey>,
+        small: Option<ObjectBody>,
+    ) -> Arc<Self> {
         // A copy, because the value keeps the whole buffer of its connection in memory.
         let validator = validator
             .filter(|_| size.is_some())
             .and_then(|value| HeaderValue::from_bytes(value.as_bytes()).ok());
-        Arc::new(Self {
-            validator,
-            key,
-            state: Mutex::new(PartsState { size, ..PartsState::default() }),
-            changed: Notify::new(),
-        })
+        let mut state = PartsState { size, ..PartsState::default() };
+        if let Some(ObjectBody { data, .. }) = &small {
+            state.insert(0..ByteCount::of(data).get(), PartSource::Memory(data.clone()));
+        }
+        let (is_dropped, changed) = (AtomicBool::new(false), Notify::new());
+        Arc::new(Self { validator, key, small, is_dropped, state: Mutex::new(state), changed })
     }
 
     /// Changes the state, and wakes the readers.
@@ -361,6 +374,6 @@ impl Drop for StagedLeaves {
     }
 }
 
-fn indexes(range: Range<u64>) -> Range<usize> {
+pub(crate) fn indexes(range: Range<u64>) -> Range<usize> {
     ByteCount::new(range.start).as_usize()..ByteCount::new(range.end).as_usize()
 }

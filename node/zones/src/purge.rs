@@ -74,11 +74,17 @@ pub(crate) async fn record_all(records: &Records, name: &str) -> Result<(), ApiE
     records.put(&folder(name), Vec::new()).await.map(drop).map_err(storage_error)
 }
 
-/// Returns whether an entry of a zone must no longer be used.
-pub(crate) fn is_purged(records: &Records, zone: &Zone, entry: &Entry) -> bool {
+/// Returns a number that changes with each record.
+pub(crate) fn version(records: &Records) -> u64 {
     // No record comes after this cursor, so the call only moves it to the present.
     let mut version = u64::MAX;
     records.changes(&mut version);
+    version
+}
+
+/// Returns whether an entry of a zone must no longer be used.
+pub(crate) fn is_purged(records: &Records, zone: &Zone, entry: &Entry) -> bool {
+    let version = version(records);
     if entry.unpurged_at.load(Ordering::Relaxed) == version {
         return false;
     }

@@ -106,8 +106,7 @@ impl Reader {
         (self.wanted.start, self.attempts) = (self.wanted.start + size.get(), 0);
         self.failures = self.entry.parts.state.lock().failures;
         if self.is_saving {
-            let mut stats = self.request.zone.stats.lock();
-            stats.saved = stats.saved.saturating_add(size);
+            self.request.zone.count_saved(size);
         }
         Ok(data)
     }

@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use http::{HeaderMap, Method, Response, StatusCode, header};
-use pop_gateway::hosts::Body;
+use pop_gateway::hosts::{Body, StoredFileError};
+use pop_units::ByteCount;
 
 use crate::cache::Cache;
 use crate::entry::Entry;
 use crate::failure::Failure;
+use crate::parts::indexes;
 use crate::reader::Reader;
 use crate::request::ZoneRequest;
 use crate::rules::range::{ContentRange, WantedRange};
@@ -56,6 +58,26 @@ impl Planned {
         entry: &Arc<Entry>,
         is_saving: bool,
     ) -> Result<Response<Body>, Failure> {
+        if is_saving {
+            cache.entries.objects.count_use(&entry.key);
+        }
+        if let Some(small) = entry.parts.small.as_ref().filter(|_| !self.range.is_empty()) {
+            if cache.is_withheld(entry) {
+                cache.entries.remove_body(entry);
+                return Err(Failure::Gone);
+            }
+            if let Some(Err(StoredFileError::Denied { status, why })) =
+                request.files.as_ref().map(|files| files.check(&small.cid()))
+            {
+                return Err(Failure::Denied { status, why });
+            }
+            let data = small.data.slice(indexes(self.range.clone()));
+            if is_saving {
+                request.zone.count_saved(ByteCount::of(&data));
+            }
+            let data = entry.parts.key.map(|key| key.apply(self.range.start, &data)).unwrap_or(data);
+            return Ok(self.head.map(|()| Body::from(data)));
+        }
         // The loss of a later slice would only show when the head has been sent.
         if entry.parts.validator.is_none() && self.range.end > cache.limits.whole {
             let (shared, checked) = (Arc::clone(cache), Arc::clone(entry));

@@ -1,9 +1,10 @@
 //! Hits that the gateway sends again by itself, and the check before each of these uses.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
+use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use pop_dag::Cid;
 use pop_gateway::hosts::{KEYED_HEADERS, ReusableEntry, ReusableResponse};
@@ -18,20 +19,21 @@ use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::{RequestTraits, Reuse};
 use crate::zone::ActiveZone;
 
-/// A fresh entry that has answered a request, and whose body is one ref.
+/// A fresh entry that has answered a request, and whose body is small or one ref.
 struct StoredHit {
     cache: Arc<Cache>,
     zone: Arc<ActiveZone>,
     rule: Arc<PathRule>,
-    entry: Arc<Entry>,
+    /// It leaves memory when it is no longer used, whatever the gateway keeps.
+    entry: Weak<Entry>,
     root: Cid,
     /// The clock of the table from before the entry was selected among those of its key.
     clock: u64,
-    /// The age in seconds at which the last use was counted for eviction. One in a second is all that counts.
+    /// The age in seconds at which the last use was counted for memory and for the ref. One in a second is all that counts.
     used_at: AtomicU64,
 }
 
-/// Returns the permission to send a hit again, if its body is one ref and the gateway can tell its variants apart.
+/// Returns the permission to send a hit again, if its body has one CID and the gateway can tell its variants apart.
 pub(crate) fn offer(
     cache: &Arc<Cache>,
     request: &ZoneRequest,
@@ -43,17 +45,15 @@ pub(crate) fn offer(
         .names
         .iter()
         .all(|name| name == FORWARDED_HOST || KEYED_HEADERS.contains(&name.as_str()));
-    let (root, size) = entry
-        .parts
-        .state
-        .lock()
-        .only_ref()
+    let small = entry.parts.small.as_ref().map(|body| (body.cid(), ByteCount::of(&body.data)));
+    let (root, size) = small
+        .or_else(|| entry.parts.state.lock().only_ref())
         .filter(|_| is_keyed && entry.status == StatusCode::OK && entry.parts.key.is_none())?;
     let hit = StoredHit {
         cache: Arc::clone(cache),
         zone: Arc::clone(&request.zone),
         rule: Arc::clone(&request.rule),
-        entry: Arc::clone(entry),
+        entry: Arc::downgrade(entry),
         root,
         clock,
         used_at: AtomicU64::new(u64::MAX),
@@ -63,7 +63,7 @@ pub(crate) fn offer(
 
 impl ReusableEntry for StoredHit {
     fn age_if_current(&self) -> Option<Duration> {
-        let (Self { cache, zone, entry, .. }, now) = (self, SystemTime::now());
+        let (Self { cache, zone, .. }, entry, now) = (self, &self.entry.upgrade()?, SystemTime::now());
         if entry.freshness.reuse(RequestTraits::default(), now) != Reuse::Fresh
             || entry.changed_at.load(Ordering::Acquire) > self.clock
             || purge::is_purged(&cache.records, &zone.config, entry)
@@ -71,11 +71,18 @@ impl ReusableEntry for StoredHit {
             return None;
         }
         let age = entry.freshness.age(now);
+        cache.entries.objects.count_use(&entry.key);
         if self.used_at.swap(age.as_secs(), Ordering::Relaxed) != age.as_secs() {
-            cache.entries.get(&entry.key);
-            cache.record_use(self.root);
+            cache.entries.try_load(&entry.key);
+            if entry.parts.small.is_none() {
+                cache.record_use(self.root);
+            }
         }
         Some(if self.rule.browser_ttl(entry.status).is_some() { Duration::ZERO } else { age })
+    }
+
+    fn body(&self) -> Option<Bytes> {
+        Some(self.entry.upgrade()?.parts.small.as_ref()?.data.clone())
     }
 
     fn applies_to(&self, request: &HeaderMap) -> bool {

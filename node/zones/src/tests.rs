@@ -12,6 +12,7 @@ mod purges;
 mod relaying;
 mod requests;
 mod reuse;
+mod small_bodies;
 mod storage;
 
 use std::net::Ipv4Addr;
@@ -26,7 +27,7 @@ use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use pop_gateway::hosts::{Body, PurgeScope, StoredFileError, StoredFiles, StoredRange, ZoneContext};
 use pop_records::Records;
-use pop_store::{Options, RefMeta, Store};
+use pop_store::{Options, Ref, Store};
 use pop_task::Pool;
 use pop_units::ByteCount;
 use tempfile::TempDir;
@@ -35,6 +36,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 use crate::Zones;
+use crate::entry::Entry;
 use crate::limits::Limits;
 use crate::rules::range::WantedRange;
 
@@ -292,13 +294,18 @@ impl Node {
         eventually(|| self.zones.cache.flights.count_waiters() == count).await;
     }
 
-    /// Waits until no fill runs and the entries have this many refs, and returns the refs of the store.
-    async fn wait_for_refs(&self, count: usize) -> Vec<RefMeta> {
+    /// Waits until no fill runs and the entries have this many refs or small bodies, and returns those of the store.
+    async fn wait_for_bodies(&self, count: usize) -> Vec<Ref> {
         let cache = &self.zones.cache;
-        let count_refs =
-            || cache.entries.all().iter().map(|entry| entry.parts.state.lock().refs().len()).sum::<usize>();
-        eventually(|| cache.tasks.is_empty() && count_refs() == count).await;
-        self.store.ref_metas().unwrap()
+        let of_entry =
+            |entry: &Arc<Entry>| entry.parts.state.lock().refs().len() + entry.parts.small.iter().len();
+        let count_bodies = || cache.entries.in_memory().iter().map(of_entry).sum::<usize>();
+        eventually(|| cache.tasks.is_empty() && count_bodies() == count && cache.entries.is_saved()).await;
+        self.bodies()
+    }
+
+    fn bodies(&self) -> Vec<Ref> {
+        self.store.refs().unwrap().into_iter().chain(self.store.objects().list_bodies()).collect()
     }
 }
 

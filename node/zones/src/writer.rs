@@ -5,12 +5,13 @@ use std::sync::atomic::Ordering;
 
 use pop_dag::unixfs::link_file_parts;
 use pop_dag::{Block, Cid, Codec};
+use pop_store::internal::{BodyKind, ObjectBody};
 use pop_store::{Ref, Staging};
 use pop_task::{error_chain, unix_seconds};
 use pop_units::ByteCount;
 
 use crate::cache::{Cache, Commit, CommitContent};
-use crate::parts::PartSource;
+use crate::parts::{PartSource, SMALL};
 use crate::rules::freshness::Refusal;
 
 /// The number of seconds with hits after which the copy of another member's body is kept like others.
@@ -43,18 +44,27 @@ pub(crate) fn commit(cache: &Cache, commits: Vec<Commit>) {
             }
         }
     }
+}
+
+/// Saves the entries, and frees the bodies that they no longer have. Blocks the thread.
+pub(crate) fn save(cache: &Cache) {
+    let (unneeded, saved) = cache.entries.save();
+    let mut roots = Vec::new();
+    for parts in unneeded {
+        roots.extend(parts.small.as_ref().filter(|body| body.kind == BodyKind::Public).map(ObjectBody::cid));
+        roots.extend(parts.state.lock().refs().into_iter().map(|(_, root)| root));
+    }
+    match saved.and(cache.entries.objects.release(roots, ByteCount::new(SMALL))) {
+        Err(error) if error.is_full() => cache.on_full(),
+        Err(error) => tracing::warn!(error = %error_chain(&error), "cannot save the entries of zones"),
+        Ok(()) => {}
+    }
     discard_unused(cache);
 }
 
-/// Saves the entries and the uses, and frees the leaves that no reader needs. Blocks the thread.
+/// Saves the uses of refs, and frees the files of replaced responses. Blocks the thread.
 pub(crate) fn flush(cache: &Cache, has_zones: bool) {
-    discard_unused(cache);
-    let exposed = std::mem::take(&mut *cache.exposed.lock());
-    for root in exposed.iter().filter(|root| cache.store.is_unlisted(root).unwrap_or(false)) {
-        if let Err(error) = cache.store.remove(root) {
-            tracing::warn!(%root, error = %error_chain(&error), "cannot delete a body that now needs a signed URL");
-        }
-    }
+    while cache.entries.objects.compact() && !cache.entries.has_backlog() {}
     cache.space.store(cache.store.max_ref_size().get(), Ordering::Relaxed);
     if has_zones && !cache.store.has_disk_space() {
         cache.on_full();
@@ -63,11 +73,10 @@ pub(crate) fn flush(cache: &Cache, has_zones: bool) {
     // The store counts one use for each peer. Many clients can share an address, so each second stands for a peer.
     let count = |root| cache.store.count_use(root, ByteCount::ZERO, now, |_| Some(now.to_be_bytes()));
     let counted = uses.iter().try_for_each(count).and_then(|()| cache.store.save_uses(now));
-    let saved = cache.entries.save(&cache.store.state());
-    if let Err(error) = saved.map_err(pop_store::Error::from).and(counted)
+    if let Err(error) = counted
         && !error.is_full()
     {
-        tracing::warn!(error = %error_chain(&error), "cannot save the entries of zones");
+        tracing::warn!(error = %error_chain(&error), "cannot save the uses of responses");
     }
 }
 

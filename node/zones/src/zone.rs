@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Once};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use http::{HeaderMap, Method, Uri};
 use parking_lot::Mutex;
@@ -12,6 +12,7 @@ use pop_config::{Zone, ZonePolicy};
 use pop_dag::hash::sha256;
 use pop_gateway::internal::SecretFile;
 use pop_rpc::ZoneEntry;
+use pop_units::ByteCount;
 
 use crate::failover::Failover;
 use crate::failure::Failure;
@@ -35,6 +36,8 @@ pub(crate) struct ActiveZone {
     pub(crate) inherited: Vec<String>,
     /// A hash of `config`. A zone with another first origin has other entries, but one with another policy does not.
     pub(crate) id: u64,
+    /// When it was added to a running node. Responses that were requested earlier belong to a zone that was removed.
+    pub(crate) added: SystemTime,
     /// The URLs of the origins in their order, without slashes at their ends.
     pub(crate) origins: Vec<String>,
     pub(crate) failover: Mutex<Failover>,
@@ -85,6 +88,7 @@ impl ActiveZone {
             request_headers: policy.headers_for_origin(),
             secret_headers: SecretFile::new(read_request_headers),
             inherited: Vec::new(),
+            added: SystemTime::UNIX_EPOCH,
             policy,
             config,
             stats,
@@ -146,6 +150,12 @@ impl ActiveZone {
         }
         let has_headers = !self.request_headers.is_empty() || self.policy.request_headers_file.is_some();
         !has_headers || !["TRACE", "TRACK"].iter().any(|name| method.as_str().eq_ignore_ascii_case(name))
+    }
+
+    /// Counts bytes that the origin did not have to send.
+    pub(crate) fn count_saved(&self, size: ByteCount) {
+        let stats = &mut *self.stats.lock();
+        stats.saved = stats.saved.saturating_add(size);
     }
 
     pub(crate) fn is_origin_silent(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use http::{Method, Request, Response, StatusCode, Uri};
 use parking_lot::RwLock;
@@ -23,20 +23,20 @@ use crate::cache::{Cache, Commit, MAX_COMMITS};
 use crate::entry::Entry;
 use crate::explain;
 use crate::handler::Handler;
+use crate::key::{short_hash, without_query};
 use crate::limits::Limits;
 use crate::members::Members;
 use crate::purge;
 use crate::request::{MEMBER_HEADER, alias_of};
 use crate::rules::fields;
+use crate::saved;
 use crate::writer;
 use crate::zone::ActiveZone;
 
-/// How long a commit waits for others that can share its sync.
+/// How long a commit or an entry waits for others that can share its sync or its write.
 const GROUP_DELAY: Duration = Duration::from_millis(20);
-/// How often entries and uses are written to disk.
+/// How often the uses of refs are written to disk.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the entries are removed that were purged, or whose zones or bodies no longer exist.
-const SWEEP_INTERVAL: Duration = Duration::from_secs(300);
 
 /// A handle to the zones of a node. Clones share them.
 #[derive(Clone)]
@@ -50,7 +50,7 @@ pub struct Zones {
 }
 
 impl Zones {
-    /// Loads the entries of earlier runs. There are no zones until [`Self::set_zones`]. Call it before `records` get a
+    /// Opens the entries of earlier runs. There are no zones until [`Self::set_zones`]. Call it before `records` get a
     /// purge, which must be later than these entries even if the clock was set back. Blocks the thread.
     ///
     /// # Errors
@@ -67,9 +67,6 @@ impl Zones {
     ) -> Result<Self, KeyValueError> {
         let (sender, commits) = mpsc::channel(MAX_COMMITS);
         let cache = Arc::new(Cache::open(store, pool, records, limits, sender)?);
-        for entry in cache.entries.all() {
-            cache.records.advance_clock(entry.freshness.times.requested);
-        }
         Ok(Self {
             cache,
             handlers: Arc::default(),
@@ -86,11 +83,16 @@ impl Zones {
     /// Replaces the zones. One whose setting has changed starts without entries. Running requests are not affected.
     pub fn set_zones(&self, zones: &[Zone]) {
         let mut handlers = self.handlers.write();
+        let settings = short_hash(format!("{zones:?} {:?}", self.policies.read()).as_bytes());
+        let is_first = self.cache.settings.swap(settings, Ordering::Relaxed) == 0;
+        let now = if is_first { SystemTime::UNIX_EPOCH } else { self.cache.records.now() };
         let handler = |zone: &Zone| {
             let known = handlers.iter().find(|known| known.zone.config.label() == zone.label());
             let stats = known.map(|known| Arc::clone(&known.zone.stats)).unwrap_or_default();
             let policies = self.policies.read();
             let mut active = ActiveZone::new(zone.clone(), policies.get(&zone.label()), stats);
+            active.added =
+                known.filter(|known| known.zone.id == active.id).map_or(now, |known| known.zone.added);
             active.inherited = inherited_aliases(zone, zones, &policies);
             Arc::new(Handler { cache: Arc::clone(&self.cache), zone: Arc::new(active) })
         };
@@ -100,7 +102,9 @@ impl Zones {
         });
         *handlers = new;
         drop(handlers);
-        self.remove_entries(|_, _| false);
+        for entry in self.cache.entries.in_memory().iter().filter(|entry| self.find_entry(entry).is_none()) {
+            self.cache.entries.remove(entry);
+        }
     }
 
     /// Replaces the zones like [`Self::set_zones`], and purges those that are removed or changed. So neither a member nor
@@ -253,24 +257,15 @@ impl Zones {
     }
 
     /// Returns a URL for each of these roots that is the body of a response, or a part of one. Blocks the thread.
-    pub fn find_bodies(&self, mut roots: Vec<pop_dag::Cid>) -> Vec<pop_rpc::ZoneBody> {
-        let mut bodies = Vec::new();
-        for entry in if roots.is_empty() { Vec::new() } else { self.cache.entries.all() } {
-            let refs = entry.parts.state.lock().refs();
-            for (_, root) in refs {
-                if let Some(at) = roots.iter().position(|wanted| *wanted == root)
-                    && let Some(handler) = self.find(|zone| zone.id == entry.zone)
-                {
-                    let (zone, path) = (handler.zone.config.name(), crate::key::without_query(&entry.target));
-                    bodies.push(pop_rpc::ZoneBody::new(
-                        roots.swap_remove(at).into(),
-                        zone.into(),
-                        path.into(),
-                    ));
-                }
-            }
-        }
-        bodies
+    pub fn find_bodies(&self, roots: Vec<pop_dag::Cid>) -> Vec<pop_rpc::ZoneBody> {
+        let find = |root: pop_dag::Cid| {
+            let entries = saved::from_object(&self.cache.entries.objects.find_body(&root)?);
+            let (entry, handler) =
+                entries.first().and_then(|entry| Some((entry, self.find(|zone| zone.id == entry.zone)?)))?;
+            let (zone, path) = (handler.zone.config.name(), without_query(&entry.target));
+            Some(pop_rpc::ZoneBody::new(root.into(), zone.into(), path.into()))
+        };
+        roots.into_iter().filter_map(find).collect()
     }
 
     /// Returns the zones with their counters. Requests of members count only in the saved bytes and for the origin.
@@ -288,30 +283,26 @@ impl Zones {
     /// Writes responses to the store until [`Self::close`]. Without it, misses soon wait. Cancel safe.
     pub async fn run(&self) {
         let mut commits = self.commits.lock().await;
-        let [mut flushes, mut sweeps] = [FLUSH_INTERVAL, SWEEP_INTERVAL].map(|period| {
-            let mut interval = interval_at(Instant::now() + period, period);
-            interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-            interval
-        });
+        let mut flushes = interval_at(Instant::now() + FLUSH_INTERVAL, FLUSH_INTERVAL);
+        flushes.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut sweeps = std::pin::pin!(self.sweep_when_due());
         loop {
-            tokio::select! {
+            let first = tokio::select! {
                 biased;
                 () = self.cache.stop.cancelled() => return,
-                _ = flushes.tick() => self.write(Vec::new(), true).await,
-                _ = sweeps.tick() => {
-                    let zones = self.clone();
-                    self.cache.spawn(async move {
-                        let _ = zones.cache.pool.clone().run(move || zones.sweep()).await;
-                    });
+                () = &mut sweeps => return,
+                _ = flushes.tick() => {
+                    self.write(Vec::new(), true).await;
+                    continue;
                 }
-                Some(first) = commits.recv() => {
-                    if commits.len() < MAX_COMMITS / 4 {
-                        sleep(GROUP_DELAY).await;
-                    }
-                    let others = std::iter::from_fn(|| commits.try_recv().ok()).take(MAX_COMMITS);
-                    self.write([first].into_iter().chain(others).collect(), false).await;
-                }
+                Some(first) = commits.recv() => Some(first),
+                () = self.cache.entries.changed.notified() => None,
+            };
+            if commits.len() < MAX_COMMITS / 4 && !self.cache.entries.has_backlog() {
+                sleep(GROUP_DELAY).await;
             }
+            let others = std::iter::from_fn(|| commits.try_recv().ok()).take(MAX_COMMITS);
+            self.write(first.into_iter().chain(others).collect(), false).await;
         }
     }
 
@@ -331,11 +322,12 @@ impl Zones {
         let (zones, cache) = (self.clone(), Arc::clone(&self.cache));
         let write = move || {
             writer::commit(&cache, commits);
+            writer::save(&cache);
+            // A restart forgets purges that are only in memory. Entries can be removed even on a full disk.
+            if cache.stop.is_cancelled() && cache.records.storage_failure().is_some() {
+                zones.sweep_until(|| false);
+            }
             if is_flush {
-                // A restart forgets purges that are only in memory. Rows can be deleted even on a full disk.
-                if cache.records.storage_failure().is_some() {
-                    zones.remove_entries(|zone, entry| purge::is_purged(&cache.records, zone, entry));
-                }
                 writer::flush(&cache, has_zones);
             }
         };
@@ -343,37 +335,8 @@ impl Zones {
         let _ = self.cache.pool.run(write).await;
     }
 
-    /// Removes the entries that no request can use. Blocks the thread.
-    pub(crate) fn sweep(&self) {
-        for entry in self.cache.entries.all().iter().take_while(|_| !self.cache.stop.is_cancelled()) {
-            if self
-                .find_entry(entry)
-                .is_some_and(|handler| !purge::is_purged(&self.cache.records, &handler.zone.config, entry))
-            {
-                self.cache.forget_evicted(entry);
-            } else {
-                self.cache.entries.remove(entry);
-            }
-        }
-    }
-
-    /// Removes the entries without a zone, and those for which `is_unwanted` returns true.
-    fn remove_entries(&self, is_unwanted: impl Fn(&Zone, &Entry) -> bool) {
-        for entry in self.cache.entries.all() {
-            if self.find_entry(&entry).is_none_or(|handler| is_unwanted(&handler.zone.config, &entry)) {
-                self.cache.entries.remove(&entry);
-                if entry.parts.key.is_none()
-                    && self.find(|zone| zone.id == entry.zone && zone.policy.signed).is_some()
-                {
-                    let refs = entry.parts.state.lock().refs();
-                    self.cache.exposed.lock().extend(refs.into_iter().map(|(_, root)| root));
-                }
-            }
-        }
-    }
-
     /// Returns the zone of an entry, unless that is removed, or has other terms for its path.
-    fn find_entry(&self, entry: &Entry) -> Option<Arc<Handler>> {
+    pub(crate) fn find_entry(&self, entry: &Entry) -> Option<Arc<Handler>> {
         self.find(|zone| zone.id == entry.zone && zone.key(&entry.alias, &entry.target) == entry.key)
     }
 

@@ -111,6 +111,10 @@ impl<'a> PlainRequest<'a> {
             *timing = HeaderValue::from_static("resolve;dur=0.0");
         }
         let data = OnceLock::new();
+        if let Some(body) = zone_entry.as_ref().and_then(|entry| entry.body()) {
+            let Some(memory) = self.state.prepared.bodies.try_reserve(file.size) else { return };
+            data.get_or_init(|| memory.attach(body));
+        }
         let prepared =
             PreparedResponse { preconditions, status, headers, file, data, served_root, zone_entry };
         self.state.prepared.table.insert(self.key, Arc::new(prepared));

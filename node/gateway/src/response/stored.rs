@@ -6,6 +6,7 @@ use axum::body::Body;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use http::StatusCode;
+use pop_dag::Cid;
 
 use super::file;
 use crate::error::HttpError;
@@ -30,6 +31,10 @@ impl StoredFiles for ZoneFiles {
         parts: Vec<StoredRange>,
     ) -> BoxFuture<'static, Result<Body, StoredFileError>> {
         read_parts(Arc::clone(&self.state), parts, self.spans.clone()).boxed()
+    }
+
+    fn check(&self, root: &Cid) -> Result<(), StoredFileError> {
+        Ok(self.state.lists.check_block(root, &[]).map_err(HttpError::from)?)
     }
 }
 

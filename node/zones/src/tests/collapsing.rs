@@ -85,7 +85,7 @@ async fn a_client_that_does_not_read_holds_up_no_other() {
     let slow = node.begin("/x", "");
     eventually(|| slow.is_finished()).await;
     assert!(node.get("/x", "").await.is(200, &data));
-    node.wait_for_refs(5).await;
+    node.wait_for_bodies(5).await;
     assert!(finish(slow).await.is(200, &data));
     assert_eq!(file.lock().requests, ["all"]);
 }

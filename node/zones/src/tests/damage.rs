@@ -41,7 +41,7 @@ async fn get(node: &Node) -> Answer {
 async fn damaged_node(origin: &Origin, data: &Bytes, offsets: &[usize]) -> Node {
     let node = Node::new(origin);
     assert!(get(&node).await.is(200, data));
-    node.wait_for_refs(if data.len() > 4 * MIB { data.len().div_ceil(2 * MIB) } else { 1 }).await;
+    node.wait_for_bodies(if data.len() > 4 * MIB { data.len().div_ceil(2 * MIB) } else { 1 }).await;
     offsets.iter().for_each(|at| flip_bit(node._repo.path(), &data[*at..*at + 32]).unwrap());
     node
 }
@@ -49,7 +49,7 @@ async fn damaged_node(origin: &Origin, data: &Bytes, offsets: &[usize]) -> Node 
 #[tokio::test]
 async fn the_request_that_notices_damage_gets_the_right_bytes_and_later_ones_are_hits() {
     let cases: [(usize, &[usize]); 5] = [
-        (100, &[10]),
+        (100_000, &[10]),
         (3 * MIB, &[10, 3 * MIB - 50]),
         (3 * MIB - 7, &[MIB + 10, 3 * MIB - 50]),
         (5 * MIB, &[2 * MIB]),
@@ -62,7 +62,7 @@ async fn the_request_that_notices_damage_gets_the_right_bytes_and_later_ones_are
             file.lock().has_ranges = has_ranges;
             let node = damaged_node(&origin, &data, offsets).await;
             assert!(get(&node).await.is(200, &data), "{size} {offsets:?} {headers}");
-            node.wait_for_refs(if size > 4 * MIB { 3 } else { 1 }).await;
+            node.wait_for_bodies(if size > 4 * MIB { 3 } else { 1 }).await;
             let requests = file.lock().requests.len();
             let hit = get(&node).await;
             assert!(
@@ -82,7 +82,7 @@ async fn a_leaf_that_was_dropped_earlier_is_fetched_alone() {
     assert_eq!(node.store.verify(&mut |_| true).unwrap().damaged.len(), 1);
     assert!(get(&node).await.is(200, &data) && get(&node).await.is(200, &data));
     assert_eq!(file.lock().requests, ["all", "bytes=1048576-2097151"]);
-    assert!(node.store.is_unlisted(&node.wait_for_refs(1).await[0].root).unwrap());
+    assert!(node.store.is_unlisted(&node.wait_for_bodies(1).await[0].root).unwrap());
 }
 
 #[tokio::test]

@@ -23,7 +23,7 @@ async fn a_silent_origin_is_remembered_until_it_answers() {
     let rejected = node.get("/new", "").await;
     assert_eq!((rejected.status, node.zones.stats()[0].rejected), (503, 1));
     probe.answer(200, FRESH, "new").await;
-    eventually(|| node.zones.cache.entries.all()[0].freshness.lifetime.as_secs() == 3600).await;
+    eventually(|| node.zones.cache.entries.in_memory()[0].freshness.lifetime.as_secs() == 3600).await;
     assert!(node.get("/stale", "").await.text() == "new" && !node.zones.stats()[0].origin_silent);
 }
 

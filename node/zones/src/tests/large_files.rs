@@ -26,7 +26,7 @@ async fn a_seek_does_not_wait_for_the_running_fill() {
     assert!(finish(seek).await.is(206, &data[part]));
     first.send(&data[100..8 * MIB]).await;
     assert!(finish(whole).await.is(200, &data));
-    assert_eq!(node.wait_for_refs(5).await.len(), 5);
+    assert_eq!(node.wait_for_bodies(5).await.len(), 5);
 }
 
 #[tokio::test]
@@ -36,7 +36,7 @@ async fn each_run_of_missing_slices_takes_one_request() {
     let part = 5 * MIB + 7..5 * MIB + 9;
     assert!(node.get("/x", &range(&part)).await.is(206, &data[part]));
     assert!(node.get("/y", "range: bytes=-10").await.is(206, &data[12 * MIB - 10..]));
-    node.wait_for_refs(2).await;
+    node.wait_for_bodies(2).await;
     let node = node.restart(&origin).await;
     let whole = node.get("/x", "").await;
     assert!(whole.is(200, &data) && whole.cache_status().contains("fwd=partial"));
@@ -53,8 +53,8 @@ async fn an_evicted_slice_is_fetched_again() {
         let origin = if headers == TAGGED { &origin } else { &Origin::new().await };
         let (node, file) = (Node::new(origin), origin.serve(&data, headers));
         node.get("/x", "").await;
-        node.wait_for_refs(3).await;
-        let (_, second) = node.zones.cache.entries.all()[0].parts.state.lock().refs().remove(1);
+        node.wait_for_bodies(3).await;
+        let (_, second) = node.zones.cache.entries.in_memory()[0].parts.state.lock().refs().remove(1);
         node.store.remove(&second).unwrap();
         assert!(node.get("/x", "").await.is(200, &data));
         assert_eq!(file.lock().requests, ["all", request]);
@@ -67,7 +67,7 @@ async fn a_changed_file_is_noticed_before_a_download_begins() {
         let (origin, new) = (Origin::new().await, content(8 * MIB, 1));
         let (node, file) = (Node::new(&origin), origin.serve(&content(8 * MIB, 0), TAGGED));
         node.get("/x", &range(&cached)).await;
-        node.wait_for_refs(1).await;
+        node.wait_for_bodies(1).await;
         file.lock().data = new.clone();
         file.lock().headers = format!("{FRESH} | etag: \"2\"");
         assert!(node.get("/x", "").await.is(200, &new));
@@ -106,7 +106,7 @@ async fn parts_without_a_strong_validator_are_not_combined() {
     let (node, file) = (Node::new(&origin), origin.serve(&data, &format!("{FRESH} | etag: W/\"1\"")));
     let part = 5 * MIB + 1..5 * MIB + 9;
     assert!(node.get("/x", &range(&part)).await.is(206, &data[part]));
-    node.wait_for_refs(4).await;
+    node.wait_for_bodies(4).await;
     assert!(node.get("/x", "").await.is(200, &data));
     assert_eq!(file.lock().requests, ["bytes=5242880-6291455", "all"]);
 }
@@ -134,7 +134,7 @@ async fn a_part_for_a_credential_does_not_join_a_file_with_a_guessed_lifetime() 
     let (node, file) =
         (Node::new(&origin), origin.serve(&public, "last-modified: Sat, 01 Jan 2000 00:00:00 GMT"));
     node.get("/x", &range(&(0..8))).await;
-    node.wait_for_refs(1).await;
+    node.wait_for_bodies(1).await;
     let part = 6 * MIB..6 * MIB + 8;
     for (data, credential) in [(personal, "cookie: alice"), (public, "")] {
         file.lock().data = data.clone();

@@ -73,16 +73,19 @@ async fn the_store_gets_the_bodies_of_a_signed_zone_only_encrypted() {
         origin.serve(&data, &format!("{FRESH} | etag: \"1\""));
         node.get("/x", "").await;
         let count = if size > 4 * MIB { 4 } else { 1 };
-        let plain = node.wait_for_refs(count).await;
+        let plain = node.wait_for_bodies(count).await;
 
         set_policy(&node, &origin, "{'signed': true}");
-        eventually(|| node.store.ref_metas().unwrap().is_empty()).await;
+        eventually(|| node.bodies().is_empty()).await;
         assert!(node.get("/x", &format!("range: bytes={}-", size - 7)).await.is(206, &data[size - 7..]));
         assert!(node.get("/x", "").await.is(200, &data));
         eventually(|| node.zones.cache.tasks.is_empty()).await;
         node.zones.close().await;
-        let sealed = node.store.ref_metas().unwrap();
-        assert!(!sealed.is_empty() && plain.iter().all(|found| !node.store.has(&found.root).unwrap()));
+        let sealed = node.store.used();
+        assert!(
+            !sealed.is_zero()
+                && node.bodies().iter().all(|body| plain.iter().all(|old| old.root != body.root))
+        );
 
         let records = Records::open(node.store.state(), Pool::new(), false).unwrap();
         let zones = Zones::with_limits(node.store.clone(), Pool::new(), records, limits()).unwrap();
@@ -209,7 +212,7 @@ async fn a_range_that_the_client_has_signed_is_never_changed() {
     };
     signed(5).await;
     node.get("/x", "range: bytes=0-9").await;
-    node.wait_for_refs(1).await;
+    node.wait_for_bodies(1).await;
     signed(6_000_000).await;
     signed(5).await;
     assert_eq!(file.lock().requests, ["bytes=5-14", "bytes=0-2097151", "bytes=6000000-6000009"]);

@@ -82,7 +82,7 @@ async fn a_large_body_that_is_cut_off_fails_and_leaves_the_stale_response() {
     eventually(|| request.is_finished()).await;
     drop(exchange);
     assert!(finish(request).await.body.is_none());
-    assert_eq!(node.wait_for_refs(1).await.len(), 1);
+    assert_eq!(node.wait_for_bodies(1).await.len(), 1);
     eventually(|| node.store.staging_names().is_empty()).await;
     let request = node.begin("/x", "");
     origin.answer(304, "", "").await;

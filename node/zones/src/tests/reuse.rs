@@ -17,7 +17,7 @@ async fn only_plain_hits_with_variants_that_the_gateway_knows_are_reusable() {
     for (count, (vary, expected)) in (1..).zip(cases) {
         let target = format!("/{count}");
         node.fill(&origin, &target, &format!("{FRESH} | {vary}"), vary).await;
-        node.wait_for_refs(count).await;
+        node.wait_for_bodies(count).await;
         assert_eq!(reusable(&node, &target).await.is_some(), expected, "{vary}");
     }
 }
@@ -29,7 +29,7 @@ async fn a_purge_or_a_newer_response_ends_the_reuse() {
     let purges = [PurgeScope::Path("/x".into()), PurgeScope::Prefix("/".into()), PurgeScope::All];
     for purge in purges.into_iter().map(Some).chain([None]) {
         node.fill(&origin, "/x", FRESH, "one").await;
-        node.wait_for_refs(1).await;
+        node.wait_for_bodies(1).await;
         // The commit changes the entry once more, just after its ref has appeared.
         let hit = soon(async {
             loop {

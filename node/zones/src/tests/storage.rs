@@ -15,7 +15,7 @@ fn small_store() -> Options {
 
 #[tokio::test]
 async fn a_body_is_one_unlisted_ref_with_the_cid_of_an_import() {
-    for size in [5, MIB, 3 * MIB + 1] {
+    for size in [(64 << 10) + 1, MIB, 3 * MIB + 1] {
         let (origin, data) = (Origin::new().await, content(size, 0));
         let (node, _file) = (Node::new(&origin), origin.serve(&data, FRESH));
         assert!(node.get("/x", "").await.is(200, &data) && node.get("/equal", "").await.is(200, &data));
@@ -23,7 +23,7 @@ async fn a_body_is_one_unlisted_ref_with_the_cid_of_an_import() {
             add_file(&mut &data[..], &Profile::default().into(), &mut MemoryBlocks::new(), &mut |_| {})
                 .unwrap()
                 .cid;
-        let refs = node.wait_for_refs(2).await;
+        let refs = node.wait_for_bodies(2).await;
         assert_eq!(refs.iter().map(|found| (found.root, found.pinned)).collect::<Vec<_>>(), [(root, false)]);
         assert!(node.store.is_unlisted(&root).unwrap());
         node.zones.set_zones(&[format!("a.example={};share", origin.url()).parse().unwrap()]);
@@ -45,17 +45,15 @@ async fn entries_with_large_headers_survive_a_restart_and_purged_ones_do_not() {
     assert!(hit.is(200, b"kept") && hit.headers["large"] == large);
     assert_eq!(node.count_stored("/purged").await, 0);
     node.purge(PurgeScope::All).await;
-    node.zones.sweep();
-    node.zones.close().await;
-    assert_eq!(node.store.state().scan("store/zone-entry", &[]).unwrap(), []);
+    eventually(|| node.store.used().is_zero()).await;
 }
 
 #[tokio::test]
 async fn hits_count_as_uses_and_entries_go_with_their_refs() {
     let origin = Origin::new().await;
     let node = Node::new(&origin);
-    node.fill(&origin, "/x", &format!("{FRESH} | etag: \"1\""), "old").await;
-    let root = node.wait_for_refs(1).await[0].root;
+    node.fill(&origin, "/x", &format!("{FRESH} | etag: \"1\""), &"old".repeat(MIB)).await;
+    let root = node.wait_for_bodies(1).await[0].root;
     node.get("/x", "").await;
     eventually(|| node.store.ref_meta(&root).unwrap().unwrap().frequency == 1).await;
     node.store.remove(&root).unwrap();
@@ -72,19 +70,27 @@ async fn a_body_that_the_owner_has_removed_is_not_stored_again() {
     node.store.withhold(block.cid(), &node.store).unwrap();
     node.fill(&origin, "/removed", FRESH, "removed").await;
     node.fill(&origin, "/other", FRESH, "other").await;
-    assert_eq!((node.wait_for_refs(1).await.len(), node.count_stored("/removed").await), (1, 0));
+    assert_eq!((node.wait_for_bodies(1).await.len(), node.count_stored("/removed").await), (1, 0));
 }
 
 #[tokio::test]
-async fn the_least_recently_used_entries_are_dropped_at_the_limit() {
-    let origin = Origin::new().await;
-    let node = Node::with(&origin, Limits { entry_memory: 10_000, ..limits() }, Options::default());
-    let _file = origin.serve(&Bytes::new(), FRESH);
-    for number in 0..40 {
-        node.get(&format!("/{number}"), "").await;
-        assert_eq!(node.get("/0", "").await.cache_status(), "pop; hit");
-    }
-    assert!(node.zones.cache.entries.all().len() < 10);
+async fn the_refs_of_a_replaced_or_purged_response_are_freed_after_its_last_reader() {
+    let (origin, old) = (Origin::new().await, content(5 * MIB, 0));
+    let (node, file) = (Node::new(&origin), origin.serve(&old, FRESH));
+    let reload = async || node.get("/x", "trusted: 1 | cache-control: no-cache").await;
+    node.get("/x", "").await;
+    let slices = node.wait_for_bodies(3).await;
+    assert!(reload().await.is(200, &old));
+    assert_eq!(node.wait_for_bodies(3).await.len(), 3, "the same bytes stay");
+    let slow = node.begin("/x", "");
+    eventually(|| slow.is_finished()).await;
+    file.lock().data = content(MIB, 1);
+    reload().await;
+    assert_eq!(node.wait_for_bodies(1).await.len(), 4);
+    assert!(finish(slow).await.is(200, &old));
+    eventually(|| slices.iter().all(|slice| !node.store.has(&slice.root).unwrap())).await;
+    node.purge(PurgeScope::Path("/x".into())).await;
+    eventually(|| node.bodies().is_empty()).await;
 }
 
 #[tokio::test]

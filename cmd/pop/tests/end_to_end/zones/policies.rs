@@ -141,16 +141,11 @@ fn a_signed_zone_answers_only_its_urls_and_keeps_no_body_under_its_cid() {
     ] {
         assert_eq!(request(&node, &line, &format!("host: {host}")).head.status, status, "{line}");
     }
-    let stored = || {
-        Ok(node
-            .call(&["list"])?
-            .to_string()
-            .split('"')
-            .find(|word| word.starts_with("baf"))
-            .map(str::to_owned))
-    };
-    let root = pop_testkit::wait_for("the stored body", TIMEOUT, stored).unwrap();
-    assert!(!request(&node, &format!("GET /ipfs/{root}"), "host: 127.0.0.1").text().contains("a=1"));
+    // The command saves all responses first.
+    node.call(&["gc"]).unwrap();
+    let saved = fs::read(node.repo().join("blocks/objects/00000000.new")).unwrap();
+    assert!(!saved.is_empty() && !String::from_utf8_lossy(&saved).contains("a=1 1"));
+    assert_eq!(node.call(&["list"]).unwrap(), serde_json::json!([]));
     assert!(node.call(&["put", "key"]).unwrap_err().to_string().contains("secret"));
 
     fs::write(node.file("passphrase"), "a passphrase for tests").unwrap();

@@ -57,3 +57,30 @@ fn other_nodes_are_not_offered_the_bodies_of_a_zone_without_share() {
     let error = client.call(&["get", &contents[2], "--keep-only"]).unwrap_err();
     assert!(matches!(error.code, Some(4 | 5)), "{error}");
 }
+
+#[test]
+fn a_small_body_can_be_listed_read_pinned_and_denied_by_its_cid() {
+    let (origin, mut node) = (start_origin("o"), Node::start(&GATEWAY).unwrap());
+    let [pinned, denied, purged] =
+        ["a.example", "b.example", "c.example"].map(|zone| store_body(&node, &origin, zone, &[]));
+    assert_eq!(node.call(&["store"]).unwrap()["refs"], 0);
+    let page = node.call(&["list", "--limit", "10"]).unwrap().to_string();
+    assert!([&pinned, &denied, &purged].iter().all(|root| page.contains(*root)), "{page}");
+
+    node.call(&["get", &purged, "-o", "body"]).unwrap();
+    assert_eq!(fs::read_to_string(node.file("body")).unwrap(), "o /x 3");
+    node.call(&["pin", &pinned]).unwrap();
+    for zone in ["a.example", "c.example"] {
+        node.call(&["zone", "purge", zone, "--all"]).unwrap();
+    }
+    node.call(&["gc"]).unwrap();
+    let by_cid =
+        |node: &Node, root: &str| request(node, &format!("GET /ipfs/{root}"), "host: 127.0.0.1").head.status;
+    assert_eq!([&pinned, &denied, &purged].map(|root| by_cid(&node, root)), [200, 200, 404]);
+
+    fs::write(node.file("deny"), &denied).unwrap();
+    node.call(&["config", "set", "gateway_deny_file", node.file("deny").to_str().unwrap()]).unwrap();
+    node.stop().unwrap();
+    node.start_daemon().unwrap();
+    assert_eq!([by_cid(&node, &denied), request(&node, "GET /x", "host: b.example").head.status], [410, 410]);
+}

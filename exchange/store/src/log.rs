@@ -4,6 +4,7 @@
 //! callers also hold during the related index lookup.
 
 mod balance;
+mod disk_space;
 mod seal;
 
 use std::collections::BTreeMap;
@@ -34,8 +35,6 @@ pub(crate) type SegmentTable = BTreeMap<u32, Arc<Segment>>;
 
 /// The number of appended bytes after which the free disk space is checked again.
 const CHECK_EVERY: u64 = 1 << 20;
-/// The disk space that is left for the databases, because sled does not recover from a full disk.
-const RESERVE: u64 = 16 << 20;
 
 /// The numbers for the next segment and the next record, and the last records. Only the thread with the writer lock may
 /// access them.
@@ -346,28 +345,6 @@ impl SegmentLog {
     /// Syncs the folder of the segments.
     pub(crate) fn sync_dir(&self) -> Result<(), Error> {
         sync_dir(&self.dir).map_err(Error::io_error("syncing the segments' folder"))
-    }
-
-    /// Returns an error if the disk has no space for a new segment and the one after it. Tombstones are always allowed.
-    fn check_disk_for(&self, record: &NewRecord<'_>) -> Result<(), Error> {
-        if record.is_block() { self.check_disk(self.sizes().segment.saturating_mul(2)) } else { Ok(()) }
-    }
-
-    /// Returns whether the disk has the space that a new segment for blocks needs.
-    pub(crate) fn has_disk_space(&self) -> bool {
-        !self.check_disk(self.sizes().segment.saturating_mul(2)).is_err_and(|error| error.is_full())
-    }
-
-    /// Returns an error if the disk has less than `required` bytes free.
-    fn check_disk(&self, required: u64) -> Result<(), Error> {
-        let required = required.max(RESERVE);
-        let free =
-            Segment::free_disk_space(&self.dir).map_err(Error::io_error("reading the free disk space"))?;
-        if free < required {
-            let (required, free) = (ByteCount::new(required), ByteCount::new(free));
-            return Err(Error::Full { required, free, limit: SpaceLimit::Disk });
-        }
-        Ok(())
     }
 
     /// Appends a tombstone for a block that was deleted.

@@ -10,6 +10,7 @@ use pop_api_error::{ApiError, Result};
 use pop_content::listing::ref_entry;
 use pop_dag::Cid;
 use pop_rpc::{ErrorCode, ListPageParams, RefEntry, RootOrder, RootPage};
+use pop_store::internal::Objects;
 use pop_store::{Ref, RefMeta, Store};
 use pop_units::AttoFil;
 
@@ -72,7 +73,7 @@ impl Catalog {
         for (summaries, store) in self.0.iter_mut().zip([Some(public), private]) {
             store.map(|store| summaries.update(store)).transpose()?;
         }
-        let bodies = public.objects();
+        let bodies = Objects::of(public);
         let mut bodies: HashMap<Box<str>, Ref> =
             bodies.list_bodies().take(MAX_BODIES).map(|body| (body.root.to_string().into(), body)).collect();
         let of_bodies = Summaries(Some(

@@ -16,6 +16,7 @@ use pop_rpc::{
     Replication, Reporter, RootParams, Scope, StoreStatistics, Ticket, TxStatus,
 };
 use pop_store::Store;
+use pop_store::internal::Objects;
 use pop_task::Cancel;
 use pop_trade::{DispatchOptions, Recipients};
 use pop_units::ByteCount;
@@ -43,7 +44,7 @@ pub(super) async fn run_on_store_of<T: Send + 'static>(
     let choose = move |public: &Store| match private.store() {
         Some(store) if !public.has(&cid)? && store.has(&cid)? => work(store),
         Some(_) | None => {
-            public.objects().promote_body(&cid, pop_task::unix_seconds())?;
+            Objects::of(public).promote_body(&cid, pop_task::unix_seconds())?;
             work(public)
         }
     };
@@ -74,7 +75,7 @@ pub(super) async fn list(node: &NodeState) -> Result<Vec<RefEntry>> {
     let private = node.private.clone();
     let rows = move |public: &Store| {
         let mut refs = public.refs()?;
-        refs.extend(public.objects().list_bodies());
+        refs.extend(Objects::of(public).list_bodies());
         refs.sort_by_key(|found| (found.frequency, found.last_used));
         let mut rows: Vec<RefEntry> = refs.into_iter().map(listing::ref_entry).collect();
         // The bodies of zones are recorded as incomplete, so that they are not announced.

@@ -15,6 +15,7 @@ use pop_gateway::{
 };
 use pop_retrieval::shared::RetrievalManager;
 use pop_store::Store;
+use pop_store::internal::Objects;
 use pop_task::unix_seconds;
 use pop_trade::daily_usage::DailyUsage;
 use pop_units::ByteCount;
@@ -75,12 +76,12 @@ struct BlocksAndBodies(Store);
 
 impl BlockSource for BlocksAndBodies {
     fn block(&self, cid: &Cid) -> Result<Option<Buf>, SourceError> {
-        Ok(self.0.block(cid)?.or_else(|| self.0.objects().read_body(cid)))
+        Ok(self.0.block(cid)?.or_else(|| Objects::of(&self.0).read_body(cid)))
     }
 
     fn read_range(&self, cid: &Cid, range: Range<u64>) -> Result<Option<Buf>, SourceError> {
         Ok(self.0.read_range(cid, range.clone())?.or_else(|| {
-            let body = self.0.objects().read_body(cid)?;
+            let body = Objects::of(&self.0).read_body(cid)?;
             let [start, end] =
                 [range.start, range.end].map(|at| ByteCount::new(at).as_usize().min(body.len()));
             Some(body.slice(start.min(end)..end))
@@ -92,7 +93,7 @@ impl BlockSource for BlocksAndBodies {
     }
 
     fn has(&self, cid: &Cid) -> Result<bool, SourceError> {
-        Ok(BlockSource::has(&self.0, cid)? || self.0.objects().read_body(cid).is_some())
+        Ok(BlockSource::has(&self.0, cid)? || Objects::of(&self.0).read_body(cid).is_some())
     }
 }
 

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use pop_dag::Cid;
 use pop_dag::unixfs::ImportedRoot;
 use pop_records::Records;
+use pop_store::internal::Objects;
 use pop_store::{KeyValueError, Staging, Store};
 use pop_task::{Pool, PoolClosed};
 use tokio::sync::{Semaphore, mpsc};
@@ -110,10 +111,11 @@ impl Cache {
         limits: Limits,
         commits: mpsc::Sender<Commit>,
     ) -> Result<Self, KeyValueError> {
-        saved::migrate(&store.state(), &store.objects())?;
-        records.advance_clock(saved::last_request(&store.objects()));
+        let objects = Objects::of(&store);
+        saved::migrate(&store.state(), &objects)?;
+        records.advance_clock(saved::last_request(&objects));
         Ok(Self {
-            entries: Entries::new(store.objects(), limits.entry_memory),
+            entries: Entries::new(objects, limits.entry_memory),
             flights: Flights::new(),
             upstream: Upstream::new(limits),
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),

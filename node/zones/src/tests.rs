@@ -27,6 +27,7 @@ use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use pop_gateway::hosts::{Body, PurgeScope, StoredFileError, StoredFiles, StoredRange, ZoneContext};
 use pop_records::Records;
+use pop_store::internal::Objects;
 use pop_store::{Options, Ref, Store};
 use pop_task::Pool;
 use pop_units::ByteCount;
@@ -305,7 +306,7 @@ impl Node {
     }
 
     fn bodies(&self) -> Vec<Ref> {
-        self.store.refs().unwrap().into_iter().chain(self.store.objects().list_bodies()).collect()
+        self.store.refs().unwrap().into_iter().chain(Objects::of(&self.store).list_bodies()).collect()
     }
 }
 

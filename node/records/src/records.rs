@@ -122,6 +122,11 @@ impl Records {
         table.get_all(key).filter(|record| !record.is_deleted).map(|record| record.received).max()
     }
 
+    /// Returns when the last record in [`CACHE_FOLDER`](crate::CACHE_FOLDER) has arrived on this node.
+    pub fn last_purge(&self) -> Option<SystemTime> {
+        self.0.table.read().last_purge
+    }
+
     /// Returns a time that is later than all earlier results and all arrivals of records, and earlier than all that
     /// follow. It is that of the system, unless this has been set back.
     pub fn now(&self) -> SystemTime {

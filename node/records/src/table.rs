@@ -18,6 +18,8 @@ pub(crate) struct Table {
     /// The greatest time in any stamp.
     clock: u64,
     purges: usize,
+    /// When the last purge has arrived.
+    pub(crate) last_purge: Option<SystemTime>,
 }
 
 /// A record in the table.
@@ -153,6 +155,7 @@ impl Table {
         self.clock = self.clock.max(record.stamp.time);
         self.last_change += 1;
         self.purges += usize::from(record.is_purge());
+        self.last_purge = self.last_purge.max(record.is_purge().then_some(record.received));
         let has_stamped_row = match provenance {
             Provenance::Row { is_stamped } => is_stamped,
             // The other records of the key keep their rows.

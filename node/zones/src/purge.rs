@@ -88,23 +88,29 @@ pub(crate) fn is_purged(records: &Records, zone: &Zone, entry: &Entry) -> bool {
     if entry.unpurged_at.load(Ordering::Relaxed) == version {
         return false;
     }
+    let times = entry.freshness.times;
+    // After the clock was set back, the age of a response from the future is unknown.
+    let is_purged = times.received > SystemTime::now()
+        || (records.last_purge() >= Some(times.requested) && has_record(records, zone, entry));
+    if !is_purged {
+        entry.unpurged_at.store(version, Ordering::Relaxed);
+    }
+    is_purged
+}
+
+/// Returns whether a record that applies to an entry has arrived since it was requested.
+fn has_record(records: &Records, zone: &Zone, entry: &Entry) -> bool {
     let (folder, requested) = (folder(zone.name()), entry.freshness.times.requested);
     let applies = |key: &str| records.last_arrival(key) >= Some(requested);
     let target: Vec<u8> = percent_decode_str(&entry.target).collect();
-    // After the clock was set back, the age of a response from the future is unknown.
-    let is_purged = entry.freshness.times.received > SystemTime::now()
-        || applies(&folder)
+    applies(&folder)
         || applies(&path_key(&folder, &entry.target))
         || applies(&url_key(&folder, &entry.target))
         || fields::groups(&entry.headers()).iter().any(|group| applies(&group_key(&folder, group)))
         || records
             .list(&format!("{folder}prefix/"))
             .iter()
-            .any(|record| target.starts_with(&record.value) && applies(&record.key));
-    if !is_purged {
-        entry.unpurged_at.store(version, Ordering::Relaxed);
-    }
-    is_purged
+            .any(|record| target.starts_with(&record.value) && applies(&record.key))
 }
 
 /// Removes the fragment from a URL that was copied from a browser. No request has one.

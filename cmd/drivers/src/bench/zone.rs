@@ -5,6 +5,7 @@ mod applications;
 mod hits;
 mod large_file;
 mod origin;
+mod scale;
 mod varnish;
 
 use std::path::PathBuf;
@@ -17,10 +18,10 @@ use pop_units::ByteCount;
 
 use self::origin::Origin;
 use self::varnish::Varnish;
-use super::gateway::sample::{Counted, compare, measure_in_turn};
+use super::gateway::sample::{Counted, compare, compare_cpu, measure_in_turn};
 use super::gateway::servers::{BenchContent, Nginx, PopServer, SMALL_SIZE, ServerAddress};
 use super::gateway::slow_readers;
-use super::gateway::wrk::{WrkLoad, WrkTarget};
+use super::gateway::wrk::WrkLoad;
 use super::{Measurement, run_measurements};
 use crate::flags::Flags;
 use crate::table::{MeasurementRow, RowLimit, to_mib};
@@ -30,6 +31,8 @@ use crate::{binary, program};
 const HOST: &str = "zone.test";
 /// The name for which nginx caches slices of 1 MiB.
 const SLICED_HOST: &str = "sliced.test";
+/// The name for which nginx has a cache that is too small.
+const SMALL_HOST: &str = "small.test";
 /// The number of small objects in a cache, and of the files of a site.
 const OBJECTS: u32 = 1000;
 
@@ -46,13 +49,20 @@ struct ZoneBench {
     varnish: Varnish,
 }
 
-const MEASUREMENTS: [Measurement<ZoneBench>; 17] = [
+const MEASUREMENTS: [Measurement<ZoneBench>; 24] = [
     ("hits", |bench| hits::measure_zone(bench, SMALL_SIZE, false)),
     ("hits-tls", |bench| hits::measure_zone(bench, SMALL_SIZE, true)),
     ("hits-1mib", |bench| hits::measure_zone(bench, ByteCount::MIB, false)),
     ("hits-1mib-tls", |bench| hits::measure_zone(bench, ByteCount::MIB, true)),
     ("hits-http2", hits::measure_http2),
-    ("many-urls", hits::measure_many_urls),
+    ("hits-60mib", hits::measure_large),
+    ("many-urls", |bench| hits::measure_many_urls(bench, 30_000)),
+    ("cold", hits::measure_cold),
+    ("million-urls", |bench| hits::measure_many_urls(bench, 1_000_000)),
+    ("crawler", scale::measure_crawler),
+    ("changes", scale::measure_changes),
+    ("traces", scale::measure_traces),
+    ("ten-million", scale::measure_ten_million),
     ("site", hits::measure_site),
     ("site-rules", hits::measure_site_rules),
     ("first-deploy", measure_first_deploy),
@@ -68,7 +78,8 @@ const MEASUREMENTS: [Measurement<ZoneBench>; 17] = [
 
 /// Runs the benchmark.
 pub(super) fn run(args: &[&str]) -> Result<bool> {
-    let flags = Flags::parse(args, &["--repeat", "--seconds", "--only", "--pop", "--dir"], &["--json"])?;
+    let flags =
+        Flags::parse(args, &["--repeat", "--seconds", "--only", "--address", "--pop", "--dir"], &["--json"])?;
     let only = flags.selected_names(MEASUREMENTS.map(|(name, _)| name))?;
     program::check_installed(&[("nginx", "nginx-light"), ("varnishd", "varnish"), ("wrk", "wrk")])?;
     let uses_tls = only.iter().any(|name| name.ends_with("tls") || name.ends_with("http2"));
@@ -78,6 +89,7 @@ pub(super) fn run(args: &[&str]) -> Result<bool> {
     let (binary, folder) = (binary::find_or_build(flags.value("--pop"))?, flags.temporary_folder()?);
     let origin = Origin::start()?;
     let mut content = BenchContent::create(folder.path(), ByteCount::MIB, OBJECTS, uses_tls)?;
+    content.ip = flags.parse_value("--address", "127.0.0.1")?;
     let pop = PopServer::start(&binary, &mut content)?;
     add_zone(&pop.node, &origin)?;
     let bench = ZoneBench {
@@ -100,6 +112,17 @@ pub(super) fn run_origin() -> Result<bool> {
     Ok(true)
 }
 
+impl ZoneBench {
+    /// Starts another node with the zone.
+    fn start_node(&self, name: &str, flags: &[&str]) -> Result<Node> {
+        let listen = self.content.new_server_address()?.plain.to_string();
+        let limits = ["--gateway-requests", "8192", "--gateway-requests-per-address", "8192"];
+        let flags = [&["--gateway-listen", &listen], &limits[..], flags].concat();
+        let node = Node::start_in(&self.binary, &self.content.path(name), &flags)?;
+        add_zone(&node, &self.origin).map(|()| node)
+    }
+}
+
 fn add_zone(node: &Node, origin: &Origin) -> Result<()> {
     Ok(node.call(&["zone", "add", HOST, "--origin", &format!("http://{}", origin.address)]).map(drop)?)
 }
@@ -110,18 +133,24 @@ fn start_nginx(content: &BenchContent, origin: &Origin) -> Result<Nginx> {
         let (listen, tls) = (address.plain, address.tls);
         format!(
             "upstream origin {{ server {origin}; keepalive 128; keepalive_requests 100000000; }}
-            proxy_cache_path {} levels=1:2 keys_zone=all:128m use_temp_path=off;
+            proxy_cache_path {0} levels=1:2 keys_zone=all:256m inactive=1d use_temp_path=off;
+            proxy_cache_path {0}-small levels=1:2 keys_zone=small:16m max_size={1} use_temp_path=off;
             proxy_cache all; proxy_cache_lock on; proxy_http_version 1.1; proxy_set_header Connection '';
             server {{
                 listen {listen}; listen {tls} ssl http2; server_name {HOST};
                 location / {{ proxy_pass http://origin; }}
                 location /fast/4096/ {{ proxy_pass http://origin; tcp_nopush on; }}
             }}
+            server {{
+                listen {listen}; server_name {SMALL_HOST};
+                location / {{ proxy_cache small; proxy_pass http://origin; tcp_nopush on; }}
+            }}
             server {{ listen {listen}; server_name {SLICED_HOST}; location / {{
                 slice 1m; proxy_cache_key $uri$slice_range; proxy_pass http://origin;
                 proxy_set_header Range $slice_range; proxy_set_header Connection '';
             }} }}",
-            folder.display()
+            folder.display(),
+            scale::SMALL_CAPACITY.get()
         )
     };
     Nginx::start_with(content, std::thread::available_parallelism()?, servers)
@@ -134,21 +163,24 @@ fn measure_misses(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
         super::flush_disks();
         let path = format!("'/fast/{}/{}-' .. n", SMALL_SIZE.get(), rand::random::<u64>());
         let request = format!("n = n + 1 return wrk.format('GET', {path}, {{ Host = '{HOST}' }})");
-        WrkLoad::new(&bench.content.path("wrk"), "n = 0".to_owned(), request, SMALL_SIZE)
-            .run(&WrkTarget::new(server, false), bench.seconds)
+        let load = WrkLoad::new(&bench.content.path("wrk"), "n = 0".to_owned(), request, SMALL_SIZE);
+        hits::run_and_settle(&load, server, bench.seconds)
     })?;
     Ok(vec![
-        compare("misses of 4 KiB ÷ nginx", RowLimit::AtLeast(0.5), Counted::Requests, &pop, &nginx),
+        compare("misses of 4 KiB ÷ nginx", RowLimit::AtLeast(1.0), Counted::Requests, &pop, &nginx),
+        compare_cpu(
+            "misses of 4 KiB: CPU time of nginx ÷ pop".to_owned(),
+            RowLimit::AtLeast(1.0),
+            &pop,
+            &nginx,
+        ),
         compare("misses of 4 KiB ÷ Varnish, in memory", RowLimit::None, Counted::Requests, &pop, &varnish),
     ])
 }
 
 /// Measures a new node, because the allocator of the other one could reuse memory.
 fn measure_memory(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
-    let mut flags = vec!["--gateway-listen", "127.0.0.1:0", "--gateway-requests", "8192"];
-    flags.extend(["--gateway-requests-per-address", "8192"]);
-    let node = Node::start_in(&bench.binary, &bench.content.path("memory"), &flags)?;
-    add_zone(&node, &bench.origin)?;
+    let node = bench.start_node("memory", &[])?;
     let (idle, before) = (to_mib(node.resident_memory()?), bench.origin.sent());
     let request = format!("GET /fast/{}/slow-clients HTTP/1.1\r\nHost: {HOST}\r\n\r\n", 4_u64 << 30);
     let peak = slow_readers::measure_peak(&node, &request, 1000)?;

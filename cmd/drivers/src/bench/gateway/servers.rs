@@ -1,6 +1,6 @@
 //! The two servers with the same content: nginx, which serves files, and a node that has stored them.
 
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -35,6 +35,8 @@ pub(crate) struct BenchContent {
     /// Number of small files.
     pub(super) files: u32,
     pub(crate) uses_tls: bool,
+    /// The address of this machine on which the servers listen, and from which the clients come.
+    pub(crate) ip: IpAddr,
     /// The CID of the large file.
     pub(super) large_cid: String,
     /// The URL path of the large file.
@@ -63,6 +65,7 @@ impl BenchContent {
             size,
             files,
             uses_tls,
+            ip: Ipv4Addr::LOCALHOST.into(),
             large_cid: String::new(),
             large_path: String::new(),
             small_folder_path: "/small/".to_owned(),
@@ -111,7 +114,7 @@ impl BenchContent {
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(roots)
             .with_no_client_auth();
-        let (plain, tls) = (TcpListener::bind("127.0.0.1:0")?, TcpListener::bind("127.0.0.1:0")?);
+        let (plain, tls) = (TcpListener::bind((self.ip, 0))?, TcpListener::bind((self.ip, 0))?);
         Ok(ServerAddress {
             plain: plain.local_addr()?,
             tls: tls.local_addr()?,

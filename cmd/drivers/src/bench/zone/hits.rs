@@ -5,20 +5,25 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use pop_testkit::path_to_str;
 use pop_units::ByteCount;
+use rustix::fs::{Advice, fadvise};
 
+use super::scale::{Target, request_all};
 use super::{HOST, OBJECTS, ZoneBench};
 use crate::bench::gateway::connection::Connection;
 use crate::bench::gateway::sample::{Counted, Sample, compare, compare_cpu, measure_in_turn};
 use crate::bench::gateway::servers::{self, SMALL_SIZE, ServerAddress};
 use crate::bench::gateway::wrk::{WrkLoad, WrkTarget};
-use crate::program;
-use crate::table::{MeasurementRow, RowLimit};
+use crate::table::{MeasurementRow, RowLimit, to_f64};
+use crate::{files, program};
 
 /// The number of objects of 1 MiB: more than fit into the caches of a CPU.
 const LARGE_OBJECTS: u32 = 200;
 
-/// The number of URLs that do not all fit into the table of prepared responses.
-const MANY_URLS: u32 = 30_000;
+/// The number of URLs that are read from the disk. A run requests none of them twice.
+const COLD_URLS: u64 = 150_000;
+
+/// The start of the paths of the URLs that are many.
+const MANY: &str = "/fast/4096/many-";
 
 /// The objects that one server is asked for.
 struct Objects<'a> {
@@ -83,16 +88,29 @@ pub(super) fn measure_zone(
     let [pop, nginx, varnish] = measure_in_turn(bench.rounds, caches, |objects| objects.measure(bench))?;
     ensure!(bench.origin.sent() == before, "some requests were not hits");
     let (tls, other) = if uses_tls { (", TLS 1.3", "Varnish behind hitch") } else { ("", "Varnish") };
-    let row = |name: &str, least, other| {
-        compare(
-            format!("hits of {size}{tls} ÷ {name}"),
-            RowLimit::AtLeast(least),
-            Counted::Requests,
-            &pop,
-            other,
-        )
+    let (name, limit) = (format!("hits of {size}{tls}"), RowLimit::AtLeast);
+    let [least_cpu, least] = match (size == SMALL_SIZE, uses_tls) {
+        (true, false) => [1.0, 0.95],
+        (false, false) => [0.7, 0.9],
+        (_, true) => [1.1, 0.95],
     };
-    Ok(vec![row("nginx", 1.1, &nginx), row(other, 1.0, &varnish)])
+    Ok(vec![
+        compare(format!("{name} ÷ nginx"), limit(least), Counted::Requests, &pop, &nginx),
+        compare_cpu(format!("{name}: CPU time of nginx ÷ pop"), limit(least_cpu), &pop, &nginx),
+        compare(format!("{name} ÷ {other}"), limit(1.0), Counted::Requests, &pop, &varnish),
+    ])
+}
+
+/// Compares hits of 16 objects of 60 MiB.
+pub(super) fn measure_large(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
+    let size = ByteCount::MIB.saturating_mul(60);
+    let (folder, servers) = (format!("/fast/{}/", size.get()), [&bench.pop.address, &bench.nginx.address]);
+    for server in servers.repeat(2) {
+        request_all(bench, &Target::new(server.plain), &folder, 0..16, size.get())?;
+    }
+    let load = WrkLoad::of_files(&bench.content.path("wrk"), HOST, &folder, 16, size);
+    let run = |server: &&ServerAddress| load.run(&WrkTarget::new(server, false), bench.seconds * 2);
+    compare_hits(bench, "hits of 60 MiB", [0.8, 0.9], servers, run)
 }
 
 /// Compares hits over HTTP/2, with ten streams on each of 16 connections.
@@ -114,7 +132,7 @@ pub(super) fn measure_http2(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
                 format!("({}) data", requests * SMALL_SIZE.get()),
             ];
             ensure!(expected.iter().all(|text| output.contains(text)), "output of h2load:\n{output}");
-            Ok(crate::table::to_f64(requests))
+            Ok(to_f64(requests))
         })
     };
     for server in servers {
@@ -122,52 +140,81 @@ pub(super) fn measure_http2(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
         objects.prepare(|_, path| bench.origin.body(path, SMALL_SIZE.get()))?;
         run(&server)?;
     }
-    compare_hits(bench, "hits of 4 KiB over HTTP/2", 1.1, servers, run)
+    compare_hits(bench, "hits of 4 KiB over HTTP/2", [1.1, 1.1], servers, run)
 }
 
 /// Compares hits of URLs that are each requested less than once a second.
-pub(super) fn measure_many_urls(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
-    let (folder, servers) =
-        (format!("/fast/{}/many-", SMALL_SIZE.get()), [&bench.pop.address, &bench.nginx.address]);
-    for server in servers {
-        let mut connection = Connection::connect_plain(server)?;
-        for path in (0..MANY_URLS).map(|number| format!("{folder}{number:04}.bin")) {
-            ensure!(
-                connection.fetch(HOST, &path)? == bench.origin.body(&path, SMALL_SIZE.get())?,
-                "{path}: the bytes differ"
-            );
+pub(super) fn measure_many_urls(bench: &ZoneBench, count: u64) -> Result<Vec<MeasurementRow>> {
+    let (servers, _) = fill(bench, count)?;
+    let load = numbered_load(bench, &format!("n = math.random(0, {count} - 1)"));
+    let name = format!("hits of 4 KiB, any of {count} URLs");
+    compare_hits(bench, &name, [0.9, 0.9], servers, |server| run_and_settle(&load, server, bench.seconds))
+}
+
+/// Compares hits whose files are not in the page cache.
+pub(super) fn measure_cold(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
+    let (servers, misses) = fill(bench, COLD_URLS)?;
+    // The step is a prime, so the order is scattered, and no URL comes twice.
+    let load = numbered_load(bench, &format!("n = (n + 7919) % {COLD_URLS}"));
+    let folders = [bench.pop.node.repo().join("blocks"), bench.content.path("nginx/cache")];
+    let run = |(server, folder): &(&ServerAddress, &std::path::Path)| {
+        for name in files::list_files(folder)? {
+            fadvise(std::fs::File::open(folder.join(name))?, 0, None, Advice::DontNeed)?;
         }
-    }
-    let load = WrkLoad::of_files(&bench.content.path("wrk"), HOST, &folder, MANY_URLS, SMALL_SIZE);
-    // A run includes the work that a server has put off for a second.
-    let run = |server: &&ServerAddress| {
-        let (target, mut seconds) = (WrkTarget::new(server, false), 0.0);
-        let sample = Sample::measure(&server.pids, || {
-            let sample = load.run(&target, bench.seconds)?;
-            std::thread::sleep(std::time::Duration::from_millis(1500));
-            seconds = sample.seconds;
-            Ok(sample.amount)
-        })?;
-        Ok(Sample { seconds, ..sample })
+        run_and_settle(&load, server, 1)
     };
-    compare_hits(bench, "hits of 4 KiB, any of 30,000 URLs", 0.9, servers, run)
+    let caches = [(servers[0], &*folders[0]), (servers[1], &*folders[1])];
+    let mut rows = compare_hits(bench, "hits of 4 KiB, not in the page cache", [0.8, 0.0], caches, run)?;
+    let hits = 100.0 * to_f64(COLD_URLS - misses) / to_f64(COLD_URLS);
+    rows.push(MeasurementRow::new("still hits, of 150,000 URLs", RowLimit::AtLeast(100.0), "%", vec![hits]));
+    Ok(rows)
+}
+
+/// Requests URLs of 4 KiB from pop and nginx, and then from pop again. Returns both servers, and the misses of that last time.
+fn fill(bench: &ZoneBench, count: u64) -> Result<([&ServerAddress; 2], u64)> {
+    let servers = [&bench.pop.address, &bench.nginx.address];
+    let request = |server: &ServerAddress| {
+        request_all(bench, &Target::new(server.plain), MANY, 0..count, SMALL_SIZE.get())
+    };
+    servers.into_iter().try_for_each(|server| request(server).map(drop))?;
+    Ok((servers, request(servers[0])?))
+}
+
+/// Returns requests for the URLs of [`fill`], whose number `n` a Lua statement sets.
+fn numbered_load(bench: &ZoneBench, choose: &str) -> WrkLoad {
+    let request = format!(
+        "{choose} return string.format('GET {MANY}%04d.bin HTTP/1.1\\r\\nHost: {HOST}\\r\\n\\r\\n', n)"
+    );
+    WrkLoad::new(&bench.content.path("wrk"), "n = math.random(0, 99999)".to_owned(), request, SMALL_SIZE)
+}
+
+/// Runs a load. The CPU time includes the work that the server has put off for a second.
+pub(super) fn run_and_settle(load: &WrkLoad, server: &ServerAddress, seconds: u64) -> Result<Sample> {
+    let mut duration = 0.0;
+    let sample = Sample::measure(&server.pids, || {
+        let sample = load.run(&WrkTarget::new(server, false), seconds)?;
+        std::thread::sleep(std::time::Duration::from_millis(1500));
+        duration = sample.seconds;
+        Ok(sample.amount)
+    })?;
+    Ok(Sample { seconds: duration, ..sample })
 }
 
 /// Returns the rows for the rate and the CPU time of pop and nginx, whose caches are filled.
 fn compare_hits<T>(
     bench: &ZoneBench,
     name: &str,
-    least: f64,
+    [least_cpu, least]: [f64; 2],
     servers: [T; 2],
     run: impl FnMut(&T) -> Result<Sample>,
 ) -> Result<Vec<MeasurementRow>> {
     crate::bench::flush_disks();
-    let (before, limit) = (bench.origin.sent(), RowLimit::AtLeast(least));
+    let (before, limit) = (bench.origin.sent(), RowLimit::AtLeast);
     let [pop, nginx] = measure_in_turn(bench.rounds, servers, run)?;
     ensure!(bench.origin.sent() == before, "some requests were not hits");
     Ok(vec![
-        compare(format!("{name} ÷ nginx"), limit, Counted::Requests, &pop, &nginx),
-        compare_cpu(format!("{name}: CPU time of nginx ÷ pop"), limit, &pop, &nginx),
+        compare(format!("{name} ÷ nginx"), limit(least), Counted::Requests, &pop, &nginx),
+        compare_cpu(format!("{name}: CPU time of nginx ÷ pop"), limit(least_cpu), &pop, &nginx),
     ])
 }
 

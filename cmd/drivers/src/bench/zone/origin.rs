@@ -1,7 +1,7 @@
 //! An origin server with generated content, which counts the bytes that it sends.
 //!
-//! `/SPEED/SIZE/ANYTHING` has `SIZE` bytes. `SPEED` is `fast`, or `slow` for a distant server. No two paths have equal blocks.
-//! The body of a request is discarded, and a WebSocket returns the bytes that it gets.
+//! `/SPEED/SIZE/ANYTHING` has `SIZE` bytes. `SPEED` is `fast`, `slow` for a distant server, or `changing` for another
+//! body each time. No two paths have equal blocks. The body of a request is discarded, and a WebSocket returns the bytes that it gets.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::{BufRead, BufReader, Read, Write};
@@ -113,7 +113,11 @@ impl Origin {
             Some(_) => format!("206 Partial Content\r\ncontent-range: bytes {start}-{}/{size}", end - 1),
             None => "200 OK".to_owned(),
         };
-        let headers = "cache-control: max-age=3600\r\netag: \"1\"\r\naccept-ranges: bytes";
+        let (lifetime, version, path) = match speed {
+            "changing" => ("no-cache", rand::random(), &*rand::random::<u64>().to_string()),
+            _ => ("max-age=36000", 1_u64, path),
+        };
+        let headers = format!("cache-control: {lifetime}\r\netag: \"{version}\"\r\naccept-ranges: bytes");
         let mut bytes =
             format!("HTTP/1.1 {status}\r\n{headers}\r\ncontent-length: {}\r\n\r\n", end - start).into_bytes();
         let (begin, mut offset) = (Instant::now() + DELAY, start);
@@ -123,8 +127,8 @@ impl Origin {
                 std::thread::sleep(due.saturating_duration_since(Instant::now()));
             }
             let next = self.append(path, offset, end, &mut bytes)?;
-            stream.write_all(&bytes)?;
             self.sent.fetch_add(next - offset, Ordering::Relaxed);
+            stream.write_all(&bytes)?;
             offset = next;
             bytes.clear();
         }

@@ -146,13 +146,28 @@ impl Cache {
         if let Some(entries) = self.entries.try_load(&key) {
             return entries;
         }
-        let cache = Arc::clone(self);
-        let read = async move {
-            let _permit = cache.loads.acquire().await;
-            let shared = Arc::clone(&cache);
-            cache.pool.run(move || shared.entries.load(&key)).await.unwrap_or_default()
+        Box::pin(self.read_disk(move |entries| entries.load(&key))).await.unwrap_or_default()
+    }
+
+    /// Returns copies of the entries of a key that is [rare](Entries::is_rare). Keeping them would only push others out of
+    /// memory, and out of the caches of the CPU. Cancel safe.
+    pub(crate) async fn peek(self: &Arc<Self>, key: Key) -> Option<Vec<Arc<Entry>>> {
+        let objects = self.entries.is_rare(&key).then_some(&self.entries.objects)?;
+        let found = match objects.try_get(&key) {
+            None if objects.contains(&key) => {
+                Box::pin(self.read_disk(move |entries| entries.objects.get(&key))).await?
+            }
+            found => found,
         };
-        Box::pin(read).await
+        Some(saved::from_object(&found?.object))
+    }
+
+    async fn read_disk<T: Send + 'static>(
+        self: &Arc<Self>,
+        read: impl FnOnce(&Entries) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (_permit, cache) = (self.loads.acquire().await, Arc::clone(self));
+        self.pool.run(move || read(&cache.entries)).await.ok()
     }
 
     /// Returns whether an entry of a zone is neither purged, nor older than the zone.
@@ -236,6 +251,7 @@ impl Cache {
 
     /// Runs a task until it ends, or the cache is closed.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task));
+        // Boxed, because each layer would copy the whole future.
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(Box::pin(task)));
     }
 }

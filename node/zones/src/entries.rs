@@ -25,6 +25,8 @@ const INVALIDATION_SLOTS: usize = 4096;
 const KEY_MEMORY: usize = 256;
 /// The number of keys that one request examines to free memory.
 const MAX_EXAMINED: usize = 64;
+/// The number of keys that are remembered after a hit from the disk. Only one that is requested again meanwhile is worth memory.
+const RECENT_KEYS: usize = 1024;
 /// The number of keys that are saved at once.
 const SAVED_AT_ONCE: usize = 256;
 
@@ -53,6 +55,8 @@ struct EntryTable {
     /// The number of changes so far.
     clock: u64,
     invalidated: Vec<SystemTime>,
+    /// A part of each of the recent keys, at its slot.
+    recent: Vec<u32>,
 }
 
 #[derive(Default)]
@@ -68,7 +72,8 @@ struct Variants {
 impl Entries {
     pub(crate) fn new(objects: Objects, max_memory: usize) -> Self {
         let invalidated = vec![SystemTime::UNIX_EPOCH; INVALIDATION_SLOTS];
-        let table = Mutex::new(EntryTable { invalidated, ..EntryTable::default() });
+        let table =
+            Mutex::new(EntryTable { invalidated, recent: vec![0; RECENT_KEYS], ..EntryTable::default() });
         Self {
             table,
             objects,
@@ -82,6 +87,14 @@ impl Entries {
     /// Returns the entries of a key that are in memory, the newest first.
     pub(crate) fn get(&self, key: &Key) -> Vec<Arc<Entry>> {
         self.table.lock().by_key.get(key).map(|variants| variants.entries.clone()).unwrap_or_default()
+    }
+
+    /// Returns whether a key is neither in memory nor was requested recently. Its object, if it is read after this call, is then
+    /// as new as all changes that came before the call.
+    pub(crate) fn is_rare(&self, key: &Key) -> bool {
+        let (mut table, tag) = (self.table.lock(), key.last_chunk().copied().map_or(0, u32::from_be_bytes));
+        !table.by_key.contains_key(key)
+            && std::mem::replace(&mut table.recent[slot(key) % RECENT_KEYS], tag) != tag
     }
 
     /// Returns the entries of a key, which stay in memory while they are held. Returns `None` instead of waiting for the disk.

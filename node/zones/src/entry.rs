@@ -80,10 +80,12 @@ impl Entry {
         freshness: Freshness,
         parts: Arc<Parts>,
     ) -> Arc<Self> {
-        let lines = headers
-            .iter()
-            .flat_map(|(name, value)| [name.as_str().as_bytes(), b":", value.as_bytes(), b"\n"]);
-        let head = Bytes::from(lines.collect::<Vec<_>>().concat());
+        let pieces = || {
+            headers.iter().flat_map(|(name, value)| [name.as_str().as_bytes(), b":", value.as_bytes(), b"\n"])
+        };
+        let mut head = Vec::with_capacity(pieces().map(<[u8]>::len).sum());
+        pieces().for_each(|piece| head.extend_from_slice(piece));
+        let head = Bytes::from(head);
         Arc::new(Self {
             key: request.key,
             zone: request.zone.id,

@@ -75,6 +75,9 @@ impl<'a> Lookup<'a> {
 
     /// Returns the response. If the future is dropped, fetches go on.
     pub(crate) async fn respond(&mut self) -> Result<Response<Body>, Failure> {
+        if let Some(response) = self.rare_hit().await {
+            return Ok(response);
+        }
         for _ in 0..MAX_ROUNDS {
             let _loaded = self.cache.load(self.request.key).await;
             let clock = self.cache.entries.clock();
@@ -103,6 +106,21 @@ impl<'a> Lookup<'a> {
             return Box::pin(self.replace(&failure)).await.ok_or(failure);
         }
         Err(Failure::Gone)
+    }
+
+    /// Answers from a fresh entry with a small body that is not worth memory. All other cases need the entry there.
+    async fn rare_hit(&mut self) -> Option<Response<Body>> {
+        let (cache, request) = (self.cache, self.request);
+        let entry = cache.peek(request.key).await?.into_iter().find(|entry| entry.matches(request))?;
+        let now = SystemTime::now();
+        let is_hit = entry.parts.small.is_some()
+            && self.may_use(&entry)
+            && entry.freshness.reuse(request.traits, now) == Reuse::Fresh
+            && cache.is_usable(&request.zone, &entry);
+        let planned = is_hit.then(|| Planned::new(request, &entry, now))?;
+        let response = planned.open(cache, request, &entry, true).await.ok()?;
+        self.trace.is_stored = true;
+        Some(response)
     }
 
     fn find(&self) -> Found {

@@ -4,6 +4,7 @@ mod bucket;
 mod connection;
 mod exchange;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -95,11 +96,14 @@ impl OriginClient {
         };
         let has_tls = zone.origins.iter().any(|origin| origin.starts_with("https"));
         let client = self.client(tls_name.filter(|_| has_tls)).await?;
-        let mut head = head.clone();
-        head.headers_mut().extend(zone.request_headers().await.map_err(|error| {
+        let own_headers = zone.request_headers().await.map_err(|error| {
             report(zone, error);
             Failure::Unreachable
-        })?);
+        })?;
+        let mut head = Cow::Borrowed(head);
+        if !own_headers.is_empty() {
+            head.to_mut().headers_mut().extend(own_headers);
+        }
         let (started, is_read) = (Instant::now().into_std(), body.is_none());
         if !zone.health.lock().admit(started) {
             return Err(Failure::Silent);

@@ -87,7 +87,8 @@ impl Planned {
                 return Err(state.failure.clone().unwrap_or(Failure::Gone));
             }
         }
-        let body = Reader::open(cache, request, entry, self.range, is_saving).await?;
+        // Boxed, so that the future for a small body stays small.
+        let body = Box::pin(Reader::open(cache, request, entry, self.range, is_saving)).await?;
         Ok(self.head.map(|()| body))
     }
 }

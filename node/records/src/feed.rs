@@ -51,7 +51,10 @@ impl Feed {
             records.push(Arc::clone(record));
             self.sent = *change;
         }
-        Update { records, is_complete: self.sent == table.last_change(), is_current }
+        let is_complete = size <= MAX_UPDATE;
+        // The last changes may have been discarded.
+        self.sent = if is_complete { table.last_change() } else { self.sent };
+        Update { records, is_complete, is_current }
     }
 
     /// Records that the holder has stored all updates so far.

@@ -32,6 +32,12 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::record::{MEMBER_FOLDER, REMOVED_FOLDER};
+}
+
 pub use self::feed::{Feed, MAX_UPDATE};
 pub use self::members::{BACKING_STORE, Confirmations};
 pub use self::record::{CACHE_FOLDER, MAX_KEY, MAX_VALUE, Record, RecordError, Stamp, Update};

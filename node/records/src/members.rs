@@ -82,8 +82,19 @@ impl Holders {
 
     /// Records that a feed has ended. The holder may return without its volume, so its confirmations no longer count.
     pub(crate) fn on_lost(&mut self, name: &str) {
-        let holder = self.entry(name);
-        (holder.is_reachable, holder.confirmed) = (false, None);
+        if let Some(holder) = self.known.get_mut(name) {
+            (holder.is_reachable, holder.confirmed) = (false, None);
+        }
+    }
+
+    /// Forgets a holder that will not return.
+    pub(crate) fn forget(&mut self, name: &str) {
+        self.known.remove(name);
+        self.is_current |= self.known.values().all(|holder| holder.has_sent_all);
+    }
+
+    pub(crate) fn has_sent_all(&self, name: &str) -> bool {
+        self.known.get(name).is_some_and(|holder| holder.has_sent_all)
     }
 
     /// Records that a holder has sent an update. Returns whether `now` should be stored as its last contact.

@@ -14,6 +14,10 @@ pub const MAX_KEY: usize = 900;
 pub const MAX_VALUE: usize = 3000;
 /// The folder for records about cached content. They are useless without the volumes, so no backing store gets them.
 pub const CACHE_FOLDER: &str = "cache/";
+/// The folder with a record for each member of a cluster, by its peer ID. Members of a seed need none.
+pub const MEMBER_FOLDER: &str = "member/";
+/// The folder with a record for each member that was removed, by its peer ID.
+pub const REMOVED_FOLDER: &str = "removed/";
 /// The value of a folder in [`CACHE_FOLDER`] that replaces the older records of all writers.
 pub(crate) const FOLD: &[u8] = b"fold";
 

@@ -72,6 +72,7 @@ impl Records {
     pub fn open(state: KeyValueStore, pool: Pool, is_shared: bool) -> Result<Self, RecordError> {
         let (table, unsaved) = UnsavedRows::load(&state)?;
         let (mut holders, now) = (Holders::default(), SystemTime::now());
+        let is_shared = is_shared || table.has_members();
         holders.is_current = !is_shared;
         holders.has_read = !is_shared || table.count(false) > 0 || state.get(HAS_READ, &[])?.is_some();
         let arrivals = table.changes_after(0).map(|(_, record)| to_micros(record.received));
@@ -283,6 +284,34 @@ impl Records {
     /// Records that a holder cannot be read, so that requests do not wait for it.
     pub fn on_unreadable(&self, name: &str) {
         self.0.holders.send_modify(|holders| holders.on_sent_all(name, false));
+    }
+
+    /// Waits until a holder has sent all its records, at most for ten seconds. Returns whether it has. Cancel safe.
+    pub async fn received_from(&self, name: &str) -> bool {
+        let mut holders = self.0.holders.subscribe();
+        timeout(CONFIRM_TIMEOUT, holders.wait_for(|holders| holders.has_sent_all(name))).await.is_ok()
+    }
+
+    /// Forgets a holder that will not return, so that it is neither waited for nor reported as missing. Cancel safe.
+    pub async fn forget_holder(&self, name: &str) {
+        self.0.holders.send_modify(|holders| holders.forget(name));
+        let (state, row) = (self.0.state.clone(), Batch::new().delete(HOLDERS, name));
+        // A row that stays expires after a week.
+        let _ = self.0.pool.run(move || state.apply_unsynced(row)).await;
+    }
+
+    /// Drops the records with these keys without a deletion, which is durable with the next write. Does nothing if another
+    /// holder could bring them back. If the future is dropped, they may still be dropped.
+    pub async fn discard(&self, keys: Vec<String>) {
+        if self.0.holders.borrow().is_empty() {
+            let shared = Arc::clone(&self.0);
+            let discard = move || {
+                let (mut unsaved, mut table) = (shared.unsaved.lock(), shared.table.write());
+                keys.iter().for_each(|key| unsaved.remove(&table.discard(key)));
+            };
+            // Fails only if the node is stopping.
+            let _ = self.0.pool.run(discard).await;
+        }
     }
 
     /// Records that a holder has connected, so that writers wait for it until its [`Feed`](crate::Feed) is dropped.

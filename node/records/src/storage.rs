@@ -6,7 +6,7 @@ use std::sync::Arc;
 use pop_store::{Batch, KeyValueError, KeyValueStore};
 
 use crate::record::{Record, RecordError};
-use crate::table::{Merged, Provenance, Table};
+use crate::table::{Merged, Provenance, Slot, Table};
 
 /// The table of the records. The key of a row is that of its record, and has the stamp too if that one is taken.
 const RECORDS: &str = "records";
@@ -35,12 +35,17 @@ impl UnsavedRows {
 
     /// Notes the rows that a merge has changed.
     pub(crate) fn push(&mut self, merged: &Merged) {
-        for key in merged.replaced.iter().map(|old| old.row_key()) {
+        self.remove(&merged.replaced);
+        self.0.insert(merged.added.row_key(), Some(Arc::clone(&merged.added.record)));
+    }
+
+    /// Notes the rows of records that have left the table. They are deleted with the next write.
+    pub(crate) fn remove(&mut self, slots: &[Slot]) {
+        for key in slots.iter().map(Slot::row_key) {
             if self.0.remove(&key).is_none() {
                 self.0.insert(key, None);
             }
         }
-        self.0.insert(merged.added.row_key(), Some(Arc::clone(&merged.added.record)));
     }
 
     /// Writes the rows without a sync. Blocks the thread.

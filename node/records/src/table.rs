@@ -5,7 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use crate::record::{CACHE_FOLDER, Record, Stamp, to_micros};
+use crate::record::{CACHE_FOLDER, MEMBER_FOLDER, REMOVED_FOLDER, Record, Stamp, to_micros};
 
 /// All records that no other known record replaces, including deletions.
 #[derive(Debug, Default)]
@@ -148,10 +148,7 @@ impl Table {
                 self.by_key.remove(&key);
             }
         }
-        for old in &replaced {
-            self.by_change.remove(&old.change);
-            self.purges -= usize::from(old.record.is_purge());
-        }
+        replaced.iter().for_each(|old| self.uncount(old));
         self.clock = self.clock.max(record.stamp.time);
         self.last_change += 1;
         self.purges += usize::from(record.is_purge());
@@ -167,6 +164,24 @@ impl Table {
         slots.reserve_exact(1);
         slots.insert(slots.partition_point(|old| rank(&old.record) < rank(&added.record)), added.clone());
         Some(Merged { added, replaced })
+    }
+
+    /// Removes the records of a key without a trace, and returns them.
+    pub(crate) fn discard(&mut self, key: &str) -> Vec<Slot> {
+        let slots = self.by_key.remove(key).unwrap_or_default();
+        slots.iter().for_each(|old| self.uncount(old));
+        slots
+    }
+
+    /// Returns whether two members are recorded that were not removed.
+    pub(crate) fn has_members(&self) -> bool {
+        let removal = |record: &Arc<Record>| record.key.replacen(MEMBER_FOLDER, REMOVED_FOLDER, 1);
+        self.list(MEMBER_FOLDER).filter(|record| self.get(&removal(record)).is_none()).nth(1).is_some()
+    }
+
+    fn uncount(&mut self, old: &Slot) {
+        self.by_change.remove(&old.change);
+        self.purges -= usize::from(old.record.is_purge());
     }
 
     fn range(&self, start: &str, end: Option<&str>) -> impl DoubleEndedIterator<Item = &Vec<Slot>> + use<'_> {

@@ -5,12 +5,14 @@
 //! or leaves, the owner changes only for the roots that the member owns. All members compute the same ranks without asking
 //! each other. If they see different members for a while, some content is retrieved twice, and nothing else happens.
 //!
+//! Owners are chosen among the members of one place. Other places are asked only for what they have stored.
+//!
 //! A member that does not answer is not asked again for a while, so a node that hangs delays few requests.
 
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use libp2p_identity::PeerId;
@@ -18,6 +20,8 @@ use pop_dag::Cid;
 
 /// The maximum number of members that are asked for content before it is retrieved from elsewhere.
 const MAX_SOURCES: usize = 3;
+/// The maximum number of other places that are asked after them.
+const MAX_PLACES: usize = 8;
 /// How long a member is not asked after it did not answer. The time doubles with each further failure.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
 /// The maximum of this time.
@@ -71,13 +75,38 @@ pub struct Cluster {
     /// The IDs of all nodes that can belong to the cluster.
     allowed: HashSet<PeerId>,
     connected: BTreeMap<PeerId, Member>,
+    /// The places of the members and of this node. Those without one share the place with the empty name.
+    places: HashMap<PeerId, String>,
 }
 
 impl Cluster {
     /// Creates a cluster without other members. `allowed` are the IDs of all nodes that can belong to it.
     pub fn new(local: PeerId, allowed: impl IntoIterator<Item = PeerId>) -> Self {
         let allowed = allowed.into_iter().filter(|peer| *peer != local).collect();
-        Self { local, allowed, connected: BTreeMap::new() }
+        Self { local, allowed, connected: BTreeMap::new(), places: HashMap::new() }
+    }
+
+    /// Adds a member, or moves a member or this node to another place.
+    pub fn set_member(&mut self, peer: PeerId, place: String) {
+        self.allowed.extend(Some(peer).filter(|peer| *peer != self.local));
+        self.places.insert(peer, place);
+    }
+
+    /// Removes a member.
+    pub fn remove_member(&mut self, peer: &PeerId) {
+        self.allowed.remove(peer);
+        self.connected.remove(peer);
+        self.places.remove(peer);
+    }
+
+    /// Returns whether any other node can belong to the cluster.
+    pub fn has_members(&self) -> bool {
+        !self.allowed.is_empty()
+    }
+
+    /// Returns whether a member is in the place of this node.
+    pub fn is_near(&self, peer: &PeerId) -> bool {
+        self.place(peer) == self.place(&self.local)
     }
 
     /// Returns whether a peer belongs to the cluster.
@@ -136,6 +165,10 @@ impl Cluster {
             }
         }
         sources.truncate(MAX_SOURCES);
+        let mut places = HashSet::from([self.place(&self.local)]);
+        let owners =
+            self.ranked_everywhere(root, now).into_iter().filter(|peer| places.insert(self.place(peer)));
+        sources.extend(owners.take(MAX_PLACES).map(|peer| Source { peer, may_retrieve: false }));
         sources
     }
 
@@ -149,16 +182,25 @@ impl Cluster {
         }
     }
 
-    /// Returns this node and the members that can be asked, in the order in which they keep a root.
+    /// Returns this node and the members of its place that can be asked, in the order in which they keep a root.
     pub fn ranked(&self, root: &Cid, now: Instant) -> Vec<PeerId> {
+        self.ranked_everywhere(root, now).into_iter().filter(|peer| self.is_near(peer)).collect()
+    }
+
+    /// Returns the members of [`Self::ranked`], and then those of the other places.
+    pub fn ranked_everywhere(&self, root: &Cid, now: Instant) -> Vec<PeerId> {
         let mut ranked: Vec<_> = self
             .connected()
             .filter(|peer| !self.is_paused(peer, now))
             .chain([self.local])
-            .map(|peer| (rank_key(root, &peer), peer))
+            .map(|peer| ((!self.is_near(&peer), rank_key(root, &peer)), peer))
             .collect();
         ranked.sort_unstable();
         ranked.into_iter().map(|(_, peer)| peer).collect()
+    }
+
+    fn place(&self, peer: &PeerId) -> &str {
+        self.places.get(peer).map_or("", String::as_str)
     }
 }
 

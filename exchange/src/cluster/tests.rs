@@ -134,3 +134,20 @@ fn strangers_do_not_become_members() {
 fn ranks_do_not_change_between_versions() {
     assert_eq!(rank_key(&root(1), &peer(1)), 6_288_405_637_967_267_619);
 }
+
+#[test]
+fn owners_are_chosen_within_a_place_and_each_other_place_is_asked_once() {
+    let (mut view, now) = (cluster(1, 6), Instant::now());
+    for (number, place) in [(1, "DE"), (2, "DE"), (3, "US"), (4, "US"), (5, "home")] {
+        view.set_member(peer(number), place.to_owned());
+    }
+    view.remove_member(&peer(6));
+    for root in (0..100).map(root) {
+        assert!([peer(1), peer(2)].contains(&owner(&view, &root, now)));
+        let sources = view.sources(&root, Requester::Local, now);
+        let in_us = [3, 4].map(peer).into_iter().min_by_key(|peer| rank_key(&root, peer)).unwrap();
+        let far: HashSet<_> = sources[1..].iter().map(|source| (source.peer, source.may_retrieve)).collect();
+        assert_eq!((sources.len(), sources[0].peer), (3, peer(2)));
+        assert_eq!(far, [(in_us, false), (peer(5), false)].into());
+    }
+}

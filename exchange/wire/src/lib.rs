@@ -52,6 +52,10 @@ pub const CLUSTER: &str = "/pop/cluster/1.0.0";
 pub const RECORDS: &str = "/pop/records/1.0.0";
 /// The protocol ID for requests between the members of a cluster. A substream carries one connection of HTTP/2.
 pub const MEMBER_HTTP: &str = "/pop/member-http/1.0.0";
+/// The protocol ID for the same with few requests, which have large windows.
+pub const MEMBER_BULK: &str = "/pop/member-bulk/1.0.0";
+/// The protocol ID with which a node joins a cluster, or learns that it was removed. A substream has one request in JSON.
+pub const JOIN: &str = "/pop/join/1.0.0";
 /// The protocol ID for Interledger packets, with one packet and its response per substream. Only peers with an account get a
 /// response.
 pub const INTERLEDGER: &str = "/pop/ilp/1";

@@ -124,7 +124,7 @@ async fn repair_root(retriever: &Retriever, sources: &[Arc<dyn ContentSource>], 
     if pool.run(move || commit_if_stored(&store, root)).await?? {
         return Ok(());
     }
-    if sources.is_empty() {
+    if !sources.iter().any(|source| source.is_enabled()) {
         return Err(ApiError::new(ErrorCode::NotFound, "the node has no cluster and no backing store"));
     }
     let request = FetchRequest::whole_root(root, FETCH_TIMEOUT);

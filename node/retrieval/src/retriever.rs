@@ -211,7 +211,7 @@ impl Retriever {
             SourceChoice::BackingStore => (&all, SourceKind::BackingStore..=SourceKind::BackingStore),
             SourceChoice::Only(sources) => (sources, SourceKind::Cluster..=SourceKind::Ipfs),
         };
-        let sources = sources.iter().filter(|source| kinds.contains(&source.kind()));
+        let sources = sources.iter().filter(|source| kinds.contains(&source.kind()) && source.is_enabled());
         let mut sources: Vec<_> =
             sources.map(|source| self.candidate(request, Arc::clone(source), now)).collect();
         sources.sort_by_key(|(candidate, health)| {

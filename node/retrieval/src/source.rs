@@ -22,6 +22,11 @@ pub trait ContentSource: Send + Sync {
         SourceKind::Upstream
     }
 
+    /// Returns whether this source is asked at the moment. Must not block.
+    fn is_enabled(&self) -> bool {
+        true
+    }
+
     /// Stores all missing blocks in `attempt`. The future is dropped when another source delivers first, or when
     /// nothing arrives for the timeout of the request. Stored blocks are kept in any case.
     ///

@@ -45,6 +45,7 @@ pub use file::{LockedConfigFile, WriteError, add_in_file, remove_in_file, set_in
 pub use layer::ConfigEntry;
 pub use network::Network;
 pub use origin::Origin;
+pub use pop_dns::{Location, ParseLocationError};
 pub use setting::{
     AccessLogFormat, ChainChoice, EncryptionChoice, FetchChoice, IpfsMode, LogFormat, LogLevel, Percent,
     RoutingChoice, SellChoice, ServeChoice, SwitchChoice, Toggle,
@@ -159,6 +160,15 @@ settings! {
     identity_ordinal: Option<u32> = "";
     /// Whether the nodes with the same seed share one cache: auto (if bootstrap has the DNS name of all nodes), on or off.
     shared_cache: SwitchChoice = "auto";
+    /// Where this member of a cluster is: a country code like DE, or coordinates like 40.7,-74. Members with the same value
+    /// form a place.
+    location: Option<Location> = "";
+    /// Addresses on which this member answers DNS queries for the name of `pop cluster dns`, like 0.0.0.0:53; off when empty.
+    dns_listen: Vec<SocketAddr> = "";
+    /// Maximum number of DNS answers per second over UDP for one network, above which it must use TCP; 0 for no limit.
+    dns_rate: u32 = "200";
+    /// MMDB file with the locations of IP addresses, by which DNS answers name the nearest place; all places when empty.
+    geo_file: Option<PathBuf> = "";
     /// Whether this node relays connections for nodes behind NATs: auto (while it is publicly reachable), on or off.
     relay: SwitchChoice = "auto";
     /// Whether relays and hole punching make this node reachable behind a NAT: auto (if needed), on or off.
@@ -443,6 +453,7 @@ pub mod internal {
 
     pub use crate::zone::{find_zone, matches_wildcard};
     pub use crate::zone_policy::request_headers::read_request_headers;
+    pub use crate::zone_policy::{published_options, without_origins};
 
     /// Returns whether a running node applies a change of this setting without a restart.
     pub fn is_live(key: &str) -> bool {

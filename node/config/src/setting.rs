@@ -57,6 +57,7 @@ elements! {
     "AMOUNT": AttoFil;
     "HOURS": HourRange;
     "LIST": Network, Region, String;
+    "COUNTRY|LAT,LON": pop_dns::Location;
     "MULTIADDR": Multiaddr;
     "NUMBER": u32;
     "PEER|NETWORK": pop_net::PeerRule;

@@ -29,6 +29,8 @@ const KEEP: &str = "keep";
 const MAX_FALLBACKS: usize = 7;
 /// The maximum number of rules of a zone. A request that is not a repeated hit is compared with each of them.
 const MAX_RULES: usize = 100;
+/// The maximum size of the options of a zone for the cluster, in JSON. With its name and origin, they fit into a record.
+const MAX_PUBLISHED: usize = 2400;
 /// The shortest and the longest timeout.
 const TIMEOUTS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3600)];
 
@@ -61,6 +63,8 @@ pub struct ZonePolicy {
     pub compress: bool,
     /// Whether the zone answers only signed URLs.
     pub signed: bool,
+    /// Whether all members of the cluster serve the zone, and send this node what needs the origin.
+    pub cluster: bool,
     /// The rules. The first one whose path matches applies.
     pub rules: Vec<ZoneRule>,
 }
@@ -122,6 +126,11 @@ impl ZonePolicies {
             if zone.host().is_none() && (policy.keeps_host() || !policy.aliases.is_empty()) {
                 return Err(format!(
                     "the zone {name} applies to every host, so it has no host to keep and no aliases"
+                ));
+            }
+            if policy.cluster && !zone.name().contains('.') {
+                return Err(format!(
+                    "the zone {name} is for the cluster, so it needs a host name with a dot"
                 ));
             }
             if zone.is_shared() && policy.signed {
@@ -271,6 +280,10 @@ impl ZonePolicy {
         if self.rules.len() > MAX_RULES {
             return Err(mistake("rules", format!("a zone can have at most {MAX_RULES}")));
         }
+        if self.cluster && published_options(self).to_string().len() > MAX_PUBLISHED {
+            let why = format!("the aliases and rules have more than {MAX_PUBLISHED} bytes; remove some");
+            return Err(mistake("cluster", why));
+        }
         for (index, rule) in self.rules.iter().enumerate() {
             rule.check().map_err(|error| error.in_rule(index))?;
             if let Some(earlier) = self.rules.iter().take(index).find(|earlier| earlier.covers(rule)) {
@@ -307,6 +320,17 @@ impl fmt::Display for ZonePolicyError {
 }
 
 impl std::error::Error for ZonePolicyError {}
+
+/// Returns the policy that the other members apply to a zone for the cluster: without what leads to its origins.
+pub fn without_origins(policy: &ZonePolicy) -> ZonePolicy {
+    let (fallback_origins, request_headers, request_headers_file) = Default::default();
+    ZonePolicy { fallback_origins, request_headers, request_headers_file, cluster: true, ..policy.clone() }
+}
+
+/// Returns the options of [`without_origins`] that do not have their default values.
+pub fn published_options(policy: &ZonePolicy) -> Value {
+    changed_keys(&without_origins(policy)).into()
+}
 
 /// Returns the error for the value of a key.
 fn mistake(key: &str, why: impl fmt::Display) -> ZonePolicyError {

@@ -93,6 +93,7 @@ const CRATES: &[Crate] = &[
         layer: 5,
         may_use: &["pop-http-client", "pop-text", "pop-units", "pop-ledger"],
     },
+    Crate { name: "pop-dns", layer: 5, may_use: &["pop-http-server", "pop-limiter", "pop-text"] },
     Crate { name: "pop-influx", layer: 5, may_use: &["pop-http-client"] },
     Crate {
         name: "pop-settlement",

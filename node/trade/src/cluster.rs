@@ -1,12 +1,16 @@
 //! The cache that the nodes of a cluster share: missing content comes from the member that keeps it, free of charge.
 //!
 //! `pop-exchange` decides which member keeps a root. That member retrieves missing content for all of them, and sends it
-//! while it arrives. A peer belongs to the cluster if its ID is derived from the common seed.
+//! while it arrives. A peer belongs to the cluster if its ID is derived from the common seed, or if the `roster` has it.
 
 mod fetch;
+pub(crate) mod join;
+pub(crate) mod link;
 pub(crate) mod links;
 pub(crate) mod message;
+pub(crate) mod profile;
 mod record_sync;
+pub(crate) mod roster;
 mod serve;
 pub(crate) mod source;
 
@@ -27,6 +31,7 @@ use pop_wire::{CLUSTER, TRANSFER};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use self::link::MemberRelation;
 use crate::client::ClientState;
 use crate::provider::ProviderState;
 use crate::provider::deal_pool::DealPool;
@@ -58,8 +63,10 @@ pub trait ClusterHost: Send + Sync {
 pub struct SharedCache {
     client: Arc<ClientState>,
     provider: Arc<ProviderState>,
-    /// The IDs of all nodes that can belong to the cluster, by their ordinals.
-    allowed: Vec<PeerId>,
+    /// The IDs that are derived from the seed of this node, by their ordinals.
+    seed: Vec<PeerId>,
+    /// The IDs of the other members, in the order in which this process has learned of them. Their numbers follow the ordinals.
+    invited: Mutex<Vec<PeerId>>,
     members: Mutex<Cluster>,
     /// Set when the node has started. Not a strong reference, because the host refers to this value.
     host: OnceLock<Weak<dyn ClusterHost>>,
@@ -123,19 +130,15 @@ impl CacheCounters {
 }
 
 impl SharedCache {
-    /// Creates the shared cache of a cluster. `allowed` are the IDs of all nodes that can belong to it, by their ordinals.
-    pub(crate) fn new(
-        client: &Arc<ClientState>,
-        provider: &Arc<ProviderState>,
-        allowed: Vec<PeerId>,
-    ) -> Self {
+    /// Creates the shared cache of a cluster. `seed` has the IDs of all nodes with the seed of this one, by their ordinals.
+    pub(crate) fn new(client: &Arc<ClientState>, provider: &Arc<ProviderState>, seed: Vec<PeerId>) -> Self {
         let local = client.shared.net.local_peer_id();
         let permits = || DealPermits { served: DealPool::new(DEALS), fetched: Semaphore::new(DEALS) };
-        let (client, provider, (host, counters)) =
+        let (client, provider, (host, counters, invited)) =
             (Arc::clone(client), Arc::clone(provider), Default::default());
-        let members = Mutex::new(Cluster::new(local, allowed.iter().copied()));
+        let members = Mutex::new(Cluster::new(local, seed.iter().copied()));
         let (stored, retrieved, tcp_turns) = (permits(), permits(), KeyedSemaphore::new(1));
-        Self { client, provider, allowed, members, host, stored, retrieved, tcp_turns, counters }
+        Self { client, provider, seed, invited, members, host, stored, retrieved, tcp_turns, counters }
     }
 
     /// Registers the protocols that members use. This must come before the provider, which serves the deals of all other peers.
@@ -179,8 +182,32 @@ impl SharedCache {
     pub(crate) fn connected(&self) -> Vec<(u64, PeerId)> {
         let connected: Vec<PeerId> =
             self.members.lock().connected().chain([self.client.shared.net.local_peer_id()]).collect();
-        let all = (0..).zip(self.allowed.iter().copied());
+        let invited = self.invited.lock();
+        let all = (0..).zip(self.seed.iter().chain(&*invited).copied());
         all.filter(|(_, peer)| connected.contains(peer)).collect()
+    }
+
+    /// Returns whether this node belongs to a cluster.
+    pub(crate) fn has_members(&self) -> bool {
+        self.members.lock().has_members()
+    }
+
+    /// Returns the number of a member or of this node, which is new if it has none.
+    fn number(&self, peer: PeerId) -> u32 {
+        let mut invited = self.invited.lock();
+        let known = self.seed.iter().chain(&*invited).position(|known| *known == peer);
+        let next = self.seed.len() + invited.len();
+        invited.extend(known.is_none().then_some(peer));
+        u32::try_from(known.unwrap_or(next)).unwrap_or(u32::MAX)
+    }
+
+    /// Returns the ID of the member with a number.
+    fn peer(&self, number: u32) -> Option<PeerId> {
+        self.seed.iter().chain(&*self.invited.lock()).nth(usize::try_from(number).ok()?).copied()
+    }
+
+    fn relation(&self, member: &PeerId) -> MemberRelation {
+        MemberRelation { has_seed: self.seed.contains(member), is_near: self.members.lock().is_near(member) }
     }
 
     /// Connects to a member over TCP if it is connected only over QUIC. The size of a member's content is not known in advance, so

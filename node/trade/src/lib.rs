@@ -36,14 +36,15 @@ use pop_units::{AttoFil, ByteCount};
 use pop_wallet::{Wallet, WalletError};
 use pop_wire::cluster::MemberStats;
 use pop_wire::{
-    CLUSTER, DISPATCH, INTERLEDGER, MEMBER_HTTP, OFFER, RECORDS, SMALL, SUMMARY, TRANSFER, query_topic,
+    CLUSTER, DISPATCH, INTERLEDGER, JOIN, MEMBER_BULK, MEMBER_HTTP, OFFER, RECORDS, SMALL, SUMMARY, TRANSFER,
+    query_topic,
 };
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use self::client::source::PeerSource;
 use self::client::{ClientState, retrieval};
-use self::cluster::source::{MemberSource, StoredByMembers};
+use self::cluster::source::{MemberSource, stored_by_members};
 use self::payments::{DailySpending, PaymentState, SettlementBudget, WalletPayments, this_hour};
 use self::provider::offers::OfferState;
 use self::provider::{ProviderState, offers};
@@ -65,6 +66,15 @@ pub use self::replication::replicas::RootReplicas;
 pub use self::router::{InboundProtocol, Router};
 pub use self::routing::publication::PublicationSchedule;
 pub use self::shared::{RemotePeer, StreamLimits};
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::cluster::join::Invitation;
+    pub use crate::cluster::link::MemberRelation;
+    pub use crate::cluster::profile::{MemberProfile, to_member_name};
+    pub use crate::cluster::roster::{Roster, RosterEntry};
+}
 
 /// The interval at which expired retrievals are discarded. They expire after days.
 const EXPIRY_CHECK: Duration = Duration::from_secs(3600);
@@ -96,7 +106,7 @@ pub fn topics(regions: &[impl AsRef<str>]) -> Vec<String> {
 
 /// Returns the protocols that a node serves.
 pub fn protocols() -> Vec<String> {
-    [TRANSFER, OFFER, SMALL, DISPATCH, SUMMARY, CLUSTER, RECORDS, MEMBER_HTTP, INTERLEDGER]
+    [TRANSFER, OFFER, SMALL, DISPATCH, SUMMARY, CLUSTER, RECORDS, MEMBER_HTTP, MEMBER_BULK, JOIN, INTERLEDGER]
         .map(str::to_owned)
         .to_vec()
 }
@@ -109,7 +119,8 @@ pub struct Trade {
     client: Arc<ClientState>,
     provider: Arc<ProviderState>,
     replication: Arc<ReplicationState>,
-    cluster: Option<Arc<SharedCache>>,
+    /// It exists without members too, because a running node can get some.
+    cluster: Arc<SharedCache>,
 }
 
 impl Trade {
@@ -149,7 +160,7 @@ impl Trade {
         let (client, provider) =
             (ClientState::new(Arc::clone(&payments)), ProviderState::new(&payments, offers));
         let replication = ReplicationState::new(&client, &provider, quota);
-        let cluster = (!members.is_empty()).then(|| Arc::new(SharedCache::new(&client, &provider, members)));
+        let cluster = Arc::new(SharedCache::new(&client, &provider, members));
         Self { shared: Arc::clone(&payments.shared), payments, client, provider, replication, cluster }
     }
 
@@ -161,9 +172,7 @@ impl Trade {
     /// Returns a router with the protocols for content. The caller can register others, and then passes it to [`Self::run`].
     pub fn router(&self) -> Router {
         let mut router = Router::new(&self.shared);
-        if let Some(cluster) = &self.cluster {
-            cluster.register(&mut router);
-        }
+        self.cluster.register(&mut router);
         self.client.register(&mut router);
         self.provider.register(&mut router);
         self.replication.register(&mut router);
@@ -173,7 +182,7 @@ impl Trade {
 
     /// Registers the protocols for records and requests between members, if this node belongs to a cluster.
     pub fn link_members(&self, records: &Records, router: &mut Router) -> Option<MemberLinks> {
-        Some(MemberLinks::register(self.cluster.as_ref()?, records.clone(), router))
+        self.cluster().map(|_| MemberLinks::register(&self.cluster, records.clone(), router))
     }
 
     /// Returns the task that serves peers until the node stops or `events` ends, and then waits for the end of all others.
@@ -220,16 +229,14 @@ impl Trade {
     /// Returns a retriever that asks the members of the cluster, if there is one, and other nodes.
     pub fn retriever(&self) -> Retriever {
         let peers: Arc<dyn ContentSource> = Arc::new(PeerSource(Arc::clone(&self.client)));
-        let members =
-            self.cluster.clone().map(|cache| -> Arc<dyn ContentSource> { Arc::new(MemberSource(cache)) });
-        Retriever::new(self.client.stagings.clone()).with_sources(members.into_iter().chain([peers]))
+        Retriever::new(self.client.stagings.clone())
+            .with_sources([Arc::new(MemberSource(Arc::clone(&self.cluster))), peers])
     }
 
     /// Returns a retriever for what other members of the cluster have stored, or `None` without a cluster. It causes no
     /// retrieval from outside of the cluster, and no payment.
     pub fn member_retriever(&self) -> Option<Retriever> {
-        let members: Arc<dyn ContentSource> = Arc::new(StoredByMembers(MemberSource(self.cluster.clone()?)));
-        Some(Retriever::new(self.client.stagings.clone()).with_sources([members]))
+        self.cluster().map(|_| stored_by_members(&self.cluster))
     }
 
     /// Starts to fetch popular content with `retriever`, if that is configured.
@@ -257,12 +264,12 @@ impl Trade {
 
     /// Returns the part of this node in the shared cache of its cluster, if it belongs to one.
     pub fn cluster(&self) -> Option<&SharedCache> {
-        self.cluster.as_deref()
+        Some(&*self.cluster).filter(|cache| cache.has_members())
     }
 
     /// Returns the ordinals and IDs of the connected members of the cluster, including this node.
     pub fn members(&self) -> Vec<(u64, PeerId)> {
-        self.cluster.as_deref().map(SharedCache::connected).unwrap_or_default()
+        self.cluster().map(SharedCache::connected).unwrap_or_default()
     }
 
     /// Returns the statistics of a member of the cluster, or `None` if it does not answer in time.

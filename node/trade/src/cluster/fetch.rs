@@ -27,6 +27,8 @@ use crate::shared::DealLabel;
 
 /// How long a member may take to answer a ping. Members are close to each other, and this time is lost once if one hangs.
 const PING_TIMEOUT: Duration = Duration::from_millis(400);
+/// The same for a member in another place.
+const FAR_PING_TIMEOUT: Duration = Duration::from_secs(3);
 /// When the first ping is sent during a deal. Most deals are shorter.
 const FIRST_PING: Duration = Duration::from_millis(200);
 /// The interval between further pings.
@@ -138,7 +140,8 @@ impl MemberFetch<'_> {
     /// Opens a substream to a member of the cluster. If that fails, the member is not asked again for a while.
     async fn open(&self, member: PeerId) -> Result<Stream, DealError> {
         self.cache.prefer_tcp(member).await;
-        let opened = timeout(PING_TIMEOUT, self.state.shared.net.open_stream(member, TRANSFER)).await;
+        let opened =
+            timeout(self.ping_timeout(member), self.state.shared.net.open_stream(member, TRANSFER)).await;
         let why = match opened {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => error.to_string(),
@@ -155,11 +158,17 @@ impl MemberFetch<'_> {
         loop {
             let received = net.received_from(member);
             sleep(wait).await;
-            if net.ping(member, PING_TIMEOUT).await.is_err() && net.received_from(member) == received {
+            if net.ping(member, self.ping_timeout(member)).await.is_err()
+                && net.received_from(member) == received
+            {
                 return;
             }
             wait = PING_INTERVAL;
         }
+    }
+
+    fn ping_timeout(&self, member: PeerId) -> Duration {
+        if self.cache.members.lock().is_near(&member) { PING_TIMEOUT } else { FAR_PING_TIMEOUT }
     }
 
     /// Runs a free deal with a member of the cluster for the missing blocks.

@@ -1,6 +1,6 @@
-//! The form of HTTP responses between members, in which one that is cut off cannot look complete.
+//! The form of HTTP messages between members, in which one that is cut off cannot look complete.
 //!
-//! HTTP/2 lets a server end a response early without an error, so a complete one ends with a trailer. Its length
+//! HTTP/2 lets a sender end a body early without an error, so a complete one ends with a trailer. Its length
 //! travels under another name, because HTTP/2 rejects trailers after a 304 that states a length.
 
 use std::io;
@@ -8,12 +8,12 @@ use std::io;
 use bytes::Bytes;
 use futures::stream;
 use http::header::CONTENT_LENGTH;
-use http::{HeaderMap, HeaderName, HeaderValue, Response};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Body, Frame};
 
-/// The trailer of a complete response.
+/// The trailer of a complete body, and the header of a request that promises it.
 const COMPLETE: &str = "pop-complete";
 /// The name of `Content-Length` between members.
 const LENGTH: HeaderName = HeaderName::from_static("pop-content-length");
@@ -24,6 +24,30 @@ pub type MemberBody = UnsyncBoxBody<Bytes, io::Error>;
 /// Prepares a response for the way to a member.
 pub(super) fn seal_response(mut response: Response<MemberBody>) -> Response<MemberBody> {
     rename(response.headers_mut(), &CONTENT_LENGTH, LENGTH);
+    response.map(seal)
+}
+
+/// Prepares a request with a streamed body for the way to a member.
+pub(super) fn seal_request(mut request: Request<MemberBody>) -> Request<MemberBody> {
+    request.headers_mut().remove(COMPLETE);
+    if request.body().is_end_stream() {
+        return request;
+    }
+    rename(request.headers_mut(), &CONTENT_LENGTH, LENGTH);
+    request.headers_mut().insert(COMPLETE, HeaderValue::from_static("1"));
+    request.map(seal)
+}
+
+/// Reverses [`seal_request`], and leaves other requests as they are.
+pub(super) fn unseal_request(mut request: Request<MemberBody>) -> Request<MemberBody> {
+    if request.headers_mut().remove(COMPLETE).is_none() || request.body().is_end_stream() {
+        return request;
+    }
+    rename(request.headers_mut(), &LENGTH, CONTENT_LENGTH);
+    request.map(unseal)
+}
+
+fn seal(body: MemberBody) -> MemberBody {
     let next = |body: Option<MemberBody>| async move {
         let Some(mut body) = body else { return Ok(None) };
         let mut trailers = match body.frame().await.transpose()?.map(Frame::into_trailers) {
@@ -34,7 +58,7 @@ pub(super) fn seal_response(mut response: Response<MemberBody>) -> Response<Memb
         trailers.insert(COMPLETE, HeaderValue::from_static("1"));
         io::Result::Ok(Some((Frame::trailers(trailers), None)))
     };
-    response.map(|body| StreamBody::new(stream::try_unfold(Some(body), next)).boxed_unsync())
+    StreamBody::new(stream::try_unfold(Some(body), next)).boxed_unsync()
 }
 
 /// Reverses [`seal_response`]. The body ends with an error unless the member has completed it.
@@ -43,6 +67,10 @@ where
     B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static,
 {
     rename(response.headers_mut(), &LENGTH, CONTENT_LENGTH);
+    response.map(|body| unseal(body.map_err(io::Error::other).boxed_unsync()))
+}
+
+fn unseal(body: MemberBody) -> MemberBody {
     let next = |body: Option<MemberBody>| async move {
         let Some(mut body) = body else { return Ok(None) };
         let mut trailers = match body.frame().await.transpose()?.map(Frame::into_trailers) {
@@ -51,14 +79,11 @@ where
             None => HeaderMap::new(),
         };
         let cut_off =
-            || io::Error::new(io::ErrorKind::UnexpectedEof, "the response of the member was cut off");
+            || io::Error::new(io::ErrorKind::UnexpectedEof, "the message of the member was cut off");
         trailers.remove(COMPLETE).ok_or_else(cut_off)?;
         io::Result::Ok((!trailers.is_empty()).then(|| (Frame::trailers(trailers), None)))
     };
-    response.map(|body| {
-        let body = body.map_err(io::Error::other).boxed_unsync();
-        StreamBody::new(stream::try_unfold(Some(body), next)).boxed_unsync()
-    })
+    StreamBody::new(stream::try_unfold(Some(body), next)).boxed_unsync()
 }
 
 /// Moves a header to another name, whose own value is dropped.

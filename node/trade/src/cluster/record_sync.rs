@@ -1,20 +1,25 @@
 //! The exchange of records between members: each sends its own on a substream that it keeps open.
 
 use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use pop_exchange::deal::TransferError;
-use pop_net::{NetHandle, OpenError, PeerId, Stream};
+use pop_net::{OpenError, Stream};
 use pop_records::{Feed, Records, Update};
 use pop_task::error_chain;
 use pop_wire::RECORDS;
-use tokio::sync::watch;
 use tokio::time::timeout;
 
+use super::SharedCache;
+use super::link::MemberLink;
 use crate::shared::split_stream;
 
 /// The interval of empty updates, by which both sides notice a dead substream.
 const HEARTBEAT: Duration = Duration::from_secs(2);
+/// The least part of that interval for each connected member, so that the idle traffic does not grow with the cluster.
+const HEARTBEAT_PER_MEMBER: Duration = Duration::from_millis(200);
 /// How long a member may take to accept the substream, or to store an update. Then writers no longer wait for it.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a receiver waits for the next update.
@@ -26,10 +31,9 @@ const RETRY_UNSUPPORTED: Duration = Duration::from_secs(60);
 
 /// The task that sends records to one member.
 pub(super) struct RecordLink {
-    pub(super) net: NetHandle,
+    pub(super) cache: Arc<SharedCache>,
     pub(super) records: Records,
-    pub(super) peer: PeerId,
-    pub(super) name: String,
+    pub(super) link: Arc<MemberLink>,
 }
 
 /// The reason why a substream with records has ended.
@@ -45,10 +49,11 @@ enum RecordSyncError {
 
 impl RecordLink {
     /// Sends records whenever the member is connected.
-    pub(super) async fn run(self, mut is_connected: watch::Receiver<Option<bool>>) {
+    pub(super) async fn run(self) {
+        let mut is_connected = self.link.is_connected.subscribe();
         loop {
             // Also without a connection: the end of a feed tells writers not to wait for the member.
-            let feed = Feed::new(&self.records, &self.name);
+            let feed = Feed::new(&self.records, &self.link.name);
             let failure = tokio::select! {
                 biased;
                 _ = is_connected.wait_for(|state| *state != Some(true)) => None,
@@ -60,7 +65,8 @@ impl RecordLink {
                 Some(_) => RETRY,
             };
             if let Some(error) = failure {
-                tracing::debug!(member = self.name, error = %error_chain(&error), "cannot send records");
+                self.link.failures.fetch_add(1, Ordering::Relaxed);
+                tracing::debug!(member = self.link.name, error = %error_chain(&error), "cannot send records");
             }
             if let Ok(Err(_)) = timeout(pause, is_connected.changed()).await {
                 return;
@@ -70,14 +76,17 @@ impl RecordLink {
 
     /// Sends all records and then each change, until that fails.
     async fn send(&self, mut feed: Feed) -> Result<Infallible, RecordSyncError> {
-        let stream = timeout(CONFIRM_TIMEOUT, self.net.open_stream(self.peer, RECORDS)).await??;
+        let net = &self.cache.client.shared.net;
+        let stream = timeout(CONFIRM_TIMEOUT, net.open_stream(self.link.peer, RECORDS)).await??;
         let (mut reader, mut writer) = split_stream(stream);
         loop {
             timeout(CONFIRM_TIMEOUT, writer.send(&feed.next_update())).await??;
             reader.read_message::<()>(CONFIRM_TIMEOUT).await?;
             feed.on_confirmed();
+            let members = u32::try_from(self.cache.members.lock().connected().count()).unwrap_or(u32::MAX);
+            let heartbeat = HEARTBEAT_PER_MEMBER.saturating_mul(members).clamp(HEARTBEAT, IDLE_TIMEOUT / 2);
             // After the timeout, the update is empty.
-            let _ = timeout(HEARTBEAT, feed.changed()).await;
+            let _ = timeout(heartbeat, feed.changed()).await;
         }
     }
 }

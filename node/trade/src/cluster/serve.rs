@@ -7,7 +7,7 @@ use pop_dag::Walk;
 use pop_exchange::deal::{PaymentSchedule, Provider};
 use pop_net::Stream;
 use pop_serving::{RetrievalRequest, SharedBlocks};
-use pop_units::{ByteCount, PricePerByte};
+use pop_units::{AttoFil, ByteCount, PricePerByte};
 use pop_wire::cluster::RetrievalTerms;
 use pop_wire::transfer::{DealRequest, Grant, ProviderMessage, RefusalCode};
 
@@ -25,12 +25,23 @@ pub(super) async fn serve_deal(cache: Arc<SharedCache>, peer: RemotePeer, stream
     let served = async {
         let (open, legacy_start) = read_request(&cache.provider, &mut reader).await?;
         if let Grant::Member { retrieve } = &open.grant {
-            return serve_member(&cache, &peer, &open, retrieve.as_deref(), &mut reader, &mut writer).await;
+            let terms = retrieve.as_deref().and_then(|terms| allowed_terms(&cache, &peer, terms));
+            return serve_member(&cache, &peer, &open, terms.as_ref(), &mut reader, &mut writer).await;
         }
         run_deal(&cache.provider, &peer, &open, legacy_start, &mut reader, &mut writer).await
     };
     let result = served.await;
     close_deal(result, &peer, reader, writer).await;
+}
+
+/// Returns the terms on which this node retrieves content for a member: only in its own place, and with its money only for
+/// a member that has the keys of its wallet anyway.
+fn allowed_terms(cache: &SharedCache, peer: &RemotePeer, terms: &RetrievalTerms) -> Option<RetrievalTerms> {
+    let (relation, mut terms) = (cache.relation(&peer.id), terms.clone());
+    if !relation.has_seed {
+        (terms.max_price, terms.max_spend) = (PricePerByte::FREE, AttoFil::ZERO);
+    }
+    (relation.is_near || relation.has_seed).then_some(terms)
 }
 
 /// Sends content to a member for free. `terms` allow this node to retrieve what it has not stored.

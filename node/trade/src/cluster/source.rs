@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use async_trait::async_trait;
 use pop_exchange::cluster::{Retention, Source};
-use pop_retrieval::{Attempt, ContentSource, Retrieved, SourceFailure, SourceKind};
+use pop_retrieval::{Attempt, ContentSource, Retrieved, Retriever, SourceFailure, SourceKind};
 use pop_task::error_chain;
 
 use super::SharedCache;
@@ -22,6 +22,10 @@ impl ContentSource for MemberSource {
 
     fn kind(&self) -> SourceKind {
         SourceKind::Cluster
+    }
+
+    fn is_enabled(&self) -> bool {
+        self.0.has_members()
     }
 
     async fn fetch(&self, attempt: &Attempt) -> Result<(), SourceFailure> {
@@ -61,6 +65,10 @@ impl ContentSource for EveryMember {
         SourceKind::Cluster
     }
 
+    fn is_enabled(&self) -> bool {
+        self.0.has_members()
+    }
+
     async fn fetch(&self, attempt: &Attempt) -> Result<(), SourceFailure> {
         let members: Vec<_> = self.0.members.lock().connected().collect();
         let sources = members.into_iter().map(|peer| Source { peer, may_retrieve: false });
@@ -69,7 +77,13 @@ impl ContentSource for EveryMember {
 }
 
 /// What the members that answer have stored. None of them retrieves anything for this source.
-pub(crate) struct StoredByMembers(pub(crate) MemberSource);
+struct StoredByMembers(MemberSource);
+
+/// Returns a retriever with [`StoredByMembers`] as its only source.
+pub(crate) fn stored_by_members(cache: &Arc<SharedCache>) -> Retriever {
+    let members: Arc<dyn ContentSource> = Arc::new(StoredByMembers(MemberSource(Arc::clone(cache))));
+    Retriever::new(cache.client.stagings.clone()).with_sources([members])
+}
 
 #[async_trait]
 impl ContentSource for StoredByMembers {
@@ -81,10 +95,14 @@ impl ContentSource for StoredByMembers {
         self.0.kind()
     }
 
+    fn is_enabled(&self) -> bool {
+        self.0.is_enabled()
+    }
+
     /// Asks all members, because the one that has added the content can have any rank.
     async fn fetch(&self, attempt: &Attempt) -> Result<(), SourceFailure> {
         let Self(MemberSource(cache)) = self;
-        let ranked = cache.members.lock().ranked(&attempt.request().root, Instant::now());
+        let ranked = cache.members.lock().ranked_everywhere(&attempt.request().root, Instant::now());
         let others = ranked.into_iter().filter(|peer| *peer != cache.client.shared.net.local_peer_id());
         fetch_from(cache, attempt, others.map(|peer| Source { peer, may_retrieve: false }).collect()).await
     }

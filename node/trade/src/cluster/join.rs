@@ -1,0 +1,381 @@
+//! Joining a cluster with an invitation, and the removal of members.
+//!
+//! Only the member that has made an invitation checks it, so the members need not agree on anything.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use pop_api_error::{ApiError, Result};
+use pop_dag::hash::sha256;
+use pop_net::{Multiaddr, NetEvent, PeerId, Stream, read_request, respond};
+use pop_records::internal::REMOVED_FOLDER;
+use pop_records::{Confirmations, RecordError, Records};
+use pop_rpc::ErrorCode;
+use pop_store::{Batch, KeyValueError, KeyValueStore};
+use pop_task::{error_chain, unix_seconds};
+use pop_wire::JOIN;
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+use super::profile::{MemberProfile, is_public, to_member_name};
+use super::roster::{MAX_MEMBERS, PRIVATE_TABLE, Roster};
+use crate::router::{InboundProtocol, Router};
+use crate::shared::{RemotePeer, StreamLimits};
+
+/// The table with the time at which each open invitation was made, by the hash of its secret. Backups leave it out.
+const INVITATIONS: &str = "store/cluster-invitations";
+/// Any peer can send a request, so few are read at once.
+const LIMITS: StreamLimits = StreamLimits { total: 32, per_network: 8, per_peer: 2 };
+/// The maximum size of a message: enough for the names of ten thousand sites.
+const MAX_MESSAGE: usize = 1 << 20;
+/// The time for a connection, and for a request with its response.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// The start of the folders whose records belong to the name that follows.
+const SITE_FOLDERS: &str = "site";
+
+/// The permission for one node to join a cluster.
+#[derive(Clone)]
+pub struct Invitation {
+    /// The member that has made it.
+    pub peer: PeerId,
+    /// The addresses of that member.
+    pub addresses: Vec<Multiaddr>,
+    /// The secret, of which that member has only the hash.
+    pub secret: [u8; 32],
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum JoinRequest {
+    Join {
+        secret: [u8; 32],
+        profile: Box<MemberProfile>,
+        /// See [`site_names`].
+        sites: BTreeMap<String, bool>,
+        /// Whether the invitation has only private addresses.
+        is_private: bool,
+    },
+    /// A member tells the receiver that it was removed.
+    Removed,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum JoinResponse {
+    /// The new member has this name.
+    Accepted {
+        name: String,
+        inviter: Box<MemberProfile>,
+    },
+    Refused {
+        why: String,
+        hint: String,
+    },
+}
+
+impl Invitation {
+    /// How long an invitation is valid.
+    pub const LIFETIME: Duration = Duration::from_secs(3600);
+
+    /// Returns whether it works only in the network of the member that has made it.
+    pub fn is_private(&self) -> bool {
+        !self.addresses.iter().any(is_public)
+    }
+}
+
+impl Roster {
+    pub(super) fn register_joins(&self, router: &mut Router) {
+        router.serve(InboundProtocol::new(JOIN, LIMITS), self, Self::answer);
+        let roster = self.clone();
+        router.observe(move |event| {
+            if let NetEvent::Connected { peer } = *event
+                && roster.has_removal(&peer)
+            {
+                let reporter = roster.clone();
+                roster.links().0.spawner.spawn(async move { reporter.report_removal(peer).await });
+            }
+        });
+    }
+
+    /// Makes an invitation that works once. If the future is dropped, it may still be stored.
+    ///
+    /// # Errors
+    /// This node was removed or has no address, or the store fails.
+    pub async fn invite(&self) -> Result<Invitation> {
+        self.check_not_removed()?;
+        let own = self.0.own.lock().clone();
+        let [public, all] =
+            [false, true].map(|allows_private| own.clone().with_usable_addresses(allows_private).addresses);
+        let addresses = if public.is_empty() { all } else { public };
+        if addresses.is_empty() {
+            return Err(refusal(
+                "this node has no address for other members",
+                "set listen or announce, and restart it",
+            ));
+        }
+        let secret: [u8; 32] = rand::random();
+        let store = move |state: &KeyValueStore| {
+            let expired = state.scan(INVITATIONS, &[])?.into_iter().filter(|(_, made)| !is_open(made));
+            let rows = expired.fold(Batch::new(), |rows, (key, _)| rows.delete(INVITATIONS, key));
+            state.apply(rows.put(INVITATIONS, sha256(&secret), unix_seconds().to_be_bytes())).map(drop)
+        };
+        self.on_state(store).await?;
+        Ok(Invitation { peer: self.own_id(), addresses, secret })
+    }
+
+    /// Joins the cluster of an invitation, and waits until both sides have the records of the other. `name` replaces the one
+    /// that this node has published. Returns the name that it has got. If the future is dropped, the call can be repeated.
+    ///
+    /// # Errors
+    /// The member cannot be reached or refuses, this node belongs to another cluster, or the store fails.
+    pub async fn join(&self, invitation: Invitation, name: Option<String>) -> Result<String> {
+        let (_changing, peer) = (self.0.changing.lock().await, invitation.peer);
+        self.check_not_removed()?;
+        if peer == self.own_id() {
+            return Err(refusal(
+                "this node has made the ticket itself",
+                "run the command on the node that joins",
+            ));
+        }
+        if self.links().has_members() && self.links().link(&peer).is_none() {
+            let hint = "to add the other node to this cluster instead, run `pop cluster invite` here";
+            return Err(refusal("this node already belongs to another cluster", hint));
+        }
+        // The removal of a site here must not remove the site of the cluster with the same name.
+        let sites = site_names(self.records());
+        let keys = self.records().lasting().records.into_iter().map(|record| record.key.clone());
+        let removed = keys.filter(|key| site_of(key).is_some_and(|name| sites.get(name) == Some(&false)));
+        self.records().discard(removed.collect()).await;
+        let (own, is_private) = (self.own_profile(), invitation.is_private());
+        let profile =
+            Box::new(MemberProfile { name: name.unwrap_or(own.name), addresses: Vec::new(), ..own });
+        let request = JoinRequest::Join {
+            secret: invitation.secret,
+            profile,
+            sites: site_names(self.records()),
+            is_private,
+        };
+        let (name, inviter) = match self.ask(&invitation, &request).await? {
+            JoinResponse::Accepted { name, inviter } => (name, inviter),
+            JoinResponse::Refused { why, hint } => return Err(refusal(why, hint)),
+        };
+        if is_private {
+            self.allow_private().await?;
+        }
+        let local = self.own_id();
+        self.write_profile(local, &MemberProfile { name: name.clone(), ..self.own_profile() })
+            .await
+            .map_err(record_error)?;
+        self.write_profile(peer, &inviter).await.map_err(record_error)?;
+        self.apply_records();
+        let holder = self.links().link(&peer).map(|link| link.name.clone()).unwrap_or_default();
+        if !self.records().received_from(&holder).await {
+            let error = ApiError::new(
+                ErrorCode::TimedOut,
+                "this node has joined, but has not got all sites and zones yet",
+            );
+            return Err(error.with_hint(
+                "they follow by themselves; `pop cluster` shows whether the members are connected",
+            ));
+        }
+        self.apply_records();
+        self.records().replicated_to(&holder).await;
+        Ok(name)
+    }
+
+    /// Removes the member with a name or a peer ID for good, and waits until the others have done so. Returns its name. If
+    /// the future is dropped, it may still be removed.
+    ///
+    /// # Errors
+    /// There is no such member, it is this node, or the store fails.
+    pub async fn remove(&self, member: &str) -> Result<(String, Confirmations)> {
+        let mut members = self.members();
+        members.retain(|found| {
+            found.profile.name.eq_ignore_ascii_case(member) || found.peer.to_string() == member
+        });
+        let Some(found) =
+            members.into_iter().min_by_key(|found| found.is_own).filter(|_| self.links().has_members())
+        else {
+            let error = ApiError::new(ErrorCode::NotFound, format!("the cluster has no member {member:?}"));
+            return Err(error.with_hint("`pop cluster` lists the members"));
+        };
+        if found.is_own {
+            return Err(refusal("a member cannot remove itself", "run the command on another member"));
+        }
+        let name = found.profile.name;
+        self.record_removal(found.peer).await.map_err(record_error)?;
+        self.records().forget_holder(&format!("member {name}")).await;
+        Ok((name, self.records().replicated().await))
+    }
+
+    /// Tells a node that it was removed. After a failure, it is told with its next connection.
+    pub(super) async fn report_removal(&self, peer: PeerId) {
+        let request = serde_json::to_vec(&JoinRequest::Removed).unwrap_or_default();
+        let _ = timeout(TIMEOUT, self.net().request(peer, JOIN, &request, 0)).await;
+    }
+
+    async fn ask(&self, invitation: &Invitation, request: &JoinRequest) -> Result<JoinResponse> {
+        let exchange = async {
+            let (net, request) = (self.net(), serde_json::to_vec(request).unwrap_or_default());
+            net.connect(invitation.peer, invitation.addresses.clone())
+                .await
+                .map_err(|error| error_chain(&error))?;
+            let response = net.request(invitation.peer, JOIN, &request, MAX_MESSAGE).await;
+            serde_json::from_slice(&response.map_err(|error| error_chain(&error))?)
+                .map_err(|_| "no valid answer".to_owned())
+        };
+        timeout(TIMEOUT, exchange).await.unwrap_or_else(|_| Err("no answer".to_owned())).map_err(|why| {
+            let addresses: Vec<_> = invitation.addresses.iter().map(ToString::to_string).collect();
+            ApiError::new(
+                ErrorCode::TimedOut,
+                format!("cannot reach the member that has made the ticket: {why}"),
+            )
+            .with_hint(format!(
+                "check that it runs, and that its firewall lets in one of {}",
+                addresses.join(", ")
+            ))
+        })
+    }
+
+    async fn answer(self, peer: RemotePeer, mut stream: Stream) {
+        let Ok(Ok(request)) = timeout(TIMEOUT, read_request(&mut stream, MAX_MESSAGE)).await else { return };
+        let response = match serde_json::from_slice(&request) {
+            Ok(JoinRequest::Join { secret, profile, sites, is_private }) => {
+                let admitted = self.admit(peer.id, sha256(&secret), *profile, &sites, is_private).await;
+                let response = match admitted {
+                    Ok(name) => JoinResponse::Accepted { name, inviter: self.own_profile().into() },
+                    Err(ApiError(error)) => {
+                        JoinResponse::Refused { why: error.message, hint: error.hint.unwrap_or_default() }
+                    }
+                };
+                serde_json::to_vec(&response).unwrap_or_default()
+            }
+            Ok(JoinRequest::Removed) if self.links().link(&peer.id).is_some() => {
+                tracing::warn!(by = %peer.id, "this node was removed from its cluster");
+                // A record that cannot be stored applies until the next start, and is then sent again.
+                let _ = self.record_removal(self.own_id()).await;
+                Vec::new()
+            }
+            Ok(JoinRequest::Removed) | Err(_) => return,
+        };
+        let _ = timeout(TIMEOUT, respond(stream, &response)).await;
+    }
+
+    /// Makes a peer a member if it has the secret with this hash, and returns its name.
+    async fn admit(
+        &self,
+        peer: PeerId,
+        hash: [u8; 32],
+        mut profile: MemberProfile,
+        sites: &BTreeMap<String, bool>,
+        is_private: bool,
+    ) -> Result<String> {
+        // Its first response may have been lost.
+        if let Some(known) = self.profile(&peer).filter(|_| self.links().link(&peer).is_some()) {
+            return Ok(known.name);
+        }
+        let invalid =
+            || refusal("the ticket was used already, or has expired", "run `pop cluster invite` again");
+        let read = move |state: &KeyValueStore| {
+            Ok(state.get(INVITATIONS, &hash)?.is_some_and(|made| is_open(&made)))
+        };
+        // Strangers do not wait for the lock, and learn nothing about the store.
+        self.on_state(read).await.unwrap_or(false).then_some(()).ok_or_else(invalid)?;
+        let _changing = self.0.changing.lock().await;
+        (self.on_state(read).await? && !self.is_removed()).then_some(()).ok_or_else(invalid)?;
+        if self.has_removal(&peer) {
+            return Err(removed_error());
+        }
+        let (members, own_sites) = (self.members(), site_names(self.records()));
+        if members.len() >= MAX_MEMBERS {
+            return Err(refusal(format!("the cluster has {MAX_MEMBERS} members"), "first remove one"));
+        }
+        let is_conflict =
+            |(name, exists): &(&String, &bool)| own_sites.get(*name).is_some_and(|own| *own || **exists);
+        if let Some((name, exists)) = sites.iter().find(is_conflict) {
+            let hint = if *exists {
+                format!("run `pop site rm {name}` on this node, and join with the same ticket")
+            } else {
+                "its backing store remembers the removal; join without it, or with a new repo".to_owned()
+            };
+            return Err(refusal(format!("both this node and the cluster have or had a site {name}"), hint));
+        }
+        let wanted = to_member_name(&profile.name);
+        let names = std::iter::once(wanted.clone())
+            .chain((2..=MAX_MEMBERS + 1).map(|count| format!("{wanted}-{count}")));
+        let mut free = names.filter(|name| members.iter().all(|member| member.profile.name != *name));
+        (profile.name, profile.has_seed) = (free.next().unwrap_or_default(), false);
+        self.on_state(move |state| state.apply(Batch::new().delete(INVITATIONS, hash)).map(drop)).await?;
+        if is_private {
+            self.allow_private().await?;
+        }
+        self.write_profile(self.own_id(), &self.own_profile()).await.map_err(record_error)?;
+        self.write_profile(peer, &profile).await.map_err(record_error)?;
+        self.apply_records();
+        tracing::info!(name = profile.name, %peer, "a member has joined");
+        Ok(profile.name)
+    }
+
+    async fn record_removal(&self, peer: PeerId) -> Result<(), RecordError> {
+        let written = self.records().put(&format!("{REMOVED_FOLDER}{peer}"), Vec::new()).await;
+        self.apply_records();
+        written.map(drop)
+    }
+
+    async fn allow_private(&self) -> Result<()> {
+        self.on_state(|state| state.apply(Batch::new().put(PRIVATE_TABLE, [], [])).map(drop)).await?;
+        self.0.allows_private.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn check_not_removed(&self) -> Result<()> {
+        if self.is_removed() { Err(removed_error()) } else { Ok(()) }
+    }
+
+    async fn on_state<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&KeyValueStore) -> Result<T, KeyValueError> + Send + 'static,
+    ) -> Result<T> {
+        let shared = &self.cache().client.shared;
+        let state = shared.store.state();
+        Ok(shared.pool.run(move || work(&state)).await??)
+    }
+}
+
+/// Returns whether an invitation that was made at the time in a row is valid. None is after the clock was set back.
+fn is_open(row: &[u8]) -> bool {
+    let age = row.first_chunk().and_then(|made| unix_seconds().checked_sub(u64::from_be_bytes(*made)));
+    age.is_some_and(|age| age < Invitation::LIFETIME.as_secs())
+}
+
+/// Returns the names of the sites and aliases that have records, and whether they still exist.
+fn site_names(records: &Records) -> BTreeMap<String, bool> {
+    let mut names = BTreeMap::<String, bool>::new();
+    for key in records.lasting().records.iter().map(|record| &record.key) {
+        let exists = !key.ends_with('/') && !key.starts_with("site-removal/") && records.get(key).is_some();
+        if let Some(name) = site_of(key) {
+            *names.entry(name.to_owned()).or_default() |= exists;
+        }
+    }
+    names
+}
+
+fn site_of(key: &str) -> Option<&str> {
+    key.strip_prefix(SITE_FOLDERS)?.split('/').nth(1)
+}
+
+fn refusal(why: impl Into<String>, hint: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::Refused, why).with_hint(hint)
+}
+
+fn removed_error() -> ApiError {
+    refusal(
+        "this node was removed from a cluster, which is final",
+        "start a node with a new repo, and join with that",
+    )
+}
+
+fn record_error(error: RecordError) -> ApiError {
+    ApiError::of(ErrorCode::Storage, &error).with_hint("`pop doctor` checks the disk")
+}

@@ -1,0 +1,161 @@
+//! The link to one member, with its connections of HTTP/2.
+//!
+//! Each connection is one substream, so requests do not count for the limits on substreams.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::FutureExt;
+use hyper::client::conn::http2::SendRequest;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use pop_net::{PeerId, Stream};
+use pop_wire::{MEMBER_BULK, MEMBER_HTTP};
+use tokio::sync::{Mutex, watch};
+use tokio_util::compat::FuturesAsyncReadCompatExt;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::message::MemberBody;
+
+/// How long a member may be silent before it gets a ping.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// The largest window of HTTP/2, so that slow readers cannot stop the other responses of a connection.
+const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
+/// The maximum size of the headers of a message: more than the gateway and its clients for origins accept.
+const MAX_HEADERS: u32 = 256 << 10;
+
+/// The connection for most requests.
+pub(super) const PLAIN: ConnectionKind = ConnectionKind {
+    protocol: MEMBER_HTTP,
+    window: 512 << 10,
+    requests: 4000,
+    silence: Duration::from_secs(3),
+};
+/// The connection for bodies from and to other places. A window lasts for 80 MB/s over 100 ms, and on a slow line, pings wait
+/// behind it.
+pub(super) const BULK: ConnectionKind =
+    ConnectionKind { protocol: MEMBER_BULK, window: 8 << 20, requests: 16, silence: Duration::from_secs(10) };
+
+/// The limits of a connection.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct ConnectionKind {
+    pub(super) protocol: &'static str,
+    /// The bytes that a request or response may have in flight, and so in memory if its reader is slow.
+    window: u32,
+    /// The maximum number of concurrent requests. Their windows fit into that of the connection. Others wait.
+    pub(super) requests: u16,
+    /// How long a member may take to answer a ping, or to become ready for a request. Then its requests fail.
+    pub(super) silence: Duration,
+}
+
+/// What a member is to this node. The requests of members have it as an extension.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberRelation {
+    /// Whether it has the seed of this node, and so all its keys.
+    pub has_seed: bool,
+    /// Whether it is in the place of this node.
+    pub is_near: bool,
+}
+
+/// The link to a node that can belong to the cluster.
+pub(super) struct MemberLink {
+    pub(super) number: u32,
+    pub(super) peer: PeerId,
+    /// Its name in records and messages, such as `member 2`.
+    pub(super) name: String,
+    /// Whether it is connected, or `None` if it has never been.
+    pub(super) is_connected: watch::Sender<Option<bool>>,
+    /// The number of times that it has not confirmed records. Connections from before that may be dead.
+    pub(super) failures: AtomicU64,
+    /// The executor for its tasks, which is stopped when the member is removed.
+    pub(super) spawner: Spawner,
+    /// Each is locked while it is opened, so that requests share it.
+    plain: Mutex<Option<OpenConnection>>,
+    bulk: Mutex<Option<OpenConnection>>,
+}
+
+struct OpenConnection {
+    sender: SendRequest<MemberBody>,
+    /// The failures of the link when it was opened.
+    failures: u64,
+}
+
+/// The executor for tasks that run until the node stops. Unlike those of deals, the shutdown does not wait for them.
+#[derive(Clone)]
+pub(super) struct Spawner {
+    pub(super) tasks: TaskTracker,
+    pub(super) stop: CancellationToken,
+}
+
+impl MemberLink {
+    pub(super) fn new(number: u32, peer: PeerId, name: &str, spawner: &Spawner) -> Self {
+        Self {
+            number,
+            peer,
+            name: format!("member {name}"),
+            is_connected: watch::Sender::new(None),
+            failures: AtomicU64::new(0),
+            spawner: Spawner { tasks: spawner.tasks.clone(), stop: spawner.stop.child_token() },
+            plain: Mutex::default(),
+            bulk: Mutex::default(),
+        }
+    }
+
+    /// Returns a connection, for which `open` is awaited if there is none that works. Cancel safe.
+    pub(super) async fn connect(
+        &self,
+        kind: ConnectionKind,
+        open: impl Future<Output = io::Result<Stream>>,
+    ) -> io::Result<SendRequest<MemberBody>> {
+        let mut shared = if kind == BULK { &self.bulk } else { &self.plain }.lock().await;
+        let failures = self.failures.load(Ordering::Relaxed);
+        if let Some(known) =
+            shared.as_ref().filter(|known| known.failures == failures && !known.sender.is_closed())
+        {
+            return Ok(known.sender.clone());
+        }
+        let (sender, connection) = hyper::client::conn::http2::Builder::new(self.spawner.clone())
+            .timer(TokioTimer::new())
+            .keep_alive_interval(PING_INTERVAL)
+            .keep_alive_timeout(kind.silence)
+            .initial_stream_window_size(kind.window)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .max_header_list_size(MAX_HEADERS)
+            .handshake(TokioIo::new(open.await?.compat()))
+            .await
+            .map_err(io::Error::other)?;
+        // Its requests report the error.
+        self.spawner.spawn(connection);
+        Ok(shared.insert(OpenConnection { sender, failures }).sender.clone())
+    }
+
+    /// Returns the builder for a connection that the member has opened.
+    pub(super) fn server(&self, kind: ConnectionKind) -> hyper::server::conn::http2::Builder<Spawner> {
+        let mut builder = hyper::server::conn::http2::Builder::new(self.spawner.clone());
+        builder
+            .timer(TokioTimer::new())
+            .keep_alive_interval(PING_INTERVAL * 10)
+            .keep_alive_timeout(kind.silence * 3)
+            .initial_stream_window_size(kind.window)
+            .initial_connection_window_size(CONNECTION_WINDOW)
+            .max_header_list_size(MAX_HEADERS)
+            .max_concurrent_streams(u32::from(kind.requests))
+            // Members cancel a request whenever its client leaves.
+            .max_pending_accept_reset_streams(usize::from(PLAIN.requests))
+            .auto_date_header(false);
+        builder
+    }
+}
+
+impl Spawner {
+    pub(super) fn spawn(&self, task: impl Future + Send + 'static) {
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task).map(drop).boxed());
+    }
+}
+
+impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Spawner {
+    fn execute(&self, task: F) {
+        self.spawn(task);
+    }
+}

@@ -1,0 +1,345 @@
+//! The members of the cluster as the records name them, and the connections to them.
+
+use std::collections::HashSet;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response};
+use parking_lot::Mutex;
+use pop_net::{NetHandle, PeerId};
+use pop_records::internal::{MEMBER_FOLDER, REMOVED_FOLDER};
+use pop_records::{RecordError, Records};
+use pop_retrieval::Retriever;
+use tokio::time::{sleep, timeout};
+
+use super::SharedCache;
+use super::link::{MemberLink, MemberRelation};
+use super::links::MemberLinks;
+use super::message::MemberBody;
+use super::profile::MemberProfile;
+use super::source::stored_by_members;
+use crate::Trade;
+use crate::router::Router;
+
+/// The maximum number of members with records. Further records are ignored.
+pub(super) const MAX_MEMBERS: usize = 256;
+/// The table whose one row says that this node has met a member at a private address.
+pub(super) const PRIVATE_TABLE: &str = "cluster-private";
+/// How often a link is checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The time for an attempt to connect, and from its start to the next one.
+const REDIAL: Duration = Duration::from_secs(5);
+
+/// A handle to the members of the cluster, which can join and be removed while the node runs. Clones share them.
+#[derive(Clone)]
+pub struct Roster(pub(super) Arc<RosterState>);
+
+pub(super) struct RosterState {
+    pub(super) links: MemberLinks,
+    /// What this node says about itself.
+    pub(super) own: Mutex<MemberProfile>,
+    /// The members that a task keeps connected. Locked while the records are applied.
+    dialled: Mutex<HashSet<PeerId>>,
+    /// Whether private addresses are published and dialled.
+    pub(super) allows_private: AtomicBool,
+    /// Locked while this node joins, admits or removes a member, or writes its own record.
+    pub(super) changing: tokio::sync::Mutex<()>,
+}
+
+/// A member of the cluster, which may be this node.
+#[derive(Clone, Debug)]
+pub struct RosterEntry {
+    /// Its number in this process.
+    pub number: u32,
+    /// Its peer ID.
+    pub peer: PeerId,
+    /// What it says about itself, with the name that it has on this node.
+    pub profile: MemberProfile,
+    /// What it is to this node.
+    pub relation: MemberRelation,
+    /// Whether it is this node.
+    pub is_own: bool,
+    /// Whether it is another node that is connected and confirms records.
+    pub is_reachable: bool,
+}
+
+impl Roster {
+    /// Registers the protocols between members, and applies the records. Blocks the thread.
+    pub fn register(trade: &Trade, records: &Records, location: Option<String>, router: &mut Router) -> Self {
+        let cache = &trade.cluster;
+        let allows_private =
+            cache.client.shared.store.state().get(PRIVATE_TABLE, &[]).is_ok_and(|row| row.is_some());
+        let own = MemberProfile { location, has_seed: !cache.seed.is_empty(), ..MemberProfile::default() };
+        let local = cache.client.shared.net.local_peer_id();
+        cache.members.lock().set_member(local, own.place(&local));
+        let roster = Self(Arc::new(RosterState {
+            links: MemberLinks::register(cache, records.clone(), router),
+            own: Mutex::new(own),
+            dialled: Mutex::default(),
+            allows_private: allows_private.into(),
+            changing: tokio::sync::Mutex::default(),
+        }));
+        roster.register_joins(router);
+        let (follower, mut changed) = (roster.clone(), records.subscribe_lasting());
+        roster.apply_records();
+        roster.links().0.spawner.spawn(async move {
+            while changed.changed().await.is_ok() {
+                follower.apply_records();
+            }
+        });
+        roster
+    }
+
+    /// Returns the links to the members.
+    pub fn links(&self) -> &MemberLinks {
+        &self.0.links
+    }
+
+    /// Returns the peer ID of this node.
+    pub fn own_id(&self) -> PeerId {
+        self.net().local_peer_id()
+    }
+
+    /// Returns the part of this node in the shared cache, also if it has no members yet.
+    pub fn cache(&self) -> &SharedCache {
+        &self.links().0.cache
+    }
+
+    /// Like [`Trade::member_retriever`], also if there are no members yet.
+    pub fn member_retriever(&self) -> Retriever {
+        stored_by_members(&self.links().0.cache)
+    }
+
+    /// Returns whether a number is that of a member with the seed of this node.
+    pub fn has_seed(&self, number: u32) -> bool {
+        usize::try_from(number).is_ok_and(|number| number < self.cache().seed.len())
+    }
+
+    /// Returns whether this node was removed from its cluster.
+    pub fn is_removed(&self) -> bool {
+        self.has_removal(&self.own_id())
+    }
+
+    /// Returns the number of members that were removed.
+    pub fn removals(&self) -> usize {
+        self.records().list(REMOVED_FOLDER).len()
+    }
+
+    /// Returns this node and the members that have a record or have been connected, by their numbers.
+    pub fn members(&self) -> Vec<RosterEntry> {
+        let (local, dialled) = (self.own_id(), self.0.dialled.lock().clone());
+        let links = self.links().0.links.read().clone();
+        let is_known =
+            |link: &Arc<MemberLink>| dialled.contains(&link.peer) || link.is_connected.borrow().is_some();
+        let others = links.into_values().filter(is_known).map(|link| RosterEntry {
+            number: link.number,
+            peer: link.peer,
+            profile: MemberProfile {
+                name: link.name.trim_start_matches("member ").to_owned(),
+                ..self
+                    .profile(&link.peer)
+                    .unwrap_or_else(|| MemberProfile { has_seed: true, ..Default::default() })
+            },
+            relation: self.cache().relation(&link.peer),
+            is_own: false,
+            is_reachable: self.records().is_reachable(&link.name),
+        });
+        let (number, relation) = (self.cache().number(local), self.cache().relation(&local));
+        let own = RosterEntry {
+            number,
+            peer: local,
+            profile: self.own_profile(),
+            relation,
+            is_own: true,
+            is_reachable: false,
+        };
+        let mut members: Vec<_> = others.chain([own]).collect();
+        members.sort_by_key(|member| member.number);
+        members
+    }
+
+    /// Sets what this node says about itself, and writes its record if other members need one. The name counts only until the
+    /// node has a record. If the future is dropped, the record may still be written.
+    ///
+    /// # Errors
+    /// The record cannot be stored.
+    pub async fn publish(&self, profile: MemberProfile) -> Result<(), RecordError> {
+        let has_seed = !self.cache().seed.is_empty();
+        let is_needed =
+            profile.location.is_some() || profile.has_dns || self.records().last(MEMBER_FOLDER).is_some();
+        *self.0.own.lock() = MemberProfile { has_seed, ..profile };
+        let is_recorded = self.profile(&self.own_id()).is_some();
+        // A record would make a new volume look as if it had read the others.
+        if (is_recorded || (has_seed && is_needed && !self.records().is_blank())) && !self.is_removed() {
+            let _changing = self.0.changing.lock().await;
+            self.write_profile(self.own_id(), &self.own_profile()).await?;
+        }
+        Ok(())
+    }
+
+    /// See [`MemberLinks::send`]. The body is streamed, and `is_bulk` asks for large windows.
+    ///
+    /// # Errors
+    /// The member is silent, is stopping or lacks the service, or the body fails.
+    pub async fn send_streamed(
+        &self,
+        number: u32,
+        service: &'static str,
+        request: Request<MemberBody>,
+        is_bulk: bool,
+    ) -> io::Result<Response<MemberBody>> {
+        self.links().send_streamed(number, service, request, is_bulk).await
+    }
+
+    /// Like [`MemberLinks::serve_calls`], with a handler that learns who calls.
+    pub fn serve_calls<F>(
+        &self,
+        service: &'static str,
+        handler: impl Fn(MemberRelation, Bytes) -> F + Send + Sync + 'static,
+    ) where
+        F: Future<Output = Bytes> + Send + 'static,
+    {
+        self.links().serve_calls_of(service, handler);
+    }
+
+    /// Like [`MemberLinks::call_all`] for some members.
+    pub async fn call(
+        &self,
+        members: Vec<PeerId>,
+        service: &'static str,
+        body: Bytes,
+        limit: Duration,
+    ) -> Vec<(String, io::Result<Bytes>)> {
+        self.links().call(members, service, body, limit).await
+    }
+
+    pub(super) fn records(&self) -> &Records {
+        &self.links().0.records
+    }
+
+    pub(super) fn net(&self) -> &NetHandle {
+        &self.cache().client.shared.net
+    }
+
+    pub(super) fn has_removal(&self, peer: &PeerId) -> bool {
+        self.records().get(&format!("{REMOVED_FOLDER}{peer}")).is_some()
+    }
+
+    /// Returns the record of a member.
+    pub(super) fn profile(&self, peer: &PeerId) -> Option<MemberProfile> {
+        let profile = MemberProfile::parse(&self.records().get(&format!("{MEMBER_FOLDER}{peer}"))?.value)?;
+        Some(profile.with_usable_addresses(self.allows_private()))
+    }
+
+    /// Returns what the record of this node should be.
+    pub(super) fn own_profile(&self) -> MemberProfile {
+        let (local, own) = (self.own_id(), self.0.own.lock().clone());
+        let ordinal =
+            self.cache().seed.iter().position(|peer| *peer == local).map(|ordinal| ordinal.to_string());
+        let name = ordinal.or_else(|| Some(self.profile(&local)?.name)).unwrap_or_else(|| own.name.clone());
+        MemberProfile { name, ..own }.with_usable_addresses(self.allows_private())
+    }
+
+    /// Writes the record of a member, unless it has this value.
+    pub(super) async fn write_profile(
+        &self,
+        peer: PeerId,
+        profile: &MemberProfile,
+    ) -> Result<(), RecordError> {
+        let (key, value) = (format!("{MEMBER_FOLDER}{peer}"), profile.to_value());
+        if self.records().get(&key).is_none_or(|known| known.value != value) {
+            self.records().put(&key, value).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds, moves and removes members as the records say.
+    pub(super) fn apply_records(&self) {
+        let (mut dialled, local) = (self.0.dialled.lock(), self.own_id());
+        let peers = |folder| {
+            let records = self.records().list(folder).into_iter();
+            records.filter_map(move |record| record.key.strip_prefix(folder)?.parse::<PeerId>().ok())
+        };
+        let removed: HashSet<_> = peers(REMOVED_FOLDER).collect();
+        let is_removed = |peer: &PeerId| removed.contains(peer) || removed.contains(&local);
+        let gone: Vec<_> = self.links().0.links.write().extract_if(|peer, _| is_removed(peer)).collect();
+        for (peer, link) in gone {
+            dialled.remove(&peer);
+            self.drop_link(link);
+        }
+        // A restored backup can have the records of a cluster to which the keys of this node do not belong.
+        if self.cache().seed.is_empty() && self.profile(&local).is_none() {
+            return;
+        }
+        for peer in peers(MEMBER_FOLDER).filter(|peer| !is_removed(peer)).take(MAX_MEMBERS) {
+            let (number, Some(profile)) = (self.cache().number(peer), self.profile(&peer)) else { continue };
+            if peer != local {
+                self.cache().members.lock().set_member(peer, profile.place(&peer));
+                if dialled.insert(peer) {
+                    self.add_link(number, peer, &profile.name);
+                }
+            }
+        }
+    }
+
+    fn allows_private(&self) -> bool {
+        self.0.allows_private.load(Ordering::Relaxed)
+    }
+
+    fn add_link(&self, number: u32, peer: PeerId, name: &str) {
+        let state = &self.links().0;
+        let peers = state.peers.lock();
+        let link = self.links().link(&peer).unwrap_or_else(|| {
+            let mut links = state.links.write();
+            let mut link = MemberLink::new(number, peer, name, &state.spawner);
+            // Two members can have admitted nodes with the same name at once.
+            if links.values().any(|other| other.name == link.name) {
+                link.name = format!("{}-{number}", link.name);
+            }
+            Arc::clone(links.entry(peer).or_insert(link.into()))
+        });
+        if peers.contains(&peer) && link.is_connected.borrow().is_none() {
+            state.cache.members.lock().on_connected(peer);
+            self.links().on_connection(peer, true);
+        }
+        self.net().name_peer(peer);
+        link.spawner.spawn(self.clone().keep_connected(Arc::clone(&link)));
+    }
+
+    /// Closes the streams of a removed member, and tells it why.
+    fn drop_link(&self, link: Arc<MemberLink>) {
+        self.cache().members.lock().remove_member(&link.peer);
+        link.spawner.stop.cancel();
+        let (roster, is_connected) = (self.clone(), *link.is_connected.borrow() == Some(true));
+        self.links().0.spawner.spawn(async move {
+            roster.records().forget_holder(&link.name).await;
+            if is_connected && !roster.is_removed() {
+                roster.report_removal(link.peer).await;
+            }
+        });
+    }
+
+    /// Dials a member whenever it does not confirm records. Its connection may be dead then, as after a change of address.
+    async fn keep_connected(self, link: Arc<MemberLink>) {
+        let mut failures = 0;
+        loop {
+            let has_failed =
+                std::mem::replace(&mut failures, link.failures.load(Ordering::Relaxed)) != failures;
+            let addresses =
+                || self.profile(&link.peer).map(|profile| profile.addresses).filter(|all| !all.is_empty());
+            if (has_failed || !self.records().is_reachable(&link.name))
+                && let Some(addresses) = addresses()
+            {
+                let pause = sleep(REDIAL);
+                if !matches!(timeout(REDIAL, self.net().connect(link.peer, addresses)).await, Ok(Ok(()))) {
+                    pause.await;
+                    continue;
+                }
+            }
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+}

@@ -1,9 +1,14 @@
 //! The extensions of requests and responses, through which the server, the handler and the responses inform each other.
 
+use std::sync::{Arc, Mutex};
+
 use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
 use pop_dag::Cid;
 use pop_serving::RetrievalRequest;
 use pop_units::ByteCount;
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
+use tokio_util::either::Either;
 
 /// A request extension with the transport of the request. If it is absent, the request arrived over plain HTTP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,12 +33,20 @@ pub struct WebSocketRequest;
 
 /// An extension of a zone's response with status 101: the WebSocket at the origin, which the server joins with the client's.
 #[derive(Clone, Debug)]
-pub struct OriginSocket(pub(crate) OnUpgrade);
+pub enum OriginSocket {
+    /// The upgrade of the origin's response.
+    Upgrade(OnUpgrade),
+    /// A pipe to the member that reaches the origin, until it is taken.
+    Pipe(Arc<Mutex<Option<DuplexStream>>>),
+}
 
 impl OriginSocket {
-    /// Wraps the upgrade of the origin's response.
-    pub const fn new(upgrade: OnUpgrade) -> Self {
-        Self(upgrade)
+    /// Returns the stream of the WebSocket, unless it has failed or was taken. Cancel safe.
+    pub async fn open(self) -> Option<impl AsyncRead + AsyncWrite + Send + Unpin + 'static> {
+        match self {
+            Self::Upgrade(upgrade) => Some(Either::Left(TokioIo::new(upgrade.await.ok()?))),
+            Self::Pipe(pipe) => pipe.lock().ok()?.take().map(Either::Right),
+        }
     }
 }
 

@@ -34,15 +34,22 @@ use crate::state::GatewayState;
 use crate::tls::Challenges;
 use crate::upload;
 
+/// The path for health checks from outside, on every host.
+const READY_PATH: &str = "/.pop/ready";
+
 /// Handles an HTTP request. Returns the response with the headers that all responses have; errors are converted to
 /// responses. Sites and zones have their own headers.
 pub(crate) async fn handle(state: Arc<GatewayState>, request: Request<Body>, peer: IpAddr) -> Response<Body> {
     let (head, body) = request.into_parts();
     if let Some(challenges) = &state.challenges
         && let Some(token) = Challenges::requested_token(&head)
-        && let Some(response) = Box::pin(challenges.respond(token)).await
+        && let Some(response) = Box::pin(challenges.respond(token, &head)).await
     {
         return response;
+    }
+    if head.uri.path() == READY_PATH && matches!(head.method, Method::GET | Method::HEAD) {
+        let response = readiness(state.content.hosts().is_none_or(|hosts| hosts.is_ready()));
+        return if head.method == Method::HEAD { remove_body(response) } else { response };
     }
     let plain = PlainRequest::new(&state, &head, &body, peer);
     if let Some(plain) = &plain
@@ -76,6 +83,15 @@ async fn respond(state: &Arc<GatewayState>, head: Parts, body: Body, peer: IpAdd
     if is_head || response.status() == StatusCode::NOT_MODIFIED {
         return remove_body(response);
     }
+    response
+}
+
+/// Returns the response to a health check. Only the admin listener tells the reasons.
+fn readiness(is_ready: bool) -> Response<Body> {
+    let mut response = Response::new(Body::from(if is_ready { "ready\n" } else { "not ready\n" }));
+    *response.status_mut() = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let headers = [(header::CONTENT_TYPE, "text/plain"), (header::CACHE_CONTROL, "no-store")];
+    response.headers_mut().extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
     response
 }
 

@@ -128,4 +128,6 @@ pub mod internal {
     pub use crate::hosts::service::{SiteTerms, served_site};
     pub use crate::request::range::RangeSpec;
     pub use crate::secret_file::SecretFile;
+    pub use crate::tls::sharing::{CertificatePeers, CertificateSharing};
+    pub use crate::tls::status::certificate_sharing;
 }

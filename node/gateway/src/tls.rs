@@ -6,7 +6,8 @@
 
 mod acme;
 mod server_config;
-mod status;
+pub(crate) mod sharing;
+pub(crate) mod status;
 #[cfg(test)]
 pub(crate) mod tests;
 

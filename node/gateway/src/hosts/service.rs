@@ -18,6 +18,11 @@ pub trait HostService: Send + Sync {
     /// Returns the file with the keys for signed URLs, if one is set. Must not block.
     fn signing_key_file(&self) -> Option<PathBuf>;
 
+    /// Returns whether visitors should be sent to this node. Must not block.
+    fn is_ready(&self) -> bool {
+        true
+    }
+
     /// Runs a command for a client whose token allows it, instead of [`Content::deploy`](crate::Content::deploy). Returns the
     /// JSON for the client. The future is dropped if the client disconnects or exceeds a limit.
     ///

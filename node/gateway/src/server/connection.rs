@@ -124,7 +124,7 @@ pub(super) async fn serve_connection(
             serve_http(state, Box::new(stream), stats, info, None).await;
         }
         Upgrade::WebSocket => match origin {
-            Some(OriginSocket(origin)) => {
+            Some(origin) => {
                 // Boxed, so that other connections do not reserve its memory.
                 Box::pin(relay::relay(&state, &stats, stream, origin, meter_for(&state, client.ip()))).await;
             }

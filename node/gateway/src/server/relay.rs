@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use pop_limiter::{Meter, ShapedStream};
 use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
 use tokio::time::{sleep, timeout};
 use tokio_util::compat::{FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 
+use crate::extensions::OriginSocket;
 use crate::server::ServerState;
 use crate::server::metered_stream::ConnectionStats;
 
@@ -23,10 +24,10 @@ pub(super) async fn relay(
     state: &ServerState,
     stats: &ConnectionStats,
     client: TokioIo<Upgraded>,
-    origin: OnUpgrade,
+    origin: OriginSocket,
     meter: Option<Meter>,
 ) {
-    let Ok(Ok(origin)) = timeout(state.limits.head_timeout, origin).await else { return };
+    let Ok(Some(origin)) = timeout(state.limits.head_timeout, origin.open()).await else { return };
     let copied = async {
         match meter {
             Some(meter) => copy(ShapedStream::new(client.compat(), meter).compat(), origin).await,
@@ -42,8 +43,11 @@ pub(super) async fn relay(
     }
 }
 
-async fn copy(mut client: impl AsyncRead + AsyncWrite + Unpin, origin: Upgraded) {
-    if let Err(error) = copy_bidirectional(&mut client, &mut TokioIo::new(origin)).await {
+async fn copy(
+    mut client: impl AsyncRead + AsyncWrite + Unpin,
+    mut origin: impl AsyncRead + AsyncWrite + Unpin,
+) {
+    if let Err(error) = copy_bidirectional(&mut client, &mut origin).await {
         tracing::debug!(%error, "WebSocket of a zone failed");
     }
 }

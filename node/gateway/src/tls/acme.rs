@@ -5,7 +5,8 @@
 //! old one for their name, or fail if there is none.
 //!
 //! The account, the certificate, the open challenges and the failures are in files. So a restart does not cause an order,
-//! and nodes that share the files act as one: one of them orders, and the others find the result.
+//! and nodes that share the files act as one: one of them orders, and the others find the result. The members of a cluster do
+//! the same by calls.
 //!
 //! `instant-acme` implements the protocol. Crates that also renew certificates retry a failed order within seconds,
 //! which causes public authorities to lock out the name, and wait for responses without a timeout.
@@ -18,6 +19,7 @@ mod client;
 mod config;
 mod host_certificates;
 mod lookup;
+mod members;
 mod order;
 #[cfg(test)]
 mod pebble_tests;
@@ -48,9 +50,10 @@ use self::client::AuthorityClient;
 pub(super) use self::config::AcmeConfig;
 use self::host_certificates::HostCertificates;
 use self::lookup::Lookups;
+use self::members::SharedCertificate;
 use self::order::{OrderError, store_backoff};
 use self::renewal_time::{Backoff, MAX_ACCOUNT_PAUSE};
-use super::status::{Certificates, Problem};
+use super::status::{Certificates, Problem, certificate_sharing};
 use crate::hosts::HostNames;
 
 /// The time limit for an order. Most authorities need seconds, slow ones minutes.
@@ -78,6 +81,7 @@ pub(crate) struct AcmeRenewal {
     /// The content of the certificate's file when it was last read.
     last_read: Option<Vec<u8>>,
     backoff: Backoff,
+    shared: SharedCertificate,
     /// The lookups of the name, if there is only one.
     lookups: Lookups,
     /// Whether the next order skips the delay after a failure.
@@ -116,18 +120,18 @@ impl AcmeRenewal {
         store: Arc<CertificateStore>,
     ) -> Result<Self, TlsError> {
         let cache = AcmeCache::open(cache, &config)?;
-        let challenges = Arc::new(Challenges::new(cache.clone(), Arc::clone(&provider)));
+        let certificates =
+            Certificates::new(Arc::clone(&store), Some(config.domains.clone()), &config.options.excluded);
+        let sharing = certificate_sharing(&certificates);
+        let challenges = Arc::new(Challenges::new(cache.clone(), Arc::clone(&provider), Arc::clone(sharing)));
         // Clients send no name if they connect to an IP address.
         let address = config.domains.iter().find(|name| name.parse::<IpAddr>().is_ok());
         if let Some(name) = address.or(config.domains.first()) {
             store.set_default_name(name);
         }
         let mut renewal = Self {
-            certificates: Certificates::new(
-                Arc::clone(&store),
-                Some(config.domains.clone()),
-                &config.options.excluded,
-            ),
+            shared: SharedCertificate::new(sharing, &config),
+            certificates,
             backoff: Backoff::none(config.request()),
             config,
             cache,
@@ -192,7 +196,7 @@ impl AcmeRenewal {
         self.read_certificate().await;
         self.ask_for_window().await;
         self.is_requested &= self.needs_certificate();
-        if !self.is_due() {
+        if !self.ask_members().await || !self.is_due() {
             return;
         }
         let _lock = match self.cache.try_lock() {
@@ -206,9 +210,33 @@ impl AcmeRenewal {
         // Another node can have finished an order in the meantime.
         self.read_certificate().await;
         self.read_backoff();
-        if self.is_due() {
+        if self.is_due() && self.shared.begin_order().await {
             self.renew().await;
         }
+        self.shared.end_order();
+    }
+
+    /// Adopts a newer certificate of another member if this one is missing or due. Returns whether this node may order.
+    async fn ask_members(&mut self) -> bool {
+        let is_candidate =
+            self.needs_certificate() && !self.config.has_reserved_name() && !self.waits_for_dns();
+        self.shared.report(
+            is_candidate,
+            self.backoff.failures,
+            self.own_problem().map(|problem| problem.error),
+        );
+        if !self.needs_certificate() {
+            return false;
+        }
+        for pem in self.shared.ask(self.is_requested).await {
+            let age = |removals, certificate: &Certificate| (removals, certificate.valid_until);
+            let own = self.current.as_ref().map(|own| age(self.shared.own_removals(), &own.certificate));
+            let is_newer = |other: Certificate| Some(age(members::removals_in(&pem), &other)) > own;
+            if self.parse(pem.as_bytes()).is_ok_and(is_newer) && self.install(&pem).is_ok() {
+                self.backoff = self.backoff.after_success(SystemTime::now());
+            }
+        }
+        self.shared.has_turn()
     }
 
     fn is_due(&self) -> bool {
@@ -220,6 +248,7 @@ impl AcmeRenewal {
 
     fn needs_certificate(&self) -> bool {
         self.current.as_ref().is_none_or(|current| SystemTime::now() >= current.renewal_time())
+            || self.shared.is_exposed()
     }
 
     fn next_order(&self) -> SystemTime {
@@ -238,6 +267,11 @@ impl AcmeRenewal {
 
     /// Returns why a certificate that is missing or due is not ordered now.
     fn problem(&self) -> Option<Problem> {
+        self.own_problem().or_else(|| self.shared.problem().filter(|_| self.needs_certificate()))
+    }
+
+    /// The same without the problem of a member whose turn it is.
+    fn own_problem(&self) -> Option<Problem> {
         let (now, account) = (SystemTime::now(), self.account_backoff.load());
         let (error, retry_at) = if !self.needs_certificate() {
             return None;
@@ -303,10 +337,10 @@ impl AcmeRenewal {
     fn adopt_certificate(&mut self, pem: Option<Vec<u8>>) -> bool {
         let Some(pem) = pem.filter(|pem| self.last_read.as_ref() != Some(pem)) else { return false };
         let parsed = self.parse(&pem);
-        self.last_read = Some(pem);
+        self.last_read = Some(pem.clone());
         match parsed {
             Ok(certificate) if self.covers_all_names(&certificate) => {
-                self.set_certificate(certificate);
+                self.set_certificate(certificate, &String::from_utf8_lossy(&pem));
                 return true;
             }
             Ok(_) => {}
@@ -351,6 +385,7 @@ impl AcmeRenewal {
     async fn renew(&mut self) {
         let (mut attempt, mut is_busy) = (Attempt::default(), false);
         self.lookups.restart_wait(Instant::now());
+        let note = self.shared.note_for_file();
         let order = async {
             match self.order(&mut attempt).await {
                 Err(error) if order::forget_unknown_account(&error, &self.cache) => {
@@ -361,7 +396,7 @@ impl AcmeRenewal {
             }
         };
         let result = match timeout(ORDER_TIMEOUT, order).await {
-            Ok(Ok(pem)) => self.install(&pem),
+            Ok(Ok(pem)) => self.install(&(note + &pem)),
             Ok(Err(error)) => {
                 is_busy = error.is_busy();
                 Err(attempt.first_error.map(|first| first + "; ").unwrap_or_default() + &error.reason())
@@ -441,7 +476,7 @@ impl AcmeRenewal {
             Ok(()) => self.last_read = Some(pem.into()),
             Err(error) => warn!(error = error_chain(&error), "cannot cache the certificate"),
         }
-        self.set_certificate(certificate);
+        self.set_certificate(certificate, pem);
         Ok(())
     }
 
@@ -460,7 +495,8 @@ impl AcmeRenewal {
         );
     }
 
-    fn set_certificate(&mut self, certificate: Certificate) {
+    fn set_certificate(&mut self, certificate: Certificate, pem: &str) {
+        self.shared.set_pem(pem);
         let valid_until = fmt_http_date(certificate.valid_until);
         info!(names = certificate.names.join(" "), %valid_until, "certificate loaded");
         self.use_certificate(certificate);

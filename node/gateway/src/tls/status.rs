@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use pop_http_server::internal::CertificateStore;
 use tokio::sync::watch;
 
+use super::sharing::CertificateSharing;
 use crate::hosts::HostNames;
 use crate::metrics::Sample;
 
@@ -22,6 +23,7 @@ struct Shared {
     excluded: Vec<String>,
     hosts: OnceLock<HostNames>,
     orders: watch::Sender<Orders>,
+    sharing: Arc<CertificateSharing>,
 }
 
 /// What the task that renews certificates reports, and what it is asked to do.
@@ -92,6 +94,7 @@ impl Certificates {
             excluded,
             hosts: OnceLock::new(),
             orders: watch::Sender::default(),
+            sharing: Arc::default(),
         }))
     }
 
@@ -248,6 +251,11 @@ impl Certificates {
     pub(super) fn complete_requests(&self) {
         self.0.orders.send_modify(|orders| orders.taken.clear());
     }
+}
+
+/// Returns the side of these certificates that the other members of a cluster see.
+pub fn certificate_sharing(certificates: &Certificates) -> &Arc<CertificateSharing> {
+    &certificates.0.sharing
 }
 
 impl Orders {

@@ -1,5 +1,5 @@
 //! The answers to TLS-ALPN-01 (RFC 8737) and HTTP-01 challenges (RFC 8555, section 8.3), also to those of other nodes with
-//! the same storage.
+//! the same storage, and of the members of a cluster.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use axum::body::Body;
-use http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use http::header::{CACHE_CONTROL, CONTENT_TYPE, HOST};
 use http::request::Parts;
+use http::uri::Authority;
 use http::{Method, Response};
 use pop_text::internal::error_chain;
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
@@ -22,21 +23,14 @@ use tokio::sync::Semaphore;
 use tracing::warn;
 
 use super::cache::AcmeCache;
+pub(super) use crate::tls::sharing::Answers;
+use crate::tls::sharing::CertificateSharing;
 
 /// The files with the two kinds of open challenges.
 const DIGESTS_FILE: &str = "open-challenges.json";
 const TOKENS_FILE: &str = "open-http-challenges.json";
 /// How long a client waits for one of these files.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The answers to the challenges of an order.
-#[derive(Default)]
-pub(super) struct Answers {
-    /// For TLS-ALPN-01, the digests of the key authorizations by DNS name or IP address.
-    pub(super) digests: BTreeMap<String, [u8; 32]>,
-    /// For HTTP-01, the key authorizations by token.
-    pub(super) tokens: BTreeMap<String, String>,
-}
 
 /// The open challenges of an ACME authority.
 pub(crate) struct Challenges {
@@ -46,14 +40,19 @@ pub(crate) struct Challenges {
     /// Lets one client at a time read the file, so that clients cannot occupy the threads for blocking work.
     reader: Arc<Semaphore>,
     provider: Arc<CryptoProvider>,
+    pub(super) sharing: Arc<CertificateSharing>,
 }
 
 /// A guard that closes the challenges of this node when it is dropped.
 pub(super) struct ChallengeGuard<'a>(&'a Challenges);
 
 impl Challenges {
-    pub(super) fn new(cache: AcmeCache, provider: Arc<CryptoProvider>) -> Self {
-        Self { own: ArcSwap::default(), cache, reader: Arc::new(Semaphore::new(1)), provider }
+    pub(super) fn new(
+        cache: AcmeCache,
+        provider: Arc<CryptoProvider>,
+        sharing: Arc<CertificateSharing>,
+    ) -> Self {
+        Self { own: ArcSwap::default(), cache, reader: Arc::new(Semaphore::new(1)), provider, sharing }
     }
 
     /// Makes all nodes with this storage answer these challenges, until the returned guard is dropped.
@@ -70,7 +69,8 @@ impl Challenges {
             let (domain, digest) = digests.iter().find(|(domain, _)| is_asked(domain))?;
             challenge_certificate(domain, digest, &self.provider)
         };
-        if let Some(answer) = find(&self.own.load_full().digests) {
+        let of_members = || self.sharing.find_challenge(|_, answers| find(&answers.digests));
+        if let Some(answer) = find(&self.own.load_full().digests).or_else(of_members) {
             return Some(answer);
         }
         find(&self.read(DIGESTS_FILE).await?)
@@ -82,9 +82,17 @@ impl Challenges {
     }
 
     /// Returns the response to an HTTP-01 challenge; `None` if none with this token is open, so that a site or an origin
-    /// can answer its own. The host does not matter, because a proxy can have changed it. Dropping the future has no effect.
-    pub(crate) async fn respond(&self, token: &str) -> Option<Response<Body>> {
-        let own = self.own.load().tokens.get(token).cloned();
+    /// can answer its own. The host matters only for the orders of members, because a proxy can have changed it.
+    /// Dropping the future has no effect.
+    pub(crate) async fn respond(&self, token: &str, head: &Parts) -> Option<Response<Body>> {
+        let host = head.headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+        let of_member = |names: &[String], answers: &Answers| {
+            let is_asked =
+                |name: &String| host.as_ref().is_some_and(|host| host.host().eq_ignore_ascii_case(name));
+            answers.tokens.get(token).filter(|_| names.iter().any(is_asked)).cloned()
+        };
+        let own =
+            self.own.load().tokens.get(token).cloned().or_else(|| self.sharing.find_challenge(of_member));
         let answer = match own {
             Some(answer) => answer,
             None => self.read::<BTreeMap<String, String>>(TOKENS_FILE).await?.remove(token)?,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 
 use super::config::is_private_name;
-use super::{AcmeRenewal, Backoff, Lookups, Problem};
+use super::{AcmeRenewal, Backoff, Lookups, Problem, SharedCertificate};
 
 /// The number of concurrent lookups. Each occupies a thread for blocking work.
 const MAX_LOOKUPS: usize = 8;
@@ -132,6 +132,7 @@ fn renewal_for(name: &str, main: &AcmeRenewal) -> AcmeRenewal {
     let mut renewal = AcmeRenewal {
         cache: main.cache.for_names(&config),
         backoff: Backoff::none(config.request()),
+        shared: SharedCertificate::new(&main.challenges.sharing, &config),
         config,
         provider: Arc::clone(&main.provider),
         store: Arc::default(),

@@ -60,7 +60,7 @@ impl OrderError {
     /// Returns the message with its causes, and what a failed validation needs.
     pub(super) fn reason(&self) -> String {
         let hint = matches!(self, Self::Validation { .. }).then_some(
-            "; each connection to port 443 or to port 80 of the name must reach this node. If several nodes have this name, give them one folder as acme_storage, or use certificate files",
+            "; each connection to port 443 or to port 80 of the name must reach this node. If several nodes have this name, make them a cluster, give them one folder as acme_storage, or use certificate files",
         );
         error_chain(self) + hint.unwrap_or_default()
     }
@@ -81,7 +81,7 @@ pub(super) async fn order_certificate(
     prefers_http: bool,
 ) -> Result<String, OrderError> {
     let mut order = create_order(config, account, replaces).await?;
-    complete_challenges(&mut order, challenges, prefers_http).await?;
+    complete_challenges(&mut order, &config.domains, challenges, prefers_http).await?;
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::new(config.domains.clone())?;
     params.distinguished_name = DistinguishedName::new();
@@ -134,6 +134,7 @@ fn usable_challenges(authorization: &AuthorizationState, prefers_http: bool) -> 
 /// Completes the challenges for all names that the authority has not validated yet.
 async fn complete_challenges(
     order: &mut Order,
+    names: &[String],
     challenges: &Challenges,
     prefers_http: bool,
 ) -> Result<(), OrderError> {
@@ -161,6 +162,7 @@ async fn complete_challenges(
     if answers.digests.is_empty() && answers.tokens.is_empty() {
         return Ok(());
     }
+    challenges.sharing.open_challenges(names, answers.clone()).await;
     let (_guard, mut has_alternative) = (challenges.open(answers), false);
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {

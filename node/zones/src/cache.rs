@@ -39,6 +39,8 @@ const FULL_PAUSE: Duration = Duration::from_secs(10);
 /// The number of bodies that are stored while they arrive, each with up to a leaf in memory. Further ones are only relayed.
 /// One zone can have 256 of them.
 const MAX_FILLS: usize = 384;
+/// The number of WebSockets to holders. Each is a request on the connection to its holder, which must have room for others.
+const MAX_TUNNELS: usize = 3072;
 /// The number of chunks of arriving bodies that are read at once. Further readers wait outside of the pool, so that a
 /// crowd of clients neither delays the fill nor starts many threads.
 const MAX_READS: usize = 2;
@@ -62,6 +64,7 @@ pub(crate) struct Cache {
     /// The name of this node in `CDN-Loop`.
     pub(crate) name: HeaderValue,
     pub(crate) fills: Shares,
+    pub(crate) tunnels: Shares,
     pub(crate) compression_mib: Semaphore,
     /// Whether `stale-while-revalidate` and `stale-if-error` apply in spite of `s-maxage`.
     pub(crate) is_stale_with_s_maxage: AtomicBool,
@@ -120,6 +123,7 @@ impl Cache {
             upstream: Upstream::new(limits),
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
             fills: Shares::new(MAX_FILLS),
+            tunnels: Shares::new(MAX_TUNNELS),
             compression_mib: Semaphore::new(COMPRESSION_MIB),
             settings: AtomicU64::new(0),
             first_version: purge::version(&records),

@@ -25,10 +25,14 @@ pub(crate) async fn explain(
     target: &str,
 ) -> Result<ZoneExplanation, PoolClosed> {
     let mut explanation = explain_here(cache, zone, alias, target).await?;
-    let Some(owner) = cache.upstream.order(&zone.key(alias, target)).before.first().copied() else {
+    let holders = if zone.is_remote { cache.upstream.holders.reachable(zone) } else { Vec::new() };
+    let Some(owner) =
+        cache.upstream.route(zone, &zone.key(alias, target)).before.into_iter().chain(holders).next()
+    else {
         return Ok(explanation);
     };
-    explanation.owner = Some(format!("member {owner}"));
+    let name = cache.upstream.holders.name(owner);
+    explanation.owner = Some(name.clone());
     if explanation.stored.is_empty() {
         let answer = async {
             let response = cache.upstream.ask_briefly(owner, zone, Method::OPTIONS, alias, target).await?;
@@ -38,7 +42,7 @@ pub(crate) async fn explain(
             Some(String::from_utf8_lossy(&body.ok()?.ok()?.to_bytes()).into_owned())
         };
         let answer = answer.await.unwrap_or_else(|| "no answer".to_owned());
-        explanation.reason = explanation.reason.map(|here| format!("{here}; at member {owner}: {answer}"));
+        explanation.reason = explanation.reason.map(|here| format!("{here}; at {name}: {answer}"));
     }
     Ok(explanation)
 }
@@ -67,6 +71,9 @@ async fn explain_here(
     cache.pool.run(move || variants.iter().for_each(|entry| shared.forget_evicted(entry))).await?;
     explanation.zone = zone.config.name().to_owned();
     explanation.origin_url = zone.origin_url(target).map(|url| url.to_string()).unwrap_or_default();
+    if zone.origins.is_empty() {
+        explanation.origin_url = format!("behind member {}", cache.upstream.holders.names(zone).join(", "));
+    }
     explanation.stored = cache.variants(zone, &key).iter().map(|entry| describe(entry)).collect();
     let rule = &zone.rules.find(target).config;
     explanation.rule = (!rule.path.is_empty()).then(|| format!("{} {rule}", rule.path));

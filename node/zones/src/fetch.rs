@@ -1,6 +1,7 @@
 //! A fetch: the task that requests a response or validates an entry, and stores what the rules permit.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use bytes::Bytes;
@@ -124,6 +125,7 @@ impl Fetch {
         if self.stale.is_none() && !self.is_background && self.cache.flights.expects_refusal(&self.request) {
             // The response is probably for this client alone.
             extra = conditions.clone();
+            self.request.skips_owner.store(true, Ordering::Relaxed);
         } else if let Some(wanted) = WantedRange::parse(conditions).filter(|_| !self.is_background) {
             extra.insert(header::RANGE, wanted.widen(self.cache.limits.slice).to_value());
             extra.extend(conditions.get(header::IF_RANGE).map(|known| (header::IF_RANGE, known.clone())));

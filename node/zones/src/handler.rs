@@ -4,19 +4,24 @@ use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use futures::future::BoxFuture;
-use http::{HeaderName, HeaderValue, Request, Response, header};
+use futures::future::{BoxFuture, OptionFuture};
+use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use pop_gateway::hosts::{Body, ZoneContext, ZoneHandler};
+use pop_gateway::internal::OriginSocket;
 
 use crate::cache::Cache;
 use crate::failure::Failure;
+use crate::holders::{PASS_HEADER, WEB_SOCKET};
 use crate::lookup::{Lookup, Trace};
-use crate::purge;
-use crate::request::{MEMBER_HEADER, ZoneRequest};
+use crate::origin::RequestBody;
+use crate::request::{MEMBER_HEADER, ZoneRequest, ask_for_web_socket};
 use crate::rules::fields;
 use crate::upstream::{FAILED, PASSED, STALE, STORED};
 use crate::zone::ActiveZone;
+use crate::{purge, tunnel};
 
+/// The bytes of a WebSocket to a holder that are buffered in each direction.
+const PIPE_BUFFER: usize = 16 << 10;
 const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 
 /// A zone with the cache that serves it.
@@ -38,15 +43,61 @@ impl Handler {
             Ok(request) => self.read(request).await,
             Err(failure) => (Err(failure), Trace::default()),
         };
-        let (mut response, kind) = match result {
-            Ok(response) if trace.has_origin_failed => (response, STALE),
-            Ok(response) => (response, if trace.is_stored { STORED } else { PASSED }),
-            Err(failure @ (Failure::Busy | Failure::TrafficCap)) => return failure.to_response(),
-            Err(failure @ (Failure::Loop | Failure::Path)) => (failure.to_response(), PASSED),
-            Err(failure) => (failure.to_response(), FAILED),
+        to_member_response(result, trace)
+    }
+
+    /// Sends the request of a member past the cache, to the origin that this node holds.
+    pub(crate) async fn pass_for_member(self: Arc<Self>, request: Request<Body>) -> Response<Body> {
+        let (mut head, body) = request.into_parts();
+        let is_web_socket = head.headers.remove(PASS_HEADER).is_some_and(|kind| kind == WEB_SOCKET);
+        let pass = async {
+            let mut request = ZoneRequest::from_member(Arc::clone(&self.zone), head, &self.cache.name)?;
+            request.is_bypass = true;
+            if !is_web_socket || self.zone.policy.s3 {
+                return self.pass(request, body).await;
+            }
+            ask_for_web_socket(&mut request.headers);
+            let mut response = self.cache.upstream.open_web_socket(&request).await?;
+            let Some(socket) = response.extensions_mut().remove::<OriginSocket>() else {
+                return Ok(response);
+            };
+            let (outflow, inflow) = tunnel::split(socket.open().await.ok_or(Failure::Unreachable)?);
+            self.cache.spawn(inflow.copy(body));
+            *response.status_mut() = StatusCode::OK;
+            response.headers_mut().insert(PASS_HEADER, HeaderValue::from_static(WEB_SOCKET));
+            Ok(response.map(|_| outflow))
         };
-        response.headers_mut().insert(MEMBER_HEADER, HeaderValue::from_static(kind));
-        response
+        to_member_response(pass.await, Trace::default())
+    }
+
+    /// Opens a WebSocket at the origin, through a holder if this node is none.
+    async fn open_web_socket(&self, request: &ZoneRequest) -> Result<Response<Body>, Failure> {
+        let upstream = &self.cache.upstream;
+        if !self.zone.is_remote {
+            return upstream.open_web_socket(request).await;
+        }
+        upstream.admit(request)?;
+        let permit = self.cache.tunnels.try_acquire(self.zone.id).ok_or(Failure::Busy)?;
+        let (client, ours) = tokio::io::duplex(PIPE_BUFFER);
+        let (outflow, inflow) = tunnel::split(ours);
+        let (holder, mut response) = match upstream.pass_to_holder(request, &RequestBody::new(outflow)).await
+        {
+            Err(Some(failure)) => return Err(failure),
+            Err(None) => return upstream.open_web_socket(request).await,
+            Ok(answered) => answered,
+        };
+        if response.headers_mut().remove(PASS_HEADER).is_none() {
+            return Ok(upstream.member_reply(request, &request.method, response, holder).into_response());
+        }
+        let (mut head, body) = response.into_parts();
+        head.status = StatusCode::SWITCHING_PROTOCOLS;
+        head.headers.remove(MEMBER_HEADER);
+        head.extensions.insert(OriginSocket::Pipe(Arc::new(Some(client).into())));
+        self.cache.spawn(async move {
+            inflow.copy(body).await;
+            drop(permit);
+        });
+        Ok(Response::from_parts(head, Body::empty()))
     }
 
     async fn read(&self, mut request: ZoneRequest) -> (Result<Response<Body>, Failure>, Trace) {
@@ -60,7 +111,7 @@ impl Handler {
     /// Streams a request to the origin. A change that succeeds invalidates its URLs before the client learns of it (§4.4).
     async fn pass(self: Arc<Self>, request: ZoneRequest, body: Body) -> Result<Response<Body>, Failure> {
         if request.headers.contains_key(header::UPGRADE) {
-            return self.cache.upstream.open_web_socket(&request).await;
+            return self.open_web_socket(&request).await;
         }
         let reply = self.cache.upstream.pass(&request, body).await?;
         if !request.method.is_safe() && reply.status.as_u16() < 400 {
@@ -72,23 +123,30 @@ impl Handler {
             let stored = |target: &str| [self.zone.stored_target(target.to_owned()), target.to_owned()];
             let mut targets: Vec<_> = named.chain([request.target.as_str()]).flat_map(stored).collect();
             targets.dedup();
-            let alias = request.alias.clone();
-            // A task finishes this even if the client leaves.
-            let (done, finished) = tokio::sync::oneshot::channel::<()>();
-            Arc::clone(&self.cache).spawn(async move {
-                let invalidate = |target| self.invalidate(&alias, target);
-                futures::future::join_all(targets.into_iter().map(invalidate)).await;
-                drop(done);
-            });
-            let _ = finished.await;
+            let (alias, now) = (request.alias.clone(), self.cache.records.now());
+            let drop_here = |target: String| {
+                (self.cache.entries.invalidate(&self.zone.key(&alias, &target), now), target)
+            };
+            let targets: Vec<_> = targets.into_iter().map(drop_here).collect();
+            // The holder tells the others. The users of an application do not wait for the farthest place.
+            let is_awaited = !(self.zone.policy.cluster && self.zone.policy.app);
+            if !reply.is_from_member {
+                // A task finishes this even if the client leaves.
+                let (done, finished) = tokio::sync::oneshot::channel::<()>();
+                Arc::clone(&self.cache).spawn(async move {
+                    let invalidate = |(was_here, target)| self.invalidate(&alias, target, was_here);
+                    futures::future::join_all(targets.into_iter().map(invalidate)).await;
+                    drop(done);
+                });
+                OptionFuture::from(is_awaited.then_some(finished)).await;
+            }
         }
         Ok(reply.into_response())
     }
 
-    /// Drops a URL on all members. If it may have been stored, a purge carries that through crashes and to absent members.
-    async fn invalidate(&self, alias: &str, target: String) {
+    /// Drops a URL on the other members. If it may have been stored, a purge carries that through crashes and to absent members.
+    async fn invalidate(&self, alias: &str, target: String, was_here: bool) {
         let key = self.zone.key(alias, &target);
-        let was_here = self.cache.entries.invalidate(&key, self.cache.records.now());
         let was_elsewhere = !self.cache.upstream.invalidate(&self.zone, alias, &target).await;
         // In the meantime, this node may have got a copy.
         if (self.cache.entries.invalidate(&key, self.cache.records.now()) || was_here || was_elsewhere)
@@ -152,6 +210,21 @@ impl ZoneHandler for Handler {
             }
         })
     }
+}
+
+/// Returns the response for a member, which says how it was made.
+fn to_member_response(result: Result<Response<Body>, Failure>, trace: Trace) -> Response<Body> {
+    let (mut response, kind) = match result {
+        Ok(response) if trace.has_origin_failed => (response, STALE),
+        Ok(response) => (response, if trace.is_stored { STORED } else { PASSED }),
+        Err(failure @ (Failure::Busy | Failure::TrafficCap)) => return failure.to_response(),
+        Err(failure @ (Failure::Loop | Failure::Path | Failure::Denied { .. })) => {
+            (failure.to_response(), PASSED)
+        }
+        Err(failure) => (failure.to_response(), FAILED),
+    };
+    response.headers_mut().insert(MEMBER_HEADER, HeaderValue::from_static(kind));
+    response
 }
 
 /// Returns this cache's member of `Cache-Status`.

@@ -2,7 +2,7 @@
 //! large or shared bodies.
 //!
 //! A request passes through `handler`, the `policy` for its path and `lookup`, which applies the `rules` to the `entries`. On a miss, one `fetch`
-//! asks the `upstream`: the member that owns the key, or the origin. A `fill` adds the body to the `parts` of the entry,
+//! asks the `upstream`: the member that owns the key, or the origin, which for a zone of the cluster is behind its `holders`. A `fill` adds the body to the `parts` of the entry,
 //! each client's `reader` follows it, and the `writer` commits the parts in groups.
 
 mod cache;
@@ -18,6 +18,7 @@ mod fill;
 mod flights;
 mod handler;
 mod health;
+mod holders;
 mod key;
 mod limits;
 mod lookup;
@@ -25,6 +26,7 @@ mod members;
 mod origin;
 mod parts;
 mod policy;
+mod published;
 mod purge;
 mod reader;
 mod request;
@@ -37,10 +39,18 @@ mod shares;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod tunnel;
 mod upstream;
 mod writer;
 mod zone;
 mod zones;
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::members::{Asker, ClusterLinks, KnownMember};
+    pub use crate::zones::cluster::ClusterZones;
+}
 
 pub use pop_config::{Zone, ZonePolicies};
 

@@ -26,3 +26,44 @@ pub struct MemberOrder {
     /// Those that come after this node.
     pub after: Vec<u32>,
 }
+
+/// A trait for what zones need of a cluster besides [`Members`], which has only the members with the seed of this node.
+pub trait ClusterLinks: Send + Sync + 'static {
+    /// Like [`Members::order`], with all members of this place.
+    fn order(&self, key: &[u8; 32]) -> MemberOrder;
+
+    /// Returns the other members. Must not block.
+    fn members(&self) -> Vec<KnownMember>;
+
+    /// Like [`Members::send`] with a streamed body, for `ClusterZones::respond_as_holder`. `is_bulk` asks for large windows.
+    fn send_to_holder(
+        &self,
+        member: u32,
+        request: Request<Body>,
+        is_bulk: bool,
+    ) -> BoxFuture<'static, std::io::Result<Response<Body>>>;
+}
+
+/// Another member of the cluster.
+#[derive(Clone, Debug)]
+pub struct KnownMember {
+    /// Its number in [`Members::send`].
+    pub number: u32,
+    /// Its peer ID.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// What it is to this node.
+    pub asker: Asker,
+    /// Whether it can be asked.
+    pub is_reachable: bool,
+}
+
+/// An extension of the request of a member, which says what that is to this node. Without it, both are true.
+#[derive(Clone, Copy, Debug)]
+pub struct Asker {
+    /// Whether it has the seed of this node. Others learn nothing about the zones that are not for the cluster.
+    pub has_seed: bool,
+    /// Whether it is in the place of this node.
+    pub is_near: bool,
+}

@@ -23,7 +23,8 @@ use tokio::time::Instant;
 
 use self::bucket::Buckets;
 use self::connection::{Connector, connector, is_local};
-use self::exchange::{RequestBody, exchange};
+pub(crate) use self::exchange::RequestBody;
+use self::exchange::exchange;
 use crate::failure::Failure;
 use crate::key::short_hash;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
@@ -59,10 +60,11 @@ pub(crate) struct OriginClient {
     pub(crate) shaper: RwLock<Shaper>,
 }
 
-/// The current pools, by the name that their connections use for TLS instead of that in the URL.
+/// The current pools, by the name that their connections use for TLS instead of that in the URL, and by whether they lead
+/// only to public addresses.
 struct Pools {
     created: Instant,
-    by_name: HashMap<Option<String>, Arc<PooledClient>>,
+    by_name: HashMap<(Option<String>, bool), Arc<PooledClient>>,
 }
 
 impl OriginClient {
@@ -86,6 +88,9 @@ impl OriginClient {
         silence: Duration,
     ) -> Result<Response<Body>, Failure> {
         let zone = &request.zone;
+        if zone.origins.is_empty() {
+            return Err(Failure::Unreachable);
+        }
         if self.shaper.read().is_cap_reached() && !is_local(&zone.origin_url(request.target.as_str())?) {
             return Err(Failure::TrafficCap);
         }
@@ -95,7 +100,7 @@ impl OriginClient {
             OriginHost::Fixed(name) => Some(name.as_str()),
         };
         let has_tls = zone.origins.iter().any(|origin| origin.starts_with("https"));
-        let client = self.client(tls_name.filter(|_| has_tls)).await?;
+        let client = self.client(tls_name.filter(|_| has_tls), zone.is_remote).await?;
         let own_headers = zone.request_headers().await.map_err(|error| {
             report(zone, error);
             Failure::Unreachable
@@ -122,7 +127,7 @@ impl OriginClient {
 
     /// Returns the current pool for a name in TLS, or for the names in the URLs. The connections of an earlier one are
     /// closed after their responses.
-    async fn client(&self, tls_name: Option<&str>) -> Result<Arc<PooledClient>, Failure> {
+    async fn client(&self, tls_name: Option<&str>, is_public: bool) -> Result<Arc<PooledClient>, Failure> {
         let load = async || tokio::task::spawn_blocking(tls_config).await.ok().flatten().ok_or(Failure::Busy);
         let tls = self.tls.get_or_try_init(load).await?;
         let mut pools = self.pools.lock();
@@ -130,8 +135,11 @@ impl OriginClient {
             *pools = Pools::new();
         }
         let max_idle = MAX_IDLE.min(self.requests.limit() / 8);
-        let create = || new_client(tls.clone(), tls_name, self.shaper.read().clone(), max_idle).into();
-        Ok(Arc::clone(pools.by_name.entry(tls_name.map(str::to_owned)).or_insert_with(create)))
+        let create = || {
+            new_client(tls.clone(), tls_name, connector(self.shaper.read().clone(), is_public), max_idle)
+                .into()
+        };
+        Ok(Arc::clone(pools.by_name.entry((tls_name.map(str::to_owned), is_public)).or_insert_with(create)))
     }
 }
 
@@ -246,6 +254,7 @@ fn clean(mut headers: HeaderMap) -> HeaderMap {
     let is_chunked = headers.contains_key(header::TRANSFER_ENCODING);
     fields::remove_hop_by_hop(&mut headers, |name| {
         name == MEMBER_HEADER
+            || name == "pop-pass"
             || name == TERMS_HEADER
             || name == COMPRESSED_HEADER
             || (is_chunked && name == "content-length")
@@ -255,7 +264,7 @@ fn clean(mut headers: HeaderMap) -> HeaderMap {
 }
 
 /// Keeps the reason why a request got no response. Only a new one is a warning, so that an outage does not fill the log.
-fn report(zone: &ActiveZone, error: String) {
+pub(crate) fn report(zone: &ActiveZone, error: String) {
     if zone.last_error.lock().replace(error.clone()).as_ref() != Some(&error) {
         tracing::warn!(zone = zone.config.name(), error, "cannot get a response from the origin");
     }
@@ -273,7 +282,12 @@ fn tls_config() -> Option<ClientConfig> {
     Some(config)
 }
 
-fn new_client(tls: ClientConfig, tls_name: Option<&str>, shaper: Shaper, max_idle: usize) -> PooledClient {
+fn new_client(
+    tls: ClientConfig,
+    tls_name: Option<&str>,
+    connector: Connector,
+    max_idle: usize,
+) -> PooledClient {
     let mut https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
     if let Some(name) = tls_name.and_then(|name| name.to_owned().try_into().ok()) {
         https = https.with_server_name_resolver(FixedServerNameResolver::new(name));
@@ -287,7 +301,7 @@ fn new_client(tls: ClientConfig, tls_name: Option<&str>, shaper: Shaper, max_idl
         // A proxy repairs these two forms (RFC 9112 §5.1 and §5.2).
         .http1_allow_spaces_after_header_name_in_responses(true)
         .http1_allow_obsolete_multiline_headers_in_responses(true)
-        .build(https.enable_http1().wrap_connector(connector(shaper)))
+        .build(https.enable_http1().wrap_connector(connector))
 }
 
 #[cfg(test)]
@@ -297,10 +311,10 @@ mod tests {
     #[tokio::test]
     async fn a_pool_of_connections_is_replaced_at_its_maximum_age() {
         let origins = OriginClient::new(Shares::new(64));
-        let first = origins.client(None).await.unwrap();
-        assert!(Arc::ptr_eq(&first, &origins.client(None).await.unwrap()));
+        let first = origins.client(None, false).await.unwrap();
+        assert!(Arc::ptr_eq(&first, &origins.client(None, false).await.unwrap()));
         tokio::time::pause();
         tokio::time::advance(POOL_AGE).await;
-        assert!(!Arc::ptr_eq(&first, &origins.client(None).await.unwrap()));
+        assert!(!Arc::ptr_eq(&first, &origins.client(None, false).await.unwrap()));
     }
 }

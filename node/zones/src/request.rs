@@ -1,9 +1,10 @@
 //! A request for a zone, with the headers that the origin gets.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use http::request::Parts;
-use http::uri::PathAndQuery;
+use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use pop_gateway::hosts::{StoredFiles, ZoneContext};
 use pop_gateway::internal::WebSocketRequest;
@@ -35,6 +36,7 @@ const REPLACED: &[&str] = &[
     "forwarded-for",
     "front-end-https",
     "host",
+    "pop-pass",
     "pop-zone",
     "proxy",
     "true-client-ip",
@@ -84,6 +86,8 @@ pub(crate) struct ZoneRequest {
     pub(crate) traits: RequestTraits,
     /// The gateway's access to stored files; `None` for the request of a member.
     pub(crate) files: Option<Arc<dyn StoredFiles>>,
+    /// Whether its response will probably not be stored, so that the owner of its key is of no use.
+    pub(crate) skips_owner: AtomicBool,
     /// Its place in the zone's share, from its first wait for the origin until its fetches and its response have ended.
     pub(crate) permit: OnceLock<Arc<SharePermit>>,
 }
@@ -98,10 +102,7 @@ impl ZoneRequest {
     ) -> Result<Self, Failure> {
         let (is_read, headers) = (matches!(head.method, Method::GET | Method::HEAD), &mut head.headers);
         let is_web_socket = head.extensions.get::<WebSocketRequest>().is_some() && !zone.policy.s3;
-        if !zone.allows(&head.method) {
-            let why = "this zone does not forward this method".to_owned();
-            return Err(Failure::Denied { status: StatusCode::METHOD_NOT_ALLOWED, why });
-        }
+        check_method(&zone, &head.method)?;
         fields::remove_hop_by_hop(headers, |name| match name {
             _ if zone.policy.s3 && !bucket::is_forwarded(name) => true,
             // The body of a read is not forwarded, because it is not part of the key.
@@ -142,8 +143,7 @@ impl ZoneRequest {
         let rule = Arc::clone(zone.rules.find(head.uri.path()));
         let is_bypass = is_web_socket || rule.bypasses(headers);
         if is_web_socket {
-            headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-            headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+            ask_for_web_socket(headers);
         } else if is_read && !is_bypass {
             if rule.config.ignore_cookies {
                 headers.remove(header::COOKIE);
@@ -160,9 +160,25 @@ impl ZoneRequest {
     /// Prepares the request of a member, which has prepared the headers of its client.
     pub(crate) fn from_member(
         zone: Arc<ActiveZone>,
-        head: Parts,
+        mut head: Parts,
         node: &HeaderValue,
     ) -> Result<Self, Failure> {
+        // The member may be stolen, and the origin may serve other hosts too.
+        if zone.policy.cluster {
+            check_method(&zone, &head.method)?;
+            let is_unwanted = |name: &str| match name.replace('_', "-").as_str() {
+                "x-forwarded-for" | "x-forwarded-host" | "x-forwarded-proto" => name.contains('_'),
+                plain if zone.policy.s3 && plain != CDN_LOOP && !bucket::is_forwarded(name) => true,
+                "content-length" => matches!(head.method, Method::GET | Method::HEAD),
+                plain => is_replaced(plain) && !name.contains("-method"),
+            };
+            fields::remove_hop_by_hop(&mut head.headers, is_unwanted);
+            let hosts: Vec<_> =
+                head.headers.get_all(FORWARDED_HOST).iter().map(HeaderValue::as_bytes).collect();
+            let host = if let [host] = hosts[..] { Authority::try_from(host).ok() } else { None };
+            host.filter(|host| zone.has_host(host.host()) && !host.as_str().contains('@'))
+                .ok_or(Failure::Path)?;
+        }
         let rule = Arc::clone(zone.rules.find(head.uri.path()));
         let is_bypass = rule.bypasses(&head.headers);
         Ok(Self { is_bypass, ..Self::new(zone, rule, head, node)? })
@@ -197,6 +213,7 @@ impl ZoneRequest {
             is_https: headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https"),
             traits: RequestTraits::of(&headers),
             files: None,
+            skips_owner: AtomicBool::new(false),
             permit: OnceLock::new(),
             is_bypass: false,
             zone,
@@ -252,6 +269,20 @@ impl ZoneRequest {
 pub(crate) fn alias_of<'a>(zone: &ActiveZone, headers: &'a HeaderMap) -> &'a str {
     let host = headers.get(FORWARDED_HOST).and_then(|host| host.to_str().ok()?.split(':').next());
     zone.alias(host.unwrap_or_default())
+}
+
+/// Adds the headers that ask for a WebSocket.
+pub(crate) fn ask_for_web_socket(headers: &mut HeaderMap) {
+    headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+}
+
+fn check_method(zone: &ActiveZone, method: &Method) -> Result<(), Failure> {
+    if zone.allows(method) && method != Method::CONNECT {
+        return Ok(());
+    }
+    let why = "this zone does not forward this method".to_owned();
+    Err(Failure::Denied { status: StatusCode::METHOD_NOT_ALLOWED, why })
 }
 
 fn is_replaced(name: &str) -> bool {

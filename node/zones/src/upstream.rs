@@ -1,10 +1,12 @@
-//! The sources of responses: the members that come before this node for a key, the origin, and then a later member.
+//! The sources of responses: the members that come before this node for a key, the origin or the holders that reach it,
+//! and then a later member.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use futures::future::join_all;
-use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::OriginSocket;
@@ -12,10 +14,11 @@ use tokio::time::{sleep, timeout};
 
 use crate::download::{Download, Sender};
 use crate::failure::Failure;
+use crate::holders::{Holders, PASS_HEADER};
 use crate::key::Key;
 use crate::limits::Limits;
 use crate::members::{MemberOrder, Members};
-use crate::origin::OriginClient;
+use crate::origin::{OriginClient, RequestBody, report};
 use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::RequestTraits;
@@ -46,6 +49,7 @@ const MAX_REQUESTS: usize = 1536;
 /// The way to the members and the origins.
 pub(crate) struct Upstream {
     pub(crate) members: RwLock<Option<Arc<dyn Members>>>,
+    pub(crate) holders: Holders,
     /// The requests that wait for a response from here, or read one.
     pub(crate) requests: Shares,
     pub(crate) origin: OriginClient,
@@ -90,7 +94,13 @@ impl Attempt<'_> {
 impl Upstream {
     pub(crate) fn new(limits: Limits) -> Self {
         let requests = Shares::new(MAX_REQUESTS);
-        Self { members: RwLock::default(), origin: OriginClient::new(requests.clone()), requests, limits }
+        Self {
+            members: RwLock::default(),
+            holders: Holders::default(),
+            origin: OriginClient::new(requests.clone()),
+            requests,
+            limits,
+        }
     }
 
     /// Returns how long the origins of a zone may be silent.
@@ -107,12 +117,25 @@ impl Upstream {
         Ok(())
     }
 
-    /// Returns the order of the other members for a key.
-    pub(crate) fn order(&self, key: &Key) -> MemberOrder {
+    /// Returns the order of the other members of this place that serve a zone, for a key.
+    pub(crate) fn order(&self, zone: &ActiveZone, key: &Key) -> MemberOrder {
+        if zone.policy.cluster {
+            return self.holders.0.read().as_ref().map(|links| links.order(key)).unwrap_or_default();
+        }
         self.members.read().as_ref().map(|members| members.order(key)).unwrap_or_default()
     }
 
-    /// Sends a `GET` or `HEAD` with further headers. The request of a member goes only to the origin.
+    /// Returns the members that are asked for a request before and after the origin or its holders.
+    pub(crate) fn route(&self, zone: &ActiveZone, key: &Key) -> MemberOrder {
+        match (zone.policy.cluster, zone.is_remote) {
+            (false, _) => self.order(zone, key),
+            (true, true) => MemberOrder { before: self.order(zone, key).before, after: Vec::new() },
+            // The owner would ask this node, and wait for the same fetch.
+            (true, false) => MemberOrder { before: Vec::new(), after: self.holders.reachable(zone) },
+        }
+    }
+
+    /// Sends a `GET` or `HEAD` with further headers. The request of a member goes only to the origin or its holders.
     pub(crate) async fn read(
         &self,
         request: &ZoneRequest,
@@ -122,8 +145,10 @@ impl Upstream {
         self.admit(request)?;
         let (zone, is_verbatim) = (&request.zone, extra == request.conditions);
         let head = head(request, method, extra);
+        let is_direct =
+            request.is_from_member() || (zone.is_remote && request.skips_owner.load(Ordering::Relaxed));
         let MemberOrder { before, after } =
-            if request.is_from_member() { MemberOrder::default() } else { self.order(&request.key) };
+            if is_direct { MemberOrder::default() } else { self.route(zone, &request.key) };
         let usable = |members: Vec<u32>| members.into_iter().filter(|member| !zone.is_member_paused(*member));
         let mut attempt = Attempt { request, head, failed: Vec::new(), shorter: None };
         let mut tried = 0;
@@ -134,6 +159,18 @@ impl Upstream {
             }
         }
         let silence = attempt.shorter.unwrap_or(self.silence(zone));
+        if zone.is_remote {
+            match self.ask_holders(request, &attempt.head, &RequestBody::new(Body::empty()), silence).await {
+                Ok((holder, response)) => {
+                    let reply = self.member_reply(request, attempt.head.method(), response, holder);
+                    return Ok(attempt.finish(reply, is_verbatim));
+                }
+                Err(failure) if zone.origins.is_empty() => {
+                    return Err(failure.unwrap_or(Failure::Unreachable));
+                }
+                Err(_) => {}
+            }
+        }
         let failure = match self.origin.send(request, &attempt.head, None, silence).await {
             Ok(response) => {
                 let reply = self.reply(request, attempt.head.method(), response, None);
@@ -158,9 +195,8 @@ impl Upstream {
     async fn read_from_member(&self, attempt: &mut Attempt<'_>, member: u32) -> Option<Reply> {
         let request = attempt.request;
         let asked = self.ask_while_alive(member, &request.zone, attempt.head.clone());
-        let mut response = timeout(attempt.shorter.unwrap_or(Duration::MAX), asked).await.ok()??;
-        let kind = response.headers_mut().remove(MEMBER_HEADER)?;
-        if kind == FAILED {
+        let response = timeout(attempt.shorter.unwrap_or(Duration::MAX), asked).await.ok()??;
+        if response.headers().get(MEMBER_HEADER)? == FAILED {
             // The fault may be that of the member's network.
             attempt.failed.push(member);
             if matches!(response.status().as_u16(), 503 | 504) {
@@ -168,13 +204,62 @@ impl Upstream {
             }
             return None;
         }
+        Some(self.member_reply(request, attempt.head.method(), response, member))
+    }
+
+    /// Returns the response of the first holder that has one. A request that is not safe goes to one holder only.
+    ///
+    /// # Errors
+    /// The failure of the last holder, or `None` if none can be reached.
+    pub(crate) async fn ask_holders(
+        &self,
+        request: &ZoneRequest,
+        head: &Request<()>,
+        body: &RequestBody,
+        silence: Duration,
+    ) -> Result<(u32, Response<Body>), Option<Failure>> {
+        let (zone, mut failure) = (&request.zone, None);
+        let count = if matches!(*head.method(), Method::GET | Method::HEAD) { usize::MAX } else { 1 };
+        for holder in self.holders.reachable(zone).into_iter().take(count) {
+            let sent =
+                self.holders.send(holder, zone, head.clone(), body, silence + self.limits.member).await;
+            failure = Some(match sent {
+                Ok(response) if response.headers().get(MEMBER_HEADER).is_some_and(|kind| kind != FAILED) => {
+                    *zone.last_error.lock() = None;
+                    return Ok((holder, response));
+                }
+                Ok(response) if response.status() == StatusCode::GATEWAY_TIMEOUT => Failure::TimedOut,
+                Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => Failure::Silent,
+                Ok(_) => Failure::Unreachable,
+                Err(failure) => failure,
+            });
+            zone.pause_member(holder);
+        }
+        if zone.origins.is_empty() {
+            let names = self.holders.names(zone).join(", ");
+            let why =
+                if failure.is_some() { "has sent no response of the origin" } else { "is not connected" };
+            report(zone, format!("its holder {names} {why}"));
+            zone.stats.lock().origin_errors += 1;
+        }
+        Err(failure)
+    }
+
+    /// Returns the reply for a response that has [`MEMBER_HEADER`].
+    pub(crate) fn member_reply(
+        &self,
+        request: &ZoneRequest,
+        method: &Method,
+        mut response: Response<Body>,
+        member: u32,
+    ) -> Reply {
+        let kind = response.headers_mut().remove(MEMBER_HEADER).unwrap_or(HeaderValue::from_static(PASSED));
         let traits = if kind == PASSED { request.traits } else { request.traits.for_all_clients() };
-        let stale_from = (kind == STALE).then_some(member);
-        Some(Reply {
+        Reply {
             traits,
-            stale_from,
-            ..self.reply(request, attempt.head.method(), response, Some(member))
-        })
+            stale_from: (kind == STALE).then_some(member),
+            ..self.reply(request, method, response, Some(member))
+        }
     }
 
     /// Avoids a member whose origin has failed, if the origin answers this node.
@@ -189,10 +274,32 @@ impl Upstream {
     /// Sends a request to the origin as the client has made it.
     pub(crate) async fn pass(&self, request: &ZoneRequest, body: Body) -> Result<Reply, Failure> {
         self.admit(request)?;
-        let head = head(request, request.method.clone(), request.conditions.clone());
-        let body = (!matches!(request.method, Method::GET | Method::HEAD)).then_some(body);
-        let response = self.origin.send(request, &head, body, self.silence(&request.zone)).await?;
+        let (head, silence) =
+            (head(request, request.method.clone(), request.conditions.clone()), self.silence(&request.zone));
+        let mut body = (!matches!(request.method, Method::GET | Method::HEAD)).then_some(body);
+        if request.zone.is_remote {
+            let shared = RequestBody::new(body.as_mut().map(std::mem::take).unwrap_or_default());
+            match self.pass_to_holder(request, &shared).await {
+                Ok((holder, response)) => {
+                    return Ok(self.member_reply(request, &request.method, response, holder));
+                }
+                Err(Some(failure)) => return Err(failure),
+                Err(None) => body = body.map(|_| Body::new(shared)),
+            }
+        }
+        let response = self.origin.send(request, &head, body, silence).await?;
         Ok(self.reply(request, &request.method, response, None))
+    }
+
+    /// Sends a request past the cache of a holder. See [`Self::ask_holders`].
+    pub(crate) async fn pass_to_holder(
+        &self,
+        request: &ZoneRequest,
+        body: &RequestBody,
+    ) -> Result<(u32, Response<Body>), Option<Failure>> {
+        let mut head = head(request, request.method.clone(), request.conditions.clone());
+        head.headers_mut().insert(PASS_HEADER, HeaderValue::from_static("plain"));
+        self.ask_holders(request, &head, body, self.silence(&request.zone)).await
     }
 
     /// Sends the handshake of a WebSocket to the origin. An open one counts as a connection of the gateway, not as a request.
@@ -203,7 +310,7 @@ impl Upstream {
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Ok(self.reply(request, &Method::GET, response, None).into_response());
         }
-        let origin = OriginSocket::new(hyper::upgrade::on(&mut response));
+        let origin = OriginSocket::Upgrade(hyper::upgrade::on(&mut response));
         response.extensions_mut().clear();
         response.extensions_mut().insert(origin);
         Ok(response.map(|_| Body::empty()))
@@ -212,8 +319,13 @@ impl Upstream {
     /// Makes the other members drop a URL: first the owner, so that no other gets a new copy from it. Returns whether
     /// all have confirmed that they had no entry.
     pub(crate) async fn invalidate(&self, zone: &ActiveZone, alias: &str, target: &str) -> bool {
-        let MemberOrder { before, after } = self.order(&zone.key(alias, target));
-        let (members, mut is_unknown) = ([before, after].concat(), true);
+        let (MemberOrder { before, after }, mut far) =
+            (self.order(zone, &zone.key(alias, target)), self.holders.members());
+        far.retain(|member| {
+            member.is_reachable && !member.asker.is_near && (zone.policy.cluster || member.asker.has_seed)
+        });
+        let (members, mut is_unknown) =
+            ([before, after, far.iter().map(|member| member.number).collect()].concat(), true);
         let invalidate = async |member: &u32| {
             let response = self.ask_briefly(*member, zone, Method::DELETE, alias, target).await;
             response.is_some_and(|response| response.status() == StatusCode::NOT_FOUND)

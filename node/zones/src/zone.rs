@@ -7,7 +7,7 @@ use std::time::{Duration, Instant, SystemTime};
 use http::{HeaderMap, Method, Uri};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
-use pop_config::internal::read_request_headers;
+use pop_config::internal::{matches_wildcard, read_request_headers, without_origins};
 use pop_config::{Zone, ZonePolicy};
 use pop_dag::hash::sha256;
 use pop_gateway::internal::SecretFile;
@@ -34,7 +34,12 @@ pub(crate) struct ActiveZone {
     pub(crate) policy: ZonePolicy,
     /// The aliases of the zone for the rest of its host, which apply to this one too.
     pub(crate) inherited: Vec<String>,
-    /// A hash of `config`. A zone with another first origin has other entries, but one with another policy does not.
+    /// Whether only other members have it in their settings.
+    pub(crate) is_remote: bool,
+    /// The peer IDs of the other members that hold it for the cluster.
+    pub(crate) holders: Vec<String>,
+    /// A hash of `config`. A zone with another first origin has other entries, but one with another policy does not. For a
+    /// zone of the cluster, whose holders may know the origin by different URLs, the origin does not count.
     pub(crate) id: u64,
     /// When it was added to a running node. Responses that were requested earlier belong to a zone that was removed.
     pub(crate) added: SystemTime,
@@ -78,13 +83,20 @@ impl ActiveZone {
         let fallbacks = policy.fallback_origins.iter().filter_map(fallback);
         let origins: Vec<_> = [config.origin().to_owned()].into_iter().chain(fallbacks).collect();
         let fixed = policy.host.clone().map_or(OriginHost::Own, OriginHost::Fixed);
+        let (identity, common) = if policy.cluster {
+            (format!("{} {} for the cluster", config.label(), config.is_shared()), without_origins(&policy))
+        } else {
+            (config.to_string(), policy.clone())
+        };
         Self {
+            is_remote: false,
+            holders: Vec::new(),
             failover: Mutex::new(Failover::new(origins.len())),
             origins,
             host: if policy.keeps_host() { OriginHost::Visitor } else { fixed },
             timeout,
-            rules: PathRules::new(&policy),
-            id: short_hash(config.to_string().as_bytes()),
+            rules: PathRules::new(&common),
+            id: short_hash(identity.as_bytes()),
             request_headers: policy.headers_for_origin(),
             secret_headers: SecretFile::new(read_request_headers),
             inherited: Vec::new(),
@@ -106,6 +118,11 @@ impl ActiveZone {
             .host()
             .into_iter()
             .chain(self.policy.aliases.iter().chain(&self.inherited).map(String::as_str))
+    }
+
+    /// Returns whether a client's host is one of [`Self::hosts`], or lies below one of their wildcards.
+    pub(crate) fn has_host(&self, host: &str) -> bool {
+        self.hosts().any(|own| own == host || matches_wildcard(own, host))
     }
 
     /// Returns whether a path belongs to the zone. One with signed URLs also takes the other spellings of its paths, which
@@ -191,6 +208,9 @@ impl ActiveZone {
         (entry.zone, entry.origin) = (zone.name().to_owned(), zone.origin().to_owned());
         (entry.path, entry.share) = (zone.path().to_owned(), zone.is_shared());
         entry.fallback_origins = self.origins.iter().skip(1).cloned().collect();
+        if self.origins.is_empty() {
+            entry.origin.clear();
+        }
         entry.options = self.policy.summary();
         entry.origin_silent = self.is_origin_silent();
         entry.origin_error.clone_from(&self.last_error.lock());

@@ -1,13 +1,16 @@
 //! The handle to the zones of a node, and their background task.
 
+pub(crate) mod cluster;
+mod table;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use http::{Method, Request, Response, StatusCode, Uri};
 use parking_lot::RwLock;
 use pop_api_error::ApiError;
-use pop_config::internal::{find_zone, matches_wildcard};
+use pop_config::internal::find_zone;
 use pop_config::{Config, Toggle, Zone, ZonePolicies};
 use pop_gateway::hosts::{Body, PurgeScope, ZoneHandler};
 use pop_limiter::Shaper;
@@ -16,22 +19,21 @@ use pop_rpc::{ErrorCode, ZoneEntry, ZoneExplanation, ZonePurge};
 use pop_serving::internal::without_signature;
 use pop_store::{KeyValueError, Store};
 use pop_task::Pool;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 use crate::cache::{Cache, Commit, MAX_COMMITS};
-use crate::entry::Entry;
 use crate::explain;
 use crate::handler::Handler;
-use crate::key::{short_hash, without_query};
+use crate::key::without_query;
 use crate::limits::Limits;
-use crate::members::Members;
+use crate::members::{Asker, Members};
+use crate::published::HeldZone;
 use crate::purge;
 use crate::request::{MEMBER_HEADER, alias_of};
 use crate::rules::fields;
 use crate::saved;
 use crate::writer;
-use crate::zone::ActiveZone;
 
 /// How long a commit or an entry waits for others that can share its sync or its write.
 const GROUP_DELAY: Duration = Duration::from_millis(20);
@@ -45,6 +47,10 @@ pub struct Zones {
     /// In the order in which they apply.
     handlers: Arc<RwLock<Vec<Arc<Handler>>>>,
     policies: Arc<RwLock<ZonePolicies>>,
+    /// The zones of other members, as of the last look at the records.
+    held: Arc<RwLock<Vec<HeldZone>>>,
+    /// Marked after each change of `handlers`.
+    changed: watch::Sender<()>,
     /// Locked by the one task that writes.
     commits: Arc<tokio::sync::Mutex<mpsc::Receiver<Commit>>>,
 }
@@ -71,6 +77,8 @@ impl Zones {
             cache,
             handlers: Arc::default(),
             policies: Arc::default(),
+            held: Arc::default(),
+            changed: watch::Sender::new(()),
             commits: Arc::new(commits.into()),
         })
     }
@@ -82,29 +90,7 @@ impl Zones {
 
     /// Replaces the zones. One whose setting has changed starts without entries. Running requests are not affected.
     pub fn set_zones(&self, zones: &[Zone]) {
-        let mut handlers = self.handlers.write();
-        let settings = short_hash(format!("{zones:?} {:?}", self.policies.read()).as_bytes());
-        let is_first = self.cache.settings.swap(settings, Ordering::Relaxed) == 0;
-        let now = if is_first { SystemTime::UNIX_EPOCH } else { self.cache.records.now() };
-        let handler = |zone: &Zone| {
-            let known = handlers.iter().find(|known| known.zone.config.label() == zone.label());
-            let stats = known.map(|known| Arc::clone(&known.zone.stats)).unwrap_or_default();
-            let policies = self.policies.read();
-            let mut active = ActiveZone::new(zone.clone(), policies.get(&zone.label()), stats);
-            active.added =
-                known.filter(|known| known.zone.id == active.id).map_or(now, |known| known.zone.added);
-            active.inherited = inherited_aliases(zone, zones, &policies);
-            Arc::new(Handler { cache: Arc::clone(&self.cache), zone: Arc::new(active) })
-        };
-        let mut new: Vec<_> = zones.iter().map(handler).collect();
-        new.sort_by_key(|handler| {
-            (handler.zone.config.host().is_none(), std::cmp::Reverse(handler.zone.config.path().len()))
-        });
-        *handlers = new;
-        drop(handlers);
-        for entry in self.cache.entries.in_memory().iter().filter(|entry| self.find_entry(entry).is_none()) {
-            self.cache.entries.remove(entry);
-        }
+        self.activate(Some(zones));
     }
 
     /// Replaces the zones like [`Self::set_zones`], and purges those that are removed or changed. So neither a member nor
@@ -113,7 +99,9 @@ impl Zones {
     pub async fn replace_zones(&self, zones: &[Zone]) {
         let old = self.handlers.read().clone();
         self.set_zones(zones);
-        for old in old.iter().filter(|old| self.find(|zone| zone.id == old.zone.id).is_none()) {
+        for old in
+            old.iter().filter(|old| !old.zone.is_remote && self.find(|zone| zone.id == old.zone.id).is_none())
+        {
             let zone = &old.zone.config;
             let is_alone = zones.iter().all(|new| new.name() != zone.name() || new.path() == zone.path());
             let scope = if is_alone { PurgeScope::All } else { PurgeScope::Prefix(zone.path().to_owned()) };
@@ -161,14 +149,10 @@ impl Zones {
         Some(self.find_wildcard(host, path)?)
     }
 
-    /// Answers a request that a member has sent with [`Members::send`]. It is never passed to another member. If the
+    /// Answers a request that a member has sent with [`Members::send`]. It is passed to no other member than a holder. If the
     /// future is dropped, a fetch goes on.
     pub async fn respond_to_member(&self, mut request: Request<()>) -> Response<Body> {
-        let id = request.headers_mut().remove(MEMBER_HEADER).and_then(|id| fields::number(id.as_bytes()));
-        let Some(handler) = self.find(|zone| Some(zone.id_for(request.method(), request.uri().path())) == id)
-        else {
-            return empty(StatusCode::NOT_FOUND);
-        };
+        let Some(handler) = self.find_for_member(&mut request) else { return empty(StatusCode::NOT_FOUND) };
         let target = request.uri().path_and_query().map_or("/", |target| target.as_str()).to_owned();
         let alias = alias_of(&handler.zone, request.headers()).to_owned();
         match *request.method() {
@@ -274,6 +258,9 @@ impl Zones {
         let describe = |handler: &Arc<Handler>| {
             let (mut entry, zone) = (handler.zone.describe(), &handler.zone.config);
             let count = handlers.iter().filter(|other| other.zone.config.name() == zone.name()).count();
+            if handler.zone.is_remote {
+                entry.holders = self.cache.upstream.holders.names(&handler.zone);
+            }
             entry.label = if count > 1 { zone.label() } else { zone.name().to_owned() };
             entry
         };
@@ -313,8 +300,20 @@ impl Zones {
         self.cache.tasks.close();
         self.cache.tasks.wait().await;
         *self.cache.upstream.members.write() = None;
+        *self.cache.upstream.holders.0.write() = None;
         let mut commits = self.commits.lock().await;
         self.write(std::iter::from_fn(|| commits.try_recv().ok()).collect(), true).await;
+    }
+
+    /// Returns the zone that a member asks for, if it may. Only those of this place can make this node ask a holder.
+    fn find_for_member<B>(&self, request: &mut Request<B>) -> Option<Arc<Handler>> {
+        let id = fields::number(request.headers_mut().remove(MEMBER_HEADER)?.as_bytes())?;
+        let asker = request.extensions().get().copied().unwrap_or(Asker { has_seed: true, is_near: true });
+        self.find(|zone| {
+            zone.id_for(request.method(), request.uri().path()) == id
+                && (zone.policy.cluster || asker.has_seed)
+                && (!zone.is_remote || asker.is_near || request.method() == Method::DELETE)
+        })
     }
 
     async fn write(&self, commits: Vec<Commit>, is_flush: bool) {
@@ -334,47 +333,12 @@ impl Zones {
         // The node is stopping, and a cache may lose entries.
         let _ = self.cache.pool.run(write).await;
     }
-
-    /// Returns the zone of an entry, unless that is removed, or has other terms for its path.
-    pub(crate) fn find_entry(&self, entry: &Entry) -> Option<Arc<Handler>> {
-        self.find(|zone| zone.id == entry.zone && zone.key(&entry.alias, &entry.target) == entry.key)
-    }
-
-    fn find_url(&self, host: &str, path: &str) -> Option<Arc<Handler>> {
-        // A client can send the wildcard itself as its host.
-        let is_named = |zone: &ActiveZone| zone.hosts().any(|own| own == host && !own.starts_with('*'));
-        self.find(|zone| (zone.config.host().is_none() || is_named(zone)) && zone.covers(path))
-    }
-
-    fn find_wildcard(&self, host: &str, path: &str) -> Option<Arc<Handler>> {
-        let length = |handler: &Handler| {
-            handler.zone.hosts().filter(|name| matches_wildcard(name, host)).map(str::len).max()
-        };
-        let handlers = self.handlers.read();
-        let matching =
-            handlers.iter().filter(|handler| length(handler).is_some() && handler.zone.covers(path));
-        matching.rev().max_by_key(|handler| length(handler)).cloned()
-    }
-
-    fn find(&self, is_wanted: impl Fn(&ActiveZone) -> bool) -> Option<Arc<Handler>> {
-        self.handlers.read().iter().find(|handler| is_wanted(&handler.zone)).cloned()
-    }
 }
 
 impl std::fmt::Debug for Zones {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Zones").finish_non_exhaustive()
     }
-}
-
-/// Returns the aliases of the zones that a zone has taken its path from, unless they have a zone for that path themselves.
-fn inherited_aliases(zone: &Zone, all: &[Zone], policies: &ZonePolicies) -> Vec<String> {
-    let outer =
-        all.iter().filter(|other| other.name() == zone.name() && zone.path().starts_with(other.path()));
-    let is_taken = |host: &str| {
-        all.iter().any(|other| other.path() == zone.path() && policies.hosts(other).any(|own| own == host))
-    };
-    outer.flat_map(|other| policies.hosts(other)).filter(|host| !is_taken(host)).map(str::to_owned).collect()
 }
 
 fn no_zone(message: String) -> ApiError {

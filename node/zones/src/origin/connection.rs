@@ -9,7 +9,7 @@ use http::Uri;
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
 use pop_limiter::internal::is_loopback_host;
-use pop_limiter::{Meter, RemoteEndpoint, ShapedStream, Shaper};
+use pop_limiter::{Meter, RemoteEndpoint, ShapedStream, Shaper, is_public_address};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
@@ -34,17 +34,18 @@ pub(super) fn is_local(url: &Uri) -> bool {
     url.host().is_some_and(is_loopback_host)
 }
 
-/// Returns a connector whose connections to other machines obey `shaper`.
-pub(super) fn connector(shaper: Shaper) -> Connector {
+/// Returns a connector whose connections to other machines obey `shaper`. With `is_public`, it refuses private addresses.
+pub(super) fn connector(shaper: Shaper, is_public: bool) -> Connector {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
     tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
     Connector::new(tower::service_fn(move |url: Uri| {
         let meter = (!is_local(&url)).then(|| shaper.meter(RemoteEndpoint::Server(url.to_string())));
-        let connecting = tcp.clone().oneshot(url);
+        let tcp = tcp.clone();
         async move {
-            let socket = connecting.await?.into_inner();
+            let url = if is_public { resolve_public(&url).await? } else { url };
+            let socket = tcp.oneshot(url).await?.into_inner();
             let stream = match meter.clone() {
                 Some(meter) => Either::Right(ShapedStream::new(socket.compat(), meter).compat()),
                 None => Either::Left(socket),
@@ -52,6 +53,22 @@ pub(super) fn connector(shaper: Shaper) -> Connector {
             Ok(TokioIo::new(OriginConnection { stream, meter }))
         }
     }))
+}
+
+/// Returns a URL with an address of the host of another, so that no second lookup can have another result.
+///
+/// # Errors
+/// The host has no address, or a private one.
+async fn resolve_public(url: &Uri) -> Result<Uri, BoxError> {
+    let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let found: Vec<_> =
+        tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::lookup_host((host, port))).await??.collect();
+    // Every server has IPv4.
+    let address = found.iter().min_by_key(|address| address.is_ipv6());
+    let address = address.filter(|_| found.iter().all(|address| is_public_address(address.ip())));
+    Ok(format!("http://{}", address.ok_or("only its holder may ask an origin with a private address")?)
+        .parse()?)
 }
 
 impl Drop for OriginConnection {
@@ -99,5 +116,23 @@ impl AsyncWrite for OriginConnection {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_connector_for_public_addresses_makes_no_connection_to_others() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        for (host, is_public) in
+            [("localhost", true), ("127.0.0.1", true), ("2130706433", true), ("127.0.0.1", false)]
+        {
+            let url = format!("http://{host}:{}", listener.local_addr().unwrap().port()).parse().unwrap();
+            let connected = connector(Shaper::default(), is_public).oneshot(url).await;
+            assert_eq!((connected.is_ok(), listener.accept().is_ok()), (!is_public, !is_public), "{host}");
+        }
     }
 }

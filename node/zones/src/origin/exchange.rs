@@ -19,7 +19,7 @@ use crate::failure::Failure;
 
 /// The body of a request. Clones share it, so it is still there if a connection could not be opened.
 #[derive(Clone)]
-pub(super) struct RequestBody(Arc<Mutex<Sending>>);
+pub(crate) struct RequestBody(Arc<Mutex<Sending>>);
 
 struct Sending {
     body: Body,
@@ -38,12 +38,17 @@ pub(super) struct NoResponse {
 }
 
 impl RequestBody {
-    pub(super) fn new(body: Body) -> Self {
+    pub(crate) fn new(body: Body) -> Self {
         Self(Arc::new(Mutex::new(Sending { body, active: Instant::now(), has_ended: false })))
     }
 
+    /// Notes that a request with this body begins.
+    pub(crate) fn restart(&self) {
+        self.0.lock().active = Instant::now();
+    }
+
     /// Returns when the request has begun, or the origin has got the last part of the body.
-    pub(super) fn active(&self) -> Instant {
+    pub(crate) fn active(&self) -> Instant {
         self.0.lock().active
     }
 
@@ -82,7 +87,7 @@ pub(super) async fn exchange(
     may_repeat: bool,
     silence: Duration,
 ) -> Result<Response<Body>, NoResponse> {
-    body.0.lock().active = Instant::now();
+    body.restart();
     let send = || client.request(head().map(|()| body.clone()));
     let mut response = Box::pin(async {
         match send().await {

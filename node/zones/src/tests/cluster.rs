@@ -163,3 +163,35 @@ async fn a_change_through_any_member_invalidates_all() {
     finish(change).await;
     assert_eq!(nodes[2].fill(&origin, "/x", FRESH, "new").await.text(), "new");
 }
+
+#[tokio::test]
+async fn an_invited_member_reaches_only_the_hosts_of_zones_for_the_cluster() {
+    let origin = Origin::new().await;
+    let (node, file) = (
+        Node::with(&origin, limits(), Options::default()),
+        origin.serve(&Bytes::from_static(b"page"), FRESH),
+    );
+    for (is_for_cluster, host, expected) in
+        [(false, "a.example", 404), (true, "nas.example", 400), (true, "a.example", 200)]
+    {
+        let (zone, mut policies) = (
+            crate::Zone::new("a.example", &origin.url(), None, false).unwrap(),
+            crate::ZonePolicies::default(),
+        );
+        let mut policy = pop_config::ZonePolicy::default();
+        (policy.cluster, policy.app) = (is_for_cluster, true);
+        let id = crate::zone::ActiveZone::new(zone.clone(), Some(&policy), Arc::default())
+            .id_for(&http::Method::GET, "/");
+        policies.set("a.example", policy).unwrap();
+        node.zones.set_policies(policies);
+        node.zones.set_zones(&[zone]);
+        let request = Request::get("/")
+            .header("pop-zone", id)
+            .header("x-forwarded-host", host)
+            .header("host", "nas.example");
+        let request =
+            request.extension(crate::internal::Asker { has_seed: false, is_near: true }).body(()).unwrap();
+        assert_eq!(node.zones.respond_to_member(request).await.status(), expected, "{host}");
+    }
+    assert_eq!(file.lock().requests.len(), 1);
+}

@@ -1,0 +1,96 @@
+//! The requests for a zone of the cluster that go to its holders: the members that reach its origin.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::{HeaderName, HeaderValue, Request, Response, header};
+use parking_lot::RwLock;
+use pop_gateway::hosts::Body;
+use tokio::time::timeout_at;
+
+use crate::failure::Failure;
+use crate::members::{ClusterLinks, KnownMember};
+use crate::origin::RequestBody;
+use crate::request::MEMBER_HEADER;
+use crate::zone::ActiveZone;
+
+/// The header of a request that goes past the cache of the holder. In a response, it stands for status 101.
+pub(crate) const PASS_HEADER: HeaderName = HeaderName::from_static("pop-pass");
+/// Its value for a WebSocket.
+pub(crate) const WEB_SOCKET: &str = "websocket";
+/// The number of holders that are tried for a request that can be repeated.
+const MAX_TRIED: usize = 3;
+
+/// The way to the members of the cluster, once the node has set it.
+#[derive(Default)]
+pub(crate) struct Holders(pub(crate) RwLock<Option<Arc<dyn ClusterLinks>>>);
+
+impl Holders {
+    pub(crate) fn members(&self) -> Vec<KnownMember> {
+        self.0.read().as_ref().map(|links| links.members()).unwrap_or_default()
+    }
+
+    /// Returns the name of a member in messages.
+    pub(crate) fn name(&self, number: u32) -> String {
+        let member = self.members().into_iter().find(|member| member.number == number);
+        format!("member {}", member.map_or_else(|| number.to_string(), |member| member.name))
+    }
+
+    /// Returns the names of the other holders of a zone.
+    pub(crate) fn names(&self, zone: &ActiveZone) -> Vec<String> {
+        let members = self.members();
+        let name = |id: &String| {
+            members.iter().find(|member| member.id == *id).map_or(id, |member| &member.name).clone()
+        };
+        zone.holders.iter().map(name).collect()
+    }
+
+    /// Returns the numbers of the other holders that can be asked: first those that have not failed, and of them the near ones.
+    pub(crate) fn reachable(&self, zone: &ActiveZone) -> Vec<u32> {
+        let mut members = if zone.holders.is_empty() { Vec::new() } else { self.members() };
+        members.retain(|member| member.is_reachable && zone.holders.contains(&member.id));
+        members.sort_by_key(|member| {
+            (zone.is_member_paused(member.number), !member.asker.is_near, member.id.clone())
+        });
+        members.into_iter().map(|member| member.number).take(MAX_TRIED).collect()
+    }
+
+    /// Sends a request to a holder, and waits for at most `silence` after its last byte. Cancel safe.
+    pub(crate) async fn send(
+        &self,
+        holder: u32,
+        zone: &ActiveZone,
+        mut head: Request<()>,
+        body: &RequestBody,
+        silence: Duration,
+    ) -> Result<Response<Body>, Failure> {
+        let links = self.0.read().clone().ok_or(Failure::Busy)?;
+        let id = zone.id_for(head.method(), head.uri().path());
+        let headers = head.headers_mut();
+        headers.insert(MEMBER_HEADER, id.into());
+        headers.remove(header::CONNECTION);
+        let is_web_socket = headers.remove(header::UPGRADE).is_some();
+        if is_web_socket {
+            headers.insert(PASS_HEADER, HeaderValue::from_static(WEB_SOCKET));
+        }
+        // The few large windows are not for responses that stay open for hours.
+        let is_bulk =
+            !is_web_socket && headers.get(header::ACCEPT).is_none_or(|wanted| wanted != "text/event-stream");
+        body.restart();
+        let mut response = links.send_to_holder(holder, head.map(|()| Body::new(body.clone())), is_bulk);
+        loop {
+            let since = body.active();
+            let failure = match timeout_at(since + silence, &mut response).await {
+                Ok(Ok(response)) => return Ok(response),
+                Ok(Err(error)) => {
+                    tracing::debug!(holder, %error, "cannot ask a holder");
+                    Failure::Unreachable
+                }
+                Err(_) if body.active() == since => Failure::TimedOut,
+                Err(_) => continue,
+            };
+            zone.pause_member(holder);
+            return Err(failure);
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! The records by which a member, the holder, publishes a zone for the cluster. A private origin is never in them.
+
+use std::collections::BTreeMap;
+
+use http::Uri;
+use pop_config::internal::{published_options, without_origins};
+use pop_config::{Zone, ZonePolicies, ZonePolicy};
+use pop_limiter::is_public_address;
+use pop_records::Records;
+use pop_records::internal::REMOVED_FOLDER;
+use serde::{Deserialize, Serialize};
+
+use crate::key::short_hash;
+
+/// The folder of the records. A key goes on with the label of the zone, a slash and the peer ID of its holder.
+pub(crate) const FOLDER: &str = "zone/";
+/// The origin of a zone that only its holders reach. It is never dialled.
+const NO_ORIGIN: &str = "http://holder.invalid";
+/// The endings of names that exist only in a private network.
+const PRIVATE_ENDINGS: [&str; 7] =
+    [".localhost", ".local", ".internal", ".home.arpa", ".lan", ".home", ".svc"];
+
+/// The value of a record.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Publication {
+    name: String,
+    path: String,
+    share: bool,
+    /// The origin, if it looks public and needs nothing that only the holder has.
+    origin: Option<String>,
+    /// A hash of the origin and the headers for it. Stored responses are purged when it changes.
+    pub(crate) source: u64,
+    options: serde_json::Value,
+}
+
+/// A zone that other members hold.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct HeldZone {
+    pub(crate) zone: Zone,
+    pub(crate) policy: ZonePolicy,
+    /// The peer IDs of its holders.
+    pub(crate) holders: Vec<String>,
+}
+
+impl Publication {
+    pub(crate) fn new(zone: &Zone, policy: &ZonePolicy) -> Self {
+        let needs_holder =
+            policy.s3 || !policy.request_headers.is_empty() || policy.request_headers_file.is_some();
+        Self {
+            name: zone.name().to_owned(),
+            path: zone.path().to_owned(),
+            share: zone.is_shared(),
+            origin: (!needs_holder && looks_public(zone.origin())).then(|| zone.origin().to_owned()),
+            source: short_hash(format!("{} {:?}", zone.origin(), policy.request_headers).as_bytes()),
+            options: published_options(policy),
+        }
+    }
+
+    /// Returns the zone as another member serves it. Whatever the record says, it gets no file and no credential of that member.
+    fn into_zone(self) -> Option<HeldZone> {
+        let policy = without_origins(&serde_json::from_value(self.options).ok()?);
+        ZonePolicies::default().set(&self.name, policy.clone()).ok()?;
+        let origin = self.origin.filter(|origin| !policy.s3 && looks_public(origin));
+        let zone =
+            Zone::new(&self.name, origin.as_deref().unwrap_or(NO_ORIGIN), Some(&self.path), self.share)
+                .ok()?;
+        let is_valid = zone.name().contains('.') && !(zone.is_shared() && policy.signed);
+        is_valid.then_some(HeldZone { zone, policy, holders: Vec::new() })
+    }
+}
+
+impl HeldZone {
+    /// Returns whether this node may ask the origin itself.
+    pub(crate) fn has_origin(&self) -> bool {
+        self.zone.origin() != NO_ORIGIN
+    }
+}
+
+/// Returns the key of a record.
+pub(crate) fn key(zone: &Zone, holder: &str) -> String {
+    format!("{FOLDER}{}/{holder}", zone.label())
+}
+
+/// Returns the zones that the members other than `own` hold. Of several holders, the first one decides the options.
+pub(crate) fn held_zones(records: &Records, own: &str) -> Vec<HeldZone> {
+    let is_removed = |member: &str| records.get(&format!("{REMOVED_FOLDER}{member}")).is_some();
+    let mut zones = BTreeMap::new();
+    for record in records.list(FOLDER).into_iter().filter(|_| !is_removed(own)) {
+        let holder = record.key.rsplit('/').next().unwrap_or_default();
+        if holder != own
+            && !is_removed(holder)
+            && let Some(held) = serde_json::from_slice(&record.value).ok().and_then(Publication::into_zone)
+        {
+            zones.entry(held.zone.label()).or_insert(held).holders.push(holder.to_owned());
+        }
+    }
+    zones.into_values().collect()
+}
+
+/// Returns whether the host of a URL can be one on the internet. A name is checked again when it is resolved.
+fn looks_public(url: &str) -> bool {
+    let Some(host) = url.parse::<Uri>().ok().and_then(|url| Some(url.host()?.to_ascii_lowercase())) else {
+        return false;
+    };
+    match host.trim_matches(['[', ']']).parse() {
+        Ok(address) => is_public_address(address),
+        Err(_) => host.contains('.') && !PRIVATE_ENDINGS.iter().any(|ending| host.ends_with(ending)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_public_origin_without_credentials_is_published() {
+        let (plain, mut with_header) = (ZonePolicy::default(), ZonePolicy::default());
+        with_header.request_headers = vec!["X-Key: secret".to_owned()];
+        for (origin, policy, is_published) in [
+            ("https://origin.example.org", &plain, true),
+            ("https://origin.example.org", &with_header, false),
+            ("http://127.0.0.1:2283", &plain, false),
+            ("http://[fd00::7]", &plain, false),
+            ("http://nas", &plain, false),
+            ("http://nas.local", &plain, false),
+        ] {
+            let zone = Zone::new("a.example", origin, None, false).unwrap();
+            let value = serde_json::to_string(&Publication::new(&zone, policy)).unwrap();
+            assert_eq!((value.contains(origin), value.contains("secret")), (is_published, false), "{value}");
+        }
+    }
+
+    #[test]
+    fn a_record_cannot_name_a_private_origin_or_use_files_and_credentials_of_this_node() {
+        for (origin, options, has_origin) in [
+            ("http://192.168.1.1", json!({}), false),
+            ("http://1.1.1.1", json!({"s3": true}), false),
+            (
+                "http://1.1.1.1",
+                json!({"request_headers_file": "/a", "fallback_origins": ["http://10.0.0.1"]}),
+                true,
+            ),
+        ] {
+            let value = json!({"name": "a.example", "path": "/", "share": false, "origin": origin, "source": 1, "options": options});
+            let held = serde_json::from_value::<Publication>(value).unwrap().into_zone().unwrap();
+            assert_eq!(held.has_origin(), has_origin);
+            assert_eq!((held.policy.request_headers_file, held.policy.fallback_origins), (None, Vec::new()));
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! The zones for a whole cluster: publishing those of this node, and serving those of the other members.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use http::{Request, Response, StatusCode};
+use pop_api_error::ApiError;
+use pop_gateway::hosts::Body;
+use pop_rpc::ErrorCode;
+use tokio::sync::{Mutex, watch};
+
+use super::{Zones, empty};
+use crate::holders::PASS_HEADER;
+use crate::members::ClusterLinks;
+use crate::published::{self, FOLDER, Publication};
+use crate::purge;
+
+/// A handle to the zones of a node as a member of a cluster. Clones share them.
+#[derive(Clone)]
+pub struct ClusterZones {
+    zones: Zones,
+    /// The peer ID of this node.
+    own: String,
+    /// Whether this node serves the zones of others. Without a gateway, it makes no request for them.
+    is_serving: bool,
+    publishing: Arc<Mutex<()>>,
+    following: Arc<parking_lot::Mutex<()>>,
+}
+
+impl ClusterZones {
+    /// Connects the zones to the members. Call it before [`Zones::set_zones`].
+    pub fn new(zones: &Zones, own: String, is_serving: bool, links: Arc<dyn ClusterLinks>) -> Self {
+        *zones.cache.upstream.holders.0.write() = Some(links);
+        let cluster = Self {
+            zones: zones.clone(),
+            own,
+            is_serving,
+            publishing: Arc::default(),
+            following: Arc::default(),
+        };
+        cluster.read_records();
+        cluster
+    }
+
+    /// Activates the zones that the records of the other members name now.
+    pub fn follow(&self) {
+        // A caller that finds no change must not return before another has activated it.
+        let _following = self.following.lock();
+        if self.read_records() {
+            self.zones.activate(None);
+        }
+    }
+
+    /// Makes the records of this node equal its zones for the cluster, and returns whether that has changed any. If the future
+    /// is dropped, the next call continues.
+    ///
+    /// # Errors
+    /// A record cannot be stored.
+    pub async fn publish(&self) -> Result<bool, ApiError> {
+        let (_publishing, records) = (self.publishing.lock().await, &self.zones.cache.records);
+        let mut known: BTreeMap<_, _> =
+            records.list(FOLDER).into_iter().map(|record| (record.key.clone(), record)).collect();
+        known.retain(|key, _| key.ends_with(&self.own));
+        let (handlers, mut has_changed) = (self.zones.handlers.read().clone(), false);
+        let failed = |error| ApiError::of(ErrorCode::Storage, &error);
+        for zone in
+            handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.policy.cluster && !zone.is_remote)
+        {
+            let (key, publication) =
+                (published::key(&zone.config, &self.own), Publication::new(&zone.config, &zone.policy));
+            let (old, value) = (known.remove(&key), serde_json::to_vec(&publication).unwrap_or_default());
+            if old.as_ref().is_some_and(|old| old.value == value) {
+                continue;
+            }
+            let source =
+                old.and_then(|old| Some(serde_json::from_slice::<Publication>(&old.value).ok()?.source));
+            if source.is_some_and(|source| source != publication.source) {
+                purge::record_all(records, zone.config.name()).await?;
+            }
+            records.put(&key, value).await.map_err(failed)?;
+            has_changed = true;
+        }
+        for key in known.keys() {
+            records.delete(key).await.map_err(failed)?;
+        }
+        Ok(has_changed || !known.is_empty())
+    }
+
+    /// Returns the names and aliases of the active zones that are for the cluster, or of the others.
+    pub fn hosts(&self, is_for_cluster: bool) -> BTreeSet<String> {
+        let handlers = self.zones.handlers.read();
+        let zones =
+            handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.policy.cluster == is_for_cluster);
+        zones.flat_map(|zone| zone.hosts()).map(str::to_owned).collect()
+    }
+
+    /// Returns a receiver that is marked as changed after each change of the active zones.
+    pub fn subscribe(&self) -> watch::Receiver<()> {
+        self.zones.changed.subscribe()
+    }
+
+    /// Answers a request that a member has sent with [`ClusterLinks::send_to_holder`]. If the future is dropped, a fetch goes on.
+    pub async fn respond_as_holder(&self, mut request: Request<Body>) -> Response<Body> {
+        match self
+            .zones
+            .find_for_member(&mut request)
+            .filter(|found| found.zone.policy.cluster && !found.zone.is_remote)
+        {
+            Some(handler) if request.headers().contains_key(PASS_HEADER) => {
+                handler.pass_for_member(request).await
+            }
+            Some(handler) if matches!(request.method().as_str(), "GET" | "HEAD") => {
+                handler.respond_to_member(request.map(drop)).await
+            }
+            Some(_) | None => empty(StatusCode::NOT_FOUND),
+        }
+    }
+
+    /// Reads the zones of the others, and returns whether they have changed.
+    fn read_records(&self) -> bool {
+        let held = if self.is_serving {
+            published::held_zones(&self.zones.cache.records, &self.own)
+        } else {
+            Vec::new()
+        };
+        std::mem::replace(&mut *self.zones.held.write(), held.clone()) != held
+    }
+}

@@ -68,6 +68,11 @@ macro_rules! delegate {
 impl Api for NodeState {
     delegate! {
         cluster() -> ClusterStatus = cluster::cluster;
+        cluster_with() -> Extended<ClusterStatus, pop_rpc::ClusterDetails> = cluster::cluster_with;
+        cluster_invite() -> pop_rpc::ClusterInvitation = cluster::invite;
+        cluster_join(pop_rpc::ClusterJoinParams, Reporter) -> pop_rpc::ClusterChange = cluster::join;
+        cluster_remove(pop_rpc::ClusterMemberParams) -> pop_rpc::ClusterChange = cluster::remove;
+        cluster_dns(pop_rpc::ClusterDnsParams) -> pop_rpc::ClusterDns = crate::cluster::dns::configure;
         status() -> TxStatus = content::status;
         unput(KeyParams) -> TxStatus = content::unput;
         list() -> Vec<RefEntry> = content::list;
@@ -127,7 +132,8 @@ impl Api for NodeState {
     async fn off(&self, params: OffParams) -> Result<OffResult> {
         let drain = params.drain.unwrap_or(self.config.drain).as_duration();
         self.stop.send_replace(Some(StopRequest { drain, restart: params.restart }));
-        let limit = drain.saturating_add(self.config.shutdown_delay.as_duration());
+        let delay = self.config.shutdown_delay.as_duration().max(crate::cluster::dns::leave_delay(self));
+        let limit = drain.saturating_add(delay);
         Ok(OffResult { stopped: true, drain: Some(pop_units::HumanDuration::new(limit)) })
     }
 

@@ -39,7 +39,7 @@ use self::start::{
 
 pub use crate::daemon_error::DaemonError;
 pub use crate::gateway_urls::GatewayUrls;
-use crate::node::{NodeParts, NodeState, StopRequest};
+use crate::node::{DnsState, NodeParts, NodeState, StopRequest};
 pub use crate::resources::raise_file_limit;
 use crate::signals::{Signals, watch_signals};
 use crate::tasks::Tasks;
@@ -215,6 +215,7 @@ pub(crate) async fn supervise(
         match cause {
             StopCause::Requested => {
                 let restart = request.is_some_and(|request| request.restart);
+                crate::cluster::dns::leave(&running.node).await;
                 running.stop(drain).await?;
                 return Ok(if restart { Stopped::Restart } else { Stopped::Exit });
             }
@@ -254,7 +255,7 @@ struct Running {
     serving: Option<RpcServer>,
     gateway: Option<Gateway>,
     /// Serves other members of the cluster until it is dropped.
-    cluster: Option<Arc<MemberServices>>,
+    cluster: Arc<MemberServices>,
     tasks: Tasks,
     ready: Ready,
     /// The last field, so that it is released after everything else.
@@ -279,6 +280,7 @@ impl Running {
         // After the components, which must be able to answer the members once their links run.
         start_publishers(&node, identity, &mut tasks);
         let servers = start_servers(&node, &repo, blueprint, &mut tasks).await?;
+        tasks.spawn_endless("member record", crate::cluster::keep_published(node.clone()));
         let ready = Ready::new(&node, listeners, &servers);
         let Servers { serving, gateway, cluster, .. } = servers;
         crate::settings_check::log_hosts(&node);
@@ -302,9 +304,8 @@ impl Running {
         };
         // The gateway can still fetch content for its last requests.
         tokio::join!(responses, self.node.trade.drain(limit));
-        if let Some(services) = self.cluster.take() {
-            services.shutdown().await;
-        }
+        self.cluster.shutdown().await;
+        drop(self.cluster);
         for component in self.node.components.iter().rev() {
             component.close(&self.node).await;
         }
@@ -378,12 +379,15 @@ async fn build_node(
     let upstream = UpstreamClient::new(net.local_peer_id(), &pool, traffic.shaper());
     let ipfs = ipfs::open(&parts, &upstream, settings.subscribe(), repo.path(), &tasks.workers).await?;
     let (ipfs, dht) = ipfs.unzip();
-    let (trade, records, zones, members) = start_trade(parts, &config, events, ipfs.as_ref(), tasks).await?;
+    let (trade, records, zones, roster) = start_trade(parts, &config, events, ipfs.as_ref(), tasks).await?;
     let backed = BackedContent::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper())?;
     let retriever = build_retriever(blueprint, &trade, &upstream, backed.as_ref(), ipfs.as_ref());
     trade.start_popular_fetches(retriever.clone(), &config);
     let parts = NodeParts {
         components: components::all(),
+        cluster_zones: crate::zones::connect(&zones, &roster, &config),
+        dns: DnsState::default(),
+        status: std::sync::OnceLock::new(),
         retriever,
         zones,
         host_names: watch::Sender::default(),
@@ -406,7 +410,7 @@ async fn build_node(
         net,
         trade,
         records,
-        members,
+        roster,
         traffic,
         upstream,
         backed,

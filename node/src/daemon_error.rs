@@ -52,6 +52,9 @@ pub enum DaemonError {
     /// The network could not be started.
     #[error("network")]
     Net(#[from] StartError),
+    /// The name server cannot start.
+    #[error("name server: {0}")]
+    Dns(String),
     /// A listen address cannot be bound.
     #[error("cannot listen on {address}")]
     Listen {
@@ -136,6 +139,7 @@ impl DaemonError {
             Self::Money(_)
             | Self::Net(_)
             | Self::Listen { .. }
+            | Self::Dns(_)
             | Self::Rpc(_)
             | Self::Gateway(_)
             | Self::Links(_)
@@ -183,6 +187,7 @@ impl DaemonError {
                 "IPv6 may be disabled on this machine; leave the address out of --listen"
             }
             Self::Net(_) | Self::Listen { .. } => "check --listen",
+            Self::Dns(_) => "check --dns-listen and --geo-file",
             Self::Group { .. } => "choose a group that the user of the daemon belongs to",
             Self::Rpc(_) => "check the repository's permissions and --rpc-listen",
             Self::Dashboard(_) => "choose another address with --dashboard-listen",

@@ -7,7 +7,6 @@ use pop_dag::Cid;
 use pop_gateway::admin::Sample;
 use pop_retrieval::{ContentSource, repair};
 use pop_rpc::{CheckStatus, Diagnosis, Finding};
-use pop_trade::MemberLinks;
 
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, NodeState};
@@ -24,7 +23,7 @@ impl Component for DamageComponent {
     /// Starts the repairs, which use only the members and the backing store: they cost nothing, and ask no strangers.
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         let backed = node.backed.clone().map(|backed| -> Arc<dyn ContentSource> { Arc::new(backed) });
-        let sources = node.members.iter().map(MemberLinks::stored_content).chain(backed).collect();
+        let sources = [node.roster.links().stored_content()].into_iter().chain(backed).collect();
         tasks.spawn_endless("repairs", repair::run(node.retriever.clone(), node.private.clone(), sources));
         Ok(())
     }

@@ -4,6 +4,7 @@
 
 mod api;
 mod certificates;
+mod cluster;
 mod components;
 pub mod connector;
 mod connector_error;

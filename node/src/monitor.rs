@@ -71,7 +71,9 @@ pub(crate) async fn start_admin(
 ) -> Result<Option<SocketAddr>, ServeError> {
     let retrievals = gateway.map(|gateway| Arc::clone(&gateway.retrievals));
     let monitor = Arc::new(NodeMonitor::new(node.clone(), retrievals, tasks.calls.clone(), Instant::now()));
-    if node.config.admin_listen.is_some() || node.influx.is_some() {
+    let status: Arc<dyn NodeStatus> = monitor.clone();
+    node.status.get_or_init(|| Arc::downgrade(&status));
+    if node.config.admin_listen.is_some() || node.influx.is_some() || gateway.is_some() {
         let monitor = Arc::clone(&monitor);
         tasks.spawn_endless("metrics", async move { monitor.run().await });
     }
@@ -110,7 +112,9 @@ impl NodeMonitor {
     async fn run(&self) {
         let peer_id = self.node.net.local_peer_id().to_string();
         for is_for_influx in IS_FOR_INFLUX.into_iter().cycle() {
-            let samples = self.collect().await;
+            // The gateway needs only the problems.
+            let is_read = self.node.config.admin_listen.is_some() || self.node.influx.is_some();
+            let samples = if is_read { self.collect().await } else { Vec::new() };
             if let Some(writer) = self.node.influx.as_ref().filter(|_| is_for_influx) {
                 let points = influx::metric_points(&samples, &peer_id, SystemTime::now());
                 points.iter().for_each(|point| writer.write(point));
@@ -227,7 +231,8 @@ impl NodeStatus for NodeMonitor {
     /// Returns the reasons why the node is not ready, or an empty list if it is ready.
     fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
-        if self.stopping.is_cancelled() {
+        if self.stopping.is_cancelled() || self.node.dns.is_leaving.load(std::sync::atomic::Ordering::Relaxed)
+        {
             problems.push("the node is stopping".to_owned());
         }
         if self.node.traffic.shaper().is_cap_reached() {

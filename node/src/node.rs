@@ -3,7 +3,7 @@
 mod component;
 
 use std::path::{self, Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use pop_backup::backing_store::BackedContent;
@@ -22,7 +22,9 @@ use pop_rpc::{Error, ErrorCode, Result};
 use pop_sites::Sites;
 use pop_store::Store;
 use pop_task::Pool;
-use pop_trade::{MemberLinks, Trade};
+use pop_trade::Trade;
+use pop_trade::internal::Roster;
+use pop_zones::internal::ClusterZones;
 use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::component::Component;
@@ -71,8 +73,14 @@ pub(crate) struct NodeParts {
     pub(crate) zones: pop_zones::Zones,
     /// The host names of all sites and zones.
     pub(crate) host_names: watch::Sender<std::collections::BTreeSet<String>>,
-    /// The links to the other members, if the node belongs to a cluster.
-    pub(crate) members: Option<MemberLinks>,
+    /// The members of its cluster, of which there may be none.
+    pub(crate) roster: Roster,
+    /// The zones that members publish for each other.
+    pub(crate) cluster_zones: ClusterZones,
+    /// The state of its part in the DNS of the cluster.
+    pub(crate) dns: DnsState,
+    /// The source of its readiness, once the servers are running.
+    pub(crate) status: OnceLock<Weak<dyn pop_gateway::admin::NodeStatus>>,
     pub(crate) traffic: Traffic,
     pub(crate) upstream: UpstreamClient,
     pub(crate) retriever: Retriever,
@@ -91,6 +99,15 @@ pub(crate) struct NodeParts {
     pub(crate) stop: watch::Sender<Option<StopRequest>>,
     /// Sends metrics to InfluxDB, if that is configured.
     pub(crate) influx: Option<pop_influx::Writer>,
+}
+
+/// The part of a node in the DNS of its cluster.
+#[derive(Default)]
+pub(crate) struct DnsState {
+    /// Its name server with the bound addresses, if it has one.
+    pub(crate) server: OnceLock<(Arc<pop_dns::internal::NameServer>, Vec<std::net::SocketAddr>)>,
+    /// Whether it is about to stop, and waits until no visitor is sent to it.
+    pub(crate) is_leaving: std::sync::atomic::AtomicBool,
 }
 
 /// A request to stop or restart the daemon.

@@ -67,11 +67,18 @@ pub(crate) fn check_hosts(node: &NodeState) -> Vec<Finding> {
         message: format!("the zone {zone} hides the site {site}, so no version of the site is served"),
         next_step: Some(format!("remove one of them: `pop zone rm {zone}` or `pop site rm {site}`")),
     });
-    let is_unserved = node.config.gateway_listen.is_none() && !(sites.is_empty() && zones.is_empty());
+    let has_server =
+        node.roster.members().iter().any(|member| !member.is_own && member.profile.http_port.is_some());
+    let is_published =
+        |zone| config.zone_policy.get(&pop_config::Zone::label(zone)).is_some_and(|policy| policy.cluster);
+    let is_served_elsewhere = has_server && zones.iter().all(is_published);
+    let is_unserved = node.config.gateway_listen.is_none()
+        && !(sites.is_empty() && zones.is_empty())
+        && !is_served_elsewhere;
     let unserved = is_unserved.then(|| Finding {
         check: "gateway".to_owned(),
         // Other members may serve them.
-        status: if node.members.is_some() { CheckStatus::Warning } else { CheckStatus::Error },
+        status: if node.trade.cluster().is_some() { CheckStatus::Warning } else { CheckStatus::Error },
         message: "this node has no gateway, so it does not serve its sites and zones".to_owned(),
         next_step: Some(
             "run `pop config set gateway_listen 127.0.0.1:8080`, or 0.0.0.0:8080 for other machines, and then `pop restart`"

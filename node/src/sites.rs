@@ -20,7 +20,7 @@ pub(crate) fn open(node: &NodeParts) -> Sites {
         pool: node.pool.clone(),
         records: node.records.clone(),
         retriever: node.retriever.clone(),
-        members: node.members.clone(),
+        members: Some(node.roster.links().clone()),
         backed: node.backed.clone(),
     })
     .with_temp_dir(node.repo.join("tmp"))

@@ -97,7 +97,7 @@ impl Gateway {
             let _ = node.net.announce(address).await;
         }
         if let Some(certificates) = bound.certificates() {
-            node.certificates.get_or_init(|| certificates);
+            crate::cluster::certificates::share(node, node.certificates.get_or_init(|| certificates));
         }
         let tls = bound.shared_tls()?;
         let (ended, uploads) = (CancellationToken::new(), node_content.uploads.clone());
@@ -141,9 +141,7 @@ async fn run(bound: GatewayServer, content: Arc<NodeContent>, stop: Cancellation
         let drain = move || node.stop.borrow().map_or(MIN_DRAIN, |stop| stop.drain.max(MIN_DRAIN));
         bound.run(stop, Box::new(drain)).await;
         content.retrievals.shutdown().await;
-        if let Some(retrievals) = &content.from_members {
-            retrievals.shutdown().await;
-        }
+        content.from_members.shutdown().await;
         served.cancel();
     };
     tokio::join!(serving, usage);

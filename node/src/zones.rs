@@ -13,6 +13,7 @@ use pop_rpc::{
     CheckStatus, Diagnosis, ErrorCode, Finding, PurgeTarget, ZoneEntry, ZonePurge, ZonePurgeParams,
 };
 
+pub(crate) use self::members::connect;
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, NodeState};
 use crate::tasks::Tasks;
@@ -27,9 +28,8 @@ impl Component for ZonesComponent {
         node.zones.configure(&node.config, node.traffic.shaper().clone(), crate::resources::file_limit());
         node.zones.set_policies(node.config.zone_policy.clone());
         removed::start(node, tasks);
-        if let Some(links) = &node.members {
-            members::connect(&node.zones, links);
-        }
+        members::serve(node);
+        tasks.spawn_endless("zones of the cluster", members::follow(node.clone()));
         let zones = node.zones.clone();
         tasks.spawn("zones", async move { zones.run().await });
         tasks.spawn_endless("host names", follow_host_names(node.clone()));
@@ -39,6 +39,7 @@ impl Component for ZonesComponent {
     async fn reload(&self, node: &NodeState, change: &SettingsChange) {
         node.zones.set_policies(change.running.zone_policy.clone());
         node.zones.replace_zones(&change.running.zones).await;
+        members::publish(node).await;
         if change.applied.iter().any(|key| key.starts_with("zone")) {
             crate::settings_check::log_hosts(node);
         }
@@ -59,16 +60,17 @@ impl Component for ZonesComponent {
 
 /// Keeps the set of the host names of all sites and zones up to date.
 async fn follow_host_names(node: NodeState) {
-    let (mut settings, mut sites) = (node.settings.subscribe(), node.sites.host_names());
+    let (mut zones, mut sites) = (node.cluster_zones.subscribe(), node.sites.host_names());
     loop {
         let mut names = sites.borrow_and_update().clone();
-        let config = settings.borrow_and_update().clone();
-        let hosts = config.zones.iter().flat_map(|zone| config.zone_policy.hosts(zone));
+        zones.mark_unchanged();
+        let hosts =
+            [false, true].into_iter().flat_map(|is_for_cluster| node.cluster_zones.hosts(is_for_cluster));
         // An authority issues a wildcard only for a proof in the DNS.
-        names.extend(hosts.filter(|host| !host.starts_with('*')).map(str::to_owned));
+        names.extend(hosts.filter(|host| !host.starts_with('*')));
         node.host_names.send_if_modified(|known| std::mem::replace(known, names) != *known);
         // The node has both senders, so neither channel is closed.
-        let _ = futures::future::select(settings.changed().boxed(), sites.changed().boxed()).await;
+        let _ = futures::future::select(zones.changed().boxed(), sites.changed().boxed()).await;
     }
 }
 
@@ -118,6 +120,10 @@ fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
             Some(error) if error.contains("the bucket answers") || error.contains("no credentials for S3") => (
                 format!("the zone {name} cannot read its bucket: {error}"),
                 "check the AWS credentials and the region of the node, its clock, and the name of the bucket".to_owned(),
+            ),
+            Some(error) if zone.origin.is_empty() => (
+                format!("the zone {name} has no origin: {error}"),
+                format!("run `pop doctor` on {}", zone.holders.join(" or ")),
             ),
             Some(error) => (
                 format!("the origin of the zone {name} {state}: {error}"),

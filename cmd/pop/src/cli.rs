@@ -68,8 +68,11 @@ enum Command {
     Dashboard(crate::dashboard::DashboardArgs),
     #[command(flatten)]
     History(crate::history::HistoryCommand),
-    /// Show the nodes that share one cache, with their hits, traffic and earnings
-    Cluster,
+    /// Show the members of the cluster with their hits, traffic and earnings, or add and remove members
+    Cluster {
+        #[command(subcommand)]
+        command: Option<cluster::ClusterCommand>,
+    },
     /// Check the node and its reachability; ends with code 1 after an error
     Doctor,
     #[command(flatten)]
@@ -238,7 +241,7 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         | Command::Content(_) => {}
         Command::Peers(command) => peers::run(command, context).await?,
         Command::Transfers(args) => transfers::run(&args, context).await?,
-        Command::Cluster => cluster::run(context).await?,
+        Command::Cluster { command } => cluster::run(command, context).await?,
         Command::Zone(command) => zone::run(command, context).await?,
         Command::Site(command) => site::run(command, context).await?,
         Command::Certificate(command) => crate::certificate::run(command, context).await?,

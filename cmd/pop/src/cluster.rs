@@ -1,25 +1,110 @@
-//! `cluster`: shows the nodes that share one cache, with their hits, traffic and earnings.
+//! `cluster`: shows the members of a cluster with their hits, traffic and earnings, and adds and removes members.
 
-use pop_rpc::{ClusterMember, ClusterStatus, Error, MemberStatistics, NoParams};
+use clap::Subcommand;
+use pop_rpc::{
+    ClusterChange, ClusterDetails, ClusterDnsParams, ClusterJoinParams, ClusterMember, ClusterMemberParams,
+    ClusterStatus, Error, Extended, MemberStatistics, NamedMember, NoParams,
+};
 
-use crate::client;
+use crate::client::{self, finish};
 use crate::context::Context;
-use crate::output::{percent, table};
+use crate::output::{Output, percent, print_warning, table};
 
-/// Runs `pop cluster`, which prints the nodes that share one cache, and their total hits, traffic and earnings.
-pub(crate) async fn run(context: &Context) -> Result<(), Error> {
-    let status = client::connect(&context.repo).await?.cluster(NoParams {}).await?;
-    context.output.show(&status, text);
+/// The subcommands of `pop cluster`.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterCommand {
+    /// Print a ticket with which one other node can join, within an hour
+    Invite,
+    /// Join a cluster; its members then serve and can change the sites of this node
+    Join {
+        /// Ticket from `pop cluster invite` on a member
+        ticket: String,
+        /// Name of this member [default: the first label of its domain, or its host name]
+        #[arg(long)]
+        name: Option<String>,
+    },
+    /// Remove a member for good, and replace the keys of the shared certificates
+    Remove {
+        /// Name or peer ID of the member
+        member: String,
+    },
+    /// Send visitors to the nearest living members by DNS, and print the records that this needs
+    Dns {
+        /// Name that is delegated to the members with dns_listen, like cdn.example.org [default: the current one]
+        name: Option<String>,
+        /// Stop answering for the name
+        #[arg(long, conflicts_with = "name")]
+        off: bool,
+    },
+}
+
+/// Runs `pop cluster`, or one of its subcommands.
+pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> Result<(), Error> {
+    let (client, output) = (client::connect(&context.repo).await?, context.output);
+    match command {
+        None => output.show(&client.cluster_with(NoParams {}).await?, text),
+        Some(ClusterCommand::Invite) => {
+            let invitation = client.cluster_invite(NoParams {}).await?;
+            output.show(&invitation, |invitation| invitation.ticket.clone());
+            output.note("run `pop cluster join TICKET` on the other node within an hour; keep the ticket secret until then");
+            if invitation.local {
+                let warning = "the ticket works only in this network; for others, set announce to a public address of this node";
+                print_warning(warning, output);
+            }
+        }
+        Some(ClusterCommand::Join { ticket, name }) => {
+            let mut params = ClusterJoinParams::new(ticket);
+            params.name = name;
+            let joined = finish(client.cluster_join(params).await?, output).await?;
+            show_change(&joined, &format!("joined as {}", joined.member), output);
+        }
+        Some(ClusterCommand::Remove { member }) => {
+            let removed = client.cluster_remove(ClusterMemberParams::new(member)).await?;
+            show_change(&removed, &format!("removed {}", removed.member), output);
+        }
+        Some(ClusterCommand::Dns { name, off }) => {
+            let mut params = ClusterDnsParams::default();
+            (params.name, params.off) = (name, off.then_some(true));
+            let dns = client.cluster_dns(params).await?;
+            output.show(&dns, |dns| match &dns.name {
+                Some(name) => format!(
+                    "the members answer for {name}; create these records:\n{}",
+                    dns.records.join("\n")
+                ),
+                None => "the members answer for no name; `pop cluster dns NAME` sets one".to_owned(),
+            });
+            dns.warnings.iter().for_each(|warning| print_warning(warning, output));
+        }
+    }
     Ok(())
 }
 
+fn show_change(change: &ClusterChange, text: &str, output: Output) {
+    output.show(change, |_| text.to_owned());
+    if !change.missing.is_empty() {
+        print_warning(
+            &format!("not confirmed by {}; the change follows on reconnection", change.missing.join(", ")),
+            output,
+        );
+    }
+}
+
 /// Formats the nodes of the cluster as a table, with their totals below.
-fn text(status: &ClusterStatus) -> String {
+fn text(Extended { params: status, options }: &Extended<ClusterStatus, ClusterDetails>) -> String {
+    if options.removed.is_some() {
+        return "this node was removed from its cluster".to_owned();
+    }
     if status.members.is_empty() {
-        return "this node does not share its cache: that needs --identity-seed-file, and a --bootstrap address with the \
-                DNS name of all nodes"
+        return "this node does not share its cache: `pop cluster invite` lets another node join it"
             .to_owned();
     }
+    let roster = options.roster.as_deref().unwrap_or_default();
+    let label = |member: &NamedMember| {
+        member
+            .location
+            .as_ref()
+            .map_or_else(|| member.name.clone(), |location| format!("{} in {location}", member.name))
+    };
     let row = |name: String, peer: String, share: f64, statistics: &MemberStatistics| {
         vec![
             name,
@@ -37,13 +122,24 @@ fn text(status: &ClusterStatus) -> String {
         ]
     };
     let member = |member: &ClusterMember| {
-        let name = format!("{}{}", member.ordinal, if member.own { " (this node)" } else { "" });
+        let name = roster
+            .iter()
+            .find(|named| named.peer_id == member.peer_id)
+            .map_or(member.ordinal.to_string(), label);
+        let name = format!("{name}{}", if member.own { " (this node)" } else { "" });
         match &member.statistics {
             Some(statistics) => row(name, member.peer_id.clone(), member.share, statistics),
             None => vec![name, member.peer_id.clone(), percent(member.share), "no answer".to_owned()],
         }
     };
     let mut rows: Vec<_> = status.members.iter().map(member).collect();
+    let absent =
+        roster.iter().filter(|named| status.members.iter().all(|member| member.peer_id != named.peer_id));
+    rows.extend(
+        absent.map(|named| {
+            vec![label(named), named.peer_id.clone(), String::new(), "not connected".to_owned()]
+        }),
+    );
     rows.push(row("all".to_owned(), String::new(), 1.0, &status.total));
     let head = [
         "node",
@@ -107,7 +203,16 @@ mod tests {
         };
         let alone =
             ClusterStatus { members: Vec::new(), total: MemberStatistics::default(), hit_ratio: None };
-        let text = [text(&status), text(&alone)].join("\n");
+        let mut status = Extended::<_, ClusterDetails>::from(status);
+        let mut absent = NamedMember::new(
+            "us".to_owned(),
+            "12D3KooWQYhTNQdmr3ArTeUHRYzFg94BKyTkoWBDWez9kSCVe2Xo".to_owned(),
+            false,
+            true,
+        );
+        absent.location = Some("US".to_owned());
+        status.options.roster = Some(vec![absent]);
+        let text = [text(&status), text(&alone.into())].join("\n");
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testdata/cli/cluster.txt");
         if std::env::var_os("POP_BLESS").is_some() {
             std::fs::write(&path, &text).unwrap();

@@ -56,6 +56,8 @@ const EXAMPLES: &[(&str, &str, &str)] = &[
     ("start", "start --gateway-listen 127.0.0.1:8080", "also serve content over HTTP"),
     ("add", "add ./site", "publish a directory"),
     ("add", "add ./site --exclude .git", "leave out some files"),
+    ("cluster", "cluster invite", "on a member, print a ticket"),
+    ("cluster", "cluster join TICKET", "on another node, join with it"),
     ("zone", "zone add assets.example.org --origin https://origin.example.org", "cache a server"),
     ("zone", "zone rule add assets.example.org '/img/*' --ttl 7d", "keep images for a week"),
     ("zone", "zone purge assets.example.org /app.js", "fetch this path again"),

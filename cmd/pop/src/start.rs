@@ -74,6 +74,8 @@ fn setting_flag(row: &'static SettingInfo) -> Arg {
         .long(row.key.replace('_', "-"))
         .value_name(row.value_name())
         .action(ArgAction::Append)
+        // Coordinates can begin with a minus.
+        .allow_hyphen_values(row.key == "location")
         .help(format!("{doc}{default}"))
 }
 

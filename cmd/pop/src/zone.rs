@@ -9,8 +9,8 @@ use clap::{Args, Subcommand};
 use pop_config::internal::{self, read_request_headers};
 use pop_node::config::{Config, LockedConfigFile, Origin, Zone, ZonePolicies, ZonePolicy};
 use pop_rpc::{
-    Client, Error, ErrorCode, NoParams, PurgeTarget, StoredResponse, ZoneEntry, ZoneExplainParams,
-    ZoneExplanation, ZonePurgeParams,
+    Client, Error, ErrorCode, NamedMember, NoParams, PurgeTarget, StoredResponse, ZoneEntry,
+    ZoneExplainParams, ZoneExplanation, ZonePurgeParams,
 };
 use pop_units::HumanDuration;
 use serde_json::{Value, json};
@@ -104,6 +104,9 @@ pub(crate) struct AddArgs {
     /// Answer only the URLs that `pop zone sign` makes
     #[arg(long)]
     signed: bool,
+    /// Let all members of the cluster serve the zone; they reach the origin through this node
+    #[arg(long)]
+    cluster: bool,
 }
 
 impl AddArgs {
@@ -127,6 +130,7 @@ impl AddArgs {
         policy.request_headers_file = self.request_headers_file.as_deref().map(to_absolute).transpose()?;
         policy.s3 = self.s3;
         policy.signed = self.signed;
+        policy.cluster = self.cluster;
         if let Some(path) = &policy.request_headers_file {
             read_request_headers(path).map_err(|why| Error::new(ErrorCode::BadInput, why))?;
         }
@@ -220,6 +224,12 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
         Ok((insert(&mut config.zones, &zone)?, old))
     };
     let (replaced, old_policy) = change_zones(daemon.as_ref(), context, change).await?;
+    let members = match daemon.as_ref().filter(|_| policy.cluster) {
+        Some(client) => client.cluster_with(NoParams {}).await?.options.roster.unwrap_or_default(),
+        None => Vec::new(),
+    };
+    let has_gateway =
+        has_gateway || (policy.cluster && (daemon.is_none() || members.iter().any(|member| member.gateway)));
     let is_served = has_gateway && daemon.is_some();
     let shown = json!({
         "zone": zone.name(), "origin": zone.origin(), "path": zone.path(), "share": zone.is_shared(), "served": is_served,
@@ -242,6 +252,9 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
             context.output,
         );
     }
+    if policy.cluster && daemon.is_some() {
+        member_warnings(&members).for_each(|warning| print_warning(&warning, context.output));
+    }
     let start = if daemon.is_some() { "restart" } else { "start" };
     if !has_gateway {
         let warning = format!(
@@ -255,9 +268,29 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
     Ok(())
 }
 
+/// Why members do not serve a zone for the cluster.
+fn member_warnings(members: &[NamedMember]) -> impl Iterator<Item = String> {
+    let alone = "this node is in no cluster yet; the members serve the zone after `pop cluster join`";
+    let away = members.iter().filter(|member| member.gateway && !member.connected);
+    away.map(|member| format!("member {} is not connected, so it cannot reach the origin", member.name))
+        .chain(members.is_empty().then(|| alone.to_owned()))
+}
+
 /// Removes the zone with this name.
 async fn remove(name: &str, context: &Context) -> Result<(), Error> {
     let daemon = find_daemon(context).await?;
+    if let Some(client) = &daemon
+        && let zones = client.zone_list(NoParams {}).await?
+        && let Some(held) =
+            zones.iter().find(|zone| !zone.holders.is_empty() && zone.label.eq_ignore_ascii_case(name))
+    {
+        let holders = held.holders.join(" and ");
+        let error =
+            Error::new(ErrorCode::Refused, format!("the zone {name} is in the settings of {holders}"));
+        return Err(error.with_hint(format!(
+            "run the command there; if {holders} is gone for good, use `pop cluster remove`"
+        )));
+    }
     let take = |config: &mut Config| {
         let removed = find_zone(&config.zones, name)?.clone();
         config.zones.retain(|zone| *zone != removed);
@@ -381,6 +414,14 @@ fn option_warnings(zone: &Zone, policy: &ZonePolicy, old: &ZonePolicy) -> impl I
             policy.app && !policy.signed,
             "everyone who reaches the gateway can reach the application; pop adds no login",
         ),
+        (
+            policy.cluster && !old.cluster,
+            "the members of the cluster see the traffic of the zone, also with HTTPS",
+        ),
+        (
+            old.cluster && !policy.cluster,
+            "the other members no longer serve the zone; to keep that, repeat --cluster",
+        ),
         (old.app && !policy.app, "the zone is no longer an application; to keep that, repeat --app"),
         (old.signed && !policy.signed, "the zone no longer needs signed URLs; to keep that, repeat --signed"),
         (
@@ -420,7 +461,9 @@ fn zones_table(zones: &[ZoneEntry]) -> String {
     names.extend(has_options.then_some("options"));
     let row = |zone: &ZoneEntry| {
         let counts = [zone.requests, zone.hits].map(|count| count.to_string());
-        let origins = [std::slice::from_ref(&zone.origin), &zone.fallback_origins].concat();
+        let holders: Vec<_> = zone.holders.iter().map(|holder| format!("member {holder}")).collect();
+        let mut origins = [&holders, std::slice::from_ref(&zone.origin), &zone.fallback_origins].concat();
+        origins.retain(|origin| !origin.is_empty());
         let texts = [zone.zone.clone(), zone.path.clone(), origins.join(" ")];
         texts
             .into_iter()

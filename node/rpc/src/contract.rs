@@ -206,7 +206,14 @@ contract! {
         /// Lists the connected peers.
         peers = "pop_peers", NoParams => Vec<PeerEntry>;
         /// Lists the nodes that share one cache, with their hits, traffic and earnings.
+        #[doc(hidden)]
         cluster = "pop_cluster", NoParams => ClusterStatus;
+        /// Makes a ticket with which one node can join the cluster of this node, for an hour.
+        cluster_invite = "pop_clusterInvite", NoParams => ClusterInvitation;
+        /// Removes a member from the cluster for good.
+        cluster_remove = "pop_clusterRemove", ClusterMemberParams => ClusterChange;
+        /// Sets or returns the name for which the members answer DNS queries, with the records that it needs.
+        cluster_dns = "pop_clusterDns", ClusterDnsParams => ClusterDns;
         /// Checks the node and its machine, and how other nodes can reach it.
         doctor = "pop_doctor", NoParams => Diagnosis;
         /// Returns an encrypted backup of the keys, payments and settings.
@@ -369,6 +376,8 @@ contract! {
         reconcile = "pop_reconcile", ReconcileParams => Vec<ReconciledAccount>;
         /// Copies the pinned content to a bucket or folder. Content that is there already is not copied again.
         backup_content = "pop_backupContent", BackupContentParams => ContentBackup;
+        /// Joins a cluster with the ticket of a member.
+        cluster_join = "pop_clusterJoin", ClusterJoinParams => ClusterChange;
         /// Takes over sites that nodes with other peer IDs have left in the backing store.
         site_adopt = "pop_siteAdopt", SiteAdoptParams => Vec<SiteChange>;
         /// Makes a directory the current version of a site.
@@ -398,6 +407,8 @@ contract! {
         accounts_with = accounts "pop_accounts", NoParams => Vec<Extended<PeerAccount, AccountDetails>>, identity, extend_all;
         /// Opens accounts with other nodes, or changes them, with their static routes. Repeating the call changes nothing.
         accounts_add_with = accounts_add "pop_accountsAdd", Extended<AddAccountsParams, RouteOptions> => AccountsChange, released, identity;
+        /// Lists the members of the cluster, with their hits, traffic and earnings.
+        cluster_with = cluster "pop_cluster", NoParams => Extended<ClusterStatus, ClusterDetails>, identity, Extended::from;
         /// Lists the sites with their current versions and certificates.
         site_list_with = site_list "pop_siteList", NoParams => Vec<Extended<SiteEntry, SiteDetails>>, identity, extend_all;
         /// Lists the webhooks, and whether they are paused or disabled.

@@ -56,6 +56,12 @@ mod target;
 mod text;
 mod ticket;
 
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::ticket::join::JoinTicket;
+}
+
 pub use cid_path::{CidPath, CidText, ParseCidError};
 pub use client::{Call, Client, Watch};
 #[cfg(feature = "server")]

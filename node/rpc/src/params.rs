@@ -11,6 +11,7 @@ use crate::{CidPath, CidText, Ticket};
 
 mod accounts;
 mod certificates;
+mod cluster;
 mod dashboard;
 mod history;
 mod names;
@@ -20,6 +21,7 @@ mod zones;
 
 pub use accounts::*;
 pub use certificates::*;
+pub use cluster::*;
 pub use dashboard::*;
 pub use history::*;
 pub use names::*;

@@ -6,6 +6,9 @@
 //! URLs, mail and chat. The parser ignores case and all other characters.
 //!
 //! Version 1 is for public content, version 2 for private content, which readers must keep private.
+
+pub(crate) mod join;
+
 use std::fmt;
 use std::str::FromStr;
 
@@ -133,7 +136,7 @@ impl Ticket {
         };
         let body = serde_ipld_dagcbor::to_vec(&body).expect("bytes and CIDs are always written");
         let version = if access == TicketAccess::Public { PUBLIC } else { PRIVATE };
-        Ok(Self { target, peer, addresses, access, text: encode(version, &body)? })
+        Ok(Self { target, peer, addresses, access, text: encode(PREFIX, version, &body)? })
     }
 
     /// Returns true if a string starts with the ticket prefix.
@@ -170,12 +173,12 @@ impl Ticket {
 }
 
 /// Encodes the body of a ticket as a string.
-fn encode(version: char, body: &[u8]) -> Result<String, TicketTooLong> {
+fn encode(prefix: &str, version: char, body: &[u8]) -> Result<String, TicketTooLong> {
     let length = u16::try_from(body.len()).ok().filter(|_| body.len() <= MAX_BODY);
     let length = length.ok_or(TicketTooLong(body.len()))?;
     let mut bytes = [&length.to_be_bytes(), body].concat();
     bytes.extend(crc_fast::crc32_iscsi(&bytes).to_be_bytes());
-    Ok(format!("{PREFIX}{version}{}", BASE32_NOPAD.encode(&bytes)).to_ascii_lowercase())
+    Ok(format!("{prefix}{version}{}", BASE32_NOPAD.encode(&bytes)).to_ascii_lowercase())
 }
 
 /// Returns only the letters and digits of a string, in upper case.
@@ -184,10 +187,10 @@ fn to_upper_alphanumerics(text: &str) -> impl Iterator<Item = char> {
 }
 
 /// Decodes a ticket string, verifies its checksum and returns the version and the body.
-fn decode(text: &str) -> Result<(char, Vec<u8>), ParseTicketError> {
-    let limit = PREFIX.len() + 1 + encoded_len(MAX_BODY);
+fn decode(prefix: &str, text: &str) -> Result<(char, Vec<u8>), ParseTicketError> {
+    let limit = prefix.len() + 1 + encoded_len(MAX_BODY);
     let text: String = to_upper_alphanumerics(text).take(limit).collect();
-    let rest = text.strip_prefix(PREFIX).ok_or(ParseTicketError::NoTicket)?;
+    let rest = text.strip_prefix(prefix).ok_or(ParseTicketError::NoTicket)?;
     let (version, digits) = match rest.chars().next() {
         Some(version @ (PUBLIC | PRIVATE)) => (version, &rest[1..]),
         Some(other) => return Err(ParseTicketError::Version(other)),
@@ -195,7 +198,7 @@ fn decode(text: &str) -> Result<(char, Vec<u8>), ParseTicketError> {
     };
     let incomplete = |whole: usize| ParseTicketError::Incomplete {
         found: text.len(),
-        expected: PREFIX.len().saturating_add(1).saturating_add(whole),
+        expected: prefix.len().saturating_add(1).saturating_add(whole),
     };
     let head = digits.get(..HEAD).ok_or_else(|| incomplete(HEAD))?;
     let decode =
@@ -226,7 +229,7 @@ impl FromStr for Ticket {
     type Err = ParseTicketError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (version, body) = decode(text)?;
+        let (version, body) = decode(PREFIX, text)?;
         let malformed = |error: &dyn fmt::Display| ParseTicketError::Malformed(error.to_string());
         let TicketBody { cid, path, peer, addresses, key } =
             serde_ipld_dagcbor::from_slice(&body).map_err(|error| malformed(&error))?;
@@ -244,7 +247,7 @@ impl FromStr for Ticket {
             peer: peer.into_vec(),
             addresses: addresses.into_iter().take(MAX_ADDRESSES).map(ByteBuf::into_vec).collect(),
             access,
-            text: encode(version, &body).map_err(|error| malformed(&error))?,
+            text: encode(PREFIX, version, &body).map_err(|error| malformed(&error))?,
         })
     }
 }

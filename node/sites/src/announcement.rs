@@ -49,7 +49,9 @@ impl Sites {
         bundle: Bundle,
         progress: &Reporter,
     ) -> Vec<(String, Result<(), String>)> {
-        let Some(members) = &self.0.parts.members else { return Vec::new() };
+        let Some(members) = self.0.parts.members.as_ref().filter(|links| links.has_members()) else {
+            return Vec::new();
+        };
         progress.note("send", "copying to the members of the cluster");
         let request = serde_json::to_vec(&Announcement { site: site.to_owned(), bundle });
         let request = Buf::from(request.expect("an announcement has plain values"));

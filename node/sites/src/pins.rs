@@ -118,7 +118,7 @@ impl Sites {
             let backed = parts.backed.clone().map(|backed| -> Arc<dyn ContentSource> { Arc::new(backed) });
             let sources: Vec<_> =
                 parts.members.iter().map(MemberLinks::stored_content).chain(backed).collect();
-            if sources.is_empty() {
+            if !sources.iter().any(|source| source.is_enabled()) {
                 return Err(ApiError::new(
                     ErrorCode::NotFound,
                     "the node has no cluster and no backing store",

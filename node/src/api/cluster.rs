@@ -1,8 +1,14 @@
-//! API method for the shared cache of a cluster.
+//! API methods for the members of a cluster.
 
 use futures::future::join_all;
-use pop_api_error::Result;
-use pop_rpc::{ClusterMember, ClusterStatus, MemberStatistics};
+use pop_api_error::{ApiError, Result};
+use pop_net::PeerId;
+use pop_rpc::internal::JoinTicket;
+use pop_rpc::{
+    ClusterChange, ClusterDetails, ClusterInvitation, ClusterJoinParams, ClusterMember, ClusterMemberParams,
+    ClusterStatus, ErrorCode, Extended, MemberStatistics, NamedMember, Reporter,
+};
+use pop_trade::internal::{Invitation, RosterEntry, to_member_name};
 use pop_units::AttoFil;
 use pop_wire::cluster::MemberStats;
 
@@ -11,9 +17,16 @@ use crate::node::NodeState;
 /// Asks all members of the cluster for their statistics, and returns them with the totals.
 pub(super) async fn cluster(node: &NodeState) -> Result<ClusterStatus> {
     let members = node.trade.members();
-    let share = 1.0 / f64::from(u32::try_from(members.len()).unwrap_or(u32::MAX).max(1));
+    let places =
+        node.roster.members().into_iter().map(|member| (member.peer, member.profile.place(&member.peer)));
+    let places: std::collections::HashMap<_, _> = places.collect();
+    let share = |peer: &PeerId| {
+        let count = members.iter().filter(|(_, other)| places.get(other) == places.get(peer)).count();
+        1.0 / f64::from(u32::try_from(count).unwrap_or(u32::MAX).max(1))
+    };
+    let members: Vec<_> = members.iter().map(|(ordinal, peer)| (*ordinal, *peer, share(peer))).collect();
     let own = node.net.local_peer_id();
-    let members = members.into_iter().map(|(ordinal, peer)| async move {
+    let members = members.into_iter().map(|(ordinal, peer, share)| async move {
         ClusterMember {
             ordinal,
             peer_id: peer.to_string(),
@@ -26,6 +39,71 @@ pub(super) async fn cluster(node: &NodeState) -> Result<ClusterStatus> {
     let total = members.iter().filter_map(|member| member.statistics.as_ref());
     let total = total.fold(MemberStatistics::default(), sum);
     Ok(ClusterStatus { hit_ratio: hit_ratio(&total), members, total })
+}
+
+/// Like [`cluster`], with the names and places of all known members.
+pub(super) async fn cluster_with(node: &NodeState) -> Result<Extended<ClusterStatus, ClusterDetails>> {
+    let named = |RosterEntry { peer, profile, is_own, is_reachable, .. }| {
+        let mut member = NamedMember::new(
+            profile.name,
+            peer.to_string(),
+            is_own || is_reachable,
+            profile.http_port.is_some(),
+        );
+        member.location = profile.location;
+        member
+    };
+    let mut options = ClusterDetails::default();
+    options.roster = node.trade.cluster().map(|_| node.roster.members().into_iter().map(named).collect());
+    options.removed = node.roster.is_removed().then_some(true);
+    Ok(Extended { params: cluster(node).await?, options })
+}
+
+/// Makes a ticket with which one node can join.
+pub(super) async fn invite(node: &NodeState) -> Result<ClusterInvitation> {
+    node.net.reachable_addresses().await?;
+    publish(node).await?;
+    let invitation = node.roster.invite().await?;
+    let addresses = invitation.addresses.iter().map(|address| address.to_vec());
+    let ticket = JoinTicket::new(invitation.peer.to_bytes(), addresses, invitation.secret).to_text();
+    let ticket = ticket
+        .map_err(|error| ApiError::of(ErrorCode::Usage, &error).with_hint("announce fewer addresses"))?;
+    Ok(ClusterInvitation::new(ticket, Invitation::LIFETIME.as_secs(), invitation.is_private()))
+}
+
+/// Joins the cluster of a ticket, and returns when this node serves its zones.
+pub(super) async fn join(
+    node: &NodeState,
+    params: ClusterJoinParams,
+    progress: Reporter,
+) -> Result<ClusterChange> {
+    let invalid = |error: &dyn std::error::Error| ApiError::of(ErrorCode::Usage, error);
+    let ticket = JoinTicket::parse(&params.ticket).map_err(|error| invalid(&error))?;
+    if let Some(name) = params.name.as_ref().filter(|name| to_member_name(name) != **name) {
+        let error = ApiError::new(ErrorCode::Usage, format!("invalid name {name:?}"));
+        return Err(
+            error.with_hint("write up to 32 lower-case letters, digits and hyphens, with a letter first")
+        );
+    }
+    let peer = PeerId::from_bytes(&ticket.peer).map_err(|error| invalid(&error))?;
+    let addresses = ticket.addresses().filter_map(|address| address.to_vec().try_into().ok()).collect();
+    publish(node).await?;
+    progress.note("connect", "asking the member that has made the ticket");
+    let name = node.roster.join(Invitation { peer, addresses, secret: ticket.secret }, params.name).await?;
+    node.cluster_zones.follow();
+    let holders = node.records.replicated().await;
+    Ok(ClusterChange::new(name, holders.confirmed, holders.missing))
+}
+
+/// Removes a member for good.
+pub(super) async fn remove(node: &NodeState, params: ClusterMemberParams) -> Result<ClusterChange> {
+    let (name, holders) = node.roster.remove(&params.member).await?;
+    node.cluster_zones.follow();
+    Ok(ClusterChange::new(name, holders.confirmed, holders.missing))
+}
+
+async fn publish(node: &NodeState) -> Result<()> {
+    crate::cluster::publish(node).await.map_err(|error| ApiError::of(ErrorCode::Storage, &error))
 }
 
 /// Returns the proportion of requests to the cluster that needed no content from outside; `None` without requests.

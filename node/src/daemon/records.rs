@@ -39,9 +39,7 @@ pub(super) fn start(node: &NodeState, tasks: &mut Tasks) {
         }
     };
     tasks.spawn("records", flush);
-    if let Some(members) = node.members.clone() {
-        tasks.spawn("members", members.run());
-    }
+    tasks.spawn("members", node.roster.links().clone().run());
     if let Some(backed) = node.backed.clone().filter(|backed| !backed.is_read_only()) {
         node.records.on_connected(BACKING_STORE);
         tasks.spawn_endless("copy of the records", backed.copy_records(node.records.clone()));

@@ -22,7 +22,8 @@ use pop_rpc_server::{BrowserListenOptions, RpcListen, RpcServer};
 use pop_store::{Options, Store};
 use pop_task::{Pool, unix_seconds};
 use pop_trade as trade;
-use pop_trade::{InboundProtocol, MemberLinks, StreamLimits, Trade};
+use pop_trade::internal::Roster;
+use pop_trade::{InboundProtocol, StreamLimits, Trade};
 use pop_units::ByteCount;
 use pop_wire::INTERLEDGER;
 use pop_zones::Zones;
@@ -59,7 +60,7 @@ pub(super) fn open_repo(path: &Path, config: &mut Config) -> Result<(Repo, RepoL
 pub(super) struct Servers {
     pub(super) serving: Option<RpcServer>,
     pub(super) gateway: Option<Gateway>,
-    pub(super) cluster: Option<Arc<MemberServices>>,
+    pub(super) cluster: Arc<MemberServices>,
     pub(super) admin: Option<std::net::SocketAddr>,
     pub(super) interledger: Option<std::net::SocketAddr>,
     pub(super) settlement: Option<std::net::SocketAddr>,
@@ -372,13 +373,14 @@ pub(super) async fn start_trade(
     events: tokio::sync::mpsc::Receiver<NetEvent>,
     ipfs: Option<&pop_bitswap::Bitswap>,
     tasks: &mut Tasks,
-) -> Result<(Trade, Records, Zones, Option<MemberLinks>), DaemonError> {
+) -> Result<(Trade, Records, Zones, Roster), DaemonError> {
     let members = load_members(config, parts.net.local_peer_id())?;
     let (records, zones) = super::records::open(&parts, config, !members.is_empty()).await?;
     let trade = Trade::new(parts, members, config, tasks.workers.clone())
         .map_err(|error| PaymentSetupError::Wallet(Box::new(error)))?;
     let mut router = trade.router();
-    let links = trade.link_members(&records, &mut router);
+    let roster =
+        Roster::register(&trade, &records, config.location.as_ref().map(ToString::to_string), &mut router);
     if let Some(interledger) = trade.interledger().cloned() {
         // The connector limits the rate of the packets of each account.
         let protocol = InboundProtocol::new(INTERLEDGER, PACKETS).unpaced();
@@ -395,7 +397,7 @@ pub(super) async fn start_trade(
     let task = trade.run(router, events);
     tasks.spawn("trade", task.instrument(tracing::info_span!("trade")));
     start_settlement(&trade, tasks);
-    Ok((trade, records, zones, links))
+    Ok((trade, records, zones, roster))
 }
 
 /// Starts the tasks that collect earned money from payment channels, record the history, and remove files

@@ -22,15 +22,14 @@ pub(crate) struct MemberServices {
 }
 
 impl MemberServices {
-    /// Starts to serve other members, if the node belongs to a cluster. Ends when the returned value is dropped.
-    pub(crate) fn start(node: &NodeState, gateway: Option<&Gateway>) -> Option<Arc<Self>> {
-        let cluster = node.trade.cluster()?;
+    /// Starts to serve other members. Ends when the returned value is dropped.
+    pub(crate) fn start(node: &NodeState, gateway: Option<&Gateway>) -> Arc<Self> {
         let retrievals = RetrievalManager::new(node.retriever.clone(), node.settings.subscribe());
         let gateway = gateway.map(|gateway| gateway.figures.clone());
         let services = Arc::new(Self { node: node.clone(), retrievals: Arc::new(retrievals), gateway });
         let host: Arc<dyn ClusterHost> = services.clone();
-        cluster.set_host(Arc::downgrade(&host));
-        Some(services)
+        node.roster.cache().set_host(Arc::downgrade(&host));
+        services
     }
 
     /// Cancels all retrievals for other members of the cluster and waits until they have ended.

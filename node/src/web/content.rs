@@ -37,16 +37,14 @@ pub(super) struct NodeContent {
     pub(super) uploads: UploadService,
     pub(super) retrievals: Arc<RetrievalManager>,
     /// The retrievals from the stores of members. Any client can start them, so they have permits of their own.
-    pub(super) from_members: Option<Arc<RetrievalManager>>,
+    pub(super) from_members: Arc<RetrievalManager>,
 }
 
 impl NodeContent {
     pub(super) fn new(node: NodeState, addresses: Vec<String>) -> Self {
         let guards = ResponseGuards::new(node.store.clone());
         let retrievals = RetrievalManager::new(node.retriever.clone(), node.settings.subscribe());
-        let from_members = node.trade.member_retriever();
-        let from_members =
-            from_members.map(|members| RetrievalManager::new(members, node.settings.subscribe()));
+        let from_members = RetrievalManager::new(node.roster.member_retriever(), node.settings.subscribe());
         let uploads = UploadService::new(&node);
         Self {
             node,
@@ -55,7 +53,7 @@ impl NodeContent {
             usage: UsageCounter::default(),
             uploads,
             retrievals: Arc::new(retrievals),
-            from_members: from_members.map(Arc::new),
+            from_members: Arc::new(from_members),
         }
     }
 
@@ -131,7 +129,7 @@ impl Content for NodeContent {
 
     /// Returns whether the node belongs to a cluster. A gateway that sells cannot name the price of content that it lacks.
     fn serves_from_members(&self) -> bool {
-        self.from_members.is_some() && !self.may_require_payment()
+        self.node.trade.cluster().is_some() && !self.may_require_payment()
     }
 
     /// Starts a retrieval of missing content, or joins a running one, unless the content is private or was removed.
@@ -144,12 +142,13 @@ impl Content for NodeContent {
         if is_withheld.map_err(|_| RetrievalError::Stopped)? {
             return Err(RetrievalError::NotAllowed);
         }
-        match &self.from_members {
-            Some(members) if wanted.only_backing_store && !self.is_in_backing_store(&root) => {
-                sites::retrieve_for_free(members, wanted)
-            }
-            Some(_) | None => self.retrievals.start_or_join(wanted),
+        if self.node.trade.cluster().is_some()
+            && wanted.only_backing_store
+            && !self.is_in_backing_store(&root)
+        {
+            return sites::retrieve_for_free(&self.from_members, wanted);
         }
+        self.retrievals.start_or_join(wanted)
     }
 
     /// Returns whether HTTP clients may have to pay for content.

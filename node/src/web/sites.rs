@@ -29,6 +29,12 @@ impl HostService for NodeState {
         self.settings.borrow().signing_key_file.clone()
     }
 
+    fn is_ready(&self) -> bool {
+        let status = self.status.get().and_then(std::sync::Weak::upgrade);
+        status.is_some_and(|status| status.problems().is_empty())
+            && !crate::cluster::certificates::are_awaited(self)
+    }
+
     async fn run(&self, command: SiteCommand, body: DeployBody) -> Result<Value, HostError> {
         let site = command.site.clone();
         run(self, command, body).await.map_err(|error| host_error(&site, error))

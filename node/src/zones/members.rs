@@ -1,43 +1,137 @@
-//! The transport between the zones of the members of a cluster.
+//! The transport between the zones of the members of a cluster, and the task that keeps the zones for the cluster current.
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body_util::BodyExt;
+use pop_config::Config;
 use pop_gateway::hosts::Body;
-use pop_trade::{MemberBody, MemberLinks};
+use pop_trade::MemberBody;
+use pop_trade::internal::{MemberRelation, Roster, RosterEntry};
+use pop_zones::internal::{Asker, ClusterLinks, ClusterZones, KnownMember};
 use pop_zones::{MemberOrder, Members, Zones};
+
+use crate::node::NodeState;
 
 /// The name of the service for the requests of zones.
 const SERVICE: &str = "zones";
+/// The same for those that a holder passes to its origin.
+const HOLDER_SERVICE: &str = "zone-holder";
+/// The name of the call that returns when a member serves the zones in its records.
+const FOLLOW_CALL: &str = "follow-zones";
+/// How long a change of a zone waits for that call.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause after which records that could not be stored are written again.
+const RETRY: Duration = Duration::from_secs(10);
 
 /// The links to the members, as zones use them.
-struct ZoneLinks(MemberLinks);
+struct ZoneLinks(Roster);
 
-/// Lets the zones ask the other members, and answer their requests.
-pub(super) fn connect(zones: &Zones, links: &MemberLinks) {
-    zones.set_members(Arc::new(ZoneLinks(links.clone())));
-    let zones = zones.clone();
+/// Lets the zones ask the other members.
+pub(crate) fn connect(zones: &Zones, roster: &Roster, config: &Config) -> ClusterZones {
+    let links = Arc::new(ZoneLinks(roster.clone()));
+    zones.set_members(links.clone());
+    ClusterZones::new(zones, roster.own_id().to_string(), config.gateway_listen.is_some(), links)
+}
+
+/// Answers the requests of the other members from now on.
+pub(super) fn serve(node: &NodeState) {
+    let (links, zones) = (node.roster.links(), node.zones.clone());
     links.serve(SERVICE, move |request| {
-        let (zones, request) = (zones.clone(), request.map(drop));
+        let (zones, request) = (zones.clone(), with_asker(request).map(drop));
         async move { Ok(zones.respond_to_member(request).await.map(to_member_body)) }
     });
+    let zones = node.cluster_zones.clone();
+    links.serve(HOLDER_SERVICE, move |request| {
+        let (zones, request) = (zones.clone(), with_asker(request).map(Body::new));
+        async move { Ok(zones.respond_as_holder(request).await.map(to_member_body)) }
+    });
+    let zones = node.cluster_zones.clone();
+    links.serve_calls(FOLLOW_CALL, move |_| {
+        zones.follow();
+        std::future::ready(Bytes::new())
+    });
+}
+
+/// Serves the zones of the other members, and keeps the records of this node's zones. Never returns.
+pub(super) async fn follow(node: NodeState) {
+    let mut changed = node.records.subscribe_lasting();
+    loop {
+        node.cluster_zones.follow();
+        let pause = if node.cluster_zones.publish().await.is_ok() { Duration::MAX } else { RETRY };
+        let _ = tokio::time::timeout(pause, changed.changed()).await;
+    }
+}
+
+/// Publishes the zones of this node, and waits until the connected members serve them. Cancel safe.
+pub(super) async fn publish(node: &NodeState) {
+    match node.cluster_zones.publish().await {
+        Ok(true) => drop(node.roster.links().call_all(FOLLOW_CALL, Bytes::new(), FOLLOW_TIMEOUT).await),
+        Ok(false) => {}
+        Err(error) => tracing::warn!(%error, "cannot publish the zones for the cluster"),
+    }
+}
+
+impl ZoneLinks {
+    fn order_of(&self, key: &[u8; 32], is_wanted: impl Fn(u32) -> bool) -> MemberOrder {
+        let mut order = self.0.links().order(key).into_iter().filter(|member| member.is_none_or(&is_wanted));
+        let before = order.by_ref().map_while(|member| member).collect();
+        MemberOrder { before, after: order.flatten().collect() }
+    }
 }
 
 impl Members for ZoneLinks {
     fn order(&self, key: &[u8; 32]) -> MemberOrder {
-        let mut order = self.0.order(key).into_iter();
-        let before = order.by_ref().map_while(|member| member).collect();
-        MemberOrder { before, after: order.flatten().collect() }
+        self.order_of(key, |member| self.0.has_seed(member))
     }
 
     fn send(&self, member: u32, request: Request<()>) -> BoxFuture<'static, io::Result<Response<Body>>> {
-        let (links, request) = (self.0.clone(), request.map(|()| to_member_body(Body::empty())));
+        let (links, request) = (self.0.links().clone(), request.map(|()| to_member_body(Body::empty())));
         async move { Ok(links.send(member, SERVICE, request).await?.map(Body::new)) }.boxed()
     }
+}
+
+impl ClusterLinks for ZoneLinks {
+    fn order(&self, key: &[u8; 32]) -> MemberOrder {
+        self.order_of(key, |_| true)
+    }
+
+    fn members(&self) -> Vec<KnownMember> {
+        let known = |member: RosterEntry| KnownMember {
+            number: member.number,
+            id: member.peer.to_string(),
+            name: member.profile.name,
+            asker: to_asker(member.relation),
+            is_reachable: member.is_reachable,
+        };
+        self.0.members().into_iter().filter(|member| !member.is_own).map(known).collect()
+    }
+
+    fn send_to_holder(
+        &self,
+        member: u32,
+        request: Request<Body>,
+        is_bulk: bool,
+    ) -> BoxFuture<'static, io::Result<Response<Body>>> {
+        let (roster, request) = (self.0.clone(), request.map(to_member_body));
+        async move { Ok(roster.send_streamed(member, HOLDER_SERVICE, request, is_bulk).await?.map(Body::new)) }.boxed()
+    }
+}
+
+fn with_asker(mut request: Request<MemberBody>) -> Request<MemberBody> {
+    let stranger = MemberRelation { has_seed: false, is_near: false };
+    let asker = to_asker(request.extensions().get().copied().unwrap_or(stranger));
+    request.extensions_mut().insert(asker);
+    request
+}
+
+const fn to_asker(relation: MemberRelation) -> Asker {
+    Asker { has_seed: relation.has_seed, is_near: relation.is_near }
 }
 
 fn to_member_body(body: Body) -> MemberBody {

@@ -28,6 +28,7 @@ mod interledger_guide;
 mod interledger_pay;
 mod ipfs;
 mod market;
+mod members;
 mod names;
 mod netlab;
 mod output;

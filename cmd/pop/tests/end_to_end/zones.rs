@@ -1,5 +1,6 @@
 //! The commands, the setting and the metrics of zones.
 
+mod holders;
 mod policies;
 mod ways_out;
 

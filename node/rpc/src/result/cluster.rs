@@ -65,3 +65,68 @@ results! {
         pub refs: u64,
     }
 }
+
+results! {
+    growing:
+
+    /// Further members of the status of a cluster.
+    #[derive(Default)]
+    pub struct ClusterDetails {
+        ..default()
+        /// The known members, also those that are not connected. Absent without a cluster.
+        pub roster: Option<Vec<NamedMember>>,
+        /// Present if this node was removed from its cluster.
+        pub removed: Option<bool>,
+    }
+
+    /// A member of a cluster with its name and place.
+    pub struct NamedMember {
+        /// Its name.
+        pub name: String,
+        /// Its peer ID.
+        pub peer_id: String,
+        /// Whether it is this node, or is connected to it.
+        pub connected: bool,
+        /// Whether it has a gateway, as far as this node knows.
+        pub gateway: bool,
+        ..new()
+        /// Its location.
+        pub location: Option<String>,
+    }
+
+    /// A ticket with which one node can join the cluster.
+    pub struct ClusterInvitation {
+        /// The ticket, which is a secret.
+        pub ticket: String,
+        /// The seconds for which it is valid.
+        pub expires_s: u64,
+        /// Whether it has only private addresses, and so works only in the network of this node.
+        pub local: bool,
+        ..new()
+    }
+
+    /// A member that has joined or was removed.
+    pub struct ClusterChange {
+        /// Its name.
+        pub member: String,
+        /// The other members that know of the change.
+        pub confirmed: Vec<String>,
+        /// The members that learn of it when they connect again.
+        pub missing: Vec<String>,
+        ..new()
+    }
+
+    /// The name for which the members answer DNS queries.
+    #[derive(Default)]
+    pub struct ClusterDns {
+        /// The records that the parent zone needs, as lines of a zone file.
+        pub records: Vec<String>,
+        /// The addresses on which this node answers.
+        pub listening: Vec<String>,
+        /// What keeps the name from working well.
+        pub warnings: Vec<String>,
+        ..default()
+        /// The name. Absent if there is none.
+        pub name: Option<String>,
+    }
+}

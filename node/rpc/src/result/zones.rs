@@ -22,6 +22,9 @@ results! {
         /// The URLs of the origins that take over if it does not answer.
         #[serde(default)]
         pub fallback_origins: Vec<String>,
+        /// The members that have published the zone and reach its origin, unless this node has it in its own settings.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub holders: Vec<String>,
         /// The prefix of the zone's paths.
         pub path: String,
         /// The certificate for its host name. Absent without HTTPS, and for a zone on all hosts.

@@ -62,7 +62,7 @@ fn private_tickets_have_a_version_that_old_readers_reject() {
         key: Some(ByteBuf::from(vec![1; key])),
     };
     let parse = |key| {
-        let text = encode(PRIVATE, &serde_ipld_dagcbor::to_vec(&body(key)).unwrap()).unwrap();
+        let text = encode(PREFIX, PRIVATE, &serde_ipld_dagcbor::to_vec(&body(key)).unwrap()).unwrap();
         text.parse::<Ticket>().is_ok()
     };
     assert_eq!([0, 31, 32, 33].map(parse), [false, false, true, false]);
@@ -92,7 +92,7 @@ fn unknown_fields_are_ignored_and_preserved() {
     }
     let cid: Cid = ROOT.parse().unwrap();
     let newer = Newer { c: cid, p: ByteBuf::from([1]), relays: vec![cid] };
-    let text = encode(PUBLIC, &serde_ipld_dagcbor::to_vec(&newer).unwrap()).unwrap();
+    let text = encode(PREFIX, PUBLIC, &serde_ipld_dagcbor::to_vec(&newer).unwrap()).unwrap();
     let read: Ticket = text.parse().unwrap();
     assert_eq!((read.target(), read.peer(), read.addresses().count()), (&CidPath::from(cid), &[1][..], 0));
     // Unknown members are preserved.
@@ -109,7 +109,7 @@ fn unsafe_names_are_rejected() {
             addresses: Vec::new(),
             key: None,
         };
-        let text = encode(PUBLIC, &serde_ipld_dagcbor::to_vec(&body).unwrap()).unwrap();
+        let text = encode(PREFIX, PUBLIC, &serde_ipld_dagcbor::to_vec(&body).unwrap()).unwrap();
         assert!(matches!(text.parse::<Ticket>(), Err(ParseTicketError::Malformed(_))), "{name:?}");
     }
 }

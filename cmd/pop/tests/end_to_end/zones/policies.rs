@@ -67,7 +67,7 @@ fn the_origin_gets_the_visitors_host_and_each_port_has_its_own_response() {
 }
 
 /// Reads the head of a request or a response, in lower case.
-fn read_head(stream: &mut BufReader<TcpStream>) -> String {
+pub(super) fn read_head(stream: &mut BufReader<TcpStream>) -> String {
     stream.get_ref().set_read_timeout(Some(TIMEOUT)).unwrap();
     let mut head = String::new();
     while stream.read_line(&mut head).unwrap() > 2 {}

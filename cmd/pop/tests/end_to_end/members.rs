@@ -1,0 +1,189 @@
+//! Clusters whose members join with tickets: joining, removal, sites, and the name server.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{TcpStream, UdpSocket};
+
+use pop_testkit::http::{self, HttpResponse};
+use pop_testkit::{Node, random_bytes, wait_for};
+use serde_json::{Value, json};
+
+use crate::daemon::TIMEOUT;
+
+const GATEWAY: [&str; 2] = ["--gateway-listen", "127.0.0.1:0"];
+
+fn invite(member: &Node) -> String {
+    member.call(&["cluster", "invite"]).unwrap()["ticket"].as_str().unwrap().to_owned()
+}
+
+/// Starts a node that joins the cluster of a member.
+pub(crate) fn join(member: &Node, name: &str, flags: &[&str]) -> Node {
+    let node = Node::start(flags).unwrap();
+    assert_eq!(node.call(&["cluster", "join", &invite(member), "--name", name]).unwrap()["member"], name);
+    node
+}
+
+/// Waits until a node is connected to this number of members, including itself, and they answer.
+pub(crate) fn wait_for_members(node: &Node, count: usize) {
+    let is_complete = |status: Value| {
+        let connected =
+            status["roster"].as_array().into_iter().flatten().filter(|member| member["connected"] == true);
+        let answering =
+            status["members"].as_array().unwrap().iter().filter(|member| !member["statistics"].is_null());
+        connected.count() == count && answering.count() == count
+    };
+    wait_for("members", TIMEOUT, || Ok(is_complete(node.call(&["cluster"])?).then_some(()))).unwrap();
+}
+
+fn deploy(node: &Node, site: &str, text: &str) -> Value {
+    fs::create_dir_all(node.file("site")).unwrap();
+    fs::write(node.file("site/index.html"), text).unwrap();
+    node.call(&["site", "deploy", site, "site"]).unwrap()
+}
+
+fn page(node: &Node, site: &str) -> String {
+    let (mut stream, mut bytes) = (TcpStream::connect(node.gateway().unwrap()).unwrap(), Vec::new());
+    write!(stream, "GET / HTTP/1.1\r\nhost: {site}\r\nconnection: close\r\n\r\n").unwrap();
+    stream.read_to_end(&mut bytes).unwrap();
+    HttpResponse::parse(&bytes, false).unwrap().text()
+}
+
+fn refusal(node: &Node, args: &[&str]) -> String {
+    node.call(args).unwrap_err().json["error"]["message"].as_str().unwrap().to_owned()
+}
+
+#[test]
+fn members_keep_their_keys_find_each_other_and_serve_a_site_of_one_that_is_off() {
+    let (eu, mut home) = (Node::start(&GATEWAY).unwrap(), Node::start(&[]).unwrap());
+    let wallet = home.wallet_address().unwrap();
+    deploy(&home, "early.example", "before the join");
+    home.call(&["cluster", "join", &invite(&eu).to_uppercase(), "--name", "home"]).unwrap();
+    let mut us = join(&eu, "us", &GATEWAY);
+    wait_for_members(&home, 3);
+    assert_eq!(deploy(&home, "a.example", "from home")["confirmed"].as_array().unwrap().len(), 2);
+    assert_eq!([page(&eu, "early.example"), home.wallet_address().unwrap()], ["before the join", &wallet]);
+    home.stop().unwrap();
+    us.stop().unwrap();
+    us.start_daemon().unwrap();
+    wait_for_members(&us, 2);
+    assert_eq!([page(&eu, "a.example"), page(&us, "a.example")], ["from home"; 2]);
+    let findings = eu.call(&["doctor"]).unwrap_or_else(|error| error.json).to_string();
+    assert!(findings.contains("the member home is not connected"), "{findings}");
+}
+
+#[test]
+fn a_ticket_works_once_and_never_merges_two_clusters() {
+    let ([first, second, third], other) =
+        ([(); 3].map(|()| Node::start(&[]).unwrap()), Node::start(&[]).unwrap());
+    let ticket = invite(&first);
+    assert!(refusal(&first, &["cluster", "join", &ticket]).contains("made the ticket itself"));
+    assert!(
+        refusal(&second, &["cluster", "join", &ticket[..ticket.len() - 9]]).contains("incomplete ticket")
+    );
+    let name = second.call(&["cluster", "join", &ticket]).unwrap()["member"].clone();
+    assert_eq!(second.call(&["cluster", "join", &ticket]).unwrap()["member"], name);
+    assert!(refusal(&third, &["cluster", "join", &ticket]).contains("used already"));
+    assert!(refusal(&second, &["cluster", "join", &invite(&other)]).contains("another cluster"));
+    assert_eq!(
+        [&third, &other].map(|node| node.call(&["cluster"]).unwrap()["members"].clone()),
+        [json!([]), json!([])]
+    );
+}
+
+#[test]
+fn a_site_with_the_same_name_is_refused_and_its_removal_stays_on_the_node_that_joins() {
+    let [server, mut home] = [(); 2].map(|()| Node::start(&GATEWAY).unwrap());
+    deploy(&server, "a.example", "of the cluster");
+    deploy(&home, "a.example", "of the home");
+    let ticket = invite(&server);
+    assert!(refusal(&home, &["cluster", "join", &ticket]).contains("a site a.example"));
+    home.call(&["site", "rm", "a.example"]).unwrap();
+    home.call(&["cluster", "join", &ticket]).unwrap();
+    home.stop().unwrap();
+    home.start_daemon().unwrap();
+    wait_for_members(&home, 2);
+    deploy(&home, "b.example", "after all other records");
+    assert_eq!([page(&server, "a.example"), page(&home, "a.example")], ["of the cluster"; 2]);
+}
+
+#[test]
+fn a_removed_member_gets_nothing_changes_nothing_and_cannot_return() {
+    let eu = Node::start(&GATEWAY).unwrap();
+    let (us, mut stolen) = (join(&eu, "us", &GATEWAY), join(&eu, "stolen", &GATEWAY));
+    wait_for_members(&stolen, 3);
+    deploy(&eu, "a.example", "one");
+    stolen.stop().unwrap();
+    assert_eq!(us.call(&["cluster", "remove", "stolen"]).unwrap()["missing"], json!([]));
+    assert_eq!(deploy(&us, "a.example", "two")["missing"], json!([]));
+    stolen.start_daemon().unwrap();
+    wait_for("the news", TIMEOUT, || Ok((stolen.call(&["cluster"])?["removed"] == true).then_some(())))
+        .unwrap();
+    assert_eq!(page(&stolen, "a.example"), "one");
+    deploy(&stolen, "a.example", "defaced");
+    assert!(refusal(&stolen, &["cluster", "join", &invite(&eu)]).contains("was removed"));
+    assert_eq!([page(&eu, "a.example"), page(&us, "a.example")], ["two"; 2]);
+    assert!(refusal(&us, &["cluster", "remove", "us"]).contains("cannot remove itself"));
+}
+
+#[test]
+fn the_members_of_a_seed_accept_a_node_that_one_of_them_has_invited() {
+    let folder = tempfile::tempdir().unwrap();
+    let seed = folder.path().join("seed");
+    fs::write(&seed, random_bytes(32, 1)).unwrap();
+    let flags = |ordinal| {
+        [
+            "--identity-seed-file",
+            seed.to_str().unwrap(),
+            "--shared-cache",
+            "on",
+            "--identity-ordinal",
+            ordinal,
+        ]
+    };
+    let first = Node::start(&flags("0")).unwrap();
+    let second =
+        Node::start(&[&flags("1")[..], &GATEWAY, &["--bootstrap", &first.address().unwrap()]].concat())
+            .unwrap();
+    let home = join(&first, "home", &[]);
+    wait_for_members(&home, 3);
+    assert_eq!(deploy(&home, "a.example", "from home")["confirmed"], json!(["member 0", "member 1"]));
+    assert_eq!(page(&second, "a.example"), "from home");
+}
+
+/// Returns the last bytes of the addresses that a name server has for `cdn.example`.
+fn resolve(server: &str) -> Vec<u8> {
+    let (socket, mut response) = (UdpSocket::bind("127.0.0.1:0").unwrap(), [0; 512]);
+    let query = b"\0\x07\0\0\0\x01\0\0\0\0\0\0\x03cdn\x07example\0\0\x01\0\x01";
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    socket.send_to(query, server).unwrap();
+    let size = socket.recv(&mut response).unwrap();
+    let mut found: Vec<_> =
+        response[query.len()..size].chunks(16).take(response[7].into()).map(|record| record[15]).collect();
+    found.sort_unstable();
+    found
+}
+
+#[test]
+fn the_name_server_answers_with_the_members_that_are_alive() {
+    let dns = ["--dns-listen", "127.0.0.1:0", "--location", "-33.9,18.4"];
+    // The authority is never asked, because it cannot certify the name.
+    let https = ["--domains", "eu.example", "--tls-listen", "127.0.0.1:0", "--shutdown-delay", "0s"];
+    let eu = Node::start(&[&GATEWAY[..], &dns, &https].concat()).unwrap();
+    let flags = ["--listen", "/ip4/127.0.0.2/tcp/0", "--gateway-listen", "127.0.0.2:0", "--location", "us"];
+    let mut us = join(&eu, "us", &flags);
+    assert!(refusal(&us, &["cluster", "dns", "example"]).contains("invalid name"));
+    assert_eq!(
+        us.call(&["cluster", "dns", "CDN.example."]).unwrap()["records"],
+        json!(["cdn.example. NS eu.example."])
+    );
+    let server = eu.call(&["cluster", "dns"]).unwrap()["listening"][0].as_str().unwrap().to_owned();
+    let wait_until = |expected: &[u8]| {
+        wait_for("answers", TIMEOUT, || Ok((resolve(&server) == expected).then_some(()))).unwrap()
+    };
+    wait_until(&[1, 2]);
+    assert_eq!(http::get(us.gateway().unwrap(), "/.pop/ready").unwrap().expect_ok(), b"ready\n");
+    us.kill();
+    wait_until(&[1]);
+    eu.call(&["cluster", "dns", "--off"]).unwrap();
+    wait_until(&[]);
+}

@@ -1,0 +1,34 @@
+//! The parameters of the methods for clusters.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+params! {
+    growing:
+
+    /// The cluster that this node joins.
+    pub struct ClusterJoinParams {
+        /// The ticket from a member.
+        pub ticket: String,
+        ..new()
+        /// The name of this node. By default, the first label of its first domain, or its host name.
+        pub name: Option<String>,
+    }
+
+    /// A member of the cluster.
+    pub struct ClusterMemberParams {
+        /// Its name or peer ID.
+        pub member: String,
+        ..new()
+    }
+
+    /// A change of the name for which the members answer DNS queries. Without a member, nothing changes.
+    #[derive(Default)]
+    pub struct ClusterDnsParams {
+        ..default()
+        /// The new name.
+        pub name: Option<String>,
+        /// Whether they no longer answer for any name.
+        pub off: Option<bool>,
+    }
+}

@@ -1,0 +1,104 @@
+//! A node as a member of a cluster: what it says about itself, its name server, and the checks of both.
+
+pub(crate) mod certificates;
+pub(crate) mod dns;
+
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use pop_config::Config;
+use pop_gateway::admin::Sample;
+use pop_net::dialable_addresses;
+use pop_records::RecordError;
+use pop_rpc::{CheckStatus, Diagnosis, Finding};
+use pop_trade::internal::{MemberProfile, to_member_name};
+
+use crate::daemon_error::DaemonError;
+use crate::node::{Component, NodeState};
+use crate::tasks::Tasks;
+
+/// How often the record of this node is compared with its addresses.
+const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The component for the cluster.
+pub(crate) struct ClusterComponent;
+
+#[async_trait]
+impl Component for ClusterComponent {
+    fn check_settings(&self, config: &Config, _: &Path) -> Result<(), DaemonError> {
+        let checked = config.geo_file.as_deref().map_or(Ok(()), pop_dns::internal::check_geo_file);
+        checked.map_err(|why| DaemonError::Dns(format!("geo_file: {why}")))
+    }
+
+    async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
+        dns::start(node, tasks).await
+    }
+
+    async fn metrics(&self, node: &NodeState) -> Vec<Sample> {
+        let queries = node.dns.server.get().map(|(server, _)| server.queries());
+        Vec::from_iter(
+            queries
+                .map(|count| Sample::counter("pop_dns_queries_total", "Queries to the name server", count)),
+        )
+    }
+
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
+        let mut warn = |check: &str, (message, next): (String, &str)| {
+            let (check, next_step) = (check.to_owned(), Some(next.to_owned()));
+            diagnosis.findings.push(Finding { check, status: CheckStatus::Warning, message, next_step });
+        };
+        if node.roster.is_removed() {
+            let next = "its sites and zones stay as they were; to join a cluster again, use a new repo";
+            warn("cluster", ("this node was removed from its cluster".to_owned(), next));
+        }
+        let members = node.roster.members();
+        let has_address = members.iter().any(|member| member.is_own && !member.profile.addresses.is_empty());
+        // Two homes cannot reach each other, and need not. A seed's cluster may have been made smaller.
+        let missing = members.iter().filter(|member| {
+            let is_expected =
+                !member.relation.has_seed && (has_address || !member.profile.addresses.is_empty());
+            !member.is_own && !member.is_reachable && is_expected
+        });
+        for name in missing.map(|member| &member.profile.name) {
+            let next = format!("check that it runs; if it is gone for good, run `pop cluster remove {name}`");
+            warn("cluster", (format!("the member {name} is not connected"), &next));
+        }
+        let delegation = dns::check_delegation(node).await;
+        dns::problems(node).into_iter().chain(delegation).for_each(|problem| warn("dns", problem));
+    }
+}
+
+/// Keeps the record of this node up to date. Never returns.
+pub(crate) async fn keep_published(node: NodeState) {
+    loop {
+        // `pop doctor` reports records that cannot be stored.
+        let _ = publish(&node).await;
+        tokio::time::sleep(PUBLISH_INTERVAL).await;
+    }
+}
+
+/// Tells the roster what this node says about itself now. If the future is dropped, its record may still be written.
+pub(crate) async fn publish(node: &NodeState) -> Result<(), RecordError> {
+    let config = &node.config;
+    let domain = config
+        .domains
+        .iter()
+        .find(|name| name.parse::<IpAddr>().is_err())
+        .and_then(|name| pop_dns::internal::parse_name(name));
+    let host = domain.clone().or_else(pop_platform::host_name).unwrap_or_default();
+    let bound =
+        node.gateway.get().and_then(|urls| urls.http.trim_end_matches('/').rsplit_once(':')?.1.parse().ok());
+    let http_port = |listen: SocketAddr| if listen.port() == 0 { bound } else { Some(listen.port()) };
+    let profile = MemberProfile {
+        name: to_member_name(host.split('.').next().unwrap_or_default()),
+        addresses: dialable_addresses(&config.announce, &node.net.listeners().await.unwrap_or_default()),
+        location: config.location.as_ref().map(ToString::to_string),
+        has_seed: false,
+        domain,
+        http_port: config.gateway_listen.and_then(http_port),
+        has_dns: !config.dns_listen.is_empty(),
+    };
+    node.roster.publish(profile).await
+}

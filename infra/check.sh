@@ -71,10 +71,14 @@ check_flags() {
     done
 }
 
-# Checks that the chart rejects invalid values.
+# Checks that the chart rejects the values $1, with the text $2 in its message if that is given.
 check_rejected() {
-    if helm template pop "$chart" --set "$1" >/dev/null 2>&1; then
+    local message
+    if message=$(helm template pop "$chart" --set "$1" 2>&1); then
         echo "the chart accepts $1" >&2
+        return 1
+    elif [[ $message != *"${2:-}"* ]]; then
+        echo "with $1, the message lacks \"$2\": $message" >&2
         return 1
     fi
 }
@@ -117,6 +121,38 @@ check_values() {
         "+externalTrafficPolicy: Local" +announce=/ip4/ +except:
 }
 
+check_https() {
+    local secret=tls.existingSecret=mine acme="tls.domains={a.example,b.example}" proxies="gateway.proxies={10.1.0.0/16}"
+    local ingress="ingress.enabled=true,ingress.hosts={*.a.example}"
+    local route="httpRoute.enabled=true,httpRoute.hosts={*.a.example},httpRoute.parentRefs[0].name=public"
+    local ports=("+tls-listen=[::]:8443" "+containerPort: 8443" "+port: 443, targetPort: https" "+{port: https,") values
+    check_rendered replicas=3 -https -tls- "-kind: Ingress" "-kind: HTTPRoute"
+    check_rendered $secret "${ports[@]}" '+secretName: "mine"' +tls-key-file= -domains= -https-redirect
+    check_rendered "$acme" "${ports[@]}" +domains=a.example,b.example -pop-https -tls-key-file
+    check_rendered $secret,tls.port=8443,tls.redirect=true "+port: 8443, targetPort: https" +https-redirect=8443
+    check_rendered "$ingress,$proxies" "+kind: Ingress" '+host: "*.a.example"' +gateway-proxies=10.1.0.0/16 -10.0.0.0/8 -tls-listen
+    check_rendered "$route,$proxies,gateway.service.port=81" "+kind: HTTPRoute" "+{name: pop, port: 81}" \
+        "+remove: [X-Forwarded-Host]" -10.0.0.0/8
+    # The values of a release that had none for HTTPS.
+    check_rendered tls=null,ingress=null,httpRoute=null,settings.domains=a.example +domains=a.example -https
+    check_rendered $secret,tls.port=null,tls.redirect=true "${ports[@]}" +https-redirect=443
+    for values in $secret "$acme" "$ingress,$proxies" "$route,$proxies"; do
+        check_rejected "$values,gateway.enabled=false" "require gateway.enabled"
+    done
+    check_rejected "$ingress" "require gateway.proxies"
+    check_rejected "$route" "require gateway.proxies"
+    check_rejected "ingress.enabled=true,$proxies" "requires ingress.hosts"
+    check_rejected "httpRoute.enabled=true,httpRoute.hosts={a.example},$proxies" "requires httpRoute.parentRefs"
+    check_rejected "httpRoute.enabled=true,httpRoute.parentRefs[0].name=public,$proxies" "and httpRoute.hosts"
+    check_rejected "$secret,$acme" "excludes tls.domains"
+    check_rejected $secret,tls.port=80 "must differ"
+    check_rejected $secret,settings.domains=a.example "settings.domains conflicts"
+    check_rejected "$acme,settings.tls-listen=0.0.0.0:1" "settings.tls-listen conflicts"
+    check_rejected tls.redirect=true "tls.redirect requires"
+    check_rejected "tls.domains={*.a.example}" domains
+    check_rejected "$ingress,$proxies,ingress.hosts={https://a.example}" hosts
+}
+
 install_tools
 if [ "${1:-}" = --install ]; then
     exit
@@ -130,8 +166,9 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 helm lint --strict --quiet "$chart" "$chart" -f "$chart/ci/all-values.yaml"
 helm template pop "$chart" >"$work/default.yaml"
-# There is no schema for ServiceMonitor, which is not a part of Kubernetes.
-helm template pop "$chart" -f "$chart/ci/all-values.yaml" --set serviceMonitor.enabled=false >"$work/all.yaml"
+# There are no schemas for ServiceMonitor and HTTPRoute, which are not a part of Kubernetes.
+helm template pop "$chart" -f "$chart/ci/all-values.yaml" --set serviceMonitor.enabled=false,httpRoute.enabled=false >"$work/all.yaml"
+helm template pop "$chart" --set "tls.domains={a.example}" >"$work/acme.yaml"
 kubectl kustomize infra/kustomize/base >"$work/kustomize.yaml"
 for file in "$work"/*.yaml; do
     check_flags "$file"
@@ -142,6 +179,7 @@ for value in replicas=many unknown=1 cache.sizeGiB=0 settings.price=1 wallet.cha
     check_rejected "$value"
 done
 check_values
+check_https
 for version in "${versions[@]}"; do
     # An object without a schema, like one of an API that was removed, is only a warning.
     problems=$(kubernetes-validate --quiet --strict -k "$version" "$work"/*.yaml 2>&1) || problems+=" (failed)"

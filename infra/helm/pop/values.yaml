@@ -28,7 +28,7 @@ gateway:
   # nothing) or paid.
   fetch: free
   # Networks of clients for which missing content is fetched. When empty: 127.0.0.1 and ::1, for `kubectl port-forward`,
-  # and the private networks, unless the service can make internet clients look private: see README.md.
+  # and the private networks, unless a load balancer or proxy can make internet clients look private: see README.md.
   fetchFor: []
   # Networks of reverse proxies, such as an ingress controller, whose X-Forwarded headers are trusted.
   proxies: []
@@ -45,6 +45,40 @@ gateway:
     # PreferDualStack or RequireDualStack for addresses of both IP versions. The cluster's first version when empty.
     ipFamilyPolicy: ""
     annotations: {}
+
+# HTTPS by the nodes themselves, on a second port of the service. Set existingSecret or domains to turn it on.
+tls:
+  # A Secret with the keys `tls.crt` and `tls.key`. Its certificate must cover the gateway, all sites and all zones.
+  existingSecret: ""
+  # Names of the gateway. The nodes get certificates for them, and for all sites and zones, from Let's Encrypt or from
+  # settings.acme_directory.
+  domains: []
+  # The port of the service.
+  port: 443
+  # Whether plain HTTP requests are redirected to this port.
+  redirect: false
+
+# An Ingress in front of the service. Requires gateway.proxies.
+ingress:
+  enabled: false
+  # The cluster's default class when empty.
+  className: ""
+  # Names of the gateway, sites and zones, like www.example or "*.preview.www.example".
+  hosts: []
+  # Certificates of the controller: a list of IngressTLS, like {hosts: [www.example], secretName: www-tls}.
+  tls: []
+  annotations: {}
+
+# An HTTPRoute of the Gateway API in front of the service. Requires gateway.proxies.
+httpRoute:
+  enabled: false
+  # The Gateways, which have the certificates: a list of ParentReference, like {name: public, namespace: gateways}.
+  parentRefs: []
+  # Names of the gateway, sites and zones.
+  hosts: []
+  # HTTPRouteTimeouts, like {request: 0s} for downloads of any duration. Those of the controller when empty.
+  timeouts: {}
+  annotations: {}
 
 # HTTP servers whose responses the nodes cache, like {name: assets.example, origin: "https://origin.example"}. The name is
 # the host that clients ask for. Optional: `path: /debian/` limits a zone to a prefix, and `share: true` offers its bodies to

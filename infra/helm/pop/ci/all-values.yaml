@@ -5,6 +5,19 @@ gateway:
   proxies: [10.0.0.0/8]
   tokenSecret: pop-tokens
   service: {type: LoadBalancer, ipFamilyPolicy: PreferDualStack, annotations: {example.org/internal: "true"}}
+tls: {existingSecret: pop-tls, redirect: true}
+ingress:
+  enabled: true
+  className: public
+  hosts: [assets.example, "*.preview.www.example"]
+  tls: [{hosts: [assets.example], secretName: assets-tls}]
+  annotations: {example.org/e: f}
+httpRoute:
+  enabled: true
+  parentRefs: [{name: public, namespace: gateways, sectionName: https}]
+  hosts: [assets.example, "*.preview.www.example"]
+  timeouts: {request: 0s}
+  annotations: {example.org/g: h}
 zones:
   - {name: assets.example, origin: "https://origin.example"}
   - {name: debian, origin: "http://mirror.example/debian/", path: /debian/, share: true}

@@ -27,11 +27,22 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 {{- end -}}
 {{- end -}}
 
+{{/* Not empty if the nodes serve HTTPS themselves. */}}
+{{- define "pop.hasTls" -}}
+{{- if or (.Values.tls).existingSecret (.Values.tls).domains }}true{{ end -}}
+{{- end -}}
+
+{{/* Not empty if the chart puts an HTTP proxy in front of the nodes. */}}
+{{- define "pop.hasProxy" -}}
+{{- if or (.Values.ingress).enabled (.Values.httpRoute).enabled }}true{{ end -}}
+{{- end -}}
+
 {{/*
 Not empty if clients from the internet can arrive with private addresses: hosts replace addresses under the policy Cluster,
-and load balancers that are proxies do so under any policy.
+and load balancers that are proxies do so under any policy. The same can happen in front of an ingress controller.
 */}}
 {{- define "pop.mayHideClients" -}}
+{{- include "pop.hasProxy" . -}}
 {{- with .Values.gateway.service -}}
 {{- if or (eq .type "LoadBalancer") (and (eq .type "NodePort") (eq (.externalTrafficPolicy | default "Local") "Cluster")) -}}
 true
@@ -84,6 +95,18 @@ true
 {{- if .tokenSecret }}
 - --upload-token-file=/etc/pop/tokens/tokens
 {{- end }}
+{{- end }}
+{{- end }}
+{{- if include "pop.hasTls" . }}
+- --tls-listen=[::]:8443
+{{- with .Values.tls.domains }}
+- {{ printf "--domains=%s" (join "," .) | quote }}
+{{- else }}
+- --tls-cert-file=/etc/pop/https/tls.crt
+- --tls-key-file=/etc/pop/https/tls.key
+{{- end }}
+{{- if .Values.tls.redirect }}
+- --https-redirect={{ .Values.tls.port | default 443 }}
 {{- end }}
 {{- end }}
 {{- $policies := dict }}

@@ -23,6 +23,9 @@ spec:
     {{- if .Values.gateway.enabled }}
     - ports:
         - {port: http, protocol: TCP}
+        {{- if include "pop.hasTls" . }}
+        - {port: https, protocol: TCP}
+        {{- end }}
       {{- with .Values.networkPolicy.gatewayFrom }}
       from:
         {{- toYaml . | nindent 8 }}

@@ -39,4 +39,7 @@ spec:
     {{- include "pop.selector" . | nindent 4 }}
   ports:
     - {name: http, port: {{ .Values.gateway.service.port }}, targetPort: http, protocol: TCP}
+    {{- if include "pop.hasTls" . }}
+    - {name: https, port: {{ .Values.tls.port | default 443 }}, targetPort: https, protocol: TCP}
+    {{- end }}
 {{- end }}

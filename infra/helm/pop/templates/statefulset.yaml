@@ -10,6 +10,27 @@
 {{- if and (or .Values.zones .Values.gateway.tokenSecret) (not .Values.gateway.enabled) }}
 {{- fail "zones and gateway.tokenSecret require gateway.enabled: the gateway serves their requests" }}
 {{- end }}
+{{- if and (or (include "pop.hasTls" .) (include "pop.hasProxy" .)) (not .Values.gateway.enabled) }}
+{{- fail "tls, ingress and httpRoute require gateway.enabled: the gateway serves their requests" }}
+{{- end }}
+{{- if and (include "pop.hasProxy" .) (not .Values.gateway.proxies) }}
+{{- fail "ingress and httpRoute require gateway.proxies, the network of the controller: without it, all visitors have the controller's address and the scheme http" }}
+{{- end }}
+{{- if include "pop.hasTls" . }}
+{{- if and .Values.tls.existingSecret .Values.tls.domains }}
+{{- fail "tls.existingSecret excludes tls.domains: certificates come from a Secret or from ACME" }}
+{{- end }}
+{{- if eq (int (.Values.tls.port | default 443)) (int .Values.gateway.service.port) }}
+{{- fail "tls.port must differ from gateway.service.port: the service has both" }}
+{{- end }}
+{{- range $key, $_ := .Values.settings }}
+{{- if has (replace "-" "_" $key) (list "domains" "tls_listen" "tls_cert_file" "tls_key_file" "https_redirect") }}
+{{- fail (printf "settings.%s conflicts with the values in tls, which replace it" $key) }}
+{{- end }}
+{{- end }}
+{{- else if (.Values.tls).redirect }}
+{{- fail "tls.redirect requires tls.existingSecret or tls.domains: behind an Ingress or HTTPRoute, the controller redirects" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -120,6 +141,9 @@ spec:
             {{- if .Values.gateway.enabled }}
             - {name: http, containerPort: 8080, protocol: TCP}
             {{- end }}
+            {{- if include "pop.hasTls" . }}
+            - {name: https, containerPort: 8443, protocol: TCP}
+            {{- end }}
           # The admin port opens when the store is open. After a crash, that can take minutes for a large cache.
           startupProbe:
             httpGet: {path: /startupz, port: admin}
@@ -155,6 +179,9 @@ spec:
             {{- if .Values.gateway.tokenSecret }}
             - {name: pop-tokens, mountPath: /etc/pop/tokens, readOnly: true}
             {{- end }}
+            {{- if (.Values.tls).existingSecret }}
+            - {name: pop-https, mountPath: /etc/pop/https, readOnly: true}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -178,6 +205,12 @@ spec:
             defaultMode: 0400
             items:
               - {key: tokens, path: tokens}
+        {{- end }}
+        {{- with (.Values.tls).existingSecret }}
+        - name: pop-https
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 0400
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}

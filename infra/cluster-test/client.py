@@ -11,6 +11,7 @@ import collections
 import hashlib
 import json
 import os
+import ssl
 import sys
 import time
 
@@ -30,6 +31,10 @@ class Client:
         self.host, self.port = options["host"], options.get("port", 80)
         # The site or zone to ask for.
         self.name = options.get("name", self.host)
+        # For HTTPS, the certificate to trust, in PEM.
+        self.tls = {}
+        if "certificate" in options:
+            self.tls = {"ssl": ssl.create_default_context(cadata=options["certificate"]), "server_hostname": self.name}
         # Whether the files change, and all lines of a version are equal.
         self.one_version = options.get("one_version", False)
         self.files = list(options["files"].items())
@@ -79,7 +84,7 @@ class Client:
         is_reused = connection is not None
         if not is_reused:
             self.counts["connections"] += 1
-            connection = await asyncio.open_connection(self.host, self.port)
+            connection = await asyncio.open_connection(self.host, self.port, **self.tls)
         reader, writer = connection
         try:
             writer.write(f"GET {path} HTTP/1.1\r\nHost: {self.name}\r\n\r\n".encode())

@@ -1,6 +1,7 @@
 //! `cargo drivers`: benchmarks, attacks, crash tests and client compatibility tests, all with the real program.
 //!
-//! Only `clients`, `bitswap`, `websites` and `bench ilp` use the network, to install packages from npm. Everything else connects only to loopback.
+//! Only `clients`, `bitswap`, `cdn`, `websites` and `bench ilp` use the network, to install packages from npm. Everything else
+//! connects only to loopback, or within its own network namespaces.
 
 /// Prints a line to stdout, and ignores errors. In all modules below, this replaces the macro of the standard library,
 /// which panics if stdout is closed.
@@ -24,6 +25,7 @@ mod backing_store;
 mod bench;
 mod binary;
 mod bitswap;
+mod cdn;
 mod clients;
 mod crash;
 mod filecoin;
@@ -99,6 +101,11 @@ usage: cargo drivers COMMAND
       large,memory,deploy,rules,failover,websockets,upload] [--address IP] [--pop PATH] [--dir DIR] [--json]
   bitswap           exchange a file and a folder with Kubo and Helia in both directions; needs npm and Node.js 22
       --kubo PATH [--only kubo,helia] [--node PATH] [--modules DIR] [--pop PATH] [--dir DIR]
+  cdn               run servers in two places and a home behind a NAT as one CDN, in network namespaces; needs root,
+                    `pip install mmdb_writer` and `apt-get install bind9-dnsutils chromium curl dnsperf gdnsd
+                    iproute2 nftables nginx-light npm openssh-server pebble unbound`
+      [--only https,browser,download,urls,address,kill,stop,partition,refusals,dns,members] [--repeat 3]
+      [--upload 1GiB] [--download 256MiB] [--out target/cdn] [--modules DIR] [--pop PATH] [--dir DIR] [--json]
   clients           read a site with curl, wget, Chromium, @helia/verified-fetch and ipfs-car;
                     needs `apt-get install curl wget chromium ffmpeg npm`
       [--only curl,wget,chromium,npm] [--out target/clients] [--modules DIR] [--pop PATH] [--dir DIR]
@@ -129,7 +136,7 @@ usage: cargo drivers COMMAND
 --dir DIR       directory for temporary repos and files
 --keep DIR      directory that keeps a filled repo for later runs
 --modules DIR   directory with a node_modules folder where the npm packages are installed
---out DIR       directory for screenshots";
+--out DIR       directory for screenshots or logs";
 
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
@@ -140,6 +147,7 @@ fn main() -> ExitCode {
         ["backing-store", flags @ ..] => backing_store::run(flags),
         ["bench", args @ ..] => bench::run(args),
         ["bitswap", flags @ ..] => bitswap::run(flags),
+        ["cdn", flags @ ..] => cdn::run(flags),
         ["clients", flags @ ..] => clients::run(flags),
         ["crash", args @ ..] => crash::run(args),
         ["filecoin", flags @ ..] => filecoin::run(flags),

@@ -65,11 +65,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
     program::check_installed(&programs)?;
     let (binary, temporary) = (binary::find_or_build(flags.value("--pop"))?, flags.temporary_folder()?);
     let folder = std::path::absolute(temporary.path())?;
-    match flags.value("--modules").map(std::path::absolute).transpose()? {
-        Some(path) => std::os::unix::fs::symlink(path.join("node_modules"), folder.join("node_modules"))?,
-        None => program::npm_install(&folder, PACKAGES)?,
-    }
-    fs::write(folder.join("browser.mjs"), include_str!("websites/browser.mjs"))?;
+    install_scripts(&folder, &flags)?;
     let weed = flags.value("--weed").unwrap_or("weed").to_owned();
     let tests = WebsiteTests { node: start_node(&binary, &folder)?, folder, weed };
     let mut failed = 0;
@@ -85,6 +81,15 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         eprintln!("log of the node:\n{}", tests.node.log_tail());
     }
     Ok(failed == 0)
+}
+
+/// Puts `browser.mjs` into a folder, with the npm packages from `--modules` or from the registry.
+pub(crate) fn install_scripts(folder: &Path, flags: &Flags) -> Result<()> {
+    match flags.value("--modules").map(std::path::absolute).transpose()? {
+        Some(path) => std::os::unix::fs::symlink(path.join("node_modules"), folder.join("node_modules"))?,
+        None => program::npm_install(folder, PACKAGES)?,
+    }
+    Ok(fs::write(folder.join("browser.mjs"), include_str!("websites/browser.mjs"))?)
 }
 
 /// Starts a node with a certificate for all zones, and with the credentials of the bucket.

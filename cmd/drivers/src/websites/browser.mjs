@@ -1,4 +1,4 @@
-// Chromium for the checks of all websites. It reaches only the HTTPS port of the node, and trusts its certificate.
+// Chromium for the checks of all websites. It trusts `cert.pem`. With `HTTPS_PORT`, it reaches only that port of the node.
 
 import { execFileSync } from "node:child_process";
 import { createHash, X509Certificate } from "node:crypto";
@@ -8,11 +8,12 @@ import { chromium } from "playwright-core";
 /** The time for one step in milliseconds, on a busy machine. */
 const TIMEOUT = 60000;
 
+const port = process.env.HTTPS_PORT;
 const key = new X509Certificate(readFileSync("cert.pem")).publicKey.export({ type: "spki", format: "der" });
 export const browser = await chromium.launch({
   executablePath: execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim(),
   args: [
-    `--host-resolver-rules=MAP *.test 127.0.0.1:${process.env.HTTPS_PORT}, MAP * ~NOTFOUND`,
+    ...(port ? [`--host-resolver-rules=MAP *.test 127.0.0.1:${port}, MAP * ~NOTFOUND`] : []),
     `--ignore-certificate-errors-spki-list=${createHash("sha256").update(key).digest("base64")}`,
     "--no-proxy-server",
   ],

@@ -128,7 +128,13 @@ async fn run_gc(params: GcParams, context: &Context) -> Result<(), Error> {
     let freed = finish(client.gc(params).await?, context.output).await?;
     context.output.show(&freed, |freed| {
         let verified = freed.verified.as_ref();
-        let verified = verified.map(|all| format!("verified {} blocks, {}\n", all.blocks, all.size));
+        let verified = verified.map(|all| match all.damaged_unused {
+            0 => format!("verified {} blocks, {}\n", all.blocks, all.size),
+            count => format!(
+                "verified {} blocks, {}; dropped {count} damaged ones that no root needs\n",
+                all.blocks, all.size
+            ),
+        });
         format!("{}{verb} {}", verified.unwrap_or_default(), freed.freed)
     });
     Ok(())

@@ -108,7 +108,12 @@ pub(super) async fn store(node: &NodeState) -> Result<StoreStatistics> {
 pub(super) async fn set_pinned(node: &NodeState, params: RootParams, pinned: bool) -> Result<PinState> {
     let root = params.root;
     node.sites.on_owner_pin(root.0, pinned).await?;
-    let pin = move |store: &Store| store.set_pinned(&root.0, pinned).map_err(ApiError::from);
+    let pin = move |store: &Store| {
+        if pinned {
+            Objects::of(store).list_body(&root.0, pop_task::unix_seconds())?;
+        }
+        Ok(store.set_pinned(&root.0, pinned)?)
+    };
     run_on_store_of(node, &root.0, pin).await?;
     Ok(PinState { root, pinned })
 }
@@ -136,12 +141,13 @@ pub(super) async fn gc(node: &NodeState, params: GcParams, progress: Reporter) -
     let _guard = cancel.cancel_on_drop();
     let (private, zones) = (node.private.clone(), node.zones.clone());
     run_on_store(node, move |public| {
-        if !params.dry_run {
-            zones.sweep_until(|| cancel.is_cancelled());
-        }
         let stores = || [Some(public), private.store()].into_iter().flatten();
         let verify = || removing::verify_stores(stores(), &cancel, &progress);
         let verified = params.verify.then(verify);
+        // A sweep drops damaged responses without a report, so it comes second.
+        if !params.dry_run {
+            zones.sweep_until(|| cancel.is_cancelled());
+        }
         // Space is freed even if damaged blocks were found. The error about them takes precedence.
         let freed = stores().map(|store| removing::reclaim_space(store, params.dry_run));
         let freed = freed.reduce(|sum, freed| Ok(sum?.saturating_add(freed?)));

@@ -153,10 +153,23 @@ impl Objects {
         let Some(block) = block.filter(|block| block.cid() == cid && !self.is_ref(cid)) else {
             return Ok(());
         };
-        let staging = self.0.stage(&format!("body:{:x}", crate::bytes_at::random_generation_id()))?;
+        let staging = self.stage()?;
         let promoted = Ref { complete: true, last_used: now, ..Ref::new(*cid) };
         let committed = staging.put(&block).and_then(|()| staging.clone().commit_unlisted(vec![promoted]));
         committed.inspect_err(|_| drop(staging.discard()))
+    }
+
+    /// Makes an unlisted ref a complete one like any other, which backups include. Does nothing for other CIDs.
+    ///
+    /// # Errors
+    /// A block is missing, the store is full or closed, or an I/O error occurs.
+    pub fn list_body(&self, root: &Cid, now: u64) -> Result<(), Error> {
+        if !crate::refs::unlisted::is_marked(&self.0.inner.state, root)? {
+            return Ok(());
+        }
+        let staging = self.stage()?;
+        let committed = staging.clone().commit(Ref { complete: true, last_used: now, ..Ref::new(*root) });
+        committed.map(drop).inspect_err(|_| drop(staging.discard()))
     }
 
     /// Gives up the bodies of former objects, unless the last object that named them is still there. Their refs are evicted
@@ -179,6 +192,10 @@ impl Objects {
             }
         }
         inner.evict_roots(&victims)
+    }
+
+    fn stage(&self) -> Result<crate::Staging, Error> {
+        self.0.stage(&format!("body:{:x}", crate::bytes_at::random_generation_id()))
     }
 
     fn is_ref(&self, root: &Cid) -> bool {

@@ -191,8 +191,8 @@ impl Fetch {
             Err(refusal) => return Ok(self.pass(reply, refusal)),
         };
         let validator = validation::strong_validator(&headers).filter(|_| status == StatusCode::OK);
-        let is_whole = sent == (0..size.unwrap_or(u64::MAX));
-        let key = self.request.zone.policy.signed.then(BodyKey::random);
+        let (is_whole, zone) = (sent == (0..size.unwrap_or(u64::MAX)), &self.request.zone);
+        let key = zone.policy.signed.then(BodyKey::random);
         if is_whole
             && size <= Some(SMALL)
             && let Some(data) = self.read_small(&mut reply).await?
@@ -223,6 +223,8 @@ impl Fetch {
         let Some(permit) = self.cache.fills.try_acquire(self.request.zone.id) else {
             return Ok(FetchOutcome::Passed(Box::new(reply)));
         };
+        // Anyone who knows the CID of a ref can read it.
+        let key = key.or_else(|| (zone.policy.app && !zone.config.is_shared()).then(BodyKey::random));
         let (parts, conditions) = (Parts::new(size, validator, key, None), &self.request.conditions);
         let asked_for_range = !self.is_background
             && WantedRange::parse(conditions).is_some()

@@ -61,7 +61,7 @@ impl Planned {
         if is_saving {
             cache.entries.objects.count_use(&entry.key);
         }
-        if let Some(small) = entry.parts.small.as_ref().filter(|_| !self.range.is_empty()) {
+        if let Some(small) = &entry.parts.small {
             if cache.is_withheld(entry) {
                 cache.entries.remove_body(entry);
                 return Err(Failure::Gone);

@@ -70,6 +70,9 @@ fn a_small_body_can_be_listed_read_pinned_and_denied_by_its_cid() {
     node.call(&["get", &purged, "-o", "body"]).unwrap();
     assert_eq!(fs::read_to_string(node.file("body")).unwrap(), "o /x 3");
     node.call(&["pin", &pinned]).unwrap();
+    let list = node.call(&["list"]).unwrap();
+    let row = list.as_array().unwrap().iter().find(|row| row["root"] == pinned).unwrap();
+    assert_eq!([&row["pinned"], &row["complete"]], [true, true]);
     for zone in ["a.example", "c.example"] {
         node.call(&["zone", "purge", zone, "--all"]).unwrap();
     }
@@ -83,4 +86,17 @@ fn a_small_body_can_be_listed_read_pinned_and_denied_by_its_cid() {
     node.stop().unwrap();
     node.start_daemon().unwrap();
     assert_eq!([by_cid(&node, &denied), request(&node, "GET /x", "host: b.example").head.status], [410, 410]);
+    assert_eq!(request(&node, "GET /x", "host: b.example\r\nif-none-match: *").head.status, 410);
+}
+
+#[test]
+fn a_large_body_of_an_application_cannot_be_read_by_a_cid() {
+    let headers = "cache-control: public, max-age=600\r\n";
+    let reply =
+        move |_: &pop_testkit::Request| Reply { headers: headers.into(), ..Reply::ok(vec![b'x'; 200_000]) };
+    let (origin, node) = (HttpServer::start(reply).unwrap(), Node::start(&GATEWAY).unwrap());
+    let root = store_body(&node, &origin, "a.example", &["--app"]);
+    assert!(!request(&node, &format!("GET /ipfs/{root}"), "host: 127.0.0.1").body.starts_with(b"xxxxxxxx"));
+    assert_eq!(get(&node, "/x"), "x".repeat(200_000));
+    assert_eq!(node.call(&["zone", "list"]).unwrap()[0]["origin_requests"], 1);
 }

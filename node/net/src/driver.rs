@@ -229,7 +229,7 @@ impl Driver {
             NetCommand::Check { peer, reply } => self.check_peer(peer, reply, Instant::now()),
             NetCommand::Dial { address, reply } => self.dial(address, reply),
             NetCommand::Connect { peer, addresses, reply } => self.connect(peer, addresses, reply),
-            NetCommand::DialTcp { peer, reply } => self.dial_tcp(peer, reply),
+            NetCommand::DialTcp { peer, is_lasting, reply } => self.dial_tcp(peer, is_lasting, reply),
             NetCommand::Disconnect { peer, reply } => {
                 let _ = self.swarm.disconnect_peer_id(peer);
                 let _ = reply.send(());

@@ -77,6 +77,7 @@ pub(super) enum NetCommand {
         reply: oneshot::Sender<Result<PeerId, DialError>>,
     },
     DialTcp {
+        is_lasting: bool,
         peer: PeerId,
         reply: oneshot::Sender<Result<PeerId, DialError>>,
     },
@@ -318,10 +319,18 @@ impl NetHandle {
         let dial = async {
             // The peer's TCP port is unknown before that.
             self.identity(peer).await?;
-            self.send_command(|reply| NetCommand::DialTcp { peer, reply }).await.ok()
+            self.send_command(|reply| NetCommand::DialTcp { peer, is_lasting: false, reply }).await.ok()
         };
         // After a failure, the existing connection is used.
         let _ = tokio::time::timeout(TCP_TIMEOUT, dial).await;
+    }
+
+    /// Like [`Self::prefer_tcp`] for a connection that stays, so also to a distant peer, and without a time limit. Over a long
+    /// distance, bursts overflow the receive buffer of QUIC's socket, which then reaches a third of TCP's speed. That is only
+    /// for the crates of this workspace.
+    #[doc(hidden)]
+    pub async fn keep_tcp(&self, peer: PeerId) {
+        let _ = self.send_command(|reply| NetCommand::DialTcp { peer, is_lasting: true, reply }).await;
     }
 
     /// Measures the round-trip time to a peer, dialling it first if necessary. Cancel safe.

@@ -177,11 +177,12 @@ impl ConnectedPeer {
     }
 
     /// Returns the address at which to dial this peer over TCP for a large transfer, and remembers the attempt. Returns `None`
-    /// if it has another direct connection than QUIC, is far away or behind a NAT, or if an earlier attempt has failed.
-    pub(super) fn take_tcp_address(&mut self) -> Option<Multiaddr> {
+    /// if it has another direct connection than QUIC, is behind a NAT, is far away unless the connection `is_lasting`, or if an
+    /// earlier attempt has failed.
+    pub(super) fn take_tcp_address(&mut self, is_lasting: bool) -> Option<Multiaddr> {
         let is_quic =
             |known: &PeerConnection| TransportKind::of_connection(&[&known.remote]) == TransportKind::Quic;
-        let is_far = self.latency.is_some_and(|latency| latency > FAR);
+        let is_far = !is_lasting && self.latency.is_some_and(|latency| latency > FAR);
         if self.has_tried_tcp || self.was_relayed || is_far || !self.connections.iter().all(is_quic) {
             return None;
         }

@@ -11,7 +11,6 @@ use super::Driver;
 use crate::address::needs_listen_port;
 use crate::bootstrap::{Index, peer_id_of};
 use crate::error::DialError;
-use crate::peers::ConnectedPeer;
 
 /// The reason for a connection attempt, and the receiver of its result.
 pub(super) enum DialPurpose {
@@ -104,8 +103,14 @@ impl Driver {
     }
 
     /// Dials a connected peer over TCP as well, if that is faster for a large transfer. The result is sent to `reply`.
-    pub(super) fn dial_tcp(&mut self, peer: PeerId, reply: oneshot::Sender<Result<PeerId, DialError>>) {
-        let Some(address) = self.peers.get_mut(&peer).and_then(ConnectedPeer::take_tcp_address) else {
+    pub(super) fn dial_tcp(
+        &mut self,
+        peer: PeerId,
+        is_lasting: bool,
+        reply: oneshot::Sender<Result<PeerId, DialError>>,
+    ) {
+        let Some(address) = self.peers.get_mut(&peer).and_then(|known| known.take_tcp_address(is_lasting))
+        else {
             let _ = reply.send(Ok(peer));
             return;
         };

@@ -12,6 +12,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use pop_net::{PeerId, Stream};
 use pop_wire::{MEMBER_BULK, MEMBER_HTTP};
 use tokio::sync::{Mutex, watch};
+use tokio::time::Instant;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -20,6 +21,8 @@ use super::message::MemberBody;
 
 /// How long a member may be silent before it gets a ping.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// The time in which a member that has become reachable connects over TCP too.
+const SETTLE: Duration = Duration::from_secs(3);
 /// The largest window of HTTP/2, so that slow readers cannot stop the other responses of a connection.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// The maximum size of the headers of a message: more than the gateway and its clients for origins accept.
@@ -73,12 +76,15 @@ pub(super) struct MemberLink {
     /// Each is locked while it is opened, so that requests share it.
     plain: Mutex<Option<OpenConnection>>,
     bulk: Mutex<Option<OpenConnection>>,
+    /// When the member has last become reachable. Its first connection may be over QUIC, and one over TCP follow.
+    pub(super) reached: parking_lot::Mutex<Instant>,
 }
 
 struct OpenConnection {
     sender: SendRequest<MemberBody>,
     /// The failures of the link when it was opened.
     failures: u64,
+    opened: Instant,
 }
 
 /// The executor for tasks that run until the node stops. Unlike those of deals, the shutdown does not wait for them.
@@ -99,6 +105,7 @@ impl MemberLink {
             spawner: Spawner { tasks: spawner.tasks.clone(), stop: spawner.stop.child_token() },
             plain: Mutex::default(),
             bulk: Mutex::default(),
+            reached: Instant::now().into(),
         }
     }
 
@@ -110,8 +117,11 @@ impl MemberLink {
     ) -> io::Result<SendRequest<MemberBody>> {
         let mut shared = if kind == BULK { &self.bulk } else { &self.plain }.lock().await;
         let failures = self.failures.load(Ordering::Relaxed);
-        if let Some(known) =
-            shared.as_ref().filter(|known| known.failures == failures && !known.sender.is_closed())
+        let (settled, opened) = (*self.reached.lock() + SETTLE, Instant::now());
+        let is_early = |known: &OpenConnection| kind == BULK && known.opened < settled && settled <= opened;
+        if let Some(known) = shared
+            .as_ref()
+            .filter(|known| known.failures == failures && !known.sender.is_closed() && !is_early(known))
         {
             return Ok(known.sender.clone());
         }
@@ -127,7 +137,7 @@ impl MemberLink {
             .map_err(io::Error::other)?;
         // Its requests report the error.
         self.spawner.spawn(connection);
-        Ok(shared.insert(OpenConnection { sender, failures }).sender.clone())
+        Ok(shared.insert(OpenConnection { sender, failures, opened }).sender.clone())
     }
 
     /// Returns the builder for a connection that the member has opened.

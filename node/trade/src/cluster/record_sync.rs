@@ -10,7 +10,7 @@ use pop_net::{OpenError, Stream};
 use pop_records::{Feed, Records, Update};
 use pop_task::error_chain;
 use pop_wire::RECORDS;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::SharedCache;
 use super::link::MemberLink;
@@ -19,7 +19,7 @@ use crate::shared::split_stream;
 /// The interval of empty updates, by which both sides notice a dead substream.
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// The least part of that interval for each connected member, so that the idle traffic does not grow with the cluster.
-const HEARTBEAT_PER_MEMBER: Duration = Duration::from_millis(200);
+const HEARTBEAT_PER_MEMBER: Duration = Duration::from_millis(350);
 /// How long a member may take to accept the substream, or to store an update. Then writers no longer wait for it.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a receiver waits for the next update.
@@ -79,6 +79,7 @@ impl RecordLink {
         let net = &self.cache.client.shared.net;
         let stream = timeout(CONFIRM_TIMEOUT, net.open_stream(self.link.peer, RECORDS)).await??;
         let (mut reader, mut writer) = split_stream(stream);
+        *self.link.reached.lock() = Instant::now();
         loop {
             timeout(CONFIRM_TIMEOUT, writer.send(&feed.next_update())).await??;
             reader.read_message::<()>(CONFIRM_TIMEOUT).await?;

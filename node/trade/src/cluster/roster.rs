@@ -339,6 +339,7 @@ impl Roster {
                     continue;
                 }
             }
+            let _ = timeout(CHECK_INTERVAL, self.net().keep_tcp(link.peer)).await;
             sleep(CHECK_INTERVAL).await;
         }
     }

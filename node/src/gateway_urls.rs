@@ -54,7 +54,7 @@ impl GatewayUrls {
         let is_wildcard = listeners.http.ip().is_unspecified();
         let note = (!has_pages && choice == ServeChoice::Auto).then(|| {
             "browsers get no pages: other machines reach this gateway, so it serves only blocks and CARs; \
-             start it with --gateway-serve full to serve pages to everyone"
+             start it with --gateway-serve full to serve pages to everyone. Sites and zones do not need that"
                 .to_owned()
         });
         Self {

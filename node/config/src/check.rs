@@ -119,6 +119,10 @@ impl Config {
         let changed = entries.filter(|(entry, default)| entry.value != default.value);
         let changed =
             changed.filter(|(entry, _)| entry.key != "gateway_deny_file" || self.ipfs != IpfsMode::Share);
+        let is_published =
+            |zone: &crate::Zone| self.zone_policy.get(&zone.label()).is_some_and(|policy| policy.cluster);
+        let changed =
+            changed.filter(|(entry, _)| entry.key != "zones" || !self.zones.iter().all(is_published));
         let warning = |ConfigEntry { key, origin, .. }| {
             let is_part = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
             let (.., needs) = features.iter().find(|(prefixes, is_on, _)| !is_on && is_part(prefixes))?;
@@ -286,7 +290,8 @@ impl Config {
 
     /// Checks that an external account is complete, and warns if the nodes of a cluster would each order a certificate.
     fn check_acme(&self) -> Result<(), ConfigCheckError> {
-        if self.identity_seed_file.is_some() && !self.domains.is_empty() && self.acme_storage.is_none() {
+        let is_alone = self.identity_seed_file.is_some() && self.shared_cache == crate::SwitchChoice::Off;
+        if is_alone && !self.domains.is_empty() && self.acme_storage.is_none() {
             tracing::warn!(
                 "if other nodes of this cluster have the same domains, none may get a certificate: give them one folder as acme_storage"
             );

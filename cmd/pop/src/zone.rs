@@ -2,6 +2,7 @@
 
 mod rule;
 pub(crate) mod sign;
+mod text;
 
 use std::path::PathBuf;
 
@@ -9,18 +10,18 @@ use clap::{Args, Subcommand};
 use pop_config::internal::{self, read_request_headers};
 use pop_node::config::{Config, LockedConfigFile, Origin, Zone, ZonePolicies, ZonePolicy};
 use pop_rpc::{
-    Client, Error, ErrorCode, NamedMember, NoParams, PurgeTarget, StoredResponse, ZoneEntry,
-    ZoneExplainParams, ZoneExplanation, ZonePurgeParams,
+    Client, Error, ErrorCode, NamedMember, NoParams, PurgeTarget, ZoneExplainParams, ZonePurgeParams,
 };
 use pop_units::HumanDuration;
 use serde_json::{Value, json};
 
 use self::rule::RuleCommand;
+use self::text::{explanation_text, zones_table};
 use crate::client::connect;
 use crate::config;
 use crate::context::Context;
 use crate::errors::{file_error, write_error};
-use crate::output::{fields, print_warning};
+use crate::output::print_warning;
 use crate::paths::{command_for, to_absolute};
 
 /// The subcommands of `pop zone`.
@@ -450,59 +451,4 @@ fn insert(zones: &mut Vec<Zone>, zone: &Zone) -> Result<Option<Zone>, Error> {
     }
     zones.push(zone.clone());
     Ok(replaced)
-}
-
-fn zones_table(zones: &[ZoneEntry]) -> String {
-    if zones.is_empty() {
-        return "no zones; `pop zone add HOST --origin URL` creates one".to_owned();
-    }
-    let has_options = zones.iter().any(|zone| !zone.options.is_empty());
-    let mut names = vec!["zone", "path", "origin", "requests", "hits", "saved", "origin errors"];
-    names.extend(has_options.then_some("options"));
-    let row = |zone: &ZoneEntry| {
-        let counts = [zone.requests, zone.hits].map(|count| count.to_string());
-        let holders: Vec<_> = zone.holders.iter().map(|holder| format!("member {holder}")).collect();
-        let mut origins = [&holders, std::slice::from_ref(&zone.origin), &zone.fallback_origins].concat();
-        origins.retain(|origin| !origin.is_empty());
-        let texts = [zone.zone.clone(), zone.path.clone(), origins.join(" ")];
-        texts
-            .into_iter()
-            .chain(counts)
-            .chain([zone.saved.to_string(), zone.origin_errors.to_string()])
-            .chain(has_options.then(|| zone.options.clone()))
-            .collect()
-    };
-    crate::certificate::table_with_certificates(
-        &names,
-        zones.iter().map(|zone| (row(zone), zone.certificate.as_ref())),
-    )
-}
-
-fn explanation_text(explained: &ZoneExplanation) -> String {
-    let mut rows = vec![("zone", explained.zone.clone()), ("origin", explained.origin_url.clone())];
-    rows.push(("fetched by", explained.owner.clone().unwrap_or_else(|| "this node".to_owned())));
-    rows.extend(explained.rule.clone().map(|rule| ("rule", rule)));
-    rows.extend(explained.reason.clone().map(|reason| ("not stored", reason)));
-    for response in &explained.stored {
-        rows.push(("stored", response_text(response)));
-        let lists = [("variant", &response.variant), ("groups", &response.groups)];
-        rows.extend(
-            lists
-                .into_iter()
-                .filter(|(_, list)| !list.is_empty())
-                .map(|(name, list)| (name, list.join(", "))),
-        );
-    }
-    fields(&rows)
-}
-
-fn response_text(response: &StoredResponse) -> String {
-    let time = |seconds| HumanDuration::new(std::time::Duration::from_secs(seconds));
-    let part = (response.stored_size < response.size).then(|| format!("{} of ", response.stored_size));
-    let freshness = match response.fresh_for_s {
-        0 => "stale, so the next request asks the origin".to_owned(),
-        seconds => format!("fresh for {}", time(seconds)),
-    };
-    let (status, part, age) = (response.status, part.unwrap_or_default(), time(response.age_s));
-    format!("status {status}, {part}{}, {age} old, {freshness}", response.size)
 }

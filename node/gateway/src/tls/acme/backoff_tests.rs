@@ -12,6 +12,8 @@ use tokio::task::JoinSet;
 
 use super::super::tests::{NAME, test_certificate};
 use super::super::{Acceptor, CertificateRenewal};
+use super::attempt::ORDER_TIMEOUT;
+use super::order::store_backoff;
 use super::tests::{follow, renew_all};
 use super::*;
 use crate::settings::{AcmeOptions, CertificateSource};

@@ -18,7 +18,7 @@ use crate::daemon::TIMEOUT;
 /// How long a request is watched that cannot be answered, because its origin is silent.
 const WATCH: Duration = Duration::from_millis(500);
 
-const TABLE: [(Fault, &[usize]); 8] = [
+const TABLE: [(Fault, &[usize]); 9] = [
     (Fault::FlippedBit, &[1, 3]),
     (Fault::FullDisk, &[1, 3]),
     (Fault::SilentOrigin, &[1, 3]),
@@ -27,6 +27,7 @@ const TABLE: [(Fault, &[usize]); 8] = [
     (Fault::FailingBucket, &[1, 3]),
     (Fault::NoWayToOrigin, &[1, 3]),
     (Fault::Frozen, &[3]),
+    (Fault::Partition, &[3]),
 ];
 
 #[test]
@@ -63,7 +64,7 @@ fn run(fault: Fault, size: usize) {
     let has_site = size > 1 || fault != Fault::FlippedBit;
     let has_origin = fault != Fault::SilentOrigin && (size > 1 || fault != Fault::NoWayToOrigin);
     let limit = if fault == Fault::SilentOrigin { WATCH } else { TIMEOUT };
-    for node in setup.running() {
+    for node in &setup.nodes[usize::from(fault == Fault::Frozen)..] {
         expect_site(node, 2, has_site);
         expect_zone(node, 1, true, TIMEOUT);
         expect_nothing_private(node, limit);

@@ -168,9 +168,9 @@ fn the_name_server_answers_with_the_members_that_are_alive() {
     let dns = ["--dns-listen", "127.0.0.1:0", "--location", "-33.9,18.4"];
     // The authority is never asked, because it cannot certify the name.
     let https = ["--domains", "eu.example", "--tls-listen", "127.0.0.1:0", "--shutdown-delay", "0s"];
-    let eu = Node::start(&[&GATEWAY[..], &dns, &https].concat()).unwrap();
     let flags = ["--listen", "/ip4/127.0.0.2/tcp/0", "--gateway-listen", "127.0.0.2:0", "--location", "us"];
-    let mut us = join(&eu, "us", &flags);
+    let mut us = Node::start(&flags).unwrap();
+    let eu = join(&us, "eu", &[&GATEWAY[..], &dns, &https].concat());
     assert!(refusal(&us, &["cluster", "dns", "example"]).contains("invalid name"));
     assert_eq!(
         us.call(&["cluster", "dns", "CDN.example."]).unwrap()["records"],

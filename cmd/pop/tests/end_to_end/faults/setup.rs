@@ -33,6 +33,8 @@ pub(super) enum Fault {
     NoWayToOrigin,
     /// The process is stopped, and keeps its connections.
     Frozen,
+    /// The node is a place of its own, and has no connection to the other place.
+    Partition,
 }
 
 pub(super) struct Setup {
@@ -83,6 +85,9 @@ impl Setup {
                 flags.extend(["--shared-cache", "on"]);
                 flags.extend(addresses.iter().flat_map(|address| ["--bootstrap", address]));
             }
+            if fault == Fault::Partition {
+                flags.extend(["--location", if at == 0 { "DE" } else { "US" }]);
+            }
             if fault == Fault::FailingBucket {
                 flags.extend(["--backing-store", bucket.to_str().unwrap()]);
             }
@@ -117,9 +122,9 @@ impl Setup {
         wait_for("deploy", TIMEOUT, deploy).unwrap();
     }
 
-    /// Returns the nodes that can answer during the fault.
+    /// Returns the nodes that can answer during the fault, and learn of changes.
     pub(super) fn running(&self) -> &[Node] {
-        &self.nodes[usize::from(self.fault == Fault::Frozen)..]
+        &self.nodes[usize::from(matches!(self.fault, Fault::Frozen | Fault::Partition))..]
     }
 
     pub(super) fn inject(&mut self) {
@@ -151,6 +156,7 @@ impl Setup {
                 self.origin.change(|origin| origin.refused = Some(name.text()));
             }
             Fault::Frozen => signal(node.pid().unwrap(), "-STOP"),
+            Fault::Partition => self.change_blocked("add"),
         }
     }
 
@@ -165,7 +171,7 @@ impl Setup {
         }
     }
 
-    /// Ends the fault, and restarts its node.
+    /// Ends the fault, and restarts its node unless that was only cut off.
     pub(super) fn heal(&mut self) {
         match self.fault {
             Fault::FlippedBit | Fault::WrongClock => {}
@@ -182,8 +188,17 @@ impl Setup {
             }
             Fault::NoWayToOrigin => self.origin.change(|origin| origin.refused = None),
             Fault::Frozen => self.nodes[0].kill(),
+            Fault::Partition => {
+                self.change_blocked("remove");
+                return self.wait_for_members();
+            }
         }
         self.restart();
+    }
+
+    /// Adds the other nodes to those that the first one blocks, or removes them.
+    fn change_blocked(&self, change: &str) {
+        self.nodes[0].call(&["config", change, "block_peer", "127.0.0.0/8"]).unwrap();
     }
 
     fn restart(&mut self) {

@@ -240,7 +240,10 @@ impl AcmeRenewal {
     }
 
     fn next_order(&self) -> SystemTime {
-        self.backoff.next_order(self.is_requested).max(self.account_backoff.load().until)
+        // The pause after a success must not keep a key in use that a removed member has.
+        let is_urgent = self.backoff.failures == 0 && self.current.is_some() && self.shared.is_exposed();
+        let own = if is_urgent { SystemTime::UNIX_EPOCH } else { self.backoff.next_order(self.is_requested) };
+        own.max(self.account_backoff.load().until)
     }
 
     fn waits_for_dns(&self) -> bool {

@@ -234,3 +234,29 @@ async fn only_open_http_challenges_are_answered_before_the_redirect() {
     drop(guard);
     assert_eq!(get("own").await.0, 301);
 }
+
+#[tokio::test]
+async fn the_key_of_a_removed_member_is_replaced_without_the_pause_after_a_success() {
+    struct OneRemoved;
+    impl crate::internal::CertificatePeers for OneRemoved {
+        fn call(
+            &self,
+            _: &[String],
+            _: bytes::Bytes,
+        ) -> futures::future::BoxFuture<'static, Vec<(String, bytes::Bytes)>> {
+            Box::pin(std::future::ready(Vec::new()))
+        }
+        fn removals(&self, _: &[String]) -> usize {
+            1
+        }
+    }
+    let (folder, kept) = (tempfile::tempdir().unwrap(), test_certificate(|_| {}));
+    let (mut renewal, pem) = (start(folder.path()).1, format!("{}{}", kept.key, kept.chain));
+    renewal.install(&pem).unwrap();
+    renewal.backoff = renewal.backoff.after_success(SystemTime::now());
+    assert!(!renewal.is_due());
+    certificate_sharing(&renewal.certificates).set_peers(OneRemoved);
+    assert!(renewal.is_due());
+    renewal.install(&(renewal.shared.note_for_file() + &pem)).unwrap();
+    assert!(!renewal.is_due());
+}

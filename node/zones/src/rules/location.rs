@@ -63,7 +63,13 @@ fn to_zone(visit: Visit<'_>, url: &[u8], is_final: bool) -> Option<Vec<u8>> {
         schemes.into_iter().find_map(|(scheme, is_https, port)| Some((strip(url, scheme)?, is_https, port)));
     let (rest, is_https) = match absolute {
         Some((rest, is_https, port)) => {
-            let rest = strip(rest, origin.authority).or_else(|| strip(rest, visit.host?))?;
+            // nginx puts the name in `Host` before the port on which it listens.
+            let with_own_port = || {
+                let port = origin.authority.rsplit_once(':')?.1;
+                strip(strip(strip(rest, visit.host.or(visit.name)?)?, ":")?, port)
+            };
+            let rest =
+                strip(rest, origin.authority).or_else(with_own_port).or_else(|| strip(rest, visit.host?))?;
             (strip(rest, port).unwrap_or(rest), is_https)
         }
         None => (url, None),

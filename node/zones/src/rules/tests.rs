@@ -234,6 +234,20 @@ fn urls_of_the_origin_become_those_of_the_zone() {
 }
 
 #[test]
+fn the_port_of_the_origin_behind_the_public_name_is_dropped() {
+    let zone: pop_config::Zone = "www.test=http://127.0.0.1:8081".parse().unwrap();
+    let (name, origin, method) = (zone.host(), zone.origin(), &http::Method::GET);
+    for (sent, expected) in
+        [("http://www.test:8081/d/", "/d/"), ("http://www.test:80812/", "http://www.test:80812/")]
+    {
+        let visit = Visit { zone: &zone, name, origin, host: None, method, target: "/d", is_https: true };
+        let mut response = headers(&format!("location: {sent}"));
+        location::rewrite(visit, StatusCode::MOVED_PERMANENTLY, &mut response);
+        assert_eq!(response["location"], expected);
+    }
+}
+
+#[test]
 fn variants_match_only_equal_fields() {
     for (response, first, second, matches) in [
         ("", "a: 1", "a: 2", true),

@@ -4,11 +4,9 @@ pub(crate) mod certificates;
 pub(crate) mod dns;
 
 use std::net::{IpAddr, SocketAddr};
-use std::path::Path;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use pop_config::Config;
 use pop_gateway::admin::Sample;
 use pop_net::dialable_addresses;
 use pop_records::RecordError;
@@ -27,11 +25,6 @@ pub(crate) struct ClusterComponent;
 
 #[async_trait]
 impl Component for ClusterComponent {
-    fn check_settings(&self, config: &Config, _: &Path) -> Result<(), DaemonError> {
-        let checked = config.geo_file.as_deref().map_or(Ok(()), pop_dns::internal::check_geo_file);
-        checked.map_err(|why| DaemonError::Dns(format!("geo_file: {why}")))
-    }
-
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         dns::start(node, tasks).await
     }
@@ -45,6 +38,20 @@ impl Component for ClusterComponent {
     }
 
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
+        let members = node.roster.members();
+        // A home connects to its members, and they serve its visitors.
+        if members
+            .iter()
+            .any(|member| member.is_reachable && !member.relation.has_seed && member.profile.domain.is_some())
+            && node.config.gateway_listen.is_none()
+            && let Some(ports) = diagnosis
+                .findings
+                .iter_mut()
+                .find(|finding| finding.check == "ports" && finding.status == CheckStatus::Error)
+        {
+            (ports.status, ports.next_step) = (CheckStatus::Ok, None);
+            "the node has no open port, and needs none for its cluster".clone_into(&mut ports.message);
+        }
         let mut warn = |check: &str, (message, next): (String, &str)| {
             let (check, next_step) = (check.to_owned(), Some(next.to_owned()));
             diagnosis.findings.push(Finding { check, status: CheckStatus::Warning, message, next_step });
@@ -53,7 +60,14 @@ impl Component for ClusterComponent {
             let next = "its sites and zones stay as they were; to join a cluster again, use a new repo";
             warn("cluster", ("this node was removed from its cluster".to_owned(), next));
         }
-        let members = node.roster.members();
+        if let Some(path) = node.config.geo_file.clone()
+            && let Ok(Err(why)) = node.pool.run(move || pop_dns::internal::check_geo_file(&path)).await
+        {
+            warn(
+                "dns",
+                (format!("geo_file: {why}"), "replace the file; without locations, visitors get all places"),
+            );
+        }
         let has_address = members.iter().any(|member| member.is_own && !member.profile.addresses.is_empty());
         // Two homes cannot reach each other, and need not. A seed's cluster may have been made smaller.
         let missing = members.iter().filter(|member| {

@@ -187,7 +187,7 @@ impl DaemonError {
                 "IPv6 may be disabled on this machine; leave the address out of --listen"
             }
             Self::Net(_) | Self::Listen { .. } => "check --listen",
-            Self::Dns(_) => "check --dns-listen and --geo-file",
+            Self::Dns(_) => "check --dns-listen",
             Self::Group { .. } => "choose a group that the user of the daemon belongs to",
             Self::Rpc(_) => "check the repository's permissions and --rpc-listen",
             Self::Dashboard(_) => "choose another address with --dashboard-listen",

@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::output::{Output, fields, print_warning, unix_seconds};
 
 /// The note for a node that has sites, but cannot serve them.
-const NO_GATEWAY: &str = "this node has no gateway, so it serves no site: run `pop config set gateway_listen \
+const NO_GATEWAY: &str = "this node has no gateway, so it serves no site itself: run `pop config set gateway_listen \
                           127.0.0.1:8080`, or 0.0.0.0:8080 for other machines, and then `pop restart`";
 
 /// The subcommands of `pop site`.

@@ -171,6 +171,8 @@ fn the_name_server_answers_with_the_members_that_are_alive() {
     let flags = ["--listen", "/ip4/127.0.0.2/tcp/0", "--gateway-listen", "127.0.0.2:0", "--location", "us"];
     let mut us = Node::start(&flags).unwrap();
     let eu = join(&us, "eu", &[&GATEWAY[..], &dns, &https].concat());
+    // Beside the address of its domain, the name server announces none on loopback, so it is not in the answers.
+    let _ap = join(&us, "ap", &[&GATEWAY[..], &["--location", "JP"]].concat());
     assert!(refusal(&us, &["cluster", "dns", "example"]).contains("invalid name"));
     assert_eq!(
         us.call(&["cluster", "dns", "CDN.example."]).unwrap()["records"],

@@ -122,6 +122,23 @@ fn three_equal_results_change_the_state_of_an_address() {
 }
 
 #[test]
+fn a_steady_address_rests_but_its_failure_shows_within_ten_seconds() {
+    for (count, steady_checks) in [(2, 30), (20, 15), (29, 12), (250, 12)] {
+        let addresses: Vec<_> = (0..count).map(|last| SocketAddr::from(([1, 0, 0, last], 80))).collect();
+        let mut checks = HealthChecks::default();
+        addresses.iter().for_each(|address| checks.record(*address, true));
+        assert_eq!((0..60).filter(|_| !checks.next_round(&addresses).is_empty()).count(), steady_checks);
+        // The gateways fail right after a check, and the last check lasts a whole round.
+        let mut rounds = 1;
+        while checks.is_alive(&addresses[0]) {
+            checks.next_round(&addresses).into_iter().for_each(|address| checks.record(address, false));
+            rounds += 1;
+        }
+        assert!((HealthChecks::INTERVAL * rounds).as_secs() < 10, "{count}: {rounds}");
+    }
+}
+
+#[test]
 fn equal_locations_have_one_text() {
     for (text, expected) in [
         ("de", Some("DE")),

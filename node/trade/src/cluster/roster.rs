@@ -30,6 +30,8 @@ pub(super) const MAX_MEMBERS: usize = 256;
 pub(super) const PRIVATE_TABLE: &str = "cluster-private";
 /// How often a link is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The number of checks for which one side of a new link waits for the other's TCP connection, so that they do not keep two.
+const TCP_DELAY: u32 = 4;
 /// The time for an attempt to connect, and from its start to the next one.
 const REDIAL: Duration = Duration::from_secs(5);
 
@@ -324,7 +326,7 @@ impl Roster {
 
     /// Dials a member whenever it does not confirm records. Its connection may be dead then, as after a change of address.
     async fn keep_connected(self, link: Arc<MemberLink>) {
-        let mut failures = 0;
+        let (mut failures, mut checks) = (0, 0_u32);
         loop {
             let has_failed =
                 std::mem::replace(&mut failures, link.failures.load(Ordering::Relaxed)) != failures;
@@ -339,7 +341,10 @@ impl Roster {
                     continue;
                 }
             }
-            let _ = timeout(CHECK_INTERVAL, self.net().keep_tcp(link.peer)).await;
+            checks = if *link.is_connected.borrow() == Some(true) { checks.saturating_add(1) } else { 0 };
+            if checks > TCP_DELAY || self.own_id() < link.peer || self.0.own.lock().addresses.is_empty() {
+                let _ = timeout(CHECK_INTERVAL, self.net().keep_tcp(link.peer)).await;
+            }
             sleep(CHECK_INTERVAL).await;
         }
     }

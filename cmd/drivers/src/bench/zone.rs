@@ -49,11 +49,12 @@ struct ZoneBench {
     varnish: Varnish,
 }
 
-const MEASUREMENTS: [Measurement<ZoneBench>; 24] = [
+const MEASUREMENTS: [Measurement<ZoneBench>; 25] = [
     ("hits", |bench| hits::measure_zone(bench, SMALL_SIZE, false)),
     ("hits-tls", |bench| hits::measure_zone(bench, SMALL_SIZE, true)),
     ("hits-1mib", |bench| hits::measure_zone(bench, ByteCount::MIB, false)),
     ("hits-1mib-tls", |bench| hits::measure_zone(bench, ByteCount::MIB, true)),
+    ("new-tls", hits::measure_handshakes),
     ("hits-http2", hits::measure_http2),
     ("hits-60mib", hits::measure_large),
     ("many-urls", |bench| hits::measure_many_urls(bench, 30_000)),

@@ -110,10 +110,11 @@ impl BenchContent {
         // Both servers must use the same cipher.
         let mut provider = CryptoProvider::clone(&aws_lc_rs::default_provider());
         provider.cipher_suites = vec![aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256];
-        let tls_config = ClientConfig::builder_with_provider(Arc::new(provider))
+        let mut tls_config = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_protocol_versions(&[&rustls::version::TLS13])?
             .with_root_certificates(roots)
             .with_no_client_auth();
+        tls_config.resumption = rustls::client::Resumption::disabled();
         let (plain, tls) = (TcpListener::bind((self.ip, 0))?, TcpListener::bind((self.ip, 0))?);
         Ok(ServerAddress {
             plain: plain.local_addr()?,

@@ -101,6 +101,19 @@ pub(super) fn measure_zone(
     ])
 }
 
+/// Compares hits that each have a full TLS handshake, one after the other.
+pub(super) fn measure_handshakes(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
+    let (path, requests) = (format!("/fast/{}/0000.bin", SMALL_SIZE.get()), bench.seconds.max(1) * 700);
+    let servers = [&bench.pop.address, &bench.nginx.address];
+    let fetch = |server| Connection::connect_tls(server)?.fetch(HOST, &path).map(drop);
+    servers.into_iter().try_for_each(fetch)?;
+    compare_hits(bench, "hits on new TLS connections", [1.4, 1.0], servers, |server| {
+        Sample::measure(&server.pids, || {
+            (0..requests).try_for_each(|_| fetch(server)).map(|()| to_f64(requests))
+        })
+    })
+}
+
 /// Compares hits of 16 objects of 60 MiB.
 pub(super) fn measure_large(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     let size = ByteCount::MIB.saturating_mul(60);

@@ -146,6 +146,7 @@ const CRATES: &[Crate] = &[
             "pop-limiter",
             "pop-platform",
             "pop-dag",
+            "pop-rpc",
             "pop-store",
             "pop-serving",
         ],

@@ -54,6 +54,10 @@ impl OriginSocket {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ServedRoot(pub(crate) Cid);
 
+/// A response extension that keeps a health check out of the counters.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HealthCheck;
+
 /// A response extension that exempts the body from the time limit for a whole response. A stalled client is still
 /// disconnected.
 #[derive(Clone, Copy, Debug)]

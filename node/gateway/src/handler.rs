@@ -23,8 +23,9 @@ use self::hosted::HostRoute;
 use self::names::NameRequest;
 use self::prepared::PlainRequest;
 use self::routing_api::RoutingRequest;
+use crate::counters::HostCounters;
 use crate::error::HttpError;
-use crate::extensions::Upgrade;
+use crate::extensions::{HealthCheck, Upgrade};
 use crate::headers;
 use crate::pages;
 use crate::request::content_request::UrlOrigin;
@@ -71,6 +72,11 @@ pub(crate) async fn handle(state: Arc<GatewayState>, request: Request<Body>, pee
     response
 }
 
+/// Returns the counters of the site or zone that a request is for.
+pub(crate) fn find_counters(state: &GatewayState, head: &Parts, peer: IpAddr) -> Option<Arc<HostCounters>> {
+    HostRoute::find(state, head, peer)?.counters()
+}
+
 /// Responds to a request that is not for a site or a zone.
 async fn respond(state: &Arc<GatewayState>, head: Parts, body: Body, peer: IpAddr) -> Response<Body> {
     let has_uploads = state.settings.uploads.is_some();
@@ -92,6 +98,7 @@ fn readiness(is_ready: bool) -> Response<Body> {
     *response.status_mut() = if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let headers = [(header::CONTENT_TYPE, "text/plain"), (header::CACHE_CONTROL, "no-store")];
     response.headers_mut().extend(headers.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    response.extensions_mut().insert(HealthCheck);
     response
 }
 

@@ -87,6 +87,12 @@ pub trait ZoneHandler: Send + Sync + 'static {
     fn needs_signature(&self) -> bool {
         false
     }
+
+    /// Returns the counters in which the gateway counts the responses. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    fn counters(&self) -> Option<Arc<crate::counters::HostCounters>> {
+        None
+    }
 }
 
 /// The request headers by which a [`ReusableResponse`] may vary.

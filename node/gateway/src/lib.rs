@@ -79,6 +79,7 @@ mod compression;
 #[cfg(test)]
 mod conformance;
 mod content;
+mod counters;
 mod error;
 mod extensions;
 mod file_spans;
@@ -98,6 +99,7 @@ mod secret_file;
 mod server;
 pub mod settings;
 mod state;
+mod tail;
 #[cfg(test)]
 mod testing;
 mod tls;
@@ -124,10 +126,12 @@ pub use crate::upload_sink::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::compression::Encoding;
+    pub use crate::counters::{CacheResult, CountedByServer, Frequent, FrequentText, HostCounters, TopLists};
     pub use crate::extensions::{OriginSocket, WebSocketRequest};
     pub use crate::hosts::service::{SiteTerms, served_site};
     pub use crate::request::range::RangeSpec;
     pub use crate::secret_file::SecretFile;
+    pub use crate::tail::Tail;
     pub use crate::tls::sharing::{CertificatePeers, CertificateSharing};
     pub use crate::tls::status::certificate_sharing;
 }

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use http::{HeaderMap, StatusCode, header};
+use pop_rpc::{CacheCounts, LoggedRequest, RequestLines};
 use pop_units::ByteCount;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -18,6 +19,8 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
 pub use self::sample::Sample;
+use crate::counters::CacheResult;
+use crate::tail::FollowedRequests;
 
 /// The histogram buckets for the time to first byte, in seconds.
 const BUCKETS: [f64; 13] =
@@ -45,6 +48,7 @@ struct Metrics {
     uploads: [Counter; 2],
     uploaded: Counter,
     is_draining: AtomicBool,
+    followed: FollowedRequests,
 }
 
 /// The times from the head of a request to that of its response.
@@ -256,25 +260,39 @@ impl GatewayMetrics {
         self.0.is_draining.store(true, Ordering::Relaxed);
     }
 
-    /// Counts a response, and returns whether it is a hit. `first_byte` is the time from the request head to the response head.
+    /// Counts a response. `first_byte` is the time from the request head to the response head.
     pub(crate) fn count_response(
         &self,
         status: StatusCode,
         headers: &HeaderMap,
+        result: CacheResult,
         first_byte: Duration,
-    ) -> bool {
+    ) {
         self.count_request(status, ResponseKind::from_response(status, headers));
         self.0.first_byte.0.observe(first_byte.as_secs_f64());
-        let Some(cache) = headers.get("cache-status").map(http::HeaderValue::as_bytes) else { return false };
-        let is_hit = cache.windows(4).any(|part| part == b" hit" || part == b";hit");
-        let [hits, misses] = &self.0.caches;
-        if is_hit { hits } else { misses }.inc();
-        is_hit
+        if result != CacheResult::None {
+            increment(&self.0.caches, result.is_miss().into());
+        }
     }
 
-    /// Counts body bytes of a hit, in addition to [`Self::count_sent`].
-    pub(crate) fn count_sent_for_hit(&self, bytes: u64) {
-        self.0.sent_for_hits.inc_by(bytes);
+    /// Returns the number of all responses, that of the hits, and the size of their bodies.
+    pub fn totals(&self) -> CacheCounts {
+        let (hits, saved) = (self.cache_counts().0, self.sent_for_hits());
+        CacheCounts::new(self.0.requests.iter().flatten().map(Counter::get).sum(), hits, saved)
+    }
+
+    /// Returns the wanted requests that have ended after a cursor. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    pub fn follow_requests(
+        &self,
+        after: Option<u64>,
+        is_wanted: impl Fn(&LoggedRequest) -> bool,
+    ) -> RequestLines {
+        self.0.followed.read(after, is_wanted, std::time::Instant::now())
+    }
+
+    pub(crate) fn followed(&self) -> &FollowedRequests {
+        &self.0.followed
     }
 
     /// Returns the size of the bodies that were sent with local content.
@@ -314,8 +332,11 @@ impl GatewayMetrics {
     }
 
     /// Counts body bytes that were sent.
-    pub(crate) fn count_sent(&self, bytes: u64) {
+    pub(crate) fn count_sent(&self, bytes: u64, result: CacheResult) {
         self.0.sent.inc_by(bytes);
+        if result == CacheResult::Hit {
+            self.0.sent_for_hits.inc_by(bytes);
+        }
     }
 
     /// Counts an upload. `stored` is the number of stored bytes, or `None` if the upload failed.

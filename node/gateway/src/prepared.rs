@@ -11,6 +11,7 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
 use self::key::RequestKey;
+use crate::counters::HostCounters;
 use crate::extensions::{SentFile, ServedRoot};
 use crate::hosts::{Hosted, ReusableEntry};
 use crate::memory::MemoryBudget;
@@ -54,6 +55,7 @@ pub(crate) struct PreparedResponse {
     /// The whole file if it is small, from the first use of the entry on.
     pub(crate) data: OnceLock<Buf>,
     pub(crate) served_root: Option<ServedRoot>,
+    pub(crate) counters: Option<Arc<HostCounters>>,
     pub(crate) zone_entry: Option<Arc<dyn ReusableEntry>>,
 }
 

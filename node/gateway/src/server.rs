@@ -28,6 +28,7 @@ use std::time::Duration;
 use axum::body::Body;
 use futures::FutureExt;
 use futures::future::BoxFuture;
+use http::request::Parts;
 use http::{HeaderMap, Request, Response};
 use pop_serving::internal::ContentLists;
 use pop_serving::{DenyList, ListError};
@@ -38,6 +39,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::admission::tokens::UploadTokens;
 use crate::content::{Content, UpgradedStream};
+use crate::counters::HostCounters;
 use crate::error::HttpError;
 use crate::handler;
 use crate::headers;
@@ -264,6 +266,11 @@ pub(crate) trait RequestHandler: Send + Sync + 'static {
     /// Returns the response to a request that the server rejects before calling [`Self::handle`].
     fn reject(&self, error: HttpError) -> Response<Body>;
 
+    /// Returns the counters for such a request, if it is for a site or a zone.
+    fn find_counters(&self, _head: &Parts, _peer: IpAddr) -> Option<Arc<HostCounters>> {
+        None
+    }
+
     /// Returns the client's address: that of the peer, or the one reported by a trusted proxy.
     fn client_address(&self, headers: &HeaderMap, peer: IpAddr) -> IpAddr;
 
@@ -283,6 +290,10 @@ impl RequestHandler for GatewayState {
         let mut response = error.into_response();
         headers::add_common_headers(response.headers_mut(), self.settings.uploads.is_some());
         response
+    }
+
+    fn find_counters(&self, head: &Parts, peer: IpAddr) -> Option<Arc<HostCounters>> {
+        handler::find_counters(self, head, peer)
     }
 
     fn client_address(&self, headers: &HeaderMap, peer: IpAddr) -> IpAddr {

@@ -312,6 +312,12 @@ contract! {
         history = "pop_history", HistoryParams => History;
         /// Returns the counters of the node since its start, and its money.
         statistics = "pop_statistics", NoParams => Statistics;
+        /// Returns the requests of the sites and zones in a period, for this node or summed over members.
+        websites = "pop_websites", WebsitesParams => Websites;
+        /// Returns the latest lines of the log.
+        logs = "pop_logs", LogsParams => LogLines;
+        /// Returns the HTTP requests that have ended since the previous call. The node keeps them for five seconds after a call.
+        requests = "pop_requests", RequestsParams => RequestLines;
         /// Lists the latest 200 warnings, evictions and failed fetches, newest first.
         events = "pop_events", NoParams => Vec<NodeEvent>;
         /// Returns a page of the local roots that match a search.

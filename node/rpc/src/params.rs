@@ -17,6 +17,7 @@ mod history;
 mod names;
 mod sites;
 mod wallet;
+mod websites;
 mod zones;
 
 pub use accounts::*;
@@ -27,6 +28,7 @@ pub use history::*;
 pub use names::*;
 pub use sites::*;
 pub use wallet::*;
+pub use websites::*;
 pub use zones::*;
 
 /// Declares parameter objects that also have the members of [`Replication`]. `#[serde(flatten)]` is not used, because

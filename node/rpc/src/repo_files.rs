@@ -3,8 +3,19 @@
 use std::path::Path;
 
 /// The names in a repository that belong to its node, without extensions. Users may keep files of their own beside them.
-const OWN_NAMES: &[&str] =
-    &["acme", "blocks", "chain", "config", "identity", "keystore", "peers", "private", "rpc", "state"];
+const OWN_NAMES: &[&str] = &[
+    "acme",
+    "blocks",
+    "chain",
+    "config",
+    "identity",
+    "keystore",
+    "peers",
+    "private",
+    "request-stats",
+    "rpc",
+    "state",
+];
 /// The extensions of these names. Those that begin with `new` are temporary.
 const OWN_EXTENSIONS: &[&str] = &["", "key", "token", "toml"];
 

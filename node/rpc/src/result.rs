@@ -22,6 +22,7 @@ mod money;
 mod names;
 mod node;
 mod sites;
+mod websites;
 mod zones;
 
 pub use certificates::*;
@@ -34,6 +35,7 @@ pub use money::*;
 pub use names::*;
 pub use node::*;
 pub use sites::*;
+pub use websites::*;
 pub use zones::*;
 
 results! {

@@ -12,7 +12,7 @@ use pop_content::private::PrivateContent;
 use pop_dag::Cid;
 use pop_gateway::RetrievalRequest;
 use pop_gateway::hosts::{self, FallbackRoot, HostNames, ServedSite, SiteVersion};
-use pop_gateway::internal::{SiteTerms, served_site};
+use pop_gateway::internal::{HostCounters, SiteTerms, served_site};
 use pop_records::{RecordError, Records, Stamp};
 use pop_retrieval::Retriever;
 use pop_rpc::{ErrorCode, SiteEntry};
@@ -77,6 +77,7 @@ pub(crate) struct SiteState {
     pub(crate) leaks: HashMap<Cid, Option<String>>,
     /// Why the last attempt to store the current version has failed.
     pub(crate) failure: Option<ApiError>,
+    counters: Arc<HostCounters>,
     /// Stops the task that keeps the pins up to date.
     pub(crate) task: Option<DropGuard>,
 }
@@ -188,7 +189,13 @@ impl Sites {
             .extend(next.map(|next| FallbackRoot { root: next.bundle.root.0, until: next.until }));
         let site = served_site(
             Arc::new(version),
-            SiteTerms { key, password, is_preview: expires.is_some(), alias_of: None },
+            SiteTerms {
+                key,
+                password,
+                is_preview: expires.is_some(),
+                alias_of: None,
+                counters: Some(Arc::clone(&state.counters)),
+            },
         );
         Some(state.served.insert(CurrentVersion { stamp: history.stamp?, expires, site }).clone())
     }
@@ -206,6 +213,28 @@ impl Sites {
             Some(())
         })?;
         Some(request)
+    }
+
+    /// Returns the counters of each site and preview. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    pub fn counters(&self) -> BTreeMap<String, Arc<HostCounters>> {
+        let names: Vec<_> = self.0.roots.borrow().keys().cloned().collect();
+        let states = self.0.states.read();
+        let of = |site: String| Some((Arc::clone(&states.get(&site)?.counters), site));
+        names.into_iter().filter_map(of).map(|(counters, site)| (site, counters)).collect()
+    }
+
+    /// Returns the sites whose current version could not be stored at the last attempt.
+    pub fn failing(&self) -> Vec<String> {
+        let failed: Vec<_> = self
+            .0
+            .states
+            .read()
+            .iter()
+            .filter(|(_, state)| state.failure.is_some())
+            .map(|(site, _)| site.clone())
+            .collect();
+        failed.into_iter().filter(|site| self.served(site).is_some()).collect()
     }
 
     /// Returns the site and the number of the newest version that a pinned root belongs to.

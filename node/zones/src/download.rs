@@ -130,6 +130,11 @@ impl Download {
             return if self.expected.unwrap_or(0) == 0 { Ok(None) } else { Err(Failure::WrongLength) };
         };
         let data = frame.into_data().unwrap_or_default();
+        if self.sender.member.is_none() {
+            let counters = &self.sender.zone.counters;
+            counters
+                .count_origin(|counts| counts.fetched = counts.fetched.saturating_add(ByteCount::of(&data)));
+        }
         if let Some(expected) = &mut self.expected {
             *expected = expected.checked_sub(ByteCount::of(&data).get()).ok_or(Failure::WrongLength)?;
         }
@@ -143,7 +148,7 @@ impl Sender {
     /// Counts the failure of a body, and returns it. After that of a member, another source is worth a try, as after a cut.
     fn on_failure(&self, failure: Failure) -> Failure {
         let Some(member) = self.member else {
-            self.zone.stats.lock().origin_errors += 1;
+            self.zone.counters.count_origin(|counts| counts.origin_errors += 1);
             return failure;
         };
         self.zone.pause_member(member);

@@ -44,6 +44,7 @@ pub(crate) struct Fetched {
     /// The status that the origin or the member has sent.
     pub(crate) status: StatusCode,
     pub(crate) is_from_member: bool,
+    pub(crate) is_member_hit: bool,
 }
 
 /// What answers the request that caused a fetch.
@@ -100,7 +101,7 @@ impl Fetch {
                 }
             }
         }
-        let (status, is_from_member) = (reply.status, reply.is_from_member);
+        let Reply { status, is_from_member, is_member_hit, .. } = reply;
         let outcome = match validated {
             Some(outcome) => outcome,
             None => {
@@ -115,7 +116,7 @@ impl Fetch {
                 self.store(reply).await?
             }
         };
-        Ok(Fetched { outcome, status, is_from_member })
+        Ok(Fetched { outcome, status, is_from_member, is_member_hit })
     }
 
     /// Sends the request with the conditions of an entry, and with a range whose response can be stored.
@@ -306,7 +307,7 @@ impl Fetch {
         if !matches!(reply.status.as_u16(), 304 | 412 | 416) {
             self.refuse(refusal, reply.status);
         }
-        FetchOutcome::Passed(Box::new(reply))
+        FetchOutcome::Passed(Box::new(Reply { refusal: Some(refusal), ..reply }))
     }
 
     /// Releases the requests that would be refused too. Removes the stale entry if the response shows that it is outdated.

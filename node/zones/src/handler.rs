@@ -1,22 +1,23 @@
 //! The handler of a zone: sends requests through the cache or past it, invalidates URLs, and reports what it has done.
 
-use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::{BoxFuture, OptionFuture};
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use pop_gateway::hosts::{Body, ZoneContext, ZoneHandler};
-use pop_gateway::internal::OriginSocket;
+use pop_gateway::internal::{CacheResult, CountedByServer, HostCounters, OriginSocket};
+use pop_units::ByteCount;
 
 use crate::cache::Cache;
 use crate::failure::Failure;
 use crate::holders::{PASS_HEADER, WEB_SOCKET};
-use crate::lookup::{Lookup, Trace};
+use crate::lookup::Lookup;
 use crate::origin::RequestBody;
 use crate::request::{MEMBER_HEADER, ZoneRequest, ask_for_web_socket};
-use crate::rules::fields;
-use crate::upstream::{FAILED, PASSED, STALE, STORED};
+use crate::rules::range::content_length;
+use crate::trace::{Trace, rule_path};
+use crate::upstream::{FAILED, HIT, PASSED, STALE, STORED};
 use crate::zone::ActiveZone;
 use crate::{purge, tunnel};
 
@@ -100,6 +101,47 @@ impl Handler {
         Ok(Response::from_parts(head, Body::empty()))
     }
 
+    /// Answers a client, from the cache or past it.
+    async fn respond_to_client(self: &Arc<Self>, request: ZoneRequest, body: Body) -> Response<Body> {
+        let (rule, target) = (Arc::clone(&request.rule), request.target.clone());
+        let (result, trace) = if request.uses_cache() {
+            self.read(request).await
+        } else {
+            let reason = match request.method.as_str() {
+                "GET" | "HEAD" if request.is_bypass => "bypass",
+                "GET" | "HEAD" => "request",
+                _ => "method",
+            };
+            let trace = Trace { forward: Some(reason), ..Trace::default() };
+            (Box::pin(Arc::clone(self).pass(request, body)).await, trace)
+        };
+        let (mut response, trace) = match result {
+            Ok(mut response) => {
+                rule.for_client(response.status(), response.headers_mut(), trace.is_stored);
+                (response, trace)
+            }
+            Err(failure) => {
+                let is_rejected = matches!(failure, Failure::Busy | Failure::Silent | Failure::TrafficCap);
+                self.zone.rejected.fetch_add(is_rejected.into(), Ordering::Relaxed);
+                let Some(reason) = trace.forward else { return failure.to_response() };
+                (failure.to_response(), Trace { forward: Some(reason), ..Trace::default() })
+            }
+        };
+        response.headers_mut().append(CACHE_STATUS, trace.cache_status());
+        if !trace.is_hit() && !trace.is_member_hit {
+            let cause = trace.cause(response.status(), target.query().is_some());
+            self.zone.counters.count_cause(cause, &rule_path(self.zone.config.path(), target.path()));
+        }
+        if trace.is_from_member {
+            response.extensions_mut().insert(if trace.is_member_hit {
+                CacheResult::MemberHit
+            } else {
+                CacheResult::MemberMiss
+            });
+        }
+        response
+    }
+
     async fn read(&self, mut request: ZoneRequest) -> (Result<Response<Body>, Failure>, Trace) {
         self.cache.records.caught_up().await;
         request.traits.is_stale_with_s_maxage = self.cache.is_stale_with_s_maxage.load(Ordering::Relaxed);
@@ -166,48 +208,35 @@ impl ZoneHandler for Handler {
         self.zone.policy.signed
     }
 
+    fn counters(&self) -> Option<Arc<HostCounters>> {
+        Some(Arc::clone(&self.zone.counters))
+    }
+
     fn respond(
         self: Arc<Self>,
         request: Request<Body>,
         context: ZoneContext,
     ) -> BoxFuture<'static, Response<Body>> {
         let (head, body) = request.into_parts();
+        let uncounted = head
+            .extensions
+            .get::<CountedByServer>()
+            .is_none()
+            .then(|| (head.method.clone(), head.uri.clone()));
         let request = ZoneRequest::from_client(Arc::clone(&self.zone), head, context, &self.cache.name);
-        self.zone.stats.lock().requests += 1;
         Box::pin(async move {
-            let request = match request {
-                Ok(request) => request,
-                Err(failure) => return failure.to_response(),
+            let response = match request {
+                Ok(request) => self.respond_to_client(request, body).await,
+                Err(failure) => failure.to_response(),
             };
-            let rule = Arc::clone(&request.rule);
-            let (result, trace) = if request.uses_cache() {
-                self.read(request).await
-            } else {
-                let reason = match request.method.as_str() {
-                    "GET" | "HEAD" if request.is_bypass => "bypass",
-                    "GET" | "HEAD" => "request",
-                    _ => "method",
-                };
-                let trace = Trace { forward: Some(reason), ..Trace::default() };
-                (Box::pin(Arc::clone(&self).pass(request, body)).await, trace)
-            };
-            match result {
-                Ok(mut response) => {
-                    self.zone.stats.lock().hits += u64::from(trace.forward.is_none() || trace.is_collapsed);
-                    rule.for_client(response.status(), response.headers_mut(), trace.is_stored);
-                    response.headers_mut().append(CACHE_STATUS, cache_status(trace));
-                    response
-                }
-                Err(failure) => {
-                    let is_rejected =
-                        matches!(failure, Failure::Busy | Failure::Silent | Failure::TrafficCap);
-                    self.zone.stats.lock().rejected += u64::from(is_rejected);
-                    let mut response = failure.to_response();
-                    let trace = trace.forward.map(|_| Trace { forward: trace.forward, ..Trace::default() });
-                    response.headers_mut().extend(trace.map(|trace| (CACHE_STATUS, cache_status(trace))));
-                    response
-                }
+            // Another server than the gateway does not report what it has sent.
+            if let Some((method, uri)) = uncounted {
+                let (result, status) = (CacheResult::of(&response), response.status());
+                let size = content_length(response.headers()).filter(|_| method != http::Method::HEAD);
+                self.zone.counters.count_response(status, result, uri.path());
+                self.zone.counters.count_body(result, ByteCount::new(size.unwrap_or(0)));
             }
+            response
         })
     }
 }
@@ -224,23 +253,8 @@ fn to_member_response(result: Result<Response<Body>, Failure>, trace: Trace) -> 
         Err(failure) => (failure.to_response(), FAILED),
     };
     response.headers_mut().insert(MEMBER_HEADER, HeaderValue::from_static(kind));
-    response
-}
-
-/// Returns this cache's member of `Cache-Status`.
-fn cache_status(trace: Trace) -> HeaderValue {
-    let Some(reason) = trace.forward else {
-        return HeaderValue::from_static(if trace.is_stale { "pop; hit; detail=stale" } else { "pop; hit" });
-    };
-    let mut text = format!("pop; fwd={reason}");
-    if let Some(status) = trace.forward_status {
-        let _ = write!(text, "; fwd-status={}", status.as_u16());
+    if (kind == STORED || kind == STALE) && (trace.is_hit() || trace.is_member_hit) {
+        response.headers_mut().append(MEMBER_HEADER, HeaderValue::from_static(HIT));
     }
-    let flags = [
-        (trace.is_stored, "; stored"),
-        (trace.is_collapsed, "; collapsed"),
-        (trace.is_from_member, "; detail=member"),
-    ];
-    text.extend(flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag));
-    fields::value(text)
+    response
 }

@@ -39,6 +39,7 @@ mod shares;
 mod sweep;
 #[cfg(test)]
 mod tests;
+mod trace;
 mod tunnel;
 mod upstream;
 mod writer;

@@ -18,6 +18,7 @@ use crate::request::ZoneRequest;
 use crate::response::{self, Planned};
 use crate::reuse;
 use crate::rules::freshness::Reuse;
+use crate::trace::Trace;
 
 /// The number of fetches that a request waits for: one that shows the `Vary`, one that fails, and one for its variant.
 const MAX_WAITS: u8 = 3;
@@ -26,22 +27,6 @@ const MAX_ROUNDS: u8 = 8;
 /// How many times longer a validation may hang before others get the stale response, if that lacks `stale-if-error`. The
 /// origin may only be slow. It is also the time for the missing parts of a body to show that they belong to it.
 const SLOW_FACTOR: u32 = 5;
-
-/// How a request was answered, in the terms of `Cache-Status` (RFC 9211).
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Trace {
-    /// Why the request was forwarded; `None` for a hit.
-    pub(crate) forward: Option<&'static str>,
-    pub(crate) forward_status: Option<StatusCode>,
-    /// Whether the response is in the cache.
-    pub(crate) is_stored: bool,
-    /// Whether the fetch of another request has answered it.
-    pub(crate) is_collapsed: bool,
-    pub(crate) is_stale: bool,
-    /// Whether a stale response is sent because the origin has failed.
-    pub(crate) has_origin_failed: bool,
-    pub(crate) is_from_member: bool,
-}
 
 /// A request on its way through the cache.
 pub(crate) struct Lookup<'a> {
@@ -278,9 +263,18 @@ impl<'a> Lookup<'a> {
     }
 
     async fn fetch(&mut self, found: &Found, flight: Option<Flight>) -> Result<Response<Body>, Failure> {
-        let Fetched { outcome, status, is_from_member } = self.new_fetch(found, false).spawn(flight).await?;
+        let Fetched { outcome, status, is_from_member, is_member_hit } =
+            self.new_fetch(found, false).spawn(flight).await?;
         let is_stored = matches!(outcome, FetchOutcome::Stored(_));
-        self.trace = Trace { forward_status: Some(status), is_stored, is_from_member, ..self.trace };
+        let refusal = if let FetchOutcome::Passed(reply) = &outcome { reply.refusal } else { None };
+        self.trace = Trace {
+            forward_status: Some(status),
+            is_stored,
+            is_from_member,
+            is_member_hit,
+            refusal,
+            ..self.trace
+        };
         let reply = match outcome {
             // A member of an earlier release ignores preconditions.
             FetchOutcome::Stored(entry) if is_from_member && !self.request.accepts(|| entry.headers()) => {
@@ -326,6 +320,7 @@ impl<'a> Lookup<'a> {
             forward_status: Some(reply.status),
             is_stored: false,
             is_from_member: reply.is_from_member,
+            is_member_hit: reply.is_member_hit,
             ..self.trace
         };
         Ok(reply.into_response())

@@ -174,13 +174,8 @@ async fn try_origins(
         } else {
             exchange(client, || head.clone(), &body, is_read, silence).await
         };
-        {
-            let mut stats = zone.stats.lock();
-            stats.origin_requests += 1;
-            stats.origin_errors +=
-                u64::from(!result.as_ref().is_ok_and(|reply| reply.status().as_u16() < 500));
-            stats.origin_time_s += body.active().elapsed().as_secs_f64();
-        }
+        let has_failed = !result.as_ref().is_ok_and(|reply| reply.status().as_u16() < 500);
+        zone.count_origin_request(has_failed, body.active().elapsed());
         let mut failover = zone.failover.lock();
         match result {
             Ok(response) => {

@@ -105,9 +105,6 @@ impl Reader {
         let size = data.as_ref().map_or(ByteCount::ZERO, |data| ByteCount::of(data));
         (self.wanted.start, self.attempts) = (self.wanted.start + size.get(), 0);
         self.failures = self.entry.parts.state.lock().failures;
-        if self.is_saving {
-            self.request.zone.count_saved(size);
-        }
         Ok(data)
     }
 

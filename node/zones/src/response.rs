@@ -6,7 +6,6 @@ use std::time::SystemTime;
 
 use http::{HeaderMap, Method, Response, StatusCode, header};
 use pop_gateway::hosts::{Body, StoredFileError};
-use pop_units::ByteCount;
 
 use crate::cache::Cache;
 use crate::entry::Entry;
@@ -72,9 +71,6 @@ impl Planned {
                 return Err(Failure::Denied { status, why });
             }
             let data = small.data.slice(indexes(self.range.clone()));
-            if is_saving {
-                request.zone.count_saved(ByteCount::of(&data));
-            }
             let data = entry.parts.key.map(|key| key.apply(self.range.start, &data)).unwrap_or(data);
             return Ok(self.head.map(|()| Body::from(data)));
         }

@@ -89,9 +89,6 @@ impl ReusableEntry for StoredHit {
         !self.rule.bypasses(request)
     }
 
-    fn record_hit(&self, size: ByteCount) {
-        let stats = &mut *self.zone.stats.lock();
-        (stats.requests, stats.hits) = (stats.requests + 1, stats.hits + 1);
-        stats.saved = stats.saved.saturating_add(size);
-    }
+    /// Does nothing, because the server counts all responses.
+    fn record_hit(&self, _: ByteCount) {}
 }

@@ -21,7 +21,7 @@ use crate::members::{MemberOrder, Members};
 use crate::origin::{OriginClient, RequestBody, report};
 use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::fields::FORWARDED_HOST;
-use crate::rules::freshness::RequestTraits;
+use crate::rules::freshness::{Refusal, RequestTraits};
 use crate::rules::range::content_length;
 use crate::rules::terms::is_event_stream;
 use crate::shares::Shares;
@@ -35,6 +35,8 @@ pub(crate) const PASSED: &str = "passed";
 pub(crate) const STALE: &str = "stale";
 /// The same if its origin has failed.
 pub(crate) const FAILED: &str = "failed";
+/// A second value of that header: the member needed no fetch. Earlier releases ignore it.
+pub(crate) const HIT: &str = "hit";
 /// The number of members that are tried for a read.
 const MAX_TRIED: usize = 2;
 /// How often a member is asked whether it is alive, while a request waits for it.
@@ -63,6 +65,10 @@ pub(crate) struct Reply {
     pub(crate) body: Download,
     pub(crate) received: SystemTime,
     pub(crate) is_from_member: bool,
+    /// Whether that member needed no fetch from the origin.
+    pub(crate) is_member_hit: bool,
+    /// Why it is not stored.
+    pub(crate) refusal: Option<Refusal>,
     /// The member that has sent a stale response, because its origin has failed.
     pub(crate) stale_from: Option<u32>,
     /// Whether the request had the range and the conditions of the client, and no others.
@@ -240,7 +246,7 @@ impl Upstream {
             let why =
                 if failure.is_some() { "has sent no response of the origin" } else { "is not connected" };
             report(zone, format!("its holder {names} {why}"));
-            zone.stats.lock().origin_errors += 1;
+            zone.counters.count_origin(|counts| counts.origin_errors += 1);
         }
         Err(failure)
     }
@@ -253,10 +259,12 @@ impl Upstream {
         mut response: Response<Body>,
         member: u32,
     ) -> Reply {
+        let is_member_hit = response.headers().get_all(MEMBER_HEADER).iter().any(|value| value == HIT);
         let kind = response.headers_mut().remove(MEMBER_HEADER).unwrap_or(HeaderValue::from_static(PASSED));
         let traits = if kind == PASSED { request.traits } else { request.traits.for_all_clients() };
         Reply {
             traits,
+            is_member_hit,
             stale_from: (kind == STALE).then_some(member),
             ..self.reply(request, method, response, Some(member))
         }
@@ -405,6 +413,8 @@ impl Upstream {
             body: Download::new(body, expected, silence, sender),
             received: SystemTime::now(),
             is_from_member,
+            is_member_hit: false,
+            refusal: None,
             stale_from: None,
             is_verbatim: true,
             traits: request.traits,

@@ -1,6 +1,7 @@
 //! A configured zone: its keys, and the mapping between its URLs and those of its origin.
 
 use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Once};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -10,9 +11,8 @@ use percent_encoding::percent_decode_str;
 use pop_config::internal::{matches_wildcard, read_request_headers, without_origins};
 use pop_config::{Zone, ZonePolicy};
 use pop_dag::hash::sha256;
-use pop_gateway::internal::SecretFile;
+use pop_gateway::internal::{HostCounters, SecretFile};
 use pop_rpc::ZoneEntry;
-use pop_units::ByteCount;
 
 use crate::failover::Failover;
 use crate::failure::Failure;
@@ -53,7 +53,11 @@ pub(crate) struct ActiveZone {
     request_headers: HeaderMap,
     secret_headers: SecretFile<HeaderMap>,
     /// The counters, which a zone of the same name takes over.
-    pub(crate) stats: Arc<Mutex<ZoneEntry>>,
+    pub(crate) counters: Arc<HostCounters>,
+    /// The number of requests that got 503, which it takes over too.
+    pub(crate) rejected: Arc<AtomicU64>,
+    /// The number of the last requests to the origin that have all failed.
+    pub(crate) errors_in_a_row: AtomicU64,
     /// Why the last request to the origin got no response.
     pub(crate) last_error: Mutex<Option<String>>,
     pub(crate) health: Mutex<OriginHealth>,
@@ -75,7 +79,7 @@ pub(crate) enum OriginHost {
 }
 
 impl ActiveZone {
-    pub(crate) fn new(config: Zone, policy: Option<&ZonePolicy>, stats: Arc<Mutex<ZoneEntry>>) -> Self {
+    pub(crate) fn new(config: Zone, policy: Option<&ZonePolicy>) -> Self {
         let timeout = policy.map(|policy| policy.timeout.map_or(TIMEOUT, |timeout| timeout.as_duration()));
         let policy = policy.cloned().unwrap_or_default();
         let fallback =
@@ -103,7 +107,9 @@ impl ActiveZone {
             added: SystemTime::UNIX_EPOCH,
             policy,
             config,
-            stats,
+            counters: Arc::default(),
+            rejected: Arc::default(),
+            errors_in_a_row: AtomicU64::new(0),
             last_error: Mutex::default(),
             health: Mutex::default(),
             paused: Mutex::default(),
@@ -169,10 +175,18 @@ impl ActiveZone {
         !has_headers || !["TRACE", "TRACK"].iter().any(|name| method.as_str().eq_ignore_ascii_case(name))
     }
 
-    /// Counts bytes that the origin did not have to send.
-    pub(crate) fn count_saved(&self, size: ByteCount) {
-        let stats = &mut *self.stats.lock();
-        stats.saved = stats.saved.saturating_add(size);
+    /// Counts a request to the origin, whose response began or failed after `time`.
+    pub(crate) fn count_origin_request(&self, has_failed: bool, time: Duration) {
+        self.counters.count_origin(|counts| {
+            counts.origin_requests += 1;
+            counts.origin_errors += u64::from(has_failed);
+            counts.origin_time_us += u64::try_from(time.as_micros()).unwrap_or(0);
+        });
+        if has_failed {
+            self.errors_in_a_row.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.errors_in_a_row.store(0, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn is_origin_silent(&self) -> bool {
@@ -204,7 +218,13 @@ impl ActiveZone {
 
     /// Returns the setting with the counters.
     pub(crate) fn describe(&self) -> ZoneEntry {
-        let (mut entry, zone) = (self.stats.lock().clone(), &self.config);
+        let (mut entry, zone, counts) = (ZoneEntry::default(), &self.config, self.counters.total());
+        (entry.requests, entry.hits, entry.saved) = (counts.requests, counts.hits, counts.saved);
+        (entry.origin_requests, entry.origin_errors) = (counts.origin_requests, counts.origin_errors);
+        entry.origin_time_s = Duration::from_micros(counts.origin_time_us).as_secs_f64();
+        [entry.rejected, entry.origin_errors_in_a_row] =
+            [&*self.rejected, &self.errors_in_a_row].map(|count| count.load(Ordering::Relaxed));
+        entry.rules = self.policy.rules.iter().map(|rule| format!("{} {rule}", rule.path)).collect();
         (entry.zone, entry.origin) = (zone.name().to_owned(), zone.origin().to_owned());
         (entry.path, entry.share) = (zone.path().to_owned(), zone.is_shared());
         entry.fallback_origins = self.origins.iter().skip(1).cloned().collect();

@@ -3,19 +3,21 @@
 pub(crate) mod cluster;
 mod table;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::{Method, Request, Response, StatusCode, Uri};
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use pop_api_error::ApiError;
 use pop_config::internal::find_zone;
 use pop_config::{Config, Toggle, Zone, ZonePolicies};
 use pop_gateway::hosts::{Body, PurgeScope, ZoneHandler};
+use pop_gateway::internal::HostCounters;
 use pop_limiter::Shaper;
 use pop_records::{Confirmations, Records};
-use pop_rpc::{ErrorCode, ZoneEntry, ZoneExplanation, ZonePurge};
+use pop_rpc::{ErrorCode, RequestCounts, ZoneEntry, ZoneExplanation, ZonePurge};
 use pop_serving::internal::without_signature;
 use pop_store::{KeyValueError, Store};
 use pop_task::Pool;
@@ -49,6 +51,8 @@ pub struct Zones {
     policies: Arc<RwLock<ZonePolicies>>,
     /// The zones of other members, as of the last look at the records.
     held: Arc<RwLock<Vec<HeldZone>>>,
+    /// The sums of the zones that were removed since the start.
+    removed_counts: Arc<Mutex<RequestCounts>>,
     /// Marked after each change of `handlers`.
     changed: watch::Sender<()>,
     /// Locked by the one task that writes.
@@ -78,6 +82,7 @@ impl Zones {
             handlers: Arc::default(),
             policies: Arc::default(),
             held: Arc::default(),
+            removed_counts: Arc::default(),
             changed: watch::Sender::new(()),
             commits: Arc::new(commits.into()),
         })
@@ -252,19 +257,38 @@ impl Zones {
         roots.into_iter().filter_map(find).collect()
     }
 
-    /// Returns the zones with their counters. Requests of members count only in the saved bytes and for the origin.
+    /// Returns the zones with their counters. Requests of members count only for the origin.
     pub fn stats(&self) -> Vec<ZoneEntry> {
         let handlers = self.handlers.read();
+        let mut counts = HashMap::<_, usize>::new();
+        handlers.iter().for_each(|handler| *counts.entry(handler.zone.config.name()).or_default() += 1);
         let describe = |handler: &Arc<Handler>| {
             let (mut entry, zone) = (handler.zone.describe(), &handler.zone.config);
-            let count = handlers.iter().filter(|other| other.zone.config.name() == zone.name()).count();
             if handler.zone.is_remote {
                 entry.holders = self.cache.upstream.holders.names(&handler.zone);
             }
-            entry.label = if count > 1 { zone.label() } else { zone.name().to_owned() };
+            entry.label = if counts[zone.name()] > 1 { zone.label() } else { zone.name().to_owned() };
             entry
         };
         handlers.iter().map(describe).collect()
+    }
+
+    /// Returns the sums of all zones since the start, also of those that were removed.
+    pub fn total_counts(&self) -> RequestCounts {
+        let handlers = self.handlers.read();
+        let mut total = *self.removed_counts.lock();
+        handlers.iter().for_each(|handler| total.add_counts(&handler.zone.counters.total()));
+        total
+    }
+
+    /// Returns the name of each zone with its path, whether it is for the cluster, and its counters. That is only for the
+    /// crates of this workspace.
+    #[doc(hidden)]
+    pub fn counters(&self) -> Vec<(String, bool, Arc<HostCounters>)> {
+        let of = |zone: &crate::zone::ActiveZone| {
+            (zone.config.label(), zone.policy.cluster, Arc::clone(&zone.counters))
+        };
+        self.handlers.read().iter().map(|handler| of(&handler.zone)).collect()
     }
 
     /// Writes responses to the store until [`Self::close`]. Without it, misses soon wait. Cancel safe.

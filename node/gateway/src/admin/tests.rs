@@ -100,7 +100,7 @@ async fn livez_reports_only_a_fatal_problem() {
 #[tokio::test]
 async fn metrics_are_in_the_openmetrics_format() {
     let metrics = GatewayMetrics::new();
-    metrics.count_sent(5);
+    metrics.count_sent(5, crate::counters::CacheResult::None);
     let admin = start(&[], Some(metrics)).await;
     let prometheus = "application/openmetrics-text;version=1.0.0;q=0.5,text/plain;version=0.0.4;q=0.3";
     let (head, body) = admin.request_with("GET", "/metrics", prometheus).await;
@@ -124,7 +124,7 @@ async fn metrics_are_in_the_openmetrics_format() {
 #[tokio::test]
 async fn clients_that_do_not_ask_for_openmetrics_get_the_older_text_format() {
     let metrics = GatewayMetrics::new();
-    metrics.count_sent(5);
+    metrics.count_sent(5, crate::counters::CacheResult::None);
     let admin = start(&[], Some(metrics)).await;
     let (head, body) = admin.request("GET", "/metrics").await;
     assert!(

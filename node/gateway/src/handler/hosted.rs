@@ -8,6 +8,7 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, header};
 
 use super::signed;
+use crate::counters::{CountedByServer, HostCounters};
 use crate::error::HttpError;
 use crate::extensions::{NoTimeLimit, OriginSocket, RequestTransport, Upgrade, WebSocketRequest};
 use crate::headers;
@@ -57,10 +58,20 @@ impl HostRoute {
         self.hosted.clone()
     }
 
+    pub(super) fn counters(&self) -> Option<Arc<HostCounters>> {
+        match &self.hosted {
+            Hosted::Site(_) => self.terms.counters.clone(),
+            Hosted::Zone(zone) => zone.counters(),
+        }
+    }
+
     /// Returns the response of the site or zone.
     pub(super) async fn respond(self, state: Arc<GatewayState>, head: Parts, body: Body) -> Response<Body> {
-        let is_preview = self.terms.is_preview;
+        let (is_preview, counters) = (self.terms.is_preview, self.counters());
         let mut response = self.respond_if_allowed(state, head, body).await;
+        if let Some(counters) = counters {
+            response.extensions_mut().insert(counters);
+        }
         if is_preview {
             response.headers_mut().insert("x-robots-tag", HeaderValue::from_static("noindex"));
         }
@@ -157,6 +168,7 @@ async fn respond_from_zone(
         head.headers.insert(header::HOST, authority);
         head.uri = head.uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
     }
+    head.extensions.insert(CountedByServer);
     let mut response = zone.respond(Request::from_parts(head, body), context).await;
     if is_forwarded && response.extensions().get::<OriginSocket>().is_some() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));

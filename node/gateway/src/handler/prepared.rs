@@ -106,6 +106,7 @@ impl<'a> PlainRequest<'a> {
         else {
             return;
         };
+        let counters = extensions.get().cloned();
         let (served_root, mut headers) = (extensions.get().copied(), pack(response.headers()));
         if let Some(timing) = headers.get_mut("server-timing").filter(|_| preconditions.hosted.is_none()) {
             *timing = HeaderValue::from_static("resolve;dur=0.0");
@@ -115,8 +116,16 @@ impl<'a> PlainRequest<'a> {
             let Some(memory) = self.state.prepared.bodies.try_reserve(file.size) else { return };
             data.get_or_init(|| memory.attach(body));
         }
-        let prepared =
-            PreparedResponse { preconditions, status, headers, file, data, served_root, zone_entry };
+        let prepared = PreparedResponse {
+            preconditions,
+            status,
+            headers,
+            file,
+            data,
+            served_root,
+            counters,
+            zone_entry,
+        };
         self.state.prepared.table.insert(self.key, Arc::new(prepared));
     }
 
@@ -206,6 +215,9 @@ impl PreparedResponse {
         }
         if let Some(root) = self.served_root {
             response.extensions_mut().insert(root);
+        }
+        if let Some(counters) = &self.counters {
+            response.extensions_mut().insert(Arc::clone(counters));
         }
         if let Some(entry) = &self.zone_entry {
             entry.record_hit(ByteCount::new(length));

@@ -87,6 +87,10 @@ pub(super) async fn respond(
         apply_changes(&changes, &mut response);
         response
     });
+    // Redirects and missing files are the site's own answers too.
+    if response.status().is_redirection() || matches!(response.status().as_u16(), 204 | 404 | 410) {
+        response.headers_mut().entry("cache-status").or_insert(HeaderValue::from_static("pop; hit"));
+    }
     if variation.by_conditions {
         ["Accept-Language", "Cookie"].iter().for_each(|name| headers::add_vary(response.headers_mut(), name));
     }

@@ -8,6 +8,7 @@ use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_units::HumanDuration;
 
 use super::{DeployBody, HostError, SiteVersion};
+use crate::counters::HostCounters;
 
 /// The node's side of private sites, previews and aliases, and of the commands for sites over HTTP.
 #[async_trait]
@@ -88,6 +89,8 @@ pub struct SiteTerms {
     pub is_preview: bool,
     /// The name to which requests are redirected.
     pub alias_of: Option<String>,
+    /// The counters of the site.
+    pub counters: Option<Arc<HostCounters>>,
 }
 
 impl ServedSite {
@@ -104,7 +107,10 @@ impl ServedSite {
     /// Returns what an alias of the site serves. It has no key, so it reveals no rule of a private site.
     #[must_use]
     pub fn into_alias(self, site: String) -> Self {
-        Self { terms: SiteTerms { alias_of: Some(site), ..SiteTerms::default() }, ..self }
+        Self {
+            terms: SiteTerms { alias_of: Some(site), counters: self.terms.counters, ..SiteTerms::default() },
+            ..self
+        }
     }
 }
 

@@ -320,7 +320,11 @@ impl RequestContext {
             Err(rejection) => {
                 // Small, and must be sent even if the traffic cap is reached.
                 meter = None;
-                state.handler.reject(rejection.into())
+                let mut response = state.handler.reject(rejection.into());
+                if let Some(counters) = state.handler.find_counters(&parts, self.info.peer.ip()) {
+                    response.extensions_mut().insert(counters);
+                }
+                response
             }
         };
         if let Some((pending, kind, stream)) = upgrade
@@ -340,7 +344,7 @@ impl RequestContext {
                 None => self.connection_stats.remove_time_limit(),
             }
         }
-        record.set_response(&response);
+        record.set_response(&mut response);
         Ok(ResponseBody::wrap(response, &method, self.stream_stats, record, meter))
     }
 

@@ -18,6 +18,9 @@ params! {
         /// The length of a row. By default, a minute for up to three hours, an hour for up to three days, and else a day.
         #[serde(default)]
         pub step: Option<HistoryStep>,
+        /// Whether the rows have two seconds if all records of the period are from the first five minutes of the running gateway.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub fine: Option<bool>,
     }
 
     /// The length of a row of the history.
@@ -72,7 +75,7 @@ params! {
 impl HistoryParams {
     /// Creates the parameters.
     pub const fn new(since: Option<HumanDuration>, step: Option<HistoryStep>) -> Self {
-        Self { since, step }
+        Self { since, step, fine: None }
     }
 }
 

@@ -38,6 +38,8 @@ results! {
         pub preview_of: Option<String>,
         /// For a preview, when it expires, in seconds since 1970.
         pub expires_s: Option<u64>,
+        /// Its requests at this node since the start.
+        pub counts: Option<crate::RequestCounts>,
     }
 }
 

@@ -92,6 +92,8 @@ results! {
         ..new()
         /// Its location.
         pub location: Option<String>,
+        /// When a member that is not connected was last seen, in seconds since 1970. Absent if it never was.
+        pub last_seen_s: Option<u64>,
     }
 
     /// A ticket with which one node can join the cluster.

@@ -13,6 +13,9 @@ results! {
     pub struct History {
         /// The length of a row.
         pub step: HistoryStep,
+        /// The length of a row in seconds, if the parameter `fine` has replaced `step`.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub step_s: Option<u64>,
         /// The start of the first step of the period, in seconds since 1970.
         pub from_s: u64,
         /// The end of its last step, which is the current one.
@@ -53,9 +56,9 @@ results! {
     #[derive(Copy, Default, Eq)]
     #[non_exhaustive]
     pub struct CacheCounts {
-        /// The number of hits and misses.
+        /// The number of requests that got a response.
         pub requests: u64,
-        /// The number of requests for which nothing had to be fetched.
+        /// The number of requests that needed no fetch of their own.
         pub hits: u64,
         /// The size of the bodies that were sent for hits.
         #[schemars(with = "u64")]

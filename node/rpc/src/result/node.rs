@@ -38,7 +38,7 @@ results! {
         /// The disk space that blocks may use.
         #[schemars(with = "u64")]
         pub capacity: ByteCount,
-        /// The part of the sampled requests that the cache has answered, if there were any.
+        /// The hit ratio of the HTTP requests since the start. Without any, that of the sampled uses of the store, if there were any.
         pub hit_ratio: Option<f64>,
         /// The bytes sent since the start, except to HTTP clients on this machine.
         #[schemars(with = "u64")]

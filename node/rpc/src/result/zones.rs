@@ -36,7 +36,7 @@ results! {
         pub requests: u64,
         /// The number of them that were answered from the cache of this node, or from the fetch for another request.
         pub hits: u64,
-        /// The size of the bodies that were sent without being fetched for their request.
+        /// The size of the bodies that were sent for hits.
         #[schemars(with = "u64")]
         pub saved: ByteCount,
         /// The number of requests to the origin.
@@ -55,6 +55,12 @@ results! {
         /// Why the last request to the origin got no response.
         #[serde(default)]
         pub origin_error: Option<String>,
+        /// The number of the last requests to the origin that have all failed.
+        #[serde(default)]
+        pub origin_errors_in_a_row: u64,
+        /// Its rules in their order, each as its path and its options.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        pub rules: Vec<String>,
     }
 
     /// The result of a purge.

@@ -180,8 +180,7 @@ async fn an_invited_member_reaches_only_the_hosts_of_zones_for_the_cluster() {
         );
         let mut policy = pop_config::ZonePolicy::default();
         (policy.cluster, policy.app) = (is_for_cluster, true);
-        let id = crate::zone::ActiveZone::new(zone.clone(), Some(&policy), Arc::default())
-            .id_for(&http::Method::GET, "/");
+        let id = crate::zone::ActiveZone::new(zone.clone(), Some(&policy)).id_for(&http::Method::GET, "/");
         policies.set("a.example", policy).unwrap();
         node.zones.set_policies(policies);
         node.zones.set_zones(&[zone]);

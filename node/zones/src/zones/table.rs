@@ -35,8 +35,11 @@ impl Zones {
         let now = if is_first { SystemTime::UNIX_EPOCH } else { self.cache.records.now() };
         let handler = |zone: &Zone| {
             let known = handlers.iter().find(|known| known.zone.config.label() == zone.label());
-            let stats = known.map(|known| Arc::clone(&known.zone.stats)).unwrap_or_default();
-            let mut active = ActiveZone::new(zone.clone(), all_policies.get(&zone.label()), stats);
+            let mut active = ActiveZone::new(zone.clone(), all_policies.get(&zone.label()));
+            if let Some(known) = known {
+                (active.counters, active.rejected) =
+                    (Arc::clone(&known.zone.counters), Arc::clone(&known.zone.rejected));
+            }
             active.added =
                 known.filter(|known| known.zone.id == active.id).map_or(now, |known| known.zone.added);
             active.is_remote = !own.contains(zone);
@@ -54,6 +57,12 @@ impl Zones {
         new.sort_by_key(|handler| {
             (handler.zone.config.host().is_none(), std::cmp::Reverse(handler.zone.config.path().len()))
         });
+        for old in handlers
+            .iter()
+            .filter(|old| !new.iter().any(|new| Arc::ptr_eq(&new.zone.counters, &old.zone.counters)))
+        {
+            self.removed_counts.lock().add_counts(&old.zone.counters.total());
+        }
         *handlers = new;
         drop(handlers);
         for entry in self.cache.entries.in_memory().iter().filter(|entry| self.find_entry(entry).is_none()) {

@@ -7,11 +7,16 @@ use std::fmt::Write;
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
+use pop_rpc::LoggedRequest;
 use serde::Serialize;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
+use crate::counters::CacheResult;
 use crate::settings::LogLineFormat;
+
+/// The bytes of a text that a reader who follows the requests gets.
+const MAX_FOLLOWED_LENGTH: usize = 512;
 
 /// The access log entry for one request.
 #[derive(Clone, Debug)]
@@ -73,6 +78,18 @@ impl LogEntry {
             LogLineFormat::Combined => self.to_combined(has_hosts),
             LogLineFormat::Json => self.to_json(),
         }
+    }
+
+    /// Returns the entry for a reader that follows the requests.
+    pub(in crate::server) fn into_followed(self, result: CacheResult) -> LoggedRequest {
+        let cut = |text: &str| text[..text.floor_char_boundary(MAX_FOLLOWED_LENGTH)].to_owned();
+        let mut request = LoggedRequest::default();
+        (request.time, request.from) = (rfc3339_time(self.time), self.client.to_string());
+        [request.method, request.host, request.path] =
+            [&self.method, &self.host.unwrap_or_default(), &self.target].map(|text| cut(text));
+        (request.status, request.cache, request.bytes) = (self.status, result.label().to_owned(), self.sent);
+        (request.duration_s, request.aborted) = (to_seconds(self.duration), self.aborted);
+        request
     }
 
     /// Formats the access log entry in the combined log format, with an additional field if the response was aborted.

@@ -7,11 +7,13 @@ use std::time::{Duration, Instant, SystemTime};
 
 use axum::body::Body;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
+use http::uri::PathAndQuery;
+use http::{HeaderValue, Response, StatusCode, header};
 use pop_dag::Cid;
 use pop_units::ByteCount;
 
-use crate::extensions::ServedRoot;
+use crate::counters::{CacheResult, HostCounters, own_cache_status};
+use crate::extensions::{HealthCheck, ServedRoot};
 use crate::metrics::{AbortReason, GatewayMetrics};
 use crate::server::access_log::{AccessLogger, LogEntry};
 use crate::server::client_limits::RequestPermit;
@@ -23,8 +25,6 @@ const CLIENT_CLOSED_REQUEST: u16 = 499;
 
 /// The maximum length of a logged header value or URL, in bytes.
 const MAX_LOGGED_LENGTH: usize = 2048;
-
-const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 
 /// A callback that receives the root of the content that was sent, the number of bytes, and the client's address.
 pub(in crate::server) type OnServed = dyn Fn(&Cid, ByteCount, IpAddr) + Send + Sync;
@@ -48,9 +48,13 @@ pub(in crate::server) struct RequestRecord {
     began: Instant,
     status: Option<StatusCode>,
     sent: u64,
-    is_hit: bool,
+    /// `None` once the response has begun, because it keeps the buffer of the connection.
+    target: Option<PathAndQuery>,
+    result: CacheResult,
+    counters: Option<Arc<HostCounters>>,
+    is_health_check: bool,
     served_root: Option<Cid>,
-    /// `None` without an access log.
+    /// `None` without an access log and a reader that follows the requests.
     log_entry: Option<Box<LogEntry>>,
     is_reported: bool,
 }
@@ -71,7 +75,8 @@ impl RequestRecord {
         stream_stats: Option<Arc<StreamStats>>,
         head: RequestHead<'_>,
     ) -> Self {
-        let log_entry = reporter.log.is_some().then(|| Box::new(head.log_entry()));
+        let is_logged = reporter.log.is_some() || reporter.metrics.followed().is_followed();
+        let log_entry = is_logged.then(|| Box::new(head.log_entry()));
         Self {
             reporter: Arc::clone(reporter),
             connection_stats: Arc::clone(connection_stats),
@@ -82,7 +87,10 @@ impl RequestRecord {
             began: head.began,
             status: None,
             sent: 0,
-            is_hit: false,
+            target: head.parts.uri.path_and_query().cloned(),
+            result: CacheResult::None,
+            counters: None,
+            is_health_check: false,
             served_root: None,
             log_entry,
             is_reported: false,
@@ -105,14 +113,28 @@ impl RequestRecord {
     }
 
     /// Records the head of the response.
-    pub(in crate::server) fn set_response(&mut self, response: &Response<Body>) {
+    pub(in crate::server) fn set_response(&mut self, response: &mut Response<Body>) {
         let elapsed = self.began.elapsed();
         self.status = Some(response.status());
         self.served_root = response.extensions().get::<ServedRoot>().map(|root| root.0);
-        self.is_hit = self.reporter.metrics.count_response(response.status(), response.headers(), elapsed);
+        self.result = CacheResult::of(response);
+        self.counters = response.extensions_mut().remove();
+        self.is_health_check =
+            self.counters.is_none() && response.extensions().get::<HealthCheck>().is_some();
+        if !self.is_health_check {
+            self.reporter.metrics.count_response(response.status(), response.headers(), self.result, elapsed);
+        }
+        let target = self.target.take();
+        if let Some(counters) = &self.counters {
+            counters.count_response(
+                response.status(),
+                self.result,
+                target.as_ref().map_or("", PathAndQuery::path),
+            );
+        }
         if let Some(entry) = &mut self.log_entry {
             entry.first_byte = Some(elapsed);
-            entry.cache = header_text(response.headers(), &CACHE_STATUS);
+            entry.cache = own_cache_status(response).map(header_text);
         }
     }
 
@@ -142,9 +164,11 @@ impl RequestRecord {
     fn report(&mut self, aborted: Option<AbortReason>, details: &str) {
         self.is_reported = true;
         self.connection_stats.end_request();
-        self.reporter.metrics.count_sent(self.sent);
-        if self.is_hit {
-            self.reporter.metrics.count_sent_for_hit(self.sent);
+        if !self.is_health_check {
+            self.reporter.metrics.count_sent(self.sent, self.result);
+        }
+        if let Some(counters) = &self.counters {
+            counters.count_body(self.result, ByteCount::new(self.sent));
         }
         if let Some(reason) = aborted {
             self.reporter.metrics.count_aborted(reason);
@@ -154,7 +178,7 @@ impl RequestRecord {
         {
             (self.reporter.on_served)(root, ByteCount::new(self.sent), self.client);
         }
-        let Some((mut entry, log)) = self.log_entry.take().zip(self.reporter.log.as_ref()) else { return };
+        let Some(mut entry) = self.log_entry.take() else { return };
         entry.status = self.status.map_or(CLIENT_CLOSED_REQUEST, |status| status.as_u16());
         entry.sent = self.sent;
         entry.duration = self.began.elapsed();
@@ -165,7 +189,13 @@ impl RequestRecord {
                 format!("{}: {details}", reason.label())
             }
         });
-        log.write(&entry);
+        if let Some(log) = &self.reporter.log {
+            log.write(&entry);
+        }
+        let followed = self.reporter.metrics.followed();
+        if followed.is_followed() && !self.is_health_check {
+            followed.push(entry.into_followed(self.result), Instant::now());
+        }
     }
 }
 
@@ -188,10 +218,10 @@ impl RequestHead<'_> {
     fn log_entry(&self) -> LogEntry {
         let headers = &self.parts.headers;
         let uri = &self.parts.uri;
-        let target = uri.path_and_query().map_or_else(|| uri.path(), http::uri::PathAndQuery::as_str);
+        let target = uri.path_and_query().map_or_else(|| uri.path(), PathAndQuery::as_str);
         let host = match uri.authority() {
             Some(authority) => Some(truncate(authority.as_str())),
-            None => header_text(headers, &header::HOST),
+            None => headers.get(header::HOST).map(header_text),
         };
         LogEntry {
             time: SystemTime::now(),
@@ -201,9 +231,9 @@ impl RequestHead<'_> {
             host,
             target: truncate(target),
             version: self.parts.version,
-            user_agent: header_text(headers, &header::USER_AGENT),
-            referer: header_text(headers, &header::REFERER),
-            range: header_text(headers, &header::RANGE),
+            user_agent: headers.get(header::USER_AGENT).map(header_text),
+            referer: headers.get(header::REFERER).map(header_text),
+            range: headers.get(header::RANGE).map(header_text),
             cache: None,
             status: 0,
             sent: 0,
@@ -215,10 +245,10 @@ impl RequestHead<'_> {
 }
 
 /// Returns up to [`MAX_LOGGED_LENGTH`] bytes of a header value as a string, with invalid UTF-8 replaced.
-fn header_text(headers: &HeaderMap, name: &HeaderName) -> Option<String> {
-    let bytes = headers.get(name)?.as_bytes();
+fn header_text(value: &HeaderValue) -> String {
+    let bytes = value.as_bytes();
     let bytes = bytes.get(..MAX_LOGGED_LENGTH).unwrap_or(bytes);
-    Some(String::from_utf8_lossy(bytes).into_owned())
+    String::from_utf8_lossy(bytes).into_owned()
 }
 
 /// Returns at most [`MAX_LOGGED_LENGTH`] bytes of a string.

@@ -1,0 +1,196 @@
+//! The counters of a site or a zone. The server counts each response once, here and in the metrics, with the same result.
+
+mod frequent;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use http::{HeaderValue, Response, StatusCode};
+use pop_rpc::RequestCounts;
+use pop_units::ByteCount;
+
+pub use self::frequent::{Frequent, FrequentText};
+
+/// What the cache has done for a response.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CacheResult {
+    /// The request needed no fetch of its own.
+    Hit,
+    /// It needed one.
+    Miss,
+    /// Another member has answered it. A zone adds this or the next variant to its response as an extension.
+    MemberMiss,
+    /// Another member has answered it without a fetch.
+    MemberHit,
+    /// The gateway has answered without content.
+    #[default]
+    None,
+}
+
+/// An extension of a zone's request: the caller counts the response.
+#[derive(Clone, Copy, Debug)]
+pub struct CountedByServer;
+
+/// The most frequent texts of a site or a zone.
+#[derive(Clone, Debug, Default)]
+pub struct TopLists {
+    /// The paths of all requests.
+    pub requests: Frequent,
+    /// The paths of misses.
+    pub misses: Frequent,
+    /// The statuses from 400, each with its path.
+    pub errors: Frequent,
+    /// The causes of misses.
+    pub causes: Frequent,
+    /// The same, each with the path for a rule.
+    pub rules: Frequent,
+}
+
+/// The counters of a site or a zone since the start.
+#[derive(Debug, Default)]
+pub struct HostCounters(Mutex<Tally>);
+
+#[derive(Debug, Default)]
+struct Tally {
+    total: RequestCounts,
+    /// The total at the last call of [`HostCounters::take_change`].
+    taken: RequestCounts,
+    top: TopLists,
+}
+
+impl CacheResult {
+    /// Reads the result from `Cache-Status`. Only its last member is that of this cache; an origin may have sent others.
+    pub fn of<B>(response: &Response<B>) -> Self {
+        let Some(status) = own_cache_status(response) else { return Self::None };
+        let own = status.as_bytes().rsplit(|byte| *byte == b',').next().unwrap_or_default();
+        let mut parameters = own.split(|byte| *byte == b';').skip(1).map(<[u8]>::trim_ascii);
+        if parameters.any(|name| name == b"hit" || name == b"collapsed") {
+            return Self::Hit;
+        }
+        response.extensions().get().copied().unwrap_or(Self::Miss)
+    }
+
+    /// Returns the result for this node: `hit`, `miss` or `none`.
+    pub(crate) const fn label(self) -> &'static str {
+        match self {
+            Self::Hit => "hit",
+            Self::Miss | Self::MemberMiss | Self::MemberHit => "miss",
+            Self::None => "none",
+        }
+    }
+
+    pub(crate) const fn is_miss(self) -> bool {
+        !matches!(self, Self::Hit | Self::None)
+    }
+}
+
+impl TopLists {
+    /// Returns the lists in the order in which they are stored.
+    pub const fn all(&mut self) -> [&mut Frequent; 5] {
+        [&mut self.requests, &mut self.misses, &mut self.errors, &mut self.causes, &mut self.rules]
+    }
+
+    /// Adds the counts of other lists.
+    pub fn merge(&mut self, mut other: Self) {
+        self.all().into_iter().zip(other.all()).for_each(|(own, other)| own.merge(other));
+    }
+}
+
+impl HostCounters {
+    /// Counts the head of a response.
+    pub fn count_response(&self, status: StatusCode, result: CacheResult, path: &str) {
+        let Tally { total, top, .. } = &mut *self.lock();
+        total.requests += 1;
+        total.hits += u64::from(result == CacheResult::Hit);
+        total.from_members += u64::from(matches!(result, CacheResult::MemberMiss | CacheResult::MemberHit));
+        total.member_hits += u64::from(result == CacheResult::MemberHit);
+        *match status.as_u16() {
+            ..300 => &mut total.status_2xx,
+            300..400 => &mut total.status_3xx,
+            400..500 => &mut total.status_4xx,
+            500.. => &mut total.status_5xx,
+        } += 1;
+        top.requests.add(path, 1);
+        if result.is_miss() {
+            total.misses += 1;
+            top.misses.add(path, 1);
+        }
+        if status.as_u16() >= 400 {
+            top.errors.add(&format!("{} {path}", status.as_str()), 1);
+        }
+    }
+
+    /// Counts the bytes of its body that were sent.
+    pub fn count_body(&self, result: CacheResult, size: ByteCount) {
+        let total = &mut self.lock().total;
+        total.served = total.served.saturating_add(size);
+        match result {
+            CacheResult::Hit => total.saved = total.saved.saturating_add(size),
+            CacheResult::MemberHit => total.member_saved = total.member_saved.saturating_add(size),
+            CacheResult::Miss | CacheResult::MemberMiss | CacheResult::None => {}
+        }
+    }
+
+    /// Counts the cause of a miss, and the path of a rule for it.
+    pub fn count_cause(&self, cause: &str, path: &str) {
+        let (rule, top) = (format!("{cause} {path}"), &mut self.lock().top);
+        top.causes.add(cause, 1);
+        top.rules.add(&rule, 1);
+    }
+
+    /// Changes the counts for the origin.
+    pub fn count_origin(&self, change: impl FnOnce(&mut RequestCounts)) {
+        change(&mut self.lock().total);
+    }
+
+    /// Returns the counts since the start.
+    pub fn total(&self) -> RequestCounts {
+        self.lock().total
+    }
+
+    /// Returns the counts since the previous call.
+    pub fn take_change(&self) -> RequestCounts {
+        let Tally { total, taken, .. } = &mut *self.lock();
+        total.since(&std::mem::replace(taken, *total))
+    }
+
+    /// Returns a copy of the lists.
+    pub fn top(&self) -> TopLists {
+        self.lock().top.clone()
+    }
+
+    /// Returns the lists, and begins new ones.
+    pub fn take_top(&self) -> TopLists {
+        std::mem::take(&mut self.lock().top)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Tally> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns the line of `Cache-Status` that this cache has added.
+pub(crate) fn own_cache_status<B>(response: &Response<B>) -> Option<&HeaderValue> {
+    response.headers().get_all(const { http::HeaderName::from_static("cache-status") }).iter().next_back()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_last_member_of_cache_status_counts() {
+        for (lines, expected) in [
+            (&["pop; hit"][..], CacheResult::Hit),
+            (&["pop; fwd=uri-miss; stored; collapsed"], CacheResult::Hit),
+            (&["other; hit", "pop; fwd=uri-miss; stored"], CacheResult::Miss),
+            (&["other; fwd=miss", "pop; hit; detail=stale"], CacheResult::Hit),
+            (&["other;hit, mine;fwd=stale"], CacheResult::Miss),
+            (&[], CacheResult::None),
+        ] {
+            let response = lines
+                .iter()
+                .fold(Response::builder(), |response, line| response.header("cache-status", *line));
+            assert_eq!(CacheResult::of(&response.body(()).unwrap()), expected, "{lines:?}");
+        }
+    }
+}

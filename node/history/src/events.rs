@@ -1,7 +1,7 @@
 //! The latest warnings, evictions and failed fetches.
 //!
 //! Events are shown where the log is not, so they contain no addresses, secrets or paths. The fields of a warning are left
-//! out, except for the names of sites, zones and certificates, and its message ends before the first word that is not plain.
+//! out, except for the names of sites, zones, certificates and members, and its message ends before the first word that is not plain.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -36,11 +36,17 @@ impl EventLog {
 
     /// Adds an event. It replaces an equal one, so that a repeated problem does not push out all others.
     pub(crate) fn add(&self, kind: NodeEventKind, message: String, now: u64) {
+        self.add_times(kind, message, now, 1);
+    }
+
+    /// Adds an event that has happened `count` times.
+    pub(crate) fn add_times(&self, kind: NodeEventKind, message: String, now: u64, count: u64) {
         let mut event = NodeEvent::new(now, kind, message);
+        event.count = count;
         let mut events = self.0.lock();
         let equal = events.iter().position(|known| known.kind == kind && known.message == event.message);
         if let Some(earlier) = equal.and_then(|at| events.remove(at)) {
-            event.count = earlier.count.saturating_add(1);
+            event.count = earlier.count.saturating_add(count);
         }
         events.push_front(event);
         events.truncate(MAX_EVENTS);
@@ -58,13 +64,15 @@ impl EventLog {
 impl<S: Subscriber> Layer<S> for WarningLayer {
     fn on_event(&self, event: &tracing::Event<'_>, _: Context<'_, S>) {
         let level = *event.metadata().level();
-        if level > Level::WARN || !event.metadata().target().starts_with("pop_") {
+        // The log has one line for an outage of an origin. The recorder counts its failed requests.
+        let target = event.metadata().target();
+        if level > Level::WARN || !target.starts_with("pop_") || target == "pop_zones::origin" {
             return;
         }
         let (mut message, mut subject) = (String::new(), String::new());
         event.record(&mut |field: &Field, value: &dyn fmt::Debug| match field.name() {
             "message" => message = plain_words(&format!("{value:?}")),
-            name @ ("site" | "zone" | "domains") => subject = format!(" ({name} {value:?})"),
+            name @ ("site" | "zone" | "domains" | "member") => subject = format!(" ({name} {value:?})"),
             _ => {}
         });
         let kind = if level == Level::ERROR { NodeEventKind::Error } else { NodeEventKind::Warning };

@@ -1,10 +1,12 @@
 //! The task that reads the counters of a node and stores its history, and the answers to the control API.
 
+use std::collections::HashMap;
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::Mutex;
-use pop_api_error::Result;
+use pop_api_error::{ApiError, Result};
 use pop_content::private::PrivateContent;
 use pop_gateway::GatewayMetrics;
 use pop_interledger::Interledger;
@@ -12,8 +14,7 @@ use pop_limiter::{Shaper, TrafficCounts};
 use pop_money::income::{LedgerTotals, read_totals};
 use pop_retrieval::Retriever;
 use pop_rpc::{
-    CacheCounts, ErrorCode, History, HistoryParams, ListPageParams, NodeEvent, NodeEventKind, RootPage,
-    Statistics, ZoneEntry,
+    ErrorCode, History, HistoryParams, ListPageParams, NodeEvent, NodeEventKind, RootPage, Statistics,
 };
 use pop_store::{Batch, Store};
 use pop_task::{Pool, unix_seconds};
@@ -24,11 +25,12 @@ use tokio_util::sync::CancellationToken;
 
 use crate::catalog::Catalog;
 use crate::events::EventLog;
-use crate::timeline::{Reading, Timeline, add_counts};
+use crate::timeline::{FINE_STEP, FINE_UPTIME, Reading, Timeline};
+use crate::websites::{Website, WebsiteHistory, WebsiteReport};
 
 const TABLE: &str = "history";
-/// The history is written after this many minutes, which spares SD cards. A crash loses them, except for the earnings.
-const MINUTES_PER_WRITE: u32 = 5;
+/// The history is written at multiples of five minutes, which spares SD cards. A crash loses them, except for the earnings.
+const WRITE_INTERVAL_S: u64 = 300;
 /// How long a reading waits for the ledger. A later reading includes what it misses.
 const LEDGER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The shortest time over which a rate is measured.
@@ -66,12 +68,20 @@ pub struct Books {
 #[derive(Clone)]
 pub struct Recorder(Arc<RecorderState>);
 
+/// The folder for the statistics of sites and zones, and the function that lists these.
+type WebsiteSource = (PathBuf, Box<dyn Fn() -> Vec<Website> + Send + Sync>);
+
 struct RecorderState {
     parts: RecorderParts,
     gateway: OnceLock<GatewayMetrics>,
     started: Instant,
     /// `None` until it is read from the disk.
     timeline: Mutex<Option<Timeline>>,
+    website_source: OnceLock<WebsiteSource>,
+    /// `None` until it is opened. Locked after `timeline`.
+    websites: Mutex<Option<WebsiteHistory>>,
+    /// For each zone, the number of errors of its origin that the events include.
+    origin_errors: Mutex<HashMap<String, u64>>,
     /// The traffic at two earlier times, of which the first is the start of the current rates.
     marks: Mutex<[(Instant, TrafficCounts); 2]>,
     events: Arc<EventLog>,
@@ -103,6 +113,9 @@ impl Recorder {
             gateway: OnceLock::new(),
             started,
             timeline: Mutex::default(),
+            website_source: OnceLock::new(),
+            websites: Mutex::default(),
+            origin_errors: Mutex::default(),
             events,
             evictions: Mutex::default(),
             catalog: Mutex::default(),
@@ -114,14 +127,47 @@ impl Recorder {
         let _ = self.0.gateway.set(metrics);
     }
 
+    /// Returns the counters of the node's gateway, once it is running.
+    pub fn gateway(&self) -> Option<&GatewayMetrics> {
+        self.0.gateway.get()
+    }
+
+    /// Records the sites and zones that `list` returns, in `folder`. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    pub fn set_websites(&self, folder: PathBuf, list: impl Fn() -> Vec<Website> + Send + Sync + 'static) {
+        let _ = self.0.website_source.set((folder, Box::new(list)));
+    }
+
+    /// Returns the history of a period, and the report on some sites and zones for it. That is only for the crates of this
+    /// workspace.
+    ///
+    /// # Errors
+    /// As for [`Self::history`].
+    #[doc(hidden)]
+    pub async fn report(
+        &self,
+        websites: Vec<Website>,
+        params: HistoryParams,
+        has_paths: bool,
+    ) -> Result<(History, WebsiteReport)> {
+        self.with_current_timeline(move |state, timeline| {
+            let history = state.period(timeline, params)?;
+            let report = state.websites.lock().as_ref().map(|own| own.report(&websites, &history, has_paths));
+            Ok((history, report.unwrap_or_default()))
+        })
+        .await
+    }
+
     /// Records the history at the start of each minute, until `stop` is cancelled. Then stores it.
     pub async fn run(self, stop: CancellationToken) {
-        for minute in 0u32.. {
-            let is_last = stop.is_cancelled();
-            let is_due = is_last || minute % MINUTES_PER_WRITE == 0;
+        let mut written = None;
+        loop {
+            let (is_last, interval) = (stop.is_cancelled(), Some(unix_seconds() / WRITE_INTERVAL_S));
+            let is_due = std::mem::replace(&mut written, interval) != interval || is_last;
             let step = move |state: &RecorderState, timeline: &mut Timeline| {
                 state.measure_rates(Instant::now());
                 state.note_evictions();
+                state.note_origin_errors();
                 state.catalog.lock().take_if(|(_, used)| used.elapsed() > CATALOG_LIFETIME);
                 if is_due { state.save(timeline) } else { Ok(()) }
             };
@@ -131,7 +177,13 @@ impl Recorder {
             if is_last {
                 return;
             }
-            stop.run_until_cancelled(tokio::time::sleep(Duration::from_secs(60 - unix_seconds() % 60))).await;
+            // The gateway starts after the first reading.
+            let uptime = self.0.started.elapsed().as_secs();
+            let is_fine = uptime < if self.0.gateway.get().is_some() { FINE_UPTIME } else { FINE_STEP * 2 };
+            let (step, now) =
+                (if is_fine { FINE_STEP } else { 60 }, SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
+            let pause = Duration::from_secs((now.as_secs() / step + 1) * step).saturating_sub(now);
+            stop.run_until_cancelled(tokio::time::sleep(pause)).await;
         }
     }
 
@@ -140,7 +192,7 @@ impl Recorder {
     /// # Errors
     /// The period is invalid, or the stored history cannot be read.
     pub async fn history(&self, params: HistoryParams) -> Result<History> {
-        self.with_current_timeline(move |_, timeline| timeline.period(&params, unix_seconds())).await
+        self.with_current_timeline(move |state, timeline| state.period(timeline, params)).await
     }
 
     /// Returns the counters, except for the traffic of the month.
@@ -153,8 +205,7 @@ impl Recorder {
         let Reading { uptime, traffic, gateway, zones, used, .. } = self.0.read_counters();
         (stats.uptime_s, stats.sent, stats.received) = (uptime, traffic.sent, traffic.received);
         [stats.send_rate, stats.receive_rate] = self.0.measure_rates(Instant::now());
-        (stats.gateway, stats.zones) =
-            (gateway, zones.into_values().fold(CacheCounts::default(), add_counts));
+        (stats.gateway, stats.zones) = (gateway, zones);
         (stats.used, stats.capacity) = (used, self.0.parts.store.capacity());
         Ok(stats)
     }
@@ -162,6 +213,7 @@ impl Recorder {
     /// Returns the latest events, newest first.
     pub fn events(&self) -> Vec<NodeEvent> {
         self.0.note_evictions();
+        self.0.note_origin_errors();
         self.0.events.with_warnings()
     }
 
@@ -207,7 +259,14 @@ impl Recorder {
             let timeline = slot.take().map_or_else(|| state.load(), Ok)?;
             let timeline = slot.insert(timeline);
             // Read under the lock, so that no reading is older than the one before.
-            timeline.record(Reading { earned, ..state.read_counters() }, unix_seconds());
+            let at = timeline.record(Reading { earned, ..state.read_counters() }, unix_seconds());
+            if let Some((folder, list)) = state.website_source.get() {
+                state
+                    .websites
+                    .lock()
+                    .get_or_insert_with(|| WebsiteHistory::open(folder, at.time))
+                    .record(&list(), at);
+            }
             work(&state, timeline)
         };
         self.0.parts.pool.run(record).await?
@@ -221,27 +280,33 @@ impl RecorderState {
         Ok(Timeline::restore(&stored, self.parts.books.as_ref().map(|books| books.chain.as_str())))
     }
 
+    /// Returns the rows of a period. Only a node with a gateway takes the readings for fine ones.
+    fn period(&self, timeline: &Timeline, mut params: HistoryParams) -> Result<History> {
+        params.fine = params.fine.filter(|_| self.gateway.get().is_some());
+        timeline.period(&params, unix_seconds())
+    }
+
     /// Stores the rows that have changed. Blocks the thread.
     fn save(&self, timeline: &mut Timeline) -> Result<()> {
         let rows = timeline.unsaved_rows().into_iter();
         let batch = rows.fold(Batch::new(), |batch, (key, value)| batch.put(TABLE, key, value));
         self.parts.store.state().apply(batch)?;
         timeline.mark_saved();
+        if let Some((websites, (_, list))) = self.websites.lock().as_mut().zip(self.website_source.get()) {
+            websites
+                .save(&list(), unix_seconds())
+                .map_err(|error| ApiError::of(ErrorCode::Storage, &error))?;
+        }
         Ok(())
     }
 
     /// Reads the counters that are in memory.
     fn read_counters(&self) -> Reading {
-        let gateway = self.gateway.get().map(|metrics| {
-            let (hits, misses) = metrics.cache_counts();
-            CacheCounts::new(hits.saturating_add(misses), hits, metrics.sent_for_hits())
-        });
-        let counts = |zone: ZoneEntry| (zone.label, CacheCounts::new(zone.requests, zone.hits, zone.saved));
         Reading {
             uptime: self.started.elapsed().as_secs(),
             traffic: self.parts.shaper.traffic(),
-            gateway: gateway.unwrap_or_default(),
-            zones: self.parts.zones.stats().into_iter().map(counts).collect(),
+            gateway: self.gateway.get().map(GatewayMetrics::totals).unwrap_or_default(),
+            zones: self.parts.zones.total_counts().cache(),
             used: self.parts.store.used(),
             earned: None,
         }
@@ -259,6 +324,30 @@ impl RecorderState {
         [traffic.sent.saturating_sub(before.sent), traffic.received.saturating_sub(before.received)].map(
             |size| ByteCount::new(u64::try_from(u128::from(size.get()) * 1000 / millis).unwrap_or(u64::MAX)),
         )
+    }
+
+    /// Adds an event for each zone whose origin has failed since the previous call, with the number of these requests.
+    fn note_origin_errors(&self) {
+        let mut noted = self.origin_errors.lock();
+        let earlier = std::mem::take(&mut *noted);
+        for zone in self.parts.zones.stats().into_iter().filter(|zone| zone.origin_errors > 0) {
+            let name = format!("{}{}", zone.zone, zone.path);
+            let count = zone.origin_errors.saturating_sub(earlier.get(&name).copied().unwrap_or(0));
+            let what = if zone.origin_error.is_some() {
+                "cannot get a response from the origin"
+            } else {
+                "a request to the origin has failed"
+            };
+            if count > 0 {
+                self.events.add_times(
+                    NodeEventKind::Warning,
+                    format!("{what} (zone {:?})", zone.label),
+                    unix_seconds(),
+                    count,
+                );
+            }
+            noted.insert(name, zone.origin_errors);
+        }
     }
 
     /// Adds one event for all evictions since the previous call.

@@ -17,6 +17,9 @@ use self::encoding::{LEDGER_KEY, LedgerTotal, NumberedRow};
 
 const HOUR: u64 = HistoryStep::Hour.seconds();
 const DAY: u64 = HistoryStep::Day.seconds();
+/// The length of the rows of a node that has just started, and the uptime until which it has them. They fill its first charts.
+pub(crate) const FINE_STEP: u64 = 2;
+pub(crate) const FINE_UPTIME: u64 = 300;
 
 /// The counters of a node at one moment. Except for the ledger, they begin at zero with each start.
 #[derive(Clone, Debug, Default)]
@@ -25,16 +28,25 @@ pub(crate) struct Reading {
     pub(crate) uptime: u64,
     pub(crate) traffic: TrafficCounts,
     pub(crate) gateway: CacheCounts,
-    /// By name, because a zone can be removed or replaced while the node runs.
-    pub(crate) zones: BTreeMap<String, CacheCounts>,
+    pub(crate) zones: CacheCounts,
     pub(crate) used: ByteCount,
     /// The earnings of all time, if the ledger could be read.
     pub(crate) earned: Option<AttoFil>,
 }
 
+/// The times to which a reading was added.
+#[derive(Clone, Copy)]
+pub(crate) struct RecordedAt {
+    pub(crate) time: u64,
+    /// The start of the fine row, as long as there are such.
+    pub(crate) fine_start: Option<u64>,
+}
+
 /// The rows of all steps.
 pub(crate) struct Timeline {
     series: [Series; 3],
+    /// The rows of [`FINE_STEP`], which are not stored.
+    fine: BTreeMap<u64, HistoryRow>,
     last: Reading,
     /// It is stored with the rows, so that earnings just before a crash count after it.
     ledger: LedgerTotal,
@@ -65,19 +77,18 @@ impl Timeline {
                 series.unsaved.extend(series.rows.keys());
             }
         }
-        Self { series, last: Reading::default(), ledger }
+        Self { series, fine: BTreeMap::new(), last: Reading::default(), ledger }
     }
 
     /// Adds what has happened since the previous reading. `now` is in seconds since 1970.
-    pub(crate) fn record(&mut self, reading: Reading, now: u64) {
+    pub(crate) fn record(&mut self, reading: Reading, now: u64) -> RecordedAt {
         let last = &self.last;
         let mut change = HistoryRow::default();
         change.recorded_s = reading.uptime.saturating_sub(last.uptime);
         change.sent = reading.traffic.sent.saturating_sub(last.traffic.sent);
         change.received = reading.traffic.received.saturating_sub(last.traffic.received);
-        change.gateway = increase(Some(&last.gateway), reading.gateway);
-        let zones = reading.zones.iter().map(|(name, counts)| increase(last.zones.get(name), *counts));
-        change.zones = zones.fold(CacheCounts::default(), add_counts);
+        change.gateway = increase(last.gateway, reading.gateway);
+        change.zones = increase(last.zones, reading.zones);
         change.used = reading.used;
         if let Some(earned) = reading.earned {
             let counted = self.ledger.earned.unwrap_or(earned);
@@ -87,7 +98,19 @@ impl Timeline {
         // A reading at the start of a minute describes the minute before.
         let middle = now.saturating_sub(change.recorded_s.div_ceil(2));
         self.series.iter_mut().for_each(|series| series.add(&change, middle));
+        // A reading begins each fine row, and all up to the next such reading belong to it.
+        let current = now - now % FINE_STEP;
+        let fine_start =
+            (reading.uptime < FINE_UPTIME).then(|| self.fine.keys().next_back().copied().unwrap_or(current));
+        match fine_start {
+            Some(start) => {
+                add_row(self.fine.entry(start).or_insert_with(|| empty_row(start, &change)), &change);
+                self.fine.entry(current).or_insert_with(|| empty_row(current, &change));
+            }
+            None => self.fine.clear(),
+        }
         self.last = reading;
+        RecordedAt { time: middle, fine_start }
     }
 
     /// Returns the rows that have changed since [`Self::mark_saved`]. They replace stored rows, so none must be deleted.
@@ -131,6 +154,15 @@ impl Timeline {
         history.rows = rows.map(|(_, numbered)| numbered.row).collect();
         history.total.start_s = history.from_s;
         history.rows.iter().for_each(|row| add_row(&mut history.total, row));
+        let is_young = params.fine == Some(true) && history.total.recorded_s <= self.last.uptime;
+        let fine = self.fine.keys().next().zip(self.fine.keys().next_back());
+        // A clock that has jumped must not stretch the period.
+        if let Some((first, last)) = fine
+            .filter(|(first, last)| is_young && **first >= history.from_s && *last - *first <= FINE_UPTIME)
+        {
+            (history.step_s, history.to_s) = (Some(FINE_STEP), last + FINE_STEP);
+            (history.from_s, history.rows) = (*first, self.fine.values().copied().collect());
+        }
         Ok(history)
     }
 }
@@ -177,16 +209,21 @@ const fn capacity(step: HistoryStep) -> u64 {
     }
 }
 
-/// Returns by how much counters have grown. If they have fallen, they have begun again at zero.
-fn increase(before: Option<&CacheCounts>, now: CacheCounts) -> CacheCounts {
-    before.filter(|before| before.requests <= now.requests).map_or(now, |before| {
-        let (hits, saved) = (now.hits.saturating_sub(before.hits), now.saved.saturating_sub(before.saved));
-        CacheCounts::new(now.requests - before.requests, hits, saved)
-    })
+/// Returns a row in which nothing has happened yet, with the levels of `last`.
+fn empty_row(start_s: u64, last: &HistoryRow) -> HistoryRow {
+    let mut row = HistoryRow::default();
+    (row.start_s, row.used, row.earned_atto) = (start_s, last.used, last.earned_atto.map(|_| AttoFil::ZERO));
+    row
+}
+
+/// Returns by how much counters have grown.
+const fn increase(before: CacheCounts, now: CacheCounts) -> CacheCounts {
+    let (hits, saved) = (now.hits.saturating_sub(before.hits), now.saved.saturating_sub(before.saved));
+    CacheCounts::new(now.requests.saturating_sub(before.requests), hits, saved)
 }
 
 /// Returns the sum of two counts.
-pub(crate) fn add_counts(one: CacheCounts, other: CacheCounts) -> CacheCounts {
+fn add_counts(one: CacheCounts, other: CacheCounts) -> CacheCounts {
     let (hits, saved) = (one.hits.saturating_add(other.hits), one.saved.saturating_add(other.saved));
     CacheCounts::new(one.requests.saturating_add(other.requests), hits, saved)
 }

@@ -137,18 +137,22 @@ fn earnings_follow_the_ledger_of_one_chain_also_after_a_crash() {
 }
 
 #[test]
-fn zones_that_are_removed_or_replaced_keep_their_counts() {
+fn only_a_node_without_earlier_records_has_fine_rows_and_only_at_first() {
+    let fine = |node: &Simulation| {
+        let mut params = HistoryParams::default();
+        params.fine = Some(true);
+        let history = node.timeline.period(&params, node.now).unwrap();
+        history.step_s.map(|_| history.rows.iter().map(|row| row.sent.get()).collect::<Vec<_>>())
+    };
     let mut node = Simulation::new();
-    for zones in [&[("a", 10), ("b", 5)][..], &[("b", 7)], &[("b", 1), ("a", 3)]] {
-        let counts = |&(name, count): &(&str, u64)| {
-            (name.to_owned(), CacheCounts::new(count, count, ByteCount::new(count)))
-        };
-        node.reading.zones = zones.iter().map(counts).collect();
-        node.run(1, 60);
-    }
+    node.run(5, 1);
+    assert_eq!(fine(&node), Some(vec![2, 2, 1]));
+    node.run(295, 1);
+    assert_eq!(fine(&node), None);
     node.save();
     node.restart(None);
-    assert_eq!(node.period(DAY, HistoryStep::Hour).total.zones, CacheCounts::new(21, 21, ByteCount::new(21)));
+    node.run(5, 1);
+    assert_eq!(fine(&node), None);
 }
 
 #[test]

@@ -1,0 +1,225 @@
+//! The statistics of sites and zones over time. Only the rows that are not saved yet are in memory.
+
+mod advice;
+mod report;
+mod row_files;
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::sync::Arc;
+
+use pop_gateway::internal::{HostCounters, TopLists};
+use pop_rpc::{History, RequestCounts};
+
+pub use self::report::WebsiteReport;
+use self::row_files::{
+    Retention, RowFiles, entries, put_bytes, put_entry, put_number, take_bytes, take_number,
+};
+use crate::timeline::{FINE_STEP, RecordedAt};
+
+const DAY: u64 = 86_400;
+const MIB: u64 = 1 << 20;
+/// The rows of counts, for the longest periods that have their steps. The sizes hold a thousand busy hosts.
+const COUNTS: [Retention; 3] = [
+    Retention { name: "minute", step_s: 60, rows: 180, bytes: 7 * MIB },
+    Retention { name: "hour", step_s: 3600, rows: 72, bytes: 4 * MIB },
+    Retention { name: "day", step_s: DAY, rows: 731, bytes: 40 * MIB },
+];
+const PATHS: Retention = Retention { name: "paths", step_s: DAY, rows: 31, bytes: 10 * MIB };
+
+/// A site or a zone that the node serves.
+#[derive(Clone)]
+pub struct Website {
+    /// The host name, with the path of a zone that has one.
+    pub name: String,
+    /// `site` or `zone`.
+    pub kind: &'static str,
+    /// Whether members without the seed of this node may know of it.
+    pub is_for_cluster: bool,
+    /// Its counters.
+    pub counters: Arc<HostCounters>,
+}
+
+/// The rows of all sites and zones. All methods block the thread.
+pub(crate) struct WebsiteHistory {
+    /// For each step, the files and the rows that they lack.
+    counts: [(RowFiles, BTreeMap<u64, Vec<u8>>); 3],
+    /// The rows of seconds, as long as the timeline has such.
+    fine: BTreeMap<u64, Vec<u8>>,
+    paths: RowFiles,
+    /// The time since which the counters collect paths.
+    paths_since: u64,
+}
+
+impl Website {
+    /// Returns its key in the rows.
+    fn key(&self) -> u64 {
+        pop_dag::hash::sha256(self.name.as_bytes()).first_chunk().copied().map_or(0, u64::from_be_bytes)
+    }
+}
+
+impl WebsiteHistory {
+    pub(crate) fn open(folder: &Path, now: u64) -> Self {
+        let counts = COUNTS.map(|retention| (RowFiles::open(folder, retention), BTreeMap::new()));
+        Self { counts, fine: BTreeMap::new(), paths: RowFiles::open(folder, PATHS), paths_since: now }
+    }
+
+    /// Adds what has happened since the previous call to the steps in which the timeline has recorded it.
+    pub(crate) fn record(&mut self, websites: &[Website], at: RecordedAt) {
+        let mut change = Vec::new();
+        for website in websites {
+            let counts = website.counters.take_change();
+            if counts != RequestCounts::default() {
+                put_counts(&mut change, website.key(), &counts);
+            }
+        }
+        self.add(&change, at);
+    }
+
+    fn add(&mut self, change: &[u8], at: RecordedAt) {
+        let add = |rows: &mut BTreeMap<u64, Vec<u8>>, start| {
+            if !change.is_empty() {
+                let row = rows.entry(start).or_default();
+                *row = sum_rows(row, change);
+            }
+        };
+        for (files, unsaved) in &mut self.counts {
+            add(unsaved, files.start_of(at.time));
+            // The disk may stay full.
+            if unsaved.len() > files.retention.rows {
+                unsaved.pop_first();
+            }
+        }
+        match at.fine_start {
+            Some(start) => add(&mut self.fine, start),
+            None => self.fine.clear(),
+        }
+    }
+
+    /// Writes the rows that have changed, and the paths. After an error, counts stay in memory.
+    pub(crate) fn save(&mut self, websites: &[Website], now: u64) -> io::Result<()> {
+        for (files, unsaved) in &mut self.counts {
+            while let Some(row) = unsaved.first_entry() {
+                files.update(*row.key(), |stored| sum_rows(stored, row.get()))?;
+                row.remove();
+            }
+        }
+        let day = self.paths.start_of(std::mem::replace(&mut self.paths_since, now));
+        let lists = websites.iter().map(|website| (website.key(), website.counters.take_top()));
+        let mut lists: HashMap<_, _> = lists.filter(|(_, top)| !top.requests.texts().is_empty()).collect();
+        if lists.is_empty() {
+            return Ok(());
+        }
+        self.paths.update(day, |stored| {
+            let mut row = Vec::with_capacity(stored.len());
+            for (key, value) in entries(stored) {
+                let mut top = parse_top(value);
+                top.merge(lists.remove(&key).unwrap_or_default());
+                put_top(&mut row, key, top);
+            }
+            lists.into_iter().for_each(|(key, top)| put_top(&mut row, key, top));
+            row
+        })
+    }
+
+    /// Returns the report on some sites and zones for the period of a history, whose steps show when the node ran.
+    pub(crate) fn report(&self, websites: &[Website], history: &History, has_paths: bool) -> WebsiteReport {
+        let (period, step_s) =
+            (history.from_s..history.to_s, history.step_s.unwrap_or(history.step.seconds()));
+        let mut totals: Vec<_> =
+            websites.iter().map(|website| (website.key(), RequestCounts::default())).collect();
+        totals.sort_by_key(|(key, _)| *key);
+        totals.dedup_by_key(|(key, _)| *key);
+        let mut rows: BTreeMap<_, _> =
+            history.rows.iter().map(|row| (row.start_s, RequestCounts::default())).collect();
+        let mut add = |start: u64, row: &[u8]| {
+            let sum = rows.entry(start).or_default();
+            for (key, value) in entries(row) {
+                let Ok(at) = totals.binary_search_by_key(&key, |(key, _)| *key) else { continue };
+                let counts = parse_counts(value);
+                [&mut totals[at].1, sum].into_iter().for_each(|total| total.add_counts(&counts));
+            }
+        };
+        for (files, unsaved) in self.counts.iter().filter(|(files, _)| files.retention.step_s == step_s) {
+            files.read(period.clone()).for_each(|(start, row)| add(start, &row));
+            unsaved.range(period.clone()).for_each(|(start, row)| add(*start, row));
+        }
+        self.fine
+            .range(period.clone())
+            .filter(|_| step_s == FINE_STEP)
+            .for_each(|(start, row)| add(*start, row));
+        let total = |website: &Website| {
+            let at = totals.binary_search_by_key(&website.key(), |(key, _)| *key).ok()?;
+            Some((website.name.clone(), totals[at].1))
+        };
+        let mut report = WebsiteReport {
+            rows,
+            totals: websites.iter().filter_map(total).collect(),
+            ..WebsiteReport::default()
+        };
+        if let Some(website) = websites.first().filter(|_| has_paths) {
+            self.add_paths(&mut report, website, period);
+        }
+        report
+    }
+
+    fn add_paths(&self, report: &mut WebsiteReport, website: &Website, period: Range<u64>) {
+        let (mut top, key) = (website.counters.top(), website.key());
+        report.paths_from_s = self.paths.start_of(period.start).max(self.paths.kept_from().unwrap_or(0));
+        for (_, row) in self.paths.read(self.paths.start_of(period.start)..period.end) {
+            entries(&row)
+                .filter(|(other, _)| *other == key)
+                .for_each(|(_, value)| top.merge(parse_top(value)));
+        }
+        report.set_top(top);
+    }
+}
+
+/// Returns the sum of two rows of counts.
+fn sum_rows(one: &[u8], other: &[u8]) -> Vec<u8> {
+    let (mut sums, mut row) = (BTreeMap::<_, RequestCounts>::new(), Vec::new());
+    entries(one)
+        .chain(entries(other))
+        .for_each(|(key, value)| sums.entry(key).or_default().add_counts(&parse_counts(value)));
+    sums.iter().for_each(|(key, counts)| put_counts(&mut row, *key, counts));
+    row
+}
+
+/// Writes counts without the zeros at their end.
+fn put_counts(row: &mut Vec<u8>, key: u64, counts: &RequestCounts) {
+    let mut value = Vec::new();
+    counts.to_numbers().into_iter().for_each(|number| put_number(&mut value, number));
+    while value.pop_if(|last| *last == 0).is_some() {}
+    put_entry(row, key, &value);
+}
+
+fn parse_counts(mut value: &[u8]) -> RequestCounts {
+    RequestCounts::from_numbers(std::array::from_fn(|_| take_number(&mut value).unwrap_or(0)))
+}
+
+fn put_top(row: &mut Vec<u8>, key: u64, mut top: TopLists) {
+    let mut value = Vec::new();
+    for (number, list) in (0..).zip(top.all()) {
+        for text in list.texts() {
+            [number, text.count].into_iter().for_each(|number| put_number(&mut value, number));
+            put_bytes(&mut value, text.text.as_bytes());
+        }
+    }
+    put_entry(row, key, &value);
+}
+
+fn parse_top(mut value: &[u8]) -> TopLists {
+    let mut top = TopLists::default();
+    let mut next = || Some((take_number(&mut value)?, take_number(&mut value)?, take_bytes(&mut value)?));
+    while let Some((number, count, text)) = next() {
+        if let Some((_, list)) = (0..).zip(top.all()).find(|(own, _)| *own == number) {
+            list.add(&String::from_utf8_lossy(text), count);
+        }
+    }
+    top
+}
+
+#[cfg(test)]
+mod tests;

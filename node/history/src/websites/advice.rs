@@ -1,0 +1,78 @@
+//! What would raise the hit ratio of a zone.
+
+use pop_gateway::internal::{FrequentText, TopLists};
+use pop_rpc::MissCause;
+
+/// The length of the longest path in a command. A longer one may have been cut.
+const MAX_PATH: usize = 80;
+/// For each cause: what the misses have in common, what would help, and the options of a rule that does.
+const CAUSES: [(&str, &str, &str); 14] = [
+    (
+        "cookie",
+        "have a cookie, and a response without a lifetime. If all visitors get the same response, a rule can cache them",
+        "--ignore-cookies --ttl 1h",
+    ),
+    (
+        "lifetime",
+        "have a response without a lifetime. If all visitors get the same response, a rule can cache them",
+        "--ttl 1h",
+    ),
+    (
+        "expired",
+        "are for a response that had expired. If it changes less often than the origin says, a rule can keep it longer",
+        "--force-ttl 1h",
+    ),
+    (
+        "query",
+        "are the first request with their query. If the origin ignores the query, a rule can do so too",
+        "--ignore-query",
+    ),
+    (
+        "set-cookie",
+        "have a response with `Set-Cookie`. Let the origin set cookies only where it needs them",
+        "",
+    ),
+    (
+        "private",
+        "have a response that the origin does not mark as public. For shared content, let it send `Cache-Control: public, max-age=3600`",
+        "",
+    ),
+    (
+        "authorization",
+        "have `Authorization`. For shared content, let the origin send `Cache-Control: public`",
+        "",
+    ),
+    ("vary", "are for another variant of a stored response. Let the origin name fewer headers in `Vary`", ""),
+    ("space", "have a response for which the store has no space. Raise `capacity`, or free the disk", ""),
+    ("new", "are the first request for a URL, or the first since its purge or eviction", ""),
+    ("error", "end in an error", ""),
+    ("bypass", "go past the cache by a rule, or open a WebSocket", ""),
+    ("method", "have a method like POST, which always goes to the origin", ""),
+    ("other", "have other causes. `pop zone explain URL` names the cause for a URL", ""),
+];
+
+/// Returns the causes of the misses of a zone. The lists must be sorted.
+pub(super) fn explain(zone: &str, top: &TopLists) -> Vec<MissCause> {
+    let all: u128 = top.causes.texts().iter().map(|cause| u128::from(cause.count)).sum();
+    let explain = |counted: &FrequentText| {
+        let (name, advice, options) = CAUSES.into_iter().find(|(name, ..)| *name == counted.text)?;
+        let percent = (u128::from(counted.count) * 200 + all).checked_div(all * 2)?;
+        let mut cause =
+            MissCause::new(name.to_owned(), counted.count, format!("{percent} % of the misses {advice}"));
+        let mut paths =
+            top.rules.texts().iter().filter_map(|rule| rule.text.strip_prefix(name)?.strip_prefix(' '));
+        let path = paths.find(|path| is_plain(path)).filter(|_| !options.is_empty());
+        let zone = if zone.starts_with('*') { format!("'{zone}'") } else { zone.to_owned() };
+        cause.command = path.map(|path| format!("pop zone rule add {zone} '{path}' {options}"));
+        Some(cause)
+    };
+    top.causes.texts().iter().filter_map(explain).collect()
+}
+
+/// Returns whether a path means only itself, for a shell and in a rule. Visitors choose it.
+fn is_plain(path: &str) -> bool {
+    let path = path.strip_suffix("/*").unwrap_or(path);
+    path.len() <= MAX_PATH
+        && path.starts_with('/')
+        && path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/-_.~".contains(&byte))
+}

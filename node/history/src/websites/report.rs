@@ -1,0 +1,103 @@
+//! The statistics of a period as members exchange them, their sums, and the result for the control API.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use pop_gateway::internal::{Frequent, TopLists};
+use pop_rpc::{PathCount, RequestCounts, TopPaths, WebsiteEntry, WebsiteRow, Websites};
+use serde::{Deserialize, Serialize};
+
+use super::{Website, advice};
+
+/// The number of paths in each list of a result.
+const SHOWN_PATHS: usize = 10;
+
+/// What some sites and zones have done in a period, at one node or at several.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WebsiteReport {
+    /// The sums of all, by the start of their step.
+    pub(super) rows: BTreeMap<u64, RequestCounts>,
+    /// The sums of all steps, by name.
+    pub(super) totals: BTreeMap<String, RequestCounts>,
+    pub(super) paths_from_s: u64,
+    /// The texts and counts of the [`TopLists`], in their order.
+    pub(super) top: Vec<Vec<(String, u64)>>,
+}
+
+impl WebsiteReport {
+    /// Returns the sums of all sites and zones.
+    pub fn total(&self) -> RequestCounts {
+        let mut total = RequestCounts::default();
+        self.totals.values().for_each(|counts| total.add_counts(counts));
+        total
+    }
+
+    /// Turns the report of a member into its part of a sum, in which a hit at another member is a hit.
+    #[must_use]
+    pub fn for_sum(mut self) -> Self {
+        for counts in self.rows.values_mut().chain(self.totals.values_mut()) {
+            counts.hits = counts.hits.saturating_add(counts.member_hits);
+            counts.misses = counts.misses.saturating_sub(counts.member_hits);
+            // A member that asks a holder counts the failures of the holder's origin too.
+            counts.origin_errors = counts.origin_errors.min(counts.origin_requests);
+            counts.saved = counts.saved.saturating_add(counts.member_saved);
+        }
+        self
+    }
+
+    /// Adds the report of another member.
+    pub fn merge(&mut self, other: &Self) {
+        other.rows.iter().for_each(|(start, counts)| self.rows.entry(*start).or_default().add_counts(counts));
+        other
+            .totals
+            .iter()
+            .for_each(|(name, counts)| self.totals.entry(name.clone()).or_default().add_counts(counts));
+        self.paths_from_s = self.paths_from_s.max(other.paths_from_s);
+        let mut top = self.top();
+        top.merge(other.top());
+        self.set_top(top);
+    }
+
+    /// Fills the rows and counts of a result for these sites and zones. With `has_paths`, there is only one.
+    pub fn fill(&self, result: &mut Websites, websites: &[Website], has_paths: bool) {
+        result.rows = self.rows.iter().map(|(start, counts)| WebsiteRow::new(*start, *counts)).collect();
+        result.total = self.total();
+        let entry = |website: &Website| {
+            let counts = self.totals.get(&website.name).copied().unwrap_or_default();
+            WebsiteEntry::new(website.name.clone(), website.kind.to_owned(), counts)
+        };
+        result.websites = websites.iter().map(entry).collect();
+        result.websites.sort_by_cached_key(|entry| (Reverse(entry.counts.requests), entry.name.clone()));
+        result.top = websites.first().filter(|_| has_paths).map(|website| {
+            let (top, mut paths) = (self.top(), TopPaths::default());
+            let shown = |list: &Frequent| {
+                list.texts()
+                    .iter()
+                    .take(SHOWN_PATHS)
+                    .map(|text| PathCount::new(text.text.clone(), text.count))
+                    .collect()
+            };
+            [paths.requests, paths.misses, paths.errors] =
+                [&top.requests, &top.misses, &top.errors].map(shown);
+            (paths.from_s, paths.causes) = (self.paths_from_s, advice::explain(&website.name, &top));
+            paths
+        });
+    }
+
+    pub(super) fn set_top(&mut self, mut top: TopLists) {
+        let texts =
+            |list: &mut Frequent| list.texts().iter().map(|text| (text.text.clone(), text.count)).collect();
+        self.top = top.all().map(texts).into();
+    }
+
+    /// Returns the lists, with the most frequent texts first.
+    fn top(&self) -> TopLists {
+        let (mut top, mut sorted) = (TopLists::default(), TopLists::default());
+        for (list, texts) in top.all().into_iter().zip(&self.top) {
+            texts.iter().for_each(|(text, count)| list.add(text, *count));
+        }
+        sorted.merge(top);
+        sorted
+    }
+}

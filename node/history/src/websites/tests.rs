@@ -1,0 +1,119 @@
+use std::os::unix::fs::MetadataExt;
+
+use pop_gateway::internal::CacheResult;
+use pop_rpc::{HistoryStep, Websites};
+
+use super::*;
+
+/// Midnight on 2027-01-01.
+const START: u64 = 20_819 * DAY;
+
+fn website(name: &str) -> Website {
+    Website { name: name.to_owned(), kind: "zone", is_for_cluster: true, counters: Arc::default() }
+}
+
+fn request(history: &mut WebsiteHistory, website: &Website, path: &str, time: u64) {
+    website.counters.count_response(404.try_into().unwrap(), CacheResult::Miss, path);
+    history.record(std::slice::from_ref(website), RecordedAt { time, fine_start: None });
+}
+
+fn result(history: &WebsiteHistory, website: &Website, step: HistoryStep, times: Range<u64>) -> Websites {
+    let (mut period, mut result) = (History::default(), Websites::default());
+    (period.step, period.from_s, period.to_s) = (step, times.start, times.end);
+    let websites = std::slice::from_ref(website);
+    history.report(websites, &period, true).fill(&mut result, websites, true);
+    result
+}
+
+#[test]
+fn counts_and_paths_are_the_same_before_and_after_a_save_and_a_restart() {
+    let (folder, zone) = (tempfile::tempdir().unwrap(), [website("a.example")]);
+    let mut history = WebsiteHistory::open(folder.path(), START);
+    for (run, expected) in [(0, 3), (1, 6)] {
+        for (path, minute) in [("/a", 0), ("/b", 1), ("/a", 1)] {
+            request(&mut history, &zone[0], path, START + (run * 5 + minute) * 60);
+        }
+        request(&mut history, &website("b.example"), "/other", START);
+        let before = result(&history, &zone[0], HistoryStep::Minute, START..START + 3600);
+        history.save(&zone, START).unwrap();
+        history = WebsiteHistory::open(folder.path(), START);
+        assert_eq!(result(&history, &zone[0], HistoryStep::Minute, START..START + 3600), before);
+        assert_eq!(result(&history, &zone[0], HistoryStep::Day, START..START + DAY).total, before.total);
+        let error = &before.top.unwrap().errors[0];
+        assert_eq!(
+            (before.total.status_4xx, error.path.as_str(), error.count),
+            (expected, "404 /a", expected / 3 * 2)
+        );
+    }
+}
+
+#[test]
+fn a_flipped_bit_a_wrong_clock_and_a_failed_write_cost_only_their_own_rows() {
+    let (parent, zone) = (tempfile::tempdir().unwrap(), [website("a.example")]);
+    let folder = parent.path().join("stats");
+    std::fs::write(&folder, "not a folder").unwrap();
+    let mut history = WebsiteHistory::open(&folder, START);
+    [START, START + DAY, START * 2, 0]
+        .into_iter()
+        .for_each(|time| request(&mut history, &zone[0], "/", time));
+    history.save(&zone, START).unwrap_err();
+    std::fs::remove_file(&folder).unwrap();
+    history.save(&zone, START).unwrap();
+    let requests = || result(&history, &zone[0], HistoryStep::Day, START..START + 2 * DAY).total.requests;
+    assert_eq!(requests(), 2);
+    let path = folder.join(format!("day-1-{START}"));
+    let mut row = std::fs::read(&path).unwrap();
+    row[9] ^= 64;
+    std::fs::write(path, row).unwrap();
+    assert_eq!(requests(), 1);
+}
+
+#[test]
+fn a_thousand_busy_hosts_keep_two_years_in_64_mib() {
+    let (folder, end) = (tempfile::tempdir().unwrap(), START + 800 * DAY);
+    let websites: Vec<_> = (0..1000).map(|number| website(&format!("{number}.example"))).collect();
+    let mut history = WebsiteHistory::open(folder.path(), START);
+    for (files, _) in &mut history.counts {
+        // Each host has 100 requests of 20 kB a minute, with all kinds of responses.
+        let (step_s, mut row) = (files.retention.step_s, Vec::new());
+        let each = [100, 90, 10, 2_000_000, 1_800_000, 90, 5, 4, 1, 5, 4, 80_000, 6, 1, 300_000, 120_000];
+        let counts = RequestCounts::from_numbers(each.map(|number| number * (step_s / 60)));
+        websites.iter().for_each(|website| put_counts(&mut row, website.key(), &counts));
+        (1..=800).rev().for_each(|back| files.update(end - back * step_s, |_| row.clone()).unwrap());
+    }
+    for day in 797..800 {
+        for (website, number) in
+            websites.iter().flat_map(|website| (0..40).map(move |number| (website, number)))
+        {
+            website.counters.count_response(
+                404.try_into().unwrap(),
+                CacheResult::Miss,
+                &format!("/{day}/{number:0200}"),
+            );
+        }
+        history.save(&websites, START + day * DAY).unwrap();
+    }
+    let size: u64 = std::fs::read_dir(folder.path())
+        .unwrap()
+        .map(|file| file.unwrap().metadata().unwrap().blocks() * 512)
+        .sum();
+    println!("{:.1} MiB", f64::from(u32::try_from(size).unwrap()) / 1024.0 / 1024.0);
+    assert!(size <= 64 * MIB, "{size}");
+    for (step, rows) in [(HistoryStep::Minute, 180), (HistoryStep::Hour, 72), (HistoryStep::Day, 731)] {
+        let found = result(&history, &websites[7], step, 0..end);
+        assert_eq!(found.total.requests, rows * step.seconds() / 60 * 100, "{step:?}");
+    }
+}
+
+#[test]
+fn advice_names_the_share_and_a_rule_whose_path_is_harmless_in_a_shell() {
+    let (folder, zone) = (tempfile::tempdir().unwrap(), website("a.example"));
+    for (cause, path, count) in [("cookie", "/'$(reboot)'/*", 3), ("cookie", "/img/*", 2), ("new", "/", 3)] {
+        (0..count).for_each(|_| zone.counters.count_cause(cause, path));
+    }
+    let history = WebsiteHistory::open(folder.path(), START);
+    let causes = result(&history, &zone, HistoryStep::Day, START..START + DAY).top.unwrap().causes;
+    assert!(causes[0].advice.starts_with("63 % of the misses have a cookie"), "{causes:?}");
+    let commands: Vec<_> = causes.iter().map(|cause| cause.command.as_deref()).collect();
+    assert_eq!(commands, [Some("pop zone rule add a.example '/img/*' --ignore-cookies --ttl 1h"), None]);
+}

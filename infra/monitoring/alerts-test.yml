@@ -13,6 +13,9 @@ tests:
       - {series: 'pop_certificate_valid{job="pop",instance="a",name="a.example"}', values: "0x9 1x20"}
       - {series: 'pop_certificate_at_risk{job="pop",instance="a",name="a.example"}', values: "0x15 1x14"}
       - {series: 'pop_peers{job="pop",instance="a"}', values: "0x5 3x25"}
+      - {series: 'pop_peers{job="pop",instance="web"}', values: "0x30"}
+      - {series: 'pop_needs_peers{job="pop",instance="web"}', values: "0x30"}
+      - {series: 'pop_problem{job="pop",instance="a",kind="member",name="us"}', values: "_x25 1x4"}
       - {series: 'pop_gateway_requests_total{job="pop",instance="a",status="2xx"}', values: "0+600x30"}
       - {series: 'pop_gateway_requests_total{job="pop",instance="a",status="5xx"}', values: "0+6x30"}
       - {series: 'pop_gateway_rejected_total{job="pop",instance="a",reason="head"}', values: "0+600x30"}
@@ -29,6 +32,7 @@ tests:
       - {eval_time: 30m, alertname: PopCertificateInvalid}
       - {eval_time: 30m, alertname: PopCertificateAtRisk}
       - {eval_time: 30m, alertname: PopNoPeers}
+      - {eval_time: 30m, alertname: PopMemberMissing}
       - {eval_time: 30m, alertname: PopGatewayErrors}
       - {eval_time: 30m, alertname: PopGatewayRejects}
       - {eval_time: 30m, alertname: PopPinnedContentFillsStore}
@@ -44,6 +48,10 @@ tests:
       - {series: 'pop_certificate_valid{job="pop",instance="a",name="a.example"}', values: "0x30"}
       - {series: 'pop_certificate_at_risk{job="pop",instance="a",name="b.example"}', values: "1x30"}
       - {series: 'pop_peers{job="pop",instance="a"}', values: "0x30"}
+      - {series: 'pop_problem{job="pop",instance="a",kind="origin",name="b"}', values: "1x30"}
+      - {series: 'pop_problem{job="pop",instance="a",kind="site",name="b"}', values: "1x30"}
+      - {series: 'pop_problem{job="pop",instance="a",kind="gateway",name="b"}', values: "1x30"}
+      - {series: 'pop_problem{job="pop",instance="a",kind="member",name="b"}', values: "1x30"}
       - {series: 'pop_gateway_requests_total{job="pop",instance="a",status="2xx"}', values: "0+600x30"}
       - {series: 'pop_gateway_requests_total{job="pop",instance="a",status="5xx"}', values: "0+60x30"}
       - {series: 'pop_gateway_first_byte_seconds_bucket{job="pop",instance="a",le="5.0"}', values: "0+60x30"}
@@ -70,6 +78,10 @@ tests:
           - {labels: '{alertname="PopGatewaySlow"}', value: 1}
           - {labels: '{alertname="PopGatewayRejects"}', value: 1}
           - {labels: '{alertname="PopNoPeers"}', value: 1}
+          - {labels: '{alertname="PopOriginFails"}', value: 1}
+          - {labels: '{alertname="PopSiteLacksFiles"}', value: 1}
+          - {labels: '{alertname="PopNoGateway"}', value: 1}
+          - {labels: '{alertname="PopMemberMissing"}', value: 1}
           - {labels: '{alertname="PopPinnedContentFillsStore"}', value: 1}
           - {labels: '{alertname="PopBackingStoreFails"}', value: 1}
           - {labels: '{alertname="PopOpenFiles"}', value: 1}

@@ -50,6 +50,38 @@ groups:
         annotations:
           summary: "The certificate of {{ $labels.instance }} for {{ $labels.name }} is not being renewed"
           description: "It is still valid. `pop certificate list` shows the time left and the cause."
+      - alert: PopOriginFails
+        expr: pop_problem{kind="origin"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The origin of {{ $labels.name }} fails for {{ $labels.instance }}"
+          description: "Visitors get errors for all that is not cached. `pop doctor` has the cause, and `pop websites NAME` the paths."
+      - alert: PopSiteLacksFiles
+        expr: pop_problem{kind="site"}
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} lacks the current version of {{ $labels.name }}"
+          description: "Deploy it again, start a member that has it, or free the disk. `pop doctor` has the cause."
+      - alert: PopNoGateway
+        expr: pop_problem{kind="gateway"}
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has sites or zones, but no gateway"
+          description: "Set `gateway_listen`, and restart the node."
+      - alert: PopMemberMissing
+        expr: pop_problem{kind="member"}
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The member {{ $labels.name }} is not connected to {{ $labels.instance }}"
+          description: "Check that it runs. `pop cluster` shows when it was last seen, and `pop doctor` what to do if it is gone for good."
       - alert: PopGatewayErrors
         expr: |
           sum by (job, instance) (rate(pop_gateway_requests_total{status="5xx"}[5m]))
@@ -78,7 +110,7 @@ groups:
           summary: "{{ $labels.instance }} rejects {{ $value | humanize }} requests per second because of its limits"
           description: "The label `reason` names the limit. Add nodes, or raise the limit in the settings."
       - alert: PopNoPeers
-        expr: pop_peers == 0
+        expr: pop_peers == 0 unless on (job, instance) pop_needs_peers == 0
         for: 15m
         labels:
           severity: warning

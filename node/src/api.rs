@@ -1,8 +1,9 @@
 //! Implementation of the control API's methods.
 
-mod cluster;
+pub(crate) mod cluster;
 mod content;
 mod income;
+mod logs;
 mod ls;
 mod money;
 mod names;
@@ -107,6 +108,9 @@ impl Api for NodeState {
         pay_collect(ChannelParams) -> Channel = money::pay_collect;
         chain_status() -> ChainInfo = money::chain_status;
         chain_advance(ChainAdvanceParams) -> ChainInfo = money::chain_advance;
+        websites(pop_rpc::WebsitesParams) -> pop_rpc::Websites = crate::websites::websites;
+        logs(pop_rpc::LogsParams) -> pop_rpc::LogLines = logs::logs;
+        requests(pop_rpc::RequestsParams) -> pop_rpc::RequestLines = logs::requests;
         overview() -> pop_rpc::Overview = overview::overview;
         ping(PingParams) -> Pong = peers::ping;
         peers() -> Vec<PeerEntry> = peers::peers;
@@ -157,8 +161,10 @@ impl Api for NodeState {
         &self,
         params: NoParams,
     ) -> Result<Vec<Extended<SiteEntry, pop_rpc::SiteDetails>>> {
+        let counters = self.sites.counters();
         let with_certificate = |entry: SiteEntry| {
             let mut options = pop_rpc::SiteDetails::default();
+            options.counts = Some(counters.get(&entry.site).map(|own| own.total()).unwrap_or_default());
             options.certificate = crate::certificates::find(self, &entry.site);
             options.aliases = Some(self.sites.aliases_of(&entry.site)).filter(|aliases| !aliases.is_empty());
             let preview = self.sites.preview_details(&entry.site);

@@ -68,15 +68,14 @@ impl Component for ClusterComponent {
                 (format!("geo_file: {why}"), "replace the file; without locations, visitors get all places"),
             );
         }
-        let has_address = members.iter().any(|member| member.is_own && !member.profile.addresses.is_empty());
-        // Two homes cannot reach each other, and need not. A seed's cluster may have been made smaller.
-        let missing = members.iter().filter(|member| {
-            let is_expected =
-                !member.relation.has_seed && (has_address || !member.profile.addresses.is_empty());
-            !member.is_own && !member.is_reachable && is_expected
-        });
-        for name in missing.map(|member| &member.profile.name) {
-            let next = format!("check that it runs; if it is gone for good, run `pop cluster remove {name}`");
+        for member in crate::health::missing_members(node) {
+            let name = &member.profile.name;
+            let next = if member.relation.has_seed {
+                "check that it runs; if the cluster was made smaller, this warning ends after a day"
+                    .to_owned()
+            } else {
+                format!("check that it runs; if it is gone for good, run `pop cluster remove {name}`")
+            };
             warn("cluster", (format!("the member {name} is not connected"), &next));
         }
         let delegation = dns::check_delegation(node).await;

@@ -9,6 +9,7 @@ pub(crate) fn all() -> Vec<Box<dyn Component>> {
         Box::new(crate::damage::DamageComponent),
         Box::new(crate::zones::ZonesComponent),
         Box::new(crate::cluster::ClusterComponent),
+        Box::new(crate::health::HealthComponent),
         Box::new(crate::names::NamesComponent),
         Box::new(crate::ipfs::IpfsComponent::default()),
     ]

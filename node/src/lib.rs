@@ -15,6 +15,7 @@ mod dns_discovery;
 pub mod doctor;
 mod embedded;
 mod gateway_urls;
+mod health;
 mod influx;
 mod ipfs;
 pub mod log;
@@ -30,6 +31,7 @@ mod tasks;
 mod ticket_reach;
 mod traffic;
 mod web;
+mod websites;
 mod zones;
 
 pub use pop_config::{identity_seed, repo};

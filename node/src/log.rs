@@ -9,6 +9,8 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use pop_config::{Config, LogFormat};
+use pop_gateway::internal::Tail;
+use pop_rpc::LogLines;
 use pop_units::name::{to_printable, to_printable_json};
 use tracing::field::Field;
 use tracing_subscriber::field::MakeExt;
@@ -27,6 +29,11 @@ const MAX_QUEUED: usize = 4 * 1024 * 1024;
 /// How long [`flush_log`] waits for the remaining lines to be written.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The number of bytes of a line that `pop logs` gets.
+const MAX_KEPT_LENGTH: usize = 2048;
+
+/// The latest lines of this process, for `pop logs`.
+static LATEST: Mutex<Tail<Box<str>, 1000>> = Mutex::new(Tail::new());
 /// The log queue of this process, once logging has started.
 static QUEUE: OnceLock<LogQueue> = OnceLock::new();
 /// The function that replaces the filter of this process, once logging has started.
@@ -115,6 +122,24 @@ impl Write for JsonLines {
     }
 }
 
+/// Returns the lines after a cursor, or all that are kept.
+pub(crate) fn latest_lines(after: Option<u64>) -> LogLines {
+    let latest = LATEST.lock().unwrap_or_else(PoisonError::into_inner);
+    let (lines, skipped) = latest.after(after.unwrap_or(0));
+    LogLines::new(lines.map(ToString::to_string).collect(), latest.end(), after.map_or(0, |_| skipped))
+}
+
+/// Keeps a line without its colours, which are the only escape sequences in it.
+fn keep_line(line: &[u8]) {
+    let line = String::from_utf8_lossy(line);
+    let mut parts = line.trim_end().split('\x1b');
+    let first = parts.next();
+    let plain: String =
+        first.into_iter().chain(parts.filter_map(|part| Some(part.split_once('m')?.1))).collect();
+    let kept = plain[..plain.floor_char_boundary(MAX_KEPT_LENGTH)].into();
+    LATEST.lock().unwrap_or_else(PoisonError::into_inner).push(kept);
+}
+
 /// Waits until all logged lines have been written, for at most a second. Call this before the process exits.
 pub fn flush_log() {
     if let Some(queue) = QUEUE.get() {
@@ -153,6 +178,7 @@ impl LogQueue {
 
     /// Adds a line to the queue, or drops it if the queue is full.
     fn push(&self, line: &[u8]) {
+        keep_line(line);
         let mut state = self.0.lock();
         if state.waiting.len().saturating_add(line.len()) > MAX_QUEUED {
             state.lost = state.lost.saturating_add(1);

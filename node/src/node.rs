@@ -39,6 +39,7 @@ pub(crate) struct NodeState {
     pub(crate) recorder: Recorder,
     pub(crate) names: Names,
     pub(crate) name_publisher: NamePublisher,
+    pub(crate) seen_members: Arc<crate::health::SeenMembers>,
 }
 
 /// The parts of a [`NodeState`].
@@ -135,10 +136,15 @@ impl NodeState {
             books,
         };
         let recorder = Recorder::new(recorded, &parts.retriever);
+        let (all_sites, zones) = (sites.clone(), parts.zones.clone());
+        recorder.set_websites(parts.repo.join("request-stats"), move || {
+            crate::websites::list(&all_sites, &zones)
+        });
         Self {
             parts: Arc::new(parts),
             sites,
             recorder,
+            seen_members: Arc::default(),
             name_publisher: NamePublisher::new(names.clone()),
             names,
         }

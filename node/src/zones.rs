@@ -127,7 +127,11 @@ fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
             ),
             Some(error) => (
                 format!("the origin of the zone {name} {state}: {error}"),
-                format!("check that {} runs, and that this machine reaches it", if zone.fallback_origins.is_empty() { &zone.origin } else { "this origin" }),
+                format!("check that {} runs, and that this machine reaches it", if zone.fallback_origins.is_empty() { format!("the origin {}", zone.origin) } else { "this origin".to_owned() }),
+            ),
+            None if crate::health::is_failing(zone) => (
+                format!("the origin of the zone {name} has answered the last {} requests with an error", zone.origin_errors_in_a_row),
+                format!("read the log of {}; `pop websites {name}` shows the paths", zone.origin),
             ),
             None if zone.rejected > 0 => (
                 format!("the zone {name} has answered {} requests with 503 since the start", zone.rejected),
@@ -146,7 +150,7 @@ fn samples(zones: &[ZoneEntry]) -> Vec<Sample> {
         [
             Sample::counter("pop_zone_requests_total", "Requests of clients for a zone", zone.requests),
             Sample::counter("pop_zone_hits_total", "Requests that needed no fetch of their own", zone.hits),
-            Sample::counter("pop_zone_saved_bytes_total", "Bytes sent without a fetch", zone.saved.get()),
+            Sample::counter("pop_zone_saved_bytes_total", "Bytes of the bodies of hits", zone.saved.get()),
             Sample::counter("pop_zone_origin_requests_total", "Requests to the origin", zone.origin_requests),
             Sample::counter(
                 "pop_zone_origin_errors_total",

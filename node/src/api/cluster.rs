@@ -1,18 +1,41 @@
 //! API methods for the members of a cluster.
 
+use std::time::Duration;
+
+use bytes::Bytes;
 use futures::future::join_all;
 use pop_api_error::{ApiError, Result};
 use pop_net::PeerId;
 use pop_rpc::internal::JoinTicket;
 use pop_rpc::{
-    ClusterChange, ClusterDetails, ClusterInvitation, ClusterJoinParams, ClusterMember, ClusterMemberParams,
-    ClusterStatus, ErrorCode, Extended, MemberStatistics, NamedMember, Reporter,
+    CacheCounts, ClusterChange, ClusterDetails, ClusterInvitation, ClusterJoinParams, ClusterMember,
+    ClusterMemberParams, ClusterStatus, ErrorCode, Extended, MemberStatistics, NamedMember, Reporter,
 };
 use pop_trade::internal::{Invitation, RosterEntry, to_member_name};
-use pop_units::AttoFil;
+use pop_units::{AttoFil, ByteCount};
 use pop_wire::cluster::MemberStats;
 
 use crate::node::NodeState;
+
+/// The name of the call that returns [`hit_counts`] of a member.
+const HITS_SERVICE: &str = "hit-counts";
+const HITS_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Answers the calls of members from now on.
+pub(crate) fn serve(node: &NodeState) {
+    let answering = node.clone();
+    node.roster.links().serve_calls(HITS_SERVICE, move |_| {
+        std::future::ready(serde_json::to_vec(&hit_counts(&answering)).unwrap_or_default().into())
+    });
+}
+
+/// Returns two numbers whose difference, summed over all members, is the number of requests that were answered from the
+/// cluster's own content. The second is that of retrievals from outside, which a member also makes for others.
+fn hit_counts(node: &NodeState) -> [u64; 2] {
+    let (own, zones) = (node.roster.cache().counters.stats(), node.zones.total_counts());
+    let (hits, misses) = node.recorder.gateway().map(|metrics| metrics.cache_counts()).unwrap_or_default();
+    [own.requests + hits + zones.member_hits + misses.saturating_sub(zones.misses), own.from_outside]
+}
 
 /// Asks all members of the cluster for their statistics, and returns them with the totals.
 pub(super) async fn cluster(node: &NodeState) -> Result<ClusterStatus> {
@@ -27,22 +50,29 @@ pub(super) async fn cluster(node: &NodeState) -> Result<ClusterStatus> {
     let members: Vec<_> = members.iter().map(|(ordinal, peer)| (*ordinal, *peer, share(peer))).collect();
     let own = node.net.local_peer_id();
     let members = members.into_iter().map(|(ordinal, peer, share)| async move {
-        ClusterMember {
-            ordinal,
-            peer_id: peer.to_string(),
-            own: peer == own,
-            share,
-            statistics: node.trade.member_stats(peer).await.map(statistics),
-        }
+        let hits = node.roster.call(vec![peer], HITS_SERVICE, Bytes::new(), HITS_TIMEOUT);
+        let (stats, mut hits) = tokio::join!(node.trade.member_stats(peer), hits);
+        let hits = hits.pop().and_then(|(_, answer)| serde_json::from_slice(&answer.ok()?).ok());
+        let hits = hits.or_else(|| (peer == own).then(|| hit_counts(node)));
+        // A member of an earlier release counts only requests with content.
+        let hits = stats.as_ref().map(|stats| hits.unwrap_or([stats.requests, stats.from_outside]));
+        let statistics = stats.map(statistics);
+        (ClusterMember { ordinal, peer_id: peer.to_string(), own: peer == own, share, statistics }, hits)
     });
-    let members = join_all(members).await;
+    let (members, hits): (Vec<_>, Vec<_>) = join_all(members).await.into_iter().unzip();
+    let [inside, outside] =
+        [0, 1].map(|at| hits.iter().flatten().map(|hits| hits[at]).fold(0, u64::saturating_add));
     let total = members.iter().filter_map(|member| member.statistics.as_ref());
     let total = total.fold(MemberStatistics::default(), sum);
-    Ok(ClusterStatus { hit_ratio: hit_ratio(&total), members, total })
+    // A single request can need several retrievals, for example for a page and its directory.
+    let hit_ratio =
+        CacheCounts::new(total.requests, inside.saturating_sub(outside), ByteCount::ZERO).hit_ratio();
+    Ok(ClusterStatus { hit_ratio, members, total })
 }
 
 /// Like [`cluster`], with the names and places of all known members.
 pub(super) async fn cluster_with(node: &NodeState) -> Result<Extended<ClusterStatus, ClusterDetails>> {
+    crate::health::note_connected(node);
     let named = |RosterEntry { peer, profile, is_own, is_reachable, .. }| {
         let mut member = NamedMember::new(
             profile.name,
@@ -51,6 +81,7 @@ pub(super) async fn cluster_with(node: &NodeState) -> Result<Extended<ClusterSta
             profile.http_port.is_some(),
         );
         member.location = profile.location;
+        member.last_seen_s = crate::health::last_seen(node, &peer).filter(|_| !member.connected);
         member
     };
     let mut options = ClusterDetails::default();
@@ -104,14 +135,6 @@ pub(super) async fn remove(node: &NodeState, params: ClusterMemberParams) -> Res
 
 async fn publish(node: &NodeState) -> Result<()> {
     crate::cluster::publish(node).await.map_err(|error| ApiError::of(ErrorCode::Storage, &error))
-}
-
-/// Returns the proportion of requests to the cluster that needed no content from outside; `None` without requests.
-fn hit_ratio(total: &MemberStatistics) -> Option<f64> {
-    let float = |count: u64| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
-    // A single request can need several retrievals, for example for a page and its directory.
-    let hits = total.requests.saturating_sub(total.from_outside);
-    (total.requests > 0).then(|| float(hits) / float(total.requests))
 }
 
 /// Converts the statistics of a member to their API type.

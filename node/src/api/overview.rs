@@ -17,7 +17,8 @@ pub(super) async fn overview(node: &NodeState) -> Result<Overview> {
 
     let store = content::store(node).await?;
     (overview.used, overview.pinned, overview.capacity) = (store.used, store.pinned, store.capacity);
-    overview.hit_ratio = (store.sampled.requests > 0).then_some(store.sampled.hit_ratio);
+    let of_requests = node.recorder.gateway().and_then(|metrics| metrics.totals().hit_ratio());
+    overview.hit_ratio = of_requests.or((store.sampled.requests > 0).then_some(store.sampled.hit_ratio));
 
     let (traffic, (limits, cap)) = (node.traffic.shaper().traffic(), node.traffic.limits());
     (overview.sent, overview.received) = (traffic.sent, traffic.received);

@@ -79,7 +79,7 @@ pub(super) async fn start_servers(
         // Cannot fail, because a node has only one gateway.
         let _ = node.gateway.set(gateway.urls().clone());
     }
-    let cluster = MemberServices::start(node, gateway.as_ref());
+    let cluster = MemberServices::start(node);
     let admin = crate::monitor::start_admin(node, gateway.as_ref(), tasks).await?;
     let (interledger, settlement) = match node.trade.interledger() {
         Some(interledger) => {

@@ -14,6 +14,9 @@ const EARLIEST: u64 = 1_767_225_600;
 /// The highest price that nodes pay by default, per GiB: 0.01 FIL.
 const USUAL_MAX_PRICE: PricePerByte = PricePerByte::per_gib(AttoFil::new(10_000_000_000_000_000));
 
+/// The finding for a node that listens only on loopback.
+pub(crate) const ONLY_THIS_MACHINE: &str = "the node listens only on this machine";
+
 /// The sentence on how other nodes can reach a node that is stopped.
 const NO_NODE: &str = "No node runs, so others cannot reach it.";
 
@@ -113,11 +116,9 @@ fn check_reachability(node: &NodeFacts) -> Finding {
             "a router or firewall blocks connections from the internet",
             format!("forward {port} for TCP and UDP to this machine in the settings of your router"),
         ),
-        Reach::Machine => warning_finding(
-            "ports",
-            "the node listens only on this machine",
-            "leave out --listen to use all networks",
-        ),
+        Reach::Machine => {
+            warning_finding("ports", ONLY_THIS_MACHINE, "leave out --listen to use all networks")
+        }
     }
 }
 

@@ -10,7 +10,6 @@ use pop_trade::ClusterHost;
 use pop_units::{AttoFil, PricePerByte};
 use pop_wire::cluster::{MemberStats, RetrievalTerms};
 
-use super::Gateway;
 use crate::node::NodeState;
 
 /// The part of the node that serves other members of the cluster.
@@ -18,15 +17,13 @@ pub(crate) struct MemberServices {
     node: NodeState,
     /// Separate from the retrievals of the gateway, which may wait for other members.
     retrievals: Arc<RetrievalManager>,
-    gateway: Option<GatewayMetrics>,
 }
 
 impl MemberServices {
     /// Starts to serve other members. Ends when the returned value is dropped.
-    pub(crate) fn start(node: &NodeState, gateway: Option<&Gateway>) -> Arc<Self> {
+    pub(crate) fn start(node: &NodeState) -> Arc<Self> {
         let retrievals = RetrievalManager::new(node.retriever.clone(), node.settings.subscribe());
-        let gateway = gateway.map(|gateway| gateway.figures.clone());
-        let services = Arc::new(Self { node: node.clone(), retrievals: Arc::new(retrievals), gateway });
+        let services = Arc::new(Self { node: node.clone(), retrievals: Arc::new(retrievals) });
         let host: Arc<dyn ClusterHost> = services.clone();
         node.roster.cache().set_host(Arc::downgrade(&host));
         services
@@ -65,10 +62,13 @@ impl MemberServices {
     /// Collects the statistics that other members of the cluster ask for.
     async fn collect(&self) -> MemberStats {
         let mut stats = self.node.trade.cluster().map(|cluster| cluster.counters.stats()).unwrap_or_default();
-        if let Some((hits, misses)) = self.gateway.as_ref().map(GatewayMetrics::cache_counts) {
-            stats.hits = stats.hits.saturating_add(hits);
-            stats.requests = stats.requests.saturating_add(hits).saturating_add(misses);
-        }
+        let gateway = self.node.recorder.gateway().map(GatewayMetrics::totals).unwrap_or_default();
+        let zones = self.node.zones.total_counts();
+        stats.hits = stats.hits.saturating_add(gateway.hits);
+        stats.requests = stats.requests.saturating_add(gateway.requests);
+        stats.from_members = stats.from_members.saturating_add(zones.from_members);
+        stats.from_outside = stats.from_outside.saturating_add(zones.origin_requests);
+        stats.outside_bytes = stats.outside_bytes.saturating_add(zones.fetched);
         let traffic = self.node.traffic.shaper().traffic();
         (stats.sent, stats.received) = (traffic.sent, traffic.received);
         let (store, wallet) = (self.node.store.clone(), self.node.money.wallet.clone());

@@ -1,0 +1,213 @@
+//! The statistics of sites and zones: those of this node, and their sums over the members of its cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use pop_api_error::{ApiError, Result};
+use pop_gateway::admin::Sample;
+use pop_history::internal::{Website, WebsiteReport};
+use pop_rpc::{ErrorCode, History, HistoryParams, PlaceCounts, RequestCounts, Websites, WebsitesParams};
+use pop_sites::Sites;
+use pop_trade::internal::RosterEntry;
+use pop_units::HumanDuration;
+use pop_zones::Zones;
+use serde::{Deserialize, Serialize};
+
+use crate::node::NodeState;
+
+/// The name of the call for the report of a member.
+const SERVICE: &str = "website-report";
+/// The time for that call. A page of the dashboard waits for twice as long.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The request for the report of a member.
+#[derive(Serialize, Deserialize)]
+struct ReportRequest {
+    /// The sites and zones that the caller serves.
+    names: Vec<String>,
+    since: Option<HumanDuration>,
+    has_paths: bool,
+}
+
+/// Returns the sites and zones.
+pub(crate) fn list(sites: &Sites, zones: &Zones) -> Vec<Website> {
+    let zones = zones.counters().into_iter().map(|(name, is_for_cluster, counters)| Website {
+        name,
+        kind: "zone",
+        is_for_cluster,
+        counters,
+    });
+    let sites = sites.counters().into_iter().map(|(name, counters)| Website {
+        name,
+        kind: "site",
+        is_for_cluster: true,
+        counters,
+    });
+    zones.chain(sites).collect()
+}
+
+/// Answers the calls of members from now on. Those without the seed learn only of what they may serve.
+pub(crate) fn serve(node: &NodeState) {
+    let answering = node.clone();
+    node.roster.serve_calls(SERVICE, move |caller, body| {
+        let node = answering.clone();
+        let answer = async move {
+            let mut request: ReportRequest = serde_json::from_slice(&body).ok()?;
+            request.names.sort();
+            let mut websites = list(&node.sites, &node.zones);
+            websites.retain(|website| {
+                (website.is_for_cluster || caller.has_seed)
+                    && request.names.binary_search(&website.name).is_ok()
+            });
+            let period = HistoryParams::new(request.since, None);
+            serde_json::to_vec(&node.recorder.report(websites, period, request.has_paths).await.ok()?.1).ok()
+        };
+        async move { answer.await.map(Bytes::from).unwrap_or_default() }
+    });
+}
+
+/// Returns the statistics of a period. Cancel safe.
+pub(crate) async fn websites(node: &NodeState, params: WebsitesParams) -> Result<Websites> {
+    let mut websites = list(&node.sites, &node.zones);
+    if let Some(name) = &params.name {
+        websites = vec![find(websites, name)?];
+    }
+    let is_sum = params.place.is_some() || (params.cluster == Some(true) && node.trade.cluster().is_some());
+    let (mut period, has_paths) = (HistoryParams::new(params.since, None), params.name.is_some());
+    period.fine = params.fine.filter(|_| !is_sum);
+    let (History { step, step_s, from_s, to_s, .. }, mut report) =
+        node.recorder.report(websites.clone(), period, has_paths).await?;
+    let mut result = Websites::default();
+    (result.from_s, result.to_s, result.step_s) = (from_s, to_s, step_s.unwrap_or(step.seconds()));
+    if is_sum {
+        let names = websites.iter().map(|website| website.name.clone()).collect();
+        let request = ReportRequest { names, since: params.since, has_paths };
+        report = sum(node, report, (&websites, request), params.place.as_deref(), &mut result).await?;
+    }
+    report.fill(&mut result, &websites, has_paths);
+    let problems = crate::health::find(node);
+    for website in &mut result.websites {
+        let host = website.name.split('/').next().unwrap_or_default();
+        let problem = problems.iter().find(|problem| problem.concerns(&website.name, host));
+        website.problem = problem.map(|problem| problem.kind.to_owned());
+    }
+    Ok(result)
+}
+
+/// Returns the website with this name, or the only zone of this host.
+fn find(websites: Vec<Website>, name: &str) -> Result<Website> {
+    let (host, path) = name.split_once('/').unwrap_or((name, ""));
+    let (host, path) = (host.trim_end_matches('.').to_ascii_lowercase(), path.trim_matches('/'));
+    let mut found: Vec<_> =
+        websites.into_iter().filter(|website| website.name.split('/').next() == Some(&host)).collect();
+    let exact = found.iter().position(|website| website.name[host.len()..].trim_matches('/') == path);
+    let at = exact.or((found.len() == 1 && path.is_empty()).then_some(0)).ok_or_else(|| {
+        ApiError::new(ErrorCode::NotFound, format!("this node has no site or zone {name:?}"))
+            .with_hint("`pop websites` lists them")
+    })?;
+    Ok(found.swap_remove(at))
+}
+
+/// Returns the sum of the reports of all members, or of those in a place. Adds the places and the missing members to `result`.
+async fn sum(
+    node: &NodeState,
+    own: WebsiteReport,
+    (websites, request): (&[Website], ReportRequest),
+    wanted: Option<&str>,
+    result: &mut Websites,
+) -> Result<WebsiteReport> {
+    let members = node.roster.members();
+    let place = |member: &RosterEntry| {
+        let place = member.profile.place(&member.peer);
+        let first = members.iter().find(|other| other.profile.place(&other.peer) == place).unwrap_or(member);
+        member.profile.location.clone().unwrap_or_else(|| first.profile.name.clone())
+    };
+    let is_wanted =
+        |member: &RosterEntry| wanted.is_none_or(|wanted| wanted.eq_ignore_ascii_case(&place(member)));
+    let mut places = BTreeMap::<_, RequestCounts>::new();
+    if !members.iter().any(is_wanted) {
+        let error = ApiError::new(
+            ErrorCode::NotFound,
+            format!("no member is in the place {:?}", wanted.unwrap_or_default()),
+        );
+        return Err(error.with_hint(format!(
+            "the places are {}",
+            Vec::from_iter(members.iter().map(place).collect::<BTreeSet<_>>()).join(", ")
+        )));
+    }
+    let public = websites
+        .iter()
+        .filter(|website| website.is_for_cluster)
+        .map(|website| website.name.clone())
+        .collect();
+    let bodies = [&ReportRequest { names: public, ..request }, &request]
+        .map(|request| Bytes::from(serde_json::to_vec(request).unwrap_or_default()));
+    let ask = async |member: &RosterEntry| {
+        let body = bodies[usize::from(member.relation.has_seed)].clone();
+        let (_, answer) = node.roster.call(vec![member.peer], SERVICE, body, TIMEOUT).await.pop()?;
+        serde_json::from_slice::<WebsiteReport>(&answer.ok()?).ok()
+    };
+    let (answers, mut own, mut sum) =
+        (join_all(members.iter().map(ask)).await, Some(own), WebsiteReport::default());
+    for (member, answer) in members.iter().zip(answers) {
+        match if member.is_own { own.take() } else { answer }.map(WebsiteReport::for_sum) {
+            Some(report) => {
+                places.entry(place(member)).or_default().add_counts(&report.total());
+                if is_wanted(member) {
+                    sum.merge(&report);
+                }
+            }
+            None => result.missing.extend(is_wanted(member).then(|| member.profile.name.clone())),
+        }
+    }
+    result.places = places.into_iter().map(|(place, counts)| PlaceCounts::new(place, counts)).collect();
+    Ok(sum)
+}
+
+/// Returns the series that sites and zones have in common.
+pub(crate) fn samples(node: &NodeState) -> Vec<Sample> {
+    let of = |website: Website| {
+        let counts = website.counters.total();
+        let responses = |(class, count)| {
+            Sample::counter("pop_website_requests_total", "Requests for a site or a zone", count)
+                .with_label("status", class)
+        };
+        let classes = [
+            ("2xx", counts.status_2xx),
+            ("3xx", counts.status_3xx),
+            ("4xx", counts.status_4xx),
+            ("5xx", counts.status_5xx),
+        ];
+        let others = [
+            Sample::counter(
+                "pop_website_hits_total",
+                "Requests that needed no fetch of their own",
+                counts.hits,
+            ),
+            Sample::counter(
+                "pop_website_served_bytes_total",
+                "Bytes of the bodies that were sent",
+                counts.served.get(),
+            ),
+            Sample::counter(
+                "pop_website_saved_bytes_total",
+                "Bytes of the bodies of hits",
+                counts.saved.get(),
+            ),
+        ];
+        classes
+            .map(responses)
+            .into_iter()
+            .chain(others)
+            .map(move |sample| sample.with_label("name", &website.name))
+    };
+    let mut websites = list(&node.sites, &node.zones);
+    // A zone hides the site of the same name.
+    websites.sort_by(|one, other| one.name.cmp(&other.name));
+    websites.dedup_by(|one, other| one.name == other.name);
+    let mut samples: Vec<_> = websites.into_iter().flat_map(of).collect();
+    samples.sort_by_key(|sample| sample.name);
+    samples
+}

@@ -4,7 +4,7 @@ use futures::future::BoxFuture;
 use pop_rpc::{
     Api, ClusterStatus, Diagnosis, Extended, FreedSpace, History, HistoryParams, Income, IncomeParams,
     ListPageParams, NoParams, NodeEvent, PeerEntry, PinState, PingParams, Pong, ReplicasParams,
-    ReplicatedRoot, Reporter, Result, RootPage, RootParams, SiteChange, SiteDetails, SiteEntry, SiteParams,
+    ReplicatedRoot, Reporter, Result, RootPage, RootParams, SiteChange, SiteEntry, SiteParams,
     SiteRollbackParams, Statistics, StoreStatistics, Transfer, TransfersParams, ZoneEntry, ZonePurge,
     ZonePurgeParams,
 };
@@ -32,14 +32,15 @@ calls! {
     events(NoParams) -> Vec<NodeEvent>;
     store(NoParams) -> StoreStatistics;
     list_page(ListPageParams) -> RootPage;
-    site_list_with(NoParams) -> Vec<Extended<SiteEntry, SiteDetails>>;
+    websites(pop_rpc::WebsitesParams) -> pop_rpc::Websites;
+    zone_explain(pop_rpc::ZoneExplainParams) -> pop_rpc::ZoneExplanation;
     site_history(SiteParams) -> Vec<SiteEntry>;
     zone_list(NoParams) -> Vec<ZoneEntry>;
     certificate_list(NoParams) -> Vec<pop_rpc::CertificateEntry>;
     transfers(TransfersParams, Reporter::mute()) -> Vec<Transfer>;
     peers(NoParams) -> Vec<PeerEntry>;
     replicas(ReplicasParams) -> Vec<ReplicatedRoot>;
-    cluster(NoParams) -> ClusterStatus;
+    cluster_with(NoParams) -> Extended<ClusterStatus, pop_rpc::ClusterDetails>;
     pay_income(IncomeParams) -> Income;
     pin(RootParams) -> PinState;
     unpin(RootParams) -> PinState;

@@ -7,6 +7,8 @@ mod money;
 mod network;
 mod overview;
 mod parts;
+mod website;
+mod websites;
 
 use maud::{Markup, html};
 use pop_rpc::Pong;
@@ -15,6 +17,7 @@ pub(crate) use self::content::ContentPage;
 pub(crate) use self::money::MoneyPage;
 pub(crate) use self::network::NetworkPage;
 pub(crate) use self::overview::OverviewPage;
+pub(crate) use self::website::{WebsiteDetails, WebsitePage};
 use crate::logins::Access;
 use crate::view::{Action, PAGES, PERIODS, Page, View};
 
@@ -87,7 +90,8 @@ pub(crate) fn layout(context: &PageContext, panels: &Markup) -> Markup {
         Page::Overview | Page::Network => 2000,
         Page::Content | Page::Money => 10_000,
     };
-    let start = View { period: view.period, ..View::parse("") };
+    let start = View { period: view.period, scope: view.scope.clone(), ..View::parse("") };
+    let title = view.site.as_deref().map_or_else(|| view.page.label.to_owned(), parts::text);
     html! {
         header.top {
             span.brand { img src="icon.svg" alt="" width="26" height="26"; "pop" }
@@ -102,8 +106,8 @@ pub(crate) fn layout(context: &PageContext, panels: &Markup) -> Markup {
                 button type="button" data-action="logout" { "Log out" }
             }
         }
-        main id=(view.page.key) tabindex="-1" data-title={ (view.page.label) " · pop" } data-refresh-ms=(refresh_ms) {
-            h1.unseen { (view.page.label) }
+        main id=(view.page.key) tabindex="-1" data-title={ (title) " · pop" } data-refresh-ms=(refresh_ms) {
+            h1.unseen { (title) }
             (panels)
         }
         footer { span { "pop " (parts::text(&node.version)) } code { (parts::text(&node.peer_id)) } }

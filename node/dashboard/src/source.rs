@@ -5,9 +5,10 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use maud::Markup;
 use pop_rpc::{
-    ClusterStatus, Diagnosis, Error, ErrorCode, History, HistoryParams, IncomeParams, ListPageParams,
-    NoParams, PingParams, PurgeTarget, ReplicasParams, ReplicatedRoot, Result, RootOrder, RootPage,
-    RootParams, SiteParams, SiteRollbackParams, TransfersParams, ZonePurgeParams,
+    CheckStatus, ClusterDetails, ClusterStatus, Diagnosis, Error, ErrorCode, Extended, History,
+    HistoryParams, IncomeParams, ListPageParams, NoParams, PingParams, PurgeTarget, ReplicasParams,
+    ReplicatedRoot, Result, RootOrder, RootPage, RootParams, SiteParams, SiteRollbackParams, TransfersParams,
+    Websites, WebsitesParams, ZoneEntry, ZoneExplainParams, ZonePurgeParams,
 };
 use pop_units::HumanDuration;
 use tokio::join;
@@ -16,12 +17,14 @@ use tokio::time::Instant;
 
 use crate::calls::Calls;
 use crate::logins::Access;
-use crate::pages::{self, ContentPage, MoneyPage, NetworkPage, OverviewPage, PageContext};
-use crate::view::{Action, Page, View};
+use crate::pages::{
+    self, ContentPage, MoneyPage, NetworkPage, OverviewPage, PageContext, WebsiteDetails, WebsitePage,
+};
+use crate::view::{Action, Page, Scope, View};
 
 /// How long a page waits for a result. After that, only the panels that need it show an error.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long the result of `doctor` is reused. Its checks ask the chain and the backing store.
+/// How long the result of `doctor` is reused while all is well. Its checks ask the chain and the backing store.
 const DOCTOR_AGE: Duration = Duration::from_secs(60);
 /// How long other expensive results are reused.
 const NETWORK_AGE: Duration = Duration::from_secs(10);
@@ -31,7 +34,7 @@ pub(crate) struct NodeSource {
     calls: Box<dyn Calls>,
     doctor: Reused<Diagnosis>,
     replicas: Reused<Vec<ReplicatedRoot>>,
-    cluster: Reused<ClusterStatus>,
+    cluster: Reused<Extended<ClusterStatus, ClusterDetails>>,
 }
 
 /// The last result of a call, with its time.
@@ -54,41 +57,43 @@ impl NodeSource {
         let context =
             PageContext::new(view.clone(), access, now, limit(api.ping(PingParams::default())).await.ok());
         let statistics = || limit(api.statistics(NoParams {}));
-        let doctor = || self.doctor.get(DOCTOR_AGE, api.doctor(NoParams {}));
+        let doctor = || self.diagnosis(now);
+        if let Some(name) = &view.site {
+            return pages::layout(&context, &self.website_page(name, view, &context, now).await);
+        }
         let panels = match view.page.value {
             Page::Overview => {
-                let (diagnosis, statistics, history, events, store) = join!(
+                let (diagnosis, statistics, history, websites, events, store) = join!(
                     doctor(),
                     statistics(),
                     self.history(view),
+                    self.websites(view),
                     limit(api.events(NoParams {})),
                     limit(api.store(NoParams {})),
                 );
-                OverviewPage { diagnosis, statistics, history, events, store }.render(&context)
+                OverviewPage { diagnosis, statistics, history, websites, events, store }.render(&context)
             }
             Page::Content => {
-                let versions =
-                    async { Some(limit(api.site_history(SiteParams { site: view.site.clone()? })).await) };
-                let (roots, store, sites, versions, zones, certificates) = join!(
+                let (roots, store, websites, certificates) = join!(
                     self.roots(view.order.value, 15, Some(view)),
                     limit(api.store(NoParams {})),
-                    limit(api.site_list_with(NoParams {})),
-                    versions,
-                    limit(api.zone_list(NoParams {})),
+                    self.websites(view),
                     limit(api.certificate_list(NoParams {})),
                 );
-                ContentPage { roots, store, sites, versions, zones, certificates }.render(&context)
+                ContentPage { roots, store, websites, certificates }.render(&context)
             }
             Page::Network => {
-                let (diagnosis, statistics, transfers, peers, replicas, cluster) = join!(
+                let (diagnosis, statistics, transfers, peers, replicas, cluster, websites) = join!(
                     doctor(),
                     statistics(),
                     limit(api.transfers(TransfersParams::default())),
                     limit(api.peers(NoParams {})),
-                    self.replicas.get(NETWORK_AGE, api.replicas(ReplicasParams::default())),
-                    self.cluster.get(NETWORK_AGE, api.cluster(NoParams {})),
+                    self.replicas.get(|_| NETWORK_AGE, api.replicas(ReplicasParams::default())),
+                    self.cluster.get(|_| NETWORK_AGE, api.cluster_with(NoParams {})),
+                    self.websites(view),
                 );
-                NetworkPage { diagnosis, statistics, transfers, peers, replicas, cluster }.render(&context)
+                NetworkPage { diagnosis, statistics, transfers, peers, replicas, cluster, websites }
+                    .render(&context)
             }
             Page::Money => {
                 let (statistics, history, days, roots) = join!(
@@ -134,8 +139,74 @@ impl NodeSource {
         }
     }
 
+    /// Collects the results for the page of a site or a zone, and renders its panels.
+    async fn website_page(&self, name: &str, view: &View, context: &PageContext, now: u64) -> Markup {
+        let api = &*self.calls;
+        let (websites, diagnosis, certificates) =
+            join!(self.websites(view), self.diagnosis(now), limit(api.certificate_list(NoParams {})));
+        let missing = || Error::new(ErrorCode::NotFound, format!("this node has no site or zone {name:?}"));
+        let (entry, websites) =
+            match websites.and_then(|all| Ok((all.websites.first().cloned().ok_or_else(missing)?, all))) {
+                Ok(found) => found,
+                Err(error) => return WebsitePage::missing(&error),
+            };
+        let details = if entry.kind == "site" {
+            WebsiteDetails::Site(limit(api.site_history(SiteParams { site: entry.name.clone() })).await)
+        } else {
+            // A wildcard stands for any one label.
+            let host = entry.name.split('/').next().unwrap_or_default().replace('*', "any");
+            let explain = async {
+                let url = view
+                    .url
+                    .clone()
+                    .map(|url| if url.starts_with('/') { format!("http://{host}{url}") } else { url })?;
+                Some(Box::new(limit(api.zone_explain(ZoneExplainParams { url })).await))
+            };
+            let (zones, explanation) = join!(limit(api.zone_list(NoParams {})), explain);
+            let is_own = |zone: &ZoneEntry| {
+                zone.label == entry.name || entry.name.strip_prefix(&zone.zone) == Some(&zone.path)
+            };
+            WebsiteDetails::Zone(
+                Box::new(zones.and_then(|zones| zones.into_iter().find(is_own).ok_or_else(missing))),
+                explanation,
+            )
+        };
+        WebsitePage { websites, diagnosis, certificates, details }.render(&entry, context)
+    }
+
+    /// Returns the result of `doctor`. It is renewed sooner while there are problems, or after a warning.
+    async fn diagnosis(&self, now: u64) -> Result<Diagnosis> {
+        let events = limit(self.calls.events(NoParams {})).await.unwrap_or_default();
+        let has_news = events.iter().any(|event| {
+            event.kind != pop_rpc::NodeEventKind::Eviction
+                && now.saturating_sub(event.time_s) < DOCTOR_AGE.as_secs()
+        });
+        let age = |last: &Diagnosis| {
+            if has_news || last.findings.iter().any(|finding| finding.status != CheckStatus::Ok) {
+                NETWORK_AGE
+            } else {
+                DOCTOR_AGE
+            }
+        };
+        self.doctor.get(age, self.calls.doctor(NoParams {})).await
+    }
+
     async fn history(&self, view: &View) -> Result<History> {
-        limit(self.calls.history(HistoryParams::new(Some(HumanDuration::new(view.period.value)), None))).await
+        let mut params = HistoryParams::new(Some(HumanDuration::new(view.period.value)), None);
+        params.fine = Some(true);
+        limit(self.calls.history(params)).await
+    }
+
+    async fn websites(&self, view: &View) -> Result<Websites> {
+        let mut params = WebsitesParams::default();
+        (params.name, params.since, params.fine) =
+            (view.site.clone(), Some(HumanDuration::new(view.period.value)), Some(true));
+        match &view.scope {
+            Scope::Cluster => params.cluster = Some(true),
+            Scope::Place(place) => params.place = Some(place.clone()),
+            Scope::Node => {}
+        }
+        limit(self.calls.websites(params)).await
     }
 
     /// Returns `count` roots, with the search and the cursor of `view`.
@@ -154,18 +225,16 @@ impl<T: Clone> Reused<T> {
         Self(Mutex::new(None))
     }
 
-    /// Returns the last result if it is younger than `age`, and else runs `call`. Concurrent requests share one call.
-    async fn get(&self, age: Duration, call: BoxFuture<'_, Result<T>>) -> Result<T> {
+    /// Returns the last result if it is younger than its `age`, and else runs `call`. Concurrent requests share one call.
+    async fn get(&self, age: impl FnOnce(&T) -> Duration, call: BoxFuture<'_, Result<T>>) -> Result<T> {
         let mut last = self.0.lock().await;
-        match &*last {
-            Some((time, result)) if time.elapsed() < if result.is_ok() { age } else { NETWORK_AGE } => {
-                result.clone()
-            }
-            Some(_) | None => {
-                let result = limit(call).await;
-                last.insert((Instant::now(), result)).1.clone()
-            }
+        if let Some((time, result)) = &*last
+            && time.elapsed() < result.as_ref().map_or(NETWORK_AGE, age)
+        {
+            return result.clone();
         }
+        let result = limit(call).await;
+        last.insert((Instant::now(), result)).1.clone()
     }
 }
 

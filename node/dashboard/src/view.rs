@@ -48,8 +48,19 @@ pub(crate) struct View {
     pub(crate) order: Choice<RootOrder>,
     pub(crate) search: Option<String>,
     pub(crate) cursor: Option<String>,
-    /// The site whose versions are shown.
+    /// The site or zone whose page is shown instead of `page`.
     pub(crate) site: Option<String>,
+    pub(crate) scope: Scope,
+    /// The URL of that zone which is explained.
+    pub(crate) url: Option<String>,
+}
+
+/// The members whose requests are summed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Scope {
+    Cluster,
+    Place(String),
+    Node,
 }
 
 /// A change of the node.
@@ -61,6 +72,17 @@ pub(crate) enum Action {
     Rollback { site: String, version: u64 },
     Purge { zone: String },
     PurgePath { zone: String, path: String },
+}
+
+impl Scope {
+    /// Returns its value in a URL.
+    pub(crate) fn key(&self) -> Option<String> {
+        match self {
+            Self::Cluster => None,
+            Self::Place(place) => Some(format!("in-{place}")),
+            Self::Node => Some("node".to_owned()),
+        }
+    }
 }
 
 impl View {
@@ -76,6 +98,10 @@ impl View {
             search: field(query, "search"),
             cursor: field(query, "cursor"),
             site: field(query, "site"),
+            scope: field(query, "scope").map_or(Scope::Cluster, |key| {
+                key.strip_prefix("in-").map_or(Scope::Node, |place| Scope::Place(place.to_owned()))
+            }),
+            url: field(query, "url"),
         }
     }
 
@@ -83,6 +109,7 @@ impl View {
     pub(crate) fn link(&self, change: impl FnOnce(&mut Self)) -> String {
         let mut view = self.clone();
         change(&mut view);
+        let scope = view.scope.key();
         let fields = [
             ("page", Some(view.page.key)),
             ("period", (view.period != PERIODS[0]).then_some(view.period.key)),
@@ -90,6 +117,8 @@ impl View {
             ("search", view.search.as_deref()),
             ("cursor", view.cursor.as_deref()),
             ("site", view.site.as_deref()),
+            ("scope", scope.as_deref()),
+            ("url", view.url.as_deref()),
         ];
         url("", &fields.into_iter().filter_map(|(name, value)| Some((name, value?))).collect::<Vec<_>>())
     }

@@ -66,20 +66,36 @@ function update(old, fresh) {
     old.nodeValue = fresh.nodeValue;
     return;
   }
+  const before = old.getAttribute("value");
   for (const name of old.getAttributeNames()) {
     if (name !== "open" && !fresh.hasAttribute(name)) old.removeAttribute(name);
   }
   for (const { name, value } of fresh.attributes) {
     if (old.getAttribute(name) !== value) old.setAttribute(name, value);
   }
-  if (old instanceof HTMLInputElement && old !== document.activeElement) old.value = old.defaultValue;
+  if (old instanceof HTMLInputElement && before !== old.getAttribute("value")) old.value = old.defaultValue;
   patch(old, fresh);
+}
+
+/**
+ * Replaces the times in UTC by those in the reader's zone.
+ * @param {DocumentFragment} page
+ */
+function localize(page) {
+  const short = new Intl.DateTimeFormat(undefined, { timeStyle: "short" });
+  const medium = new Intl.DateTimeFormat(undefined, { timeStyle: "medium" });
+  for (const label of page.querySelectorAll("[data-time]")) {
+    const time = Number(label.getAttribute("data-time")) * 1000;
+    const local = (/** @type {string} */ _, /** @type {string} */ seconds) => (seconds ? medium : short).format(time);
+    label.textContent = (label.textContent ?? "").replace(/^\d\d:\d\d(:\d\d)? UTC/, local);
+  }
 }
 
 /** @param {string} html */
 function show(html) {
   const template = document.createElement("template");
   template.innerHTML = html;
+  localize(template.content);
   const focused = document.activeElement;
   patch(view, template.content);
   // An element that was moved has lost the focus.
@@ -169,8 +185,8 @@ function ask(question, verb) {
 }
 
 /** @param {HTMLElement} button */
-async function act(button) {
-  const { action = "", confirm } = button.dataset;
+async function act(button, action = button.dataset.action ?? "") {
+  const { confirm } = button.dataset;
   if (confirm && !(await ask(confirm, button.textContent ?? "OK"))) return;
   notify("Working…");
   const answer = await send(action, { method: "POST" }).catch(() => null);
@@ -181,7 +197,7 @@ async function act(button) {
 
 /** @param {string} search */
 async function go(search) {
-  const page = () => new URLSearchParams(location.search).get("page");
+  const page = () => ["page", "site"].map((name) => new URLSearchParams(location.search).get(name)).join();
   const before = page();
   history.pushState(null, "", search);
   notify("");
@@ -199,8 +215,9 @@ view.addEventListener("click", (event) => {
 });
 view.addEventListener("submit", (event) => {
   event.preventDefault();
-  const fields = [...new FormData(/** @type {HTMLFormElement} */ (event.target))];
-  void go(`?${new URLSearchParams(fields.map(([name, value]) => [name, String(value)]))}`);
+  const form = /** @type {HTMLFormElement} */ (event.target);
+  const query = `?${new URLSearchParams([...new FormData(form)].map(([name, value]) => [name, String(value)]))}`;
+  void (form.dataset.post ? act(form, form.dataset.post + query) : go(query));
 });
 // This event also follows a new link that is pasted into an open tab.
 addEventListener("popstate", start);

@@ -1,28 +1,51 @@
-//! Charts of the history in SVG. The drawing stretches to any width; its labels are HTML and keep their size.
+//! Charts over time in SVG. The drawing stretches to any width; its labels are HTML and keep their size.
 
 use std::fmt::Write;
 
 use maud::{Markup, html};
-use pop_rpc::{History, HistoryRow, HistoryStep};
+use pop_rpc::{History, HistoryRow, RequestCounts, WebsiteRow, Websites};
 use pop_units::ByteCount;
 use time::OffsetDateTime;
 use time::macros::format_description;
 
-use super::parts::{duration, rounded};
+use super::parts::{count, duration, latency, rounded};
 
 /// The height of a chart and the width of a column, in the units of the drawing.
 const HEIGHT: u128 = 200;
 const COLUMN: usize = 10;
-/// Maximum number of columns. With more steps, a column has a multiple of seven of them: a year is shown in weeks.
+/// Maximum number of columns. With more days, a column has a multiple of seven of them: a year is shown in weeks.
 const MAX_COLUMNS: u64 = 60;
+/// A chart begins with the first record, but has at least this many steps.
+const MIN_STEPS: u64 = 15;
+const DAY: u64 = 86_400;
 
-/// What a chart shows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Chart {
-    Traffic,
-    HitRatio,
-    Disk,
-    Earnings,
+/// A chart of rows of the type `R`.
+pub(super) struct Chart<R> {
+    /// The name and the CSS class of each value, from the bottom of the stack.
+    series: &'static [(&'static str, &'static str)],
+    unit: Unit,
+    /// Whether the value is a level, which is drawn as a line, instead of an amount for each column.
+    is_level: bool,
+    /// Returns the values of a column, or `None` if they are not known. A ratio has none without requests.
+    values: fn(&[R]) -> Option<Vec<u128>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unit {
+    Count,
+    Bytes,
+    Permille,
+    Microseconds,
+    Money,
+}
+
+/// The rows of a period.
+pub(super) struct Period<'a, R> {
+    from_s: u64,
+    to_s: u64,
+    step_s: u64,
+    rows: &'a [R],
+    start: fn(&R) -> u64,
 }
 
 /// A column of a chart.
@@ -30,177 +53,231 @@ struct Column {
     start_s: u64,
     /// Whether the node has records of this time. Missing records are not zero.
     is_recorded: bool,
-    /// The stacked values. A ratio has none without requests.
     values: Vec<u128>,
 }
 
-impl Chart {
-    /// Draws the chart.
-    pub(super) fn render(self, history: &History, period: &str) -> Markup {
-        let (columns, span) = self.columns(history);
+pub(super) const TRAFFIC: Chart<HistoryRow> =
+    Chart::amounts(&[("sent", "first"), ("received", "second")], Unit::Bytes, |rows| {
+        Some(vec![total(rows, |row| row.sent.get()), total(rows, |row| row.received.get())])
+    });
+pub(super) const HIT_RATIO: Chart<HistoryRow> = Chart::level(&[("hits", "first")], Unit::Permille, |rows| {
+    Some(Vec::from_iter(
+        (total(rows, |row| row.gateway.hits.min(row.gateway.requests)) * 1000)
+            .checked_div(total(rows, |row| row.gateway.requests)),
+    ))
+});
+pub(super) const DISK: Chart<HistoryRow> =
+    Chart::level(&[("used", "first")], Unit::Bytes, |rows| Some(vec![rows.last()?.used.get().into()]));
+pub(super) const EARNINGS: Chart<HistoryRow> = Chart::amounts(&[("earned", "money")], Unit::Money, |rows| {
+    let amounts: Option<Vec<_>> = rows.iter().map(|row| Some(row.earned_atto?.get())).collect();
+    Some(vec![sum(amounts?.into_iter())])
+});
+pub(super) const REQUESTS: Chart<WebsiteRow> =
+    Chart::amounts(&[("hits", "first"), ("others", "second")], Unit::Count, |rows| {
+        values(rows, |all| [all.hits, all.requests.saturating_sub(all.hits)])
+    });
+pub(super) const SERVED: Chart<WebsiteRow> =
+    Chart::amounts(&[("saved", "first"), ("others", "second")], Unit::Bytes, |rows| {
+        values(rows, |all| [all.saved.get(), all.served.saturating_sub(all.saved).get()])
+    });
+pub(super) const STATUSES: Chart<WebsiteRow> = Chart::amounts(
+    &[("2xx", "first"), ("3xx", "second"), ("4xx", "money"), ("5xx", "failure")],
+    Unit::Count,
+    |rows| values(rows, |all| [all.status_2xx, all.status_3xx, all.status_4xx, all.status_5xx]),
+);
+pub(super) const LATENCY: Chart<WebsiteRow> =
+    Chart::level(&[("mean latency", "first")], Unit::Microseconds, |rows| {
+        values(rows, |all| all.origin_time_us.checked_div(all.origin_requests))
+    });
+
+impl<R> Chart<R> {
+    const fn amounts(
+        series: &'static [(&'static str, &'static str)],
+        unit: Unit,
+        values: fn(&[R]) -> Option<Vec<u128>>,
+    ) -> Self {
+        Self { series, unit, is_level: false, values }
+    }
+
+    const fn level(
+        series: &'static [(&'static str, &'static str)],
+        unit: Unit,
+        values: fn(&[R]) -> Option<Vec<u128>>,
+    ) -> Self {
+        Self { series, unit, is_level: true, values }
+    }
+
+    /// Draws the chart. `label` names the period.
+    pub(super) fn render<'a>(&self, period: impl Into<Period<'a, R>>, label: &str) -> Markup
+    where
+        R: 'a,
+    {
+        let (columns, span) = self.columns(&period.into());
         let highest = columns.iter().map(|column| sum(column.values.iter().copied())).max().unwrap_or(0);
-        let top = self.top(highest);
+        let (top, names) =
+            (self.unit.top(highest), Vec::from_iter(self.series.iter().map(|(name, _)| *name)));
         let label = format!(
-            "{}, {period}; at most {} in {}",
-            self.names().join(" and "),
-            self.format(highest),
+            "{}, {label}; at most {} in {}",
+            names.join(" and "),
+            self.unit.format(highest),
             duration(span)
         );
-        let length = history.to_s.saturating_sub(history.from_s);
         html! {
-            div.chart.(self.class()) {
+            div.chart.level[self.is_level] {
                 div.scale aria-hidden="true" {
-                    @for part in [top, top / 2] { span { @if highest > 0 { (self.format(part)) } } }
+                    @for part in [top, top / 2] { span { @if highest > 0 { (self.unit.format(part)) } } }
                     span { "0" }
                 }
                 svg role="img" aria-label=(label) viewBox={ "0 0 " (columns.len() * COLUMN) " " (HEIGHT) } preserveAspectRatio="none" {
                     path.gap d=(gaps(&columns)) {}
                     path.grid d={ @for y in [0, HEIGHT / 2, HEIGHT] { "M0 " (y) "H" (columns.len() * COLUMN) } } {}
-                    (self.series(&columns, top))
+                    (self.draw(&columns, top))
                     @for (index, column) in columns.iter().enumerate() {
-                        rect x=(index * COLUMN) width=(COLUMN) height=(HEIGHT) { title { (self.describe(column, history.step)) } }
+                        rect x=(index * COLUMN) width=(COLUMN) height=(HEIGHT) {
+                            title data-time=[(span < DAY).then_some(column.start_s)] { (format_time(column.start_s, span)) ": " (self.describe(column)) }
+                        }
                     }
                 }
                 @if highest == 0 { p { "Nothing to show for this period yet" } }
                 div.times aria-hidden="true" {
-                    span { (duration(length)) " ago" }
-                    span.legend {
-                        @for (name, class) in self.names().iter().zip(["first", "second"]) {
-                            span class=(class) { (name) }
-                        }
-                        @if matches!(self, Self::Traffic | Self::Earnings) { "per " (unit(span)) }
-                        @if columns.iter().any(|column| !column.is_recorded) { span.missing { "no data" } }
+                    @for column in [0, 1, 2, 3].iter().filter_map(|third| columns.get((columns.len() * third / 3).min(columns.len().saturating_sub(1)))) {
+                        span data-time=[(span < DAY).then_some(column.start_s)] { (format_time(column.start_s, span)) }
                     }
-                    span { "now" }
+                }
+                div.legend aria-hidden="true" {
+                    @for (name, class) in self.series { span class=(class) { (name) } }
+                    @if columns.iter().any(|column| !column.is_recorded) { span.missing { "no data" } }
+                    @if !self.is_level { "per " (unit(span)) }
                 }
             }
         }
     }
 
     /// Divides the period into columns, and returns them with their length in seconds. The last one ends with the period.
-    fn columns(self, history: &History) -> (Vec<Column>, u64) {
-        let steps = (history.to_s.saturating_sub(history.from_s) / history.step.seconds()).max(1);
-        let merged = if steps > MAX_COLUMNS + 1 { steps.div_ceil(7 * MAX_COLUMNS) * 7 } else { 1 };
-        let span = merged * history.step.seconds();
+    fn columns(&self, period: &Period<'_, R>) -> (Vec<Column>, u64) {
+        let &Period { from_s, to_s, rows, start, .. } = period;
+        let step_s = period.step_s.max(1);
+        let steps = (to_s.saturating_sub(rows.first().map_or(from_s, start)) / step_s).max(MIN_STEPS);
+        let multiple = if step_s == DAY { 7 } else { 1 };
+        let merged =
+            if steps > MAX_COLUMNS + 1 { steps.div_ceil(multiple * MAX_COLUMNS) * multiple } else { 1 };
+        let span = merged * step_s;
         let column = |back: u64| {
-            let end = history.to_s.saturating_sub(back * span);
-            let start_s = end.saturating_sub(span).max(history.from_s);
-            let before = |time| history.rows.partition_point(|row| row.start_s < time);
-            let rows = history.rows.get(before(start_s)..before(end)).unwrap_or_default();
-            let values = Some(rows).filter(|rows| !rows.is_empty()).and_then(|rows| self.values(rows));
+            let end = to_s.saturating_sub(back * span);
+            let (start_s, before) =
+                (end.saturating_sub(span), |time| rows.partition_point(|row| start(row) < time));
+            let values =
+                rows.get(before(start_s)..before(end)).filter(|rows| !rows.is_empty()).and_then(self.values);
             Column { start_s, is_recorded: values.is_some(), values: values.unwrap_or_default() }
         };
         ((0..steps.div_ceil(merged)).rev().map(column).collect(), span)
     }
 
-    /// Returns the values of a column, or `None` if they are not known.
-    fn values(self, rows: &[HistoryRow]) -> Option<Vec<u128>> {
-        let total = |value: fn(&HistoryRow) -> u64| sum(rows.iter().map(|row| value(row).into()));
-        Some(match self {
-            Self::Traffic => vec![total(|row| row.sent.get()), total(|row| row.received.get())],
-            Self::HitRatio => {
-                let hits = total(|row| row.gateway.hits.min(row.gateway.requests));
-                Vec::from_iter((hits * 1000).checked_div(total(|row| row.gateway.requests)))
-            }
-            Self::Disk => vec![rows.last()?.used.get().into()],
-            Self::Earnings => {
-                let amounts: Option<Vec<_>> = rows.iter().map(|row| Some(row.earned_atto?.get())).collect();
-                vec![sum(amounts?.into_iter())]
-            }
-        })
-    }
-
     /// Draws amounts as stacked bars, and levels as a line above an area.
-    fn series(self, columns: &[Column], top: u128) -> Markup {
+    fn draw(&self, columns: &[Column], top: u128) -> Markup {
         // Rounding up keeps small values visible.
         let y = |value: u128| HEIGHT.saturating_sub(value.saturating_mul(HEIGHT).div_ceil(top));
-        let [mut first, mut second, mut line] = [const { String::new() }; 3];
-        let mut continues = false;
+        let (mut paths, mut line, mut continues) =
+            (vec![String::new(); self.series.len()], String::new(), false);
         for (index, column) in columns.iter().enumerate() {
             let (x, mut below) = (index * COLUMN, 0_u128);
-            for (value, path) in column.values.iter().zip([&mut first, &mut second]) {
+            for (value, path) in column.values.iter().zip(&mut paths) {
                 let (from, to) = (y(below), y(below.saturating_add(*value)));
                 below = below.saturating_add(*value);
                 // Writing to a `String` cannot fail.
-                let _ = match self {
-                    Self::Traffic | Self::Earnings if from == to => Ok(()),
-                    Self::Traffic | Self::Earnings => write!(path, "M{} {from}V{to}h8V{from}z", x + 1),
-                    Self::HitRatio | Self::Disk => write!(path, "M{x} {from}V{to}h{COLUMN}V{from}z")
-                        .and_then(|()| {
-                            write!(line, "{}{x} {to}h{COLUMN}", if continues { 'L' } else { 'M' })
-                        }),
-                };
+                if self.is_level {
+                    let _ = write!(path, "M{x} {from}V{to}h{COLUMN}V{from}z");
+                    let _ = write!(line, "{}{x} {to}h{COLUMN}", if continues { 'L' } else { 'M' });
+                } else if from != to {
+                    let _ = write!(path, "M{} {from}V{to}h8V{from}z", x + 1);
+                }
             }
             continues = !column.values.is_empty();
         }
-        html! { path.first d=(first) {} path.second d=(second) {} path.line d=(line) {} }
+        html! { @for ((_, class), path) in self.series.iter().zip(paths) { path class=(class) d=(path) {} } path.line d=(line) {} }
     }
 
+    /// Returns the values of a column for its tooltip.
+    fn describe(&self, column: &Column) -> String {
+        let values = column
+            .values
+            .iter()
+            .zip(self.series)
+            .map(|(value, (name, _))| format!("{} {name}", self.unit.format(*value)));
+        match values.collect::<Vec<_>>().join(", ") {
+            _ if !column.is_recorded => "no data".to_owned(),
+            values if values.is_empty() => "no requests".to_owned(),
+            values => values,
+        }
+    }
+}
+
+impl Unit {
     /// Returns the round number at the top of the scale.
     fn top(self, highest: u128) -> u128 {
         let highest = highest.max(2);
         match self {
-            Self::Traffic | Self::Disk => {
+            Self::Bytes => {
                 let power = highest.checked_next_power_of_two().unwrap_or(highest);
                 if highest <= power / 4 * 3 { power / 4 * 3 } else { power }
             }
-            Self::HitRatio => 1000,
-            Self::Earnings => {
+            Self::Permille => 1000,
+            Self::Count | Self::Microseconds | Self::Money => {
                 let tops =
-                    [1, 2, 4, 6, 10].map(|factor| 10_u128.pow(highest.ilog10()).saturating_mul(factor));
+                    [1, 2, 4, 6, 8, 10].map(|factor| 10_u128.pow(highest.ilog10()).saturating_mul(factor));
                 tops.into_iter().find(|top| *top >= highest).unwrap_or(highest)
             }
         }
     }
 
-    /// Returns the tooltip of a column.
-    fn describe(self, column: &Column, step: HistoryStep) -> String {
-        let format = match step {
-            HistoryStep::Minute | HistoryStep::Hour => format_description!("[hour]:[minute] UTC"),
-            HistoryStep::Day => format_description!("[year]-[month]-[day]"),
-        };
-        let time = i64::try_from(column.start_s)
-            .ok()
-            .and_then(|time| OffsetDateTime::from_unix_timestamp(time).ok());
-        let time = time.and_then(|time| time.format(format).ok()).unwrap_or_default();
-        let values = column
-            .values
-            .iter()
-            .zip(self.names())
-            .map(|(value, name)| format!("{} {name}", self.format(*value)));
-        match values.collect::<Vec<_>>().join(", ") {
-            _ if !column.is_recorded => format!("{time}: no data"),
-            values if values.is_empty() => format!("{time}: no requests"),
-            values => format!("{time}: {values}"),
-        }
-    }
-
     fn format(self, value: u128) -> String {
+        let small = u64::try_from(value).unwrap_or(u64::MAX);
         match self {
-            Self::Traffic | Self::Disk => {
-                ByteCount::new(u64::try_from(value).unwrap_or(u64::MAX)).to_string()
-            }
-            Self::HitRatio => format!("{} %", value / 10),
-            Self::Earnings => rounded(value),
+            Self::Count => count(small),
+            Self::Bytes => ByteCount::new(small).to_string(),
+            Self::Permille => format!("{} %", value / 10),
+            Self::Microseconds => latency(std::time::Duration::from_micros(small)),
+            Self::Money => rounded(value),
         }
     }
+}
 
-    const fn names(self) -> &'static [&'static str] {
-        match self {
-            Self::Traffic => &["sent", "received"],
-            Self::HitRatio => &["hits"],
-            Self::Disk => &["used"],
-            Self::Earnings => &["earned"],
+impl<'a> From<&'a History> for Period<'a, HistoryRow> {
+    fn from(history: &'a History) -> Self {
+        let step_s = history.step_s.unwrap_or(history.step.seconds());
+        Self {
+            from_s: history.from_s,
+            to_s: history.to_s,
+            step_s,
+            rows: &history.rows,
+            start: |row| row.start_s,
         }
     }
+}
 
-    const fn class(self) -> &'static str {
-        match self {
-            Self::Traffic => "traffic",
-            Self::HitRatio | Self::Disk => "level",
-            Self::Earnings => "earnings",
+impl<'a> From<&'a Websites> for Period<'a, WebsiteRow> {
+    fn from(websites: &'a Websites) -> Self {
+        // A member with a wrong clock has rows of other times.
+        let rows = &websites.rows[websites.rows.partition_point(|row| row.start_s < websites.from_s)..];
+        Self {
+            from_s: websites.from_s,
+            to_s: websites.to_s,
+            step_s: websites.step_s,
+            rows,
+            start: |row| row.start_s,
         }
     }
+}
+
+/// Formats the start of a column in UTC. The script replaces a time of day by that in the reader's zone.
+pub(super) fn format_time(time: u64, span: u64) -> String {
+    let format = match span {
+        ..60 => format_description!("[hour]:[minute]:[second] UTC"),
+        60..DAY => format_description!("[hour]:[minute] UTC"),
+        DAY.. => format_description!("[year]-[month]-[day]"),
+    };
+    let time = i64::try_from(time).ok().and_then(|time| OffsetDateTime::from_unix_timestamp(time).ok());
+    time.and_then(|time| time.format(format).ok()).unwrap_or_default()
 }
 
 /// Returns the path that covers the columns without records.
@@ -210,13 +287,28 @@ fn gaps(columns: &[Column]) -> String {
 }
 
 /// Returns the name of the length of a column.
-const fn unit(seconds: u64) -> &'static str {
+fn unit(seconds: u64) -> String {
     match seconds {
-        0..3600 => "minute",
-        3600..86_400 => "hour",
-        86_400 => "day",
-        _ => "week",
+        60 => "minute".to_owned(),
+        3600 => "hour".to_owned(),
+        DAY => "day in UTC".to_owned(),
+        604_800 => "week".to_owned(),
+        _ => duration(seconds),
     }
+}
+
+/// Returns the values that `pick` takes from the sum of some rows.
+fn values<V: IntoIterator<Item = u64>>(
+    rows: &[WebsiteRow],
+    pick: fn(&RequestCounts) -> V,
+) -> Option<Vec<u128>> {
+    let mut all = RequestCounts::default();
+    rows.iter().for_each(|row| all.add_counts(&row.counts));
+    Some(pick(&all).into_iter().map(u128::from).collect())
+}
+
+fn total(rows: &[HistoryRow], value: fn(&HistoryRow) -> u64) -> u128 {
+    sum(rows.iter().map(|row| value(row).into()))
 }
 
 fn sum(values: impl Iterator<Item = u128>) -> u128 {

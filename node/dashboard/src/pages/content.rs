@@ -1,18 +1,18 @@
-//! The content page: roots, sites, zones, and the comparison of eviction policies.
+//! The content page: sites and zones, roots, certificates, and the comparison of eviction policies.
 
 use maud::{Markup, html};
-use pop_rpc::{
-    CacheCounts, CertificateEntry, Extended, RefEntry, Result, RootPage, SiteDetails, SiteEntry,
-    StoreStatistics, ZoneBody, ZoneEntry,
-};
+use pop_rpc::{CertificateEntry, RefEntry, Result, RootPage, StoreStatistics, Websites, ZoneBody};
 
-use super::PageContext;
 use super::certificates::certificate_panel;
 use super::parts::{
-    age, amount, card, count, duration, panel, percent, root_name, short_id, size, table, text, unavailable,
+    age, amount, card, count, external_link, panel, percent, root_name, short_id, size, table, text,
+    unavailable,
 };
+use super::{PageContext, websites};
 use crate::view::{Action, ORDERS};
 
+/// The entry that only the root of a version of a site has. Its other entry has the name of the site.
+const SITE_VARIANTS: &str = ".pop-variants";
 /// The number of sampled uses from which a policy is recommended.
 const MIN_SAMPLE: u64 = 200;
 /// The gain in hit ratio from which a policy is recommended.
@@ -22,10 +22,7 @@ const MIN_GAIN: f64 = 0.02;
 pub(crate) struct ContentPage {
     pub(crate) roots: Result<RootPage>,
     pub(crate) store: Result<StoreStatistics>,
-    pub(crate) sites: Result<Vec<Extended<SiteEntry, SiteDetails>>>,
-    /// The versions of the site that the view names.
-    pub(crate) versions: Option<Result<Vec<SiteEntry>>>,
-    pub(crate) zones: Result<Vec<ZoneEntry>>,
+    pub(crate) websites: Result<Websites>,
     pub(crate) certificates: Result<Vec<CertificateEntry>>,
 }
 
@@ -33,12 +30,8 @@ impl ContentPage {
     pub(crate) fn render(&self, context: &PageContext) -> Markup {
         let usage = self.store.as_ref().map(|store| format!("{} of {} used", store.used, store.capacity));
         html! {
+            @if let Ok(all) = &self.websites { (websites::list(all, context)) }
             (card("Stored content", &usage.unwrap_or_default(), &self.root_list(context)))
-            (panel("Sites", "", &self.sites, |sites| site_table(sites, context)))
-            @if let Some((site, versions)) = context.view.site.as_ref().zip(self.versions.as_ref()) {
-                (panel("Versions", &text(site), versions, |versions| version_table(versions, context)))
-            }
-            (panel("Zones", "since the start", &self.zones, |zones| zone_table(zones, context)))
             (certificate_panel(&self.certificates, context.now))
             (panel("Eviction policies", "hit ratio on a sample, since the start", &self.store, policies))
         }
@@ -57,7 +50,7 @@ impl ContentPage {
                 form role="search" {
                     input type="hidden" name="page" value=(view.page.key);
                     input type="hidden" name="order" value=(view.order.key);
-                    input #search type="search" name="search" value=[&view.search] aria-label="Name or root" placeholder="Name or root";
+                    input #search type="search" name="search" value=[&view.search] aria-label="Name or root" placeholder="Site, zone, name or root";
                     button { "Search" }
                 }
                 nav.choices aria-label="Order" { @for order in ORDERS {
@@ -86,6 +79,13 @@ impl ContentPage {
 }
 
 fn root_row(root: &RefEntry, body: Option<&ZoneBody>, context: &PageContext) -> Vec<Markup> {
+    let site = match root.keys.as_slice() {
+        [first, second] if root.pinned => [(first, second), (second, first)]
+            .into_iter()
+            .find(|(key, _)| *key == SITE_VARIANTS)
+            .map(|(_, site)| site),
+        _ => None,
+    };
     let name = body.map_or_else(|| root_name(root), |body| text(&format!("{} {}", body.zone, body.path)));
     let url = context
         .node
@@ -116,7 +116,8 @@ fn root_row(root: &RefEntry, body: Option<&ZoneBody>, context: &PageContext) -> 
     };
     vec![
         html! {
-            (external_link(&name, url.as_deref()))
+            @if let Some(site) = site { a.name href=(websites::link(site, context)) { "A version of " bdi { (text(site)) } } }
+            @else { (external_link(&name, url.as_deref())) }
             div.detail {
                 (short_id(&root.root.to_string()))
                 @if root.pinned { span.tag.good { "pinned" } }
@@ -125,93 +126,15 @@ fn root_row(root: &RefEntry, body: Option<&ZoneBody>, context: &PageContext) -> 
             }
         },
         size(root.size),
-        size(root.served),
+        html! { @if root.served.is_zero() && (site.is_some() || body.is_some()) { "–" } @else { (size(root.served)) } },
         amount(root.revenue_atto),
         html! { (age(root.last_used_s, context.now)) },
-        html! {
+        html! { @if site.is_none() {
             @if root.pinned { (context.button("Unpin", &name, &Action::Unpin(root.root), None)) }
             @else { (context.button("Pin", &name, &Action::Pin(root.root), None)) }
             (removal)
-        },
+        } },
     ]
-}
-
-/// Returns a name, with a link if there is an HTTP URL. Content opens on the origin of the gateway.
-fn external_link(name: &str, url: Option<&str>) -> Markup {
-    html! {
-        @if let Some(url) = url.filter(|url| url.starts_with("http://") || url.starts_with("https://")) {
-            a.name href=(url) target="_blank" rel="noreferrer" { bdi { (name) } }
-        } @else { bdi.name { (name) } }
-    }
-}
-
-fn site_table(sites: &[Extended<SiteEntry, SiteDetails>], context: &PageContext) -> Markup {
-    let row = |Extended { params: site, options }: &Extended<SiteEntry, SiteDetails>| {
-        let (name, is_open) = (text(&site.site), context.view.site.as_ref() == Some(&site.site));
-        let link = context.view.link(|view| view.site = (!is_open).then(|| site.site.clone()));
-        let verb = if is_open { "Hide versions" } else { "Versions" };
-        let cells = vec![
-            html! {
-                (external_link(&name, site.url.as_deref()))
-                @if !site.stored { " " span.tag.warn { "files missing" } }
-                @if let Some(end) = options.expires_s { " " span.tag { "preview for " (duration(end.saturating_sub(context.now))) } }
-                @for alias in options.aliases.iter().flatten() { " " span.tag { "alias " (text(alias)) } }
-            },
-            html! { (site.version) },
-            size(site.size),
-            html! { (age(site.time_s, context.now)) },
-            html! { a.button href=(link) aria-label={ (verb) " of " (name) } { (verb) } },
-        ];
-        (format!("site-{name}"), cells)
-    };
-    let empty = "no sites. `pop site deploy www.example.org ./dist` publishes one";
-    table(&["Site", "#Version", "#Size", "#Deployed", ""], sites.iter().map(row).collect(), empty)
-}
-
-fn version_table(versions: &[SiteEntry], context: &PageContext) -> Markup {
-    let row = |entry: &SiteEntry| {
-        let SiteEntry { site, version, .. } = entry;
-        let action = Action::Rollback { site: site.clone(), version: *version };
-        let question = format!("Serve the files of version {version} on {} again?", text(site));
-        let cells = vec![
-            html! {
-                span.name { "Version " (version) } " "
-                @if versions.first() == Some(entry) { span.tag.good { "current" } " " }
-                @if let Some(earlier) = entry.rollback_to { span.tag { "rollback to " (earlier) } }
-            },
-            short_id(&entry.root.to_string()),
-            size(entry.size),
-            html! { (age(entry.time_s, context.now)) },
-            html! { @if versions.first().is_some_and(|current| current.root != entry.root) {
-                (context.button("Roll back", &format!("to version {version}"), &action, Some(question)))
-            } },
-        ];
-        (format!("version-{version}-{}", text(site)), cells)
-    };
-    table(&["Version", "Root", "#Size", "#Deployed", ""], versions.iter().map(row).collect(), "no versions")
-}
-
-fn zone_table(zones: &[ZoneEntry], context: &PageContext) -> Markup {
-    let row = |zone: &ZoneEntry| {
-        let label = if zone.label.is_empty() { &zone.zone } else { &zone.label };
-        let name = text(label);
-        let question = format!("Remove all cached responses of {name}? Its origin gets the next requests.");
-        let cells = vec![
-            html! { bdi.name { (text(&zone.zone)) } @if zone.path != "/" { span.soft { (text(&zone.path)) } } },
-            html! { (count(zone.requests)) },
-            html! { (percent(CacheCounts::new(zone.requests, zone.hits, zone.saved).hit_ratio())) },
-            size(zone.saved),
-            html! { span.bad[zone.origin_errors > 0] { (count(zone.origin_errors)) } },
-            context.button("Purge", &name, &Action::Purge { zone: label.clone() }, Some(question)),
-        ];
-        (format!("zone-{name}"), cells)
-    };
-    let empty = "no zones. `pop zone add NAME --origin URL` caches another HTTP server";
-    table(
-        &["Zone", "#Requests", "#Hit ratio", "#Saved", "#Origin errors", ""],
-        zones.iter().map(row).collect(),
-        empty,
-    )
 }
 
 /// Returns the hit ratios that the policies have, or would have had, as bars, and the advice that follows.

@@ -5,7 +5,7 @@ use pop_rpc::{History, Income, IncomeRow, MoneyTotals, Result, RootPage, Statist
 use pop_units::AttoFil;
 
 use super::PageContext;
-use super::chart::Chart;
+use super::chart;
 use super::parts::{amount, figure, panel, root_name, short_id, size, table, text};
 
 /// The number of rows by day.
@@ -37,7 +37,7 @@ impl MoneyPage {
             div.toolbar #period { h2 { "Activity" } (context.periods()) }
             (panel("Earnings", period, &self.history, |history| html! {
                 dl.figures { (figure("Earned", &history.total.earned_atto.map_or_else(|| html! { "–" }, amount))) }
-                (Chart::Earnings.render(history, period))
+                (chart::EARNINGS.render(history, period))
             }))
             div.columns #tables {
                 (panel("By day", "sales and fees, days in UTC", &self.days, day_table))

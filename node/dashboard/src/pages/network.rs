@@ -1,18 +1,18 @@
-//! The network page: how the node is reached, transfers, the cluster, peers and copies.
+//! The network page: how the node is reached, the cluster and its places, transfers, peers and copies.
 
 use std::cmp::Reverse;
 
 use maud::{Markup, html};
 use pop_rpc::{
-    ClusterMember, ClusterStatus, Diagnosis, PeerEntry, ReplicaState, ReplicatedRoot, Result, Statistics,
-    Transfer, TransferDirection,
+    ClusterDetails, ClusterStatus, Diagnosis, Extended, NamedMember, PeerEntry, ReplicaState, ReplicatedRoot,
+    Result, Statistics, Transfer, TransferDirection, Websites,
 };
 
-use super::PageContext;
 use super::parts::{
     MAX_ROWS, age, amount, bar, card, count, duration, figure, more, panel, percent, short_id, size, table,
     text, unavailable,
 };
+use super::{PageContext, websites};
 
 /// The results that the network page shows.
 pub(crate) struct NetworkPage {
@@ -21,7 +21,8 @@ pub(crate) struct NetworkPage {
     pub(crate) transfers: Result<Vec<Transfer>>,
     pub(crate) peers: Result<Vec<PeerEntry>>,
     pub(crate) replicas: Result<Vec<ReplicatedRoot>>,
-    pub(crate) cluster: Result<ClusterStatus>,
+    pub(crate) cluster: Result<Extended<ClusterStatus, ClusterDetails>>,
+    pub(crate) websites: Result<Websites>,
 }
 
 impl NetworkPage {
@@ -38,14 +39,26 @@ impl NetworkPage {
                 @for address in &context.node.addresses { code.command { (text(address)) } }
             }
         };
+        let roster = self
+            .cluster
+            .as_ref()
+            .ok()
+            .and_then(|cluster| cluster.options.roster.as_deref())
+            .unwrap_or_default();
+        let has_peers = !self.peers.as_ref().is_ok_and(Vec::is_empty);
         html! {
-            (card("Connection", "now", &reach))
-            (panel("Transfers", "now", &self.transfers, |transfers| transfer_table(transfers, context)))
-            @if !self.cluster.as_ref().is_ok_and(|cluster| cluster.members.is_empty()) {
-                (panel("Cluster", "since the start of each node", &self.cluster, cluster_table))
+            @if !self.cluster.as_ref().is_ok_and(|cluster| cluster.params.members.is_empty()) {
+                (panel("Cluster", "since the start of each node", &self.cluster, |cluster| cluster_table(&cluster.params, roster, context.now)))
             }
-            (panel("Peers", "since each has connected", &self.peers, |peers| peer_table(peers)))
-            (panel("Copies on other nodes", "", &self.replicas, |roots| copy_table(roots, context.now)))
+            @if let Ok(all) = &self.websites { (websites::places(all, context)) }
+            (card("Connection", "now", &reach))
+            @if has_peers || !self.transfers.as_ref().is_ok_and(Vec::is_empty) {
+                (panel("Transfers", "now", &self.transfers, |transfers| transfer_table(transfers, context)))
+            }
+            (panel("Peers", "since each has connected", &self.peers, |peers| peer_table(peers, roster)))
+            @if !self.replicas.as_ref().is_ok_and(Vec::is_empty) {
+                (panel("Copies on other nodes", "", &self.replicas, |roots| copy_table(roots, context.now)))
+            }
         }
     }
 }
@@ -75,17 +88,26 @@ fn transfer_table(transfers: &[Transfer], context: &PageContext) -> Markup {
     html! { (table(&heads, rows.map(row).collect(), "no transfer is running")) (more(transfers.len(), "pop transfers")) }
 }
 
-/// Returns the members, and the totals of those that have answered.
-fn cluster_table(cluster: &ClusterStatus) -> Markup {
+/// Returns the members by place, also the missing ones, and the totals of those that have answered.
+fn cluster_table(cluster: &ClusterStatus, roster: &[NamedMember], now: u64) -> Markup {
+    let unnamed =
+        cluster.members.iter().filter(|member| roster.iter().all(|named| named.peer_id != member.peer_id));
+    let unnamed = unnamed
+        .map(|member| NamedMember::new(member.ordinal.to_string(), member.peer_id.clone(), true, false));
+    let mut members: Vec<_> = roster.iter().cloned().chain(unnamed).collect();
+    members.sort_by(|one, other| one.location.cmp(&other.location));
     let (all, answered) =
-        (cluster.members.len(), cluster.members.iter().filter(|member| member.statistics.is_some()).count());
-    let row = |member: &ClusterMember| {
+        (members.len(), cluster.members.iter().filter(|member| member.statistics.is_some()).count());
+    let row = |(index, named): (usize, &NamedMember)| {
+        let member = cluster.members.iter().find(|member| member.peer_id == named.peer_id);
+        let statistics = member.and_then(|member| member.statistics.as_ref());
         let name = html! {
-            span.name { "Node " (member.ordinal) } " " (short_id(&member.peer_id)) " "
-            @if member.own { span.tag { "this node" } }
-            @if member.statistics.is_none() { span.tag.bad { "no answer" } }
+            (member_name(named)) " " (short_id(&named.peer_id)) " "
+            @if member.is_some_and(|member| member.own) { span.tag { "this node" } }
+            @if let Some(seen) = named.last_seen_s.filter(|_| statistics.is_none()) { span.tag.bad { "last seen " (age(seen, now)) } }
+            @else if statistics.is_none() { span.tag.bad { @if named.connected { "no answer" } @else { "not connected" } } }
         };
-        let numbers = member.statistics.as_ref().map(|stats| {
+        let numbers = statistics.map(|stats| {
             [
                 count(stats.requests),
                 count(stats.hits),
@@ -94,7 +116,8 @@ fn cluster_table(cluster: &ClusterStatus) -> Markup {
             ]
         });
         let numbers = numbers.unwrap_or_else(|| ["–"; 4].map(String::from)).map(|number| html! { (number) });
-        (format!("member-{}", member.ordinal), [name].into_iter().chain(numbers).collect())
+        let place = html! { (text(named.location.as_deref().unwrap_or("–"))) };
+        (format!("member-{index}"), [name, place].into_iter().chain(numbers).collect())
     };
     html! {
         dl.figures {
@@ -103,17 +126,25 @@ fn cluster_table(cluster: &ClusterStatus) -> Markup {
             (figure("Sent", &size(cluster.total.sent)))
             (figure("Stored", &size(cluster.total.used)))
         }
-        (table(&["Member", "#Requests", "#Hits", "#Sent", "#Disk"], cluster.members.iter().map(row).collect(), ""))
+        (table(&["Member", "Place", "#Requests", "#Hits", "#Sent", "#Disk"], members.iter().enumerate().map(row).collect(), ""))
     }
 }
 
+/// Returns the name of a member. That of a member with the seed is its ordinal.
+fn member_name(member: &NamedMember) -> Markup {
+    html! { bdi.name { @if member.name.parse::<u32>().is_ok() { "Node " } (text(&member.name)) } }
+}
+
 /// Returns the peers with the most traffic.
-fn peer_table(peers: &[PeerEntry]) -> Markup {
+fn peer_table(peers: &[PeerEntry], roster: &[NamedMember]) -> Markup {
     let mut sorted: Vec<_> = peers.iter().collect();
     sorted.sort_by_key(|peer| (Reverse(peer.sent.saturating_add(peer.received)), peer.peer_id.clone()));
     let row = |peer: &PeerEntry| {
         let cells = vec![
-            html! { (short_id(&peer.peer_id)) @if peer.relayed { " " span.tag { "relayed" } } },
+            html! {
+                @if let Some(member) = roster.iter().find(|member| member.peer_id == peer.peer_id) { (member_name(member)) " " }
+                (short_id(&peer.peer_id)) @if peer.relayed { " " span.tag { "relayed" } }
+            },
             html! { bdi { (text(&peer.regions.join(", "))) } },
             html! { (peer.latency_s.map_or_else(|| "–".to_owned(), |latency| format!("{:.0} ms", (latency * 1000.0).ceil()))) },
             size(peer.sent),
@@ -144,7 +175,6 @@ fn copy_table(roots: &[ReplicatedRoot], now: u64) -> Markup {
             vec![short_id(&root.root.to_string()), holders, size(root.size), missing],
         )
     };
-    let empty = "no copies are requested. `pop dispatch ROOT` asks other nodes to keep some";
     let rows = roots.iter().take(MAX_ROWS).map(row).collect();
-    html! { (table(&["Root", "Kept by", "#Size", "#Missing"], rows, empty)) (more(roots.len(), "pop replicas")) }
+    html! { (table(&["Root", "Kept by", "#Size", "#Missing"], rows, "")) (more(roots.len(), "pop replicas")) }
 }

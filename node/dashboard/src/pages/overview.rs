@@ -1,24 +1,23 @@
-//! The overview: whether the node works, what it has done in a period, and what has happened.
+//! The overview: whether the node works, what its websites and it have done in a period, and what has happened.
 
 use maud::{Markup, html};
 use pop_rpc::{
-    CheckStatus, Diagnosis, History, NodeEvent, NodeEventKind, Result, Statistics, StoreStatistics,
+    CheckStatus, Diagnosis, History, NodeEvent, NodeEventKind, Result, Statistics, StoreStatistics, Websites,
 };
 
-use super::PageContext;
-use super::chart::Chart;
 use super::parts::{
-    age, amount, bar, card, count, duration, figure, panel, percent, sentence, size, unavailable,
+    age, amount, bar, card, count, duration, figure, panel, percent, sentence, size, unavailable, verdict,
 };
+use super::{PageContext, chart, websites};
 
 /// The number of events that are shown.
 const MAX_EVENTS: usize = 8;
 /// What to try with a new node: purpose and command.
 const FIRST_STEPS: [(&str, &str); 4] = [
-    ("Send files to another machine", "pop share ./photos"),
     ("Publish a website", "pop site deploy www.example.org ./dist"),
-    ("Connect to another node", "pop connect ADDRESS"),
-    ("Watch three nodes trade", "pop demo --dashboard"),
+    ("Cache another server", "pop zone add cdn.example.org --origin URL"),
+    ("Send files to another machine", "pop share ./photos"),
+    ("See a busy node", "pop demo --dashboard"),
 ];
 
 /// The results that the overview shows.
@@ -26,20 +25,31 @@ pub(crate) struct OverviewPage {
     pub(crate) diagnosis: Result<Diagnosis>,
     pub(crate) statistics: Result<Statistics>,
     pub(crate) history: Result<History>,
+    pub(crate) websites: Result<Websites>,
     pub(crate) events: Result<Vec<NodeEvent>>,
     pub(crate) store: Result<StoreStatistics>,
 }
 
 impl OverviewPage {
     pub(crate) fn render(&self, context: &PageContext) -> Markup {
-        let is_unused = self.store.as_ref().is_ok_and(|store| store.refs == 0 && store.private.is_zero());
+        let all = self.websites.as_ref().ok().filter(|all| !all.websites.is_empty());
+        let is_unused = all.is_none()
+            && self.store.as_ref().is_ok_and(|store| store.refs == 0 && store.private.is_zero());
         let steps = html! {
             ul.steps { @for (purpose, command) in FIRST_STEPS { li { (purpose) code.command { (command) } } } }
         };
         html! {
             (self.health())
             @if is_unused { (card("What to try first", "this node stores nothing yet", &steps)) }
-            div.toolbar #period { h2 { "Activity" } (context.periods()) }
+            @if let Some(all) = all {
+                (websites::toolbar(&html! { h2 { "Websites" } }, all, context))
+                div.columns #website-charts { (websites::charts(all, context.view.period.label)) }
+                (websites::list(all, context))
+                div.toolbar #node { h2 { "This node" } }
+            } @else {
+                @if let Err(error) = &self.websites { (card("Websites", "", &unavailable(error))) }
+                div.toolbar #period { h2 { "Activity" } (context.periods()) }
+            }
             div.columns #charts { (self.charts(context)) }
             (panel("Events", "since the start", &self.events, |events| event_list(events, context.now)))
         }
@@ -58,8 +68,7 @@ impl OverviewPage {
             section.card.health.(state) #health aria-label="Health" {
                 div {
                     @if let Some((worst, others)) = problems.split_first() {
-                        p.verdict { (sentence(&worst.message)) }
-                        @if let Some(step) = &worst.next_step { p { (sentence(step)) } }
+                        (verdict(worst))
                         @if !others.is_empty() {
                             details {
                                 summary { (others.len()) " more from " code { "pop doctor" } }
@@ -87,49 +96,55 @@ impl OverviewPage {
         }
     }
 
-    /// Returns the four panels with charts.
+    /// Returns the panels with charts, without those for jobs that the node does not do.
     fn charts(&self, context: &PageContext) -> Markup {
         let (period, now) = (context.view.period.label, self.statistics.as_ref().ok());
+        let is_free =
+            context.node.price.as_ref().is_none_or(|price| {
+                price.parse().is_ok_and(|price: pop_units::PricePerByte| price.is_free())
+            });
+        let earns =
+            !is_free || now.and_then(|now| now.money).is_some_and(|money| !money.earned_atto.is_zero());
+        let has_cache = context.node.gateway.is_some()
+            || !self.history.as_ref().is_ok_and(|history| history.total.gateway.requests == 0);
         html! {
             (panel("Traffic", period, &self.history, |history| html! {
                 dl.figures { (figure("Sent", &size(history.total.sent))) (figure("Received", &size(history.total.received))) }
-                (Chart::Traffic.render(history, period))
+                (chart::TRAFFIC.render(history, period))
                 @if let Some(now) = now { p.foot {
                     span { "This month: " (size(now.month)) @if let Some(cap) = now.monthly_cap { " of " (cap) } @else { ", without a cap" } }
                     @if let Some(cap) = now.monthly_cap { (bar("Monthly cap", now.month, cap)) }
                 } }
             }))
-            (panel("Cache", period, &self.history, |history| html! {
+            @if has_cache { (panel("Cache", period, &self.history, |history| html! {
                 @let gateway = history.total.gateway;
                 dl.figures {
                     (figure("Hit ratio", &html! { (percent(gateway.hit_ratio())) }))
                     (figure("Saved", &size(gateway.saved)))
                 }
-                (Chart::HitRatio.render(history, period))
+                (chart::HIT_RATIO.render(history, period))
                 p.foot {
-                    @if gateway.requests == 0 && context.node.gateway.is_none() {
-                        span { "The gateway is off; " code { "gateway_listen" } " turns it on" }
-                    } @else if gateway.requests == 0 { "No HTTP requests in this period" }
-                    @else { (count(gateway.hits)) " of " (count(gateway.requests)) " HTTP requests needed no fetch" }
+                    @if gateway.requests == 0 { "No HTTP requests in this period" }
+                    @else { (count(gateway.hits)) " of " (count(gateway.requests)) " HTTP requests were hits, with those for CIDs" }
                 }
-            }))
+            })) }
             (panel("Disk", period, &self.history, |history| html! {
                 @if let Ok(store) = &self.store {
                     dl.figures { (figure("Used now", &size(store.used))) (figure("Pinned", &size(store.pinned))) }
                 }
-                (Chart::Disk.render(history, period))
+                (chart::DISK.render(history, period))
                 @if let Ok(store) = &self.store {
                     p.foot { span { "Capacity: " (size(store.capacity)) } (bar("Disk usage", store.used, store.capacity)) }
                 }
             }))
-            (panel("Earnings", period, &self.history, |history| html! {
+            @if earns { (panel("Earnings", period, &self.history, |history| html! {
                 dl.figures { (figure("Earned", &history.total.earned_atto.map_or_else(|| html! { "–" }, amount))) }
-                (Chart::Earnings.render(history, period))
+                (chart::EARNINGS.render(history, period))
                 p.foot {
                     span { "All time: " @if let Some(money) = now.and_then(|now| now.money) { (amount(money.earned_atto)) } @else { "not known" } }
                     (context.play_money())
                 }
-            }))
+            })) }
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The parts of pages: panels, tables, numbers and text. Maud escapes all markup in values.
 
 use maud::{Markup, html};
-use pop_rpc::{Error, RefEntry, Result};
+use pop_rpc::{Error, Finding, RefEntry, Result};
 use pop_units::name::to_printable;
 use pop_units::{AttoFil, ByteCount};
 
@@ -71,6 +71,18 @@ pub(super) fn size(size: ByteCount) -> Markup {
     html! { data value=(size.get()) { (size) } }
 }
 
+pub(super) fn number(number: u64) -> Markup {
+    html! { data value=(number) { (count(number)) } }
+}
+
+pub(super) fn latency(time: std::time::Duration) -> String {
+    match time.as_micros() {
+        ..10_000 => format!("{:.1} ms", time.as_secs_f64() * 1000.0),
+        10_000..10_000_000 => format!("{} ms", time.as_millis()),
+        10_000_000.. => format!("{} s", time.as_secs()),
+    }
+}
+
 pub(super) fn amount(amount: AttoFil) -> Markup {
     html! { data value=(amount.get()) title=(amount) { (rounded(amount.get())) } }
 }
@@ -135,12 +147,33 @@ pub(super) fn sentence(message: &str) -> Markup {
     }
 }
 
+/// Returns a finding: what is wrong as a headline, and below it the cause and the next step.
+pub(super) fn verdict(finding: &Finding) -> Markup {
+    let (what, cause) = finding
+        .message
+        .split_once(": ")
+        .map_or((&*finding.message, None), |(what, cause)| (what, Some(cause)));
+    html! {
+        p.verdict { (sentence(what)) }
+        @for detail in cause.into_iter().chain(finding.next_step.as_deref()) { p { (sentence(detail)) } }
+    }
+}
+
 /// Returns a CID or peer ID. Its middle is hidden, but is part of what is copied.
 pub(super) fn short_id(id: &str) -> Markup {
     let id = text(id);
     let (start, rest) = id.split_at(id.floor_char_boundary(6));
     let (middle, end) = rest.split_at(rest.floor_char_boundary(rest.len().saturating_sub(8)));
     html! { code.id title=(id) { (start) @if !middle.is_empty() { span { span { (middle) } } } (end) } }
+}
+
+/// Returns a name, with a link if there is an HTTP URL. Content opens on the origin of the gateway.
+pub(super) fn external_link(name: &str, url: Option<&str>) -> Markup {
+    html! {
+        @if let Some(url) = url.filter(|url| url.starts_with("http://") || url.starts_with("https://")) {
+            a.name href=(url) target="_blank" rel="noreferrer" { bdi { (name) } }
+        } @else { bdi.name { (name) } }
+    }
 }
 
 /// Returns the name of a root: that of its first entry.

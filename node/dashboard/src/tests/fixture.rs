@@ -37,7 +37,8 @@ answers! {
     events(NoParams) -> Vec<NodeEvent>;
     store(NoParams) -> StoreStatistics;
     list_page(ListPageParams) -> RootPage;
-    site_list(NoParams) -> Vec<SiteEntry>;
+    websites(WebsitesParams) -> Websites;
+    zone_explain(ZoneExplainParams) -> ZoneExplanation;
     site_history(SiteParams) -> Vec<SiteEntry>;
     zone_list(NoParams) -> Vec<ZoneEntry>;
     certificate_list(NoParams) -> Vec<pop_rpc::CertificateEntry>;
@@ -84,6 +85,17 @@ pub(super) fn history(step: HistoryStep, count: u64, is_recorded: impl Fn(u64) -
     json!({ "step": step, "from_s": from_s, "to_s": NOW, "total": row(from_s, rows.len().try_into().unwrap()), "rows": rows })
 }
 
+/// Returns the statistics of one site or zone, in two places.
+pub(super) fn websites(name: &str, kind: &str) -> Value {
+    let counts =
+        RequestCounts::from_numbers([100, 60, 40, 9000, 6000, 90, 1, 7, 2, 0, 0, 0, 40, 2, 800_000, 3000]);
+    let (paths, place) = ([PathCount::new(name.to_owned(), 3)], PlaceCounts::new(name.to_owned(), counts));
+    json!({ "from_s": NOW - 3600, "to_s": NOW, "step_s": 60, "rows": [WebsiteRow::new(NOW - 60, counts)], "total": counts,
+        "websites": [{ "name": name, "kind": kind, "counts": counts, "problem": name }], "places": [place, place], "missing": [name],
+        "top": { "from_s": NOW, "requests": paths, "misses": paths, "errors": paths,
+            "causes": [{ "cause": name, "count": 3, "advice": name, "command": name }] } })
+}
+
 fn state(name: &str) -> Value {
     let day = json!({ "day": "2026-12-12", "sold": GIB, "channel_sales_atto": "900", "interledger_sales_atto": "0",
         "fees_atto": "0", "payments_atto": "0", "total_atto": "900" });
@@ -119,9 +131,10 @@ fn content(name: &str) -> Value {
         "list_page": { "roots": [root(ROOT, false), root(OTHER_ROOT, true)], "total": 100_000, "next": name,
             "stored_revenue_atto": "650", "removed_revenue_atto": "250" },
         "certificate_list": [{ "name": name, "state": "expired", "expires_s": NOW - 3 * 86_400, "automatic": true, "error": name }],
-        "site_list": [version(2, ROOT)],
+        "websites": websites(name, "site"),
+        "zone_explain": { "zone": name, "origin_url": "http://origin.example", "stored": [], "reason": name, "rule": name },
         "site_history": [version(2, ROOT), version(1, OTHER_ROOT)],
-        "zone_list": [{ "zone": name, "origin": name, "path": "/", "share": false, "requests": 12_345, "hits": 12_000,
+        "zone_list": [{ "zone": name, "label": name, "rules": [name], "origin": name, "path": "/", "share": false, "requests": 12_345, "hits": 12_000,
             "saved": GIB, "origin_requests": 345, "origin_errors": 2, "origin_time_s": 1.0 }],
     })
 }

@@ -5,12 +5,12 @@ use std::time::Duration;
 use pop_rpc::HistoryStep;
 use serde_json::{Value, json};
 
-use super::fixture::{Fixture, NOW, ROOT, history};
+use super::fixture::{Fixture, NOW, ROOT, history, websites};
 use crate::logins::Access;
 use crate::source::NodeSource;
 use crate::view::{Action, ORDERS, PERIODS, View};
 
-const QUERIES: [&str; 4] = ["page=overview", "page=content&site=a", "page=network", "page=money"];
+const QUERIES: [&str; 4] = ["page=overview", "page=content", "page=network", "page=money"];
 
 async fn render(node: &Fixture, query: &str) -> String {
     NodeSource::new(Box::new(node.clone())).page(&View::parse(query), Access::Full, NOW).await.into_string()
@@ -38,14 +38,44 @@ fn numbers(html: &str) -> Vec<u128> {
 #[tokio::test]
 async fn markup_and_direction_marks_in_names_stay_text() {
     let name = "javascript:\"><blink x=\"\u{202e}";
-    let fields = "&search=%22%3E%3Cblink%3E&cursor=%22%3E%3Cblink%3E&site=%22%3E%3Cblink%3E";
-    for query in ["page=overview", "page=content", "page=network", "page=money"] {
-        let page = render(&Fixture::busy(name), &format!("{query}{fields}")).await;
+    let fields =
+        "&search=%22%3E%3Cblink%3E&cursor=%22%3E%3Cblink%3E&url=%22%3E%3Cblink%3E&scope=in-%22%3E%3Cblink%3E";
+    let of_website = ["site", "zone"].map(|kind| ("site=%22%3E%3Cblink%3E", kind));
+    for (query, kind) in QUERIES.map(|query| (query, "site")).into_iter().chain(of_website) {
+        let mut node = Fixture::busy(name);
+        node.results["websites"] = websites(name, kind);
+        let page = render(&node, &format!("{query}{fields}")).await;
         assert!(page.contains("&quot;&gt;&lt;blink x=&quot;\\u{202e}"), "{page}");
         for forbidden in ["<blink", "\u{202e}", "href=\"javascript", "Not available"] {
             assert!(!page.contains(forbidden), "{forbidden} in {page}");
         }
     }
+}
+
+#[tokio::test]
+async fn the_websites_come_first_and_a_node_that_sells_nothing_has_no_earnings() {
+    let mut node = Fixture::busy("a.example");
+    let page = render(&node, "").await;
+    assert!(
+        ["sites-and-zones", "traffic", "earnings"]
+            .map(|id| page.find(&format!("id=\"{id}\"")).unwrap())
+            .is_sorted()
+    );
+    assert_eq!(numbers(panel(&page, "sites-and-zones")), [100, 9000, 7, 2]);
+    node.results["ping"]["price"] = "0 FIL/GiB".into();
+    node.results["statistics"]["money"]["earned_atto"] = "0".into();
+    assert!(!render(&node, "").await.contains("Earnings"));
+}
+
+#[tokio::test]
+async fn the_root_of_a_site_has_its_name_and_no_buttons() {
+    let mut node = Fixture::busy("a.example");
+    node.results["list_page"]["roots"][0]["keys"] = json!([".pop-variants", "a.example"]);
+    let page = render(&node, "page=content").await;
+    assert!(
+        page.contains("A version of <bdi>a.example") && !page.contains(&format!("root={ROOT}")),
+        "{page}"
+    );
 }
 
 #[tokio::test]
@@ -127,8 +157,9 @@ async fn the_worst_finding_comes_first_without_paths_and_urls() {
 #[tokio::test]
 async fn only_an_unused_node_shows_first_steps() {
     let mut node = Fixture::busy("name");
-    assert!(!render(&node, "").await.contains("What to try first"));
     node.results["store"]["refs"] = 0.into();
+    assert!(!render(&node, "").await.contains("What to try first"));
+    node.results["websites"]["websites"] = json!([]);
     assert!(render(&node, "").await.contains("What to try first"));
 }
 
@@ -145,12 +176,13 @@ async fn a_call_that_fails_or_hangs_affects_only_its_panel() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_checks_run_once_a_minute() {
+async fn the_checks_run_once_a_minute_and_sooner_after_a_warning() {
     let node = Fixture::busy("name");
     let source = NodeSource::new(Box::new(node.clone()));
-    for (pause, expected) in [(0, 1), (59, 1), (1, 2)] {
+    // The event of the fixture is five minutes before `NOW`.
+    for (pause, now, expected) in [(0, NOW, 1), (59, NOW, 1), (1, NOW, 2), (10, NOW - 290, 3)] {
         tokio::time::advance(Duration::from_secs(pause)).await;
-        source.page(&View::parse(""), Access::Full, NOW).await;
+        source.page(&View::parse(""), Access::Full, now).await;
         assert_eq!(node.calls.lock().unwrap().iter().filter(|method| **method == "doctor").count(), expected);
     }
 }
@@ -175,8 +207,12 @@ async fn private_content_has_no_link_to_the_gateway() {
 #[test]
 fn views_and_actions_survive_their_urls() {
     let odd = "a&b=c#ü+%20";
-    let view =
-        View { period: PERIODS[2], order: ORDERS[3], search: Some(odd.into()), ..View::parse("page=money") };
+    let view = View {
+        period: PERIODS[2],
+        order: ORDERS[3],
+        search: Some(odd.into()),
+        ..View::parse("page=money&scope=in-DE&url=/a")
+    };
     assert_eq!(View::parse(&view.link(|_| ())[1..]), view);
     assert_eq!(View::parse("page=%ff&period=&search=+"), View::parse(""));
     let root = ROOT.parse().unwrap();

@@ -1,0 +1,201 @@
+//! The page of one site or zone: its charts, paths, advice, certificate, and versions or rules.
+
+use maud::{Markup, html};
+use pop_rpc::{
+    CertificateEntry, Diagnosis, MissCause, PathCount, Result, SiteEntry, TopPaths, WebsiteEntry, Websites,
+    ZoneEntry, ZoneExplanation,
+};
+
+use super::certificates::certificate_panel;
+use super::parts::{
+    age, card, duration, external_link, figure, latency, number, panel, sentence, short_id, size, table,
+    text, unavailable, verdict,
+};
+use super::{PageContext, chart, websites};
+use crate::logins::Access;
+use crate::view::{Action, Scope};
+
+/// The number of causes of misses that are shown.
+const MAX_CAUSES: usize = 4;
+
+/// The results that the page of a site or a zone shows.
+pub(crate) struct WebsitePage {
+    pub(crate) websites: Websites,
+    pub(crate) diagnosis: Result<Diagnosis>,
+    pub(crate) certificates: Result<Vec<CertificateEntry>>,
+    pub(crate) details: WebsiteDetails,
+}
+
+/// What only a site or only a zone has.
+pub(crate) enum WebsiteDetails {
+    /// Its versions.
+    Site(Result<Vec<SiteEntry>>),
+    /// Its entry, and the answer for the URL that the view asks about.
+    Zone(Box<Result<ZoneEntry>>, Option<Box<Result<ZoneExplanation>>>),
+}
+
+impl WebsitePage {
+    /// Returns what the page shows if the name is not known.
+    pub(crate) fn missing(error: &pop_rpc::Error) -> Markup {
+        card("Site or zone", "", &unavailable(error))
+    }
+
+    pub(crate) fn render(&self, entry: &WebsiteEntry, context: &PageContext) -> Markup {
+        let (period, all, host) =
+            (context.view.period.label, &self.websites, entry.name.split('/').next().unwrap_or_default());
+        let url = match &self.details {
+            WebsiteDetails::Site(versions) => {
+                versions.iter().flatten().find_map(|version| version.url.as_deref())
+            }
+            WebsiteDetails::Zone(..) => None,
+        };
+        let heading =
+            html! { h2.title { (external_link(&text(&entry.name), url)) " " (websites::tags(entry)) } };
+        let findings = self.diagnosis.iter().flat_map(|diagnosis| &diagnosis.findings);
+        let names_host =
+            |message: &str| message.split([' ', ':', ',']).any(|word| word == host || word == entry.name);
+        let own = |entries: &Vec<CertificateEntry>| {
+            entries.iter().filter(|entry| entry.name == host).cloned().collect()
+        };
+        html! {
+            (websites::toolbar(&heading, all, context))
+            @for finding in findings.filter(|finding| finding.next_step.is_some() && names_host(&finding.message)) {
+                section.card.health.warn { div { (verdict(finding)) } }
+            }
+            div.columns #charts { (websites::charts(all, period)) (self.more_charts(period)) }
+            @if let Some(top) = &all.top { (paths(top)) }
+            (websites::places(all, context))
+            @match &self.details {
+                WebsiteDetails::Site(versions) => { (panel("Versions", "", versions, |versions| version_table(versions, context))) }
+                WebsiteDetails::Zone(zone, explanation) => {
+                    div.columns #tools {
+                        (card("Why is this URL not a hit", "at this node", &explain(explanation.as_deref(), context)))
+                        (panel("Rules", "the first that matches applies", &**zone, |zone| rules(zone, entry)))
+                        @if context.access == Access::Full { (card("Purge", "at all members", &purge(entry, context))) }
+                    }
+                }
+            }
+            (certificate_panel(&self.certificates.as_ref().map(own).map_err(Clone::clone), context.now))
+        }
+    }
+
+    /// Returns the panels for the statuses, and for the origin of a zone.
+    fn more_charts(&self, period: &str) -> Markup {
+        let total = &self.websites.total;
+        let classes = [
+            ("2xx", total.status_2xx),
+            ("3xx", total.status_3xx),
+            ("4xx", total.status_4xx),
+            ("5xx", total.status_5xx),
+        ];
+        html! {
+            (card("Statuses", period, &html! {
+                dl.figures { @for (class, count) in classes { (figure(class, &number(count))) } }
+                (chart::STATUSES.render(&self.websites, period))
+            }))
+            @if matches!(self.details, WebsiteDetails::Zone(..)) { (card("Origin", period, &html! {
+                dl.figures {
+                    (figure("Latency", &html! { (total.origin_latency().map_or_else(|| "–".to_owned(), latency)) }))
+                    (figure("Asked", &number(total.origin_requests)))
+                    (figure("Failed", &html! { span.bad[total.origin_errors > 0] { (number(total.origin_errors)) } }))
+                    (figure("Fetched", &size(total.fetched)))
+                }
+                (chart::LATENCY.render(&self.websites, period))
+            })) }
+        }
+    }
+}
+
+/// Returns the advice and the lists of paths.
+fn paths(top: &TopPaths) -> Markup {
+    let since = format!("since {}", chart::format_time(top.from_s, u64::MAX));
+    let list = |paths: &[PathCount]| {
+        html! {
+            @if let Some(first) = paths.first() { ul.paths { @for PathCount { path, count, .. } in paths { li {
+                bdi title=(text(path)) { (text(path)) } (number(*count)) progress aria-label=(text(path)) value=(count) max=(first.count) {}
+            } } } } @else { p.none { "None." } }
+        }
+    };
+    let causes = html! { ul.advice { @for MissCause { advice, command, .. } in top.causes.iter().take(MAX_CAUSES) { li {
+        (sentence(advice)) @if let Some(command) = command { code.command { (text(command)) } }
+    } } } };
+    html! {
+        @if !top.causes.is_empty() { (card("What would raise the hit ratio", &since, &causes)) }
+        div.columns.narrow #paths {
+            (card("Top paths", &since, &list(&top.requests)))
+            @if !top.misses.is_empty() { (card("Top misses", &since, &list(&top.misses))) }
+            (card("Top errors", &since, &list(&top.errors)))
+        }
+    }
+}
+
+/// Returns the form that asks about a URL, and its answer.
+fn explain(explanation: Option<&Result<ZoneExplanation>>, context: &PageContext) -> Markup {
+    let view = &context.view;
+    html! {
+        div.toolbar { form {
+            input type="hidden" name="page" value=(view.page.key);
+            input type="hidden" name="site" value=[&view.site];
+            input type="hidden" name="period" value=(view.period.key);
+            @if view.scope != Scope::Cluster { input type="hidden" name="scope" value=[view.scope.key()]; }
+            input #url name="url" value=[&view.url] required aria-label="Path or URL" placeholder="/path?query, or a URL";
+            button { "Explain" }
+        } }
+        @match explanation {
+            None => { p.soft { "Request the URL first. The node remembers for two minutes why it has not stored a response." } }
+            Some(Err(error)) => { (unavailable(error)) }
+            Some(Ok(found)) => {
+                @if let Some(reason) = &found.reason { p { strong.warn { "Not stored. " } (sentence(reason)) } }
+                @for stored in &found.stored { p {
+                    @if stored.fresh_for_s > 0 { strong.good { "A hit" } " for " (duration(stored.fresh_for_s)) ". " }
+                    @else { strong.warn { "Stale," } " so the next request asks the origin. " }
+                    "Status " (stored.status) ", " (size(stored.size)) "; " (text(&stored.variant.join(", ")))
+                } }
+                @if let Some(rule) = &found.rule { p.soft { "Rule: " code { (text(rule)) } } }
+            }
+        }
+    }
+}
+
+fn rules(zone: &ZoneEntry, entry: &WebsiteEntry) -> Markup {
+    html! {
+        @for rule in &zone.rules { code.command { (text(rule)) } }
+        @if zone.rules.is_empty() { p.none { "No rules: the zone follows the headers of its origin. " code { "pop zone rule add " (text(&entry.name)) } " adds one." } }
+    }
+}
+
+fn purge(entry: &WebsiteEntry, context: &PageContext) -> Markup {
+    let (name, zone) = (text(&entry.name), entry.name.clone());
+    let question = format!("Remove all cached responses of {name}? Its origin gets the next requests.");
+    html! { div.toolbar {
+        form data-post="purge-path" {
+            input type="hidden" name="zone" value=(zone);
+            input #purged name="path" required aria-label="Path to purge" placeholder="/app.js or /img/*";
+            button { "Purge" }
+        }
+        (context.button("Purge all", &format!("of {name}"), &Action::Purge { zone }, Some(question)))
+    } }
+}
+
+fn version_table(versions: &[SiteEntry], context: &PageContext) -> Markup {
+    let row = |entry: &SiteEntry| {
+        let SiteEntry { site, version, .. } = entry;
+        let action = Action::Rollback { site: site.clone(), version: *version };
+        let question = format!("Serve the files of version {version} on {} again?", text(site));
+        let cells = vec![
+            html! {
+                span.name { "Version " (version) } " "
+                @if versions.first() == Some(entry) { span.tag.good { "current" } " " }
+                @if let Some(earlier) = entry.rollback_to { span.tag { "rollback to " (earlier) } }
+            },
+            short_id(&entry.root.to_string()),
+            size(entry.size),
+            html! { (age(entry.time_s, context.now)) },
+            html! { @if versions.first().is_some_and(|current| current.root != entry.root) {
+                (context.button("Roll back", &format!("to version {version}"), &action, Some(question)))
+            } },
+        ];
+        (format!("version-{version}-{}", text(site)), cells)
+    };
+    table(&["Version", "Root", "#Size", "#Deployed", ""], versions.iter().map(row).collect(), "no versions")
+}

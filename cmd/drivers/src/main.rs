@@ -97,7 +97,7 @@ usage: cargo drivers COMMAND
   bench zone        compare a zone with nginx and Varnish, and measure a site; needs
                     `apt-get install nginx-light varnish hitch wrk nghttp2-client`
       [--repeat 5] [--seconds 3] [--only hits,hits-tls,hits-1mib,hits-1mib-tls,new-tls,hits-http2,hits-60mib,
-      many-urls,cold,million-urls,crawler,changes,traces,ten-million,site,site-rules,first-deploy,misses,
+      many-urls,cold,million-urls,crawler,changes,traces,ten-million,statistics,site,site-rules,first-deploy,misses,
       large,memory,deploy,rules,failover,websockets,upload] [--address IP] [--pop PATH] [--dir DIR] [--json]
   bitswap           exchange a file and a folder with Kubo and Helia in both directions; needs npm and Node.js 22
       --kubo PATH [--only kubo,helia] [--node PATH] [--modules DIR] [--pop PATH] [--dir DIR]

@@ -6,6 +6,7 @@ mod hits;
 mod large_file;
 mod origin;
 mod scale;
+mod statistics;
 mod varnish;
 
 use std::path::PathBuf;
@@ -49,7 +50,7 @@ struct ZoneBench {
     varnish: Varnish,
 }
 
-const MEASUREMENTS: [Measurement<ZoneBench>; 25] = [
+const MEASUREMENTS: [Measurement<ZoneBench>; 26] = [
     ("hits", |bench| hits::measure_zone(bench, SMALL_SIZE, false)),
     ("hits-tls", |bench| hits::measure_zone(bench, SMALL_SIZE, true)),
     ("hits-1mib", |bench| hits::measure_zone(bench, ByteCount::MIB, false)),
@@ -64,6 +65,7 @@ const MEASUREMENTS: [Measurement<ZoneBench>; 25] = [
     ("changes", scale::measure_changes),
     ("traces", scale::measure_traces),
     ("ten-million", scale::measure_ten_million),
+    ("statistics", statistics::measure),
     ("site", hits::measure_site),
     ("site-rules", hits::measure_site_rules),
     ("first-deploy", measure_first_deploy),

@@ -72,7 +72,7 @@ impl Connection {
     }
 
     /// Sends a request, and returns the body of a response with this status.
-    fn exchange(&mut self, request: &[u8], status: u16) -> Result<Vec<u8>> {
+    pub(crate) fn exchange(&mut self, request: &[u8], status: u16) -> Result<Vec<u8>> {
         self.write_all(request)?;
         self.flush()?;
         let (head, start) = self.read_head(Vec::new())?;

@@ -68,6 +68,10 @@ enum Command {
     Dashboard(crate::dashboard::DashboardArgs),
     #[command(flatten)]
     History(crate::history::HistoryCommand),
+    /// Show the requests, hits, errors and top paths of sites and zones
+    Websites(crate::websites::WebsitesArgs),
+    /// Show the log of the node, or follow the requests to its gateway
+    Logs(crate::logs::LogsArgs),
     /// Show the members of the cluster with their hits, traffic and earnings, or add and remove members
     Cluster {
         #[command(subcommand)]
@@ -231,6 +235,8 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
         Command::Reload => crate::reload::run(context).await?,
         Command::Overview => crate::overview::run(context).await?,
         Command::History(command) => crate::history::run(command, context).await?,
+        Command::Websites(args) => crate::websites::run(args, context).await?,
+        Command::Logs(args) => crate::logs::run(args, context).await?,
         Command::Dashboard(args) => crate::dashboard::run(&args, context).await?,
         Command::Service(command) => service::run(command, context).await?,
         Command::Update(args) => update::run(args, context).await?,

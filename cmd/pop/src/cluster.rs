@@ -7,8 +7,9 @@ use pop_rpc::{
 };
 
 use crate::client::{self, finish};
+use crate::content::format_age;
 use crate::context::Context;
-use crate::output::{Output, percent, print_warning, table};
+use crate::output::{Output, percent, print_warning, table, unix_seconds};
 
 /// The subcommands of `pop cluster`.
 #[derive(Debug, Subcommand)]
@@ -105,21 +106,12 @@ fn text(Extended { params: status, options }: &Extended<ClusterStatus, ClusterDe
             .as_ref()
             .map_or_else(|| member.name.clone(), |location| format!("{} in {location}", member.name))
     };
-    let row = |name: String, peer: String, share: f64, statistics: &MemberStatistics| {
-        vec![
-            name,
-            peer,
-            percent(share),
-            format!("{} of {}", statistics.used, statistics.capacity),
-            statistics.requests.to_string(),
-            statistics.hits.to_string(),
-            statistics.from_members.to_string(),
-            statistics.from_outside.to_string(),
-            statistics.sent.to_string(),
-            statistics.received.to_string(),
-            statistics.earned_atto.to_string(),
-            statistics.spent_atto.to_string(),
-        ]
+    let absence = |state: &str, peer: &str| {
+        let seen = roster.iter().find(|named| named.peer_id == peer).and_then(|named| named.last_seen_s);
+        let seen = seen.map(|seen| {
+            format!(", last seen {}", format_age(seen, unix_seconds()).replace("now", "just now"))
+        });
+        format!("{state}{}", seen.unwrap_or_default())
     };
     let member = |member: &ClusterMember| {
         let name = roster
@@ -129,17 +121,20 @@ fn text(Extended { params: status, options }: &Extended<ClusterStatus, ClusterDe
         let name = format!("{name}{}", if member.own { " (this node)" } else { "" });
         match &member.statistics {
             Some(statistics) => row(name, member.peer_id.clone(), member.share, statistics),
-            None => vec![name, member.peer_id.clone(), percent(member.share), "no answer".to_owned()],
+            None => vec![
+                name,
+                member.peer_id.clone(),
+                percent(member.share),
+                absence("no answer", &member.peer_id),
+            ],
         }
     };
     let mut rows: Vec<_> = status.members.iter().map(member).collect();
     let absent =
         roster.iter().filter(|named| status.members.iter().all(|member| member.peer_id != named.peer_id));
-    rows.extend(
-        absent.map(|named| {
-            vec![label(named), named.peer_id.clone(), String::new(), "not connected".to_owned()]
-        }),
-    );
+    rows.extend(absent.map(|named| {
+        vec![label(named), named.peer_id.clone(), String::new(), absence("not connected", &named.peer_id)]
+    }));
     rows.push(row("all".to_owned(), String::new(), 1.0, &status.total));
     let head = [
         "node",
@@ -160,6 +155,24 @@ fn text(Extended { params: status, options }: &Extended<ClusterStatus, ClusterDe
         None => "no requests yet".to_owned(),
     };
     format!("{}\n{ratio}\n", table(&head, rows))
+}
+
+/// Returns the cells of a member, or of the totals.
+fn row(name: String, peer: String, share: f64, statistics: &MemberStatistics) -> Vec<String> {
+    vec![
+        name,
+        peer,
+        percent(share),
+        format!("{} of {}", statistics.used, statistics.capacity),
+        statistics.requests.to_string(),
+        statistics.hits.to_string(),
+        statistics.from_members.to_string(),
+        statistics.from_outside.to_string(),
+        statistics.sent.to_string(),
+        statistics.received.to_string(),
+        statistics.earned_atto.to_string(),
+        statistics.spent_atto.to_string(),
+    ]
 }
 
 #[cfg(test)]

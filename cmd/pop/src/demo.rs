@@ -7,6 +7,7 @@ mod compare;
 mod nodes;
 mod steps;
 mod trading;
+mod visitors;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -38,7 +39,7 @@ pub(crate) struct DemoArgs {
     /// Price that the selling nodes charge
     #[arg(long, value_name = "PRICE", default_value = "0.004 FIL/GiB")]
     price: PricePerByte,
-    /// Keep the nodes trading until Ctrl-C, and open the dashboard of the publisher
+    /// Keep the nodes trading and a site and a zone busy until Ctrl-C, and open the dashboard
     #[arg(long)]
     dashboard: bool,
 }
@@ -99,18 +100,27 @@ pub(crate) async fn run(args: DemoArgs, context: &Context) -> Result<(), Error> 
     let mut processes = NodeProcesses::new(dir.path());
     let (repo, mut is_trading) = (processes.repo("a"), false);
     let work = async {
-        let (nodes, result) = run_steps(&args, source, dir.path(), &mut processes, printer).await?;
+        let (nodes, mut result) = run_steps(&args, source, dir.path(), &mut processes, printer).await?;
+        let mut websites = None;
+        if args.dashboard {
+            websites = Some(visitors::DemoWebsites::publish(&nodes.a.client, dir.path(), &repo).await?);
+            result.dashboard = Some(nodes.a.client.dashboard(DashboardParams::default()).await?.url);
+        }
         context.output.show(&result, format_result);
         if !result.verified {
             let message = "the retrieved content differs from the published content";
             return Err(Error::new(ErrorCode::BadInput, message));
         }
-        let Some(url) = &result.dashboard else { return Ok(()) };
+        let Some((url, websites)) = result.dashboard.as_ref().zip(websites) else { return Ok(()) };
         is_trading = true;
         crate::dashboard::open_browser(url, context.output);
         let note = "the nodes keep trading until Ctrl-C; `pop dashboard` creates another link";
         context.output.note(&errors::commands_with_repo(note, &repo));
-        trading::trade(&DemoSteps { nodes: &nodes, printer }, dir.path(), &repo).await.map(drop)
+        let demo = DemoSteps { nodes: &nodes, printer };
+        tokio::select! {
+            failed = trading::trade(&demo, dir.path(), &repo) => failed.map(drop),
+            () = websites.visit() => Ok(()),
+        }
     };
     let result = match until_interrupted(work).await {
         Err(error) if is_trading && error.code == ErrorCode::Interrupted => Ok(()),
@@ -147,10 +157,6 @@ async fn run_steps(
     let got = demo.buy(root, &target).await?;
     let verified = demo.verify(&source, &target).await?;
     let earned_atto = demo.settle().await?;
-    let dashboard = match args.dashboard {
-        true => Some(nodes.a.client.dashboard(DashboardParams::default()).await?.url),
-        false => None,
-    };
     let result = DemoResult {
         root: root.to_string(),
         size,
@@ -160,7 +166,7 @@ async fn run_steps(
         routing_s: got.routing_s,
         transfer_s: got.transfer_s,
         verified,
-        dashboard,
+        dashboard: None,
     };
     Ok((nodes, result))
 }

@@ -89,7 +89,7 @@ fn history_text(history: &History) -> String {
 fn statistics_text(stats: &Statistics) -> String {
     let cache = |cache: CacheCounts| {
         cache.hit_ratio().map_or("no requests yet".to_owned(), |ratio| {
-            format!("{} requests, {} hits, {} from the cache", cache.requests, percent(ratio), cache.saved)
+            format!("{} requests, {} hits, {} saved", cache.requests, percent(ratio), cache.saved)
         })
     };
     let cap = stats.monthly_cap.map_or(", without a cap".to_owned(), |cap| format!(" of {cap}"));
@@ -134,7 +134,7 @@ fn events_text(events: &[NodeEvent]) -> String {
 }
 
 /// Formats seconds since 1970 like `2026-12-31 23:59`, or as a date for a step of a day.
-fn format_time(time: u64, step: HistoryStep) -> String {
+pub(crate) fn format_time(time: u64, step: HistoryStep) -> String {
     let date = format_date(time / HistoryStep::Day.seconds());
     match step {
         HistoryStep::Day => date,

@@ -23,6 +23,7 @@ mod history;
 mod init;
 mod input;
 mod interrupt;
+mod logs;
 mod name;
 mod output;
 mod overview;
@@ -48,6 +49,7 @@ mod unit_flags;
 mod update;
 mod wallet;
 mod webhook;
+mod websites;
 mod zone;
 
 /// The system allocator returns freed buffers of 1 MiB to the kernel and page-faults on each new one; mimalloc reuses

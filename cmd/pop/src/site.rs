@@ -186,18 +186,29 @@ fn show_warnings(change: &SiteChange, output: Output) {
 
 /// Prints versions as a table.
 fn show_versions(entries: &[Extended<SiteEntry, SiteDetails>], output: Output) {
-    let row = |entry: &SiteEntry| {
+    let has_counts = entries.iter().any(|entry| entry.options.counts.is_some());
+    let counted = ["requests", "hits", "saved"].into_iter().filter(|_| has_counts);
+    let names: Vec<_> =
+        ["site", "version", "deployed", "size", "stored", "root"].into_iter().chain(counted).collect();
+    let row = |Extended { params: entry, options }: &Extended<SiteEntry, SiteDetails>| {
+        let counts = options
+            .counts
+            .into_iter()
+            .flat_map(|own| [own.requests.to_string(), own.hits.to_string(), own.saved.to_string()]);
         let (age, stored) =
             (format_age(entry.time_s, unix_seconds()), if entry.stored { "yes" } else { "no" });
         let (root, size) = (entry.root.to_string(), entry.size.to_string());
-        vec![entry.site.clone(), format_version(entry), age, size, stored.to_owned(), root]
+        [entry.site.clone(), format_version(entry), age, size, stored.to_owned(), root]
+            .into_iter()
+            .chain(counts)
+            .collect()
     };
     output.show(&entries, |entries| match entries {
         [] => "no sites; `pop site deploy HOST DIRECTORY` creates one".to_owned(),
         entries => {
             let table = table_with_certificates(
-                &["site", "version", "deployed", "size", "stored", "root"],
-                entries.iter().map(|entry| (row(&entry.params), entry.options.certificate.as_ref())),
+                &names,
+                entries.iter().map(|entry| (row(entry), entry.options.certificate.as_ref())),
             );
             entries.iter().flat_map(notes).fold(table, |text, note| format!("{}\n{note}", text.trim_end()))
         }

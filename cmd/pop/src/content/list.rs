@@ -39,7 +39,13 @@ pub(super) async fn run(args: ListArgs, context: &Context) -> Result<(), Error> 
     let mut params = ListPageParams::default();
     (params.search, params.limit, params.cursor) = (args.search, args.limit, args.cursor);
     if args.order.is_none() && params == ListPageParams::default() {
-        output.show(&client.list(NoParams {}).await?, |refs| format_refs(refs));
+        let (refs, mut bodies) = (client.list(NoParams {}).await?, Vec::new());
+        if !output.json && refs.iter().any(|root| root.keys.is_empty() && !root.pinned) {
+            // The bodies of zones that were used last get their URLs.
+            params.limit = Some(1000);
+            bodies = client.list_page(params).await.map(|page| page.zone_bodies).unwrap_or_default();
+        }
+        output.show(&refs, |refs| format_refs(refs, &bodies));
         return Ok(());
     }
     params.order = match args.order {
@@ -51,7 +57,11 @@ pub(super) async fn run(args: ListArgs, context: &Context) -> Result<(), Error> 
     };
     let page = client.list_page(params).await?;
     output.show(&page, |page| {
-        if page.roots.is_empty() { "no roots match".to_owned() } else { format_refs(&page.roots) }
+        if page.roots.is_empty() {
+            "no roots match".to_owned()
+        } else {
+            format_refs(&page.roots, &page.zone_bodies)
+        }
     });
     if let Some(removed) = page.removed_revenue_atto.filter(|removed| !removed.is_zero()) {
         output.note(&format!("content that is no longer stored has earned {removed}"));

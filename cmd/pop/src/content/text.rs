@@ -229,11 +229,12 @@ pub(crate) fn format_age(then: u64, now: u64) -> String {
 }
 
 /// Formats the stored roots as a table.
-pub(super) fn format_refs(refs: &[RefEntry]) -> String {
+pub(super) fn format_refs(refs: &[RefEntry], bodies: &[pop_rpc::ZoneBody]) -> String {
     if refs.is_empty() {
         return "no stored content".to_owned();
     }
     let now = unix_seconds();
+    let urls: std::collections::HashMap<_, _> = bodies.iter().map(|body| (body.root.0, body)).collect();
     let row = |entry: &RefEntry| {
         let states = [(entry.private, "private"), (entry.pinned, "pinned"), (!entry.complete, "partial")];
         let state: Vec<_> = states.iter().filter(|(is_set, _)| *is_set).map(|(_, name)| *name).collect();
@@ -245,7 +246,10 @@ pub(super) fn format_refs(refs: &[RefEntry]) -> String {
             entry.served.to_string(),
             entry.revenue_atto.to_string(),
             state.join(", "),
-            format_names(&entry.entries),
+            urls.get(&entry.root.0).map_or_else(
+                || format_names(&entry.entries),
+                |body| printable(&format!("{} {}", body.zone, body.path)),
+            ),
         ]
     };
     let head = ["root", "stored", "added", "uses", "served", "earned", "state", "name"];

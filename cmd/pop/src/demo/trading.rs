@@ -6,12 +6,10 @@ use std::time::Duration;
 
 use pop_rpc::{
     AddParams, CidPath, CidText, Error, ErrorCode, GetParams, NoParams, PutParams, Replication, RootParams,
-    SiteDeployParams,
 };
 use pop_units::{ByteCount, HumanDuration, ReplicationFactor};
 
 use super::steps::{DemoSteps, write_random};
-use crate::errors;
 
 /// The files on sale, with their sizes in MiB.
 const FILES: [(&str, u64); 5] =
@@ -44,18 +42,9 @@ pub(super) async fn trade(demo: &DemoSteps<'_>, dir: &Path, repo: &Path) -> Resu
     }
 }
 
-/// Adds the files and two versions of a site to A. Returns the roots of the files.
+/// Adds the files to A, and returns their roots.
 async fn publish(demo: &DemoSteps<'_>, dir: &Path) -> Result<Vec<CidText>, Error> {
-    let (seller, site, mut roots) = (&demo.nodes.a.client, dir.join("site"), Vec::new());
-    for version in 1..=2 {
-        let page = format!("<!DOCTYPE html><title>Demo</title><h1>Version {version}</h1>");
-        let written =
-            std::fs::create_dir_all(&site).and_then(|()| std::fs::write(site.join("index.html"), page));
-        written.map_err(|error| errors::file_error(&site, &error))?;
-        let params =
-            SiteDeployParams { site: "demo.localhost".to_owned(), path: site.clone(), no_fallback: false };
-        seller.site_deploy(params).await?.finish(|_| ()).await?;
-    }
+    let (seller, mut roots) = (&demo.nodes.a.client, Vec::new());
     for (name, size) in FILES {
         write_random(&dir.join(name), ByteCount::MIB.saturating_mul(size)).await?;
         let copies = Replication {

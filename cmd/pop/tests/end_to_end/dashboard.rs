@@ -14,13 +14,13 @@ use crate::daemon::TIMEOUT;
 const SELLER: [&str; 4] = ["--price", "0.01 FIL/GiB", "--chain-listen", "127.0.0.1:0"];
 
 /// A login to a dashboard.
-struct Login {
+pub(crate) struct Login {
     address: String,
     secret: String,
 }
 
 impl Login {
-    fn new(link: &Value) -> Self {
+    pub(crate) fn new(link: &Value) -> Self {
         let (address, code) =
             link.as_str().unwrap().strip_prefix("http://").unwrap().split_once("/#code=").unwrap();
         let mut login = Self { address: address.to_owned(), secret: code.to_owned() };
@@ -28,7 +28,7 @@ impl Login {
         login
     }
 
-    fn send(&self, line: &str) -> HttpResponse {
+    pub(crate) fn send(&self, line: &str) -> HttpResponse {
         let Self { address, secret } = self;
         let mut stream = TcpStream::connect(address).unwrap();
         stream.set_read_timeout(Some(TIMEOUT)).unwrap();
@@ -41,7 +41,7 @@ impl Login {
     }
 
     /// Returns the exact number that follows a text on a page.
-    fn number_after(&self, page: &str, text: &str) -> Option<String> {
+    pub(crate) fn number_after(&self, page: &str, text: &str) -> Option<String> {
         let html = self.send(&format!("GET /view?page={page}&period=Month")).text();
         Some(html.split_once(text)?.1.split_once("<data value=\"")?.1.split_once('"')?.0.to_owned())
     }
@@ -129,6 +129,14 @@ fn the_demo_keeps_trading_until_it_is_interrupted() {
     let traded = std::panic::catch_unwind(|| {
         let login = Login::new(&serde_json::from_str::<Value>(&line).unwrap()["dashboard"]);
         wait_for("a sale", TIMEOUT, || Ok(login.number_after("money", ">podcast.mp3<"))).unwrap();
+        for site in ["demo.localhost", "shop.localhost"] {
+            let hits =
+                || Ok(login.number_after(&format!("&site={site}"), ">Saved<").filter(|saved| saved != "0"));
+            wait_for("visitors", TIMEOUT, hits).unwrap();
+        }
+        // The other checks depend on the machine.
+        let page = login.send("GET /view").text();
+        assert!(!page.contains("only on this machine") && page.contains("per 2 s"), "{page}");
     });
     let pid = rustix::process::Pid::from_child(&demo);
     rustix::process::kill_process(pid, rustix::process::Signal::INT).unwrap();

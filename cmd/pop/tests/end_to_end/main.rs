@@ -51,6 +51,7 @@ mod upstream;
 mod wallet;
 mod ways_out;
 mod webhooks;
+mod websites;
 mod zone_cache;
 mod zone_cluster;
 mod zones;

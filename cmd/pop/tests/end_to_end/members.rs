@@ -35,7 +35,7 @@ pub(crate) fn wait_for_members(node: &Node, count: usize) {
     wait_for("members", TIMEOUT, || Ok(is_complete(node.call(&["cluster"])?).then_some(()))).unwrap();
 }
 
-fn deploy(node: &Node, site: &str, text: &str) -> Value {
+pub(crate) fn deploy(node: &Node, site: &str, text: &str) -> Value {
     fs::create_dir_all(node.file("site")).unwrap();
     fs::write(node.file("site/index.html"), text).unwrap();
     node.call(&["site", "deploy", site, "site"]).unwrap()

@@ -16,6 +16,7 @@ const TIMEOUT = 60000;
 const PAGES = ["Overview", "Content", "Network", "Money"];
 const MARKUP = `<img src=x onerror="document.title='run'">.txt`;
 const SITE = "www.example.org";
+const ZONE = "cdn.example.org";
 
 /** Runs a command on the seller, and returns its result. */
 async function pop(...args) {
@@ -105,12 +106,29 @@ async function rollBack(page) {
   const first = await deploy("one");
   await deploy("two");
   await open(page, "Content");
-  await page.getByRole("link", { name: `Versions of ${SITE}` }).click();
+  await page.getByRole("link", { name: SITE, exact: true }).click();
   await page.getByRole("button", { name: "Roll back to version 1" }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Roll back" }).click();
   await page.getByText("rollback to 1").waitFor();
   assert.equal((await pop("site", "list"))[0].root, first);
   await audit(page, "the versions");
+}
+
+async function explainAndPurge(page) {
+  await pop("zone", "add", ZONE, "--origin", new URL((await pop("site", "list"))[0].url).origin.replace(SITE, "127.0.0.1"));
+  await open(page, "Overview");
+  await page.getByRole("link", { name: ZONE }).click();
+  await page.getByLabel("Path or URL").fill("/a.js");
+  await page.keyboard.press("Enter");
+  await page.getByText("Not requested recently").waitFor();
+  await page.getByLabel("Path to purge").fill("/img/*");
+  await page.keyboard.press("Enter");
+  await page.getByText(`Purged /img/* of ${ZONE}`).waitFor();
+  // The browser is in Kathmandu, 45 minutes off the full hour.
+  const times = await page.locator("#requests .times [data-time]").evaluateAll((all) => all.map((one) => [one.dataset.time, one.textContent]));
+  assert.equal(times.length, 4);
+  for (const [time, text] of times) assert.match(text, new RegExp(`^\\d+:0?${(Math.floor(time / 60) + 45) % 60}`));
+  await audit(page, "the zone");
 }
 
 async function watchTransfer(page) {
@@ -158,7 +176,7 @@ async function logOut(page, usedLink) {
 
 const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim();
 const browser = await chromium.launch({ executablePath, chromiumSandbox: process.getuid() !== 0, timeout: TIMEOUT });
-const page = await browser.newPage({ viewport: { width: 1280, height: 800 } });
+const page = await browser.newPage({ viewport: { width: 1280, height: 800 }, timezoneId: "Asia/Kathmandu" });
 try {
   page.setDefaultTimeout(TIMEOUT);
   const problems = [];
@@ -166,7 +184,7 @@ try {
   page.on("console", (message) => /Content.Security.Policy/.test(message.text()) && problems.push(message.text()));
   page.on("request", (request) => new URL(request.url()).hostname !== "127.0.0.1" && problems.push(request.url()));
   const link = await logIn(page);
-  for (const step of [pinAndRemove, rollBack, watchTransfer, auditAllPages, restart, logOut]) {
+  for (const step of [pinAndRemove, rollBack, explainAndPurge, watchTransfer, auditAllPages, restart, logOut]) {
     console.log(step.name);
     await step(page, link);
   }

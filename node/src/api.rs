@@ -1,6 +1,6 @@
 //! Implementation of the control API's methods.
 
-pub(crate) mod cluster;
+mod cluster;
 mod content;
 mod income;
 mod logs;
@@ -161,7 +161,7 @@ impl Api for NodeState {
         &self,
         params: NoParams,
     ) -> Result<Vec<Extended<SiteEntry, pop_rpc::SiteDetails>>> {
-        let counters = self.sites.counters();
+        let counters = pop_sites::internal::site_counters(&self.sites);
         let with_certificate = |entry: SiteEntry| {
             let mut options = pop_rpc::SiteDetails::default();
             options.counts = Some(counters.get(&entry.site).map(|own| own.total()).unwrap_or_default());

@@ -68,7 +68,7 @@ impl Component for ClusterComponent {
                 (format!("geo_file: {why}"), "replace the file; without locations, visitors get all places"),
             );
         }
-        for member in crate::health::missing_members(node) {
+        for member in crate::problems::missing_members(node) {
             let name = &member.profile.name;
             let next = if member.relation.has_seed {
                 "check that it runs; if the cluster was made smaller, this warning ends after a day"

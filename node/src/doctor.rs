@@ -22,7 +22,6 @@ use crate::daemon;
 use crate::node::NodeState;
 use crate::resources;
 
-pub(crate) use self::rules::ONLY_THIS_MACHINE;
 pub use self::rules::diagnose;
 
 /// The facts about a node and its machine from which problems are diagnosed.

@@ -22,6 +22,7 @@ pub mod log;
 mod monitor;
 mod names;
 mod node;
+mod problems;
 mod publish;
 mod resources;
 mod settings_check;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use pop_backup::backing_store::BackedContent;
 use pop_config::Config;
 use pop_content::private::PrivateContent;
+use pop_history::internal::{Website, record_websites};
 use pop_history::{Books, Recorder, RecorderParts};
 use pop_money::Money;
 use pop_money::price::CurrentPrice;
@@ -39,7 +40,8 @@ pub(crate) struct NodeState {
     pub(crate) recorder: Recorder,
     pub(crate) names: Names,
     pub(crate) name_publisher: NamePublisher,
-    pub(crate) seen_members: Arc<crate::health::SeenMembers>,
+    /// The times at which the members were last seen, in seconds since 1970.
+    pub(crate) seen_members: Arc<std::sync::Mutex<std::collections::HashMap<pop_net::PeerId, u64>>>,
 }
 
 /// The parts of a [`NodeState`].
@@ -137,8 +139,8 @@ impl NodeState {
         };
         let recorder = Recorder::new(recorded, &parts.retriever);
         let (all_sites, zones) = (sites.clone(), parts.zones.clone());
-        recorder.set_websites(parts.repo.join("request-stats"), move || {
-            crate::websites::list(&all_sites, &zones)
+        record_websites(&recorder, parts.repo.join("request-stats"), move || {
+            list_websites(&all_sites, &zones)
         });
         Self {
             parts: Arc::new(parts),
@@ -172,6 +174,20 @@ impl NodeState {
             }
         }
     }
+}
+
+/// Returns the sites and zones.
+pub(crate) fn list_websites(sites: &Sites, zones: &pop_zones::Zones) -> Vec<Website> {
+    let zones = pop_zones::internal::zone_counters(zones)
+        .into_iter()
+        .map(|(name, is_for_cluster, counters)| Website { name, kind: "zone", is_for_cluster, counters });
+    let sites = pop_sites::internal::site_counters(sites).into_iter().map(|(name, counters)| Website {
+        name,
+        kind: "site",
+        is_for_cluster: true,
+        counters,
+    });
+    zones.chain(sites).collect()
 }
 
 impl std::ops::Deref for NodeState {

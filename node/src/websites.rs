@@ -7,19 +7,19 @@ use bytes::Bytes;
 use futures::future::join_all;
 use pop_api_error::{ApiError, Result};
 use pop_gateway::admin::Sample;
-use pop_history::internal::{Website, WebsiteReport};
+use pop_history::internal::{Website, WebsiteReport, website_report};
 use pop_rpc::{ErrorCode, History, HistoryParams, PlaceCounts, RequestCounts, Websites, WebsitesParams};
-use pop_sites::Sites;
 use pop_trade::internal::RosterEntry;
 use pop_units::HumanDuration;
-use pop_zones::Zones;
 use serde::{Deserialize, Serialize};
 
-use crate::node::NodeState;
+use crate::node::{NodeState, list_websites};
 
 /// The name of the call for the report of a member.
 const SERVICE: &str = "website-report";
-/// The time for that call. A page of the dashboard waits for twice as long.
+/// The name of the call that returns [`hit_counts`] of a member.
+pub(crate) const HITS_SERVICE: &str = "hit-counts";
+/// The time for a report. A page of the dashboard waits for twice as long.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The request for the report of a member.
@@ -31,46 +31,44 @@ struct ReportRequest {
     has_paths: bool,
 }
 
-/// Returns the sites and zones.
-pub(crate) fn list(sites: &Sites, zones: &Zones) -> Vec<Website> {
-    let zones = zones.counters().into_iter().map(|(name, is_for_cluster, counters)| Website {
-        name,
-        kind: "zone",
-        is_for_cluster,
-        counters,
-    });
-    let sites = sites.counters().into_iter().map(|(name, counters)| Website {
-        name,
-        kind: "site",
-        is_for_cluster: true,
-        counters,
-    });
-    zones.chain(sites).collect()
-}
-
 /// Answers the calls of members from now on. Those without the seed learn only of what they may serve.
 pub(crate) fn serve(node: &NodeState) {
+    let answering = node.clone();
+    node.roster.links().serve_calls(HITS_SERVICE, move |_| {
+        std::future::ready(serde_json::to_vec(&hit_counts(&answering)).unwrap_or_default().into())
+    });
     let answering = node.clone();
     node.roster.serve_calls(SERVICE, move |caller, body| {
         let node = answering.clone();
         let answer = async move {
             let mut request: ReportRequest = serde_json::from_slice(&body).ok()?;
             request.names.sort();
-            let mut websites = list(&node.sites, &node.zones);
+            let mut websites = list_websites(&node.sites, &node.zones);
             websites.retain(|website| {
                 (website.is_for_cluster || caller.has_seed)
                     && request.names.binary_search(&website.name).is_ok()
             });
             let period = HistoryParams::new(request.since, None);
-            serde_json::to_vec(&node.recorder.report(websites, period, request.has_paths).await.ok()?.1).ok()
+            serde_json::to_vec(
+                &website_report(&node.recorder, websites, period, request.has_paths).await.ok()?.1,
+            )
+            .ok()
         };
         async move { answer.await.map(Bytes::from).unwrap_or_default() }
     });
 }
 
+/// Returns two numbers whose difference, summed over all members, is the number of requests that were answered from the
+/// cluster's own content. The second is that of retrievals from outside, which a member also makes for others.
+pub(crate) fn hit_counts(node: &NodeState) -> [u64; 2] {
+    let (own, zones) = (node.roster.cache().counters.stats(), node.zones.total_counts());
+    let (hits, misses) = node.recorder.gateway().map(|metrics| metrics.cache_counts()).unwrap_or_default();
+    [own.requests + hits + zones.member_hits + misses.saturating_sub(zones.misses), own.from_outside]
+}
+
 /// Returns the statistics of a period. Cancel safe.
 pub(crate) async fn websites(node: &NodeState, params: WebsitesParams) -> Result<Websites> {
-    let mut websites = list(&node.sites, &node.zones);
+    let mut websites = list_websites(&node.sites, &node.zones);
     if let Some(name) = &params.name {
         websites = vec![find(websites, name)?];
     }
@@ -78,16 +76,17 @@ pub(crate) async fn websites(node: &NodeState, params: WebsitesParams) -> Result
     let (mut period, has_paths) = (HistoryParams::new(params.since, None), params.name.is_some());
     period.fine = params.fine.filter(|_| !is_sum);
     let (History { step, step_s, from_s, to_s, .. }, mut report) =
-        node.recorder.report(websites.clone(), period, has_paths).await?;
+        website_report(&node.recorder, websites.clone(), period, has_paths).await?;
     let mut result = Websites::default();
     (result.from_s, result.to_s, result.step_s) = (from_s, to_s, step_s.unwrap_or(step.seconds()));
     if is_sum {
         let names = websites.iter().map(|website| website.name.clone()).collect();
         let request = ReportRequest { names, since: params.since, has_paths };
-        report = sum(node, report, (&websites, request), params.place.as_deref(), &mut result).await?;
+        report = sum(node, report, &websites, request, params.place.as_deref(), &mut result).await?;
     }
-    report.fill(&mut result, &websites, has_paths);
-    let problems = crate::health::find(node);
+    let find_rule = |zone: &str, path: &str| pop_zones::internal::find_rule(&node.zones, zone, path);
+    report.fill(&mut result, &websites, has_paths.then_some(&find_rule));
+    let problems = crate::problems::find(node);
     for website in &mut result.websites {
         let host = website.name.split('/').next().unwrap_or_default();
         let problem = problems.iter().find(|problem| problem.concerns(&website.name, host));
@@ -114,7 +113,8 @@ fn find(websites: Vec<Website>, name: &str) -> Result<Website> {
 async fn sum(
     node: &NodeState,
     own: WebsiteReport,
-    (websites, request): (&[Website], ReportRequest),
+    websites: &[Website],
+    request: ReportRequest,
     wanted: Option<&str>,
     result: &mut Websites,
 ) -> Result<WebsiteReport> {
@@ -203,7 +203,7 @@ pub(crate) fn samples(node: &NodeState) -> Vec<Sample> {
             .chain(others)
             .map(move |sample| sample.with_label("name", &website.name))
     };
-    let mut websites = list(&node.sites, &node.zones);
+    let mut websites = list_websites(&node.sites, &node.zones);
     // A zone hides the site of the same name.
     websites.sort_by(|one, other| one.name.cmp(&other.name));
     websites.dedup_by(|one, other| one.name == other.name);

@@ -129,7 +129,7 @@ fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
                 format!("the origin of the zone {name} {state}: {error}"),
                 format!("check that {} runs, and that this machine reaches it", if zone.fallback_origins.is_empty() { format!("the origin {}", zone.origin) } else { "this origin".to_owned() }),
             ),
-            None if crate::health::is_failing(zone) => (
+            None if crate::problems::is_failing(zone) => (
                 format!("the origin of the zone {name} has answered the last {} requests with an error", zone.origin_errors_in_a_row),
                 format!("read the log of {}; `pop websites {name}` shows the paths", zone.origin),
             ),

@@ -28,7 +28,7 @@ pub(crate) struct LogsArgs {
     /// Print each HTTP request when it ends, until the command is interrupted
     #[arg(long)]
     requests: bool,
-    /// Only the requests for this host name
+    /// Only the requests for this host name or wildcard; an alias is a name of its own
     #[arg(long, value_name = "NAME", requires = "requests")]
     host: Option<String>,
     /// Only the responses with this status, like 404 or 5xx

@@ -94,7 +94,7 @@ fn details(total: &RequestCounts, top: &TopPaths) -> Vec<String> {
     ];
     rows.extend(total.origin_latency().map(|latency| {
         let latency = latency.as_secs_f64() * 1000.0;
-        ("origin", format!("{origin_requests} requests, {origin_errors} failed, {fetched} fetched, {latency:.1} ms on average"))
+        ("origin", format!("{origin_requests} asked, {origin_errors} failed, {fetched} fetched, {latency:.1} ms on average"))
     }));
     let mut parts = vec![fields(&rows)];
     let since = format_time(top.from_s, HistoryStep::Day);

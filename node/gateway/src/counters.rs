@@ -35,7 +35,7 @@ pub struct CountedByServer;
 pub struct TopLists {
     /// The paths of all requests.
     pub requests: Frequent,
-    /// The paths of misses.
+    /// The paths of misses that were no hits at another member either.
     pub misses: Frequent,
     /// The statuses from 400, each with its path.
     pub errors: Frequent,
@@ -110,8 +110,8 @@ impl HostCounters {
             500.. => &mut total.status_5xx,
         } += 1;
         top.requests.add(path, 1);
-        if result.is_miss() {
-            total.misses += 1;
+        total.misses += u64::from(result.is_miss());
+        if matches!(result, CacheResult::Miss | CacheResult::MemberMiss) {
             top.misses.add(path, 1);
         }
         if status.as_u16() >= 400 {

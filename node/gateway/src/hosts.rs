@@ -90,7 +90,7 @@ pub trait ZoneHandler: Send + Sync + 'static {
 
     /// Returns the counters in which the gateway counts the responses. That is only for the crates of this workspace.
     #[doc(hidden)]
-    fn counters(&self) -> Option<Arc<crate::counters::HostCounters>> {
+    fn counters(&self) -> Option<Arc<dyn std::any::Any + Send + Sync>> {
         None
     }
 }

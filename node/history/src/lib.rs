@@ -12,6 +12,7 @@ mod websites;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::recorder::{record_websites, website_report};
     pub use crate::websites::{Website, WebsiteReport};
 }
 

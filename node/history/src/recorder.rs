@@ -132,32 +132,6 @@ impl Recorder {
         self.0.gateway.get()
     }
 
-    /// Records the sites and zones that `list` returns, in `folder`. That is only for the crates of this workspace.
-    #[doc(hidden)]
-    pub fn set_websites(&self, folder: PathBuf, list: impl Fn() -> Vec<Website> + Send + Sync + 'static) {
-        let _ = self.0.website_source.set((folder, Box::new(list)));
-    }
-
-    /// Returns the history of a period, and the report on some sites and zones for it. That is only for the crates of this
-    /// workspace.
-    ///
-    /// # Errors
-    /// As for [`Self::history`].
-    #[doc(hidden)]
-    pub async fn report(
-        &self,
-        websites: Vec<Website>,
-        params: HistoryParams,
-        has_paths: bool,
-    ) -> Result<(History, WebsiteReport)> {
-        self.with_current_timeline(move |state, timeline| {
-            let history = state.period(timeline, params)?;
-            let report = state.websites.lock().as_ref().map(|own| own.report(&websites, &history, has_paths));
-            Ok((history, report.unwrap_or_default()))
-        })
-        .await
-    }
-
     /// Records the history at the start of each minute, until `stop` is cancelled. Then stores it.
     pub async fn run(self, stop: CancellationToken) {
         let mut written = None;
@@ -271,6 +245,34 @@ impl Recorder {
         };
         self.0.parts.pool.run(record).await?
     }
+}
+
+/// Records the sites and zones that `list` returns, in `folder`.
+pub fn record_websites(
+    recorder: &Recorder,
+    folder: PathBuf,
+    list: impl Fn() -> Vec<Website> + Send + Sync + 'static,
+) {
+    let _ = recorder.0.website_source.set((folder, Box::new(list)));
+}
+
+/// Returns the history of a period, and the report on some sites and zones for it.
+///
+/// # Errors
+/// As for [`Recorder::history`].
+pub async fn website_report(
+    recorder: &Recorder,
+    websites: Vec<Website>,
+    params: HistoryParams,
+    has_paths: bool,
+) -> Result<(History, WebsiteReport)> {
+    recorder
+        .with_current_timeline(move |state, timeline| {
+            let history = state.period(timeline, params)?;
+            let report = state.websites.lock().as_ref().map(|own| own.report(&websites, &history, has_paths));
+            Ok((history, report.unwrap_or_default()))
+        })
+        .await
 }
 
 impl RecorderState {

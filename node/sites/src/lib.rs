@@ -30,6 +30,12 @@ mod sites;
 mod symlinks;
 mod variants;
 
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::sites::site_counters;
+}
+
 pub use self::adoption::ForeignSite;
 pub use self::archive::Archive;
 pub use self::deploy::DeploySource;

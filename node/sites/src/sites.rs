@@ -215,15 +215,6 @@ impl Sites {
         Some(request)
     }
 
-    /// Returns the counters of each site and preview. That is only for the crates of this workspace.
-    #[doc(hidden)]
-    pub fn counters(&self) -> BTreeMap<String, Arc<HostCounters>> {
-        let names: Vec<_> = self.0.roots.borrow().keys().cloned().collect();
-        let states = self.0.states.read();
-        let of = |site: String| Some((Arc::clone(&states.get(&site)?.counters), site));
-        names.into_iter().filter_map(of).map(|(counters, site)| (site, counters)).collect()
-    }
-
     /// Returns the sites whose current version could not be stored at the last attempt.
     pub fn failing(&self) -> Vec<String> {
         let failed: Vec<_> = self
@@ -363,6 +354,14 @@ pub fn parse_name(text: &str) -> Result<String> {
 }
 
 /// Converts the error of a write to the records.
+/// Returns the counters of each site and preview.
+pub fn site_counters(sites: &Sites) -> BTreeMap<String, Arc<HostCounters>> {
+    let names: Vec<_> = sites.0.roots.borrow().keys().cloned().collect();
+    let states = sites.0.states.read();
+    let of = |site: String| Some((Arc::clone(&states.get(&site)?.counters), site));
+    names.into_iter().filter_map(of).map(|(counters, site)| (site, counters)).collect()
+}
+
 pub(crate) fn record_error(error: RecordError) -> ApiError {
     ApiError::of(ErrorCode::Storage, &error)
 }

@@ -16,26 +16,10 @@ use pop_units::{AttoFil, ByteCount};
 use pop_wire::cluster::MemberStats;
 
 use crate::node::NodeState;
+use crate::websites::{HITS_SERVICE, hit_counts};
 
-/// The name of the call that returns [`hit_counts`] of a member.
-const HITS_SERVICE: &str = "hit-counts";
+/// The time for the call of [`hit_counts`] at a member.
 const HITS_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Answers the calls of members from now on.
-pub(crate) fn serve(node: &NodeState) {
-    let answering = node.clone();
-    node.roster.links().serve_calls(HITS_SERVICE, move |_| {
-        std::future::ready(serde_json::to_vec(&hit_counts(&answering)).unwrap_or_default().into())
-    });
-}
-
-/// Returns two numbers whose difference, summed over all members, is the number of requests that were answered from the
-/// cluster's own content. The second is that of retrievals from outside, which a member also makes for others.
-fn hit_counts(node: &NodeState) -> [u64; 2] {
-    let (own, zones) = (node.roster.cache().counters.stats(), node.zones.total_counts());
-    let (hits, misses) = node.recorder.gateway().map(|metrics| metrics.cache_counts()).unwrap_or_default();
-    [own.requests + hits + zones.member_hits + misses.saturating_sub(zones.misses), own.from_outside]
-}
 
 /// Asks all members of the cluster for their statistics, and returns them with the totals.
 pub(super) async fn cluster(node: &NodeState) -> Result<ClusterStatus> {
@@ -72,7 +56,7 @@ pub(super) async fn cluster(node: &NodeState) -> Result<ClusterStatus> {
 
 /// Like [`cluster`], with the names and places of all known members.
 pub(super) async fn cluster_with(node: &NodeState) -> Result<Extended<ClusterStatus, ClusterDetails>> {
-    crate::health::note_connected(node);
+    crate::problems::note_connected(node);
     let named = |RosterEntry { peer, profile, is_own, is_reachable, .. }| {
         let mut member = NamedMember::new(
             profile.name,
@@ -81,7 +65,7 @@ pub(super) async fn cluster_with(node: &NodeState) -> Result<Extended<ClusterSta
             profile.http_port.is_some(),
         );
         member.location = profile.location;
-        member.last_seen_s = crate::health::last_seen(node, &peer).filter(|_| !member.connected);
+        member.last_seen_s = crate::problems::last_seen(node, &peer).filter(|_| !member.connected);
         member
     };
     let mut options = ClusterDetails::default();

@@ -1,6 +1,7 @@
 //! API methods for the log of the node and for the requests of its gateway.
 
 use pop_api_error::{ApiError, Result};
+use pop_config::internal::matches_wildcard;
 use pop_rpc::{ErrorCode, LogLines, LoggedRequest, LogsParams, RequestLines, RequestsParams};
 
 use crate::node::NodeState;
@@ -32,9 +33,10 @@ pub(super) async fn requests(node: &NodeState, params: RequestsParams) -> Result
     })?;
     let is_wanted = |request: &LoggedRequest| {
         let is_host = |host: &String| {
-            [request.host.as_str(), request.host.rsplit_once(':').unwrap_or_default().0]
-                .iter()
-                .any(|own| own.trim_end_matches('.').eq_ignore_ascii_case(host))
+            [request.host.as_str(), request.host.rsplit_once(':').unwrap_or_default().0].iter().any(|own| {
+                own.trim_end_matches('.').eq_ignore_ascii_case(host)
+                    || matches_wildcard(host, &own.to_ascii_lowercase())
+            })
         };
         host.as_ref().is_none_or(is_host)
             && status

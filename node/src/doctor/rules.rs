@@ -6,6 +6,7 @@ use pop_units::{AttoFil, PricePerByte};
 use pop_wallet::Obstacle;
 
 use super::{Facts, KeyFacts, NodeFacts, Reach};
+use crate::problems::ONLY_THIS_MACHINE;
 use crate::resources::MIN_FREE_DISK;
 
 /// The first second of 2026. Clocks that show an earlier time are not set.
@@ -13,9 +14,6 @@ const EARLIEST: u64 = 1_767_225_600;
 
 /// The highest price that nodes pay by default, per GiB: 0.01 FIL.
 const USUAL_MAX_PRICE: PricePerByte = PricePerByte::per_gib(AttoFil::new(10_000_000_000_000_000));
-
-/// The finding for a node that listens only on loopback.
-pub(crate) const ONLY_THIS_MACHINE: &str = "the node listens only on this machine";
 
 /// The sentence on how other nodes can reach a node that is stopped.
 const NO_NODE: &str = "No node runs, so others cannot reach it.";

@@ -104,6 +104,7 @@ impl Handler {
     /// Answers a client, from the cache or past it.
     async fn respond_to_client(self: &Arc<Self>, request: ZoneRequest, body: Body) -> Response<Body> {
         let (rule, target) = (Arc::clone(&request.rule), request.target.clone());
+        let has_cookie = request.headers.contains_key(header::COOKIE);
         let (result, trace) = if request.uses_cache() {
             self.read(request).await
         } else {
@@ -129,7 +130,7 @@ impl Handler {
         };
         response.headers_mut().append(CACHE_STATUS, trace.cache_status());
         if !trace.is_hit() && !trace.is_member_hit {
-            let cause = trace.cause(response.status(), target.query().is_some());
+            let cause = trace.cause(response.status(), target.query().is_some(), has_cookie);
             self.zone.counters.count_cause(cause, &rule_path(self.zone.config.path(), target.path()));
         }
         if trace.is_from_member {
@@ -208,8 +209,8 @@ impl ZoneHandler for Handler {
         self.zone.policy.signed
     }
 
-    fn counters(&self) -> Option<Arc<HostCounters>> {
-        Some(Arc::clone(&self.zone.counters))
+    fn counters(&self) -> Option<Arc<dyn std::any::Any + Send + Sync>> {
+        Some(Arc::<HostCounters>::clone(&self.zone.counters))
     }
 
     fn respond(

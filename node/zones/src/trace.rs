@@ -55,11 +55,12 @@ impl Trace {
     }
 
     /// Returns the name under which the statistics count the cause of a miss.
-    pub(crate) fn cause(&self, status: StatusCode, has_query: bool) -> &'static str {
+    pub(crate) fn cause(&self, status: StatusCode, has_query: bool, has_cookie: bool) -> &'static str {
         match (self.forward, self.refusal) {
             (Some(reason @ ("bypass" | "method")), _) => reason,
             _ if status.as_u16() >= 400 && !self.is_stored => "error",
             (_, Some(Refusal::Cookie)) => "cookie",
+            (_, Some(Refusal::NoLifetime)) if has_cookie => "cookie",
             (_, Some(Refusal::SetCookie)) => "set-cookie",
             (_, Some(Refusal::NoStore | Refusal::Private | Refusal::NotPublic)) => "private",
             (_, Some(Refusal::Authorization)) => "authorization",

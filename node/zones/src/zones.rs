@@ -281,16 +281,6 @@ impl Zones {
         total
     }
 
-    /// Returns the name of each zone with its path, whether it is for the cluster, and its counters. That is only for the
-    /// crates of this workspace.
-    #[doc(hidden)]
-    pub fn counters(&self) -> Vec<(String, bool, Arc<HostCounters>)> {
-        let of = |zone: &crate::zone::ActiveZone| {
-            (zone.config.label(), zone.policy.cluster, Arc::clone(&zone.counters))
-        };
-        self.handlers.read().iter().map(|handler| of(&handler.zone)).collect()
-    }
-
     /// Writes responses to the store until [`Self::close`]. Without it, misses soon wait. Cancel safe.
     pub async fn run(&self) {
         let mut commits = self.commits.lock().await;
@@ -363,6 +353,21 @@ impl std::fmt::Debug for Zones {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Zones").finish_non_exhaustive()
     }
+}
+
+/// Returns the name of each zone with its path, whether it is for the cluster, and its counters.
+pub fn zone_counters(zones: &Zones) -> Vec<(String, bool, Arc<HostCounters>)> {
+    let of = |zone: &crate::zone::ActiveZone| {
+        (zone.config.label(), zone.policy.cluster, Arc::clone(&zone.counters))
+    };
+    zones.handlers.read().iter().map(|handler| of(&handler.zone)).collect()
+}
+
+/// Returns the path and the options of the rule that applies to a path of the zone with this name, if one does.
+pub fn find_rule(zones: &Zones, name: &str, path: &str) -> Option<(String, String)> {
+    let handler = zones.find(|zone| zone.config.label() == name)?;
+    let rule = &handler.zone.rules.find(path).config;
+    (!rule.path.is_empty()).then(|| (rule.path.clone(), rule.to_string()))
 }
 
 fn no_zone(message: String) -> ApiError {

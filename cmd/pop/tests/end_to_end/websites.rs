@@ -88,7 +88,7 @@ fn start_origin() -> (HttpServer, Arc<AtomicU64>) {
         count.fetch_add(1, Ordering::SeqCst);
         let (status, lifetime) = match request.path() {
             "/broken" => (500, ""),
-            "/cart/a" => (200, "etag: \"1\"\r\n"),
+            "/cart/a" => (200, ""),
             _ => (200, "cache-control: max-age=3600\r\n"),
         };
         Reply {
@@ -175,6 +175,8 @@ fn assert_sums(node: &Node, seen: [[Seen; 3]; 3]) {
     assert_eq!(counts(&zone["total"]), [30, 21, served, served - fetched], "{zone}");
     assert_eq!((&zone["total"]["origin_requests"], &zone["total"]["fetched"]), (&json!(9), &json!(fetched)));
     assert_eq!(zone["top"]["requests"][0], json!({ "path": "/0", "count": 12 }));
+    let misses = zone["top"]["misses"].as_array().unwrap().iter().map(|path| path["count"].as_u64().unwrap());
+    assert_eq!(misses.sum::<u64>(), 9);
     let cookie =
         zone["top"]["causes"].as_array().unwrap().iter().find(|cause| cause["cause"] == "cookie").unwrap();
     assert!(cookie["advice"].as_str().unwrap().starts_with("33 % of the misses have a cookie"), "{zone}");
@@ -228,8 +230,11 @@ fn a_single_web_server_is_healthy_until_its_origin_fails() {
         &admin_address(&node),
         &[("pop_problem{kind=\"origin\",name=\"zone.example\"", 1), ("pop_needs_peers ", 0)],
     );
-    visit(&node, ZONE, &["/works"]);
+    visit(&node, ZONE, &["/cart/a"]);
     assert_eq!(problems(), [""; 0]);
+    node.call(&["zone", "rule", "add", ZONE, "/cart/*", "--ignore-cookies", "--ttl", "1h"]).unwrap();
+    let advice = call(&node, &format!("websites {ZONE}"))["top"]["causes"][1].to_string();
+    assert!(advice.contains("The zone has such a rule now") && !advice.contains("command"), "{advice}");
     // The totals keep a zone that is removed.
     node.call(&["zone", "rm", ZONE]).unwrap();
     assert_eq!(call(&node, "stats")["zones"]["requests"], 13);

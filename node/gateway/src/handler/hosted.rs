@@ -61,7 +61,7 @@ impl HostRoute {
     pub(super) fn counters(&self) -> Option<Arc<HostCounters>> {
         match &self.hosted {
             Hosted::Site(_) => self.terms.counters.clone(),
-            Hosted::Zone(zone) => zone.counters(),
+            Hosted::Zone(zone) => zone.counters()?.downcast().ok(),
         }
     }
 

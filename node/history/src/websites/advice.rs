@@ -24,8 +24,8 @@ const CAUSES: [(&str, &str, &str); 14] = [
     ),
     (
         "query",
-        "are the first request with their query. If the origin ignores the query, a rule can do so too",
-        "--ignore-query",
+        "are the first request with their query. If the origin ignores a parameter, a rule with `--ignore-param` can do so too",
+        "",
     ),
     (
         "set-cookie",
@@ -51,9 +51,16 @@ const CAUSES: [(&str, &str, &str); 14] = [
     ("other", "have other causes. `pop zone explain URL` names the cause for a URL", ""),
 ];
 
+/// Returns the path and the options of the rule that applies to a zone and a path, if one does.
+pub(super) type FindRule<'a> = &'a dyn Fn(&str, &str) -> Option<(String, String)>;
+
 /// Returns the causes of the misses of a zone. The lists must be sorted.
-pub(super) fn explain(zone: &str, top: &TopLists) -> Vec<MissCause> {
-    let all: u128 = top.causes.texts().iter().map(|cause| u128::from(cause.count)).sum();
+///
+/// A new rule replaces or hides the one that applies, and with it, for example, the bypass for a login. So only a path without a
+/// rule gets a command, and only one.
+pub(super) fn explain(zone: &str, top: &TopLists, find_rule: FindRule<'_>) -> Vec<MissCause> {
+    let (all, mut proposed) =
+        (top.causes.texts().iter().map(|cause| u128::from(cause.count)).sum::<u128>(), Vec::new());
     let explain = |counted: &FrequentText| {
         let (name, advice, options) = CAUSES.into_iter().find(|(name, ..)| *name == counted.text)?;
         let percent = (u128::from(counted.count) * 200 + all).checked_div(all * 2)?;
@@ -61,12 +68,31 @@ pub(super) fn explain(zone: &str, top: &TopLists) -> Vec<MissCause> {
             MissCause::new(name.to_owned(), counted.count, format!("{percent} % of the misses {advice}"));
         let mut paths =
             top.rules.texts().iter().filter_map(|rule| rule.text.strip_prefix(name)?.strip_prefix(' '));
-        let path = paths.find(|path| is_plain(path)).filter(|_| !options.is_empty());
-        let zone = if zone.starts_with('*') { format!("'{zone}'") } else { zone.to_owned() };
-        cause.command = path.map(|path| format!("pop zone rule add {zone} '{path}' {options}"));
+        let Some(path) = paths.find(|path| is_plain(path)).filter(|_| !options.is_empty()) else {
+            return Some(cause);
+        };
+        match find_rule(zone, &path.replace('*', "-")) {
+            Some((_, own)) if has_options(&own, options) => cause.advice += ". The zone has such a rule now",
+            Some(_) => {
+                cause.advice +=
+                    &format!(". Add `{options}` to the rule that applies to them, and keep its other options")
+            }
+            None if proposed.contains(&path) => {}
+            None => {
+                let zone = if zone.starts_with('*') { format!("'{zone}'") } else { zone.to_owned() };
+                cause.command = Some(format!("pop zone rule add {zone} '{path}' {options}"));
+                proposed.push(path);
+            }
+        }
         Some(cause)
     };
     top.causes.texts().iter().filter_map(explain).collect()
+}
+
+/// Returns whether the description of a rule has the keys for all these options.
+fn has_options(rule: &str, options: &str) -> bool {
+    let has = |option: &str| rule.split([' ', ',']).any(|word| word.replace('_', "-") == option);
+    options.split(' ').filter_map(|word| word.strip_prefix("--")).all(has)
 }
 
 /// Returns whether a path means only itself, for a shell and in a rule. Visitors choose it.

@@ -59,8 +59,9 @@ impl WebsiteReport {
         self.set_top(top);
     }
 
-    /// Fills the rows and counts of a result for these sites and zones. With `has_paths`, there is only one.
-    pub fn fill(&self, result: &mut Websites, websites: &[Website], has_paths: bool) {
+    /// Fills the rows and counts of a result for these sites and zones. With `find_rule`, there is only one, and it gets
+    /// its paths and advice.
+    pub fn fill(&self, result: &mut Websites, websites: &[Website], find_rule: Option<advice::FindRule<'_>>) {
         result.rows = self.rows.iter().map(|(start, counts)| WebsiteRow::new(*start, *counts)).collect();
         result.total = self.total();
         let entry = |website: &Website| {
@@ -69,7 +70,7 @@ impl WebsiteReport {
         };
         result.websites = websites.iter().map(entry).collect();
         result.websites.sort_by_cached_key(|entry| (Reverse(entry.counts.requests), entry.name.clone()));
-        result.top = websites.first().filter(|_| has_paths).map(|website| {
+        result.top = websites.first().zip(find_rule).map(|(website, find_rule)| {
             let (top, mut paths) = (self.top(), TopPaths::default());
             let shown = |list: &Frequent| {
                 list.texts()
@@ -80,7 +81,8 @@ impl WebsiteReport {
             };
             [paths.requests, paths.misses, paths.errors] =
                 [&top.requests, &top.misses, &top.errors].map(shown);
-            (paths.from_s, paths.causes) = (self.paths_from_s, advice::explain(&website.name, &top));
+            (paths.from_s, paths.causes) =
+                (self.paths_from_s, advice::explain(&website.name, &top, find_rule));
             paths
         });
     }

@@ -17,11 +17,19 @@ fn request(history: &mut WebsiteHistory, website: &Website, path: &str, time: u6
     history.record(std::slice::from_ref(website), RecordedAt { time, fine_start: None });
 }
 
+fn find_rule(_: &str, path: &str) -> Option<(String, String)> {
+    let rules = [("/shop/-", "browser_ttl 1h, bypass"), ("/done/-", "ttl 1h")];
+    rules
+        .into_iter()
+        .find(|(own, _)| *own == path)
+        .map(|(path, options)| (path.to_owned(), options.to_owned()))
+}
+
 fn result(history: &WebsiteHistory, website: &Website, step: HistoryStep, times: Range<u64>) -> Websites {
     let (mut period, mut result) = (History::default(), Websites::default());
     (period.step, period.from_s, period.to_s) = (step, times.start, times.end);
     let websites = std::slice::from_ref(website);
-    history.report(websites, &period, true).fill(&mut result, websites, true);
+    history.report(websites, &period, true).fill(&mut result, websites, Some(&find_rule));
     result
 }
 
@@ -116,4 +124,25 @@ fn advice_names_the_share_and_a_rule_whose_path_is_harmless_in_a_shell() {
     assert!(causes[0].advice.starts_with("63 % of the misses have a cookie"), "{causes:?}");
     let commands: Vec<_> = causes.iter().map(|cause| cause.command.as_deref()).collect();
     assert_eq!(commands, [Some("pop zone rule add a.example '/img/*' --ignore-cookies --ttl 1h"), None]);
+}
+
+#[test]
+fn advice_has_no_command_that_would_replace_or_hide_a_rule() {
+    for (counted, ends, commands) in [
+        (
+            &[("lifetime", "/shop/*")][..],
+            "Add `--ttl 1h` to the rule that applies to them, and keep its other options",
+            0,
+        ),
+        (&[("lifetime", "/done/*")], "The zone has such a rule now", 0),
+        (&[("lifetime", "/a/*"), ("cookie", "/a/*")], "a rule can cache them", 1),
+        (&[("query", "/item")], "can do so too", 0),
+    ] {
+        let (folder, zone) = (tempfile::tempdir().unwrap(), website("a.example"));
+        counted.iter().for_each(|(cause, path)| zone.counters.count_cause(cause, path));
+        let history = WebsiteHistory::open(folder.path(), START);
+        let causes = result(&history, &zone, HistoryStep::Day, START..START + DAY).top.unwrap().causes;
+        assert!(causes[0].advice.ends_with(ends), "{causes:?}");
+        assert_eq!(causes.iter().filter(|cause| cause.command.is_some()).count(), commands, "{causes:?}");
+    }
 }

@@ -116,7 +116,9 @@ fn deploys_and_rollbacks_are_served_at_once() {
     let history = node.call(&["site", "history", SITE]).unwrap();
     let numbers: Vec<_> = history.as_array().unwrap().iter().map(|entry| &entry["version"]).collect();
     assert_eq!(numbers, [3, 2, 1]);
-    assert_eq!(node.call(&["site", "list"]).unwrap(), json!([history[0]]));
+    let mut list = node.call(&["site", "list"]).unwrap();
+    assert_eq!(list[0].as_object_mut().unwrap().remove("counts").unwrap()["status_4xx"], 1);
+    assert_eq!(list, json!([history[0]]));
 
     node.call(&["site", "rm", SITE]).unwrap();
     assert_ne!(get(&node, "/js/app.1.js").head.status, 200);

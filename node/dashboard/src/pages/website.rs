@@ -169,7 +169,7 @@ fn purge(entry: &WebsiteEntry, context: &PageContext) -> Markup {
     let question = format!("Remove all cached responses of {name}? Its origin gets the next requests.");
     html! { div.toolbar {
         form data-post="purge-path" {
-            input type="hidden" name="zone" value=(zone);
+            input type="hidden" name="zone" value=(name);
             input #purged name="path" required aria-label="Path to purge" placeholder="/app.js or /img/*";
             button { "Purge" }
         }

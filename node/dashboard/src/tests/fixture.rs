@@ -140,7 +140,7 @@ fn content(name: &str) -> Value {
 }
 
 fn network(name: &str) -> Value {
-    let member = |ordinal: u64, statistics: Option<MemberStatistics>| json!({ "ordinal": ordinal, "peer_id": PEER, "own": ordinal == 0, "share": 0.3, "statistics": statistics });
+    let member = |ordinal: u64, statistics: Option<MemberStatistics>| json!({ "ordinal": ordinal, "peer_id": format!("{PEER}{ordinal}"), "own": ordinal == 0, "share": 0.3, "statistics": statistics });
     let stats = MemberStatistics::default;
     json!({
         "transfers": [{ "root": ROOT, "peer_id": name, "direction": "send", "done": GIB / 3, "total": GIB, "rate": 3_400_000,

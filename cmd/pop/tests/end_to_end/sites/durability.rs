@@ -145,7 +145,7 @@ fn doctor_names_a_site_that_was_restored_without_its_files() {
     node.start_daemon().unwrap();
     wait_for_doctor(&node, "the node has no cluster and no backing store");
     deploy(&node, 1);
-    assert!(!node.call(&["doctor"]).unwrap_err().json.to_string().contains("lacks the current version"));
+    assert!(!node.call(&["doctor"]).unwrap().to_string().contains("lacks the current version"));
 }
 
 #[test]

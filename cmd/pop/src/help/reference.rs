@@ -67,26 +67,35 @@ fn compare(name: &str, text: &str) {
     assert!(fs::read_to_string(path).unwrap() == text, "update {name} with POP_BLESS=1");
 }
 
+/// Returns the name of the page for a group of commands.
+fn page_of(purpose: &str) -> &'static str {
+    match purpose {
+        "for money" | "for Interledger" => "money",
+        "to publish content" | "for the store" | "for transactions and copies" => "content",
+        _ => "README",
+    }
+}
+
 #[test]
 fn the_pages_list_all_commands() {
     let program = Cli::command();
-    let groups = |is_money: bool| -> String {
-        let groups = GROUPS
-            .iter()
-            .filter(|(purpose, _)| ["for money", "for Interledger"].contains(purpose) == is_money);
+    let groups = |page: &str| -> String {
         let group = |(purpose, names): &(&str, &str)| {
             let commands: String =
                 members(&program, names).into_iter().map(|command| describe("pop", command)).collect();
             format!("\n## Commands {purpose}\n\n{commands}")
         };
-        groups.map(group).collect()
+        GROUPS.iter().filter(|(purpose, _)| page_of(purpose) == page).map(group).collect()
     };
-    let others = "`start` and `relay` also take each [setting](../settings.md) as an option. See also the [commands for money](money.md).";
-    compare("commands/README.md", &format!("# Commands\n\n{others}\n{}", groups(false)));
-    compare(
-        "commands/money.md",
-        &format!("# Commands for money\n\nSee also the [other commands](README.md).\n{}", groups(true)),
-    );
+    let others = "`start` and `relay` also take each [setting](../settings.md) as an option. See also the commands for \
+        [content](content.md), with sites and zones, and for [money](money.md).";
+    compare("commands/README.md", &format!("# Commands\n\n{others}\n{}", groups("README")));
+    for page in ["content", "money"] {
+        compare(
+            &format!("commands/{page}.md"),
+            &format!("# Commands for {page}\n\nSee also the [other commands](README.md).\n{}", groups(page)),
+        );
+    }
 }
 
 #[test]

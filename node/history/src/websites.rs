@@ -27,7 +27,9 @@ const COUNTS: [Retention; 3] = [
     Retention { name: "hour", step_s: 3600, rows: 72, bytes: 4 * MIB },
     Retention { name: "day", step_s: DAY, rows: 731, bytes: 40 * MIB },
 ];
-const PATHS: Retention = Retention { name: "paths", step_s: DAY, rows: 31, bytes: 10 * MIB };
+/// The number of files for the paths of a day. A save or a report has only one of them in memory.
+const PATH_SHARDS: u64 = 16;
+const PATHS: Retention = Retention { name: "paths", step_s: DAY, rows: 31, bytes: 10 * MIB / PATH_SHARDS };
 
 /// A site or a zone that the node serves.
 #[derive(Clone)]
@@ -48,7 +50,8 @@ pub(crate) struct WebsiteHistory {
     counts: [(RowFiles, BTreeMap<u64, Vec<u8>>); 3],
     /// The rows of seconds, as long as the timeline has such.
     fine: BTreeMap<u64, Vec<u8>>,
-    paths: RowFiles,
+    /// By the remainder of the key.
+    paths: BTreeMap<u64, RowFiles>,
     /// The time since which the counters collect paths.
     paths_since: u64,
 }
@@ -62,8 +65,9 @@ impl Website {
 
 impl WebsiteHistory {
     pub(crate) fn open(folder: &Path, now: u64) -> Self {
-        let counts = COUNTS.map(|retention| (RowFiles::open(folder, retention), BTreeMap::new()));
-        Self { counts, fine: BTreeMap::new(), paths: RowFiles::open(folder, PATHS), paths_since: now }
+        let counts = COUNTS.map(|retention| (RowFiles::open(folder, retention, ""), BTreeMap::new()));
+        let paths = (0..PATH_SHARDS).map(|shard| (shard, RowFiles::open(folder, PATHS, &shard.to_string())));
+        Self { counts, fine: BTreeMap::new(), paths: paths.collect(), paths_since: now }
     }
 
     /// Adds what has happened since the previous call to the steps in which the timeline has recorded it.
@@ -106,22 +110,17 @@ impl WebsiteHistory {
                 row.remove();
             }
         }
-        let day = self.paths.start_of(std::mem::replace(&mut self.paths_since, now));
-        let lists = websites.iter().map(|website| (website.key(), website.counters.take_top()));
-        let mut lists: HashMap<_, _> = lists.filter(|(_, top)| !top.requests.texts().is_empty()).collect();
-        if lists.is_empty() {
-            return Ok(());
-        }
-        self.paths.update(day, |stored| {
-            let mut row = Vec::with_capacity(stored.len());
-            for (key, value) in entries(stored) {
-                let mut top = parse_top(value);
-                top.merge(lists.remove(&key).unwrap_or_default());
-                put_top(&mut row, key, top);
+        let since = std::mem::replace(&mut self.paths_since, now);
+        let keyed: Vec<_> = websites.iter().map(|website| (website.key(), &website.counters)).collect();
+        for (shard, files) in &mut self.paths {
+            let own = keyed.iter().filter(|(key, _)| key % PATH_SHARDS == *shard);
+            let lists = own.map(|(key, counters)| (*key, counters.take_top()));
+            let lists: HashMap<_, _> = lists.filter(|(_, top)| !top.requests.texts().is_empty()).collect();
+            if !lists.is_empty() {
+                files.update(files.start_of(since), |stored| add_lists(stored, lists))?;
             }
-            lists.into_iter().for_each(|(key, top)| put_top(&mut row, key, top));
-            row
-        })
+        }
+        Ok(())
     }
 
     /// Returns the report on some sites and zones for the period of a history, whose steps show when the node ran.
@@ -167,14 +166,27 @@ impl WebsiteHistory {
 
     fn add_paths(&self, report: &mut WebsiteReport, website: &Website, period: Range<u64>) {
         let (mut top, key) = (website.counters.top(), website.key());
-        report.paths_from_s = self.paths.start_of(period.start).max(self.paths.kept_from().unwrap_or(0));
-        for (_, row) in self.paths.read(self.paths.start_of(period.start)..period.end) {
+        let files = &self.paths[&(key % PATH_SHARDS)];
+        report.paths_from_s = files.start_of(period.start).max(files.kept_from().unwrap_or(0));
+        for (_, row) in files.read(files.start_of(period.start)..period.end) {
             entries(&row)
                 .filter(|(other, _)| *other == key)
                 .for_each(|(_, value)| top.merge(parse_top(value)));
         }
         report.set_top(top);
     }
+}
+
+/// Returns a row of paths with the lists of some sites and zones added.
+fn add_lists(stored: &[u8], mut lists: HashMap<u64, TopLists>) -> Vec<u8> {
+    let mut row = Vec::with_capacity(stored.len());
+    for (key, value) in entries(stored) {
+        let mut top = parse_top(value);
+        top.merge(lists.remove(&key).unwrap_or_default());
+        put_top(&mut row, key, top);
+    }
+    lists.into_iter().for_each(|(key, top)| put_top(&mut row, key, top));
+    row
 }
 
 /// Returns the sum of two rows of counts.

@@ -26,6 +26,8 @@ pub(super) struct Retention {
 /// The files of one kind of row. All methods block the thread.
 pub(super) struct RowFiles {
     folder: PathBuf,
+    /// The start of the names of the files, with the shard.
+    prefix: String,
     pub(super) retention: Retention,
     /// In the order in which they were created.
     files: VecDeque<RowFile>,
@@ -39,11 +41,12 @@ struct RowFile {
 }
 
 impl RowFiles {
-    /// Lists the files in a folder, which need not exist.
-    pub(super) fn open(folder: &Path, retention: Retention) -> Self {
+    /// Lists the files in a folder, which need not exist. `shard` tells apart several sets of one kind.
+    pub(super) fn open(folder: &Path, retention: Retention, shard: &str) -> Self {
+        let prefix = format!("{}{shard}-", retention.name);
         let parse = |entry: fs::DirEntry| {
             let name = entry.file_name().into_string().ok()?;
-            let (number, start) = name.strip_prefix(retention.name)?.strip_prefix('-')?.split_once('-')?;
+            let (number, start) = name.strip_prefix(&prefix)?.split_once('-')?;
             Some(RowFile {
                 number: number.parse().ok()?,
                 start_s: start.parse().ok()?,
@@ -53,7 +56,7 @@ impl RowFiles {
         let mut files: Vec<_> =
             fs::read_dir(folder).into_iter().flatten().flatten().filter_map(parse).collect();
         files.sort();
-        Self { folder: folder.to_owned(), retention, files: files.into() }
+        Self { folder: folder.to_owned(), prefix, retention, files: files.into() }
     }
 
     /// Returns the start of the step that contains `time`.
@@ -105,7 +108,7 @@ impl RowFiles {
     }
 
     fn path(&self, file: &RowFile) -> PathBuf {
-        self.folder.join(format!("{}-{}-{}", self.retention.name, file.number, file.start_s))
+        self.folder.join(format!("{}{}-{}", self.prefix, file.number, file.start_s))
     }
 }
 

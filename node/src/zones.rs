@@ -123,15 +123,15 @@ fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
             ),
             Some(error) if zone.origin.is_empty() => (
                 format!("the zone {name} has no origin: {error}"),
-                format!("run `pop doctor` on {}", zone.holders.join(" or ")),
+                format!("run \"pop doctor\" on {}", zone.holders.join(" or ")),
             ),
             Some(error) => (
                 format!("the origin of the zone {name} {state}: {error}"),
-                format!("check that {} runs, and that this machine reaches it", if zone.fallback_origins.is_empty() { format!("the origin {}", zone.origin) } else { "this origin".to_owned() }),
+                format!("check that {} runs, and that this machine reaches it", if zone.fallback_origins.is_empty() { format!("the origin ({})", zone.origin) } else { "this origin".to_owned() }),
             ),
             None if crate::problems::is_failing(zone) => (
                 format!("the origin of the zone {name} has answered the last {} requests with an error", zone.origin_errors_in_a_row),
-                format!("read the log of {}; `pop websites {name}` shows the paths", zone.origin),
+                format!("read the log of the origin ({}); `pop websites {name}` shows the paths", zone.origin),
             ),
             None if zone.rejected > 0 => (
                 format!("the zone {name} has answered {} requests with 503 since the start", zone.rejected),

@@ -1,6 +1,7 @@
 //! The body of a response from the origin or a member, with a deadline and a check of its length.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -106,8 +107,11 @@ impl Download {
                 self.wanted -= ByteCount::of(&data).get();
                 return Ok(Some(data));
             }
-            let received = self.receive().await;
-            let Some(data) = received.map_err(|failure| self.sender.on_failure(failure))? else { break };
+            let received = self.receive().await.map_err(|failure| self.sender.on_failure(failure))?;
+            if (received.is_none() || self.expected == Some(0)) && self.sender.member.is_none() {
+                self.sender.zone.cuts_in_a_row.store(0, Ordering::Relaxed);
+            }
+            let Some(data) = received else { break };
             self.unread = data;
         }
         Ok(None)
@@ -149,6 +153,7 @@ impl Sender {
     fn on_failure(&self, failure: Failure) -> Failure {
         let Some(member) = self.member else {
             self.zone.counters.count_origin(|counts| counts.origin_errors += 1);
+            self.zone.cuts_in_a_row.fetch_add(1, Ordering::Relaxed);
             return failure;
         };
         self.zone.pause_member(member);

@@ -89,8 +89,7 @@ impl Holders {
                 Err(_) if body.active() == since => Failure::TimedOut,
                 Err(_) => continue,
             };
-            zone.pause_member(holder);
-            return Err(failure);
+            return Err(body.client_failure(&failure).filter(|_| !is_web_socket).unwrap_or(failure));
         }
     }
 }

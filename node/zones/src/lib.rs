@@ -51,7 +51,7 @@ mod zones;
 pub mod internal {
     pub use crate::members::{Asker, ClusterLinks, KnownMember};
     pub use crate::zones::cluster::ClusterZones;
-    pub use crate::zones::{find_rule, zone_counters};
+    pub use crate::zones::{find_rule, remote_holders, zone_counters};
 }
 
 pub use pop_config::{Zone, ZonePolicies};

@@ -174,6 +174,10 @@ async fn try_origins(
         } else {
             exchange(client, || head.clone(), &body, is_read, silence).await
         };
+        if let Some(failure) = result.as_ref().err().and_then(|error| body.client_failure(&error.failure)) {
+            zone.counters.count_origin(|counts| counts.origin_requests += 1);
+            return Err(failure);
+        }
         let has_failed = !result.as_ref().is_ok_and(|reply| reply.status().as_u16() < 500);
         zone.count_origin_request(has_failed, body.active().elapsed());
         let mut failover = zone.failover.lock();

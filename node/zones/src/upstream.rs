@@ -237,6 +237,7 @@ impl Upstream {
                 Ok(response) if response.status() == StatusCode::GATEWAY_TIMEOUT => Failure::TimedOut,
                 Ok(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => Failure::Silent,
                 Ok(_) => Failure::Unreachable,
+                Err(failure @ Failure::Denied { .. }) => return Err(Some(failure)),
                 Err(failure) => failure,
             });
             zone.pause_member(holder);

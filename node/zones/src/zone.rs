@@ -58,6 +58,8 @@ pub(crate) struct ActiveZone {
     pub(crate) rejected: Arc<AtomicU64>,
     /// The number of the last requests to the origin that have all failed.
     pub(crate) errors_in_a_row: AtomicU64,
+    /// The same for the last bodies, whose heads were good.
+    pub(crate) cuts_in_a_row: AtomicU64,
     /// Why the last request to the origin got no response.
     pub(crate) last_error: Mutex<Option<String>>,
     pub(crate) health: Mutex<OriginHealth>,
@@ -110,6 +112,7 @@ impl ActiveZone {
             counters: Arc::default(),
             rejected: Arc::default(),
             errors_in_a_row: AtomicU64::new(0),
+            cuts_in_a_row: AtomicU64::new(0),
             last_error: Mutex::default(),
             health: Mutex::default(),
             paused: Mutex::default(),
@@ -222,8 +225,9 @@ impl ActiveZone {
         (entry.requests, entry.hits, entry.saved) = (counts.requests, counts.hits, counts.saved);
         (entry.origin_requests, entry.origin_errors) = (counts.origin_requests, counts.origin_errors);
         entry.origin_time_s = Duration::from_micros(counts.origin_time_us).as_secs_f64();
-        [entry.rejected, entry.origin_errors_in_a_row] =
-            [&*self.rejected, &self.errors_in_a_row].map(|count| count.load(Ordering::Relaxed));
+        entry.rejected = self.rejected.load(Ordering::Relaxed);
+        entry.origin_errors_in_a_row =
+            self.errors_in_a_row.load(Ordering::Relaxed).max(self.cuts_in_a_row.load(Ordering::Relaxed));
         entry.rules = self.policy.rules.iter().map(|rule| format!("{} {rule}", rule.path)).collect();
         (entry.zone, entry.origin) = (zone.name().to_owned(), zone.origin().to_owned());
         (entry.path, entry.share) = (zone.path().to_owned(), zone.is_shared());

@@ -370,6 +370,12 @@ pub fn find_rule(zones: &Zones, name: &str, path: &str) -> Option<(String, Strin
     (!rule.path.is_empty()).then(|| (rule.path.clone(), rule.to_string()))
 }
 
+/// Returns the names of the holders of the zone with this name, unless this node is one.
+pub fn remote_holders(zones: &Zones, name: &str) -> Option<Vec<String>> {
+    let handler = zones.find(|zone| zone.is_remote && zone.config.label() == name)?;
+    Some(zones.cache.upstream.holders.names(&handler.zone))
+}
+
 fn no_zone(message: String) -> ApiError {
     ApiError::new(ErrorCode::NotFound, message).with_hint("`pop zone list` shows the zones")
 }

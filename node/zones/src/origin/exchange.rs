@@ -25,7 +25,16 @@ struct Sending {
     body: Body,
     /// When the origin has last got something.
     active: Instant,
-    has_ended: bool,
+    state: BodyState,
+}
+
+/// The result of the last read from the client.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BodyState {
+    Flowing,
+    Awaited,
+    Failed,
+    Ended,
 }
 
 /// The reason why an origin has sent no response.
@@ -39,7 +48,7 @@ pub(super) struct NoResponse {
 
 impl RequestBody {
     pub(crate) fn new(body: Body) -> Self {
-        Self(Arc::new(Mutex::new(Sending { body, active: Instant::now(), has_ended: false })))
+        Self(Arc::new(Mutex::new(Sending { body, active: Instant::now(), state: BodyState::Flowing })))
     }
 
     /// Notes that a request with this body begins.
@@ -52,10 +61,20 @@ impl RequestBody {
         self.0.lock().active
     }
 
+    /// Returns the failure for the client if a request has failed because the client has cut off its body, or has stalled.
+    pub(crate) fn client_failure(&self, failure: &Failure) -> Option<Failure> {
+        let status = match self.0.lock().state {
+            BodyState::Failed => StatusCode::BAD_REQUEST,
+            BodyState::Awaited if *failure == Failure::TimedOut => StatusCode::REQUEST_TIMEOUT,
+            BodyState::Flowing | BodyState::Awaited | BodyState::Ended => return None,
+        };
+        Some(Failure::Denied { status, why: "the body of the request is incomplete".to_owned() })
+    }
+
     /// Returns whether the client has sent all of it.
     pub(super) fn is_complete(&self) -> bool {
         let sending = self.0.lock();
-        sending.has_ended || sending.body.is_end_stream()
+        sending.state == BodyState::Ended || sending.body.is_end_stream()
     }
 }
 
@@ -68,9 +87,14 @@ impl HttpBody for RequestBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         let mut sending = self.0.lock();
+        sending.state = BodyState::Awaited;
         let frame = ready!(Pin::new(&mut sending.body).poll_frame(context));
         sending.active = Instant::now();
-        sending.has_ended = frame.is_none();
+        sending.state = match &frame {
+            Some(Ok(_)) => BodyState::Flowing,
+            Some(Err(_)) => BodyState::Failed,
+            None => BodyState::Ended,
+        };
         Poll::Ready(frame)
     }
 
@@ -110,7 +134,8 @@ pub(super) async fn exchange(
             }
             Ok(Err(error)) => Err(NoResponse {
                 failure: to_failure(&error),
-                cause: pop_task::error_chain(&error),
+                // The outermost message is "client error", which reads like a fault of the visitor.
+                cause: pop_task::error_chain(std::error::Error::source(&error).unwrap_or(&error)),
                 is_unsent: error.is_connect(),
             }),
             Err(_) if body.active() == since => {

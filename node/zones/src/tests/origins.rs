@@ -108,3 +108,17 @@ async fn an_endless_body_is_relayed_but_not_stored() {
     eventually(|| node.store.staging_names().is_empty()).await;
     assert_eq!((node.count_stored("/x").await, node.store.ref_metas().unwrap().len()), (0, 0));
 }
+
+#[tokio::test]
+async fn bodies_that_are_cut_off_count_as_errors_in_a_row_until_one_is_whole() {
+    let origin = Origin::new().await;
+    let node = Node::with(&origin, Limits { hold_back: DEADLINE, ..limits() }, Options::default());
+    for (body, errors) in [("a", 1), ("a", 2), ("a", 3), ("ab", 0)] {
+        let (request, mut exchange) = (node.begin("/", ""), origin.next().await);
+        exchange.send_head(200, "content-length: 2").await;
+        exchange.send(body.as_bytes()).await;
+        drop(exchange);
+        finish(request).await;
+        assert_eq!(node.zones.stats()[0].origin_errors_in_a_row, errors);
+    }
+}

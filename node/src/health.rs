@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use pop_config::FetchChoice;
 use pop_gateway::admin::Sample;
 use pop_net::PeerId;
 use pop_rpc::{CheckStatus, Diagnosis};
@@ -69,8 +70,10 @@ impl Component for HealthComponent {
     }
 }
 
+/// Returns whether the node has sites or zones, or a gateway that asks no other nodes.
 fn is_web_server(node: &NodeState) -> bool {
-    node.config.gateway_listen.is_some() && !list_websites(&node.sites, &node.zones).is_empty()
+    (node.config.gateway_listen.is_some() && node.config.gateway_fetch == FetchChoice::Off)
+        || !list_websites(&node.sites, &node.zones).is_empty()
 }
 
 /// Returns false for a node that only serves its own sites and zones.

@@ -49,10 +49,10 @@ pub(crate) fn serve(node: &NodeState) {
                     && request.names.binary_search(&website.name).is_ok()
             });
             let period = HistoryParams::new(request.since, None);
-            serde_json::to_vec(
-                &website_report(&node.recorder, websites, period, request.has_paths).await.ok()?.1,
-            )
-            .ok()
+            let (_, mut report) =
+                website_report(&node.recorder, websites.clone(), period, request.has_paths).await.ok()?;
+            report.problems = problems_of(&node, &websites);
+            serde_json::to_vec(&report).ok()
         };
         async move { answer.await.map(Bytes::from).unwrap_or_default() }
     });
@@ -77,6 +77,7 @@ pub(crate) async fn websites(node: &NodeState, params: WebsitesParams) -> Result
     period.fine = params.fine.filter(|_| !is_sum);
     let (History { step, step_s, from_s, to_s, .. }, mut report) =
         website_report(&node.recorder, websites.clone(), period, has_paths).await?;
+    report.problems = problems_of(node, &websites);
     let mut result = Websites::default();
     (result.from_s, result.to_s, result.step_s) = (from_s, to_s, step_s.unwrap_or(step.seconds()));
     if is_sum {
@@ -86,13 +87,25 @@ pub(crate) async fn websites(node: &NodeState, params: WebsitesParams) -> Result
     }
     let find_rule = |zone: &str, path: &str| pop_zones::internal::find_rule(&node.zones, zone, path);
     report.fill(&mut result, &websites, has_paths.then_some(&find_rule));
-    let problems = crate::problems::find(node);
-    for website in &mut result.websites {
-        let host = website.name.split('/').next().unwrap_or_default();
-        let problem = problems.iter().find(|problem| problem.concerns(&website.name, host));
-        website.problem = problem.map(|problem| problem.kind.to_owned());
+    if let Some((top, website)) = result.top.as_mut().zip(websites.first())
+        && let Some(holders) = pop_zones::internal::remote_holders(&node.zones, &website.name)
+    {
+        for cause in top.causes.iter_mut().filter(|cause| cause.command.is_some()) {
+            cause.advice += &format!(". On {}, which holds the zone", holders.join(" and "));
+            cause.remote = Some(true);
+        }
     }
     Ok(result)
+}
+
+/// Returns the kind of the problem of each website that has one at this node.
+fn problems_of(node: &NodeState, websites: &[Website]) -> BTreeMap<String, String> {
+    let problems = crate::problems::find(node);
+    let of = |Website { name, .. }: &Website| {
+        let host = name.split('/').next().unwrap_or_default();
+        Some((name.clone(), problems.iter().find(|problem| problem.concerns(name, host))?.kind.to_owned()))
+    };
+    websites.iter().filter_map(of).collect()
 }
 
 /// Returns the website with this name, or the only zone of this host.
@@ -104,7 +117,7 @@ fn find(websites: Vec<Website>, name: &str) -> Result<Website> {
     let exact = found.iter().position(|website| website.name[host.len()..].trim_matches('/') == path);
     let at = exact.or((found.len() == 1 && path.is_empty()).then_some(0)).ok_or_else(|| {
         ApiError::new(ErrorCode::NotFound, format!("this node has no site or zone {name:?}"))
-            .with_hint("`pop websites` lists them")
+            .with_hint("`pop websites` lists them; an alias counts for its site or zone")
     })?;
     Ok(found.swap_remove(at))
 }

@@ -32,12 +32,22 @@ pub(crate) async fn run(args: WebsitesArgs, context: &Context) -> Result<(), Err
     (params.name, params.since, params.cluster, params.place) =
         (args.name, args.since, args.cluster.then_some(true), args.place);
     let mut websites = client::connect(&context.repo).await?.websites(params).await?;
-    for command in
-        websites.top.iter_mut().flat_map(|top| &mut top.causes).filter_map(|cause| cause.command.as_mut())
+    for command in websites
+        .top
+        .iter_mut()
+        .flat_map(|top| &mut top.causes)
+        .filter(|cause| cause.remote.is_none())
+        .filter_map(|cause| cause.command.as_mut())
     {
         *command = errors::commands_with_repo(&format!("`{command}`"), &context.repo).replace('`', "");
     }
     context.output.show(&websites, text);
+    if websites.damaged {
+        print_warning(
+            "the numbers are too low, because a part of the statistics is damaged; the log names its file",
+            context.output,
+        );
+    }
     if !websites.missing.is_empty() {
         print_warning(
             &format!("the sums lack the members that have not answered: {}", websites.missing.join(", ")),
@@ -63,7 +73,7 @@ fn text(all: &Websites) -> String {
     let period = format!("since {} UTC\n", format_time(all.from_s, HistoryStep::Minute));
     let mut parts =
         vec![period + &table(&[&["name", "kind"][..], &counts, problem].concat(), rows.chain(total))];
-    if all.places.len() > 1 {
+    if all.places.len() + all.missing.len() > 1 {
         let rows =
             all.places.iter().map(|place| [vec![to_printable(&place.place)], cells(&place.counts)].concat());
         parts.push(table(&[&["place"][..], &counts].concat(), rows));

@@ -356,8 +356,11 @@ fn usage_error(error: &(impl std::error::Error + 'static)) -> Error {
 }
 
 fn find_zone<'a>(zones: &'a [Zone], name: &str) -> Result<&'a Zone, Error> {
-    internal::find_zone(zones, name)
-        .map_err(|why| Error::new(ErrorCode::NotFound, why).with_hint("`pop zone list` shows the zones"))
+    internal::find_zone(zones, name).map_err(|why| {
+        Error::new(ErrorCode::NotFound, why).with_hint(
+            "`pop zone list` shows the zones; one that another member holds is changed on that member",
+        )
+    })
 }
 
 fn is_empty(value: &Value) -> bool {

@@ -18,7 +18,9 @@ use super::{BackupContent, RestoreError};
 const INCLUDED: [&str; 8] =
     ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 11] = [
+const EXCLUDED: [&str; 13] = [
+    "ipfs-announced",
+    "ipfs-servers",
     "blocks",
     "state",
     "private",
@@ -67,7 +69,9 @@ impl BackupContent {
         self.add_settings(repo, config);
         for name in list_names(repo)? {
             let is_named = self.files.keys().any(|file| Path::new(file).starts_with(&name));
-            if !is_named && !INCLUDED.contains(&name.as_str()) && !EXCLUDED.contains(&name.as_str()) {
+            if name == "request-stats" {
+                self.left_out.push("the statistics of sites and zones".to_owned());
+            } else if !is_named && !INCLUDED.contains(&name.as_str()) && !EXCLUDED.contains(&name.as_str()) {
                 self.left_out.push(format!("{name:?} in the repo"));
             }
         }

@@ -153,13 +153,16 @@ impl NodeSource {
         let details = if entry.kind == "site" {
             WebsiteDetails::Site(limit(api.site_history(SiteParams { site: entry.name.clone() })).await)
         } else {
-            // A wildcard stands for any one label.
-            let host = entry.name.split('/').next().unwrap_or_default().replace('*', "any");
+            let host = entry.name.split('/').next().unwrap_or_default();
             let explain = async {
                 let url = view
                     .url
                     .clone()
                     .map(|url| if url.starts_with('/') { format!("http://{host}{url}") } else { url })?;
+                if url.starts_with("http://*") {
+                    let why = "each host of this zone has its own responses, so enter a whole URL";
+                    return Some(Box::new(Err(pop_rpc::Error::new(pop_rpc::ErrorCode::Usage, why))));
+                }
                 Some(Box::new(limit(api.zone_explain(ZoneExplainParams { url })).await))
             };
             let (zones, explanation) = join!(limit(api.zone_list(NoParams {})), explain);

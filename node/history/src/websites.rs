@@ -133,12 +133,22 @@ impl WebsiteHistory {
         totals.dedup_by_key(|(key, _)| *key);
         let mut rows: BTreeMap<_, _> =
             history.rows.iter().map(|row| (row.start_s, RequestCounts::default())).collect();
+        let mut is_damaged = false;
         let mut add = |start: u64, row: &[u8]| {
+            is_damaged |= row.is_empty();
             let sum = rows.entry(start).or_default();
+            let mut next = 0;
             for (key, value) in entries(row) {
-                let Ok(at) = totals.binary_search_by_key(&key, |(key, _)| *key) else { continue };
+                // Both are sorted, so most entries need no search.
+                let guess = totals.get(next).filter(|(own, _)| *own == key).map(|_| next);
+                let Some(at) = guess.or_else(|| totals.binary_search_by_key(&key, |(key, _)| *key).ok())
+                else {
+                    continue;
+                };
                 let counts = parse_counts(value);
-                [&mut totals[at].1, sum].into_iter().for_each(|total| total.add_counts(&counts));
+                totals[at].1.add_counts(&counts);
+                sum.add_counts(&counts);
+                next = at + 1;
             }
         };
         for (files, unsaved) in self.counts.iter().filter(|(files, _)| files.retention.step_s == step_s) {
@@ -155,6 +165,7 @@ impl WebsiteHistory {
         };
         let mut report = WebsiteReport {
             rows,
+            is_damaged,
             totals: websites.iter().filter_map(total).collect(),
             ..WebsiteReport::default()
         };
@@ -169,6 +180,7 @@ impl WebsiteHistory {
         let files = &self.paths[&(key % PATH_SHARDS)];
         report.paths_from_s = files.start_of(period.start).max(files.kept_from().unwrap_or(0));
         for (_, row) in files.read(files.start_of(period.start)..period.end) {
+            report.is_damaged |= row.is_empty();
             entries(&row)
                 .filter(|(other, _)| *other == key)
                 .for_each(|(_, value)| top.merge(parse_top(value)));

@@ -129,6 +129,7 @@ fn commands_metrics_and_pages_agree_with_the_clients_and_the_origin() {
                 ("pop_gateway_cache_total{result=\"hit", all[1]),
                 ("pop_gateway_sent_bytes_total ", all[2]),
                 ("pop_website_requests_total{", site[0] + zone[0]),
+                ("pop_website_hits_total{", site[1] + zone[1]),
                 ("pop_website_saved_bytes_total{", site[3] + zone[3]),
                 ("pop_zone_hits_total{", zone[1]),
             ],
@@ -280,4 +281,30 @@ fn logs_shows_the_log_and_follows_the_requests_that_match() {
         line.contains(" 404 hit ") && line.ends_with("127.0.0.1  GET site.example:80/missing?a=1\n"),
         "{note}{line}"
     );
+}
+
+#[test]
+fn a_cut_upload_is_no_fault_of_the_origin_and_all_members_know_its_holder_and_its_problem() {
+    use std::io::Write;
+    let flags = ["--gateway-listen", "127.0.0.1:0"];
+    let (server, (origin, _)) = (Node::start(&flags).unwrap(), start_origin());
+    let holder = join(&server, "home", &flags);
+    wait_for_members(&server, 2);
+    holder.call(&["zone", "add", ZONE, "--origin", &origin.url(), "--cluster"]).unwrap();
+    for node in [&server, &holder] {
+        let mut stream = std::net::TcpStream::connect(node.gateway().unwrap()).unwrap();
+        write!(
+            stream,
+            "POST / HTTP/1.1\r\nHost: {ZONE}\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\ncut\r\n"
+        )
+        .unwrap();
+        let status = BufReader::new(stream).lines().next().unwrap().unwrap();
+        assert_eq!(status, "HTTP/1.1 400 Bad Request");
+    }
+    visit(&server, ZONE, &["/cart/a"]);
+    let report = || call(&server, &format!("websites {ZONE} --cluster"));
+    assert_eq!(report()["total"]["origin_errors"], 0);
+    assert!(report()["top"]["causes"].to_string().contains("On home, which holds the zone"), "{}", report());
+    visit(&holder, ZONE, &["/broken"; 3]);
+    assert_eq!(report()["websites"][0]["problem"], "origin");
 }

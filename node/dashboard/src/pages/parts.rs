@@ -135,7 +135,8 @@ pub(super) fn sentence(message: &str) -> Markup {
         path if path.starts_with('/') => word.replace(path, "(path)"),
         _ => word.to_owned(),
     };
-    let mut message = text(&message.split(' ').map(hide).collect::<Vec<_>>().join(" "));
+    let mut message =
+        text(&message.split(' ').map(hide).collect::<Vec<_>>().join(" ").replace(" ((URL))", ""));
     if let Some(first) = message.get_mut(..1) {
         first.make_ascii_uppercase();
     }

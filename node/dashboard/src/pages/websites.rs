@@ -13,7 +13,7 @@ pub(super) fn toolbar(heading: &Markup, websites: &Websites, context: &PageConte
     let places = websites
         .places
         .iter()
-        .filter(|_| websites.places.len() > 1)
+        .filter(|_| has_places(websites))
         .map(|place| (Scope::Place(place.place.clone()), text(&place.place)));
     let scopes = [(Scope::Cluster, "Cluster".to_owned())]
         .into_iter()
@@ -30,6 +30,7 @@ pub(super) fn toolbar(heading: &Markup, websites: &Websites, context: &PageConte
             }
             (context.periods())
         }
+        @if websites.damaged { p.warn #damaged { "These numbers are too low, because a part of the statistics is damaged." } }
         @if !websites.missing.is_empty() {
             p.warn #missing { "These numbers lack the members that have not answered: " (text(&websites.missing.join(", "))) }
         }
@@ -80,7 +81,7 @@ pub(super) fn places(websites: &Websites, context: &PageContext) -> Markup {
         (format!("place-{}", text(&place.place)), [name].into_iter().chain(cells(&place.counts)).collect())
     };
     let rows = websites.places.iter().map(row).collect();
-    html! { @if websites.places.len() > 1 { (card("Places", context.view.period.label, &table(&heads("Place"), rows, ""))) } }
+    html! { @if has_places(websites) { (card("Places", context.view.period.label, &table(&heads("Place"), rows, ""))) } }
 }
 
 /// Returns the link to the page of a site or a zone.
@@ -99,6 +100,11 @@ pub(super) fn tags(entry: &WebsiteEntry) -> Markup {
             other => { "check " (text(other)) }
         } } }
     }
+}
+
+/// Returns whether the cluster has several places, of which some may not have answered.
+const fn has_places(websites: &Websites) -> bool {
+    websites.places.len() + websites.missing.len() > 1
 }
 
 const fn heads(first: &str) -> [&str; 6] {

@@ -64,6 +64,7 @@ pub(super) fn explain(zone: &str, top: &TopLists, find_rule: FindRule<'_>) -> Ve
     let explain = |counted: &FrequentText| {
         let (name, advice, options) = CAUSES.into_iter().find(|(name, ..)| *name == counted.text)?;
         let percent = (u128::from(counted.count) * 200 + all).checked_div(all * 2)?;
+        let percent = if percent == 0 { "under 1".to_owned() } else { percent.to_string() };
         let mut cause =
             MissCause::new(name.to_owned(), counted.count, format!("{percent} % of the misses {advice}"));
         let mut paths =

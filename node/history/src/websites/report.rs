@@ -20,6 +20,9 @@ pub struct WebsiteReport {
     pub(super) rows: BTreeMap<u64, RequestCounts>,
     /// The sums of all steps, by name.
     pub(super) totals: BTreeMap<String, RequestCounts>,
+    /// The kind of the problem of each that has one, by name.
+    pub problems: BTreeMap<String, String>,
+    pub(super) is_damaged: bool,
     pub(super) paths_from_s: u64,
     /// The texts and counts of the [`TopLists`], in their order.
     pub(super) top: Vec<Vec<(String, u64)>>,
@@ -54,6 +57,8 @@ impl WebsiteReport {
             .iter()
             .for_each(|(name, counts)| self.totals.entry(name.clone()).or_default().add_counts(counts));
         self.paths_from_s = self.paths_from_s.max(other.paths_from_s);
+        self.problems.extend(other.problems.clone());
+        self.is_damaged |= other.is_damaged;
         let mut top = self.top();
         top.merge(other.top());
         self.set_top(top);
@@ -64,9 +69,13 @@ impl WebsiteReport {
     pub fn fill(&self, result: &mut Websites, websites: &[Website], find_rule: Option<advice::FindRule<'_>>) {
         result.rows = self.rows.iter().map(|(start, counts)| WebsiteRow::new(*start, *counts)).collect();
         result.total = self.total();
+        result.damaged = self.is_damaged;
         let entry = |website: &Website| {
             let counts = self.totals.get(&website.name).copied().unwrap_or_default();
-            WebsiteEntry::new(website.name.clone(), website.kind.to_owned(), counts)
+            let mut entry = WebsiteEntry::new(website.name.clone(), website.kind.to_owned(), counts);
+            // The text may come from a member.
+            entry.problem = self.problems.get(&website.name).map(|kind| pop_units::name::to_printable(kind));
+            entry
         };
         result.websites = websites.iter().map(entry).collect();
         result.websites.sort_by_cached_key(|entry| (Reverse(entry.counts.requests), entry.name.clone()));

@@ -70,16 +70,16 @@ impl RowFiles {
         self.files.iter().map(|file| file.start_s).min().filter(|_| has_dropped)
     }
 
-    /// Returns the rows that start in a period. A damaged one is left out.
+    /// Returns the rows that start in a period. A damaged one is empty.
     pub(super) fn read(&self, period: Range<u64>) -> impl Iterator<Item = (u64, Vec<u8>)> {
-        self.files.iter().filter(move |file| period.contains(&file.start_s)).filter_map(|file| {
+        self.files.iter().filter(move |file| period.contains(&file.start_s)).map(|file| {
             let mut row = fs::read(self.path(file)).unwrap_or_default();
             let size = row.split_last_chunk().filter(|(row, sum)| crc32_iscsi(row).to_be_bytes() == **sum).map(|(row, _)| row.len());
             if size.is_none() {
                 tracing::warn!(path = %self.path(file).display(), "a part of the statistics cannot be read, and is left out");
             }
-            row.truncate(size?);
-            Some((file.start_s, row))
+            row.truncate(size.unwrap_or(0));
+            (file.start_s, row)
         })
     }
 

@@ -67,13 +67,16 @@ fn a_flipped_bit_a_wrong_clock_and_a_failed_write_cost_only_their_own_rows() {
     history.save(&zone, START).unwrap_err();
     std::fs::remove_file(&folder).unwrap();
     history.save(&zone, START).unwrap();
-    let requests = || result(&history, &zone[0], HistoryStep::Day, START..START + 2 * DAY).total.requests;
-    assert_eq!(requests(), 2);
+    let requests = || {
+        let found = result(&history, &zone[0], HistoryStep::Day, START..START + 2 * DAY);
+        (found.total.requests, found.damaged)
+    };
+    assert_eq!(requests(), (2, false));
     let path = folder.join(format!("day-1-{START}"));
     let mut row = std::fs::read(&path).unwrap();
     row[9] ^= 64;
     std::fs::write(path, row).unwrap();
-    assert_eq!(requests(), 1);
+    assert_eq!(requests(), (1, true));
 }
 
 #[test]

@@ -28,6 +28,8 @@ results! {
         pub places: Vec<PlaceCounts>,
         /// The members that a sum lacks, because they have not answered.
         pub missing: Vec<String>,
+        /// Whether the numbers lack rows that cannot be read.
+        pub damaged: bool,
         ..default()
         /// The paths of the named site or zone.
         pub top: Option<TopPaths>,
@@ -143,6 +145,8 @@ results! {
         ..new()
         /// The command for a rule that would make the most frequent of them hits.
         pub command: Option<String>,
+        /// Whether the command is for another member, which holds the zone.
+        pub remote: Option<bool>,
     }
 
     /// The latest lines of the log.

@@ -160,8 +160,9 @@ fn names_of_metrics_are_stable_and_match_the_alerts_and_the_dashboard() {
     for file in ["alerts.yml", "dashboard.json"] {
         let text = fs::read_to_string(testdata(&format!("../infra/monitoring/{file}"))).unwrap();
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        // `pop_problem` has series only during a problem, which the tests of websites cause.
-        for name in words.filter(|word| word.starts_with("pop_") && *word != "pop_problem") {
+        // These have series only for a problem or a website, which the tests of websites have.
+        let elsewhere = ["pop_problem", "pop_website_requests_total", "pop_website_hits_total"];
+        for name in words.filter(|word| word.starts_with("pop_") && !elsewhere.contains(word)) {
             assert!(samples.contains(name), "{file} uses {name}, which is not in /metrics");
         }
     }

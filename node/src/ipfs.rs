@@ -1,6 +1,7 @@
 //! The node's part in the IPFS network as a component: Bitswap, the DHT, and their metrics and checks.
 
 mod dht;
+mod finders;
 
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -8,17 +9,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::join_all;
-use pop_bitswap::{Bitswap, IpfsFinder, SharedContent};
+use pop_api_error::ApiError;
+use pop_bitswap::{Bitswap, SharedContent};
 use pop_config::{Config, IpfsMode};
-use pop_dag::Cid;
 use pop_dht::Dht;
 use pop_gateway::admin::Sample;
 use pop_gateway::{DenyList, ListError, ServeError};
 use pop_net::{BITSWAP, IpfsPeer};
-use pop_retrieval::SourceFailure;
 use pop_retrieval::upstream::UpstreamClient;
-use pop_rpc::{CheckStatus, Diagnosis, Finding};
-use pop_task::error_chain;
+use pop_rpc::{CheckStatus, Diagnosis, ErrorCode, Finding};
 use pop_trade::{InboundProtocol, Parts, Router, StreamLimits};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -38,12 +37,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct IpfsComponent {
     /// Set at the start, unless IPFS is off.
     dht: OnceLock<DhtServices>,
-}
-
-/// The configured HTTP indexes as finders of IPFS peers.
-struct Indexes {
-    client: UpstreamClient,
-    settings: watch::Receiver<Config>,
 }
 
 /// Creates Bitswap and the client for the DHT, unless IPFS is off. The router, the retriever and the names need them before
@@ -78,8 +71,9 @@ pub(crate) async fn open(
         }));
     }
     let bitswap = Bitswap::new(&parts.net, &parts.pool, &parts.private, shared, stop);
-    let dht = dht::open(&bitswap, &parts.net, repo);
-    bitswap.add_finder(Arc::new(Indexes { client: upstream.clone(), settings }));
+    let dht = Dht::new(parts.net.clone(), repo);
+    bitswap.add_provider_finder(Arc::new(finders::DhtFinder { dht: dht.clone(), client: upstream.clone() }));
+    bitswap.add_provider_finder(Arc::new(finders::Indexes { client: upstream.clone(), settings }));
     Ok(Some((bitswap, dht)))
 }
 
@@ -89,28 +83,22 @@ pub(crate) fn route(router: &mut Router, bitswap: &Bitswap) {
     router.serve(protocol, bitswap, |bitswap, peer, stream| async move { bitswap.accept(peer.id, stream) });
 }
 
-#[async_trait]
-impl IpfsFinder for Indexes {
-    fn name(&self) -> String {
-        "an index".to_owned()
+/// Adds the setting that would let a failed search among all sources reach IPFS.
+pub(crate) fn add_hint(node: &NodeState, mut error: ApiError) -> ApiError {
+    let has_entry = !node.config.ipfs_bootstrap.is_empty() || !node.settings.borrow().index.is_empty();
+    let step = match &node.dht {
+        None => {
+            "IPFS was not asked; for its public network, start the node with --ipfs fetch --ipfs-bootstrap public"
+        }
+        Some(dht) if !has_entry && dht.status().servers == 0 => {
+            "the node has no entry point to IPFS; for its public network, start it with --ipfs-bootstrap public"
+        }
+        Some(_) => return error,
+    };
+    if matches!(error.0.code, ErrorCode::NotFound | ErrorCode::TimedOut) {
+        error.0.hint = Some(error.0.hint.map_or_else(|| step.to_owned(), |hint| format!("{hint}\n{step}")));
     }
-
-    async fn find(
-        &self,
-        root: Cid,
-        timeout: Duration,
-        found: &(dyn Fn(IpfsPeer) + Send + Sync),
-    ) -> Result<(), SourceFailure> {
-        let indexes = self.settings.borrow().index.clone();
-        let queries = indexes.iter().map(|url| async move {
-            // Only an index in the own network may name peers there.
-            let on_found = |id, addresses| found(IpfsPeer { id, addresses, is_trusted: url.is_private() });
-            let result =
-                self.client.http().await?.stream_bitswap_providers(url, &root, timeout, &on_found).await;
-            result.map_err(|error| SourceFailure::unavailable(format!("{url} {}", error_chain(&error))))
-        });
-        join_all(queries).await.into_iter().collect()
-    }
+    error
 }
 
 #[async_trait]
@@ -182,7 +170,7 @@ async fn check(node: &NodeState, dht: &DhtServices) -> Finding {
     } else if bootstrap.is_empty() && node.settings.borrow().index.is_empty() {
         Some((
             "no entry point to the IPFS network is set",
-            "set ipfs_bootstrap to the address of a kubo node",
+            "set ipfs_bootstrap to public, or to the address of a kubo node",
         ))
     } else if !bootstrap.is_empty() && !is_reached {
         Some(("no peer of ipfs_bootstrap can be reached", "check their addresses, and that they run"))

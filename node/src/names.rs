@@ -10,6 +10,8 @@ use futures::{FutureExt, StreamExt};
 use pop_config::{Config, ConfigCheckError};
 use pop_content::private::PrivateContent;
 use pop_dag::Cid;
+use pop_names::dnslink::TxtAnswer;
+use pop_names::internal::{decode_response, encode_query, query_system};
 use pop_names::{IpnsName, NameBackend, NameMap, Names, RecordRouter, RouterError};
 use pop_net::PeerId;
 use pop_retrieval::upstream::UpstreamClient;
@@ -63,6 +65,7 @@ impl IndexRouter {
     }
 }
 
+#[async_trait]
 impl NameBackend for NameSources {
     fn lookup_routers(&self) -> Vec<Arc<dyn RecordRouter>> {
         self.routers(&self.settings.borrow().index)
@@ -76,6 +79,23 @@ impl NameBackend for NameSources {
         // A file can be in a private and in a public root.
         let is_public = !self.store.is_withheld(cid) && self.store.has(cid).unwrap_or(false);
         !is_public && self.private.is_withheld(cid, &self.store)
+    }
+
+    async fn txt_records(&self, host: &str) -> Result<TxtAnswer, RouterError> {
+        let resolvers = self.settings.borrow().name_resolvers.clone();
+        let matching = resolvers
+            .iter()
+            .filter_map(|text| parse_resolver(text))
+            .filter(|(suffix, _)| host.ends_with(suffix));
+        let Some((_, url)) = matching.max_by_key(|(suffix, _)| suffix.len()) else {
+            return query_system(host).await.map_err(RouterError);
+        };
+        let ask = async {
+            let client = self.upstream.http().await.map_err(|error| error.to_string())?;
+            let response = client.query_dns(&url, encode_query(host)?, TIMEOUT).await;
+            decode_response(&response.map_err(|error| error_chain(&error))?)
+        };
+        ask.await.map_err(|error| RouterError(format!("{url}: {error}")))
     }
 }
 
@@ -101,6 +121,13 @@ impl RecordRouter for IndexRouter {
     }
 }
 
+/// Parses `SUFFIX=URL`, and returns the suffix with a dot in front.
+fn parse_resolver(text: &str) -> Option<(String, BaseUrl)> {
+    let (suffix, url) = text.split_once('=')?;
+    let suffix = Some(suffix.trim_matches(['*', '.'])).filter(|suffix| !suffix.is_empty())?;
+    Some((format!(".{}", suffix.to_ascii_lowercase()), url.parse().ok()?))
+}
+
 /// Reads the kept names. Blocks the thread, briefly.
 ///
 /// # Errors
@@ -123,6 +150,13 @@ impl Component for NamesComponent {
     fn check_settings(&self, config: &Config, _: &Path) -> Result<(), DaemonError> {
         let wrong = |key, why| ConfigCheckError::Wrong { key, why };
         NameMap::parse(&config.name_map).map_err(|error| wrong("name_map", error.to_string()))?;
+        if let Some(text) = config.name_resolvers.iter().find(|text| parse_resolver(text).is_none()) {
+            return Err(wrong(
+                "name_resolvers",
+                format!("{text:?} is not like eth=https://dns.example/dns-query"),
+            )
+            .into());
+        }
         match config.gateway_dnslink.iter().find(|host| !matches!(host.parse(), Ok(IpnsName::Domain(_)))) {
             Some(host) => {
                 Err(wrong("gateway_dnslink", format!("{host:?} is not a domain like docs.example.org"))

@@ -4,7 +4,6 @@
 
 mod faults;
 mod internet;
-mod machine;
 mod members;
 mod network;
 mod speed;

@@ -2,7 +2,7 @@
 //!
 //! All nodes run in a network namespace of their own, which has no way out.
 
-mod namespace;
+pub(crate) mod namespace;
 mod network;
 
 use std::path::{Path, PathBuf};
@@ -78,7 +78,7 @@ impl<'a> DhtClients<'a> {
         let counter = std::thread::spawn(move || {
             let mut most = 0;
             while ended.recv_timeout(Duration::from_millis(20)) == Err(mpsc::RecvTimeoutError::Timeout) {
-                most = most.max(namespace::connections(pid)?);
+                most = most.max(namespace::connections(pid, None)?);
             }
             anyhow::Ok(most)
         });
@@ -90,7 +90,7 @@ impl<'a> DhtClients<'a> {
         let most = vec![to_f64(most.try_into()?)];
         rows.push(MeasurementRow::new(
             "most connections without a public address",
-            RowLimit::AtMost(32.0),
+            RowLimit::AtMost(64.0),
             "",
             most,
         ));

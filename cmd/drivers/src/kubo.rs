@@ -86,7 +86,7 @@ impl Kubo {
     }
 
     /// Returns an `ipfs` command for this repo.
-    fn command(&self, args: &[&str]) -> Command {
+    pub(crate) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.binary);
         command.env("IPFS_PATH", &self.repo).env("IPFS_TELEMETRY", "off").args(args);
         command

@@ -28,12 +28,14 @@ mod bitswap;
 mod cdn;
 mod clients;
 mod crash;
+mod dht;
 mod filecoin;
 mod files;
 mod flags;
 mod ipfs;
 mod kubo;
 mod load;
+mod machine;
 mod market;
 mod program;
 mod raw_http;
@@ -116,6 +118,10 @@ usage: cargo drivers COMMAND
   crash store       kill a process that commits, removes, evicts and compacts [--rounds 20] [--dir DIR]
   crash power       the same with a copy of its disk at a random moment; needs root [--rounds 10] [--dir DIR]
   crash full        put, commit and compact on full disks; needs root [--dir DIR]
+  dht               compare pop with Kubo in a simulated DHT of 10,000 servers, and fetch from providers of all kinds;
+                    needs root and `apt-get install curl dnsmasq-base iproute2 nftables nginx-light`
+      --kubo PATH [--only get,burst,site,names,announce,records,transports,relay,parts,reader] [--repeat 5]
+      [--wait] [--out target/dht] [--pop PATH] [--dir DIR] [--json]
   filecoin          serve a simulated Filecoin node
       [--listen 127.0.0.1:1234] [--token simulated] [--epoch-millis 1000] [--kind lotus]
   ipfs              let pop and Kubo find each other's content and names through a DHT in a network namespace
@@ -150,6 +156,8 @@ fn main() -> ExitCode {
         ["cdn", flags @ ..] => cdn::run(flags),
         ["clients", flags @ ..] => clients::run(flags),
         ["crash", args @ ..] => crash::run(args),
+        ["dht", "serve"] => dht::serve(),
+        ["dht", flags @ ..] => dht::run(flags),
         ["filecoin", flags @ ..] => filecoin::run(flags),
         ["ipfs", flags @ ..] => ipfs::run(flags),
         ["load", flags @ ..] => load::run(flags),

@@ -36,6 +36,10 @@ pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<Ex
         // These may have to stop a temporary node after a signal.
         ContentCommand::Share(args) => share::run(args, context).await?,
         ContentCommand::Get(args) => get::run(*args, context).await?,
+        ContentCommand::Ls { target, peer, provider, timeout } => {
+            ls::run(target, peer, provider, timeout, context).await?;
+        }
+        ContentCommand::Cat { target, terms } => get::get_to_stdout(target, terms, context).await?,
         ContentCommand::Replicas { root, check } => {
             return until_interrupted(replicas::show(root, check, context)).await;
         }
@@ -55,7 +59,11 @@ async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), E
                     .await?;
             output.show(&added, |added| text::format_added(added, &command_for(&context.repo)));
         }
-        ContentCommand::Share(_) | ContentCommand::Get(_) | ContentCommand::Replicas { .. } => {}
+        ContentCommand::Share(_)
+        | ContentCommand::Get(_)
+        | ContentCommand::Ls { .. }
+        | ContentCommand::Cat { .. }
+        | ContentCommand::Replicas { .. } => {}
         ContentCommand::Status => {
             let status = connect(&context.repo).await?.status(NoParams {}).await?;
             output.show(&status, text::format_status);
@@ -85,10 +93,6 @@ async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), E
         }
         ContentCommand::Import(args) => import::run(args, context).await?,
         ContentCommand::Export(args) => export::run(args, context).await?,
-        ContentCommand::Ls { target, peer, provider, timeout } => {
-            ls::run(target, peer, provider, timeout, context).await?;
-        }
-        ContentCommand::Cat { target, terms } => get::get_to_stdout(target, terms, context).await?,
         ContentCommand::List(args) => list::run(args, context).await?,
         ContentCommand::Pin { root } => set_pinned(root, true, context).await?,
         ContentCommand::Unpin { root } => set_pinned(root, false, context).await?,

@@ -162,6 +162,16 @@ impl NetLab {
         self.add_home_host(public, address)
     }
 
+    /// Gives a public host all addresses in 11.128.0.0/9, so that it can stand for many machines. The last byte of such an
+    /// address is an additional delay in milliseconds.
+    ///
+    /// # Errors
+    /// Fails if the route cannot be added.
+    pub fn add_address_range(&self, host: &Host) -> Result<()> {
+        *lock(&self.wire.range_host) = Some(host.address);
+        run_in_namespace(&host.namespace, "ip", &["route", "add", "local", "11.128.0.0/9", "dev", "lo"])
+    }
+
     /// Adds a host to the home network of another one.
     ///
     /// # Errors
@@ -303,6 +313,8 @@ impl Drop for NetLab {
 #[derive(Default)]
 struct PacketForwarder {
     links: Mutex<HashMap<Ipv4Addr, Link>>,
+    /// The host of [`NetLab::add_address_range`].
+    range_host: Mutex<Option<Ipv4Addr>>,
     /// The records of the DNS server by name.
     txt_records: Mutex<HashMap<String, String>>,
     queue: Mutex<PacketQueue>,
@@ -348,7 +360,12 @@ impl PacketForwarder {
                 let Some(answer) = dns::answer_query(packet, &lock(&self.txt_records)) else { continue };
                 (target, bytes) = (source, answer);
             }
+            let extra =
+                |at: &[u8]| (at[0] == 11 && at[1] >= 128).then(|| Duration::from_millis(at[3].into()));
+            let (from, to) = (extra(&packet[12..16]), extra(&packet[16..20]));
+            let target = to.and_then(|_| *lock(&self.range_host)).unwrap_or(target);
             let Some(delay) = self.delay(source, target) else { continue };
+            let delay = delay + from.or(to).unwrap_or_default();
             let mut queue = lock(&self.queue);
             let number = queue.next;
             queue.next += 1;

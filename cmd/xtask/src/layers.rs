@@ -215,7 +215,11 @@ struct RestrictedCrate {
 }
 
 const RESTRICTED: &[RestrictedCrate] = &[
-    RestrictedCrate { name: "libp2p", only: &["pop-net"], reason: "one loop owns the swarm" },
+    RestrictedCrate {
+        name: "libp2p",
+        only: &["pop-net", "pop-drivers"],
+        reason: "one loop owns the swarm, and a driver simulates other peers",
+    },
     RestrictedCrate {
         name: "libp2p-identity",
         only: &["pop-wire", "pop-exchange", "pop-sim", "pop-upstream", "pop-names", "pop-node"],

@@ -1,32 +1,36 @@
 //! The task of one retrieval: it connects a [`Session`] to the providers and to the staging area.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::StreamExt;
-use futures::future::BoxFuture;
-use futures::stream::FuturesUnordered;
+use futures::stream::{self, BoxStream, SelectAll};
+use futures::{FutureExt, StreamExt};
 use parking_lot::Mutex;
-use pop_api_error::ApiError;
 use pop_dag::{Block, Buf, Cid, identity_data, is_leaf};
-use pop_net::{IpfsPeer, PeerId, PriorityGuard};
-use pop_retrieval::{Attempt, FailureKind, Fetched, Purchase, SourceFailure};
-use pop_rpc::{ErrorCode, TransferDirection};
+use pop_net::{PeerId, PriorityGuard};
+use pop_retrieval::{Attempt, Fetched, Provider, Purchase, SourceFailure};
+use pop_rpc::TransferDirection;
 use pop_units::{AttoFil, ByteCount};
 use pop_upstream::{Traversal, UpstreamError};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use crate::Bitswap;
+use crate::ancestors::{Ancestors, TracingStore};
+use crate::finders::{FinderQuery, FinderResult};
 use crate::inbound::{Answer, EventSender, ProviderEvent, SHA2_256};
 use crate::message::{Message, Payload, Want};
 use crate::outbound::{MAX_IDLE, Outbound};
-use crate::session::{Failure, MAX_PROVIDERS, Session};
+use crate::search::ProviderSearch;
+use crate::session::{Evidence, Failure, MAX_PROVIDERS, Session};
 use crate::stats::TransferGuard;
 
 /// Maximum number of providers that are dialled or used at the same time.
 const MAX_LINKS: usize = 8;
+/// A new provider that has been silent for this long does not count.
+const SLOW_START: Duration = Duration::from_secs(1);
+/// Maximum number of providers including those.
+const MAX_STARTED: usize = 48;
 /// The traversal continues when fewer needed blocks than this wait for a provider, and looks for twice as many.
 const LOOKAHEAD: usize = 256;
 /// Maximum number of needed blocks.
@@ -37,14 +41,11 @@ const MAX_UNUSUAL: usize = 32;
 const QUEUE: usize = 256;
 /// The interval at which silence and traffic are checked.
 const TICK: Duration = Duration::from_millis(250);
-/// Maximum number of providers that an error names.
-const MAX_NAMED: usize = 3;
-
-/// The searches for providers, which pass them to a channel.
-pub(crate) type Searches<'a> = FuturesUnordered<BoxFuture<'a, Result<(), SourceFailure>>>;
+/// The number of providers of a root that are remembered.
+const MAX_RECENT: usize = 4;
 
 /// A provider of the retrieval.
-struct Provider {
+struct ProviderLink {
     id: PeerId,
     /// The channel to the task that sends its wants; `None` once it is given up.
     wants: Option<mpsc::Sender<Vec<Want>>>,
@@ -65,30 +66,28 @@ struct Retrieval<'a> {
     /// Whether the session knows all missing blocks, because none of them has links.
     knows_all: bool,
     session: Session,
-    providers: Vec<Provider>,
-    candidates: VecDeque<IpfsPeer>,
+    providers: Vec<ProviderLink>,
+    search: ProviderSearch,
+    queries: SelectAll<BoxStream<'a, (FinderQuery, FinderResult)>>,
+    ancestors: Ancestors,
     events: EventSender,
 }
 
-/// Stores the missing blocks of an attempt from the peers that `searches` pass to `found`.
-pub(crate) async fn retrieve(
-    bitswap: &Bitswap,
-    attempt: &Attempt,
-    mut searches: Searches<'_>,
-    mut found: mpsc::Receiver<IpfsPeer>,
-) -> Result<(), SourceFailure> {
+/// Stores the missing blocks of an attempt.
+pub(crate) async fn retrieve(bitswap: &Bitswap, attempt: &Attempt) -> Result<(), SourceFailure> {
     let (request, begun) = (attempt.request(), Instant::now());
     let (events, mut receiver) = mpsc::channel(QUEUE);
     let on_received = Arc::new(attempt.on_received());
-    let traversal =
-        Traversal::new((request.root, &request.scope()), attempt.blocks(), attempt.max_size(), on_received)?;
+    let ancestors = Ancestors::default();
+    let store = Box::new(TracingStore { store: attempt.blocks(), ancestors: Arc::clone(&ancestors) });
+    let traversal = Traversal::new((request.root, &request.scope()), store, attempt.max_size(), on_received)?;
     let traversal = Arc::new(Mutex::new(traversal));
     let missing = traverse(bitswap, &traversal, Vec::new(), Some(LOOKAHEAD)).await?;
     let Some(first) = missing.first() else { return Ok(()) };
     // No peer is asked for the data in an identity CID.
     let root = if identity_data(&request.root).is_some() { *first } else { request.root };
     let session = Session::new(root, usize::from(request.max_providers).max(1));
-    let (providers, candidates) = Default::default();
+    let entry_points = request.peers.is_empty().then(|| bitswap.0.net.ipfs_bootstrap());
     let mut run = Retrieval {
         bitswap,
         attempt,
@@ -96,24 +95,26 @@ pub(crate) async fn retrieve(
         has_stored: false,
         knows_all: false,
         session,
-        providers,
-        candidates,
+        providers: Vec::new(),
+        search: ProviderSearch::new(root, entry_points, Instant::now()),
+        queries: SelectAll::new(),
+        ancestors,
         events,
     };
     run.add_needed(missing);
-    let (mut errors, mut arrived, mut tick) = (Vec::new(), Vec::new(), tokio::time::interval(TICK));
+    run.add_first_peers();
+    let (mut arrived, mut tick) = (Vec::new(), tokio::time::interval(TICK));
     let result = loop {
-        while let Ok(peer) = found.try_recv() {
-            run.add_candidate(peer);
-        }
-        if !run.advance(Instant::now()) && searches.is_empty() {
-            break Err(run.failure(errors));
+        if !run.advance(Instant::now()) {
+            break Err(run.failure(true));
         }
         tokio::select! {
             _ = receiver.recv_many(&mut arrived, QUEUE) => {}
-            Some(peer) = found.recv() => run.add_candidate(peer),
-            Some(result) = searches.next() => errors.extend(result.err()),
-            _ = tick.tick() => run.count_traffic(),
+            found = run.queries.next(), if !run.queries.is_empty() => run.on_found(found),
+            _ = tick.tick() => {
+                run.count_traffic();
+                attempt.set_timeout_failure(run.failure(false));
+            }
         }
         match run.on_events(std::mem::take(&mut arrived)).await {
             Ok(false) => {}
@@ -154,14 +155,28 @@ fn is_unusual(cid: &Cid) -> bool {
 }
 
 impl Retrieval<'_> {
-    fn add_candidate(&mut self, peer: IpfsPeer) {
-        let is_known = self.providers.iter().any(|known| known.id == peer.id)
-            || self.candidates.iter().any(|known| known.id == peer.id);
-        if !is_known
-            && peer.id != self.bitswap.0.net.local_peer_id()
-            && self.providers.len() + self.candidates.len() < MAX_PROVIDERS
-        {
-            self.candidates.push_back(peer);
+    /// Adds the peers that the caller has named, or else the recent providers of the root.
+    fn add_first_peers(&mut self) {
+        let request = self.attempt.request();
+        for address in &request.peers {
+            let named = self.bitswap.named_peer(address.clone()).map(stream::iter).flatten_stream();
+            self.queries
+                .push(named.map(|peer| (FinderQuery::Addresses(peer.id), Ok(Provider::Ipfs(peer)))).boxed());
+        }
+        let recent = self.bitswap.0.recent.get(&request.root).filter(|_| request.peers.is_empty());
+        recent.into_iter().flatten().for_each(|peer| self.search.add(peer, Evidence::Recent, 0));
+    }
+
+    /// Handles a result of a query, and those that have arrived with it.
+    fn on_found(&mut self, mut next: Option<(FinderQuery, FinderResult)>) {
+        while let Some((query, result)) = next {
+            match result {
+                Ok(Provider::Ipfs(peer)) if peer.id == self.bitswap.0.net.local_peer_id() => {}
+                Ok(Provider::Ipfs(peer)) => self.search.on_found(query, peer, rand::random()),
+                Ok(other) => self.attempt.add_provider(other),
+                Err(error) => self.search.on_error(query, error.to_string()),
+            }
+            next = self.queries.next().now_or_never().flatten();
         }
     }
 
@@ -175,29 +190,42 @@ impl Retrieval<'_> {
         self.session.add_needed(usual.into_iter().chain(new));
     }
 
-    /// Sends the wants that are due, and replaces providers that are of no use. Returns whether any provider is at work.
+    /// Sends the wants that are due, and starts dials and queries. Returns whether anything is left to wait for.
     fn advance(&mut self, now: Instant) -> bool {
         self.session.advance(now);
-        let is_busy = |run: &Self| {
-            (0..run.providers.len())
-                .any(|index| run.session.failure(index).is_none() && !run.session.is_idle(index))
-        };
-        let is_stuck = !is_busy(self) && !self.candidates.is_empty();
-        for index in 0..self.providers.len() {
-            if is_stuck && self.links() >= MAX_LINKS {
-                self.session.fail(index, Failure::Lacks);
-            }
-            self.flush(index);
+        self.dial(now);
+        let ancestors =
+            |cid: &Cid| self.ancestors.lock().get(cid).map(|chain| chain.to_vec()).unwrap_or_default();
+        while let Some(query) = self.search.next_query(&self.session, self.queries.len(), ancestors, now) {
+            let results = self.bitswap.0.finders.ask(query, &self.bitswap.0.stop);
+            self.queries.push(results.map(move |result| (query, result)).boxed());
         }
-        while self.links() < MAX_LINKS
-            && let Some(peer) = self.candidates.pop_front()
-        {
-            let (index, (wants, receiver)) = (self.session.add_provider(now), mpsc::channel(QUEUE));
+        // The search may have added the entry points.
+        self.dial(now);
+        (0..self.providers.len()).for_each(|index| self.flush(index));
+        self.session.is_busy() || !self.queries.is_empty()
+    }
+
+    /// Dials the peers that are due. If all providers lack the needed blocks, the least useful one makes room.
+    fn dial(&mut self, now: Instant) {
+        while self.providers.len() < MAX_PROVIDERS && self.search.has_due_peer(&self.session, now) {
+            let started = (0..self.providers.len()).filter(|index| self.session.failure(*index).is_none());
+            let links =
+                started.clone().filter(|index| self.session.start_time(*index, now) < Some(SLOW_START));
+            if links.count() >= MAX_LINKS || started.clone().count() >= MAX_STARTED {
+                let least = started.min_by_key(|index| self.providers[*index].received);
+                let Some(least) = least.filter(|_| !self.session.is_busy()) else { return };
+                self.session.fail(least, Failure::Lacks);
+            }
+            let Some((index, peer)) = self.search.next_peer(&mut self.session, now) else { return };
+            // An earlier link to the same peer must end first.
+            (0..index).for_each(|earlier| self.flush(earlier));
+            let (wants, receiver) = mpsc::channel(QUEUE);
             let (id, net) = (peer.id, &self.bitswap.0.net);
             self.bitswap.0.subscribers.lock().add(id, index, &self.events);
             self.bitswap.spawn(send_wants(Outbound::new(net, peer), receiver, index, self.events.clone()));
             let traffic = net.received_from(id);
-            self.providers.push(Provider {
+            self.providers.push(ProviderLink {
                 id,
                 wants: Some(wants),
                 traffic,
@@ -205,12 +233,6 @@ impl Retrieval<'_> {
                 transfer: None,
             });
         }
-        is_busy(self)
-    }
-
-    /// Returns the number of providers that have not been given up.
-    fn links(&self) -> usize {
-        self.providers.iter().filter(|provider| provider.wants.is_some()).count()
     }
 
     /// Passes the new wants of a provider to its task, and ends the task if the provider was given up.
@@ -238,6 +260,7 @@ impl Retrieval<'_> {
             let more = total.saturating_sub(std::mem::replace(&mut provider.traffic, total));
             if self.session.on_traffic(index, more, Instant::now()) {
                 self.attempt.on_data();
+                self.search.progress = Instant::now();
             }
         }
     }
@@ -306,7 +329,11 @@ impl Retrieval<'_> {
         let (provider, state) = (&mut self.providers[index], &self.bitswap.0);
         for block in verified.iter().flatten() {
             let (root, id) = (self.attempt.request().root, provider.id);
+            self.search.progress = now;
             let new = || {
+                let earlier = state.recent.get(&root).into_iter().flatten().filter(|peer| peer.id != id);
+                let recent = self.search.on_delivery(id).into_iter().chain(earlier);
+                state.recent.insert(root, recent.take(MAX_RECENT).collect());
                 (
                     TransferGuard::new(&state.stats, root, id, TransferDirection::Receive),
                     state.net.prioritize(id),
@@ -321,7 +348,7 @@ impl Retrieval<'_> {
     /// Returns what each provider has sent.
     fn summary(&self, transfer: Duration) -> Fetched {
         let senders = self.providers.iter().filter(|provider| !provider.received.is_zero());
-        let purchase = |provider: &Provider| Purchase {
+        let purchase = |provider: &ProviderLink| Purchase {
             provider: provider.id,
             size: provider.received,
             spent: AttoFil::ZERO,
@@ -330,35 +357,10 @@ impl Retrieval<'_> {
         Fetched { provider, purchases: senders.map(purchase).collect(), transfer, ..Fetched::default() }
     }
 
-    /// Returns the error after all providers and searches have ended. The content is not found only if all of them say so.
-    fn failure(&self, searches: Vec<SourceFailure>) -> SourceFailure {
-        let failures =
-            self.providers.iter().enumerate().map(|(index, provider)| {
-                (self.session.failure(index).unwrap_or(&Failure::Lacks), provider.id)
-            });
-        let mut failures: Vec<_> = failures.collect();
-        let is_invalid = |failure: &Failure| matches!(failure, Failure::WrongBlock | Failure::Invalid(_));
-        failures.sort_by_key(|(failure, _)| (!is_invalid(failure), **failure == Failure::Lacks));
-        let named =
-            failures.iter().take(MAX_NAMED).map(|(failure, peer)| format!("the IPFS peer {peer} {failure}"));
-        let rest = (failures.len() > MAX_NAMED)
-            .then(|| format!("{} more did not deliver it", failures.len() - MAX_NAMED));
-        let message =
-            named.chain(rest).chain(searches.iter().map(ToString::to_string)).collect::<Vec<_>>().join("; ");
-        match failures.first().map(|(failure, _)| *failure) {
-            Some(failure) if is_invalid(failure) => {
-                let error = ApiError::new(ErrorCode::BadInput, message);
-                SourceFailure::new(
-                    FailureKind::Refused,
-                    error.with_hint("only verified blocks are kept; try another peer with --peer"),
-                )
-            }
-            // The source for other nodes says why a named peer is of no use.
-            None if !self.attempt.request().peers.is_empty() => SourceFailure::not_found(""),
-            None if searches.is_empty() => SourceFailure::not_found("no IPFS peer is known to have it"),
-            Some(Failure::Lacks) if searches.is_empty() => SourceFailure::not_found(message),
-            Some(_) | None => SourceFailure::unavailable(message),
-        }
+    /// Returns why the content has not arrived.
+    fn failure(&self, has_ended: bool) -> SourceFailure {
+        let has_blocks = self.providers.iter().any(|provider| !provider.received.is_zero());
+        self.search.failure(&self.session, has_ended, has_blocks)
     }
 }
 

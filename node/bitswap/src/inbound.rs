@@ -19,8 +19,8 @@ use crate::outbound::{PIECE, PIECE_TIMEOUT};
 pub(crate) const MESSAGE_MEMORY: usize = 2 * MAX_MESSAGE;
 /// The size up to which messages of other peers do not count, so that large ones cannot delay all wants.
 const SMALL_MESSAGE: usize = 8 << 10;
-/// The time after which a silent stream is closed. Kubo repeats open wants every 30 seconds.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+/// The time after which a silent stream is closed. The stream keeps the connection of a reader that pauses.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// How long answers can arrive after a retrieval has ended.
 const LATE_ANSWERS: Duration = Duration::from_secs(30);
 /// The multihash code and length of SHA2-256.

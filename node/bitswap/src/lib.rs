@@ -1,12 +1,15 @@
 //! Bitswap 1.2, the protocol with which IPFS nodes exchange blocks: a source of content, and a server for pinned content.
 //!
-//! `session` decides what a retrieval asks from whom, and `wantlist` what a peer gets next; neither does I/O. `client` and
-//! `server` are their tasks. `shared` decides which blocks may leave the node.
+//! `search` decides which peers a retrieval tries, `session` what it asks from whom, and `wantlist` what a peer gets next; none
+//! does I/O. `client` and `server` are their tasks. `shared` decides which blocks may leave the node.
 
+mod ancestors;
 mod client;
+mod finders;
 mod inbound;
 mod message;
 mod outbound;
+mod search;
 mod server;
 mod session;
 mod shared;
@@ -17,21 +20,20 @@ mod wantlist;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::FutureExt;
 use parking_lot::Mutex;
 use pop_content::private::PrivateContent;
 use pop_dag::{Cid, identity_data};
 use pop_limiter::{KeyedLimiter, Pacer};
 use pop_net::{BITSWAP, IpfsPeer, Multiaddr, NetHandle, PeerId};
-use pop_retrieval::{Attempt, ContentSource, SourceFailure, SourceKind};
+use pop_retrieval::{Attempt, ContentSource, ProviderFinder, SourceFailure, SourceKind};
 use pop_rpc::Transfer;
 use pop_task::Pool;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+pub use self::finders::IpfsFinder;
 pub use self::shared::SharedContent;
 pub use self::stats::BitswapCounts;
 
@@ -42,24 +44,8 @@ pub const TRANSPORT: &str = "bitswap";
 const STREAMS: [usize; 2] = [2048, 128];
 /// Maximum number of messages with blocks that are sent at the same time.
 const TURNS: usize = 24;
-
-/// A service that knows which IPFS peers have a root, such as the DHT. It is asked only when the source starts.
-#[async_trait]
-pub trait IpfsFinder: Send + Sync {
-    /// Returns the name of this service in messages.
-    fn name(&self) -> String;
-
-    /// Passes each provider of `root` to `found` as soon as it is known. The future is dropped after `timeout`.
-    ///
-    /// # Errors
-    /// The service fails. To know no provider is not an error.
-    async fn find(
-        &self,
-        root: Cid,
-        timeout: Duration,
-        found: &(dyn Fn(IpfsPeer) + Send + Sync),
-    ) -> Result<(), SourceFailure>;
-}
+/// The number of roots whose providers are remembered. Rarely used ones are evicted.
+const RECENT_ROOTS: usize = 512;
 
 /// The client and the server of a node. Clones share them.
 #[derive(Clone)]
@@ -71,7 +57,9 @@ struct BitswapState {
     private: PrivateContent,
     shared: SharedContent,
     stop: CancellationToken,
-    finders: Mutex<Vec<Arc<dyn IpfsFinder>>>,
+    finders: finders::Finders,
+    /// The peers that have last sent blocks of a root.
+    recent: quick_cache::sync::Cache<Cid, Vec<IpfsPeer>>,
     stats: Arc<Mutex<stats::Stats>>,
     streams: Arc<KeyedLimiter<PeerId>>,
     /// The memory for large messages of peers that are no providers.
@@ -99,7 +87,8 @@ impl Bitswap {
             private: private.clone(),
             shared,
             stop: stop.clone(),
-            finders: Mutex::default(),
+            finders: finders::Finders::default(),
+            recent: quick_cache::sync::Cache::new(RECENT_ROOTS),
             stats: Arc::default(),
             streams: KeyedLimiter::new(STREAMS[0], STREAMS[1]),
             memory: Arc::new(Semaphore::new(inbound::MESSAGE_MEMORY)),
@@ -111,8 +100,14 @@ impl Bitswap {
     }
 
     /// Adds a service that finds providers.
+    pub fn add_provider_finder(&self, finder: Arc<dyn ProviderFinder>) {
+        self.0.finders.all.lock().push(finder);
+    }
+
+    /// See [`Self::add_provider_finder`].
+    #[doc(hidden)]
     pub fn add_finder(&self, finder: Arc<dyn IpfsFinder>) {
-        self.0.finders.lock().push(finder);
+        self.add_provider_finder(Arc::new(finders::OnlyPeers(finder)));
     }
 
     /// Returns the content that the server gives away.
@@ -154,7 +149,7 @@ impl ContentSource for Bitswap {
 
     async fn fetch(&self, attempt: &Attempt) -> Result<(), SourceFailure> {
         let (request, private) = (attempt.request(), self.0.private.clone());
-        let (root, timeout) = (request.root, request.timeout);
+        let root = request.root;
         let is_private = move || {
             identity_data(&root).is_none()
                 && private.store().is_some_and(|store| store.has(&root).unwrap_or(true))
@@ -162,33 +157,6 @@ impl ContentSource for Bitswap {
         if request.private.is_some() || self.0.pool.run(is_private).await? {
             return Err(SourceFailure::not_found(""));
         }
-        let (sender, receiver) = mpsc::channel(session::MAX_PROVIDERS);
-        // The channel has space for all providers that count.
-        let found = &move |peer: IpfsPeer| drop(sender.try_send(peer));
-        let searches = client::Searches::new();
-        for address in &request.peers {
-            searches.push(
-                self.named_peer(address.clone())
-                    .map(move |peer| peer.into_iter().for_each(found))
-                    .map(Ok)
-                    .boxed(),
-            );
-        }
-        if request.peers.is_empty() {
-            self.0.net.ipfs_bootstrap().into_iter().for_each(found);
-            let finders = self.0.finders.lock().clone();
-            for finder in finders {
-                let search = async move {
-                    let late = |_| {
-                        Err(SourceFailure::unavailable(format!("{} did not answer in time", finder.name())))
-                    };
-                    tokio::time::timeout(timeout, finder.find(root, timeout, found))
-                        .await
-                        .unwrap_or_else(late)
-                };
-                searches.push(search.boxed());
-            }
-        }
-        client::retrieve(self, attempt, searches, receiver).await
+        client::retrieve(self, attempt).await
     }
 }

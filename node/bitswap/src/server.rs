@@ -105,6 +105,7 @@ impl Bitswap {
         drop(message);
         outbound.send(&bytes).await?;
         drop((bytes, turn));
+        pop_net::internal::keep_ipfs_reader(&self.0.net, peer).await;
         transfer.take_if(|(known, _)| *known != root);
         let new = || (root, TransferGuard::new(&self.0.stats, root, peer, TransferDirection::Send));
         transfer.get_or_insert_with(new).1.add(size);

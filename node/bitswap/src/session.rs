@@ -1,6 +1,6 @@
 //! The decisions of one retrieval: which provider is asked for which block, and when a provider is given up.
 //!
-//! A new provider is asked for the root, and gets further wants once it has confirmed that one. Each block is asked from one
+//! A new provider is asked for the root, and gets further wants once it has answered. Each block is asked from one
 //! provider at a time, and moves to another one if it is lacking or late. The session does no I/O.
 
 use std::collections::{BTreeMap, HashMap};
@@ -12,7 +12,7 @@ use pop_units::ByteCount;
 use crate::message::{MessageError, Presence, Want, WantKind};
 
 /// Maximum number of providers of a session, including those that have failed.
-pub(crate) const MAX_PROVIDERS: usize = 64;
+pub(crate) const MAX_PROVIDERS: usize = 1024;
 /// Maximum number of open wants at a provider. It keeps 1,024 for all sessions together, and silently drops the others.
 const MAX_OPEN: u64 = 256;
 /// The size of the blocks that are requested from a provider at a time: enough for 160 MiB/s at a round-trip time of 100 ms.
@@ -25,6 +25,8 @@ const MAX_MOVED: usize = 4;
 const RESEND: Duration = Duration::from_secs(5);
 /// The silence after which a provider is given up.
 const SILENCE: Duration = Duration::from_secs(20);
+/// The same for the first answer of a guess, for which a failing retrieval waits.
+const GUESS_SILENCE: Duration = Duration::from_secs(8);
 /// The traffic that shows that a large block is arriving.
 const PROGRESS: ByteCount = ByteCount::new(16 << 10);
 
@@ -43,6 +45,17 @@ pub(crate) enum Failure {
     Unreachable(String),
 }
 
+/// The reason why a peer is asked, the best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Evidence {
+    /// It has sent blocks of the root to an earlier retrieval.
+    Recent,
+    /// A record or the caller names it, for the root or for a part.
+    Named,
+    /// It is an entry point.
+    Guess,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum ProviderState {
     Connecting,
@@ -56,6 +69,7 @@ enum ProviderState {
 #[derive(Debug)]
 struct Provider {
     state: ProviderState,
+    evidence: Evidence,
     /// The number of blocks that it is asked for.
     open: u64,
     /// The maximum of `open`.
@@ -78,8 +92,8 @@ struct NeededBlock {
     cid: Cid,
     /// The provider that is asked for it, and since when.
     asked: Option<(usize, Instant)>,
-    /// One bit for each provider that lacks it.
-    lacking: u64,
+    /// The providers that lack it.
+    lacking: Vec<usize>,
     was_moved: bool,
 }
 
@@ -117,7 +131,7 @@ impl Provider {
 }
 
 impl Session {
-    /// Creates a session whose providers must have `root`.
+    /// Creates a session for blocks below `root`.
     pub(crate) fn new(root: Cid, max_active: usize) -> Self {
         Self { root, max_active, providers: Vec::new(), needed: BTreeMap::new(), positions: HashMap::new() }
     }
@@ -127,7 +141,10 @@ impl Session {
         for cid in cids {
             let position = self.needed.last_key_value().map_or(0, |(last, _)| last + 1);
             if *self.positions.entry(*cid.hash()).or_insert(position) == position {
-                self.needed.insert(position, NeededBlock { cid, asked: None, lacking: 0, was_moved: false });
+                self.needed.insert(
+                    position,
+                    NeededBlock { cid, asked: None, lacking: Vec::new(), was_moved: false },
+                );
             }
         }
     }
@@ -139,13 +156,14 @@ impl Session {
 
     /// Returns the number of needed blocks for which no provider has been asked.
     pub(crate) fn unasked(&self) -> usize {
-        self.needed.values().filter(|block| block.asked.is_none() && block.lacking == 0).count()
+        self.needed.values().filter(|block| block.asked.is_none() && block.lacking.is_empty()).count()
     }
 
     /// Adds a provider that is being dialled, and returns its number. The caller adds at most [`MAX_PROVIDERS`].
-    pub(crate) fn add_provider(&mut self, now: Instant) -> usize {
+    pub(crate) fn add_provider(&mut self, evidence: Evidence, now: Instant) -> usize {
         self.providers.push(Provider {
             state: ProviderState::Connecting,
+            evidence,
             open: 0,
             window: 32,
             progress: now,
@@ -164,6 +182,7 @@ impl Session {
         (provider.state, provider.progress) = (ProviderState::Probing, now);
         match self.positions.get(self.root.hash()).filter(|at| self.needed[*at].asked.is_none()) {
             Some(position) => self.ask(index, *position, now),
+            None if provider.evidence == Evidence::Recent => provider.state = ProviderState::Active,
             None => provider.send(self.root, WantKind::Have),
         }
     }
@@ -208,13 +227,15 @@ impl Session {
     pub(crate) fn on_presence(&mut self, index: usize, Presence { cid, has }: &Presence, now: Instant) {
         let is_root = cid.hash() == self.root.hash();
         let needed = self.positions.get(cid.hash()).and_then(|position| self.needed.get_mut(position));
+        let may_have_parts = needed.is_none() && self.providers[index].evidence == Evidence::Named;
         match needed.filter(|needed| needed.asked.is_some_and(|(asked, _)| asked == index)) {
-            _ if is_root && *has => self.confirm(index, now),
+            _ if is_root && (*has || may_have_parts) => self.confirm(index, now),
             _ if is_root && self.providers[index].state == ProviderState::Probing => {
                 self.fail(index, Failure::Lacks)
             }
             Some(needed) if !has => {
-                (needed.asked, needed.lacking) = (None, needed.lacking | 1 << index);
+                needed.asked = None;
+                needed.lacking.push(index);
                 self.providers[index].open -= 1;
                 self.providers[index].progress = now;
             }
@@ -272,7 +293,7 @@ impl Session {
             if open == 0 && busy.count() >= self.max_active {
                 continue;
             }
-            let usable = self.needed.iter().filter(|(_, needed)| needed.lacking & 1 << index == 0);
+            let usable = self.needed.iter().filter(|(_, needed)| !needed.lacking.contains(&index));
             let free = usable.clone().filter(|(_, needed)| needed.asked.is_none());
             let mut chosen: Vec<u64> = free.zip(open..window).map(|((position, _), _)| *position).collect();
             if open == 0 && chosen.is_empty() {
@@ -302,7 +323,33 @@ impl Session {
         self.providers[index].state == ProviderState::Active && self.providers[index].open == 0
     }
 
-    /// Records that a provider has the root.
+    /// Returns for how long a provider has been dialled, or `None` if that has ended.
+    pub(crate) fn dial_time(&self, index: usize, now: Instant) -> Option<Duration> {
+        self.start_time(index, now).filter(|_| self.providers[index].state == ProviderState::Connecting)
+    }
+
+    /// Returns for how long the connection or the first answer of a provider has been awaited, or `None` if that has ended.
+    pub(crate) fn start_time(&self, index: usize, now: Instant) -> Option<Duration> {
+        let Provider { state, progress, .. } = &self.providers[index];
+        matches!(state, ProviderState::Connecting | ProviderState::Probing)
+            .then(|| now.saturating_duration_since(*progress))
+    }
+
+    /// Returns whether any provider is being dialled, or has open wants.
+    pub(crate) fn is_busy(&self) -> bool {
+        (0..self.providers.len()).any(|index| self.failure(index).is_none() && !self.is_idle(index))
+    }
+
+    /// Returns the first block below the root for which no provider can be asked.
+    pub(crate) fn first_unasked(&self) -> Option<Cid> {
+        self.needed
+            .values()
+            .find(|block| block.asked.is_none())
+            .map(|block| block.cid)
+            .filter(|cid| *cid != self.root)
+    }
+
+    /// Records that a provider can get further wants.
     fn confirm(&mut self, index: usize, now: Instant) {
         let provider = &mut self.providers[index];
         if provider.state == ProviderState::Probing {
@@ -331,7 +378,8 @@ impl Session {
         if !provider.is_waited_for() || now < provider.progress + RESEND {
             return;
         }
-        if now >= provider.progress + SILENCE {
+        let is_guess = provider.evidence == Evidence::Guess && provider.state == ProviderState::Probing;
+        if now >= provider.progress + if is_guess { GUESS_SILENCE } else { SILENCE } {
             let failure = if provider.has_sent_unwanted { Failure::WrongBlock } else { Failure::Silent };
             self.fail(index, failure);
         } else if now >= provider.resent + RESEND {

@@ -1,6 +1,7 @@
 //! Tests with real nodes on loopback. A peer without Bitswap sends and reads single messages.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
 
 use futures::{AsyncReadExt, AsyncWriteExt};
 use pop_api_error::ApiError;
@@ -8,11 +9,14 @@ use pop_dag::unixfs::{self, ChunkingOptions};
 use pop_dag::{Block, BlockSink, Codec, Multihash, SinkError};
 use pop_net::{IpfsConfig, Keypair, NetConfig, NetEvent, Stream};
 use pop_retrieval::staging::Stagings;
-use pop_retrieval::{FetchRequest, PrivateRetrieval, RetrievalJob, Retrieved, Retriever, SourceChoice};
+use pop_retrieval::{
+    FetchRequest, PrivateRetrieval, Provider, RetrievalJob, Retrieved, Retriever, SourceChoice,
+};
 use pop_rpc::ErrorCode;
 use pop_serving::DenyList;
 use pop_store::{Options, Ref, Store};
 use pop_units::ByteCount;
+use tokio::sync::mpsc;
 
 use super::*;
 use crate::message::{Message, Payload, Presence, Want, WantKind};
@@ -318,7 +322,10 @@ async fn a_provider_that_sends_invalid_data_is_named_with_the_reason() {
             (wants, provider.send(&IpfsPeer::stranger(id, Vec::new()), &bytes).await)
         };
         let error = tokio::join!(node.get(root, |_| ()), answer).0.unwrap_err();
-        assert_eq!(error.message, format!("the IPFS peer {} {reason}", provider.net.local_peer_id()));
+        assert_eq!(
+            error.message,
+            format!("found 1 provider in IPFS; the IPFS peer {} {reason}", provider.net.local_peer_id())
+        );
         let BitswapCounts { wrong_blocks, too_large, malformed, .. } = node.bitswap.counts();
         assert_eq!([wrong_blocks, too_large, malformed], counts);
     }
@@ -373,4 +380,84 @@ async fn nothing_is_given_away_through_a_denied_block_or_path() {
         let given = futures::future::join_all(dag.0.iter().map(|block| node.gives(block))).await;
         assert_eq!(given, expected, "{list}");
     }
+}
+
+/// A finder that knows one provider for one CID, whose address must be looked up.
+struct OneRecord(Cid, IpfsPeer);
+
+#[async_trait]
+impl ProviderFinder for OneRecord {
+    fn name(&self) -> String {
+        "the record".to_owned()
+    }
+
+    async fn find(
+        &self,
+        cid: Cid,
+        _: Duration,
+        found: &(dyn Fn(Provider) + Send + Sync),
+    ) -> Result<(), SourceFailure> {
+        if cid == self.0 {
+            found(Provider::Ipfs(IpfsPeer::stranger(self.1.id, Vec::new())));
+        }
+        Ok(())
+    }
+
+    async fn find_addresses(
+        &self,
+        _: PeerId,
+        _: Duration,
+        found: &(dyn Fn(Provider) + Send + Sync),
+    ) -> Result<(), SourceFailure> {
+        found(Provider::Ipfs(self.1.clone()));
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_missing_chunk_comes_from_the_provider_of_its_file() {
+    let file = Dag::small(3, "file");
+    let (folder, half, other) = (Dag::list(file.0[3..].to_vec()), Node::start(), Node::with(&[&file]));
+    folder.commit(&half.store, true, |_| true);
+    let node = Node::knowing(&[half.net()]).await;
+    node.bitswap.add_provider_finder(Arc::new(OneRecord(file.root(), address(other.net()).await)));
+    node.get(folder.root(), |_| ()).await.unwrap();
+    assert_eq!(node.has(&file), [true; 4]);
+}
+
+#[tokio::test]
+async fn hundreds_of_dead_records_do_not_hide_a_provider_which_is_then_remembered() {
+    let dag = Dag::small(2, "popular");
+    let provider = Node::with(&[&dag]);
+    let node = Node::knowing(&[provider.net()]).await;
+    node.known.0.lock().splice(..0, (0..300).map(|_| IpfsPeer::stranger(PeerId::random(), Vec::new())));
+    node.get(dag.root(), |request| request.path = vec!["0".to_owned()]).await.unwrap();
+    node.known.0.lock().clear();
+    node.get(dag.root(), |_| ()).await.unwrap();
+    assert_eq!(node.has(&dag), [true; 3]);
+}
+
+#[tokio::test]
+async fn a_search_with_only_dead_records_is_repeated() {
+    let dag = Dag::small(1, "late");
+    let (provider, node) = (Node::with(&[&dag]), Node::start());
+    node.known.0.lock().push(IpfsPeer::stranger(PeerId::random(), Vec::new()));
+    let announce = async {
+        let peer = address(provider.net()).await;
+        while node.known.1.load(Ordering::Relaxed) == 0 {
+            tokio::task::yield_now().await;
+        }
+        node.known.0.lock().push(peer);
+    };
+    tokio::join!(node.get(dag.root(), |_| ()), announce).0.unwrap();
+    assert_eq!(node.has(&dag), [true; 2]);
+}
+
+#[tokio::test]
+async fn equal_queries_share_one_search() {
+    use futures::StreamExt;
+    let node = Node::knowing(&[&Peer::start().net]).await;
+    let query = finders::FinderQuery::Providers(Dag::small(1, "shared").root());
+    let [one, other] = [(); 2].map(|()| node.bitswap.0.finders.ask(query, &node.bitswap.0.stop));
+    assert_eq!([one.count().await, other.count().await, node.known.1.load(Ordering::Relaxed)], [1; 3]);
 }

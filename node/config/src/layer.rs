@@ -120,7 +120,8 @@ impl Layers {
 
     /// Parses the value of a setting.
     pub(super) fn parse<T: Setting>(&self, key: &'static str) -> Result<T, ConfigError> {
-        T::parse(&add_missing_unit(key, self.text(key)?).0).map_err(|why| self.bad_value(key, why))
+        let (text, _) = add_missing_unit(key, self.text(key)?);
+        T::parse(&crate::entry_points::expand(key, &text)).map_err(|why| self.bad_value(key, why))
     }
 
     /// Returns the warnings about values and variables that may be read differently than they were meant.

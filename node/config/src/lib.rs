@@ -10,6 +10,7 @@
 
 mod check;
 mod document;
+mod entry_points;
 mod error;
 mod file;
 mod file_lock;
@@ -227,10 +228,12 @@ settings! {
     /// Use of the IPFS network: off, fetch (look for missing content there, which shows its CID to strangers) or share (also
     /// give pinned content to everyone, if it is free).
     ipfs: IpfsMode = "off";
-    /// Entry points to the IPFS network, such as any kubo node: multiaddrs that end in /p2p/PEER.
+    /// Entry points to the IPFS network: public for those of the public one, or multiaddrs of IPFS nodes that end in /p2p/PEER.
     ipfs_bootstrap: Vec<Multiaddr> = "";
     /// IPNS names and domains with fixed values, like docs.example=/ipfs/CID. They are never looked up.
     name_map: Vec<String> = "", "NAME=PATH";
+    /// Servers for DNS over HTTPS that resolve the DNSLinks below a suffix, like eth=https://dns.example/dns-query.
+    name_resolvers: Vec<String> = "", "SUFFIX=URL" => LIVE;
     /// Bucket or folder that also keeps the pinned content, like s3://BUCKET/PREFIX, gs://BUCKET/PREFIX,
     /// az://CONTAINER/PREFIX or /FOLDER; off when empty. Credentials come from the environment variables of the provider.
     backing_store: Option<BackingStoreUrl> = "";
@@ -375,7 +378,7 @@ impl SettingInfo {
     /// # Errors
     /// The parser's error message.
     pub fn check(&self, text: &str) -> Result<(), String> {
-        (self.check)(&units::add_missing_unit(self.key, text).0)
+        (self.check)(&entry_points::expand(self.key, &units::add_missing_unit(self.key, text).0))
     }
 
     /// Returns a warning that says how `text` is read, if its unit is missing or ambiguous.

@@ -2,6 +2,7 @@
 
 use multiaddr::{Multiaddr, Protocol};
 use pop_limiter::is_public_address;
+use pop_net::internal::is_dialable;
 
 /// Returns whether the host of an address is a name or a public IP address.
 pub(crate) fn is_public(address: &Multiaddr) -> bool {
@@ -18,10 +19,15 @@ pub(crate) fn is_relayed(address: &Multiaddr) -> bool {
     address.iter().any(|part| part == Protocol::P2pCircuit)
 }
 
-/// Returns whether an address is public and direct, and uses TCP or QUIC. IPFS peers also list many addresses for browsers.
-pub(crate) fn is_dialable(address: &Multiaddr) -> bool {
-    let transport: Vec<_> = address.protocol_stack().skip(1).filter(|name| *name != "p2p").collect();
-    is_public(address) && matches!(transport[..], ["tcp"] | ["udp", "quic-v1"])
+/// Returns whether an address is public, and can be dialled or is that of an HTTPS gateway.
+pub(crate) fn is_usable(address: &Multiaddr) -> bool {
+    let has = |wanted| address.protocol_stack().any(|name| name == wanted);
+    is_dialable(address) || (is_public(address) && (has("https") || (has("tls") && has("http"))))
+}
+
+/// Returns how many peers can connect to one of these addresses, as a rank: none, those that punch holes, those with IPv6, all.
+pub(crate) fn reach<'a>(addresses: impl Iterator<Item = &'a Multiaddr>) -> Option<(bool, bool)> {
+    addresses.map(|at| (!is_relayed(at), !matches!(at.iter().next(), Some(Protocol::Ip6(_))))).max()
 }
 
 /// Returns the network of an address that one operator may easily fill: a /16 for IPv4, and a /32 for IPv6.

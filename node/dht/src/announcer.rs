@@ -1,4 +1,4 @@
-//! The task that publishes provider records for the shared content, one region after the other.
+//! The task that publishes provider records for the shared content, in several regions at a time.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,18 +11,19 @@ use pop_net::{IpfsPeer, Multiaddr, Reachability, dialable_addresses};
 use pop_store::Store;
 use pop_task::{Pool, PoolClosed, error_chain, unix_seconds};
 use prost::Message as _;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
 
-use crate::address::{is_public, is_relayed};
+use crate::address::{is_public, is_relayed, reach};
 use crate::catalog::{Catalog, SharingPolicy};
 use crate::client::{Dht, LookupError};
-use crate::lookup::PARALLEL;
-use crate::position::Position;
+use crate::position::{Position, REPLICATION, Region};
 use crate::saved::{self, SavedAnnouncements};
 use crate::schedule::{ContentKey, MIN_SURVEYED, Schedule};
 use crate::survey::Survey;
-use crate::wire::{DhtMessage, MAX_ADDRESSES, MAX_PROVIDERS, MessageType, WirePeer};
+use crate::wire::{DhtMessage, MAX_ADDRESSES, MessageType, WirePeer};
 
 /// How often an idle announcer looks for new roots. It reads only counters for that.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,6 +33,14 @@ const RETRY: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(300)];
 const RECORDS_PER_STREAM: usize = 128;
 /// The pause between two writes of the times, for each key: a quarter of an hour for 100,000 keys, which take 1.3 MB.
 const SAVE_PAUSE_PER_KEY: Duration = Duration::from_millis(10);
+/// One region is announced at a time for this many open requests that the node may have, so that other lookups do not wait.
+const REQUESTS_PER_REGION: usize = 10;
+/// The number of new roots that are announced beside the regions, and without waiting for the other keys of theirs.
+const NEW_ROOTS: usize = 4;
+/// A server with this many providers of a key may leave some out of its response.
+const MANY_PROVIDERS: usize = 64;
+/// The first and the longest pause before a node that cannot be reached connects to new servers, which may be relays.
+const RELAY_SEARCH: [Duration; 2] = [Duration::from_secs(15), Duration::from_secs(900)];
 
 /// The publisher of provider records. Clones share its state.
 #[derive(Clone)]
@@ -54,6 +63,19 @@ struct AnnouncerState {
     addresses: Vec<Vec<u8>>,
     /// Whether the last search has found no due key.
     is_idle: bool,
+    /// The regions that are being announced, as far as they are known before their lookups.
+    busy: Vec<Region>,
+    /// The length of the latest region.
+    region_bits: u32,
+}
+
+/// A key that is due, and is announced with the others of its region.
+struct DueKey {
+    key: ContentKey,
+    /// Whether it is one of a few new roots.
+    is_urgent: bool,
+    visibility: Visibility,
+    addresses: Vec<Multiaddr>,
 }
 
 /// The progress of an [`Announcer`].
@@ -143,6 +165,8 @@ impl Announcer {
             schedule: Schedule::new(Position::of_peer(own), times),
             addresses: saved.addresses,
             is_idle: false,
+            busy: Vec::new(),
+            region_bits: 0,
         };
         Self {
             dht,
@@ -163,50 +187,97 @@ impl Announcer {
     /// Announces keys when they are due, until `stop` is cancelled. If the future is dropped, the next run repeats the latest
     /// announcements.
     pub async fn run(self, stop: CancellationToken) {
-        let announce = async {
-            let (mut pause, mut saved, mut saved_at) = (RETRY[0], 0, Instant::now());
-            loop {
-                let result = self.step().await;
-                self.status.lock().error = result.as_ref().err().map(|error| error_chain(error));
-                let AnnounceStatus { keys, confirmed, .. } = self.status();
-                let save_pause = SAVE_PAUSE_PER_KEY.saturating_mul(u32::try_from(keys).unwrap_or(u32::MAX));
-                if confirmed != saved && saved_at.elapsed() >= save_pause {
-                    self.save().await;
-                    (saved, saved_at) = (confirmed, Instant::now());
-                }
-                match result {
-                    Ok(true) => pause = RETRY[0],
-                    Ok(false) => sleep(POLL_INTERVAL).await,
-                    Err(error) => {
-                        tracing::warn!(
-                            error = error_chain(&error),
-                            "cannot announce content to IPFS; trying again later"
-                        );
-                        sleep(pause).await;
-                        pause = RETRY[1].min(pause * 2);
-                    }
-                }
-            }
-        };
-        let _: Option<()> = stop.run_until_cancelled(announce).await;
+        let mut running = JoinSet::new();
+        stop.run_until_cancelled(futures::future::join(
+            self.announce_forever(&mut running),
+            self.search_relays(),
+        ))
+        .await;
+        running.shutdown().await;
         self.save().await;
     }
 
-    /// Announces the next due key with those of its region. Returns false if there is nothing to do.
-    async fn step(&self) -> Result<bool, AnnounceError> {
+    async fn announce_forever(&self, running: &mut JoinSet<Result<(), AnnounceError>>) {
+        let (mut pause, mut resume_at) = (RETRY[0], Instant::now());
+        let (mut saved, mut saved_at) = (0, Instant::now());
+        loop {
+            let started = if resume_at <= Instant::now() { self.start_due(running).await } else { Ok(()) };
+            let result = tokio::select! {
+                biased;
+                Err(error) = std::future::ready(started) => Some(Err(error)),
+                Some(ended) = running.join_next() => ended.ok(),
+                () = sleep(POLL_INTERVAL) => None,
+            };
+            match result {
+                Some(Ok(())) => (pause, self.status.lock().error) = (RETRY[0], None),
+                Some(Err(error)) if resume_at <= Instant::now() => {
+                    let error = error_chain(&error);
+                    tracing::warn!(error, "cannot announce content to IPFS; trying again later");
+                    self.status.lock().error = Some(error);
+                    resume_at = Instant::now() + pause;
+                    pause = RETRY[1].min(pause * 2);
+                }
+                Some(Err(_)) | None => {}
+            }
+            let AnnounceStatus { keys, confirmed, .. } = self.status();
+            let save_pause = SAVE_PAUSE_PER_KEY.saturating_mul(u32::try_from(keys).unwrap_or(u32::MAX));
+            if confirmed != saved && saved_at.elapsed() >= save_pause {
+                self.save().await;
+                (saved, saved_at) = (confirmed, Instant::now());
+            }
+        }
+    }
+
+    /// Connects to servers while peers can reach this node neither directly nor through a relay of IPFS.
+    async fn search_relays(&self) {
+        let mut pause = RELAY_SEARCH[0];
+        loop {
+            let is_hidden =
+                matches!(self.own_addresses().await.0, Visibility::NoAddress | Visibility::Indirect);
+            if is_hidden && pop_net::internal::ipfs_relay_addresses(self.dht.net()).is_empty() {
+                self.dht.refresh().await;
+                pause = RELAY_SEARCH[1].min(pause * 2);
+            } else {
+                pause = RELAY_SEARCH[0];
+            }
+            sleep(pause).await;
+        }
+    }
+
+    /// Starts the announcements that are due, as far as the limit allows it.
+    async fn start_due(&self, running: &mut JoinSet<Result<(), AnnounceError>>) -> Result<(), AnnounceError> {
         let (visibility, addresses) = self.own_addresses().await;
         self.status.lock().visibility = visibility;
         if addresses.is_empty() {
-            return Ok(false);
+            return Ok(());
         }
-        let (encoded, status) = (addresses.iter().map(Multiaddr::to_vec).collect(), Arc::clone(&self.status));
-        let next = self.with_state(move |state| state.next_key(encoded, visibility, &status));
-        let Some(first) = next.await?? else { return Ok(false) };
+        let (limit, status) = (self.dht.max_requests() / REQUESTS_PER_REGION, Arc::clone(&self.status));
+        for due in
+            self.with_state(move |state| state.next_keys(&addresses, visibility, limit, &status)).await??
+        {
+            let (this, position) = (self.clone(), due.key.position);
+            let task = async move {
+                let result = this.announce(due).await;
+                this.with_state(move |state| state.busy.retain(|region| region.member != position)).await?;
+                result
+            };
+            running.spawn(task.in_current_span());
+        }
+        Ok(())
+    }
 
+    /// Announces a key with those of its region.
+    async fn announce(&self, due: DueKey) -> Result<(), AnnounceError> {
+        let DueKey { key: first, is_urgent, visibility, addresses } = due;
         let mut survey = Survey::new(first.position, self.dht.closest(&first.multihash).await?);
         let region = survey.region;
-        let mut keys = self.with_state(move |state| state.schedule.batch(region, unix_seconds())).await?;
-        if keys.len() < MIN_SURVEYED {
+        let batch = move |state: &mut AnnouncerState| {
+            state.region_bits = region.bits;
+            state.busy.iter_mut().filter(|busy| busy.member == region.member).for_each(|busy| *busy = region);
+            state.schedule.batch(region, unix_seconds())
+        };
+        let mut keys = self.with_state(batch).await?;
+        if keys.len() < MIN_SURVEYED || (is_urgent && survey.has_gaps()) {
             keys = vec![first];
         } else {
             while let Some(gap) = survey.next_gap() {
@@ -217,17 +288,24 @@ impl Announcer {
         // The owner may have withdrawn content during the lookups.
         let keys = self.with_state(move |state| state.retain_shared(keys, visibility)).await??;
         if !self.policy.is_open() {
-            return Ok(false);
+            return Ok(());
         }
         let stored =
             self.send(&survey, &keys, WirePeer::new(self.dht.net().local_peer_id(), &addresses)).await;
         let count = stored.len();
         let record = move |state: &mut AnnouncerState| {
-            stored.into_iter().for_each(|key| state.schedule.on_announced(key, unix_seconds()));
+            // Otherwise the addresses have changed in the meantime.
+            if state
+                .addresses
+                .iter()
+                .all(|common| addresses.iter().any(|sent| sent.as_ref() == common.as_slice()))
+            {
+                stored.into_iter().for_each(|key| state.schedule.on_announced(key, unix_seconds()));
+            }
         };
         self.with_state(record).await?;
         self.status.lock().confirmed += count;
-        if count == 0 && !keys.is_empty() { Err(AnnounceError::Unconfirmed) } else { Ok(true) }
+        if count == 0 && !keys.is_empty() { Err(AnnounceError::Unconfirmed) } else { Ok(()) }
     }
 
     /// Returns the addresses for records; none if nothing is to be announced.
@@ -236,7 +314,9 @@ impl Announcer {
             return (Visibility::Closed, Vec::new());
         }
         let net = self.dht.net();
-        let mut addresses = dialable_addresses(&self.announced, &net.listeners().await.unwrap_or_default());
+        let own = [net.listeners().await.unwrap_or_default(), pop_net::internal::ipfs_relay_addresses(net)]
+            .concat();
+        let mut addresses = dialable_addresses(&self.announced, &own);
         // Private addresses are of use, and no secret, only in a network whose entry points are private too.
         let entries: Vec<_> = net.ipfs_bootstrap().into_iter().flat_map(|peer| peer.addresses).collect();
         let is_closed_network = !entries.is_empty() && !entries.iter().any(is_public);
@@ -255,7 +335,7 @@ impl Announcer {
         let send = move |(server, share): (IpfsPeer, Vec<usize>)| async move {
             (self.send_share(&server, keys, &share, own).await, share)
         };
-        let mut results = shares.map(send).buffer_unordered(PARALLEL);
+        let mut results = shares.map(send).buffer_unordered(REPLICATION);
         while let Some((count, share)) = results.next().await {
             for (at, key) in share.into_iter().enumerate() {
                 votes[key] += if at < count { 1 } else { -1 };
@@ -282,7 +362,8 @@ impl Announcer {
             // A server handles a stream in order and resets it after an error, so the last record stands for all.
             let check = MessageType::GetProviders.with_key(&records[records.len() - 1].key);
             let Ok(response) = self.dht.ask(server, &records, &check).await else { break };
-            if response.providers.len() < MAX_PROVIDERS && response.providers.iter().all(|peer| peer.id != id)
+            if response.providers.len() < MANY_PROVIDERS
+                && response.providers.iter().all(|peer| peer.id != id)
             {
                 break;
             }
@@ -313,30 +394,41 @@ impl Announcer {
 }
 
 impl AnnouncerState {
-    /// Updates the keys and the status, and returns a key that is due and may be announced.
-    fn next_key(
+    /// Updates the keys and the status, and returns keys that are due until `limit` regions are busy.
+    fn next_keys(
         &mut self,
-        addresses: Vec<Vec<u8>>,
+        addresses: &[Multiaddr],
         visibility: Visibility,
+        limit: usize,
         status: &Mutex<AnnounceStatus>,
-    ) -> Result<Option<ContentKey>, pop_store::Error> {
-        self.addresses.retain(|address| addresses.contains(address));
-        if self.addresses.is_empty() {
-            self.addresses = addresses;
+    ) -> Result<Vec<DueKey>, pop_store::Error> {
+        let mut common: Vec<_> =
+            addresses.iter().filter(|at| self.addresses.contains(&at.to_vec())).collect();
+        // The records are out of date if they lead fewer peers to this node than new ones would.
+        if reach(common.iter().copied()) < reach(addresses.iter()) {
+            common = addresses.iter().collect();
             self.schedule.clear_times();
             self.catalog.invalidate();
         }
-        let now = unix_seconds();
+        self.addresses = common.into_iter().map(Multiaddr::to_vec).collect();
+        let (now, mut due) = (unix_seconds(), Vec::new());
         // The catalog reads the roots once a minute, which is also often enough to find the keys that have become due.
         if !self.catalog.update(&mut self.schedule, visibility == Visibility::Direct, now)? && self.is_idle {
-            return Ok(None);
+            return Ok(due);
         }
-        let next = self.schedule.next(now);
-        self.is_idle = next.is_none();
+        while self.busy.len() < limit + NEW_ROOTS {
+            let roots = self.schedule.new_roots();
+            let Some(key) = self.schedule.next(now, &self.busy, self.busy.len() < limit) else { break };
+            self.busy.push(Region { member: key.position, bits: self.region_bits });
+            let is_urgent = roots <= NEW_ROOTS && self.schedule.new_roots() < roots;
+            due.push(DueKey { key, is_urgent, visibility, addresses: addresses.to_vec() });
+        }
+        self.is_idle = self.busy.is_empty();
         let (keys, backlog) = (self.schedule.key_count(), self.schedule.backlog(now));
         let mut status = status.lock();
         (status.keys, status.backlog) = (keys, backlog);
-        Ok(next)
+        status.error.take_if(|_| self.is_idle);
+        Ok(due)
     }
 
     /// Returns the keys that may still be announced.

@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{AsyncWriteExt, StreamExt};
 use parking_lot::Mutex;
-use pop_net::{IPFS_KAD, IpfsPeer, NetHandle, OpenError, PeerId};
+use pop_net::{DialError, IPFS_KAD, IpfsPeer, NetHandle, OpenError, PeerId};
 use pop_task::{Pool, error_chain};
 use prost::Message as _;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -23,10 +24,12 @@ use crate::saved::{self, SavedServers};
 use crate::table::ServerTable;
 use crate::wire::{DhtMessage, DhtResponse, MessageType, WirePeer};
 
-/// Maximum number of open requests. Further ones wait, so that Bitswap has 12 of the 32 connections behind a NAT.
-const MAX_STREAMS: usize = 2 * PARALLEL;
-/// Maximum number of running lookups. Further ones wait, because more would only share the same requests.
-const MAX_LOOKUPS: usize = 6;
+/// The permits of a semaphore whose limit changes with the budget of connections. Each user takes its part of them.
+const PERMITS: u16 = u16::MAX;
+/// The number of requests that each running lookup gets at least. Further lookups wait.
+const MIN_PARALLEL: usize = 3;
+/// The silence after which a request holds up nothing else. With a new connection, it takes four round trips.
+const SLOW: Duration = Duration::from_millis(1500);
 /// The time for a lookup, and for the wait before it.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often an idle node looks up a random key, to replace servers that have gone.
@@ -44,6 +47,7 @@ struct DhtParts {
     table: Mutex<ServerTable>,
     status: Mutex<DhtStatus>,
     streams: Semaphore,
+    slow_streams: Semaphore,
     lookups: Semaphore,
 }
 
@@ -57,7 +61,7 @@ pub struct DhtStatus {
     pub lookups: u64,
     /// The number of requests by their result: `ok`, or the reason for the failure.
     pub requests: BTreeMap<&'static str, u64>,
-    /// The result of the last lookup; `None` before the first one has ended.
+    /// The result of the last lookup, or success if a server has answered since; `None` before either.
     pub last_lookup: Option<Result<(), LookupError>>,
 }
 
@@ -87,8 +91,9 @@ impl Dht {
             servers_file,
             table: Mutex::new(table),
             status: Mutex::default(),
-            streams: Semaphore::new(MAX_STREAMS),
-            lookups: Semaphore::new(MAX_LOOKUPS),
+            streams: Semaphore::new(PERMITS.into()),
+            slow_streams: Semaphore::new(PERMITS.into()),
+            lookups: Semaphore::new(PERMITS.into()),
         }))
     }
 
@@ -131,19 +136,25 @@ impl Dht {
         &self.0.net
     }
 
+    /// Returns the number of requests that may be open. They leave a quarter of the connections to providers.
+    pub(crate) fn max_requests(&self) -> usize {
+        (pop_net::internal::ipfs_budget(&self.0.net) * 3 / 4).max(PARALLEL)
+    }
+
     /// Returns the servers that are closest to a key.
     pub(crate) async fn closest(&self, key: &[u8]) -> Result<Neighbours, LookupError> {
-        self.lookup(MessageType::FindNode.with_key(key), |_| ControlFlow::Continue(())).await
+        self.lookup(MessageType::FindNode.with_key(key), |_, _| ControlFlow::Continue(())).await
     }
 
     /// Sends a request to ever closer servers, until the closest have answered or `visit` breaks.
     pub(crate) async fn lookup(
         &self,
         request: DhtMessage,
-        visit: impl FnMut(&DhtResponse) -> ControlFlow<()>,
+        visit: impl FnMut(PeerId, &DhtResponse) -> ControlFlow<()>,
     ) -> Result<Neighbours, LookupError> {
-        let _permit =
-            timeout(LOOKUP_TIMEOUT, self.0.lookups.acquire()).await.or(Err(LookupError::TimedOut))?;
+        let _permit = timeout(LOOKUP_TIMEOUT, acquire(&self.0.lookups, self.max_requests() / MIN_PARALLEL))
+            .await
+            .or(Err(LookupError::TimedOut))?;
         self.0.status.lock().lookups += 1;
         let found =
             timeout(LOOKUP_TIMEOUT, self.walk(&request, visit)).await.unwrap_or(Err(LookupError::TimedOut));
@@ -158,10 +169,35 @@ impl Dht {
         announcements: &[DhtMessage],
         request: &DhtMessage,
     ) -> Result<DhtResponse, ExchangeError> {
-        let _permit = self.0.streams.acquire().await;
+        self.in_turn(self.send(server, announcements, request), || ()).await
+    }
+
+    /// Runs a request as soon as the limit allows it. If it is slow, lets the next one begin and calls `on_slow`.
+    async fn in_turn<T>(&self, request: impl Future<Output = T>, on_slow: impl FnOnce()) -> T {
+        let permit = acquire(&self.0.streams, self.max_requests()).await;
+        let mut request = pin!(request);
+        if let Ok(result) = timeout(SLOW, &mut request).await {
+            return result;
+        }
+        on_slow();
+        // If most are slow, this machine or its connection is overloaded, and more requests would make that worse.
+        let _slow_permit = tokio::select! {
+            result = &mut request => return result,
+            slow_permit = acquire(&self.0.slow_streams, self.max_requests() / 3) => slow_permit,
+        };
+        drop(permit);
+        request.await
+    }
+
+    /// Does the work of [`Self::ask`], and records its result.
+    async fn send(
+        &self,
+        server: &IpfsPeer,
+        announcements: &[DhtMessage],
+        request: &DhtMessage,
+    ) -> Result<DhtResponse, ExchangeError> {
         let asked = async {
-            let mut stream =
-                timeout(REQUEST_TIMEOUT, self.0.net.open_ipfs_stream(server, IPFS_KAD)).await??;
+            let mut stream = self.0.net.open_ipfs_stream(server, IPFS_KAD).await?;
             let response = timeout(REQUEST_TIMEOUT, exchange(&mut stream, announcements, request)).await??;
             // The response counts, whatever happens to the stream.
             let _ = timeout(REQUEST_TIMEOUT, stream.close()).await;
@@ -176,7 +212,14 @@ impl Dht {
             result = Err(OpenError::Unsupported { peer: server.id, protocol: IPFS_KAD.to_owned() }.into());
         }
         match &result {
-            Ok(_) => self.0.table.lock().on_answer(server),
+            Ok(_) => {
+                self.0.table.lock().on_answer(server);
+                self.0.status.lock().last_lookup = Some(Ok(()));
+            }
+            // The own budget was used up.
+            Err(ExchangeError::Open(OpenError::Unreachable {
+                source: DialError::Refused { .. }, ..
+            })) => {}
             Err(error) => {
                 tracing::debug!(server = %server.id, error = error_chain(error), "a request to the IPFS DHT failed");
                 self.0.table.lock().on_failure(server.id);
@@ -191,19 +234,44 @@ impl Dht {
     async fn walk(
         &self,
         request: &DhtMessage,
-        mut visit: impl FnMut(&DhtResponse) -> ControlFlow<()>,
+        mut visit: impl FnMut(PeerId, &DhtResponse) -> ControlFlow<()>,
     ) -> Result<Neighbours, LookupError> {
         let target = Position::of(&request.key);
-        let seeds = [self.0.net.ipfs_bootstrap(), self.0.table.lock().seeds(target)].concat();
-        let (mut lookup, mut running) = (Lookup::new(target, seeds), FuturesUnordered::new());
+        let mut lookup = Lookup::new(target, self.0.table.lock().seeds(target));
+        // Entry points would learn every key, so they are asked only if the table is small or fails.
+        let mut entry_points = self.0.net.ipfs_bootstrap();
+        let mut needs_entry = !self.0.table.lock().is_sufficient();
+        // The channel gets at most one message for each request.
+        let (slow_sender, mut slow) = mpsc::unbounded_channel();
+        let mut running = FuturesUnordered::new();
         let mut failure = LookupError::NoServers;
-        while !lookup.is_done() {
-            while let Some(server) = lookup.next_request() {
-                running.push(async move { (server.id, self.ask(&server, &[], request).await) });
+        loop {
+            if needs_entry || lookup.is_done() {
+                lookup.add(std::mem::take(&mut entry_points));
             }
-            match running.next().await {
+            if lookup.is_done() {
+                break;
+            }
+            while let Some(server) = lookup.next_request(self.parallel()) {
+                let (id, sender) = (server.id, &slow_sender);
+                let on_slow = move || _ = sender.send(id);
+                running
+                    .push(async move { (id, self.in_turn(self.send(&server, &[], request), on_slow).await) });
+            }
+            let next = tokio::select! {
+                biased;
+                next = running.next() => next,
+                Some(server) = slow.recv() => {
+                    lookup.on_slow(server);
+                    self.0.table.lock().on_failure(server);
+                    needs_entry = true;
+                    continue;
+                }
+            };
+            match next {
                 Some((server, Ok(response))) => {
-                    let flow = visit(&response);
+                    entry_points.clear();
+                    let flow = visit(server, &response);
                     lookup.on_result(server, Some(response.closer));
                     if flow.is_break() {
                         break;
@@ -222,9 +290,21 @@ impl Dht {
         Some(lookup.finish()).filter(|found| !found.servers.is_empty()).ok_or(failure)
     }
 
+    /// Returns the number of requests that each running lookup may have open.
+    fn parallel(&self) -> usize {
+        let taken = usize::from(PERMITS).saturating_sub(self.0.lookups.available_permits());
+        (MIN_PARALLEL * usize::from(PERMITS) / taken.max(1)).min(PARALLEL)
+    }
+
     async fn save(&self, pool: &Pool) {
         let encode = |server: &IpfsPeer| WirePeer::new(server.id, &server.addresses);
         let servers = self.0.table.lock().servers().map(encode).collect();
         saved::save(pool, self.0.servers_file.clone(), SavedServers { servers }.encode_to_vec()).await;
     }
+}
+
+/// Waits until a semaphore with [`PERMITS`] has fewer than `limit` users.
+async fn acquire(semaphore: &Semaphore, limit: usize) -> Option<SemaphorePermit<'_>> {
+    let part = PERMITS / u16::try_from(limit.max(1)).unwrap_or(PERMITS);
+    semaphore.acquire_many(part.into()).await.ok()
 }

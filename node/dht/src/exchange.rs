@@ -9,7 +9,7 @@ use prost::Message as _;
 
 use crate::wire::{DhtMessage, DhtResponse, MAX_MESSAGE, MAX_READ, MessageType, ResponseError};
 
-/// The time for connecting to a server, and for each of its responses.
+/// The time for each response of a server.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The reason why a server has not answered.

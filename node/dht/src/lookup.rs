@@ -7,8 +7,10 @@ use pop_net::{IpfsPeer, PeerId};
 use crate::position::{Position, REPLICATION};
 use crate::wire::MAX_ADDRESSES;
 
-/// The number of requests that a lookup has under way.
+/// Maximum number of requests for which a lookup waits at a time.
 pub(crate) const PARALLEL: usize = 10;
+/// The number of slow requests from which no more are sent, because the cause is probably the own connection.
+const MAX_SLOW: usize = 20;
 /// Maximum number of requests of a lookup, because servers can invent closer ones without end. About 40 are usual.
 pub(crate) const MAX_REQUESTS: usize = 150;
 
@@ -18,7 +20,6 @@ pub(crate) struct Lookup {
     /// All servers that were named, by distance: at most 21 for each request.
     servers: BTreeMap<u64, (IpfsPeer, RequestState)>,
     requests: usize,
-    waiting: usize,
 }
 
 /// The state of the request to one server.
@@ -26,6 +27,8 @@ pub(crate) struct Lookup {
 enum RequestState {
     Unsent,
     Waiting,
+    /// Its response still counts, but the lookup goes on without it.
+    Slow,
     Answered,
     Failed,
 }
@@ -41,37 +44,56 @@ pub(crate) struct Neighbours {
 
 impl Lookup {
     pub(crate) fn new(target: Position, seeds: Vec<IpfsPeer>) -> Self {
-        let mut lookup = Self { target, servers: BTreeMap::new(), requests: 0, waiting: 0 };
+        let mut lookup = Self { target, servers: BTreeMap::new(), requests: 0 };
         lookup.add(seeds);
         lookup
     }
 
-    /// Returns the next server to ask, if a request can be sent now.
-    pub(crate) fn next_request(&mut self) -> Option<IpfsPeer> {
-        if self.waiting >= PARALLEL || self.requests >= MAX_REQUESTS {
+    /// Returns the next server to ask, if the lookup waits for fewer than `parallel`.
+    pub(crate) fn next_request(&mut self, parallel: usize) -> Option<IpfsPeer> {
+        let count = |wanted| self.servers.values().filter(|(_, state)| *state == wanted).count();
+        if count(RequestState::Waiting) >= parallel
+            || count(RequestState::Slow) >= MAX_SLOW
+            || self.requests >= MAX_REQUESTS
+        {
             return None;
         }
-        let alive = self.servers.values_mut().filter(|(_, state)| *state != RequestState::Failed);
+        let alive = self
+            .servers
+            .values_mut()
+            .filter(|(_, state)| !matches!(state, RequestState::Failed | RequestState::Slow));
         let (server, state) = alive.take(REPLICATION).find(|(_, state)| *state == RequestState::Unsent)?;
         *state = RequestState::Waiting;
         self.requests += 1;
-        self.waiting += 1;
         Some(server.clone())
     }
 
     /// Records the end of a request, with the servers that the response has named, or `None` after a failure.
     pub(crate) fn on_result(&mut self, server: PeerId, closer: Option<Vec<IpfsPeer>>) {
         let distance = self.target.distance(Position::of_peer(server));
-        let Some((_, state @ RequestState::Waiting)) = self.servers.get_mut(&distance) else { return };
+        let Some((_, state @ (RequestState::Waiting | RequestState::Slow))) = self.servers.get_mut(&distance)
+        else {
+            return;
+        };
         *state = if closer.is_some() { RequestState::Answered } else { RequestState::Failed };
-        self.waiting -= 1;
         self.add(closer.unwrap_or_default());
     }
 
-    /// Returns whether the closest servers have answered, so that the remaining requests do not matter.
+    /// Records that a server has been silent for longer than most need.
+    pub(crate) fn on_slow(&mut self, server: PeerId) {
+        let distance = self.target.distance(Position::of_peer(server));
+        if let Some((_, state @ RequestState::Waiting)) = self.servers.get_mut(&distance) {
+            *state = RequestState::Slow;
+        }
+    }
+
+    /// Returns whether the closest servers have answered, except for up to a third of them that are slow.
     pub(crate) fn is_done(&self) -> bool {
-        let alive = self.servers.values().filter(|(_, state)| *state != RequestState::Failed);
-        alive.take(REPLICATION).all(|(_, state)| *state == RequestState::Answered)
+        let alive =
+            self.servers.values().map(|(_, state)| *state).filter(|state| *state != RequestState::Failed);
+        let count = |wanted| alive.clone().take(REPLICATION).filter(|state| *state == wanted).count();
+        count(RequestState::Unsent) + count(RequestState::Waiting) == 0
+            && count(RequestState::Answered) >= 2 * count(RequestState::Slow)
     }
 
     pub(crate) fn finish(self) -> Neighbours {
@@ -83,7 +105,7 @@ impl Lookup {
     }
 
     /// Adds servers. The addresses of known ones are merged, because a response can have old or false ones.
-    fn add(&mut self, servers: Vec<IpfsPeer>) {
+    pub(crate) fn add(&mut self, servers: Vec<IpfsPeer>) {
         for server in servers.into_iter().filter(|server| server.is_trusted || !server.addresses.is_empty()) {
             let distance = self.target.distance(Position::of_peer(server.id));
             match self.servers.get_mut(&distance) {

@@ -72,11 +72,18 @@ impl Schedule {
         self.due.clear();
     }
 
-    /// Returns the key to announce next, if one is due.
-    pub(crate) fn next(&mut self, now: u64) -> Option<ContentKey> {
-        let around = self.keys.range(self.cursor..).chain(self.keys.range(..self.cursor));
-        let mut due = around.map(|(position, _)| *position).filter(|position| self.is_due(*position, now));
-        let position = self.urgent.first().copied().or_else(|| due.next())?;
+    /// Returns the number of roots that have not been tried.
+    pub(crate) fn new_roots(&self) -> usize {
+        self.urgent.len()
+    }
+
+    /// Returns the key to announce next, if one is due outside of the `busy` regions. Unless `is_sweeping`, only a new root.
+    pub(crate) fn next(&mut self, now: u64, busy: &[Region], is_sweeping: bool) -> Option<ContentKey> {
+        let is_free = |position: &Position| !busy.iter().any(|region| region.positions().contains(position));
+        let around =
+            self.keys.range(self.cursor..).chain(self.keys.range(..self.cursor)).take_while(|_| is_sweeping);
+        let due = around.map(|(position, _)| *position).filter(|position| self.is_due(*position, now));
+        let position = self.urgent.iter().copied().chain(due).find(is_free)?;
         if !self.urgent.remove(&position) {
             self.cursor = Position(position.0.wrapping_add(1));
         }

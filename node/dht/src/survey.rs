@@ -31,6 +31,11 @@ impl Survey {
         survey
     }
 
+    /// Returns whether the region needs further lookups.
+    pub(crate) const fn has_gaps(&self) -> bool {
+        !self.gaps.is_empty()
+    }
+
     /// Returns the next part of the region in which to look up any key.
     pub(crate) fn next_gap(&mut self) -> Option<Region> {
         self.lookups += 1;

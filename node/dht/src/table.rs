@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use pop_net::internal::is_dialable;
 use pop_net::{IpfsPeer, PeerId};
 
-use crate::address::{is_dialable, network};
+use crate::address::{is_relayed, network};
 use crate::position::{Position, REPLICATION, Region};
 
 /// The table has 64 buckets of equal width. A client is asked by no peer, so it has no use for knowing its own neighbours.
@@ -31,8 +32,12 @@ impl ServerTable {
     /// Records a response of a server.
     pub(crate) fn on_answer(&mut self, server: &IpfsPeer) {
         let member = Position::of_peer(server.id);
-        let addresses: Vec<_> =
-            server.addresses.iter().filter(|address| is_dialable(address)).cloned().collect();
+        let addresses: Vec<_> = server
+            .addresses
+            .iter()
+            .filter(|address| is_dialable(address) && !is_relayed(address))
+            .cloned()
+            .collect();
         if addresses.is_empty() {
             return;
         }
@@ -62,6 +67,11 @@ impl ServerTable {
         let mut servers: Vec<_> = self.servers.iter().collect();
         servers.sort_by_key(|(position, known)| (known.failures, target.distance(**position)));
         servers.into_iter().take(REPLICATION).map(|(_, known)| known.peer.clone()).collect()
+    }
+
+    /// Returns whether so many servers work that lookups need no entry point.
+    pub(crate) fn is_sufficient(&self) -> bool {
+        self.servers.values().filter(|known| known.failures == 0).count() >= REPLICATION
     }
 
     pub(crate) fn servers(&self) -> impl ExactSizeIterator<Item = &IpfsPeer> {

@@ -12,7 +12,7 @@ use pop_net::{IpfsPeer, Multiaddr, PeerId};
 use prost::Message as _;
 use prost::encoding::decode_varint;
 
-use crate::address::is_dialable;
+use crate::address::is_usable;
 use crate::position::REPLICATION;
 
 /// The size limit of a message in the specification.
@@ -20,11 +20,11 @@ pub(crate) const MAX_MESSAGE: usize = 4 << 20;
 /// How much of a message is read. Only providers of popular content follow, of which enough are known by then.
 pub(crate) const MAX_READ: usize = 256 << 10;
 /// Maximum number of providers from one response.
-pub(crate) const MAX_PROVIDERS: usize = 64;
+pub(crate) const MAX_PROVIDERS: usize = 512;
 /// Maximum number of other servers from one response. `FIND_NODE` may also name the peer that it asks for.
 const MAX_CLOSER: usize = REPLICATION + 1;
 /// Maximum number of addresses of a peer.
-pub(crate) const MAX_ADDRESSES: usize = 8;
+pub(crate) const MAX_ADDRESSES: usize = 12;
 /// The size from which a peer is skipped. Kubo sends at most 8 KiB.
 const MAX_PEER_BYTES: usize = 16 << 10;
 /// The size from which an address is skipped: more than the longest host name with a peer ID needs.
@@ -126,11 +126,13 @@ impl WirePeer {
         Self { id: id.to_bytes(), addresses: addresses.iter().map(Multiaddr::to_vec).collect() }
     }
 
-    /// Returns the peer with its dialable addresses, or `None` if its ID is invalid.
+    /// Returns the peer with its usable addresses, or `None` if its ID is invalid.
     pub(crate) fn into_peer(self) -> Option<IpfsPeer> {
         let short = self.addresses.into_iter().filter(|bytes| bytes.len() <= MAX_ADDRESS_BYTES);
-        let dialable = short.filter_map(|bytes| Multiaddr::try_from(bytes).ok()).filter(is_dialable);
-        let addresses = dialable.take(MAX_ADDRESSES).collect();
+        let mut addresses: Vec<_> =
+            short.filter_map(|bytes| Multiaddr::try_from(bytes).ok()).filter(is_usable).collect();
+        addresses.sort_by_key(pop_net::internal::dial_order);
+        addresses.truncate(MAX_ADDRESSES);
         Some(IpfsPeer::stranger(PeerId::from_bytes(&self.id).ok()?, addresses))
     }
 }

@@ -3,6 +3,7 @@
 //! [`Names`] resolves names and publishes those of this node. It uses, in this order, a static map, the records that
 //! the node keeps, and lookups in DNS and at [`RecordRouter`]s. Every record is verified, whatever its source.
 
+mod dns;
 pub mod dnslink;
 mod error;
 mod kept;
@@ -22,3 +23,9 @@ pub use self::publisher::{DEFAULT_TTL, NamePublisher, RouterReply};
 pub use self::record::{IpnsRecord, MAX_RECORD_BYTES, RecordError, RecordFields};
 pub use self::resolver::{LookupMode, Names, Resolution};
 pub use self::router::{NameBackend, RecordRouter, RouterError};
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::dns::{decode_response, encode_query, query_system};
+}

@@ -27,8 +27,10 @@ pub(crate) const MAX_TTL: Duration = Duration::from_secs(24 * 3600);
 const MIN_TTL: Duration = Duration::from_secs(1);
 /// How long a failure is cached.
 const FAILURE_TTL: Duration = Duration::from_secs(5);
-/// How long a lookup waits for newer records after the first valid one. It then answers, and continues for the cache.
-const GRACE: Duration = Duration::from_secs(1);
+/// How long a lookup waits for newer records once it has this many copies of the newest. It then answers, and continues for
+/// the cache. The specification of the DHT asks for 16.
+const GRACE: [(usize, Duration); 3] =
+    [(16, Duration::ZERO), (3, Duration::from_secs(1)), (1, Duration::from_secs(3))];
 /// How long a lookup waits for the first record if an earlier one is still valid.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(5);
 /// The number of cached names, each with a record of up to 10 KiB. Rarely used ones are evicted.
@@ -165,6 +167,7 @@ pub(crate) fn newer(first: IpnsRecord, second: IpnsRecord) -> IpnsRecord {
 pub(crate) fn verified_records(
     routers: &[Arc<dyn RecordRouter>],
     key: PeerId,
+    repairs: bool,
 ) -> impl Stream<Item = Result<IpnsRecord, LookupFailure>> + Unpin + use<> {
     stream::select_all(routers.iter().map(|router| {
         let label = router.label();
@@ -172,7 +175,8 @@ pub(crate) fn verified_records(
             let bytes = found.map_err(|error| LookupFailure::Unreachable(format!("{label}: {error}")))?;
             IpnsRecord::verify(key, &bytes).map_err(LookupFailure::Record)
         };
-        router.get(key).take(MAX_RECORDS).map(verify).boxed()
+        let records = if repairs { router.get_and_repair(key) } else { router.get(key) };
+        records.take(MAX_RECORDS).map(verify).boxed()
     }))
 }
 
@@ -205,7 +209,8 @@ async fn search(
     let has_fallback = answer(&newest, &failure).value.is_ok();
     let mut report_at = has_fallback.then(|| Instant::now() + REFRESH_TIMEOUT);
     let mut has_reported = false;
-    let mut records = verified_records(routers, key);
+    let mut copies = 0;
+    let mut records = verified_records(routers, key, true);
     loop {
         let found = tokio::select! {
             biased;
@@ -229,8 +234,10 @@ async fn search(
         });
         match checked {
             Ok(record) => {
+                copies = if newest.as_ref() == Some(&record) { copies + 1 } else { 1 };
                 newest = Some(record);
-                let soon = Instant::now() + if has_reported { Duration::ZERO } else { GRACE };
+                let grace = GRACE.iter().find(|(needed, _)| copies >= *needed && !has_reported);
+                let soon = Instant::now() + grace.map_or(Duration::ZERO, |(_, time)| *time);
                 report_at = Some(report_at.map_or(soon, |at| at.min(soon)));
             }
             Err(reason) => {

@@ -111,7 +111,7 @@ impl NamePublisher {
 
     /// Renews a name. A newer record at the routers is adopted first: the node may have been restored from a backup.
     async fn renew(&self, key: PeerId) -> Result<(), ChangeError> {
-        let found = verified_records(&self.names.backend.publish_routers(), key);
+        let found = verified_records(&self.names.backend.publish_routers(), key, false);
         let found: Vec<_> = found.take_until(sleep(LOOKUP_TIMEOUT)).collect().await;
         if let Some(newest) = found.into_iter().flatten().reduce(newer) {
             match self.names.import(key, newest.as_bytes(), false).await {

@@ -7,7 +7,8 @@ use futures::stream::BoxStream;
 use libp2p_identity::PeerId;
 use pop_dag::Cid;
 
-use crate::dnslink::{self, TxtAnswer};
+use crate::dns;
+use crate::dnslink::TxtAnswer;
 
 /// A system that stores IPNS records: a DHT, or a Routing v1 server.
 ///
@@ -22,6 +23,11 @@ pub trait RecordRouter: Send + Sync + 'static {
     /// The stream ends with the lookup. An empty stream means that the router has no record, and an error that it
     /// could not find out. Dropping the stream cancels the lookup.
     fn get(&self, name: PeerId) -> BoxStream<'static, Result<Vec<u8>, RouterError>>;
+
+    /// Like [`Self::get`], but may then send the newest record to servers that lack it.
+    fn get_and_repair(&self, name: PeerId) -> BoxStream<'static, Result<Vec<u8>, RouterError>> {
+        self.get(name)
+    }
 
     /// Stores an encoded record of `name`. Succeeds if at least one server has accepted it.
     ///
@@ -48,6 +54,6 @@ pub trait NameBackend: Send + Sync + 'static {
 
     /// Returns the TXT records of a host. By default, it asks the DNS servers of the system.
     async fn txt_records(&self, host: &str) -> Result<TxtAnswer, RouterError> {
-        dnslink::query_system(host).await.map_err(|error| RouterError(error.to_string()))
+        dns::query_system(host).await.map_err(RouterError)
     }
 }

@@ -172,6 +172,7 @@ fn a_domain_needs_exactly_one_valid_link() {
         dnslink::parse(&records.iter().map(|text| text.as_bytes().to_vec()).collect::<Vec<_>>())
     };
     let [a, b] = [A, B].map(|path| format!("dnslink={path}"));
+    assert_eq!(parse(&[&a.replace("/ipfs/", "")]), Ok(path(A)));
     assert_eq!(parse(&["v=spf1", "dnslink=x", &a, &a]), Ok(path(A)));
     assert_eq!(parse(&["v=spf1"]), Err(LookupFailure::NoDnsLink));
     assert_eq!(parse(&[&a, &b]), Err(LookupFailure::SeveralDnsLinks));
@@ -244,9 +245,19 @@ async fn a_lookup_answers_early_and_continues_for_the_cache() {
     let (name, start) = (name_of(&first), Instant::now());
     let resolve = || fixture.resolve(&name, LookupMode::Cached);
     assert_eq!(tokio::join!(resolve(), resolve()), (Ok(A.to_owned()), Ok(A.to_owned())));
-    assert_eq!(start.elapsed(), Duration::from_secs(3));
+    assert_eq!(start.elapsed(), Duration::from_secs(5));
     sleep(MINUTE).await;
     assert_eq!((resolve().await, fixture.lookups()), (Ok(B.to_owned()), 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn equal_records_shorten_the_wait_for_a_newer_one() {
+    for (copies, seconds) in [(2, 3), (3, 1), (16, 0)] {
+        let (fixture, record, start) = (Fixture::new(&[]), record(A, 1), Instant::now());
+        fixture.serve(&[vec![(0, &record); copies], vec![(3600, &record)]].concat());
+        fixture.resolve(&name_of(&record), LookupMode::Cached).await.unwrap();
+        assert_eq!(start.elapsed().as_secs(), seconds);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -14,7 +14,7 @@ use super::address_limits::InboundLimits;
 use super::config::{FeatureMode, MAX_GOSSIP, NetConfig};
 use super::error::StartError;
 use super::process_start::ProcessStart;
-use super::protocols::KAD;
+use super::protocols::{BITSWAP, KAD};
 use super::provider_records::{self, ProviderRecords};
 use super::public_only::PublicAddressFilter;
 use super::relay_limits::{CircuitRefunds, ExcludedPeers, exclude_peers, relay_limits};
@@ -64,9 +64,11 @@ impl Behaviour {
         let public = config.keypair.public();
         let local = public.to_peer_id();
         let incoming = config.limits.established.saturating_sub(config.limits.reserved_outgoing);
+        // The dials of IPFS peers have a budget of their own.
+        let for_ipfs = if config.protocols.iter().any(|name| name == BITSWAP) { incoming } else { 0 };
         let limits = ConnectionLimits::default()
             .with_max_pending_incoming(Some(MAX_PENDING))
-            .with_max_pending_outgoing(Some(MAX_PENDING))
+            .with_max_pending_outgoing(Some(MAX_PENDING.saturating_add(for_ipfs)))
             .with_max_established(Some(config.limits.established))
             .with_max_established_incoming(Some(incoming))
             .with_max_established_per_peer(Some(config.limits.per_peer));

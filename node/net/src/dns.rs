@@ -11,9 +11,15 @@ use std::time::SystemTime;
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
+use hickory_resolver::Resolver;
+use hickory_resolver::config::ResolveHosts;
+use hickory_resolver::net::{DnsError, NetError};
+use hickory_resolver::proto::rr::{Name, RData, Record};
 use libp2p::core::transport::{Boxed, DialOpts, ListenerId, Transport, TransportError, TransportEvent};
 use libp2p::multiaddr::Protocol;
 use libp2p::{Multiaddr, dns};
+
+use crate::address::is_web_socket;
 
 /// The file with the addresses of the DNS servers. On systems without it, the configuration is read once.
 const SYSTEM_CONFIG: &str = "/etc/resolv.conf";
@@ -46,6 +52,40 @@ impl<O: 'static> DnsTransport<O> {
     }
 }
 
+/// Asks the DNS servers of the system for TXT records. Their addresses are read each time, because they change with the
+/// network. Cancel safe.
+///
+/// # Errors
+/// No server answers. A host without records is no error.
+pub async fn query_txt(host: &str) -> Result<Vec<Record>, NetError> {
+    let mut builder = Resolver::builder_tokio()?;
+    builder.options_mut().use_hosts_file = ResolveHosts::Never;
+    builder.options_mut().cache_size = 0;
+    // With the final dot, the search domains of the local network are not tried.
+    match builder.build()?.txt_lookup(Name::from_ascii(format!("{host}."))?).await {
+        Err(NetError::Dns(DnsError::NoRecordsFound(_))) => Ok(Vec::new()),
+        lookup => Ok(lookup?.answers().to_vec()),
+    }
+}
+
+/// Returns the TXT records among these, each with its strings joined.
+pub fn texts(records: &[Record]) -> Vec<Vec<u8>> {
+    let text = |record: &Record| {
+        if let RData::TXT(text) = &record.data { Some(text.txt_data.concat()) } else { None }
+    };
+    records.iter().filter_map(text).collect()
+}
+
+/// Puts the name of a WebSocket server in front of its resolved address. The WebSocket transport takes the first host for TLS
+/// and for the header `Host`, and [`DnsTransport`] connects to the second one.
+pub(super) fn pin_host(address: Multiaddr, host: Option<String>) -> Multiaddr {
+    let sni = address
+        .iter()
+        .find_map(|part| if let Protocol::Sni(name) = part { Some(name.into_owned()) } else { None });
+    let Some(name) = sni.or(host).filter(|_| is_web_socket(&address)) else { return address };
+    [Protocol::Dns(name.into())].into_iter().chain(address.iter().nth(1)).chain(&address).collect()
+}
+
 /// Returns whether an address contains a host name.
 fn has_host_name(address: &Multiaddr) -> bool {
     address.iter().any(|part| {
@@ -72,6 +112,9 @@ impl<O: 'static> Transport for DnsTransport<O> {
         address: Multiaddr,
         options: DialOpts,
     ) -> Result<Self::Dial, TransportError<io::Error>> {
+        if let ["dns", "tcp", "ip4" | "ip6", ..] = address.protocol_stack().collect::<Vec<_>>()[..] {
+            return self.inner.dial(address.iter().skip(2).collect(), options);
+        }
         if !has_host_name(&address) {
             return self.inner.dial(address, options);
         }

@@ -55,6 +55,9 @@ use self::network_change::ConnectionCheck;
 /// How often deadlines, the bootstrap list and discovery are checked.
 const TICK: Duration = Duration::from_secs(1);
 
+/// How often the dials of IPFS peers that wait are checked.
+const IPFS_TICK: Duration = Duration::from_millis(25);
+
 /// How long to wait for listeners to report their addresses after the start.
 const LISTEN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -185,6 +188,7 @@ impl Driver {
     /// Runs the loop that owns the libp2p swarm until the stop signal, then closes all connections.
     pub(super) async fn run(mut self) {
         let mut tick = tokio::time::interval(TICK);
+        let mut ipfs_tick = tokio::time::interval(IPFS_TICK);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -193,6 +197,11 @@ impl Driver {
                 Some(command) = self.commands.recv() => self.on_command(command),
                 () = self.events.send_backlog(), if self.events.has_backlog() => {}
                 _ = tick.tick() => self.on_tick(Instant::now()),
+                _ = ipfs_tick.tick(), if !self.ipfs.waiting.is_empty() => {
+                    self.balance_ipfs_peers(Instant::now());
+                    // On a slow machine, the next tick would otherwise be due before the swarm has run.
+                    ipfs_tick.reset();
+                }
                 Some(Ok(check)) = self.checks.join_next() => self.on_connection_checked(&check),
                 event = self.swarm.select_next_some() => self.on_swarm_event(event),
             }
@@ -250,9 +259,8 @@ impl Driver {
             NetCommand::IpfsPeers { reply } => {
                 let _ = reply.send(self.summaries(&self.ipfs.peers));
             }
-            NetCommand::DialIpfs { peer, addresses, reply } => {
-                self.dial_ipfs(peer, addresses, reply, Instant::now())
-            }
+            NetCommand::DialIpfs(request) => self.dial_ipfs(request, Instant::now()),
+            NetCommand::KeepIpfsReader(peer) => self.ipfs.keep_reader(peer, Instant::now()),
             NetCommand::OpenIpfs { peer, protocol, reply } => {
                 self.open_ipfs(peer, &protocol, reply, Instant::now())
             }

@@ -77,6 +77,9 @@ pub enum DialError {
         /// Each address with its error.
         tried: String,
     },
+    /// An IPFS peer answers through its relay, which carries no content.
+    #[error("it is behind a NAT, and hole punching has failed")]
+    OnlyRelayed,
     /// The attempt was cancelled.
     #[error("the connection attempt was cancelled")]
     Aborted,

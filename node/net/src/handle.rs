@@ -1,6 +1,6 @@
 //! The handle through which the rest of the node uses the network.
 
-mod ipfs;
+pub(super) mod ipfs;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -106,11 +106,8 @@ pub(super) enum NetCommand {
     IpfsPeers {
         reply: oneshot::Sender<Vec<PeerSummary>>,
     },
-    DialIpfs {
-        peer: PeerId,
-        addresses: Vec<Multiaddr>,
-        reply: oneshot::Sender<Result<PeerId, DialError>>,
-    },
+    DialIpfs(IpfsDialRequest),
+    KeepIpfsReader(PeerId),
     OpenIpfs {
         peer: PeerId,
         protocol: String,
@@ -160,6 +157,19 @@ pub(super) struct ListenAddresses {
     pub(super) needs_relay: bool,
     /// True once every listener has reported an address, failed or timed out.
     pub(super) settled: bool,
+    /// The addresses through IPFS peers. Other nodes cannot use them.
+    pub(super) ipfs_relayed: Vec<Multiaddr>,
+    /// The number of connections that IPFS peers may have, which depends on the addresses.
+    pub(super) ipfs_budget: usize,
+}
+
+/// A request for a direct connection to an IPFS peer, at only these addresses.
+pub(super) struct IpfsDialRequest {
+    pub(super) peer: PeerId,
+    pub(super) addresses: Vec<Multiaddr>,
+    /// Providers are dialled before the servers of the DHT.
+    pub(super) is_provider: bool,
+    pub(super) reply: oneshot::Sender<Result<PeerId, DialError>>,
 }
 
 /// The connected peers, by how this node has learned of them.

@@ -66,6 +66,14 @@ pub use reachability::Reachability;
 pub use request::{RequestError, read_request, respond};
 pub use streams::Stream;
 
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::dns::{query_txt, texts};
+    pub use crate::handle::ipfs::{ipfs_budget, ipfs_relay_addresses, keep_ipfs_reader};
+    pub use crate::ipfs::addresses::{dial_order, is_dialable};
+}
+
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::mpsc;

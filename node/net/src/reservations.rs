@@ -120,6 +120,11 @@ impl RelayReservations {
         self.has_ended_one && self.active.is_empty()
     }
 
+    /// Returns the relays at which a reservation was requested or granted.
+    pub(super) fn relays(&self) -> impl Iterator<Item = PeerId> {
+        self.active.iter().map(|active| active.relay)
+    }
+
     /// Returns whether a reservation was requested or granted.
     pub(super) fn has_reservation(&self) -> bool {
         !self.active.is_empty()

@@ -3,7 +3,6 @@
 //! A [`Retriever`] asks each [`ContentSource`] in turn, and those that a [`ProviderFinder`] names. All of them write to one
 //! staging area, which it commits. Its decisions are the state machine in `plan`.
 
-mod attempt;
 mod commit_group;
 mod error;
 mod health;
@@ -16,10 +15,10 @@ mod source;
 pub mod staging;
 pub mod upstream;
 
-pub use self::attempt::Attempt;
 pub use self::error::{FailureKind, SourceFailure};
 pub use self::request::{
     DEFAULT_BUDGET, DEFAULT_PROVIDERS, FetchObserver, FetchRequest, Fetched, PrivateRetrieval, Purchase,
 };
 pub use self::retriever::{RetrievalJob, Retriever, SourceChoice};
+pub use self::source::attempt::Attempt;
 pub use self::source::{ContentSource, Provider, ProviderFinder, Retrieved, SourceKind};

@@ -13,11 +13,11 @@ use pop_rpc::Reporter;
 use pop_task::NameLocks;
 
 pub(crate) use self::run::UncommittedRetrieval;
-use crate::attempt::lock;
 use crate::error::SourceFailure;
 use crate::health::{Health, HealthRecords};
 use crate::plan::SourceTerms;
 use crate::request::{FetchObserver, FetchRequest};
+use crate::source::attempt::lock;
 use crate::source::{ContentSource, ProviderFinder, Retrieved, SourceKind};
 use crate::staging::Stagings;
 

@@ -1,13 +1,15 @@
 //! The traits for sources of content, and for services that find more of them.
 
+pub(crate) mod attempt;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use pop_dag::Cid;
-use pop_net::Multiaddr;
+use pop_net::{IpfsPeer, Multiaddr, PeerId};
 
-use crate::attempt::Attempt;
+use self::attempt::Attempt;
 use crate::error::SourceFailure;
 use crate::request::Fetched;
 
@@ -62,7 +64,8 @@ impl SourceKind {
     }
 }
 
-/// A service that knows who has a root, such as an HTTP index. It is asked at the same time as other nodes.
+/// A service that knows who has a root, such as an HTTP index. The retriever asks its own at the same time as other nodes,
+/// and Bitswap asks its own when it needs providers.
 #[async_trait]
 pub trait ProviderFinder: Send + Sync {
     /// Returns the name of this service in messages.
@@ -78,13 +81,29 @@ pub trait ProviderFinder: Send + Sync {
         timeout: Duration,
         found: &(dyn Fn(Provider) + Send + Sync),
     ) -> Result<(), SourceFailure>;
+
+    /// Passes an IPFS peer to `found` with its current addresses, because those in its record are missing or fail.
+    ///
+    /// # Errors
+    /// As for [`Self::find`].
+    async fn find_addresses(
+        &self,
+        _peer: PeerId,
+        _timeout: Duration,
+        _found: &(dyn Fn(Provider) + Send + Sync),
+    ) -> Result<(), SourceFailure> {
+        Ok(())
+    }
 }
 
 /// A provider that a [`ProviderFinder`] has found.
+#[derive(Clone)]
 #[non_exhaustive]
 pub enum Provider {
     /// Another node.
     Peer(Multiaddr),
+    /// A peer that speaks Bitswap. Only the finders of Bitswap can name one.
+    Ipfs(IpfsPeer),
     /// Any other source.
     Source(Arc<dyn ContentSource>),
 }

@@ -7,16 +7,17 @@ use async_trait::async_trait;
 use pop_api_error::ApiError;
 use pop_dag::Cid;
 use pop_limiter::Shaper;
-use pop_net::PeerId;
+use pop_net::{Multiaddr, PeerId};
 use pop_rpc::ErrorCode;
 use pop_serving::RetrievalError;
 use pop_task::{Pool, error_chain};
+use pop_upstream::internal::parse_gateway_address;
 use pop_upstream::{BaseUrl, DagRequest, GatewayError, Providers, UpstreamError, Upstreams};
 use pop_wire::limit;
 use tokio::sync::OnceCell;
 
-use crate::attempt::Attempt;
 use crate::error::{FailureKind, SourceFailure};
+use crate::source::attempt::Attempt;
 use crate::source::{ContentSource, Provider, ProviderFinder};
 
 /// How long to wait for a busy gateway that does not state a time.
@@ -37,6 +38,8 @@ pub struct UpstreamClient {
 struct HttpService {
     client: UpstreamClient,
     url: BaseUrl,
+    /// Whether anyone could have chosen the URL.
+    is_stranger: bool,
 }
 
 impl UpstreamClient {
@@ -47,12 +50,18 @@ impl UpstreamClient {
 
     /// Returns the gateway with this URL as a source.
     pub fn gateway(&self, url: &BaseUrl) -> Arc<dyn ContentSource> {
-        Arc::new(HttpService { client: self.clone(), url: url.clone() })
+        Arc::new(HttpService { client: self.clone(), url: url.clone(), is_stranger: false })
+    }
+
+    /// Returns the gateway at an address of a stranger as a source, or `None` if that is no public HTTP address.
+    pub fn public_gateway(&self, address: &Multiaddr) -> Option<Arc<dyn ContentSource>> {
+        let url = parse_gateway_address(&address.to_string()).filter(|url| !url.is_private())?;
+        Some(Arc::new(HttpService { client: self.clone(), url, is_stranger: true }))
     }
 
     /// Returns the index with this URL as a finder of providers.
     pub fn index(&self, url: &BaseUrl) -> Arc<dyn ProviderFinder> {
-        Arc::new(HttpService { client: self.clone(), url: url.clone() })
+        Arc::new(HttpService { client: self.clone(), url: url.clone(), is_stranger: false })
     }
 
     /// Returns whether this node has already forwarded an HTTP request, or whether too many other servers have.
@@ -104,6 +113,7 @@ impl ContentSource for HttpService {
         attempt.staged().progress.report("transfer", 0, None);
         let active = attempt.clone();
         let client = self.client.http().await?.with_activity(Arc::new(move || active.on_data()));
+        let client = if self.is_stranger { client.for_strangers() } else { client };
         let fetched = client.fetch_without_retries(dag, attempt.blocks(), attempt.on_received()).await;
         attempt.set_complete(fetched.map_err(gateway_error)?.target);
         Ok(())

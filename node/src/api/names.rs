@@ -137,12 +137,21 @@ fn usage_error(error: ParseNameError) -> ApiError {
 fn resolve_error(error: ResolveError) -> ApiError {
     use LookupFailure as F;
     let (code, hint) = match &error.reason {
-        F::NoRouter => {
-            (ErrorCode::NotFound, "start the node with --ipfs fetch or --index URL, or use `pop name import`")
-        }
+        F::NoRouter => (
+            ErrorCode::NotFound,
+            "start the node with --ipfs fetch --ipfs-bootstrap public or with --index URL, or use `pop name import`",
+        ),
         F::NoRecord | F::NotKept => (
             ErrorCode::NotFound,
             "check the name, and that its owner still publishes it; for your own, see `pop name list`",
+        ),
+        F::NoDnsLink if error.name.to_string().ends_with(".eth") => (
+            ErrorCode::NotFound,
+            "DNS does not know ENS names; set name_resolvers to a server that does, like eth=https://dns.eth.limo/dns-query",
+        ),
+        F::Unreachable(why) if why.ends_with(&pop_dht::LookupError::NoServers.to_string()) => (
+            ErrorCode::TimedOut,
+            "start the node with --ipfs-bootstrap public, or with the address of an IPFS node",
         ),
         F::NoDnsLink => (ErrorCode::NotFound, "check the domain with `dig TXT _dnslink.DOMAIN`"),
         F::SeveralDnsLinks | F::InvalidDnsLink(_) | F::Record(_) | F::TooDeep => {

@@ -184,7 +184,12 @@ pub(super) async fn retrieve(
         (job.request.peers, job.choice) = (Vec::new(), SourceChoice::Only(gateways.collect::<Result<_>>()?));
     }
     let key = job.request.private.as_ref().and_then(|private| private.key);
-    let got = to_api_result(params, node.retriever.retrieve(job).await?);
+    let is_search = matches!(job.choice, SourceChoice::All) && job.request.peers.is_empty();
+    let retrieved = node.retriever.retrieve(job).await.map_err(ApiError::from);
+    let got = to_api_result(
+        params,
+        retrieved.map_err(|error| if is_search { crate::ipfs::add_hint(node, error) } else { error })?,
+    );
     if let Some(key) = key {
         let (private, root) = (node.private.clone(), params.cid.cid);
         node.pool.run(move || private.set_key(&root, key)).await??;

@@ -278,11 +278,11 @@ pub(super) fn start_net(
     };
     let (net, events, driver) = match config.ipfs {
         IpfsMode::Off => pop_net::start(settings, tasks.network.clone())?,
-        IpfsMode::Fetch | IpfsMode::Share => pop_net::start_with_ipfs(
-            settings,
-            IpfsConfig::new(config.ipfs_bootstrap.clone()),
-            tasks.network.clone(),
-        )?,
+        IpfsMode::Fetch | IpfsMode::Share => {
+            let mut ipfs = IpfsConfig::new(config.ipfs_bootstrap.clone());
+            ipfs.uses_relays = config.ipfs == IpfsMode::Share;
+            pop_net::start_with_ipfs(settings, ipfs, tasks.network.clone())?
+        }
     };
     tasks.spawn("net", driver.instrument(tracing::info_span!("net")));
     for service in services {

@@ -1,17 +1,13 @@
-//! The node's client for the IPFS DHT: its start, its adapters for Bitswap, and its findings and metrics.
+//! The node's client for the IPFS DHT: its start, its findings and metrics.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use pop_bitswap::{Bitswap, IpfsFinder, SharedContent};
+use pop_bitswap::SharedContent;
 use pop_config::IpfsMode;
 use pop_dag::Cid;
 use pop_dht::{AnnounceStatus, Announcer, Dht, DhtStatus, LookupError, SharingPolicy, Visibility};
 use pop_gateway::admin::Sample;
-use pop_net::{IpfsPeer, NetHandle};
-use pop_retrieval::SourceFailure;
 use pop_rpc::{CheckStatus, Finding};
 use tracing::Instrument;
 
@@ -27,18 +23,8 @@ pub(super) struct DhtServices {
     announcer: Option<Announcer>,
 }
 
-/// The DHT as the place where Bitswap finds providers.
-struct DhtFinder(Dht);
-
 /// The rules of the Bitswap server as those for announcements.
 struct BitswapPolicy(SharedContent);
-
-/// Creates the client, and lets Bitswap ask it for providers. Blocks the thread, briefly.
-pub(super) fn open(bitswap: &Bitswap, net: &NetHandle, repo: &Path) -> Dht {
-    let client = Dht::new(net.clone(), repo);
-    bitswap.add_finder(Arc::new(DhtFinder(client.clone())));
-    client
-}
 
 impl DhtServices {
     /// Starts the tasks that find servers and announce content. Returns `None` if IPFS is off. Blocks the thread, briefly.
@@ -65,7 +51,7 @@ impl DhtServices {
         Some(Self { client, announcer })
     }
 
-    /// Looks up a random key, and returns whether the last lookup that has ended was a success. Cancel safe.
+    /// Looks up a random key, and returns whether servers answer. Cancel safe.
     pub(super) async fn probe(&self) -> bool {
         // Silent servers delay the end of a lookup, which then changes nothing.
         let _ = tokio::time::timeout(PROBE_TIMEOUT, self.client.refresh()).await;
@@ -119,26 +105,6 @@ impl DhtServices {
     }
 }
 
-#[async_trait]
-impl IpfsFinder for DhtFinder {
-    fn name(&self) -> String {
-        "the IPFS DHT".to_owned()
-    }
-
-    async fn find(
-        &self,
-        root: Cid,
-        _timeout: Duration,
-        found: &(dyn Fn(IpfsPeer) + Send + Sync),
-    ) -> Result<(), SourceFailure> {
-        match self.0.find_providers(root, found).await {
-            // Nothing has failed on a node that uses only indexes and named peers.
-            Ok(()) | Err(LookupError::NoServers) => Ok(()),
-            Err(error) => Err(SourceFailure::unavailable(error)),
-        }
-    }
-}
-
 impl SharingPolicy for BitswapPolicy {
     fn is_open(&self) -> bool {
         self.0.is_open()
@@ -171,8 +137,8 @@ fn check_servers(status: &DhtStatus) -> Option<Finding> {
             Some("check the connection to the internet, and name a running IPFS node with --ipfs-bootstrap"),
         ),
         None => (
-            "no lookup in the IPFS DHT has ended yet".to_owned(),
-            Some("check again after the next `pop get`"),
+            "no server of the IPFS DHT has answered yet".to_owned(),
+            Some("check the connection to the internet, and the addresses in ipfs_bootstrap"),
         ),
     };
     Some(finding("ipfs dht", message, next_step))
@@ -198,9 +164,10 @@ fn check_announcing(status: &AnnounceStatus) -> Finding {
             format!("{progress}: {error}"),
             Some("the node tries again by itself; if this lasts, check the connection and --ipfs-bootstrap"),
         ),
-        (Visibility::Indirect, None) => {
-            (format!("{progress}, but IPFS nodes cannot connect to this node directly"), Some(OPEN_PORT))
-        }
+        (Visibility::Indirect, None) => (
+            format!("{progress}, but IPFS nodes cannot connect to this node directly, only by hole punching"),
+            Some(OPEN_PORT),
+        ),
         (Visibility::Direct, None) if status.is_findable() => {
             (format!("IPFS nodes can find this node: {progress}"), None)
         }

@@ -57,6 +57,10 @@ impl BaseUrl {
         self.content_url(cid, &scope.path, &query)
     }
 
+    pub(crate) fn to_url(&self) -> Url {
+        self.0.clone()
+    }
+
     /// Returns the URL of an API path below the base URL.
     pub(crate) fn api_url(&self, path: &str, query: &[(&str, String)]) -> Url {
         let mut url = self.0.clone();

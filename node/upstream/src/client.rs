@@ -8,17 +8,16 @@ use std::time::{Duration, SystemTime};
 use pop_dag::{Buf, Cid, MAX_BLOCK, Scope};
 use pop_http_client::parse_retry_after;
 use pop_limiter::{Meter, RemoteEndpoint, Shaper};
-use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::header::{
     ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER,
 };
 use reqwest::{Client, RequestBuilder, Response, Url, redirect};
-use tokio::net::lookup_host;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use crate::base_url::{is_loopback, is_private};
 use crate::body::{BodySender, Encoding, StallTimeout};
+use crate::resolvers::{LocalResolver, PublicResolver};
 use crate::{BaseUrl, GatewayError};
 
 /// Maximum number of concurrent requests of all fetches. Further requests wait.
@@ -33,6 +32,8 @@ const MAX_JSON: usize = 1 << 20;
 
 /// The content type of indexes.
 const JSON: &str = "application/json";
+/// The content type of DNS over HTTPS.
+const DNS_MESSAGE: &str = "application/dns-message";
 /// The content type of blocks.
 const RAW: &str = "application/vnd.ipld.raw";
 /// The content type of indexes that send one record in each line, as soon as they have found it.
@@ -62,6 +63,8 @@ pub(crate) struct HttpClient {
     public: Client,
     /// The client for gateways on this machine, which a proxy cannot reach.
     local: Client,
+    /// The client for gateways that strangers name. It uses no proxy, so that it can check the addresses after DNS.
+    checked: Client,
     permits: Arc<Semaphore>,
     /// The shaper that counts and limits downloads.
     shaper: Shaper,
@@ -122,6 +125,7 @@ impl HttpClient {
         Ok(Self {
             public: builder().build()?,
             local: builder().no_proxy().dns_resolver(LocalResolver).build()?,
+            checked: builder().no_proxy().dns_resolver(PublicResolver).build()?,
             permits: Arc::new(Semaphore::new(MAX_REQUESTS)),
             shaper,
             cdn_loop: None,
@@ -138,6 +142,26 @@ impl HttpClient {
     /// Returns a client that calls `on_data` when a part of a CAR or of a block arrives.
     pub(crate) fn with_activity(&self, on_data: Arc<dyn Fn() + Send + Sync>) -> Self {
         Self { on_data: Some(OnData(on_data)), ..self.clone() }
+    }
+
+    /// Returns a client that resolves names only to public addresses.
+    pub(crate) fn for_strangers(&self) -> Self {
+        Self { public: self.checked.clone(), local: self.checked.clone(), ..self.clone() }
+    }
+
+    /// Sends a DNS query over HTTPS (RFC 8484), and returns the response.
+    pub(crate) async fn query_dns(
+        &self,
+        url: Url,
+        query: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Buf, GatewayError> {
+        let request = self.client_for(&url).post(url).header(CONTENT_TYPE, DNS_MESSAGE).body(query);
+        self.request_json(request, DNS_MESSAGE, timeout)
+            .await?
+            .read_body(MAX_JSON)
+            .await?
+            .ok_or_else(too_long)
     }
 
     /// Requests a CAR with the blocks of `scope`.
@@ -369,20 +393,6 @@ fn request_error(error: reqwest::Error) -> GatewayError {
     let is_connect = error.is_connect();
     let error = Box::new(error.without_url());
     if is_connect { GatewayError::Unreachable(error) } else { GatewayError::Interrupted(error) }
-}
-
-/// A DNS resolver for `localhost` and the names below it. Gateways on `localhost` redirect to `CID.ipfs.localhost`,
-/// which the resolvers of many systems do not know (RFC 6761, section 6.3).
-struct LocalResolver;
-
-impl Resolve for LocalResolver {
-    fn resolve(&self, name: Name) -> Resolving {
-        let host = if name.as_str().ends_with(".localhost") { "localhost" } else { name.as_str() }.to_owned();
-        Box::pin(async move {
-            let addresses: Addrs = Box::new(lookup_host((host, 0)).await?);
-            Ok(addresses)
-        })
-    }
 }
 
 /// Checks whether a redirect may be followed. `previous` are the URLs that have been requested so far.

@@ -80,6 +80,12 @@ impl Upstreams {
         Self { client: self.client.with_activity(on_data), threads: self.threads.clone() }
     }
 
+    /// Returns a clone for gateways that strangers name. It resolves host names only to public addresses, and uses no proxy.
+    #[must_use]
+    pub fn for_strangers(&self) -> Self {
+        Self { client: self.client.for_strangers(), threads: self.threads.clone() }
+    }
+
     /// Fetches the missing blocks of a DAG from gateways and writes them to `store`. `on_progress` is called with the
     /// total size of the received blocks, and must not block.
     ///
@@ -192,7 +198,7 @@ impl Upstreams {
         routing::stream_providers(&self.client, index, root, timeout, on_found).await
     }
 
-    /// Queries an HTTP index like [`Self::stream_providers`], but for at most 16 peers that speak Bitswap.
+    /// Queries an HTTP index like [`Self::stream_providers`], but for at most 512 peers that speak Bitswap.
     ///
     /// # Errors
     /// As for [`Self::stream_providers`].
@@ -203,7 +209,38 @@ impl Upstreams {
         timeout: Duration,
         on_found: &(dyn Fn(libp2p_identity::PeerId, Vec<multiaddr::Multiaddr>) + Send + Sync),
     ) -> Result<(), GatewayError> {
-        routing::stream_bitswap_providers(&self.client, index, root, timeout, on_found).await
+        routing::stream_bitswap_peers(&self.client, index, &format!("providers/{root}"), timeout, on_found)
+            .await
+    }
+
+    /// Queries an HTTP index like [`Self::stream_bitswap_providers`], but for the addresses of one peer.
+    ///
+    /// # Errors
+    /// As for [`Self::stream_providers`].
+    pub async fn stream_addresses(
+        &self,
+        index: &BaseUrl,
+        peer: libp2p_identity::PeerId,
+        timeout: Duration,
+        on_found: &(dyn Fn(libp2p_identity::PeerId, Vec<multiaddr::Multiaddr>) + Send + Sync),
+    ) -> Result<(), GatewayError> {
+        // The specification wants the peer ID as a CID with the codec `libp2p-key`.
+        let hash = peer.as_ref().resize().expect("a CID has space for every peer ID");
+        let path = format!("peers/{}", Cid::new_v1(0x72, hash));
+        routing::stream_bitswap_peers(&self.client, index, &path, timeout, on_found).await
+    }
+
+    /// Sends an encoded query to a server for DNS over HTTPS, and returns its response. Cancel safe.
+    ///
+    /// # Errors
+    /// The server does not answer, or its response is too long.
+    pub async fn query_dns(
+        &self,
+        server: &BaseUrl,
+        query: Vec<u8>,
+        timeout: Duration,
+    ) -> Result<Vec<u8>, GatewayError> {
+        self.client.query_dns(server.to_url(), query, timeout).await.map(Vec::from)
     }
 
     /// Publishes to an HTTP index which roots a node provides. Returns how long the index keeps them, if its response

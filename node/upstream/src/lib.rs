@@ -56,6 +56,7 @@ mod client;
 mod error;
 mod fetch;
 mod receive;
+mod resolvers;
 mod routing;
 #[cfg(test)]
 mod testing;
@@ -68,3 +69,9 @@ pub use self::routing::{
     Announcement, AnnouncementError, HTTP_GATEWAY, POP_TRANSFER, Providers, SignedAnnouncement,
 };
 pub use self::traversal::{DagStore, OnProgress, Traversal};
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::routing::http_address::parse_gateway_address;
+}

@@ -2,7 +2,7 @@
 
 mod announcement;
 mod bitswap;
-mod http_address;
+pub(crate) mod http_address;
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 pub use self::announcement::{Announcement, AnnouncementError, SignedAnnouncement};
-pub(crate) use self::bitswap::stream_bitswap_providers;
+pub(crate) use self::bitswap::stream_bitswap_peers;
 
 use self::http_address::parse_gateway_address;
 use crate::client::HttpClient;
@@ -53,7 +53,7 @@ struct ProviderRecord {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct QueryResponse {
-    #[serde(default)]
+    #[serde(default, alias = "Peers")]
     providers: Option<Vec<Value>>,
 }
 
@@ -95,24 +95,27 @@ pub(crate) async fn stream_providers(
     let mut query =
         ProviderQuery { index, root, found: Providers::default(), sequences: HashMap::new(), on_found };
     let protocols = format!("{HTTP_GATEWAY},{POP_TRANSFER}");
-    match query_records(client, index, root, &protocols, timeout, |records| query.add(records)).await {
+    match query_records(client, index, &format!("providers/{root}"), &protocols, timeout, |records| {
+        query.add(records)
+    })
+    .await
+    {
         // An index may search for longer than this node waits.
         Err(GatewayError::Stalled(_)) if query.found != Providers::default() => Ok(()),
         result => result,
     }
 }
 
-/// Requests the records of providers with one of `protocols`, and passes on those that arrive together.
+/// Requests the records at `path` with one of `protocols`, and passes on those that arrive together.
 async fn query_records(
     client: &HttpClient,
     index: &BaseUrl,
-    root: &Cid,
+    path: &str,
     protocols: &str,
     timeout: Duration,
     mut on_records: impl FnMut(Vec<Value>) + Send,
 ) -> Result<(), GatewayError> {
-    let url =
-        index.api_url(&format!("routing/v1/providers/{root}"), &[("filter-protocols", protocols.to_owned())]);
+    let url = index.api_url(&format!("routing/v1/{path}"), &[("filter-protocols", protocols.to_owned())]);
     let response = client.get_records(url, timeout, |lines| {
         on_records(
             lines.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok()).collect(),

@@ -6,8 +6,8 @@ use anyhow::{Context, Result, ensure};
 use pop_testkit::wait_for;
 use serde_json::json;
 
-use super::machine::TIMEOUT;
 use super::network::{CDN_NAME, CdnNetwork, CdnPlace, SITE, visit};
+use crate::machine::TIMEOUT;
 use crate::table::{MeasurementRow, RowLimit, to_f64};
 
 /// The pause between two requests of a visitor.

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use serde_json::json;
 
-use super::machine::Machine;
+use crate::machine::Machine;
 use crate::program::{self, TerminateOnDrop};
 
 /// The port of pebble's ACME server. The next one is that of its management interface.

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use pop_testkit::wait_for;
 
-use super::machine::{Machine, MachineNode, TIMEOUT};
 use super::network::{CdnNetwork, SITE, origin_requests, start_origin};
+use crate::machine::{Machine, MachineNode, TIMEOUT};
 use crate::table::{MeasurementRow, RowLimit};
 
 const URLS: u16 = 1000;

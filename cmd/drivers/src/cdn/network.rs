@@ -8,7 +8,7 @@ use pop_testkit::{Nat, wait_for};
 use pop_units::ByteCount;
 
 use super::internet::{self, ACME_PORT};
-use super::machine::{Machine, MachineLab, MachineNode, TIMEOUT};
+use crate::machine::{Machine, MachineLab, MachineNode, TIMEOUT};
 use crate::program::TerminateOnDrop;
 
 /// The name of the application.

@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use pop_testkit::wait_for;
 
 use super::internet;
-use super::machine::TIMEOUT;
 use super::network::{CDN_NAME, CdnNetwork, ORIGIN_PORT, SITE};
 use crate::files;
+use crate::machine::TIMEOUT;
 use crate::program::TerminateOnDrop;
 use crate::table::{MeasurementRow, RowLimit, measure_pairs, to_mib};
 

@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use pop_testkit::wait_for;
 
 use super::internet::ACME_PORT;
-use super::machine::TIMEOUT;
 use super::network::{CdnNetwork, SITE};
 use crate::files;
+use crate::machine::TIMEOUT;
 use crate::program::TerminateOnDrop;
 use crate::table::{MeasurementRow, RowLimit, to_f64};
 

@@ -52,15 +52,17 @@ pub(super) fn wait_for_silence() -> Result<u64> {
     })
 }
 
-/// Returns the number of TCP connections that a process has or is opening.
-pub(super) fn connections(pid: u32) -> Result<usize> {
+/// Returns the number of TCP connections that a process has or is opening, to `port` or to any.
+pub(crate) fn connections(pid: u32, port: Option<u16>) -> Result<usize> {
     let files = std::fs::read_dir(format!("/proc/{pid}/fd"))?;
     let links = files.filter_map(|file| std::fs::read_link(file.ok()?.path()).ok());
     let sockets: HashSet<String> = links.map(|link| link.to_string_lossy().into_owned()).collect();
-    let table = std::fs::read_to_string("/proc/self/net/tcp")?;
+    let table = std::fs::read_to_string(format!("/proc/{pid}/net/tcp"))?;
     let rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     // The states ESTABLISHED and SYN_SENT. A row can be listed twice while the table changes.
     let open = rows.filter(|row| matches!(row.get(3), Some(&("01" | "02"))));
+    let end = port.map(|port| format!(":{port:04X}")).unwrap_or_default();
+    let open = open.filter(|row| row[2].ends_with(&end));
     let open: HashSet<String> = open.filter_map(|row| Some(format!("socket:[{}]", row.get(9)?))).collect();
     Ok(open.intersection(&sockets).count())
 }

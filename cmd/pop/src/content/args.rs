@@ -9,6 +9,7 @@ use pop_rpc::{ParseCidError, Target};
 use pop_units::{AttoFil, HumanDuration, PricePerByte, ReplicationFactor, name};
 
 use super::byte_range::parse_byte_range;
+use super::resolve::TypedTarget;
 
 /// The help heading of the options that change CIDs.
 const BLOCKS: &str = "How files become blocks";
@@ -68,7 +69,7 @@ pub(crate) enum ContentCommand {
     Ls {
         /// Directory to list: CID, CID/path, ticket, gateway URL, or a name that `pop list` shows
         #[arg(value_name = "CID|TICKET")]
-        target: Target,
+        target: TypedTarget,
         /// Provider to ask directly
         #[arg(long, value_name = "MULTIADDR")]
         peer: Option<String>,
@@ -83,7 +84,7 @@ pub(crate) enum ContentCommand {
     Cat {
         /// File to write: CID, CID/path, ticket, gateway URL, or a name that `pop list` shows
         #[arg(value_name = "CID|TICKET")]
-        target: Target,
+        target: TypedTarget,
         #[command(flatten)]
         terms: RetrievalArgs,
     },
@@ -330,9 +331,9 @@ pub(crate) struct ExportArgs {
 /// The arguments of `pop get`.
 #[derive(Debug, Args)]
 pub(crate) struct GetArgs {
-    /// Content to retrieve: CID, CID/path, /ipns/NAME, ticket, gateway URL, a name that `pop list` shows, or - to read a ticket from standard input
+    /// Content to retrieve: CID, CID/path, /ipns/NAME, ticket, gateway URL, a name that `pop list` shows, or - to read a ticket from standard input. Without a daemon, ipfs://CID and ipns://NAME ask the public IPFS network
     #[arg(value_name = "CID|TICKET")]
-    pub(crate) target: Target,
+    pub(crate) target: TypedTarget,
     /// Output path, where existing files are replaced, or - for standard output [default: the name of the content, in the current directory]
     #[arg(long, short, value_name = "PATH")]
     pub(crate) output: Option<PathBuf>,
@@ -342,6 +343,9 @@ pub(crate) struct GetArgs {
     /// Fetch with a temporary node, and keep only the files [default: on a terminal, if there is no repo]
     #[arg(long, conflicts_with_all = ["keep_only", "depth"])]
     pub(crate) standalone: bool,
+    /// Let the temporary node ask the public IPFS network, or the IPFS node of --peer
+    #[arg(long, requires = "standalone", hide_short_help = true)]
+    pub(crate) ipfs: bool,
     /// Store the content in this node without writing a file
     #[arg(long, conflicts_with_all = ["output", "force"])]
     pub(crate) keep_only: bool,

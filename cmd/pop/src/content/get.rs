@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use pop_rpc::{CidPath, Error, ErrorCode, GetParams, NoParams, Target};
+use pop_rpc::{Error, ErrorCode, GetParams, NoParams, Target};
 
 use super::args::{GetArgs, RetrievalArgs};
 use super::output_target::OutputTarget;
@@ -22,37 +22,69 @@ const MAX_INPUT: u64 = 64 << 10;
 
 /// Runs `pop cat`, which retrieves a file and writes it to stdout.
 pub(super) async fn get_to_stdout(
-    target: Target,
+    target: resolve::TypedTarget,
     terms: RetrievalArgs,
     context: &Context,
 ) -> Result<(), Error> {
     let output = Some(PathBuf::from("-"));
-    let args =
-        GetArgs { target, output, force: false, standalone: false, keep_only: false, depth: None, terms };
-    get(args, context).await
+    let args = GetArgs {
+        target,
+        output,
+        force: false,
+        standalone: false,
+        ipfs: false,
+        keep_only: false,
+        depth: None,
+        terms,
+    };
+    if args.target.has_ipfs_scheme {
+        run(args, context).await
+    } else {
+        until_interrupted(get(args, context)).await
+    }
 }
 
 /// Runs `pop get`.
 pub(super) async fn run(mut args: GetArgs, context: &Context) -> Result<(), Error> {
-    if matches!(&args.target, Target::Name(name) if name == "-") {
-        args.target = read_ticket(context).await?;
+    if matches!(&args.target.content, Target::Name(name) if name == "-") {
+        args.target.content = read_ticket(context).await?;
     }
     let has_source = args.terms.peer.is_some() || !args.terms.provider.is_empty();
-    let content = match &args.target {
+    let uses_ipfs = args.ipfs || args.target.has_ipfs_scheme;
+    let asks_network = uses_ipfs && !has_source && !matches!(args.target.content, Target::Ticket(_));
+    let name = match &args.target.content {
         _ if args.keep_only || args.depth.is_some() => None,
-        Target::Ticket(ticket) => Some(ticket.target().clone()),
-        Target::Content(content) if has_source => Some(content.clone()),
-        Target::Content(_) | Target::Name(_) => None,
+        Target::Ticket(ticket) => Some(ticket.target().cid.to_string()),
+        Target::Content(content) => (has_source || uses_ipfs).then(|| content.cid.to_string()),
+        named @ Target::Name(_) => {
+            let name = named.as_ipns_path().and_then(|path| path.split('/').nth(2)).filter(|_| asks_network);
+            name.map(|name| name.chars().filter(char::is_ascii_alphanumeric).take(64).collect())
+        }
     };
-    match content {
-        Some(content) if args.standalone || standalone::is_implied(context).await => {
-            get_standalone(args, &content, context).await
+    match name {
+        Some(name) if asks_network && (args.standalone || standalone::replaces_daemon(context).await) => {
+            get_standalone(args, &name, standalone::ipfs_settings(context)?, context).await
+        }
+        Some(name) if args.standalone || standalone::is_implied(context).await => {
+            let settings = Vec::from_iter(uses_ipfs.then(|| ("ipfs", "fetch".to_owned())));
+            get_standalone(args, &name, settings, context).await
         }
         Some(_) => until_interrupted(get(args, context)).await.map_err(standalone::suggest),
         None if args.standalone => Err(Error::new(ErrorCode::Usage, "a temporary node knows no other node")
-            .with_hint("use a ticket, or a CID with --peer MULTIADDR or --provider URL")),
-        None => until_interrupted(get(args, context)).await,
+            .with_hint("use a ticket, a CID with --peer MULTIADDR or --provider URL, or ipfs://CID for the public IPFS network")),
+        None => {
+            let is_cid = matches!(args.target.content, Target::Content(_)) && !uses_ipfs;
+            until_interrupted(get(args, context)).await.map_err(|error| if is_cid { suggest_ipfs(error) } else { error })
+        }
     }
+}
+
+/// Adds the way to IPFS to the error for a daemon that does not run.
+fn suggest_ipfs(mut error: Error) -> Error {
+    if let (ErrorCode::NoDaemon, Some(hint)) = (error.code, &mut error.hint) {
+        hint.push_str("; `pop get ipfs://CID` asks the public IPFS network without a daemon");
+    }
+    error
 }
 
 /// Reads a ticket from standard input: one line on a terminal, and otherwise all of it, because mail programs wrap lines.
@@ -73,14 +105,19 @@ async fn read_ticket(context: &Context) -> Result<Target, Error> {
 
 /// Retrieves content with a temporary node. Its repo is next to the output, and stays after a failure if it has received
 /// something, so that the same command continues.
-async fn get_standalone(args: GetArgs, content: &CidPath, context: &Context) -> Result<(), Error> {
+async fn get_standalone(
+    args: GetArgs,
+    name: &str,
+    settings: Vec<(&'static str, String)>,
+    context: &Context,
+) -> Result<(), Error> {
     let temporary = (args.output.as_deref() == Some(Path::new("-"))).then(TempDir::on_disk).transpose()?;
     let repo = match &temporary {
         Some(dir) => dir.path().join("repo"),
-        None => create_download_dir(args.output.as_deref(), content)?,
+        None => create_download_dir(args.output.as_deref(), name)?,
     };
     let context = standalone::context_in(&repo, context);
-    let mut node = TemporaryNode::start(&context, &[]).await.map_err(|error| {
+    let mut node = TemporaryNode::start(&context, settings).await.map_err(|error| {
         if pop_rpc::socket::is_locked(&repo) {
             return Error::new(
                 ErrorCode::Refused,
@@ -115,11 +152,11 @@ async fn has_blocks(context: &Context) -> Result<bool, Error> {
     Ok(!store.used.is_zero() || !store.private.is_zero())
 }
 
-/// Creates the directory for the blocks of `content` on the file system of the output, or finds that of an earlier command.
-fn create_download_dir(output: Option<&Path>, content: &CidPath) -> Result<PathBuf, Error> {
+/// Creates the directory for the blocks of the content `name` on the file system of the output, or finds that of an earlier command.
+fn create_download_dir(output: Option<&Path>, name: &str) -> Result<PathBuf, Error> {
     let output = paths::to_absolute(output.unwrap_or(Path::new(".")))?;
     let parent = output.parent().filter(|_| !output.is_dir()).unwrap_or(&output);
-    let dir = parent.join(format!(".pop-get-{}", content.cid));
+    let dir = parent.join(format!(".pop-get-{name}"));
     let is_own = |found: fs::Metadata| found.is_dir() && found.uid() == rustix::process::geteuid().as_raw();
     match DirBuilder::new().mode(0o700).create(&dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(errors::file_error(parent, &error)),
@@ -136,8 +173,8 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), Error> {
     let chosen = args.output.as_deref().map(|path| OutputTarget::new(path, context)).transpose()?;
     let client = connect(&context.repo).await?;
     // The owner of the name can choose the name of the file, as the author of a ticket can.
-    let is_ipns = args.target.as_ipns_path().is_some();
-    let (cid, ticket) = resolve::resolve_to_read(&client, args.target, context.output).await?;
+    let is_ipns = args.target.content.as_ipns_path().is_some();
+    let (cid, ticket) = resolve::resolve_to_read(&client, args.target.content, context.output).await?;
     let mut target = match chosen {
         None if !args.keep_only && args.depth.is_none() => {
             let target =

@@ -1,30 +1,45 @@
 //! `ls`: lists a directory.
 
-use pop_rpc::{Client, DirectoryEntry, Error, ErrorCode, GetParams, Kind, LsParams, LsResult, Target};
+use pop_rpc::{Client, DirectoryEntry, Error, ErrorCode, GetParams, Kind, LsParams, LsResult};
 use pop_units::HumanDuration;
 
 use super::resolve;
+use super::standalone::{self, TemporaryNode};
 use crate::client::{connect, finish};
 use crate::context::Context;
+use crate::interrupt::until_interrupted;
 use crate::output::{printable, table};
+use crate::start::TempDir;
 
 /// Runs `pop ls`.
 pub(super) async fn run(
-    target: Target,
+    target: resolve::TypedTarget,
     peer: Option<String>,
     providers: Vec<String>,
     timeout: Option<HumanDuration>,
     context: &Context,
 ) -> Result<(), Error> {
-    let client = connect(&context.repo).await?;
-    let (cid, ticket) = resolve::resolve_to_read(&client, target, context.output).await?;
-    let mut params = LsParams { ticket, peer, providers, ..LsParams::new(cid) };
-    if let Some(timeout) = timeout {
-        params.timeout = timeout;
+    let asks_network = target.has_ipfs_scheme && peer.is_none() && providers.is_empty();
+    let list = async |context: &Context| {
+        let client = connect(&context.repo).await?;
+        let (cid, ticket) = resolve::resolve_to_read(&client, target.content, context.output).await?;
+        let mut params = LsParams { ticket, peer, providers, ..LsParams::new(cid) };
+        if let Some(timeout) = timeout {
+            params.timeout = timeout;
+        }
+        let listed = finish(client.ls(params).await?, context.output).await?;
+        context.output.show(&listed, format_listing);
+        Ok(())
+    };
+    if !(asks_network && standalone::replaces_daemon(context).await) {
+        return until_interrupted(list(context)).await;
     }
-    let listed = finish(client.ls(params).await?, context.output).await?;
-    context.output.show(&listed, format_listing);
-    Ok(())
+    let dir = TempDir::on_disk()?;
+    let context = standalone::context_in(dir.path(), context);
+    let mut node = TemporaryNode::start(&context, standalone::ipfs_settings(&context)?).await?;
+    let result = node.run(list(&context)).await;
+    node.stop().await;
+    result
 }
 
 /// Fails if the content is a directory. Retrieves only the blocks that `ls` needs.

@@ -1,6 +1,7 @@
 //! Resolves CIDs, tickets and names of stored content.
 
 use std::collections::BTreeSet;
+use std::str::FromStr;
 
 use pop_rpc::{
     CidPath, CidText, Client, Error, ErrorCode, FindParams, FindResult, NameResolveParams, Target, Ticket,
@@ -11,6 +12,26 @@ use crate::output::Output;
 
 /// Maximum number of candidates listed for an ambiguous name.
 const MAX_LISTED: usize = 8;
+
+/// A target of a command that reads content.
+#[derive(Clone, Debug)]
+pub(crate) struct TypedTarget {
+    pub(super) content: Target,
+    /// Whether it begins with `ipfs://` or `ipns://`, which lets a temporary node ask the public network.
+    pub(super) has_ipfs_scheme: bool,
+}
+
+impl FromStr for TypedTarget {
+    type Err = <Target as FromStr>::Err;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let scheme = text.split_once("://").map(|(scheme, _)| scheme.trim().to_ascii_lowercase());
+        Ok(Self {
+            content: text.parse()?,
+            has_ipfs_scheme: matches!(scheme.as_deref(), Some("ipfs" | "ipns")),
+        })
+    }
+}
 
 /// Resolves a target like [`resolve_content`], and also an IPNS name. Only commands that read content use it, because the
 /// owner of a name must not choose what this node shares or removes.

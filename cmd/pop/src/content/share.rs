@@ -67,7 +67,8 @@ pub(super) async fn run(mut args: ShareArgs, context: &Context) -> Result<(), Er
     args.private = !std::mem::take(&mut args.public);
     let dir = TempDir::on_disk()?;
     let context = standalone::context_in(dir.path(), context);
-    let mut node = TemporaryNode::start(&context, &args.relay).await?;
+    let relays = (!args.relay.is_empty()).then(|| ("bootstrap", args.relay.join(" ")));
+    let mut node = TemporaryNode::start(&context, Vec::from_iter(relays)).await?;
     let result =
         match node.run(share(args, &context)).await {
             Err(error) if error.code == ErrorCode::Storage => Err(error

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use pop_node::Node;
 use pop_node::config::{Config, SETTINGS};
 use pop_node::signals::Signals;
+use pop_rpc::socket::is_locked;
 use pop_rpc::{Error, ErrorCode, Event, NoParams, Progress, TransfersParams};
 use pop_units::{ByteCount, HumanDuration};
 
@@ -29,9 +30,45 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Returns whether a person runs the command where there is no repo. Scripts get no temporary node unless they ask for it,
 /// because they rely on the exit code for a missing daemon.
 pub(super) async fn is_implied(context: &Context) -> bool {
-    if context.output.json || !io::stdout().is_terminal() || !io::stderr().is_terminal() {
-        return false;
+    !context.output.json
+        && io::stdout().is_terminal()
+        && io::stderr().is_terminal()
+        && lacks_repo(context).await
+}
+
+/// Returns whether a temporary node reads an `ipfs://` address: if there is no repo, or if a person runs the command while no
+/// daemon does. Scripts with a repo rely on the exit code for its missing daemon.
+pub(super) async fn replaces_daemon(context: &Context) -> bool {
+    let is_person = !context.output.json && io::stderr().is_terminal();
+    let is_stopped = |error: Error| error.code == ErrorCode::NoDaemon && !is_locked(&context.repo);
+    lacks_repo(context).await || (is_person && connect(&context.repo).await.is_err_and(is_stopped))
+}
+
+/// Returns the settings with which a temporary node asks the IPFS network, and tells the user.
+pub(super) fn ipfs_settings(context: &Context) -> Result<Vec<(&'static str, String)>, Error> {
+    let value = |key: &'static str| Some((key, std::env::var(variable(key)).ok()?));
+    if value("ipfs").is_some_and(|(_, mode)| mode.trim().eq_ignore_ascii_case("off")) {
+        return Err(Error::new(ErrorCode::NoDaemon, "no daemon runs, and POP_IPFS=off forbids asking IPFS")
+            .with_hint("unset it, or start a node with `pop start`"));
     }
+    let entry = value("ipfs_bootstrap").unwrap_or(("ipfs_bootstrap", "public".to_owned()));
+    let network = if entry.1 == "public" {
+        "the public IPFS network"
+    } else {
+        "the IPFS network of POP_IPFS_BOOTSTRAP"
+    };
+    context.output.note(&format!("asking {network}, whose nodes see your IP address and what you ask for"));
+    let others = ["index", "name_resolvers"].into_iter().filter_map(value);
+    Ok([("ipfs", "fetch".to_owned()), entry].into_iter().chain(others).collect())
+}
+
+/// Returns the name of the environment variable for a setting.
+fn variable(key: &str) -> String {
+    format!("POP_{}", key.to_uppercase())
+}
+
+/// Returns whether there is no repo, and no daemon is about to create it.
+async fn lacks_repo(context: &Context) -> bool {
     // A repo that cannot be read belongs to another user.
     let may_exist = |name: &str| context.repo.join(name).try_exists().unwrap_or(true);
     let deadline = Instant::now() + LAUNCH_TIMEOUT;
@@ -59,10 +96,10 @@ pub(super) struct TemporaryNode {
 }
 
 impl TemporaryNode {
-    /// Starts a node in the repo of `context`, which commands then use like a daemon.
-    pub(super) async fn start(context: &Context, relays: &[String]) -> Result<Self, Error> {
+    /// Starts a node in the repo of `context`, which commands then use like a daemon. `extra` overrides its settings.
+    pub(super) async fn start(context: &Context, extra: Vec<(&'static str, String)>) -> Result<Self, Error> {
         let signals = Signals::new().map_err(|error| Error::of(ErrorCode::Internal, &error))?;
-        let settings = settings(context, relays)?;
+        let settings = [settings(context)?, extra].concat();
         if context.verbose > 0 {
             pop_node::log::start(
                 &Config::load(&context.repo, &settings).map_err(|error| config_error(&error))?,
@@ -96,7 +133,7 @@ impl TemporaryNode {
 }
 
 /// Returns the settings of a temporary node. Later ones override earlier ones.
-fn settings(context: &Context, relays: &[String]) -> Result<Vec<(&'static str, String)>, Error> {
+fn settings(context: &Context) -> Result<Vec<(&'static str, String)>, Error> {
     let mut listen = "/ip4/0.0.0.0/tcp/0 /ip4/0.0.0.0/udp/0/quic-v1".to_owned();
     if UdpSocket::bind("[::1]:0").is_ok() {
         listen.push_str(" /ip6/::/tcp/0 /ip6/::/udp/0/quic-v1");
@@ -115,12 +152,10 @@ fn settings(context: &Context, relays: &[String]) -> Result<Vec<(&'static str, S
         ("drain", "0s"),
         ("log_level", if context.verbose > 1 { "trace" } else { "debug" }),
     ];
-    let has_variable = |key: &str| std::env::var_os(format!("POP_{}", key.to_uppercase())).is_some();
+    let has_variable = |key: &str| std::env::var_os(variable(key)).is_some();
     let all = SETTINGS.iter().map(|row| (row.key, row.default)).chain(own);
     let fixed = all.filter(|(key, _)| !(FROM_ENVIRONMENT.contains(key) && has_variable(key)));
-    let mut settings: Vec<_> = fixed.map(|(key, value)| (key, value.to_owned())).collect();
-    settings.extend((!relays.is_empty()).then(|| ("bootstrap", relays.join(" "))));
-    Ok(settings)
+    Ok(fixed.map(|(key, value)| (key, value.to_owned())).collect())
 }
 
 /// Displays the progress of the receivers, and a line when they have ended. Returns only after an error.

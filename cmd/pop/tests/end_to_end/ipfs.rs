@@ -116,3 +116,86 @@ fn an_entry_point_needs_a_peer_id() {
         Node::start(&["--ipfs", "fetch", "--ipfs-bootstrap", "/ip4/127.0.0.1/tcp/1"]).map(drop).unwrap_err();
     assert!(format!("{error:#}").contains("does not end in /p2p/PEER"), "{error:#}");
 }
+
+#[test]
+fn only_the_scheme_lets_a_command_without_a_daemon_ask_ipfs() {
+    let (sharer, user) = (Node::start(&["--ipfs", "share"]).unwrap(), Node::new(&[]).unwrap());
+    let root = sharer.publish_bytes("file", b"content").unwrap();
+    let run = |node: &Node, line: &str| {
+        let line = line.replace("ROOT", &root);
+        let mut command = node.command(&Vec::from_iter(line.split(' ')));
+        command
+            .env("POP_IPFS_BOOTSTRAP", sharer.address().unwrap())
+            .env("POP_LISTEN", "/ip4/127.0.0.1/tcp/0");
+        let output = command.output().unwrap();
+        (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    };
+    let (running, mut stopped) = (Node::start(&[]).unwrap(), Node::start(&[]).unwrap());
+    stopped.stop().unwrap();
+    for (node, line, expected, text) in [
+        (&user, "get ipfs://ROOT/file", 0, "see your IP address"),
+        (&user, "cat ipfs://ROOT/file", 0, "content"),
+        (&user, "ls ipfs://ROOT", 0, "7 B"),
+        (&user, "get ROOT", 3, "pop get ipfs://CID"),
+        (&stopped, "get ipfs://ROOT", 3, "--standalone"),
+        (&stopped, "get ROOT/file --standalone --ipfs -o -", 0, "content"),
+        (&running, "get ipfs://ROOT --timeout 1s", 4, "--ipfs fetch --ipfs-bootstrap public"),
+    ] {
+        let (code, output) = run(node, line);
+        assert!(code == expected && output.contains(text), "{line}: {code}: {output}");
+    }
+    assert_eq!(std::fs::read(user.file("file")).unwrap(), b"content");
+}
+
+#[test]
+fn an_index_is_asked_for_missing_addresses_and_the_error_names_dead_providers() {
+    let mut sharer = Node::start(&["--ipfs", "share"]).unwrap();
+    let [root, other] = ["a", "b"].map(|name| sharer.publish_bytes(name, b"content").unwrap());
+    let address = sharer.address().unwrap();
+    let index = HttpServer::start(move |request| {
+        let (address, id) = address.split_once("/p2p/").unwrap();
+        let is_peer = request.path().starts_with("/routing/v1/peers/");
+        let body = if is_peer {
+            json!({ "Peers": [{ "ID": id, "Addrs": [address] }] })
+        } else {
+            json!({ "Providers": [{ "ID": id }] })
+        };
+        Reply::ok(body.to_string().into())
+    })
+    .unwrap();
+    let client = Node::start(&["--ipfs", "fetch", "--index", &index.url()]).unwrap();
+    assert_eq!(client.call(&["get", &root, "--keep-only"]).unwrap()["transport"], "bitswap");
+    sharer.stop().unwrap();
+    let message = client.call(&["get", &other, "--keep-only", "--timeout", "4s"]).unwrap_err().assert_code(5);
+    assert!(message.contains("found 1 provider in IPFS; the IPFS peer 12D3"), "{message}");
+}
+
+#[test]
+fn bitswap_ends_at_the_monthly_cap_of_either_side() {
+    let cap = ["--monthly-cap", "4MiB"];
+    for (sharer_flags, client_flags) in [(&cap[..], &[][..]), (&[], &cap)] {
+        let sharer = Node::start(&[&["--ipfs", "share"], sharer_flags].concat()).unwrap();
+        let root = sharer.publish_bytes("file", &random_bytes(32 << 20, 1)).unwrap();
+        let client = start_client(&sharer, client_flags);
+        client.call(&["get", &root, "--keep-only", "--timeout", "8s"]).unwrap_err();
+        let capped = if client_flags.is_empty() { &sharer } else { &client };
+        let missing = Node::start(&[]).unwrap().publish_bytes("other", b"other").unwrap();
+        assert!(capped.call(&["get", &missing]).unwrap_err().json.to_string().contains("monthly_cap"));
+        let stored = client.call(&["store"]).unwrap()["used"].as_u64().unwrap();
+        assert!((1 << 20..6 << 20).contains(&stored), "{stored}");
+    }
+}
+
+#[test]
+fn a_suffix_can_have_its_own_name_server() {
+    let server = HttpServer::start(|request| {
+        // The query, turned into a response with one TXT record for its name.
+        let mut response =
+            [&request.body[..], b"\xc0\x0c\0\x10\0\x01\0\0\0\x3c\0\x11\x10dnslink=bafkqaaa"].concat();
+        (response[2], response[7]) = (0x81, 1);
+        Reply::ok(response)
+    })
+    .unwrap();
+    let node = Node::start(&["--name-resolvers", &format!(".ETH={}/dns-query", server.url())]).unwrap();
+    assert_eq!(node.call(&["name", "resolve", "site.eth"]).unwrap()["path"], "/ipfs/bafkqaaa");
+}

@@ -20,7 +20,7 @@ impl Run {
         let (mut session, now) = (Session::new(cid(0), max_active), Instant::now());
         session.add_needed([cid(0)]);
         for _ in 0..providers {
-            let index = session.add_provider(now);
+            let index = session.add_provider(Evidence::Named, now);
             session.on_connected(index, now);
         }
         Self(session, now)

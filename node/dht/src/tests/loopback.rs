@@ -234,3 +234,18 @@ async fn records_that_servers_drop_stay_in_the_backlog() {
     let status = network.announce(&[], |status| status.error.is_some()).await;
     assert_eq!((status.backlog, status.confirmed, status.is_findable()), (2, 0, false));
 }
+
+#[tokio::test]
+async fn a_new_ipv4_address_is_announced_even_if_that_for_ipv6_stays() {
+    let network = TestNetwork::start().await;
+    let (cids, ipv6) = (network.add("a", true), "/ip6/2001:db8::1/tcp/1");
+    for (announced, expected) in [
+        (&[ipv6][..], &cids[..]),
+        (&[ipv6, "/ip4/192.0.2.1/tcp/1"], &cids),
+        (&[ipv6, "/ip4/192.0.2.2/tcp/1"], &cids),
+        (&["/ip6/2001:db8::2/tcp/1", "/ip4/192.0.2.2/tcp/1"], &[]),
+    ] {
+        network.announce(announced, is_idle).await;
+        assert_eq!(network.take_seen(), keys_of(expected), "{announced:?}");
+    }
+}

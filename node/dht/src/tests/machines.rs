@@ -20,7 +20,7 @@ fn servers_that_invent_closer_ones_cannot_prolong_a_lookup() {
     let mut lookup = Lookup::new(target, invented.split_off(invented.len() - 20));
     let mut requests = 0;
     loop {
-        let asked: Vec<_> = std::iter::from_fn(|| lookup.next_request()).collect();
+        let asked: Vec<_> = std::iter::from_fn(|| lookup.next_request(PARALLEL)).collect();
         if asked.is_empty() {
             break;
         }
@@ -73,7 +73,7 @@ fn one_network_has_three_places_in_the_table() {
 fn a_new_root_comes_first_but_does_not_hold_up_others_if_it_fails() {
     let mut schedule = Schedule::default();
     (0..9).for_each(|number| schedule.add(key(number), number == 5));
-    let tried: Vec<_> = (0..10).map(|_| schedule.next(NOW).unwrap()).collect();
+    let tried: Vec<_> = (0..10).map(|_| schedule.next(NOW, &[], true).unwrap()).collect();
     assert_eq!(tried[0], key(5));
     assert!((0..9).all(|number| tried[1..].contains(&key(number))));
 }
@@ -108,4 +108,35 @@ fn a_server_with_a_public_ipv4_address_is_direct_without_a_test() {
         assert_eq!(Visibility::of(&[address.parse().unwrap()], is_doubted), expected, "{address}");
     }
     assert_eq!(Visibility::of(&[], false), Visibility::NoAddress);
+}
+
+#[test]
+fn a_lookup_ends_without_a_few_slow_servers_but_waits_if_most_are_slow() {
+    for (servers, slow, is_done) in [(20, 6, true), (20, 7, false), (3, 1, true), (1, 1, false)] {
+        let mut lookup = Lookup::new(Position(0), (0..servers).map(peer).collect());
+        let mut late = Vec::new();
+        while let Some(server) = lookup.next_request(1) {
+            if late.len() < slow {
+                lookup.on_slow(server.id);
+                late.push(server.id);
+            } else {
+                lookup.on_result(server.id, Some(Vec::new()));
+            }
+        }
+        assert_eq!(lookup.is_done(), is_done, "{slow} of {servers}");
+        lookup.on_result(late[0], Some(Vec::new()));
+        assert!(lookup.is_done());
+    }
+}
+
+#[test]
+fn busy_regions_are_skipped_and_a_new_root_needs_no_place_in_the_sweep() {
+    let (mut schedule, mut busy) = (Schedule::default(), Vec::new());
+    (0..99).for_each(|number| schedule.add(key(number), false));
+    while let Some(key) = schedule.next(NOW, &busy, true) {
+        busy.push(Region { member: key.position, bits: 2 });
+    }
+    assert_eq!((busy.len(), schedule.next(NOW, &[], false)), (4, None));
+    schedule.add(key(100), true);
+    assert_eq!(schedule.next(NOW, &[], false), Some(key(100)));
 }

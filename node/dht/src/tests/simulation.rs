@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use pop_net::{IpfsPeer, PeerId};
 
 use super::{key, peer, peer_id};
-use crate::lookup::{Lookup, Neighbours};
+use crate::lookup::{Lookup, Neighbours, PARALLEL};
 use crate::position::{Position, REPLICATION, Region};
 use crate::schedule::{CYCLE, ContentKey, MIN_SURVEYED, Schedule};
 use crate::survey::Survey;
@@ -65,7 +65,7 @@ impl SimulatedDht {
         let (mut lookup, mut running) = (Lookup::new(target, self.table.seeds(target)), VecDeque::new());
         self.lookups += 1;
         while !lookup.is_done() {
-            running.extend(std::iter::from_fn(|| lookup.next_request()));
+            running.extend(std::iter::from_fn(|| lookup.next_request(PARALLEL)));
             let server = running.pop_front().unwrap();
             self.requests += 1;
             let is_alive = !self.dead.contains(&server.id);
@@ -79,7 +79,7 @@ impl SimulatedDht {
 
     /// Takes the steps of an announcer for one region. Returns false if no key is due.
     fn step(&mut self, schedule: &mut Schedule, now: u64) -> bool {
-        let Some(first) = schedule.next(now) else { return false };
+        let Some(first) = schedule.next(now, &[], true) else { return false };
         let mut survey = Survey::new(first.position, self.lookup(first.position));
         let mut keys = schedule.batch(survey.region, now);
         if keys.len() < MIN_SURVEYED {

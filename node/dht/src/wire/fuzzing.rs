@@ -19,7 +19,7 @@ pub fn check(bytes: &[u8]) {
     assert!(response.value.as_ref().is_none_or(|value| value.len() <= MAX_RECORD_BYTES));
     for peer in response.closer.iter().chain(&response.providers) {
         assert!(!peer.is_trusted && peer.addresses.len() <= MAX_ADDRESSES);
-        assert!(peer.addresses.iter().all(is_dialable));
+        assert!(peer.addresses.iter().all(is_usable));
     }
     let beginning = beginning.expect("the beginning of a valid response is valid");
     assert!(response.closer.starts_with(&beginning.closer));

@@ -11,7 +11,12 @@ use super::*;
 use crate::exchange::exchange;
 use crate::tests::peer_id;
 
-const ADDRESSES: [(&str, bool); 8] = [
+const ADDRESSES: [(&str, bool); 13] = [
+    ("/dnsaddr/peer.invalid", true),
+    ("/dns4/peer.invalid/tcp/443/wss", true),
+    ("/dns4/peer.invalid/tcp/443/tls/http", true),
+    ("/ip4/10.0.0.1/tcp/443/tls/http", false),
+    ("/ip4/1.2.3.4/tcp/80/http", false),
     ("/ip4/127.0.0.1/tcp/1", false),
     ("/ip4/192.168.1.1/udp/1/quic-v1", false),
     ("/ip4/1.2.3.4/udp/1/quic-v1/webtransport", false),
@@ -45,7 +50,7 @@ fn requests_have_the_bytes_of_the_specification() {
 }
 
 #[test]
-fn only_direct_public_addresses_for_tcp_and_quic_are_kept() {
+fn only_public_addresses_of_supported_transports_are_kept() {
     for (text, is_kept) in ADDRESSES {
         let peer = WirePeer::new(peer_id(1), &[text.parse().unwrap()]).into_peer().unwrap();
         assert_eq!(!peer.addresses.is_empty(), is_kept, "{text}");

@@ -11,6 +11,7 @@ use super::Driver;
 use crate::address::needs_listen_port;
 use crate::bootstrap::{Index, peer_id_of};
 use crate::error::DialError;
+use crate::handle::IpfsDialRequest;
 
 /// The reason for a connection attempt, and the receiver of its result.
 pub(super) enum DialPurpose {
@@ -24,12 +25,17 @@ pub(super) enum DialPurpose {
     },
     Bootstrap(Index),
     /// A connection within the budget of IPFS peers.
-    Ipfs {
-        peer: PeerId,
-        reply: oneshot::Sender<Result<PeerId, DialError>>,
-    },
+    Ipfs(IpfsDial),
     /// A search for providers, which receives the peer if it is connected.
     Provider(mpsc::Sender<PeerId>),
+}
+
+/// A running dial of an IPFS peer.
+pub(super) struct IpfsDial {
+    pub(super) request: IpfsDialRequest,
+    pub(super) since: Instant,
+    /// Whether it is being ended to make room for another one.
+    pub(super) is_aborted: bool,
 }
 
 impl Driver {
@@ -184,7 +190,11 @@ impl Driver {
                 }
                 let _ = reply.send(Err(error));
             }
-            DialPurpose::Command(reply) | DialPurpose::Ipfs { reply, .. } => {
+            DialPurpose::Ipfs(IpfsDial { request, is_aborted, .. }) => {
+                let silent = DialError::Unreachable { tried: "no answer".to_owned() };
+                let _ = request.reply.send(Err(if is_aborted { silent } else { error }));
+            }
+            DialPurpose::Command(reply) => {
                 let _ = reply.send(Err(error));
             }
             DialPurpose::Provider(_) => tracing::debug!(%error, "cannot connect to a provider"),

@@ -7,25 +7,37 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::num::NonZeroU8;
 use std::time::{Duration, Instant};
 
+use libp2p::PeerId;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
-use libp2p::{Multiaddr, PeerId};
-use tokio::sync::oneshot;
 
-use super::{DialPurpose, Driver};
+use super::Driver;
+use super::dial::{DialPurpose, IpfsDial};
+use crate::address::{ip_address, is_public};
 use crate::error::{DialError, OpenError};
 use crate::event::NetEvent;
+use crate::handle::IpfsDialRequest;
 use crate::ipfs::IpfsConfig;
+use crate::ipfs::addresses::relay_of;
 use crate::peers::{ConnectedPeer, PeerRole, Peers};
 use crate::reachability::Reachability;
 use crate::relay_limits::ExcludedPeers;
+use crate::reservations::RelayReservations;
 use crate::streams::OpenReply;
 
-/// Maximum number of dials in any second.
-const DIALS_PER_SECOND: usize = 10;
-/// The number of addresses of a peer that are dialled at the same time. Each one needs an entry in the table of a NAT.
+/// In the long run, each connection of the budget allows one dial of a server in this time. A router remembers closed ones.
+const DIAL_INTERVAL: Duration = Duration::from_secs(3);
+/// The dials of this time can be used at once.
+const DIAL_BURST: Duration = Duration::from_secs(60);
+/// The number of addresses of a server that are dialled at the same time. Each one needs an entry in the table of a NAT.
 const DIAL_CONCURRENCY: NonZeroU8 = NonZeroU8::new(2).expect("not zero");
+/// The time after which a dial gives its place to one that waits, unless all are slow. Its handshakes take three round trips.
+const SILENT_DIAL: Duration = Duration::from_secs(3);
+/// How long a relayed connection may take to become a direct one. Kubo first tries to dial back for five seconds.
+const PUNCH_TIMEOUT: Duration = Duration::from_secs(12);
 /// How long a peer keeps its place after its last use even if another one waits, so that the next stream can be opened.
-const GRACE: Duration = Duration::from_secs(1);
+const GRACE: Duration = Duration::from_millis(500);
+/// How long a peer that has got a block stays connected.
+const READER_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// The connected IPFS peers.
 #[derive(Default)]
@@ -38,10 +50,17 @@ pub(super) struct IpfsPeers {
     /// When this node last had a stream open to each peer. Streams of the peer do not count, because IPFS nodes keep one open
     /// to all their neighbours.
     last_used: HashMap<PeerId, Instant>,
+    /// When each peer last got a block.
+    readers: HashMap<PeerId, Instant>,
     /// The peers whose connections are being closed.
     closing: HashSet<PeerId>,
-    /// The times of the latest dials, the oldest first.
-    dials: VecDeque<Instant>,
+    /// The requests that wait, those for providers first. Each has a caller with a timeout.
+    pub(super) waiting: VecDeque<IpfsDialRequest>,
+    /// The time until which the allowed dials are used up.
+    dialled_until: Option<Instant>,
+    /// The moving average of the time of successful dials.
+    pub(super) dial_time: Duration,
+    pub(super) reservations: RelayReservations,
 }
 
 impl IpfsPeers {
@@ -59,16 +78,27 @@ impl IpfsPeers {
     pub(super) fn remove(&mut self, id: &PeerId) -> Option<ConnectedPeer> {
         self.identified.lock().remove(id);
         self.last_used.remove(id);
+        self.readers.remove(id);
         self.closing.remove(id);
         self.peers.remove(id)
     }
 
-    /// Counts a dial. Returns false if the rate does not allow one.
-    fn try_dial(&mut self, now: Instant) -> bool {
-        self.dials.retain(|at| now.saturating_duration_since(*at) < Duration::from_secs(1));
-        let is_allowed = self.dials.len() < DIALS_PER_SECOND;
-        self.dials.extend(is_allowed.then_some(now));
-        is_allowed
+    /// Records that a peer has got a block.
+    pub(super) fn keep_reader(&mut self, peer: PeerId, now: Instant) {
+        if self.peers.contains_key(&peer) {
+            self.readers.insert(peer, now);
+        }
+    }
+
+    /// Returns whether the rate allows another dial.
+    fn may_dial(&self, now: Instant) -> bool {
+        self.dialled_until.is_none_or(|until| until < now + DIAL_BURST)
+    }
+
+    fn count_dial(&mut self, budget: usize, now: Instant) {
+        let cost = DIAL_INTERVAL / u32::try_from(budget.max(1)).unwrap_or(u32::MAX);
+        self.dialled_until =
+            Some((self.dialled_until.unwrap_or(now).max(now) + cost).min(now + 2 * DIAL_BURST));
     }
 }
 
@@ -88,35 +118,81 @@ impl Driver {
         self.swarm.behaviour_mut().streams.start_open(peer, protocol, reply, now);
     }
 
-    /// Dials an IPFS peer at only these addresses. Replies with [`DialError::Refused`] if the caller must try again.
-    pub(super) fn dial_ipfs(
+    /// Queues the dial of an IPFS peer.
+    pub(super) fn dial_ipfs(&mut self, request: IpfsDialRequest, now: Instant) {
+        let waiting = &mut self.ipfs.waiting;
+        waiting.insert(waiting.partition_point(|other| other.is_provider >= request.is_provider), request);
+        // Otherwise the next tick does it for all of them.
+        if waiting.len() == 1 {
+            self.balance_ipfs_peers(now);
+        }
+    }
+
+    /// Answers and starts the dials that wait, as far as the budget allows it, and makes room for the others.
+    pub(super) fn balance_ipfs_peers(&mut self, now: Instant) {
+        let budget = self.ipfs_budget();
+        self.listening.send_if_modified(|known| std::mem::replace(&mut known.ipfs_budget, budget) != budget);
+        let mut free =
+            budget.saturating_sub(connections(self.ipfs.peers.values()) + self.ipfs_dials().count());
+        let mut wanted = 0;
+        let mut dialled: HashSet<_> = self.ipfs_dials().map(|dial| dial.request.peer).collect();
+        for request in std::mem::take(&mut self.ipfs.waiting).into_iter().filter(|one| !one.reply.is_closed())
+        {
+            if let Some(answer) = self.answer_without_dial(&request, now) {
+                let _ = request.reply.send(answer);
+            } else if self.must_wait(&request, &dialled, now) {
+                self.ipfs.waiting.push_back(request);
+            } else if free == 0 {
+                wanted += 1;
+                self.ipfs.waiting.push_back(request);
+            } else {
+                free -= 1;
+                dialled.insert(request.peer);
+                self.ipfs.count_dial(budget, now);
+                self.start_ipfs_dial(request, now);
+            }
+        }
+        self.make_room(wanted, budget, now);
+    }
+
+    fn answer_without_dial(
         &mut self,
-        peer: PeerId,
-        addresses: Vec<Multiaddr>,
-        reply: oneshot::Sender<Result<PeerId, DialError>>,
+        request: &IpfsDialRequest,
         now: Instant,
-    ) {
-        let refused = |reason: &str| Err(DialError::Refused { reason: reason.to_owned() });
-        let answer = if self.is_usable(peer) {
-            Ok(peer)
+    ) -> Option<Result<PeerId, DialError>> {
+        let peer = request.peer;
+        if self.is_usable(peer) {
+            self.ipfs.last_used.entry(peer).and_modify(|last| *last = now);
+            Some(Ok(peer))
         } else if peer == *self.swarm.local_peer_id() {
-            Err(DialError::Itself)
-        } else if addresses.is_empty() {
-            Err(DialError::NoAddress)
-        } else if self.ipfs.closing.contains(&peer) || self.ipfs_dials().any(|dialled| dialled == peer) {
-            refused("another connection to the peer is being opened or closed")
-        } else if !self.make_room(1, now) {
-            refused("all connections for IPFS peers are in use")
-        } else if !self.ipfs.try_dial(now) {
-            refused("too many IPFS peers are being dialled")
+            Some(Err(DialError::Itself))
+        } else if let Some(known) = self.ipfs.peers.get(&peer) {
+            let has_failed = !self.ipfs.closing.contains(&peer) && !is_punching(known, now);
+            has_failed.then_some(Err(DialError::OnlyRelayed))
         } else {
-            let needs_listen_port = self.needs_listen_port(&addresses);
-            let options = DialOpts::peer_id(peer).condition(PeerCondition::Always).addresses(addresses);
-            let options = options.override_dial_concurrency_factor(DIAL_CONCURRENCY);
-            let options = if needs_listen_port { options } else { options.allocate_new_port() };
-            return self.start_dial(options.build(), DialPurpose::Ipfs { peer, reply });
-        };
-        let _ = reply.send(answer);
+            request.addresses.is_empty().then_some(Err(DialError::NoAddress))
+        }
+    }
+
+    /// Returns whether a request waits for the rate, or for a connection that is being opened, closed or made direct.
+    fn must_wait(&self, request: &IpfsDialRequest, dialled: &HashSet<PeerId>, now: Instant) -> bool {
+        let is_same = |dial: &IpfsDial| dial.request.peer == request.peer && dial.request.addresses == request.addresses;
+        !(request.is_provider || self.ipfs.may_dial(now))
+            || self.ipfs.peers.contains_key(&request.peer)
+            || (dialled.contains(&request.peer) && (!request.is_provider || self.ipfs_dials().any(is_same)))
+    }
+
+    fn start_ipfs_dial(&mut self, request: IpfsDialRequest, since: Instant) {
+        let mut options = DialOpts::peer_id(request.peer)
+            .condition(PeerCondition::Always)
+            .addresses(request.addresses.clone());
+        if !request.is_provider {
+            options = options.override_dial_concurrency_factor(DIAL_CONCURRENCY);
+        }
+        if !self.needs_listen_port(&request.addresses) {
+            options = options.allocate_new_port();
+        }
+        self.start_dial(options.build(), DialPurpose::Ipfs(IpfsDial { request, since, is_aborted: false }));
     }
 
     /// Moves an identified peer into the table for its role.
@@ -126,12 +202,12 @@ impl Driver {
                 if let Some(peer) = self.peers.remove(&id) {
                     self.ipfs.insert(id, peer, now);
                     self.events.send_connection(NetEvent::Disconnected { peer: id });
+                    self.balance_ipfs_peers(now);
                 }
                 if self.ipfs.peers.contains_key(&id) {
                     self.ipfs.identified.lock().insert(id);
                 }
                 self.keep_out_of_gossip(id);
-                self.trim_ipfs_peers(now);
             }
             PeerRole::Node | PeerRole::Helper => {
                 if let Some(peer) = self.ipfs.remove(&id) {
@@ -156,52 +232,92 @@ impl Driver {
     /// Disconnects the IPFS peers that are idle, and those above the budget.
     pub(super) fn trim_ipfs_peers(&mut self, now: Instant) {
         let Some(idle) = self.ipfs.config.as_ref().map(|config| config.idle) else { return };
-        while let Some(peer) = self.least_used(idle, now) {
-            self.close_ipfs_peer(peer);
-        }
-        self.make_room(0, now);
+        self.ipfs.readers.retain(|_, last| now < *last + READER_LIFETIME);
+        self.unused_peers(idle, now).into_iter().for_each(|peer| self.close_ipfs_peer(peer));
+        self.balance_ipfs_peers(now);
     }
 
-    /// Disconnects unused peers until `wanted` more connections fit into the budget. Above the budget, also disconnects those
-    /// in use, the newest first. Returns whether the connections fit already.
-    fn make_room(&mut self, wanted: usize, now: Instant) -> bool {
-        let budget = self.ipfs_budget();
-        loop {
-            let staying = self.ipfs.peers.iter().filter(|(id, _)| !self.ipfs.closing.contains(id));
-            let used = connections(staying.clone().map(|(_, peer)| peer)) + self.ipfs_dials().count();
-            let newest =
-                staying.max_by_key(|(_, peer)| peer.since).map(|(id, _)| *id).filter(|_| used > budget);
-            let is_full = used + wanted > budget;
-            match is_full.then(|| self.least_used(GRACE, now).or(newest)).flatten() {
-                Some(peer) => self.close_ipfs_peer(peer),
-                None => break,
+    /// Ends silent and abandoned dials, and then unused connections, until `wanted` more fit into the budget. Above the budget,
+    /// also disconnects peers that are in use, the newest first.
+    fn make_room(&mut self, wanted: usize, budget: usize, now: Instant) {
+        let staying = self.ipfs.peers.iter().filter(|(id, _)| !self.ipfs.closing.contains(id));
+        let mut used = connections(staying.map(|(_, peer)| peer))
+            + self.ipfs_dials().filter(|dial| !dial.is_aborted).count();
+        if used + wanted <= budget {
+            return;
+        }
+        for purpose in self.dials.values_mut() {
+            if let DialPurpose::Ipfs(IpfsDial { request, since, is_aborted: is_aborted @ false }) = purpose
+                && used + wanted > budget
+                && (request.reply.is_closed() || now >= *since + SILENT_DIAL.max(2 * self.ipfs.dial_time))
+                && !self.swarm.is_connected(&request.peer)
+            {
+                let _ = self.swarm.disconnect_peer_id(request.peer);
+                *is_aborted = true;
+                used -= 1;
             }
         }
-        connections(self.ipfs.peers.values()) + self.ipfs_dials().count() + wanted <= budget
+        let mut unused = self.unused_peers(GRACE, now).into_iter();
+        while used + wanted > budget {
+            let staying =
+                self.ipfs.peers.iter().filter(|(id, _)| used > budget && !self.ipfs.closing.contains(id));
+            let newest = || staying.max_by_key(|(_, peer)| peer.since).map(|(id, _)| *id);
+            let Some(peer) = unused.next().or_else(newest) else { break };
+            used = used.saturating_sub(connections(self.ipfs.peers.get(&peer).into_iter()));
+            self.close_ipfs_peer(peer);
+        }
+    }
+
+    /// Returns whether this node listens on a public IPv4 address.
+    pub(super) fn is_without_nat(&self) -> bool {
+        let own = &self.listening.borrow().addresses;
+        own.iter().any(|address| is_public(address) && ip_address(address).is_some_and(|ip| ip.is_ipv4()))
     }
 
     /// Returns the number of connections that IPFS peers may have. It shrinks so that another node can always connect.
     fn ipfs_budget(&self) -> usize {
         let Some(config) = &self.ipfs.config else { return 0 };
-        let is_public = self.listening.borrow().reachability == Reachability::Public;
         let inbound = self.limits.established.saturating_sub(self.limits.reserved_outgoing);
         let free = usize::try_from(inbound)
             .unwrap_or(usize::MAX)
             .saturating_sub(connections(self.peers.values()) + 1);
-        free.min(if is_public { config.connections } else { config.connections_behind_nat })
+        free.min(if self.is_without_nat() {
+            config.connections_without_nat
+        } else if self.listening.borrow().reachability == Reachability::Public {
+            config.connections
+        } else {
+            config.connections_behind_nat
+        })
     }
 
-    /// Returns the peer that has been unused for the longest time, if that is at least `idle`.
-    fn least_used(&mut self, idle: Duration, now: Instant) -> Option<PeerId> {
-        let (streams, ipfs) = (&self.swarm.behaviour().streams, &mut self.ipfs);
-        for (id, peer) in &ipfs.peers {
-            if peer.connections.iter().any(|connection| streams.has_outbound_streams(connection.id)) {
-                ipfs.last_used.insert(*id, now);
+    /// Returns the peers that have been unused for at least `idle`, the longest first. Relays that are needed count as used,
+    /// and so do the latest readers, up to half of the budget.
+    fn unused_peers(&mut self, idle: Duration, now: Instant) -> Vec<PeerId> {
+        let mut readers: Vec<_> = self.ipfs.readers.iter().map(|(id, last)| (*last, *id)).collect();
+        readers.sort_unstable();
+        let mut used: Vec<_> =
+            readers.into_iter().rev().take(self.ipfs_budget() / 2).map(|(_, id)| id).collect();
+        used.extend(self.ipfs.reservations.relays().filter(|_| self.needs_ipfs_relay()));
+        used.extend(self.ipfs_dials().flat_map(|dial| &dial.request.addresses).filter_map(relay_of));
+        let streams = &self.swarm.behaviour().streams;
+        for (id, peer) in &self.ipfs.peers {
+            if is_punching(peer, now) {
+                used.extend(peer.connections.iter().filter_map(|known| relay_of(&known.remote)).chain([*id]));
+            } else if peer.connections.iter().any(|connection| streams.has_outbound_streams(connection.id)) {
+                used.push(*id);
             }
         }
-        let staying = ipfs.last_used.iter().filter(|(id, _)| !ipfs.closing.contains(id));
-        let (id, last) = staying.min_by_key(|(_, last)| **last)?;
-        (now.saturating_duration_since(*last) >= idle).then_some(*id)
+        for id in used {
+            self.ipfs.last_used.entry(id).and_modify(|last| *last = now);
+        }
+        let all = self.ipfs.last_used.iter().map(|(id, last)| (*last, *id));
+        let mut unused: Vec<_> = all
+            .filter(|(last, id)| {
+                now.saturating_duration_since(*last) >= idle && !self.ipfs.closing.contains(id)
+            })
+            .collect();
+        unused.sort_unstable_by_key(|(last, _)| *last);
+        unused.into_iter().map(|(_, id)| id).collect()
     }
 
     /// Starts closing the connections to an IPFS peer.
@@ -210,17 +326,24 @@ impl Driver {
         let _ = self.swarm.disconnect_peer_id(peer);
     }
 
-    /// Returns whether a peer has a connection that is not being closed.
-    fn is_usable(&mut self, peer: PeerId) -> bool {
-        self.any_peer(&peer).is_some() && !self.ipfs.closing.contains(&peer)
+    /// Returns whether a peer has a connection that is not being closed. IPFS peers accept no streams through relays.
+    fn is_usable(&self, peer: PeerId) -> bool {
+        let is_direct = self.ipfs.peers.get(&peer).is_some_and(|known| known.direct_connection().is_some());
+        self.peers.contains_key(&peer) || (is_direct && !self.ipfs.closing.contains(&peer))
     }
 
-    /// Returns the IPFS peers that are being dialled.
-    fn ipfs_dials(&self) -> impl Iterator<Item = PeerId> {
-        self.dials.values().filter_map(|purpose| {
-            if let DialPurpose::Ipfs { peer, .. } = purpose { Some(*peer) } else { None }
-        })
+    /// Returns the running dials of IPFS peers.
+    fn ipfs_dials(&self) -> impl Iterator<Item = &IpfsDial> {
+        self.dials
+            .values()
+            .filter_map(|purpose| if let DialPurpose::Ipfs(dial) = purpose { Some(dial) } else { None })
     }
+}
+
+/// Returns whether a peer is connected only through a relay, and may still get a direct connection.
+fn is_punching(peer: &ConnectedPeer, now: Instant) -> bool {
+    peer.direct_connection().is_none()
+        && peer.connections.iter().any(|known| now < known.since + PUNCH_TIMEOUT)
 }
 
 /// Returns the number of connections to these peers.
@@ -233,10 +356,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_second_has_more_than_ten_dials() {
+    fn after_a_burst_the_rate_of_dials_follows_the_budget() {
         let (mut ipfs, start) = (IpfsPeers::default(), Instant::now());
-        let mut allowed =
-            |tries, ms| (0..tries).filter(|_| ipfs.try_dial(start + Duration::from_millis(ms))).count();
-        assert_eq!([allowed(4, 0), allowed(99, 900), allowed(99, 1000), allowed(99, 1900)], [4, 6, 4, 6]);
+        let allowed = [0, 1, 3600].map(|seconds| {
+            let now = start + Duration::from_secs(seconds);
+            std::iter::from_fn(|| ipfs.may_dial(now).then(|| ipfs.count_dial(60, now))).count()
+        });
+        assert_eq!(allowed, [1200, 20, 1200]);
     }
 }

@@ -13,6 +13,7 @@ use super::Driver;
 use crate::address::{is_public, is_relayed};
 use crate::candidates::{TestedCandidates, address_candidates};
 use crate::config::{FeatureMode, NetConfig};
+use crate::ipfs::addresses::relay_of;
 use crate::peers::ConnectedPeer;
 use crate::reach::dialable_addresses;
 use crate::reachability::{Reachability, ReachabilityTests};
@@ -95,9 +96,11 @@ impl Driver {
     pub(super) fn on_external_address(&mut self, address: Multiaddr) {
         tracing::info!(%address, "reachable");
         self.nat.tests.add_confirmed(&address);
+        let is_for_ipfs = relay_of(&address).is_some_and(|relay| self.ipfs.peers.contains_key(&relay));
         self.listening.send_modify(|now| {
-            if now.external.len() < MAX_EXTERNAL && !now.external.contains(&address) {
-                now.external.push(address);
+            let known = if is_for_ipfs { &mut now.ipfs_relayed } else { &mut now.external };
+            if known.len() < MAX_EXTERNAL && !known.contains(&address) {
+                known.push(address);
             }
         });
         self.update_reachability();
@@ -107,7 +110,10 @@ impl Driver {
     /// Records that an external address is no longer valid.
     pub(super) fn on_external_address_expired(&mut self, address: &Multiaddr) {
         self.nat.tests.remove_expired(address);
-        self.listening.send_modify(|now| now.external.retain(|known| known != address));
+        self.listening.send_modify(|now| {
+            now.external.retain(|known| known != address);
+            now.ipfs_relayed.retain(|known| known != address);
+        });
         self.update_reachability();
     }
 
@@ -279,20 +285,30 @@ impl Driver {
         }
     }
 
-    /// Asks a connected relay for a reservation if another one is needed.
+    /// Returns whether IPFS peers must reach this node, and can do so only through relays.
+    pub(super) fn needs_ipfs_relay(&self) -> bool {
+        self.ipfs.config.as_ref().is_some_and(|config| config.uses_relays)
+            && self.needs_relay()
+            && !self.is_without_nat()
+    }
+
+    /// Asks a connected relay for a reservation if another one is needed, among the nodes and among the IPFS peers.
     pub(super) fn request_reservation(&mut self, now: Instant) {
-        if !self.needs_relay() {
-            return;
-        }
-        let relays = self.peers.iter().filter(|(_, peer)| peer.is_relay && relay_address(peer).is_some());
-        let Some(relay) = self.nat.reservations.next_relay(relays.map(|(id, _)| *id), now) else { return };
-        let Some(address) = self.peers.get(&relay).and_then(relay_address) else { return };
-        let address = address.with(Protocol::P2p(relay)).with(Protocol::P2pCircuit);
-        match self.swarm.listen_on(address) {
-            Ok(listener) => self.nat.reservations.add_requested(relay, listener, now),
-            Err(error) => {
-                tracing::debug!(%relay, %error, "cannot request a reservation");
-                self.nat.reservations.record_rejection(relay, now);
+        let needed = [self.needs_relay(), self.needs_ipfs_relay()];
+        let networks =
+            [(&self.peers, &mut self.nat.reservations), (&self.ipfs.peers, &mut self.ipfs.reservations)];
+        for ((peers, reservations), _) in networks.into_iter().zip(needed).filter(|(_, is_needed)| *is_needed)
+        {
+            let relays = peers.iter().filter(|(_, peer)| peer.is_relay && relay_address(peer).is_some());
+            let Some(relay) = reservations.next_relay(relays.map(|(id, _)| *id), now) else { continue };
+            let Some(address) = peers.get(&relay).and_then(relay_address) else { continue };
+            let address = address.with(Protocol::P2p(relay)).with(Protocol::P2pCircuit);
+            match self.swarm.listen_on(address) {
+                Ok(listener) => reservations.add_requested(relay, listener, now),
+                Err(error) => {
+                    tracing::debug!(%relay, %error, "cannot request a reservation");
+                    reservations.record_rejection(relay, now);
+                }
             }
         }
     }
@@ -320,6 +336,7 @@ impl Driver {
     /// Records that the last connection to a peer has closed, which ends its reservation if it is a relay.
     pub(super) fn on_relay_disconnected(&mut self, peer: PeerId) {
         self.nat.reservations.on_connection_closing(peer);
+        self.ipfs.reservations.on_connection_closing(peer);
         self.nat.refunds.remove_peer(&peer);
     }
 
@@ -335,7 +352,9 @@ impl Driver {
         listener: ListenerId,
         error: Option<&std::io::Error>,
     ) -> bool {
-        let is_reservation = self.nat.reservations.remove_listener(listener, error.is_some(), Instant::now());
+        let is_reservation = [&mut self.nat.reservations, &mut self.ipfs.reservations]
+            .into_iter()
+            .any(|known| known.remove_listener(listener, error.is_some(), Instant::now()));
         if is_reservation {
             tracing::debug!(error = error.map(tracing::field::display), "reservation on a relay closed");
         }

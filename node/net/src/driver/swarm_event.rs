@@ -103,14 +103,14 @@ impl Driver {
         endpoint: &ConnectedPoint,
     ) {
         let purpose = self.dials.remove(&connection);
-        let is_for_ipfs = matches!(purpose, Some(DialPurpose::Ipfs { .. }));
+        let is_for_ipfs = matches!(purpose, Some(DialPurpose::Ipfs(_)));
         match purpose {
-            Some(
-                DialPurpose::Command(reply)
-                | DialPurpose::Connect { reply, .. }
-                | DialPurpose::Ipfs { reply, .. },
-            ) => {
+            Some(DialPurpose::Command(reply) | DialPurpose::Connect { reply, .. }) => {
                 let _ = reply.send(Ok(peer));
+            }
+            Some(DialPurpose::Ipfs(dial)) => {
+                self.ipfs.dial_time = (7 * self.ipfs.dial_time + dial.since.elapsed()) / 8;
+                let _ = dial.request.reply.send(Ok(peer));
             }
             Some(DialPurpose::Bootstrap(index)) => {
                 self.bootstrap.on_dialled(index, peer);
@@ -132,7 +132,10 @@ impl Driver {
             connected.add_connection(new);
             if is_for_ipfs { self.ipfs.insert(peer, connected, now) } else { self.add_peer(peer, connected) }
         }
-        self.trim_ipfs_peers(now);
+        // The budget has counted its own dials already.
+        if !is_for_ipfs {
+            self.balance_ipfs_peers(now);
+        }
     }
 
     /// Adds a peer to the table of peers, and sends [`NetEvent::Connected`].
@@ -174,6 +177,7 @@ impl Driver {
             }
         });
         self.update_trusted_addresses();
+        self.balance_ipfs_peers(Instant::now());
         // Listeners on all interfaces report their first addresses one after the other.
         self.has_network_changed |=
             is_of_network && self.listening.borrow().settled && Instant::now() > self.listen_by;
@@ -276,8 +280,10 @@ impl Driver {
     /// Stores the agent string and addresses of a peer, or disconnects it if it has no protocol for this node.
     fn on_peer_identified(&mut self, id: PeerId, info: identify::Info) {
         let is_bootstrap = self.bootstrap.known_peers().any(|peer| peer == id);
-        let Some(role) = PeerRole::from_protocols(&info.protocols, is_bootstrap, self.ipfs.config.is_some())
-        else {
+        let is_ipfs_relay =
+            self.ipfs.peers.contains_key(&id) && info.protocols.contains(&relay::HOP_PROTOCOL_NAME);
+        let role = PeerRole::from_protocols(&info.protocols, is_bootstrap, self.ipfs.config.is_some());
+        let Some(role) = role.or(is_ipfs_relay.then_some(PeerRole::Ipfs)) else {
             self.disconnect_foreign(id, &sanitize_agent(&info.agent_version));
             return;
         };

@@ -191,3 +191,41 @@ async fn an_ipfs_peer_gets_no_reservation_on_the_relay() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_reader_stays_connected_while_other_peers_are_idle_or_make_room() {
+    let node = node(|_, ipfs| (ipfs.connections_behind_nat, ipfs.idle) = (2, Duration::from_secs(3)));
+    let reader = ipfs_peer().await;
+    let stream = within(node.net.open_ipfs_stream(&reader, IPFS_KAD)).await.unwrap();
+    internal::keep_ipfs_reader(&node.net, reader.id).await;
+    drop(stream);
+    for other in [ipfs_peer().await, ipfs_peer().await] {
+        within(node.net.open_ipfs_stream(&other, IPFS_KAD)).await.unwrap();
+    }
+    wait_for_ipfs_peers(&node, &[&reader]).await;
+}
+
+#[tokio::test]
+async fn a_silent_dial_gives_its_place_to_one_that_waits() {
+    let node = node(|config, ipfs| (config.limits.dial, ipfs.connections_behind_nat) = (10 * DEADLINE, 1));
+    let (listener, good) = (tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap(), ipfs_peer().await);
+    let address = format!("/ip4/127.0.0.1/tcp/{}", listener.local_addr().unwrap().port());
+    let silent = IpfsPeer::trusted(PeerId::random(), vec![address.parse().unwrap()]);
+    let later = async { (listener.accept().await, node.net.open_ipfs_stream(&good, IPFS_KAD).await) };
+    let (first, (_socket, second)) = tokio::join!(node.net.open_ipfs_stream(&silent, IPFS_KAD), later);
+    assert!(matches!(first, Err(OpenError::Unreachable { source: DialError::Unreachable { .. }, .. })));
+    second.unwrap();
+}
+
+#[tokio::test]
+async fn peers_with_all_kinds_of_keys_are_reached_also_at_a_pinned_host() {
+    for key in [Keypair::generate_secp256k1(), Keypair::generate_ecdsa()] {
+        let listen = vec![format!("{TCP}/ws").parse().unwrap()];
+        let (one, other) =
+            (node(|_, _| ()), node(|config, _| (config.keypair, config.listen) = (key, listen)));
+        let address = crate::dns::pin_host(other.address().await, Some("unknown.invalid".to_owned()));
+        let stream =
+            within(one.net.open_ipfs_stream(&IpfsPeer::trusted(other.id(), vec![address]), BITSWAP)).await;
+        assert_eq!(stream.unwrap().transport(), Some(TransportKind::WebSocket));
+    }
+}

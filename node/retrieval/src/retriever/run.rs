@@ -15,10 +15,10 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep_until, timeout};
 
 use super::{Candidate, RetrievalJob, Retriever, SourceChoice};
-use crate::attempt::{Attempt, AttemptTerms, lock};
 use crate::error::{FailureKind, SourceFailure};
 use crate::plan::{Plan, Step};
 use crate::request::{DEFAULT_BUDGET, FetchRequest, Fetched};
+use crate::source::attempt::{Attempt, AttemptTerms, lock};
 use crate::source::{ContentSource, Provider, Retrieved, SourceKind};
 use crate::staging::{StagedRetrieval, staging_name};
 use crate::upstream::is_from_node;
@@ -52,8 +52,9 @@ struct Run<'a> {
     /// Notified when data arrives.
     wake: Arc<Notify>,
     turn: Option<NameLock>,
-    /// Passes providers from the finders; `None` once these have been started.
-    found: Option<mpsc::Sender<Provider>>,
+    /// Passes providers from the finders and the sources.
+    found: mpsc::Sender<Provider>,
+    has_started_finders: bool,
     finders: FuturesUnordered<BoxFuture<'static, Result<(), SourceFailure>>>,
     finder_errors: Vec<SourceFailure>,
     found_count: usize,
@@ -112,7 +113,8 @@ pub(super) async fn receive(
         slots: Vec::new(),
         wake: Arc::default(),
         turn,
-        found: Some(found),
+        found,
+        has_started_finders: false,
         finders: FuturesUnordered::new(),
         finder_errors: Vec::new(),
         found_count: 0,
@@ -199,8 +201,16 @@ impl Run<'_> {
                 }
             }
             Step::TimeOut(index) => {
-                let name = self.slots[index].candidate.source.name();
-                self.on_failure(index, silence(&name, self.job.request.timeout))?;
+                let Slot { candidate, running, error } = &self.slots[index];
+                let attempt = running.as_ref().map(|running| &running.attempt);
+                // An earlier search that has come to its end says more.
+                let earlier = error.clone().filter(|error| {
+                    matches!(error.kind, FailureKind::Busy(_)) && !attempt.is_some_and(Attempt::has_data)
+                });
+                let own = attempt.and_then(Attempt::take_timeout_failure).map(|own| earlier.unwrap_or(own));
+                let error =
+                    own.unwrap_or_else(|| silence(&candidate.source.name(), self.job.request.timeout));
+                self.on_failure(index, error)?;
             }
             Step::Wait(_) | Step::GiveUp => {}
         }
@@ -218,6 +228,7 @@ impl Run<'_> {
         let request = &self.job.request;
         let candidate = match provider {
             _ if self.found_count > MAX_FOUND => None,
+            Provider::Ipfs(_) => None,
             Provider::Source(source) => {
                 let is_new = self.slots.iter().all(|slot| slot.candidate.source.name() != source.name());
                 is_new.then(|| self.retriever.candidate(request, source, now()).0)
@@ -255,7 +266,7 @@ impl Run<'_> {
                 || !slot.candidate.peers.is_empty()
         };
         let has_alternatives = !self.retriever.all_finders().is_empty() || self.slots.iter().any(is_other);
-        let terms = AttemptTerms { request, member_terms, has_alternatives };
+        let terms = AttemptTerms { request, member_terms, has_alternatives, found: self.found.clone() };
         let attempt = Attempt::new(Arc::clone(&self.staged), terms, Arc::clone(&self.wake));
         let own = attempt.clone();
         let future = async move {
@@ -272,9 +283,11 @@ impl Run<'_> {
 
     /// Starts the finders, unless they have been started.
     fn start_finders(&mut self, limit: Duration) {
-        let Some(found) = self.found.take() else { return };
+        if std::mem::replace(&mut self.has_started_finders, true) {
+            return;
+        }
         for finder in self.retriever.all_finders() {
-            let (found, root) = (found.clone(), self.job.request.root);
+            let (found, root) = (self.found.clone(), self.job.request.root);
             let find = async move {
                 // The channel has space for all providers that count.
                 let found = move |provider| drop(found.try_send(provider));

@@ -4,23 +4,24 @@ use std::time::Duration;
 
 use libp2p_identity::PeerId;
 use multiaddr::Multiaddr;
-use pop_dag::Cid;
 use serde_json::Value;
 
-use super::{MAX_PROVIDERS, ProviderRecord, query_records};
+use super::{ProviderRecord, query_records};
 use crate::client::HttpClient;
 use crate::{BaseUrl, GatewayError};
 
 /// The name of Bitswap in provider records.
 const BITSWAP: &str = "transport-bitswap";
+/// Maximum number of providers. Most records of popular content are dead.
+const MAX_PROVIDERS: usize = 512;
 /// Maximum number of addresses of a provider.
 const MAX_ADDRESSES: usize = 32;
 
-/// Queries an HTTP index for the Bitswap providers of `root`, and reports them as they arrive.
-pub(crate) async fn stream_bitswap_providers(
+/// Queries an HTTP index for the Bitswap peers at `path`, and reports them as they arrive.
+pub(crate) async fn stream_bitswap_peers(
     client: &HttpClient,
     index: &BaseUrl,
-    root: &Cid,
+    path: &str,
     timeout: Duration,
     on_found: &(dyn Fn(PeerId, Vec<Multiaddr>) + Send + Sync),
 ) -> Result<(), GatewayError> {
@@ -34,7 +35,7 @@ pub(crate) async fn stream_bitswap_providers(
         }
     };
     // Records that an index has taken from the DHT name no protocol.
-    match query_records(client, index, root, &format!("unknown,{BITSWAP}"), timeout, add).await {
+    match query_records(client, index, path, &format!("unknown,{BITSWAP}"), timeout, add).await {
         Err(GatewayError::Stalled(_)) if !found.is_empty() => Ok(()),
         result => result,
     }

@@ -7,7 +7,7 @@ use crate::BaseUrl;
 /// Returns the URL of a gateway from an address in a provider record: a URL, or a multiaddr such as
 /// `/dns/gateway.example/tcp/443/https`, which can end in `/p2p/PEER` and `/http-path/PATH`. Returns `None` for all
 /// other addresses.
-pub(super) fn parse_gateway_address(address: &str) -> Option<BaseUrl> {
+pub fn parse_gateway_address(address: &str) -> Option<BaseUrl> {
     if !address.starts_with('/') {
         return address.parse().ok();
     }

@@ -9,8 +9,9 @@ use pop_rpc::ErrorCode;
 use pop_units::ByteCount;
 use pop_upstream::{DagStore, Traversal, UpstreamError};
 use pop_wire::cluster::RetrievalTerms;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 
+use super::Provider;
 use crate::error::{FailureKind, SourceFailure};
 use crate::request::{FetchRequest, Fetched};
 use crate::staging::{StagedOrStoredBlocks, StagedRetrieval};
@@ -28,6 +29,8 @@ pub(crate) struct AttemptTerms {
     pub(crate) request: FetchRequest,
     pub(crate) member_terms: Option<RetrievalTerms>,
     pub(crate) has_alternatives: bool,
+    /// Adds providers to the retrieval.
+    pub(crate) found: mpsc::Sender<Provider>,
 }
 
 struct AttemptState {
@@ -43,6 +46,7 @@ struct AttemptState {
     /// The block that the path resolves to, once all blocks are stored.
     target: OnceLock<Option<Cid>>,
     deals: OnceLock<Fetched>,
+    timeout_failure: Mutex<Option<SourceFailure>>,
 }
 
 impl Attempt {
@@ -58,6 +62,7 @@ impl Attempt {
             wanted: Mutex::default(),
             target: OnceLock::new(),
             deals: OnceLock::new(),
+            timeout_failure: Mutex::default(),
         }))
     }
 
@@ -153,6 +158,20 @@ impl Attempt {
     /// Returns whether the retrieval has a source outside of the cluster other than a search among peers.
     pub fn has_alternatives(&self) -> bool {
         self.0.terms.has_alternatives
+    }
+
+    /// Adds a provider that this source has found but cannot use itself. The retrieval ignores it if it has too many.
+    pub fn add_provider(&self, provider: Provider) {
+        let _ = self.0.terms.found.try_send(provider);
+    }
+
+    /// Sets the error of this source for the case that the time ends before it does.
+    pub fn set_timeout_failure(&self, failure: SourceFailure) {
+        *lock(&self.0.timeout_failure) = Some(failure);
+    }
+
+    pub(crate) fn take_timeout_failure(&self) -> Option<SourceFailure> {
+        lock(&self.0.timeout_failure).take()
     }
 
     pub(crate) fn has_data(&self) -> bool {

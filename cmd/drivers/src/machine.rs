@@ -15,24 +15,24 @@ use serde_json::Value;
 use crate::program::{self, TerminateOnDrop};
 
 /// Timeout for everything that servers do by themselves. It is far above all limits, so that a miss has a value.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 /// The delay between a machine and the middle of the internet. A round trip between two machines takes 100 ms.
 const DELAY: Duration = Duration::from_millis(25);
 
 /// The emulated internet, with the folders of all its machines.
-pub(super) struct MachineLab {
-    pub(super) wire: NetLab,
+pub(crate) struct MachineLab {
+    pub(crate) wire: NetLab,
     /// The folder in which all programs run.
-    pub(super) folder: PathBuf,
+    pub(crate) folder: PathBuf,
     logs: PathBuf,
 }
 
 /// A machine with its own network namespace.
 #[derive(Clone)]
-pub(super) struct Machine {
-    pub(super) name: String,
-    pub(super) host: Host,
-    namespace: String,
+pub(crate) struct Machine {
+    pub(crate) name: String,
+    pub(crate) host: Host,
+    pub(crate) namespace: String,
     /// The namespace with the public address: that of the router, if there is one.
     public_namespace: String,
     folder: PathBuf,
@@ -40,16 +40,16 @@ pub(super) struct Machine {
 }
 
 /// A node on a machine.
-pub(super) struct MachineNode {
-    pub(super) node: Node,
-    pub(super) machine: Machine,
+pub(crate) struct MachineNode {
+    pub(crate) node: Node,
+    pub(crate) machine: Machine,
     /// The flags of `pop start`.
-    pub(super) flags: String,
+    pub(crate) flags: String,
 }
 
 impl MachineLab {
     /// Creates an internet without machines, and both folders.
-    pub(super) fn new(folder: &Path, logs: &Path) -> Result<Self> {
+    pub(crate) fn new(folder: &Path, logs: &Path) -> Result<Self> {
         fs::create_dir_all(folder)?;
         fs::create_dir_all(logs)?;
         let wire = NetLab::new()?.context("cannot create network namespaces")?;
@@ -57,7 +57,7 @@ impl MachineLab {
     }
 
     /// Adds a machine that is 100 ms from all others.
-    pub(super) fn add(&mut self, name: &str, nat: Nat) -> Result<Machine> {
+    pub(crate) fn add(&mut self, name: &str, nat: Nat) -> Result<Machine> {
         let before = own_namespaces()?;
         let host = self.wire.host(nat, DELAY)?;
         let mut added: Vec<String> = own_namespaces()?.difference(&before).cloned().collect();
@@ -77,7 +77,7 @@ impl MachineLab {
     }
 
     /// Gives the router of a home another public address. As with a real provider, the home is not told.
-    pub(super) fn change_public_address(&mut self, home: &Machine) -> Result<()> {
+    pub(crate) fn change_public_address(&mut self, home: &Machine) -> Result<()> {
         let (spare, router) = (self.add("spare", Nat::None)?, home.router());
         router.run("ip link delete wan")?;
         spare.run(&format!("ip link set wan netns {}", router.namespace))?;
@@ -89,17 +89,17 @@ impl MachineLab {
 
 impl Machine {
     /// Returns the public address.
-    pub(super) fn address(&self) -> Ipv4Addr {
+    pub(crate) fn address(&self) -> Ipv4Addr {
         self.host.address
     }
 
     /// Returns the router of a home, or else the machine itself.
-    pub(super) fn router(&self) -> Self {
+    pub(crate) fn router(&self) -> Self {
         Self { namespace: self.public_namespace.clone(), ..self.clone() }
     }
 
     /// Connects two machines of one place without a delay. A partition does not separate them.
-    pub(super) fn link(&self, other: &Self) -> Result<()> {
+    pub(crate) fn link(&self, other: &Self) -> Result<()> {
         let peer = format!("peer name {} netns {}", self.name, other.namespace);
         self.run(&format!("ip link add name {} type veth {peer}", other.name))?;
         for (from, to) in [(self, other), (other, self)] {
@@ -110,14 +110,14 @@ impl Machine {
     }
 
     /// Sets the resolver of all programs that start later. The lab removes the file.
-    pub(super) fn use_resolver(&self, resolver: &Self) -> Result<()> {
+    pub(crate) fn use_resolver(&self, resolver: &Self) -> Result<()> {
         let settings = Path::new("/etc/netns").join(&self.namespace);
         fs::create_dir_all(&settings)?;
         Ok(fs::write(settings.join("resolv.conf"), format!("nameserver {}\n", resolver.address()))?)
     }
 
     /// Returns the command for a line whose arguments contain no spaces.
-    pub(super) fn command(&self, line: &str) -> Command {
+    pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", &self.namespace]).args(line.split_whitespace());
         // Settings such as a proxy would lead out of the lab.
@@ -127,12 +127,12 @@ impl Machine {
     }
 
     /// Runs a line whose arguments contain no spaces, and returns its output.
-    pub(super) fn run(&self, line: &str) -> Result<String> {
+    pub(crate) fn run(&self, line: &str) -> Result<String> {
         program::run(&mut self.command(line)).with_context(|| format!("{}$ {line}", self.name))
     }
 
     /// Starts a server, and waits until it listens on a TCP port.
-    pub(super) fn serve(&self, line: &str, port: u16) -> Result<TerminateOnDrop> {
+    pub(crate) fn serve(&self, line: &str, port: u16) -> Result<TerminateOnDrop> {
         let mut server = TerminateOnDrop(self.spawn(line, &port.to_string())?);
         wait_for("server", TIMEOUT, || {
             anyhow::ensure!(server.0.try_wait()?.is_none(), "{line}: {}", self.log(&port.to_string())?);
@@ -142,28 +142,28 @@ impl Machine {
     }
 
     /// Starts a program that writes to the log with this name.
-    pub(super) fn spawn(&self, line: &str, log: &str) -> Result<Child> {
+    pub(crate) fn spawn(&self, line: &str, log: &str) -> Result<Child> {
         let log = File::create(self.log_path(log))?;
         Ok(self.command(line).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?)
     }
 
-    pub(super) fn is_listening(&self, port: u16) -> Result<bool> {
+    pub(crate) fn is_listening(&self, port: u16) -> Result<bool> {
         Ok(!self.run(&format!("ss -Hltn sport = :{port}"))?.is_empty())
     }
 
     /// Returns the log with this name. That of a server is named after its port.
-    pub(super) fn log(&self, name: &str) -> Result<String> {
+    pub(crate) fn log(&self, name: &str) -> Result<String> {
         Ok(fs::read_to_string(self.log_path(name))?)
     }
 
     /// Returns the bytes that have crossed the internet in a direction, `rx` or `tx`, with their IP headers.
-    pub(super) fn traffic(&self, direction: &str) -> Result<f64> {
+    pub(crate) fn traffic(&self, direction: &str) -> Result<f64> {
         let path = format!("/sys/class/net/wan/statistics/{direction}_bytes");
         Ok(self.router().run(&format!("cat {path}"))?.trim().parse()?)
     }
 
     /// Returns the addresses that a name server or resolver has for a query, which can include options of dig.
-    pub(super) fn resolve(&self, server: &Self, query: &str) -> Result<Vec<Ipv4Addr>> {
+    pub(crate) fn resolve(&self, server: &Self, query: &str) -> Result<Vec<Ipv4Addr>> {
         let answer = self.run(&format!("dig -r +short @{} {query}", server.address()))?;
         Ok(answer.lines().filter_map(|line| line.parse().ok()).collect())
     }
@@ -175,7 +175,7 @@ impl Machine {
 
 impl MachineNode {
     /// Starts a node with the default settings, except for `flags`.
-    pub(super) fn start(pop: &Path, machine: Machine, flags: &str) -> Result<Self> {
+    pub(crate) fn start(pop: &Path, machine: Machine, flags: &str) -> Result<Self> {
         let node = Node::create(pop, &machine.folder.join(&machine.name), &[])?;
         File::create(machine.log_path("pop"))?;
         std::os::unix::fs::symlink(machine.log_path("pop"), node.file("log"))?;
@@ -185,7 +185,7 @@ impl MachineNode {
     }
 
     /// Starts the daemon, also after a stop.
-    pub(super) fn start_daemon(&mut self) -> Result<()> {
+    pub(crate) fn start_daemon(&mut self) -> Result<()> {
         let log = File::options().append(true).open(self.node.file("log"))?;
         let mut command = self.command(&format!("start {}", self.flags));
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
@@ -193,20 +193,20 @@ impl MachineNode {
     }
 
     /// Runs a command of `pop` on the machine, and returns its result.
-    pub(super) fn pop(&self, line: &str) -> Result<Value> {
+    pub(crate) fn pop(&self, line: &str) -> Result<Value> {
         let output = program::run(&mut self.command(&format!("--json {line}")));
         Ok(serde_json::from_str(&output.with_context(|| format!("{}$ pop {line}", self.machine.name))?)?)
     }
 
     /// Joins the cluster of a member, and returns the used ticket.
-    pub(super) fn join(&self, member: &Self) -> Result<String> {
+    pub(crate) fn join(&self, member: &Self) -> Result<String> {
         let ticket = string_field(&member.pop("cluster invite")?, "ticket")?;
         self.pop(&format!("cluster join {ticket} --name {}", self.machine.name))?;
         Ok(ticket)
     }
 
     /// Waits until this number of members is connected, including this one.
-    pub(super) fn wait_for_members(&self, count: usize) -> Result<()> {
+    pub(crate) fn wait_for_members(&self, count: usize) -> Result<()> {
         wait_for(&format!("{count} members at {}", self.machine.name), TIMEOUT, || {
             let status = self.pop("cluster")?;
             let roster = status["roster"].as_array().into_iter().flatten();

@@ -1,0 +1,42 @@
+//! The entry points of the public IPFS network.
+
+use std::borrow::Cow;
+
+/// Those that Kubo uses without its remote configuration: `autoconf/fallbacks.go` of Boxo.
+const PUBLIC: &str = "\
+    /dnsaddr/bootstrap.libp2p.io/p2p/QmNnooDu7bfjPFoTZYxMNLWUQJyrVwtbZg5gBMjTezGAJN \
+    /dnsaddr/bootstrap.libp2p.io/p2p/QmQCU2EcMqAqQPR2i9bChDtGNJchTbq5TbXJJ16u19uLTa \
+    /dnsaddr/bootstrap.libp2p.io/p2p/QmbLHAnMoJPWSCR5Zhtx6BHJX9KiKNN6tpvbUcqanj75Nb \
+    /dnsaddr/bootstrap.libp2p.io/p2p/QmcZf59bWwK5XFi76CZX8cbJ4BhTzzA3gU1ZjYZcYW3dwt \
+    /dnsaddr/va1.bootstrap.libp2p.io/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8 \
+    /ip4/104.131.131.82/tcp/4001/p2p/QmaCpDMGvV2BGHeYERUEnRQAwe3N8SzbUtfsmvsqQLuvuJ \
+    /ip4/104.131.131.82/udp/4001/quic-v1/p2p/QmaCpDMGvV2BGHeYERUEnRQAwe3N8SzbUtfsmvsqQLuvuJ";
+
+/// Replaces the word `public` in the value of `ipfs_bootstrap` by its addresses.
+pub(super) fn expand<'a>(key: &str, text: &'a str) -> Cow<'a, str> {
+    if key != "ipfs_bootstrap" {
+        return text.into();
+    }
+    let words = text.split(|letter| letter == ',' || pop_text::is_blank(letter));
+    words
+        .map(|word| if word.eq_ignore_ascii_case("public") { PUBLIC } else { word })
+        .collect::<Vec<_>>()
+        .join(" ")
+        .into()
+}
+
+#[cfg(test)]
+mod tests {
+    use multiaddr::Multiaddr;
+
+    use super::*;
+    use crate::setting::Setting;
+
+    #[test]
+    fn public_stands_for_valid_addresses_only_as_an_entry_point_to_ipfs() {
+        let count = |key| {
+            <Vec<Multiaddr>>::parse(&expand(key, "Public,/dns/public.invalid")).ok().map(|all| all.len())
+        };
+        assert_eq!(["ipfs_bootstrap", "bootstrap"].map(count), [Some(8), None]);
+    }
+}

@@ -14,7 +14,7 @@ use pop_net::{DialError, IPFS_KAD, IpfsPeer, NetHandle, OpenError, PeerId};
 use pop_task::{Pool, error_chain};
 use prost::Message as _;
 use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::exchange::{ExchangeError, REQUEST_TIMEOUT, exchange};
@@ -28,7 +28,12 @@ use crate::wire::{DhtMessage, DhtResponse, MessageType, WirePeer};
 const PERMITS: u16 = u16::MAX;
 /// The number of requests that each running lookup gets at least. Further lookups wait.
 const MIN_PARALLEL: usize = 3;
-/// The silence after which a request holds up nothing else. With a new connection, it takes four round trips.
+/// The requests that all searches for providers share, though each gets two. They need only one server with a record, and
+/// each further request costs a handshake.
+const PROVIDER_REQUESTS: usize = 60;
+/// How long a search has only one open request after its first provider, which will probably deliver.
+const PROVIDER_HEAD_START: Duration = Duration::from_secs(3);
+/// The shortest silence after which a request holds up nothing else. With a new connection, it takes four round trips.
 const SLOW: Duration = Duration::from_millis(1500);
 /// The time for a lookup, and for the wait before it.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,6 +51,8 @@ struct DhtParts {
     servers_file: PathBuf,
     table: Mutex<ServerTable>,
     status: Mutex<DhtStatus>,
+    /// The moving average of the time of answered requests.
+    usual_time: Mutex<Duration>,
     streams: Semaphore,
     slow_streams: Semaphore,
     lookups: Semaphore,
@@ -91,6 +98,7 @@ impl Dht {
             servers_file,
             table: Mutex::new(table),
             status: Mutex::default(),
+            usual_time: Mutex::default(),
             streams: Semaphore::new(PERMITS.into()),
             slow_streams: Semaphore::new(PERMITS.into()),
             lookups: Semaphore::new(PERMITS.into()),
@@ -175,9 +183,12 @@ impl Dht {
     /// Runs a request as soon as the limit allows it. If it is slow, lets the next one begin and calls `on_slow`.
     async fn in_turn<T>(&self, request: impl Future<Output = T>, on_slow: impl FnOnce()) -> T {
         let permit = acquire(&self.0.streams, self.max_requests()).await;
-        let mut request = pin!(request);
-        if let Ok(result) = timeout(SLOW, &mut request).await {
-            return result;
+        let (mut request, start) = (pin!(request), Instant::now());
+        let slow_at = || start + SLOW.max(*self.0.usual_time.lock() * 2);
+        while Instant::now() < slow_at() {
+            if let Ok(result) = timeout_at(slow_at(), &mut request).await {
+                return result;
+            }
         }
         on_slow();
         // If most are slow, this machine or its connection is overloaded, and more requests would make that worse.
@@ -203,6 +214,7 @@ impl Dht {
             let _ = timeout(REQUEST_TIMEOUT, stream.close()).await;
             Ok(response)
         };
+        let start = Instant::now();
         let mut result: Result<_, ExchangeError> = asked.await;
         // The request is sent before the peer has accepted the protocol, so a refusal appears as an error of the stream.
         if matches!(result, Err(ExchangeError::Io(_)))
@@ -215,6 +227,8 @@ impl Dht {
             Ok(_) => {
                 self.0.table.lock().on_answer(server);
                 self.0.status.lock().last_lookup = Some(Ok(()));
+                let mut usual = self.0.usual_time.lock();
+                *usual = (*usual * 15 + start.elapsed()) / 16;
             }
             // The own budget was used up.
             Err(ExchangeError::Open(OpenError::Unreachable {
@@ -244,7 +258,7 @@ impl Dht {
         // The channel gets at most one message for each request.
         let (slow_sender, mut slow) = mpsc::unbounded_channel();
         let mut running = FuturesUnordered::new();
-        let mut failure = LookupError::NoServers;
+        let (mut failure, mut found_at) = (LookupError::NoServers, None);
         loop {
             if needs_entry || lookup.is_done() {
                 lookup.add(std::mem::take(&mut entry_points));
@@ -252,7 +266,7 @@ impl Dht {
             if lookup.is_done() {
                 break;
             }
-            while let Some(server) = lookup.next_request(self.parallel()) {
+            while let Some(server) = lookup.next_request(self.parallel(request, found_at)) {
                 let (id, sender) = (server.id, &slow_sender);
                 let on_slow = move || _ = sender.send(id);
                 running
@@ -271,6 +285,7 @@ impl Dht {
             match next {
                 Some((server, Ok(response))) => {
                     entry_points.clear();
+                    found_at = found_at.or_else(|| response.providers.first().map(|_| Instant::now()));
                     let flow = visit(server, &response);
                     lookup.on_result(server, Some(response.closer));
                     if flow.is_break() {
@@ -290,10 +305,18 @@ impl Dht {
         Some(lookup.finish()).filter(|found| !found.servers.is_empty()).ok_or(failure)
     }
 
-    /// Returns the number of requests that each running lookup may have open.
-    fn parallel(&self) -> usize {
-        let taken = usize::from(PERMITS).saturating_sub(self.0.lookups.available_permits());
-        (MIN_PARALLEL * usize::from(PERMITS) / taken.max(1)).min(PARALLEL)
+    /// Returns the number of requests that a lookup may have open. `found_at` is the time of its first provider.
+    fn parallel(&self, request: &DhtMessage, found_at: Option<Instant>) -> usize {
+        let (all, requests) = (usize::from(PERMITS), self.max_requests());
+        let taken = all.saturating_sub(self.0.lookups.available_permits());
+        let lookups = (taken * (requests / MIN_PARALLEL)).div_ceil(all).max(1);
+        if found_at.is_some_and(|time| time.elapsed() < PROVIDER_HEAD_START) {
+            1
+        } else if request.kind == MessageType::GetProviders as u64 {
+            (requests.min(PROVIDER_REQUESTS) / lookups).clamp(2, PARALLEL)
+        } else {
+            (requests / lookups).clamp(MIN_PARALLEL, PARALLEL)
+        }
     }
 
     async fn save(&self, pool: &Pool) {

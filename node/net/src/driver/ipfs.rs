@@ -176,7 +176,9 @@ impl Driver {
 
     /// Returns whether a request waits for the rate, or for a connection that is being opened, closed or made direct.
     fn must_wait(&self, request: &IpfsDialRequest, dialled: &HashSet<PeerId>, now: Instant) -> bool {
-        let is_same = |dial: &IpfsDial| dial.request.peer == request.peer && dial.request.addresses == request.addresses;
+        let is_same = |dial: &IpfsDial| {
+            dial.request.peer == request.peer && dial.request.addresses == request.addresses
+        };
         !(request.is_provider || self.ipfs.may_dial(now))
             || self.ipfs.peers.contains_key(&request.peer)
             || (dialled.contains(&request.peer) && (!request.is_provider || self.ipfs_dials().any(is_same)))

@@ -53,9 +53,12 @@ impl Component for HealthComponent {
     /// Withdraws the findings about other nodes that do not concern a web server.
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
         let is_alone = !needs_peers(node);
+        let uses_only_ipfs =
+            !expects_peers(node) && node.dht.as_ref().is_some_and(|dht| dht.status().servers > 0);
         for finding in diagnosis.findings.iter_mut().filter(|finding| finding.status != CheckStatus::Ok) {
             let message = match finding.check.as_str() {
                 "peers" if is_alone => "no other node is connected, and a web server needs none",
+                "peers" if uses_only_ipfs => "no other pop node is connected, and IPFS needs none",
                 "ports" if is_alone => "a web server needs no open port for other nodes",
                 "ports" if is_web_server(node) && finding.message == ONLY_THIS_MACHINE => ONLY_THIS_MACHINE,
                 _ => continue,
@@ -78,10 +81,12 @@ fn is_web_server(node: &NodeState) -> bool {
 
 /// Returns false for a node that only serves its own sites and zones.
 fn needs_peers(node: &NodeState) -> bool {
-    !is_web_server(node)
-        || !node.config.bootstrap.is_empty()
-        || !node.price.is_free()
-        || node.roster.members().len() > 1
+    !is_web_server(node) || expects_peers(node)
+}
+
+/// Returns whether the settings name or imply other nodes.
+fn expects_peers(node: &NodeState) -> bool {
+    !node.config.bootstrap.is_empty() || !node.price.is_free() || node.roster.members().len() > 1
 }
 
 /// Logs each new problem, and notes when the members are seen. Never returns.

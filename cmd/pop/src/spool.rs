@@ -38,9 +38,8 @@ impl OutputFile {
         // Following the link would print a local file as if it were the content.
         if let Ok(target) = std::fs::read_link(&path) {
             let message = format!("the content is a symlink to {}", target.display());
-            return Err(
-                Error::new(ErrorCode::BadInput, message).with_hint("write it as a symlink with -o PATH")
-            );
+            return Err(Error::new(ErrorCode::BadInput, message)
+                .with_hint("write it as a symlink with `pop get -o PATH`"));
         }
         // The mode stored with the content may forbid reading.
         let _ = std::fs::set_permissions(&path, Permissions::from_mode(0o600));

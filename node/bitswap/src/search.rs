@@ -202,19 +202,44 @@ impl ProviderSearch {
                     error.with_hint("only verified blocks are kept; try another peer with --peer"),
                 )
             }
+            Some(Failure::Lacks) if has_ended && has_blocks && self.errors.is_empty() => {
+                let error = ApiError::new(ErrorCode::NotFound, format!("only a part has arrived: {message}"));
+                SourceFailure::new(
+                    FailureKind::NotFound,
+                    error.with_hint("try again later, or fetch single paths"),
+                )
+            }
             // For a named peer that is of no use, the message is empty, and the source for other nodes says why.
             None | Some(Failure::Lacks) if has_ended && self.errors.is_empty() => {
                 SourceFailure::not_found(message)
             }
             Some(Failure::Silent | Failure::Unreachable(_)) if self.is_open && !has_blocks => {
-                let hint = "its providers may be offline; try again later, or ask an index too with --index";
+                let hint = next_step(&message);
                 SourceFailure::new(
                     FailureKind::Busy(REPEAT_PAUSE),
                     ApiError::new(ErrorCode::TimedOut, message).with_hint(hint),
                 )
             }
+            None if !self.errors.is_empty() && !has_blocks => {
+                let hint = "check the network, and the settings ipfs_bootstrap and index";
+                SourceFailure::new(
+                    FailureKind::Unavailable,
+                    ApiError::new(ErrorCode::TimedOut, message).with_hint(hint),
+                )
+            }
             Some(_) | None => SourceFailure::unavailable(message),
         }
+    }
+}
+
+/// Returns the hint for providers that cannot be reached. Transports report their `reasons` only as text.
+fn next_step(reasons: &str) -> &'static str {
+    if reasons.contains("InvalidCertValidity") {
+        "check the clock of this machine"
+    } else if reasons.contains("hole punching") {
+        "start a node with --ipfs fetch, and forward its port in your router"
+    } else {
+        "its providers may be offline; try again later, or ask an index too, with the setting index or POP_INDEX=URL"
     }
 }
 

@@ -143,7 +143,7 @@ fn resolve_error(error: ResolveError) -> ApiError {
         ),
         F::NoRecord | F::NotKept => (
             ErrorCode::NotFound,
-            "check the name, and that its owner still publishes it; for your own, see `pop name list`",
+            "check the name, and that its owner still publishes it; for your own, see `pop name list`; a CID of content needs ipfs://",
         ),
         F::NoDnsLink if error.name.to_string().ends_with(".eth") => (
             ErrorCode::NotFound,
@@ -154,7 +154,11 @@ fn resolve_error(error: ResolveError) -> ApiError {
             "start the node with --ipfs-bootstrap public, or with the address of an IPFS node",
         ),
         F::NoDnsLink => (ErrorCode::NotFound, "check the domain with `dig TXT _dnslink.DOMAIN`"),
-        F::SeveralDnsLinks | F::InvalidDnsLink(_) | F::Record(_) | F::TooDeep => {
+        F::Record(_) => (
+            ErrorCode::BadInput,
+            "if the clock of this machine is right, ask the owner of the name to publish it again, or use a CID",
+        ),
+        F::SeveralDnsLinks | F::InvalidDnsLink(_) | F::TooDeep => {
             (ErrorCode::BadInput, "ask the owner of the name to publish it again, or use a CID")
         }
         F::Unreachable(_) | F::TimedOut | F::Busy => {

@@ -156,12 +156,19 @@ pub(super) fn slow_reader(network: &mut DhtNetwork) -> Result<Vec<MeasurementRow
     let original = std::fs::read(network.write_folder("video", 1, 128 << 20)?.join("0"))?;
     let root = string_field(&pop.pop("add video/0 --cache-rf 0")?, "root")?;
     network.wait_for_keys(&pop.machine, 2)?;
-    let mut cat = KillOnDrop(kubo.node.command(&["--timeout=300s", "cat", "--progress=false", &format!("{root}/0")]).stdout(Stdio::piped()).spawn()?);
+    let mut cat = KillOnDrop(
+        kubo.node
+            .command(&["--timeout=300s", "cat", "--progress=false", &format!("{root}/0")])
+            .stdout(Stdio::piped())
+            .spawn()?,
+    );
     let (mut body, mut times) = (cat.0.stdout.take().context("no output")?, Vec::new());
     for (expected, pause) in original.chunks(32 << 20).zip([0, 35, 130, 3]) {
         std::thread::sleep(Duration::from_secs(pause));
         let mut part = vec![0; expected.len()];
-        times.push(seconds(|| body.read_exact(&mut part).with_context(|| format!("after a pause of {pause} s")))?);
+        times.push(seconds(|| {
+            body.read_exact(&mut part).with_context(|| format!("after a pause of {pause} s"))
+        })?);
         ensure!(part == expected, "wrong content");
     }
     Ok(vec![MeasurementRow::new("Kubo reads 32 MiB after pauses of up to 130 s", RowLimit::None, "s", times)])

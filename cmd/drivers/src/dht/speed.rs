@@ -33,8 +33,9 @@ fn request_blocks(network: &mut DhtNetwork, machine: &Machine, count: u16) -> Re
     let blocks: Vec<_> = (0..count).map(|_| swarm::block(network.new_block())).collect();
     let urls: String =
         blocks.iter().map(|block| format!(" -O http://127.0.0.1:8080/ipfs/{}", block.cid())).collect();
-    let time =
-        seconds(|| machine.run(&format!("curl -f --no-progress-meter -Z --parallel-immediate --parallel-max 100{urls}")))?;
+    let time = seconds(|| {
+        machine.run(&format!("curl -f --no-progress-meter -Z --parallel-immediate --parallel-max 100{urls}"))
+    })?;
     for block in blocks {
         ensure!(
             std::fs::read(network.lab.folder.join(block.cid().to_string()))? == block.data()[..],

@@ -1,6 +1,7 @@
 //! `get` and `cat`: retrieve content and write it to a path or to stdout.
 
 use std::fs::{self, DirBuilder};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, IsTerminal};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
@@ -55,11 +56,11 @@ pub(super) async fn run(mut args: GetArgs, context: &Context) -> Result<(), Erro
     let name = match &args.target.content {
         _ if args.keep_only || args.depth.is_some() => None,
         Target::Ticket(ticket) => Some(ticket.target().cid.to_string()),
-        Target::Content(content) => (has_source || uses_ipfs).then(|| content.cid.to_string()),
-        named @ Target::Name(_) => {
-            let name = named.as_ipns_path().and_then(|path| path.split('/').nth(2)).filter(|_| asks_network);
-            name.map(|name| name.chars().filter(char::is_ascii_alphanumeric).take(64).collect())
+        Target::Content(content) if uses_ipfs && !content.path.is_empty() => {
+            Some(digest(&content.to_string()))
         }
+        Target::Content(content) => (has_source || uses_ipfs).then(|| content.cid.to_string()),
+        named @ Target::Name(_) => named.as_ipns_path().filter(|_| asks_network).map(digest),
     };
     match name {
         Some(name) if asks_network && (args.standalone || standalone::replaces_daemon(context).await) => {
@@ -69,7 +70,7 @@ pub(super) async fn run(mut args: GetArgs, context: &Context) -> Result<(), Erro
             let settings = Vec::from_iter(uses_ipfs.then(|| ("ipfs", "fetch".to_owned())));
             get_standalone(args, &name, settings, context).await
         }
-        Some(_) => until_interrupted(get(args, context)).await.map_err(standalone::suggest),
+        Some(_) => until_interrupted(get(args, context)).await.map_err(|error| standalone::suggest(error, "get")),
         None if args.standalone => Err(Error::new(ErrorCode::Usage, "a temporary node knows no other node")
             .with_hint("use a ticket, a CID with --peer MULTIADDR or --provider URL, or ipfs://CID for the public IPFS network")),
         None => {
@@ -77,6 +78,11 @@ pub(super) async fn run(mut args: GetArgs, context: &Context) -> Result<(), Erro
             until_interrupted(get(args, context)).await.map_err(|error| if is_cid { suggest_ipfs(error) } else { error })
         }
     }
+}
+
+/// Returns a name for the download of an IPFS path, so that several paths of a root can be fetched at once.
+fn digest(path: &str) -> String {
+    format!("{:016x}", BuildHasherDefault::<DefaultHasher>::default().hash_one(path))
 }
 
 /// Adds the way to IPFS to the error for a daemon that does not run.

@@ -12,6 +12,8 @@ use crate::output::Output;
 
 /// Maximum number of candidates listed for an ambiguous name.
 const MAX_LISTED: usize = 8;
+/// The codec of the CIDs that are IPNS names.
+const KEY_CODEC: u64 = 0x72;
 
 /// A target of a command that reads content.
 #[derive(Clone, Debug)]
@@ -40,6 +42,11 @@ pub(super) async fn resolve_to_read(
     target: Target,
     output: Output,
 ) -> Result<(CidPath, Option<Ticket>), Error> {
+    if let Target::Content(CidPath { cid, .. }) = &target
+        && cid.codec() == KEY_CODEC
+    {
+        output.note("this CID is a key; to read what was published under it, begin with ipns://");
+    }
     let Some(path) = target.as_ipns_path() else { return resolve_content(client, target).await };
     let mut params = NameResolveParams::default();
     params.name = path.to_owned();

@@ -57,7 +57,7 @@ pub(super) async fn run(mut args: ShareArgs, context: &Context) -> Result<(), Er
     if !args.standalone {
         let is_path = check_exists(&args.what).is_ok();
         let shared = until_interrupted(share(args, context)).await;
-        return shared.map_err(|error| if is_path { standalone::suggest(error) } else { error });
+        return shared.map_err(|error| if is_path { standalone::suggest(error, "share") } else { error });
     }
     if let Err(error) = check_exists(&args.what) {
         let hint = "check the path; stored content can only be shared by its daemon";

@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal};
 use std::net::UdpSocket;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use pop_node::Node;
@@ -82,9 +82,9 @@ async fn lacks_repo(context: &Context) -> bool {
 }
 
 /// Adds the alternative to the error for a daemon that does not run.
-pub(super) fn suggest(mut error: Error) -> Error {
+pub(super) fn suggest(mut error: Error, command: &str) -> Error {
     if let (ErrorCode::NoDaemon, Some(hint)) = (error.code, &mut error.hint) {
-        hint.push_str("; with --standalone, this command needs no daemon");
+        hint.push_str(&format!("; `pop {command} --standalone` needs no daemon"));
     }
     error
 }
@@ -93,6 +93,7 @@ pub(super) fn suggest(mut error: Error) -> Error {
 pub(super) struct TemporaryNode {
     node: Node,
     signals: Signals,
+    dir: PathBuf,
 }
 
 impl TemporaryNode {
@@ -110,7 +111,7 @@ impl TemporaryNode {
         let builder = Node::builder(&context.repo).with_control_api();
         let node =
             settings.into_iter().fold(builder, |builder, (key, value)| builder.set(key, value)).start();
-        Ok(Self { node: node.await?, signals })
+        Ok(Self { node: node.await?, signals, dir: context.repo.clone() })
     }
 
     /// Runs `work` until it completes or a signal arrives.
@@ -118,8 +119,19 @@ impl TemporaryNode {
         tokio::select! {
             biased;
             () = self.signals.wait_first() => Err(errors::interrupted_error()),
-            result = work => result,
+            result = work => result.map_err(|error| self.explain_full_disk(error)),
         }
+    }
+
+    /// Replaces the advice for a full store, which suits only a node with a repo.
+    fn explain_full_disk(&self, error: Error) -> Error {
+        if !error.message.contains("the store is full") {
+            return error;
+        }
+        let dir = crate::paths::to_display(&self.dir);
+        error.with_hint(format!(
+            "make room on the disk of {dir}, or choose another one with TMPDIR or `get -o`"
+        ))
     }
 
     /// Stops the node. Another signal ends the wait.
@@ -141,11 +153,14 @@ fn settings(context: &Context) -> Result<Vec<(&'static str, String)>, Error> {
     // Nodes ask only the nodes of their own region to store copies.
     let random = getrandom::u64().map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
     let region = format!("temporary-{random:016x}");
+    // More than the disk has. The store keeps the space of two segments free, whose size follows from the capacity.
+    let disk = context.repo.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok());
+    let size = disk.map_or(u64::MAX, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
+    let capacity = format!("{}B", size.saturating_mul(2).clamp(1 << 30, 1 << 60));
     let own = [
         ("listen", listen.as_str()),
         ("regions", region.as_str()),
-        // More than any disk has.
-        ("capacity", "1048576TiB"),
+        ("capacity", capacity.as_str()),
         ("relay", "off"),
         ("upnp", "off"),
         ("mdns", "off"),

@@ -145,6 +145,10 @@ fn only_the_scheme_lets_a_command_without_a_daemon_ask_ipfs() {
         assert!(code == expected && output.contains(text), "{line}: {code}: {output}");
     }
     assert_eq!(std::fs::read(user.file("file")).unwrap(), b"content");
+    std::thread::scope(|scope| {
+        let other = scope.spawn(|| run(&user, "get ipfs://ROOT -o whole"));
+        assert_eq!((run(&user, "get ipfs://ROOT/file -o part").0, other.join().unwrap().0), (0, 0));
+    });
 }
 
 #[test]

@@ -100,3 +100,22 @@ fn a_failure_counts_the_providers_by_their_reasons() {
         "{message}"
     );
 }
+
+#[test]
+fn the_hint_follows_the_reason() {
+    let unreachable = |reason: &str| Failure::Unreachable(reason.to_owned());
+    for (failure, has_blocks, expected) in [
+        (unreachable("invalid peer certificate: Other(OtherError(InvalidCertValidity))"), false, "clock"),
+        (unreachable("it is behind a NAT, and hole punching has failed"), false, "forward"),
+        (unreachable("refused"), false, "POP_INDEX"),
+        (Failure::Lacks, false, "check the CID"),
+        (Failure::Lacks, true, "single paths"),
+    ] {
+        let mut run = Run::new(0, 0);
+        run.0.add(peer(1, 1), Evidence::Named, 0);
+        run.dial();
+        run.1.fail(0, failure);
+        let hint = ApiError::from(run.0.failure(&run.1, true, has_blocks)).0.hint.unwrap();
+        assert!(hint.contains(expected), "{hint}");
+    }
+}

@@ -91,7 +91,7 @@ pub(super) fn websites(name: &str, kind: &str) -> Value {
         RequestCounts::from_numbers([100, 60, 40, 9000, 6000, 90, 1, 7, 2, 0, 0, 0, 40, 2, 800_000, 3000]);
     let (paths, place) = ([PathCount::new(name.to_owned(), 3)], PlaceCounts::new(name.to_owned(), counts));
     json!({ "from_s": NOW - 3600, "to_s": NOW, "step_s": 60, "rows": [WebsiteRow::new(NOW - 60, counts)], "total": counts,
-        "websites": [{ "name": name, "kind": kind, "counts": counts, "problem": name }], "places": [place, place], "missing": [name],
+        "websites": [{ "name": name, "kind": kind, "counts": counts, "problem": name }], "places": [place, place], "missing": [name], "damaged": true,
         "top": { "from_s": NOW, "requests": paths, "misses": paths, "errors": paths,
             "causes": [{ "cause": name, "count": 3, "advice": name, "command": name }] } })
 }

@@ -27,19 +27,16 @@ pub(super) fn time_to_https(network: &mut CdnNetwork<'_>) -> Result<Vec<Measurem
     let served = network.begun.elapsed().as_secs_f64();
     // This can take longer, because a resolver keeps an answer from before the near server was ready.
     network.wait_for_https()?;
-    let resolved = network.begun.elapsed().as_secs_f64();
     for place in network.places() {
         let (name, near) = (&place.server.machine.name, place.server.machine.address());
         // The resolver of the other place passes on the subnet of the visitor.
         for resolver in network.places().map(|place| &place.visitor) {
-            let found = place.visitor.resolve(resolver, SITE)?;
-            ensure!(
-                found == [near],
-                "the resolver {} sends the visitor in {name} to {found:?}",
-                resolver.name
-            );
+            wait_for(&format!("answer of {} with the server in {name}", resolver.name), TIMEOUT, || {
+                Ok((place.visitor.resolve(resolver, SITE)? == [near]).then_some(()))
+            })?;
         }
     }
+    let resolved = network.begun.elapsed().as_secs_f64();
     std::thread::sleep(ORDER_WAIT);
     for place in network.places() {
         let name = &place.server.machine.name;

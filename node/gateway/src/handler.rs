@@ -58,7 +58,6 @@ pub(crate) async fn handle(state: Arc<GatewayState>, request: Request<Body>, pee
     {
         return response;
     }
-    let plain = plain.filter(|_| state.prepared.admits());
     let host_route = HostRoute::find(&state, &head, peer);
     let hosted = host_route.as_ref().map(HostRoute::hosted);
     let preconditions = plain.as_ref().and_then(|plain| plain.preconditions(&head, hosted));

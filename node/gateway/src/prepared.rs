@@ -2,8 +2,6 @@
 
 pub(crate) mod key;
 
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use http::{HeaderMap, StatusCode};
@@ -31,15 +29,11 @@ const SHARDS: usize = 4;
 const ENTRY_OVERHEAD: usize = 1024;
 /// The memory of a header without its value, in bytes.
 const HEADER_OVERHEAD: usize = 112;
-/// A full table admits one in this many responses, by chance.
-const ADMISSION_ODDS: u64 = 16;
 
 /// The table of prepared responses.
 pub(crate) struct PreparedResponses {
     pub(crate) table: Cache<RequestKey, Arc<PreparedResponse>, EntryWeight>,
     pub(crate) bodies: Arc<MemoryBudget>,
-    /// The number of responses that have met a full table.
-    candidates: AtomicU64,
 }
 
 /// The state of the gateway from before a request was handled in full.
@@ -81,19 +75,7 @@ impl PreparedResponses {
         Self {
             table: Cache::with_options(options, EntryWeight, hasher, lifecycle),
             bodies: MemoryBudget::new(BODY_MEMORY),
-            candidates: AtomicU64::new(0),
         }
-    }
-
-    /// Returns whether the next response is worth preparing. Popular ones soon get in, and rare ones mostly save the
-    /// work for an entry that would be evicted unused.
-    pub(crate) fn admits(&self) -> bool {
-        // The hash keeps a client that cycles through its URLs from always missing with the same ones.
-        let draw = || {
-            BuildHasherDefault::<DefaultHasher>::default()
-                .hash_one(self.candidates.fetch_add(1, Ordering::Relaxed))
-        };
-        self.table.weight() < MEMORY.get() / 8 * 7 || draw().is_multiple_of(ADMISSION_ODDS)
     }
 }
 

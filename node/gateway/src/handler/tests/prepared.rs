@@ -288,21 +288,3 @@ async fn missing_blocks_of_a_prepared_file_are_retrieved_only_for_clients_that_m
     assert_eq!(content.request_count(), 0);
     assert!(get(&state, "GET", &path, &[("range", "bytes=5-")]).await.2 == data[5..]);
 }
-
-#[tokio::test]
-async fn a_full_table_admits_few_responses_but_a_popular_one() {
-    let mut blocks = MemoryBlocks::new();
-    let (root, age) = (dag::raw(b"hello", &mut blocks), Some(Duration::ZERO).into());
-    let zone = Arc::new(CountingZone { root, requests: 0.into(), hit_bytes: 0.into(), age });
-    let (state, content) = serve(settings(), blocks);
-    *content.hosted.lock().unwrap() = Some(Hosted::Zone(zone.clone()));
-    for number in (0..40_000).take_while(|_| state.prepared.admits()) {
-        get(&state, "GET", &format!("/{number}"), &[SITE]).await;
-    }
-    assert!((50..150).contains(&(0..1600).filter(|_| state.prepared.admits()).count()));
-    zone.requests.store(0, Ordering::SeqCst);
-    for _ in 0..1000 {
-        get(&state, "GET", "/popular", &[SITE]).await;
-    }
-    assert!(zone.requests.load(Ordering::SeqCst) < 200);
-}

@@ -312,7 +312,7 @@ impl Dht {
         let lookups = (taken * (requests / MIN_PARALLEL)).div_ceil(all).max(1);
         if found_at.is_some_and(|time| time.elapsed() < PROVIDER_HEAD_START) {
             1
-        } else if request.kind == MessageType::GetProviders as u64 {
+        } else if request.kind == MessageType::GetProviders.with_key(&[]).kind {
             (requests.min(PROVIDER_REQUESTS) / lookups).clamp(2, PARALLEL)
         } else {
             (requests / lookups).clamp(MIN_PARALLEL, PARALLEL)

@@ -1,7 +1,7 @@
 //! The most frequent texts of a stream in bounded memory: the Space-Saving algorithm of Metwally, Agrawal and El Abbadi.
 
 /// The number of texts that are kept. A text with more than one in this many occurrences is always among them.
-const CAPACITY: usize = 32;
+const CAPACITY: usize = 24;
 /// The number of bytes after which a text is cut.
 const MAX_LENGTH: usize = 96;
 
@@ -31,6 +31,8 @@ impl Frequent {
             (known.count, known.weight) =
                 (known.count.saturating_add(count), known.weight.saturating_add(count));
         } else if self.0.len() < CAPACITY {
+            // A vector would grow beyond the capacity.
+            self.0.reserve_exact(usize::from(self.0.len() == self.0.capacity()) * CAPACITY / 3);
             self.0.push(FrequentText { text: text.to_owned(), count, weight: count, tag });
         } else if let Some(least) = self.0.iter_mut().min_by_key(|known| known.weight) {
             least.text.clear();

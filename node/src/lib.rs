@@ -58,10 +58,10 @@ pub mod backup {
 pub mod config {
     pub use pop_config::{
         AccessLogFormat, ChainChoice, Config, ConfigCheckError, ConfigEntry, ConfigError, EncryptionChoice,
-        FetchChoice, IpfsMode, LockedConfigFile, LogFormat, LogLevel, Network, Origin, ParseZoneError,
-        Percent, RoutingChoice, SETTINGS, SellChoice, ServeChoice, SettingInfo, SwitchChoice, Toggle,
-        WriteError, Zone, ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule, add_in_file, remove_in_file,
-        set_in_file, write_template,
+        FetchChoice, IpfsMode, LockedConfigFile, LogFormat, LogLevel, MirrorKind, Network, Origin,
+        ParseZoneError, Percent, RoutingChoice, SETTINGS, SellChoice, ServeChoice, SettingInfo, SwitchChoice,
+        Toggle, WriteError, Zone, ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule, add_in_file,
+        remove_in_file, set_in_file, write_template,
     };
 }
 

@@ -121,6 +121,10 @@ fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
                 format!("the zone {name} cannot read its bucket: {error}"),
                 "check the AWS credentials and the region of the node, its clock, and the name of the bucket".to_owned(),
             ),
+            Some(error) if error.starts_with("the origin ") => (
+                format!("the mirror {name} serves only what it has: {error}"),
+                format!("if that continues, check {} with a client, or ask its operator", zone.origin),
+            ),
             Some(error) if zone.origin.is_empty() => (
                 format!("the zone {name} has no origin: {error}"),
                 format!("run \"pop doctor\" on {}", zone.holders.join(" or ")),
@@ -168,7 +172,16 @@ fn samples(zones: &[ZoneEntry]) -> Vec<Sample> {
                 ..Sample::counter("pop_zone_origin_seconds_total", latency, 0)
             },
         ]
+        .into_iter()
+        .chain(zone.saved_pulls.map(|pulls| {
+            Sample::counter(
+                "pop_zone_saved_pulls_total",
+                "Images or files that a mirror sent without a fetch",
+                pulls,
+            )
+        }))
         .map(|sample| sample.with_label("zone", &zone.label))
+        .collect::<Vec<_>>()
     };
     let mut samples: Vec<_> = zones.iter().flat_map(samples).collect();
     samples.sort_by_key(|sample| sample.name);

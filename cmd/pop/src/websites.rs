@@ -102,6 +102,7 @@ fn details(total: &RequestCounts, top: &TopPaths) -> Vec<String> {
         ("hit ratio by bytes", total.byte_hit_ratio().map_or("-".to_owned(), percent)),
         ("2xx, 3xx", format!("{status_2xx}, {status_3xx}")),
     ];
+    rows.extend((total.saved_pulls > 0).then(|| ("saved pulls", total.saved_pulls.to_string())));
     rows.extend(total.origin_latency().map(|latency| {
         let latency = latency.as_secs_f64() * 1000.0;
         ("origin", format!("{origin_requests} asked, {origin_errors} failed, {fetched} fetched, {latency:.1} ms on average"))

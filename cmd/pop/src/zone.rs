@@ -1,14 +1,16 @@
 //! `zone`: caches other HTTP servers. Zones are a setting, so `add`, `rule` and `rm` change `config.toml` and need no daemon.
 
+mod mirror;
 mod rule;
 pub(crate) mod sign;
 mod text;
 
 use std::path::PathBuf;
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use pop_config::internal::{self, read_request_headers};
-use pop_node::config::{Config, LockedConfigFile, Origin, Zone, ZonePolicies, ZonePolicy};
+use pop_node::config::{Config, LockedConfigFile, MirrorKind, Origin, Zone, ZonePolicies, ZonePolicy};
 use pop_rpc::{
     Client, Error, ErrorCode, NamedMember, NoParams, PurgeTarget, ZoneExplainParams, ZonePurgeParams,
 };
@@ -75,6 +77,12 @@ pub(crate) struct AddArgs {
     /// Serve only the paths with this prefix, which the path of the origin replaces [default: /]
     #[arg(long, value_name = "PREFIX")]
     path: Option<String>,
+    /// Mirror a registry of images, a hub of models or an index of Python packages
+    #[arg(long, value_parser = PossibleValuesParser::new(["oci", "huggingface", "pypi"]).try_map(|name| name.parse::<MirrorKind>()))]
+    kind: Option<MirrorKind>,
+    /// With --kind pypi: URL of the other host that the index links to, like https://files.example.org
+    #[arg(long, value_name = "URL", requires = "kind")]
+    files: Option<String>,
     /// Serve this name too, like example.org or '*.example.org'; can be repeated
     #[arg(long, value_name = "NAME")]
     alias: Vec<String>,
@@ -125,6 +133,8 @@ impl AddArgs {
             self.alias.iter().map(|name| name.trim_end_matches('.').to_ascii_lowercase()).collect();
         policy.host = self.host;
         policy.app = self.app;
+        policy.kind = self.kind;
+        policy.files = self.files;
         policy.timeout = self.timeout;
         policy.compress = self.compress;
         policy.request_headers = self.request_header;
@@ -200,8 +210,8 @@ pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), E
 
 /// Adds a zone, or replaces the one with its name and path, whose rules stay.
 async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<(), Error> {
-    let (daemon, command) = (find_daemon(context).await?, command_for(&context.repo));
-    if let Some(client) = daemon.as_ref().filter(|_| zone.path() == "/")
+    let daemon = find_daemon(context).await?;
+    if let Some(client) = daemon.as_ref().filter(|_| zone.path() == "/" && !policy.is_registry())
         && let sites = client.site_list(NoParams {}).await?
         && let Some(site) =
             sites.iter().find(|site| site.site == zone.name() || policy.aliases.contains(&site.site))
@@ -232,9 +242,10 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
     let has_gateway =
         has_gateway || (policy.cluster && (daemon.is_none() || members.iter().any(|member| member.gateway)));
     let is_served = has_gateway && daemon.is_some();
+    let clients = mirror::describe(&zone, policy.kind, daemon.as_ref(), context).await?;
     let shown = json!({
         "zone": zone.name(), "origin": zone.origin(), "path": zone.path(), "share": zone.is_shared(), "served": is_served,
-        "replaced": replaced.as_ref().map(ToString::to_string), "policy": policy,
+        "replaced": replaced.as_ref().map(ToString::to_string), "policy": policy, "client_setting": clients,
     });
     let host = zone.host().unwrap_or("any host ");
     let state = match replaced {
@@ -243,9 +254,10 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
         Some(old) if old == zone => "; this replaces its options".to_owned(),
         Some(old) => format!("; this replaces {old}"),
     };
-    context
-        .output
-        .show(&shown, |_| format!("{host}{} is a cache for {}/{state}", zone.path(), zone.origin()));
+    context.output.show(&shown, |_| match &clients {
+        Some(clients) => format!("{} is a mirror of {}/{state}\n{clients}", zone.label(), zone.origin()),
+        None => format!("{host}{} is a cache for {}/{state}", zone.path(), zone.origin()),
+    });
     option_warnings(&zone, &policy, &old_policy).for_each(|warning| print_warning(warning, context.output));
     if old_policy.summary().split(", ").any(|option| !policy.summary().contains(option)) {
         print_warning(
@@ -256,17 +268,22 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
     if policy.cluster && daemon.is_some() {
         member_warnings(&members).for_each(|warning| print_warning(&warning, context.output));
     }
-    let start = if daemon.is_some() { "restart" } else { "start" };
+    warn_if_unserved(has_gateway, daemon.is_some(), context);
+    Ok(())
+}
+
+fn warn_if_unserved(has_gateway: bool, is_running: bool, context: &Context) {
+    let command = command_for(&context.repo);
+    let start = if is_running { "restart" } else { "start" };
     if !has_gateway {
         let warning = format!(
             "this node has no gateway, so it serves no zone: run `{command} config set gateway_listen 127.0.0.1:8080`, \
              or 0.0.0.0:8080 for other machines, and then `{command} {start}`"
         );
         print_warning(&warning, context.output);
-    } else if !is_served {
+    } else if !is_running {
         print_warning(&format!("the node does not run; start it with `{command} start`"), context.output);
     }
-    Ok(())
 }
 
 /// Why members do not serve a zone for the cluster.

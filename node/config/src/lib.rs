@@ -54,7 +54,7 @@ pub use setting::{
 
 pub use reload::SettingsChange;
 pub use zone::{ParseZoneError, Zone};
-pub use zone_policy::{ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule};
+pub use zone_policy::{MirrorKind, ZonePolicies, ZonePolicy, ZonePolicyError, ZoneRule};
 
 use layer::Layers;
 use setting::Setting;
@@ -276,7 +276,7 @@ settings! {
     /// Whether the gateway fetches missing content: off, upstream (only from the upstream gateways), free (also from
     /// other nodes, if it costs nothing) or paid.
     gateway_fetch: FetchChoice = "off";
-    /// Networks of clients for which the gateway fetches missing content, and whose Cache-Control zones obey.
+    /// Networks of clients for which the gateway fetches missing content, which mirrors serve, and whose Cache-Control zones obey.
     gateway_fetch_for: Vec<Network> = "127.0.0.0/8 ::1/128";
     /// Spending limit for each fetch of the gateway.
     gateway_fetch_spend: AttoFil = "0.1 FIL" => LIVE;

@@ -3,6 +3,7 @@
 //! A [`Zone`](super::Zone) is the identity of a cache, and its policy can change while the cache stays. In `config.toml`,
 //! policies are tables. Flags and variables have the same structure in JSON.
 
+mod mirror;
 pub(crate) mod request_headers;
 mod rule;
 pub(crate) mod tables;
@@ -20,6 +21,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
+pub use self::mirror::MirrorKind;
 pub use self::rule::ZoneRule;
 use super::zone::{Zone, is_host_name, is_host_pattern, normalize_label};
 
@@ -65,6 +67,10 @@ pub struct ZonePolicy {
     pub signed: bool,
     /// Whether all members of the cluster serve the zone, and send this node what needs the origin.
     pub cluster: bool,
+    /// The protocol of the origin, if the zone is a mirror.
+    pub kind: Option<MirrorKind>,
+    /// The URL below which the files of a package index lie, if that is on another host.
+    pub files: Option<String>,
     /// The rules. The first one whose path matches applies.
     pub rules: Vec<ZoneRule>,
 }
@@ -87,8 +93,9 @@ impl ZonePolicies {
 
     /// Returns the hosts of a zone: its name and its aliases, or none if it applies to every host.
     pub fn hosts<'a>(&'a self, zone: &'a Zone) -> impl Iterator<Item = &'a str> {
-        let aliases = self.get(&zone.label()).into_iter().flat_map(|policy| &policy.aliases);
-        zone.host().into_iter().chain(aliases.map(String::as_str))
+        let policy = self.get(&zone.label());
+        let aliases = policy.into_iter().flat_map(|policy| &policy.aliases).map(String::as_str);
+        zone.host().filter(|_| !policy.is_some_and(ZonePolicy::is_registry)).into_iter().chain(aliases)
     }
 
     /// Returns all policies with the labels of their zones.
@@ -123,6 +130,7 @@ impl ZonePolicies {
                 };
                 return Err(format!("there is no zone {name:?}: {next}, or remove its policy"));
             };
+            policy.kind.map_or(Ok(()), |kind| mirror::check_zone(zone, kind))?;
             if zone.host().is_none() && (policy.keeps_host() || !policy.aliases.is_empty()) {
                 return Err(format!(
                     "the zone {name} applies to every host, so it has no host to keep and no aliases"
@@ -187,6 +195,11 @@ impl ZonePolicy {
         self.host.as_deref().map_or(self.app, |host| host == KEEP)
     }
 
+    /// Returns whether the zone mirrors a registry. Its name is then that of the registry, and no host of this node.
+    pub fn is_registry(&self) -> bool {
+        self.kind == Some(MirrorKind::Oci)
+    }
+
     /// Returns the headers of `request_headers`, or none if one is invalid.
     pub fn headers_for_origin(&self) -> http::HeaderMap {
         self.parse_request_headers().unwrap_or_default()
@@ -245,6 +258,7 @@ impl ZonePolicy {
     }
 
     fn check(&self) -> Result<(), ZonePolicyError> {
+        mirror::check(self)?;
         for origin in &self.fallback_origins {
             Zone::new("a", origin, None, false).map_err(|error| mistake("fallback_origins", error))?;
         }

@@ -235,6 +235,7 @@ impl Content for NodeContent {
                 (!super::unknown_host::is_gateway_host(&self.node, host)).then_some(Hosted::Zone(zone))
             })
             .or_else(|| super::unknown_host::missing_preview(&self.node, host))
+            .or_else(|| pop_zones::internal::find_registries(&self.node.zones, host, path).map(Hosted::Zone))
     }
 
     /// Returns the services for sites and signed URLs.

@@ -130,7 +130,11 @@ impl Download {
     async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
         let frame =
             tokio::time::timeout(self.silence, self.body.frame()).await.map_err(|_| Failure::TimedOut)?;
-        let Some(frame) = frame.transpose().map_err(|_| Failure::WrongLength)? else {
+        let frame = frame.transpose().map_err(|error| match error.into_inner().downcast_ref() {
+            Some(Failure::WrongDigest) => Failure::WrongDigest,
+            _ => Failure::WrongLength,
+        });
+        let Some(frame) = frame? else {
             return if self.expected.unwrap_or(0) == 0 { Ok(None) } else { Err(Failure::WrongLength) };
         };
         let data = frame.into_data().unwrap_or_default();

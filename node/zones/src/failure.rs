@@ -12,6 +12,8 @@ pub(crate) enum Failure {
     TimedOut,
     #[error("the response of the origin is shorter or longer than it has declared")]
     WrongLength,
+    #[error("the origin sent content that does not match its digest")]
+    WrongDigest,
     #[error("the origin sent a range that was not requested")]
     WrongRange,
     /// An error for which a stale response is served.
@@ -39,7 +41,9 @@ impl Failure {
     pub(crate) fn to_response(&self) -> Response<Body> {
         let mut response = Response::new(Body::from(format!("{self}\n")));
         *response.status_mut() = match self {
-            Self::Unreachable | Self::WrongLength | Self::WrongRange | Self::Gone => StatusCode::BAD_GATEWAY,
+            Self::Unreachable | Self::WrongLength | Self::WrongDigest | Self::WrongRange | Self::Gone => {
+                StatusCode::BAD_GATEWAY
+            }
             Self::TimedOut => StatusCode::GATEWAY_TIMEOUT,
             Self::Loop => StatusCode::LOOP_DETECTED,
             Self::Path => StatusCode::BAD_REQUEST,

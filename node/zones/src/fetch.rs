@@ -176,12 +176,13 @@ impl Fetch {
             headers.remove(header::CONTENT_RANGE);
         }
         headers.remove(header::CONTENT_LENGTH);
+        let refused = self.cache.flights.refusal(&self.request.key);
         let admitted = self.admit(status, &headers, &reply).and_then(|freshness| {
             if size != Some(0) && self.cache.is_full() {
                 Err(Refusal::NoSpace)
             } else if size > Some(self.cache.max_body(true)) {
                 Err(Refusal::TooLarge)
-            } else if self.cache.flights.refusal(&self.request.key) == Some(Refusal::Withheld) {
+            } else if refused == Some(Refusal::Withheld) {
                 Err(Refusal::Withheld)
             } else {
                 Ok(freshness)
@@ -191,8 +192,10 @@ impl Fetch {
             Ok(freshness) => freshness,
             Err(refusal) => return Ok(self.pass(reply, refusal)),
         };
-        let validator = validation::strong_validator(&headers).filter(|_| status == StatusCode::OK);
         let (is_whole, zone) = (sent == (0..size.unwrap_or(u64::MAX)), &self.request.zone);
+        // A digest verifies only a whole body, so a mirror never combines parts.
+        let validator =
+            validation::strong_validator(&headers).filter(|_| status == 200 && zone.mirror.is_none());
         let key = zone.policy.signed.then(BodyKey::random);
         if is_whole
             && size <= Some(SMALL)
@@ -208,16 +211,12 @@ impl Fetch {
             }
             return self.store_small(entry, stored, reply.is_from_member).await;
         }
-        let was_too_large = self.cache.flights.refusal(&self.request.key) == Some(Refusal::TooLarge);
-        if size.is_none() && (was_too_large || self.cache.max_body(false) < LEAF) {
+        if size.is_none() && (refused == Some(Refusal::TooLarge) || self.cache.max_body(false) < LEAF) {
             return Ok(self.pass(reply, Refusal::TooLarge));
         }
         // Parts begin and end at leaves.
-        let claimed = round_up(sent.start, LEAF)..if size.is_none_or(|size| sent.end == size) {
-            sent.end
-        } else {
-            sent.end - sent.end % LEAF
-        };
+        let cut = if size.is_none_or(|size| sent.end == size) { 0 } else { sent.end % LEAF };
+        let claimed = round_up(sent.start, LEAF)..sent.end - cut;
         if !is_whole && (validator.is_none() || claimed.is_empty()) {
             return Ok(FetchOutcome::LonePart(Box::new(reply)));
         }

@@ -1,5 +1,7 @@
 //! The handler of a zone: sends requests through the cache or past it, invalidates URLs, and reports what it has done.
 
+pub(crate) mod mirror;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -14,6 +16,7 @@ use crate::failure::Failure;
 use crate::holders::{PASS_HEADER, WEB_SOCKET};
 use crate::lookup::Lookup;
 use crate::origin::RequestBody;
+use crate::policy::PathRule;
 use crate::request::{MEMBER_HEADER, ZoneRequest, ask_for_web_socket};
 use crate::rules::range::content_length;
 use crate::trace::{Trace, rule_path};
@@ -105,17 +108,37 @@ impl Handler {
     async fn respond_to_client(self: &Arc<Self>, request: ZoneRequest, body: Body) -> Response<Body> {
         let (rule, target) = (Arc::clone(&request.rule), request.target.clone());
         let has_cookie = request.headers.contains_key(header::COOKIE);
-        let (result, trace) = if request.uses_cache() {
-            self.read(request).await
-        } else {
-            let reason = match request.method.as_str() {
-                "GET" | "HEAD" if request.is_bypass => "bypass",
-                "GET" | "HEAD" => "request",
-                _ => "method",
-            };
-            let trace = Trace { forward: Some(reason), ..Trace::default() };
-            (Box::pin(Arc::clone(self).pass(request, body)).await, trace)
+        let (result, trace) = self.send(request, body).await;
+        let cause = |trace: &Trace, status| trace.cause(status, target.query().is_some(), has_cookie);
+        self.report(result, trace, &rule, target.path(), cause)
+    }
+
+    async fn send(
+        self: &Arc<Self>,
+        request: ZoneRequest,
+        body: Body,
+    ) -> (Result<Response<Body>, Failure>, Trace) {
+        if request.uses_cache() {
+            return self.read(request).await;
+        }
+        let reason = match request.method.as_str() {
+            "GET" | "HEAD" if request.is_bypass => "bypass",
+            "GET" | "HEAD" => "request",
+            _ => "method",
         };
+        let trace = Trace { forward: Some(reason), ..Trace::default() };
+        (Box::pin(Arc::clone(self).pass(request, body)).await, trace)
+    }
+
+    /// Returns the response for a client, which says how it was made, and counts the cause of a miss.
+    fn report(
+        &self,
+        result: Result<Response<Body>, Failure>,
+        trace: Trace,
+        rule: &PathRule,
+        path: &str,
+        cause: impl FnOnce(&Trace, StatusCode) -> &'static str,
+    ) -> Response<Body> {
         let (mut response, trace) = match result {
             Ok(mut response) => {
                 rule.for_client(response.status(), response.headers_mut(), trace.is_stored);
@@ -130,8 +153,8 @@ impl Handler {
         };
         response.headers_mut().append(CACHE_STATUS, trace.cache_status());
         if !trace.is_hit() && !trace.is_member_hit {
-            let cause = trace.cause(response.status(), target.query().is_some(), has_cookie);
-            self.zone.counters.count_cause(cause, &rule_path(self.zone.config.path(), target.path()));
+            let cause = cause(&trace, response.status());
+            self.zone.counters.count_cause(cause, &rule_path(self.zone.config.path(), path));
         }
         if trace.is_from_member {
             response.extensions_mut().insert(if trace.is_member_hit {
@@ -202,7 +225,7 @@ impl Handler {
 
 impl ZoneHandler for Handler {
     fn forwards_web_sockets(&self) -> bool {
-        true
+        self.zone.mirror.is_none()
     }
 
     fn needs_signature(&self) -> bool {
@@ -224,11 +247,14 @@ impl ZoneHandler for Handler {
             .get::<CountedByServer>()
             .is_none()
             .then(|| (head.method.clone(), head.uri.clone()));
-        let request = ZoneRequest::from_client(Arc::clone(&self.zone), head, context, &self.cache.name);
         Box::pin(async move {
-            let response = match request {
-                Ok(request) => self.respond_to_client(request, body).await,
-                Err(failure) => failure.to_response(),
+            let response = if let Some(kind) = &self.zone.mirror {
+                Box::pin(mirror::respond(&self, kind, &head, &context)).await
+            } else {
+                match ZoneRequest::from_client(Arc::clone(&self.zone), head, context, &self.cache.name) {
+                    Ok(request) => self.respond_to_client(request, body).await,
+                    Err(failure) => failure.to_response(),
+                }
             };
             // Another server than the gateway does not report what it has sent.
             if let Some((method, uri)) = uncounted {

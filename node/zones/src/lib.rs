@@ -23,6 +23,7 @@ mod key;
 mod limits;
 mod lookup;
 mod members;
+mod mirror;
 mod origin;
 mod parts;
 mod policy;
@@ -51,6 +52,7 @@ mod zones;
 pub mod internal {
     pub use crate::members::{Asker, ClusterLinks, KnownMember};
     pub use crate::zones::cluster::ClusterZones;
+    pub use crate::zones::registries::find_registries;
     pub use crate::zones::{find_rule, remote_holders, zone_counters};
 }
 

@@ -147,6 +147,8 @@ impl<'a> Lookup<'a> {
         let mut response = self.hit(entry).await?;
         if self.trace.forward.is_none()
             && !self.trace.is_stale
+            // The gateway would send it to clients of any network.
+            && self.request.zone.mirror.is_none()
             && entry.has_answered.swap(true, Ordering::Relaxed)
             && let Some(reusable) = reuse::offer(self.cache, self.request, entry, clock)
         {
@@ -203,10 +205,13 @@ impl<'a> Lookup<'a> {
             sleep(cache.limits.hang).await;
             zone.is_origin_silent()
         };
+        // The clients of a mirror give up long before its timeout.
+        let is_urgent = zone.mirror.is_some() && stale.is_some();
         tokio::select! {
             biased;
             result = self.collapse(found, may_wait, stale) => result,
             true = stays_silent, if is_silent => Err(Failure::Silent),
+            () = async { sleep(cache.limits.hang * SLOW_FACTOR).await }, if is_urgent => Err(Failure::Silent),
         }
     }
 
@@ -240,7 +245,8 @@ impl<'a> Lookup<'a> {
             Err(waiter) => waiter,
         };
         let deadline = stale.map(|stale| {
-            let is_asked_for = stale.freshness.replaces(traits, Some(StatusCode::GATEWAY_TIMEOUT), found.at);
+            let is_asked_for = self.request.zone.mirror.is_none()
+                && stale.freshness.replaces(traits, Some(StatusCode::GATEWAY_TIMEOUT), found.at);
             waiter.began + self.cache.limits.hang * if is_asked_for { 1 } else { SLOW_FACTOR }
         });
         if found.entry.as_ref().is_some_and(|entry| entry.freshness.is_always_validated(traits))
@@ -345,6 +351,7 @@ impl<'a> Lookup<'a> {
             Failure::Unreachable
             | Failure::TimedOut
             | Failure::WrongLength
+            | Failure::WrongDigest
             | Failure::WrongRange
             | Failure::Busy
             | Failure::Silent

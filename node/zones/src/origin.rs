@@ -1,8 +1,11 @@
-//! The HTTP client for origins. It sends URLs unchanged, follows no redirects and decompresses nothing.
+//! The HTTP client for origins. Except for a mirror, it sends URLs unchanged, follows no redirects and decompresses nothing.
 
 mod bucket;
 mod connection;
 mod exchange;
+mod follow;
+mod mirror;
+mod verify;
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -18,11 +21,11 @@ use pop_gateway::hosts::Body;
 use pop_http_client::internal::TrustedAuthorities;
 use pop_limiter::Shaper;
 use rustls::ClientConfig;
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::Instant;
 
 use self::bucket::Buckets;
-use self::connection::{Connector, connector, is_local};
+use self::connection::{Connector, Reach, connector, is_local};
 pub(crate) use self::exchange::RequestBody;
 use self::exchange::exchange;
 use crate::failure::Failure;
@@ -47,6 +50,8 @@ const MAX_POOLS: usize = 128;
 const BUFFER: usize = 64 << 10;
 /// The number of header lines of a response.
 const MAX_HEADERS: usize = 1000;
+/// The number of indexes of mirrors that are read and edited at once. Further ones wait.
+const MAX_EDITS: usize = 16;
 
 type PooledClient = Client<HttpsConnector<Connector>, RequestBody>;
 
@@ -57,14 +62,17 @@ pub(crate) struct OriginClient {
     pools: Mutex<Pools>,
     requests: Shares,
     buckets: Buckets,
+    tokens: follow::Tokens,
+    mismatches: verify::Mismatches,
+    edits: Semaphore,
     pub(crate) shaper: RwLock<Shaper>,
 }
 
-/// The current pools, by the name that their connections use for TLS instead of that in the URL, and by whether they lead
-/// only to public addresses.
+/// The current pools, by the name that their connections use for TLS instead of that in the URL, and by the addresses
+/// that they may lead to.
 struct Pools {
     created: Instant,
-    by_name: HashMap<(Option<String>, bool), Arc<PooledClient>>,
+    by_name: HashMap<(Option<String>, Reach), Arc<PooledClient>>,
 }
 
 impl OriginClient {
@@ -74,6 +82,9 @@ impl OriginClient {
             pools: Mutex::new(Pools::new()),
             requests,
             buckets: Buckets::default(),
+            tokens: follow::Tokens::new(follow::MAX_TOKENS),
+            mismatches: verify::Mismatches::new(verify::MAX_MISMATCHES),
+            edits: Semaphore::new(MAX_EDITS),
             shaper: RwLock::default(),
         }
     }
@@ -81,7 +92,7 @@ impl OriginClient {
     /// Sends a request with these headers to the first origin that answers, and waits at each for at most `silence` after its
     /// last byte. A request without a body must be safe to repeat. One with a body reaches at most one origin.
     pub(crate) async fn send(
-        &self,
+        self: &Arc<Self>,
         request: &ZoneRequest,
         head: &Request<()>,
         body: Option<Body>,
@@ -100,7 +111,7 @@ impl OriginClient {
             OriginHost::Fixed(name) => Some(name.as_str()),
         };
         let has_tls = zone.origins.iter().any(|origin| origin.starts_with("https"));
-        let client = self.client(tls_name.filter(|_| has_tls), zone.is_remote).await?;
+        let client = self.client(tls_name.filter(|_| has_tls), Reach::of(zone)).await?;
         let own_headers = zone.request_headers().await.map_err(|error| {
             report(zone, error);
             Failure::Unreachable
@@ -113,7 +124,7 @@ impl OriginClient {
         if !zone.health.lock().admit(started) {
             return Err(Failure::Silent);
         }
-        let result = try_origins(&client, &self.buckets, request, &head, body, silence).await;
+        let result = try_origins(&client, self, request, &head, body, silence).await;
         let (now, path) = (Instant::now().into_std(), short_hash(request.target.path().as_bytes()));
         match &result {
             Err(Failure::TimedOut) if is_read => zone.health.lock().on_timeout(path, started, now),
@@ -127,7 +138,7 @@ impl OriginClient {
 
     /// Returns the current pool for a name in TLS, or for the names in the URLs. The connections of an earlier one are
     /// closed after their responses.
-    async fn client(&self, tls_name: Option<&str>, is_public: bool) -> Result<Arc<PooledClient>, Failure> {
+    async fn client(&self, tls_name: Option<&str>, reach: Reach) -> Result<Arc<PooledClient>, Failure> {
         let load = async || tokio::task::spawn_blocking(tls_config).await.ok().flatten().ok_or(Failure::Busy);
         let tls = self.tls.get_or_try_init(load).await?;
         let mut pools = self.pools.lock();
@@ -136,10 +147,9 @@ impl OriginClient {
         }
         let max_idle = MAX_IDLE.min(self.requests.limit() / 8);
         let create = || {
-            new_client(tls.clone(), tls_name, connector(self.shaper.read().clone(), is_public), max_idle)
-                .into()
+            new_client(tls.clone(), tls_name, connector(self.shaper.read().clone(), reach), max_idle).into()
         };
-        Ok(Arc::clone(pools.by_name.entry((tls_name.map(str::to_owned), is_public)).or_insert_with(create)))
+        Ok(Arc::clone(pools.by_name.entry((tls_name.map(str::to_owned), reach)).or_insert_with(create)))
     }
 }
 
@@ -152,7 +162,7 @@ impl Pools {
 /// Sends a request to one origin after the other, until one answers or the request must not be repeated.
 async fn try_origins(
     client: &PooledClient,
-    buckets: &Buckets,
+    origins: &Arc<OriginClient>,
     request: &ZoneRequest,
     head: &Request<()>,
     body: Option<Body>,
@@ -166,11 +176,13 @@ async fn try_origins(
         let mut head = for_origin(zone, head, zone.url_at(origin, request.target.as_str())?);
         let result = if zone.policy.s3 {
             let read_object = async {
-                buckets.sign(&mut head).await?;
+                origins.buckets.sign(&mut head).await?;
                 let response = exchange(client, || head.clone(), &body, is_read, silence).await?;
                 bucket::filter(response, head.method() != Method::OPTIONS).await
             };
             Box::pin(read_object).await
+        } else if let Some(kind) = &zone.mirror {
+            Box::pin(mirror::read(origins, request, kind, origin, &head, silence)).await
         } else {
             exchange(client, || head.clone(), &body, is_read, silence).await
         };
@@ -178,13 +190,19 @@ async fn try_origins(
             zone.counters.count_origin(|counts| counts.origin_requests += 1);
             return Err(failure);
         }
-        let has_failed = !result.as_ref().is_ok_and(|reply| reply.status().as_u16() < 500);
+        let status = result.as_ref().map_or(502, |response| response.status().as_u16());
+        let is_limited = status == 429 && zone.mirror.is_some();
+        let has_failed = status >= 500 || is_limited;
         zone.count_origin_request(has_failed, body.active().elapsed());
         let mut failover = zone.failover.lock();
         match result {
             Ok(response) => {
                 failover.record(index, true, Instant::now().into_std());
-                zone.last_error.lock().take_if(|_| !failover.has_failed_before(index));
+                if is_limited {
+                    report(zone, "the origin limits the rate of requests (429)".to_owned());
+                } else {
+                    zone.last_error.lock().take_if(|_| !failover.has_failed_before(index));
+                }
                 return Ok(adapt(request, origin, response));
             }
             Err(error) => {
@@ -310,10 +328,10 @@ mod tests {
     #[tokio::test]
     async fn a_pool_of_connections_is_replaced_at_its_maximum_age() {
         let origins = OriginClient::new(Shares::new(64));
-        let first = origins.client(None, false).await.unwrap();
-        assert!(Arc::ptr_eq(&first, &origins.client(None, false).await.unwrap()));
+        let first = origins.client(None, Reach::Any).await.unwrap();
+        assert!(Arc::ptr_eq(&first, &origins.client(None, Reach::Any).await.unwrap()));
         tokio::time::pause();
         tokio::time::advance(POOL_AGE).await;
-        assert!(!Arc::ptr_eq(&first, &origins.client(None, false).await.unwrap()));
+        assert!(!Arc::ptr_eq(&first, &origins.client(None, Reach::Any).await.unwrap()));
     }
 }

@@ -82,10 +82,13 @@ impl PathRule {
             shares_private: config.share_private_responses,
             has_own_vary: !vary.is_empty(),
             varies_by_host: host.is_some(),
+            is_mirror: policy.kind.is_some(),
         };
         let flags = [("s3", policy.s3), ("compress", policy.compress), ("signed", policy.signed)];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name);
-        let others = host.into_iter().chain(flags).chain(policy.request_headers.iter().map(String::as_str));
+        let kind = policy.kind.map(|kind| kind.to_string());
+        let texts = policy.request_headers.iter().chain(&kind).chain(&policy.files).map(String::as_str);
+        let others = host.into_iter().chain(flags).chain(texts);
         let value = terms.to_value();
         let lines = value.iter().chain(vary.iter().filter_map(|(_, line)| line.as_ref()));
         let parts: Vec<_> = lines.map(HeaderValue::as_bytes).chain(others.map(str::as_bytes)).collect();

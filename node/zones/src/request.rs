@@ -20,7 +20,7 @@ use crate::zone::{ActiveZone, OriginHost};
 
 /// The header between members. In a request it has the ID of the zone, and in a response how that was made.
 pub(crate) const MEMBER_HEADER: HeaderName = HeaderName::from_static("pop-zone");
-const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+pub(crate) const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// The headers of clients that are not forwarded, besides `X-Forwarded-…`. Most could change a response, but not its key.
@@ -62,7 +62,7 @@ const REPLACED: &[&str] = &[
     "x-url-scheme",
 ];
 /// The headers that the cache evaluates itself.
-const CONDITIONS: [HeaderName; 4] =
+pub(crate) const CONDITIONS: [HeaderName; 4] =
     [header::RANGE, header::IF_RANGE, header::IF_NONE_MATCH, header::IF_MODIFIED_SINCE];
 /// The number of caches that a request may have passed.
 const MAX_HOPS: usize = 16;
@@ -164,7 +164,9 @@ impl ZoneRequest {
         node: &HeaderValue,
     ) -> Result<Self, Failure> {
         // The member may be stolen, and the origin may serve other hosts too.
-        if zone.policy.cluster {
+        if zone.mirror.is_some() {
+            check_method(&zone, &head.method)?;
+        } else if zone.policy.cluster {
             check_method(&zone, &head.method)?;
             let is_unwanted = |name: &str| match name.replace('_', "-").as_str() {
                 "x-forwarded-for" | "x-forwarded-host" | "x-forwarded-proto" => name.contains('_'),
@@ -184,7 +186,8 @@ impl ZoneRequest {
         Ok(Self { is_bypass, ..Self::new(zone, rule, head, node)? })
     }
 
-    fn new(
+    /// Creates a request whose headers are prepared.
+    pub(crate) fn new(
         zone: Arc<ActiveZone>,
         rule: Arc<PathRule>,
         head: Parts,

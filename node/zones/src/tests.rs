@@ -5,6 +5,7 @@ mod collapsing;
 mod damage;
 mod isolation;
 mod large_files;
+mod mirrors;
 mod options;
 mod origins;
 mod policies;
@@ -264,7 +265,10 @@ impl Node {
             is_from_proxy: false,
             files: Arc::new(StoreFiles(self.store.clone())),
         };
-        let handler = self.zones.lookup(&context.host, request.uri().path()).unwrap();
+        let handler = self.zones.lookup(&context.host, request.uri().path());
+        let handler = handler
+            .or(crate::internal::find_registries(&self.zones, &context.host, request.uri().path()))
+            .unwrap();
         tokio::spawn(soon(handler.respond(request, context)))
     }
 

@@ -54,7 +54,7 @@ pub(crate) struct Upstream {
     pub(crate) holders: Holders,
     /// The requests that wait for a response from here, or read one.
     pub(crate) requests: Shares,
-    pub(crate) origin: OriginClient,
+    pub(crate) origin: Arc<OriginClient>,
     limits: Limits,
 }
 
@@ -103,7 +103,7 @@ impl Upstream {
         Self {
             members: RwLock::default(),
             holders: Holders::default(),
-            origin: OriginClient::new(requests.clone()),
+            origin: Arc::new(OriginClient::new(requests.clone())),
             requests,
             limits,
         }

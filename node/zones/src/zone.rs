@@ -18,6 +18,7 @@ use crate::failover::Failover;
 use crate::failure::Failure;
 use crate::health::OriginHealth;
 use crate::key::{Key, short_hash, without_query};
+use crate::mirror::Mirror;
 use crate::policy::{PathRule, PathRules};
 use crate::rules::{bucket, location};
 
@@ -50,6 +51,7 @@ pub(crate) struct ActiveZone {
     /// How long an origin may be silent, if the zone has a policy.
     pub(crate) timeout: Option<Duration>,
     pub(crate) rules: PathRules,
+    pub(crate) mirror: Option<Mirror>,
     request_headers: HeaderMap,
     secret_headers: SecretFile<HeaderMap>,
     /// The counters, which a zone of the same name takes over.
@@ -102,6 +104,7 @@ impl ActiveZone {
             host: if policy.keeps_host() { OriginHost::Visitor } else { fixed },
             timeout,
             rules: PathRules::new(&common),
+            mirror: Mirror::new(&config, &policy),
             id: short_hash(identity.as_bytes()),
             request_headers: policy.headers_for_origin(),
             secret_headers: SecretFile::new(read_request_headers),
@@ -125,6 +128,7 @@ impl ActiveZone {
     pub(crate) fn hosts(&self) -> impl Iterator<Item = &str> {
         self.config
             .host()
+            .filter(|_| !self.policy.is_registry())
             .into_iter()
             .chain(self.policy.aliases.iter().chain(&self.inherited).map(String::as_str))
     }
@@ -171,6 +175,9 @@ impl ActiveZone {
 
     /// Returns whether a method may reach the origin with the credentials that the zone adds. `TRACE` would echo them.
     pub(crate) fn allows(&self, method: &Method) -> bool {
+        if self.mirror.is_some() {
+            return matches!(*method, Method::GET | Method::HEAD);
+        }
         if self.policy.s3 {
             return matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
         }
@@ -225,6 +232,7 @@ impl ActiveZone {
         (entry.requests, entry.hits, entry.saved) = (counts.requests, counts.hits, counts.saved);
         (entry.origin_requests, entry.origin_errors) = (counts.origin_requests, counts.origin_errors);
         entry.origin_time_s = Duration::from_micros(counts.origin_time_us).as_secs_f64();
+        entry.saved_pulls = self.mirror.as_ref().map(|_| counts.saved_pulls);
         entry.rejected = self.rejected.load(Ordering::Relaxed);
         entry.origin_errors_in_a_row =
             self.errors_in_a_row.load(Ordering::Relaxed).max(self.cuts_in_a_row.load(Ordering::Relaxed));
@@ -248,6 +256,8 @@ impl ActiveZone {
 
     /// The same if the rule for the target is known.
     pub(crate) fn key_with(&self, rule: &PathRule, alias: &str, target: &str) -> Key {
+        let by_digest = self.mirror.as_ref().and_then(|mirror| mirror.classify(target)?.key());
+        let target = by_digest.as_deref().unwrap_or(target);
         sha256(&[&(self.id ^ rule.fingerprint).to_be_bytes(), alias.as_bytes(), target.as_bytes()].concat())
     }
 
@@ -268,6 +278,9 @@ impl ActiveZone {
     /// The origin could resolve the path to one outside of the zone.
     pub(crate) fn url_at(&self, origin: &str, target: &str) -> Result<Uri, Failure> {
         let rest = target.strip_prefix(self.config.path()).ok_or(Failure::Path)?;
+        if let Some(mirror) = &self.mirror {
+            return mirror.url_at(origin, target).and_then(|url| url.parse().ok()).ok_or(Failure::Path);
+        }
         if self.policy.s3 {
             return bucket::object_url(origin, rest).ok_or(Failure::Path);
         }

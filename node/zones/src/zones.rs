@@ -1,6 +1,7 @@
 //! The handle to the zones of a node, and their background task.
 
 pub(crate) mod cluster;
+pub(crate) mod registries;
 mod table;
 
 use std::collections::HashMap;
@@ -231,11 +232,12 @@ impl Zones {
                 format!("invalid URL {url:?}: write it like https://assets.example/app.js"),
             )
         };
-        let uri: Uri = full.parse().map_err(|_| invalid())?;
+        let mut uri: Uri = full.parse().map_err(|_| invalid())?;
         let host = uri.host().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
         let handler = self
             .find_url(&host, uri.path())
             .or_else(|| self.find_wildcard(&host, uri.path()))
+            .or_else(|| registries::select(self, &host, &mut uri).map(|(handler, _)| handler))
             .ok_or_else(|| no_zone(format!("no zone of this node applies to {url:?}")))?;
         let target =
             uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()));

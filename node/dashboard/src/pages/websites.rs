@@ -45,6 +45,7 @@ pub(super) fn charts(websites: &Websites, period: &str) -> Markup {
             dl.figures {
                 (figure("Requests", &number(total.requests)))
                 (figure("Hit ratio", &html! { (percent(total.cache().hit_ratio())) }))
+                @if total.saved_pulls > 0 { (figure("Saved pulls", &number(total.saved_pulls))) }
                 (figure("Server errors", &html! { span.bad[total.status_5xx > 0] { (number(total.status_5xx)) } }))
             }
             (chart::REQUESTS.render(websites, period))

@@ -6,7 +6,7 @@ use pop_rpc::MissCause;
 /// The length of the longest path in a command. A longer one may have been cut.
 const MAX_PATH: usize = 80;
 /// For each cause: what the misses have in common, what would help, and the options of a rule that does.
-const CAUSES: [(&str, &str, &str); 14] = [
+const CAUSES: [(&str, &str, &str); 15] = [
     (
         "cookie",
         "have a cookie, and a response without a lifetime. If all visitors get the same response, a rule can cache them",
@@ -45,6 +45,7 @@ const CAUSES: [(&str, &str, &str); 14] = [
     ("vary", "are for another variant of a stored response. Let the origin name fewer headers in `Vary`", ""),
     ("space", "have a response for which the store has no space. Raise `capacity`, or free the disk", ""),
     ("new", "are the first request for a URL, or the first since its purge or eviction", ""),
+    ("moving", "check whether a tag, a branch or an index has changed, as a mirror must", ""),
     ("error", "end in an error", ""),
     ("bypass", "go past the cache by a rule, or open a WebSocket", ""),
     ("method", "have a method like POST, which always goes to the origin", ""),

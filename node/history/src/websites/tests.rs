@@ -87,7 +87,7 @@ fn a_thousand_busy_hosts_keep_two_years_in_64_mib() {
     for (files, _) in &mut history.counts {
         // Each host has 100 requests of 20 kB a minute, with all kinds of responses.
         let (step_s, mut row) = (files.retention.step_s, Vec::new());
-        let each = [100, 90, 10, 2_000_000, 1_800_000, 90, 5, 4, 1, 5, 4, 80_000, 6, 1, 300_000, 120_000];
+        let each = [100, 90, 10, 2_000_000, 1_800_000, 90, 5, 4, 1, 5, 4, 80_000, 6, 1, 300_000, 120_000, 0];
         let counts = RequestCounts::from_numbers(each.map(|number| number * (step_s / 60)));
         websites.iter().for_each(|website| put_counts(&mut row, website.key(), &counts));
         (1..=800).rev().for_each(|back| files.update(end - back * step_s, |_| row.clone()).unwrap());

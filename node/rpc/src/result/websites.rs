@@ -106,6 +106,9 @@ results! {
         /// The size of the bodies that came from the origin.
         #[schemars(with = "u64")]
         pub fetched: ByteCount,
+        /// The number of images, or of files of models and packages, that a mirror has sent without fetching them.
+        #[serde(default)]
+        pub saved_pulls: u64,
         ..default()
     }
 
@@ -204,13 +207,13 @@ macro_rules! counts {
         impl RequestCounts {
             /// Returns the counts as numbers, in the order in which they are stored.
             #[doc(hidden)]
-            pub const fn to_numbers(&self) -> [u64; 16] {
+            pub const fn to_numbers(&self) -> [u64; 17] {
                 [$(self.$field$(.$get())?),*]
             }
 
             /// The reverse of [`Self::to_numbers`].
             #[doc(hidden)]
-            pub const fn from_numbers([$($field),*]: [u64; 16]) -> Self {
+            pub const fn from_numbers([$($field),*]: [u64; 17]) -> Self {
                 Self { $($field: $($new)?($field)),* }
             }
 
@@ -230,7 +233,8 @@ macro_rules! counts {
 
 counts!(
     requests, hits, misses, served.get ByteCount::new, saved.get ByteCount::new, status_2xx, status_3xx, status_4xx, status_5xx,
-    from_members, member_hits, member_saved.get ByteCount::new, origin_requests, origin_errors, origin_time_us, fetched.get ByteCount::new
+    from_members, member_hits, member_saved.get ByteCount::new, origin_requests, origin_errors, origin_time_us, fetched.get ByteCount::new,
+    saved_pulls
 );
 
 impl RequestCounts {

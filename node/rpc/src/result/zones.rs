@@ -39,6 +39,9 @@ results! {
         /// The size of the bodies that were sent for hits.
         #[schemars(with = "u64")]
         pub saved: ByteCount,
+        /// For a mirror, the number of images, or of files of models and packages, that it has sent without fetching them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub saved_pulls: Option<u64>,
         /// The number of requests to the origin.
         pub origin_requests: u64,
         /// The number of them that failed, were cut off or had a status from 500.

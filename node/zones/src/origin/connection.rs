@@ -1,6 +1,7 @@
 //! Connections to origins, whose traffic is counted and limited.
 
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -17,6 +18,8 @@ use tokio_util::either::Either;
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt};
 
+use crate::zone::ActiveZone;
+
 /// The deadline for a TCP connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -27,6 +30,43 @@ pub(super) struct OriginConnection {
     stream: Either<TcpStream, Compat<ShapedStream<Compat<TcpStream>>>>,
     /// `None` for an origin on this machine.
     meter: Option<Meter>,
+    /// What its address needs. Each response has it as an extension.
+    reach: Reach,
+}
+
+/// The addresses to which connections may lead. Each variant includes the earlier ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum Reach {
+    Public,
+    Private,
+    Loopback,
+    /// Also link-local addresses and those of the metadata services of clouds.
+    Any,
+}
+
+impl Reach {
+    /// Returns the addresses that the origins of a zone may have.
+    pub(super) const fn of(zone: &ActiveZone) -> Self {
+        if zone.is_remote { Self::Public } else { Self::Any }
+    }
+
+    /// Returns the first variant that includes an address.
+    fn needed_for(address: IpAddr) -> Self {
+        match address.to_canonical() {
+            address if is_public_address(address) => Self::Public,
+            address if address.is_loopback() || address.is_unspecified() => Self::Loopback,
+            IpAddr::V4(address) if address.is_link_local() || address.octets() == [100, 100, 100, 200] => {
+                Self::Any
+            }
+            IpAddr::V6(address)
+                if !address.is_unique_local()
+                    || matches!(address.segments(), [0xfd00, 0xec2, ..] | [0xfd20, 0xce, ..]) =>
+            {
+                Self::Any
+            }
+            IpAddr::V4(_) | IpAddr::V6(_) => Self::Private,
+        }
+    }
 }
 
 /// Returns whether traffic to a URL stays on this machine, and so is not counted.
@@ -34,8 +74,8 @@ pub(super) fn is_local(url: &Uri) -> bool {
     url.host().is_some_and(is_loopback_host)
 }
 
-/// Returns a connector whose connections to other machines obey `shaper`. With `is_public`, it refuses private addresses.
-pub(super) fn connector(shaper: Shaper, is_public: bool) -> Connector {
+/// Returns a connector whose connections to other machines obey `shaper`.
+pub(super) fn connector(shaper: Shaper, reach: Reach) -> Connector {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
@@ -44,13 +84,14 @@ pub(super) fn connector(shaper: Shaper, is_public: bool) -> Connector {
         let meter = (!is_local(&url)).then(|| shaper.meter(RemoteEndpoint::Server(url.to_string())));
         let tcp = tcp.clone();
         async move {
-            let url = if is_public { resolve_public(&url).await? } else { url };
+            let url = if reach == Reach::Any { url } else { resolve(&url, reach).await? };
             let socket = tcp.oneshot(url).await?.into_inner();
+            let reach = Reach::needed_for(socket.peer_addr()?.ip());
             let stream = match meter.clone() {
                 Some(meter) => Either::Right(ShapedStream::new(socket.compat(), meter).compat()),
                 None => Either::Left(socket),
             };
-            Ok(TokioIo::new(OriginConnection { stream, meter }))
+            Ok(TokioIo::new(OriginConnection { stream, meter, reach }))
         }
     }))
 }
@@ -58,16 +99,16 @@ pub(super) fn connector(shaper: Shaper, is_public: bool) -> Connector {
 /// Returns a URL with an address of the host of another, so that no second lookup can have another result.
 ///
 /// # Errors
-/// The host has no address, or a private one.
-async fn resolve_public(url: &Uri) -> Result<Uri, BoxError> {
+/// The host has no address, or one beyond `reach`.
+async fn resolve(url: &Uri, reach: Reach) -> Result<Uri, BoxError> {
     let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let found: Vec<_> =
         tokio::time::timeout(CONNECT_TIMEOUT, tokio::net::lookup_host((host, port))).await??.collect();
     // Every server has IPv4.
     let address = found.iter().min_by_key(|address| address.is_ipv6());
-    let address = address.filter(|_| found.iter().all(|address| is_public_address(address.ip())));
-    Ok(format!("http://{}", address.ok_or("only its holder may ask an origin with a private address")?)
+    let address = address.filter(|_| found.iter().all(|address| Reach::needed_for(address.ip()) <= reach));
+    Ok(format!("http://{}", address.ok_or("the address is private, and not in the settings of this node")?)
         .parse()?)
 }
 
@@ -87,7 +128,7 @@ impl Drop for OriginConnection {
 
 impl Connection for OriginConnection {
     fn connected(&self) -> Connected {
-        Connected::new()
+        Connected::new().extra(self.reach)
     }
 }
 
@@ -123,6 +164,21 @@ impl AsyncWrite for OriginConnection {
 mod tests {
     use super::*;
 
+    #[test]
+    fn addresses_are_ordered_from_the_internet_to_the_metadata_services() {
+        for (addresses, reach) in [
+            ("11.0.0.1 2a00::1", Reach::Public),
+            ("10.0.0.1 100.64.0.1 fd12::1 ::ffff:192.168.0.1", Reach::Private),
+            ("127.0.0.2 0.0.0.0 ::1 ::", Reach::Loopback),
+            ("169.254.169.254 100.100.100.200 fe80::1 fd00:ec2::254 64:ff9b::a9fe:a9fe", Reach::Any),
+        ] {
+            assert!(
+                addresses.split(' ').all(|text| Reach::needed_for(text.parse().unwrap()) == reach),
+                "{addresses}"
+            );
+        }
+    }
+
     #[tokio::test]
     async fn a_connector_for_public_addresses_makes_no_connection_to_others() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -131,7 +187,9 @@ mod tests {
             [("localhost", true), ("127.0.0.1", true), ("2130706433", true), ("127.0.0.1", false)]
         {
             let url = format!("http://{host}:{}", listener.local_addr().unwrap().port()).parse().unwrap();
-            let connected = connector(Shaper::default(), is_public).oneshot(url).await;
+            let connected = connector(Shaper::default(), if is_public { Reach::Public } else { Reach::Any })
+                .oneshot(url)
+                .await;
             assert_eq!((connected.is_ok(), listener.accept().is_ok()), (!is_public, !is_public), "{host}");
         }
     }

@@ -46,6 +46,13 @@ pub(super) struct NoResponse {
     pub(super) is_unsent: bool,
 }
 
+impl From<String> for NoResponse {
+    /// Returns the error for a response that is of no use.
+    fn from(cause: String) -> Self {
+        Self { failure: Failure::Unreachable, cause, is_unsent: false }
+    }
+}
+
 impl RequestBody {
     pub(crate) fn new(body: Body) -> Self {
         Self(Arc::new(Mutex::new(Sending { body, active: Instant::now(), state: BodyState::Flowing })))

@@ -28,6 +28,8 @@ pub(crate) struct Terms {
     pub(crate) has_own_vary: bool,
     /// Whether the origin learns the port of the client's URL.
     pub(crate) varies_by_host: bool,
+    /// Whether a stale response also replaces 429 and all server errors.
+    pub(crate) is_mirror: bool,
 }
 
 impl Terms {
@@ -46,6 +48,7 @@ impl Terms {
                 b"private" => terms.shares_private = true,
                 b"vary" => terms.has_own_vary = true,
                 b"host" => terms.varies_by_host = true,
+                b"mirror" => terms.is_mirror = true,
                 _ => {}
             }
         }
@@ -61,6 +64,7 @@ impl Terms {
             ("private", self.shares_private),
             ("vary", self.has_own_vary),
             ("host", self.varies_by_host),
+            ("mirror", self.is_mirror),
         ];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned());
         let text = times.chain(flags).collect::<Vec<_>>().join(",");

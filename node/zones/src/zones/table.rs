@@ -79,7 +79,11 @@ impl Zones {
     pub(super) fn find_url(&self, host: &str, path: &str) -> Option<Arc<Handler>> {
         // A client can send the wildcard itself as its host.
         let is_named = |zone: &ActiveZone| zone.hosts().any(|own| own == host && !own.starts_with('*'));
-        self.find(|zone| (zone.config.host().is_none() || is_named(zone)) && zone.covers(path))
+        self.find(|zone| {
+            (zone.config.host().is_none() || is_named(zone))
+                && zone.covers(path)
+                && !zone.policy.is_registry()
+        })
     }
 
     pub(super) fn find_wildcard(&self, host: &str, path: &str) -> Option<Arc<Handler>> {

@@ -1,0 +1,214 @@
+//! Answers the client of a mirror from the cache: with one response, or with a pointer and the content that it names.
+
+use std::sync::Arc;
+
+use futures::TryStreamExt;
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use pop_gateway::hosts::{Body, ZoneContext};
+
+use super::Handler;
+use crate::failure::Failure;
+use crate::mirror::{Class, MISMATCH, Mirror, PREVIOUS, SIZE, TARGET, oci, text};
+use crate::request::{CDN_LOOP, CONDITIONS, ZoneRequest};
+use crate::rules::range::WantedRange;
+use crate::trace::Trace;
+
+/// The headers of all responses. Anyone can publish a page at an origin, and the host may also be that of a site.
+const PROTECTIONS: [(HeaderName, &str); 2] =
+    [(header::CONTENT_SECURITY_POLICY, "sandbox"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
+
+/// The request of a client on its way through a mirror.
+struct MirrorVisit<'a> {
+    handler: &'a Arc<Handler>,
+    mirror: &'a Mirror,
+    head: &'a Parts,
+    context: &'a ZoneContext,
+    /// The client's credentials, once the origin has refused to answer without. Requests with them go past the cache.
+    login: Option<HeaderValue>,
+    /// How the last request was answered.
+    trace: Trace,
+}
+
+/// Returns the response for a client. If the future is dropped, fetches go on.
+pub(super) async fn respond(
+    handler: &Arc<Handler>,
+    mirror: &Mirror,
+    head: &Parts,
+    context: &ZoneContext,
+) -> Response<Body> {
+    let mut visit = MirrorVisit { handler, mirror, head, context, login: None, trace: Trace::default() };
+    let mut result = visit.resolve().await;
+    if result.as_ref().is_ok_and(|response| mirror.kind.needs_login(response.status(), response.headers()))
+        && let Some(login) = head.headers.get(header::AUTHORIZATION)
+    {
+        visit.login = Some(login.clone());
+        result = visit.resolve().await;
+    }
+    let (zone, path) = (&handler.zone, head.uri.path());
+    let failure = result.as_ref().err().map(ToString::to_string);
+    let mut response = handler.report(result, visit.trace, zone.rules.find(path), path, |trace, status| {
+        match trace.cause(status, false, false) {
+            "expired" | "vary" => "moving",
+            cause => cause,
+        }
+    });
+    let headers = response.headers_mut();
+    for name in [TARGET, PREVIOUS, SIZE, MISMATCH] {
+        headers.remove(name);
+    }
+    headers.extend(PROTECTIONS.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    if zone.policy.is_registry() {
+        return to_registry_response(response, path, failure.as_deref());
+    }
+    // The client of a hub cannot resolve a relative link.
+    let scheme = if context.is_https { "https" } else { "http" };
+    let port = context.port.map(|port| format!(":{port}")).unwrap_or_default();
+    edit_links(headers, |target| format!("{scheme}://{}{port}{target}", context.host));
+    response
+}
+
+/// Checks that a mirror answers this client and method. An open mirror would spend the rate limits of its operator.
+pub(crate) fn admit(method: &Method, context: &ZoneContext) -> Result<(), Failure> {
+    if !context.is_trusted {
+        let why = format!(
+            "this mirror does not serve {}: add its network to gateway_fetch_for, and a proxy to gateway_proxies",
+            context.client
+        );
+        return Err(Failure::Denied { status: StatusCode::FORBIDDEN, why });
+    }
+    if !matches!(*method, Method::GET | Method::HEAD) {
+        let why = "a mirror is read-only: send this request to its origin".to_owned();
+        return Err(Failure::Denied { status: StatusCode::METHOD_NOT_ALLOWED, why });
+    }
+    Ok(())
+}
+
+/// Gives a response the version of the protocol, and an error the body that clients expect.
+pub(crate) fn to_registry_response(
+    mut response: Response<Body>,
+    path: &str,
+    message: Option<&str>,
+) -> Response<Body> {
+    let (status, headers) = (response.status(), response.headers_mut());
+    headers.insert("docker-distribution-api-version", HeaderValue::from_static("registry/2.0"));
+    let usual = match status.as_u16() {
+        ..400 | 416 => return response,
+        404 => "the registry does not have this, or only for a login, which a mirror never sends".to_owned(),
+        _ => Failure::Status(status).to_string(),
+    };
+    let body = oci::error_body(status, path.trim_start_matches('/'), message.unwrap_or(&usual));
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(header::CONTENT_LENGTH, body.len().into());
+    response.map(|_| body.into())
+}
+
+/// Replaces the target of each link.
+pub(crate) fn edit_links(headers: &mut HeaderMap, edit: impl Fn(&str) -> String) {
+    for (_, link) in headers.iter_mut().filter(|(name, _)| *name == header::LINK) {
+        let parts = link.to_str().ok().and_then(|text| text.strip_prefix('<')?.split_once('>'));
+        if let Some(Ok(edited)) = parts.map(|(target, rest)| format!("<{}>{rest}", edit(target)).try_into()) {
+            *link = edited;
+        }
+    }
+}
+
+impl MirrorVisit<'_> {
+    async fn resolve(&mut self) -> Result<Response<Body>, Failure> {
+        let Parts { method, uri, .. } = self.head;
+        admit(method, self.context)?;
+        // Some clients escape the colon of a digest.
+        let path = uri.path().replace("%3A", ":");
+        let why = "a mirror of this kind has no such path".to_owned();
+        let resource =
+            self.mirror.classify(&path).ok_or(Failure::Denied { status: StatusCode::NOT_FOUND, why })?;
+        match resource.class {
+            Class::Pointer => self.follow_pointer(&path).await,
+            Class::File(_) => self.read_file(&path, method.clone()).await,
+            Class::Index | Class::Relayed => {
+                let target = uri.query().map_or_else(|| path.clone(), |query| format!("{path}?{query}"));
+                self.read(&target, Method::GET, &[header::IF_NONE_MATCH]).await
+            }
+        }
+    }
+
+    async fn follow_pointer(&mut self, path: &str) -> Result<Response<Body>, Failure> {
+        let mut pointer = self.read(path, Method::GET, &[]).await?;
+        let base = self.handler.zone.config.path();
+        let [target, previous] =
+            [TARGET, PREVIOUS].map(|name| Some(format!("{base}{}", text(pointer.headers(), name)?)));
+        let Some(target) = target else { return Ok(pointer) };
+        if let Some(size) = pointer.headers().get(SIZE).filter(|_| self.head.method == Method::HEAD).cloned()
+        {
+            pointer.headers_mut().insert(header::CONTENT_LENGTH, size);
+            return Ok(pointer);
+        }
+        let mut headers = pointer.into_parts().0.headers;
+        let mut result = self.read_file(&target, Method::GET).await;
+        // A registry that limits pulls still tells that a tag has moved.
+        let has_failed = |result: &Result<Response<Body>, Failure>| {
+            result.as_ref().map_or_else(
+                |failure| !matches!(failure, Failure::Denied { .. }),
+                |response| matches!(response.status().as_u16(), 429 | 500..),
+            )
+        };
+        if let Some(previous) = previous.filter(|_| has_failed(&result)) {
+            headers.remove(header::ETAG);
+            result = self.read_file(&previous, Method::GET).await;
+            self.trace.is_stale = true;
+        }
+        let mut response = result?;
+        if response.status().as_u16() < 400 {
+            headers.remove(header::CONTENT_LENGTH);
+            response.headers_mut().extend(headers);
+        }
+        Ok(response)
+    }
+
+    async fn read_file(&mut self, target: &str, method: Method) -> Result<Response<Body>, Failure> {
+        let mut response = self.read(target, method, &CONDITIONS).await?;
+        // The client may continue a download with a wrong byte, and need not verify it. So it gets the whole file, once that is right.
+        if response.headers().contains_key(MISMATCH)
+            && matches!(WantedRange::parse(&self.head.headers), Some(WantedRange::Between(1.., u64::MAX)))
+        {
+            response = self.read(target, Method::GET, &[]).await?;
+            let checked =
+                response.into_body().into_data_stream().try_for_each(|_| std::future::ready(Ok(())));
+            checked.await.map_err(|_| Failure::WrongDigest)?;
+            return self.read(target, Method::GET, &[]).await;
+        }
+        if (self.trace.is_hit() || self.trace.is_member_hit)
+            && (&self.head.method, response.status()) == (&Method::GET, StatusCode::OK)
+            && self.mirror.kind.is_pull(self.mirror.path(target), response.headers())
+        {
+            self.handler.zone.counters.count_origin(|counts| counts.saved_pulls += 1);
+        }
+        Ok(response)
+    }
+
+    /// Sends the cache a request that has only these conditions of the client, so that all clients share its response.
+    async fn read(
+        &mut self,
+        target: &str,
+        method: Method,
+        conditions: &[HeaderName],
+    ) -> Result<Response<Body>, Failure> {
+        let Handler { cache, zone } = &**self.handler;
+        let class = self.mirror.classify(target).ok_or(Failure::Path)?.class;
+        let request = Request::builder().method(method).uri(target).body(());
+        let (mut head, ()) = request.map_err(|_| Failure::Path)?.into_parts();
+        let kept =
+            self.head.headers.iter().filter(|(name, _)| conditions.contains(name) || *name == CDN_LOOP);
+        head.headers.extend(kept.map(|(name, value)| (name.clone(), value.clone())));
+        head.headers
+            .extend(self.mirror.kind.accept(&class, &self.head.headers).map(|types| (header::ACCEPT, types)));
+        head.headers.extend(self.login.clone().map(|login| (header::AUTHORIZATION, login)));
+        let mut request =
+            ZoneRequest::new(Arc::clone(zone), Arc::clone(zone.rules.find(target)), head, &cache.name)?;
+        request.files = Some(Arc::clone(&self.context.files));
+        request.is_bypass = self.login.is_some() || class == Class::Relayed;
+        let (result, trace) = Box::pin(self.handler.send(request, Body::empty())).await;
+        self.trace = trace;
+        result
+    }
+}

@@ -1,0 +1,240 @@
+//! Mirrors: zones that know the protocol of their origin. Each kind classifies paths and edits responses, without I/O.
+//!
+//! `origin/mirror.rs` makes the origin look like a plain HTTP server, whose responses the cache stores like all others.
+//! `handler/mirror.rs` answers a client from one of them, or from a pointer and the content that it names.
+
+mod huggingface;
+pub(crate) mod oci;
+mod pypi;
+#[cfg(test)]
+mod tests;
+
+use aws_lc_rs::digest::{Algorithm, SHA256, SHA512};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use percent_encoding::percent_decode_str;
+use pop_config::{MirrorKind, Zone, ZonePolicy};
+use url::Url;
+
+use crate::key::without_query;
+use crate::rules::fields;
+
+/// The header of a pointer with the path of its content in the zone.
+pub(crate) const TARGET: HeaderName = HeaderName::from_static("pop-target");
+/// The same for the content that it has named before.
+pub(crate) const PREVIOUS: HeaderName = HeaderName::from_static("pop-previous");
+/// The header of a pointer with the size of its content, if that is all that `HEAD` needs.
+pub(crate) const SIZE: HeaderName = HeaderName::from_static("pop-size");
+/// The header of content that has once arrived with wrong bytes, which clients may still have.
+pub(crate) const MISMATCH: HeaderName = HeaderName::from_static("pop-mismatch");
+/// The folder of a zone for the files on another host.
+const FILES_FOLDER: &str = "_files/";
+/// The headers of the origin that clients get. Others can have cookies, signed URLs or lifetimes.
+const KEPT: [&str; 13] = [
+    "content-length",
+    "content-range",
+    "content-type",
+    "etag",
+    "oci-filters-applied",
+    "ratelimit",
+    "retry-after",
+    "warning",
+    "x-error-code",
+    "x-error-message",
+    "x-pypi-last-serial",
+    "x-repo-commit",
+    "x-total-count",
+];
+const FOR_EVER: &str = "max-age=2147483647, immutable";
+/// `Age` has no fractions, so each of two members on the way can add a second.
+const FOR_TEN_SECONDS: &str = "max-age=8, stale-if-error=2147483647";
+
+/// The settings of a mirror.
+#[derive(Debug)]
+pub(crate) struct Mirror {
+    pub(crate) kind: &'static dyn Kind,
+    /// The path of the zone.
+    base: String,
+    /// The URL of the host for files, without a slash at its end.
+    files: Option<String>,
+}
+
+/// A protocol. Paths are relative to the zone.
+pub(crate) trait Kind: std::fmt::Debug + Sync {
+    /// Returns what a path names, or `None` if the mirror does not serve it.
+    fn classify(&self, path: &str, query: &str) -> Option<Resource>;
+
+    /// Returns one of a few values for the `Accept` of a client, if a resource varies by it.
+    fn accept(&self, _class: &Class, _request: &HeaderMap) -> Option<HeaderValue> {
+        None
+    }
+
+    /// Returns the headers of a pointer, for those of a `HEAD` at the origin. `known` is the entity tag of the last one.
+    fn pointer(
+        &self,
+        _path: &str,
+        _origin: &HeaderMap,
+        _known: Option<&str>,
+    ) -> Option<Vec<(HeaderName, String)>> {
+        None
+    }
+
+    /// Returns an index that leads clients to the mirror, or `None` if it needs no change. `to_local` maps a link to its path.
+    fn edit(&self, _path: &str, _index: &str, _to_local: &dyn Fn(&str) -> Option<String>) -> Option<String> {
+        None
+    }
+
+    /// Returns whether the origin may answer differently to the client's credentials.
+    fn needs_login(&self, _status: StatusCode, _response: &HeaderMap) -> bool {
+        false
+    }
+
+    /// Returns whether the statistics count the `GET` of a file as a pull.
+    fn is_pull(&self, _path: &str, _response: &HeaderMap) -> bool {
+        true
+    }
+}
+
+/// What a path of a mirror names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Resource {
+    pub(crate) class: Class,
+    /// Whether it never changes.
+    pub(crate) is_fixed: bool,
+}
+
+/// The way in which a resource is fetched.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// A name for a file, such as a tag. It is fetched with `HEAD`, and stored without a body.
+    Pointer,
+    /// A list, which is read whole and edited.
+    Index,
+    /// A body that is streamed.
+    File(Option<ContentDigest>),
+    /// A response that is never stored.
+    Relayed,
+}
+
+/// The digest by which a file is named.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ContentDigest {
+    pub(crate) algorithm: &'static Algorithm,
+    pub(crate) bytes: Vec<u8>,
+    /// The digest as the protocol writes it.
+    pub(crate) text: String,
+    /// What tells it from the same bytes with other headers.
+    scope: &'static str,
+}
+
+impl Mirror {
+    pub(crate) fn new(zone: &Zone, policy: &ZonePolicy) -> Option<Self> {
+        let kind: &dyn Kind = match policy.kind? {
+            MirrorKind::Oci => &oci::Oci,
+            MirrorKind::HuggingFace => &huggingface::HuggingFace,
+            MirrorKind::Pypi => &pypi::Pypi,
+            _ => return None,
+        };
+        let files = policy.files.as_ref().and_then(|url| Zone::new(zone.name(), url, None, false).ok());
+        Some(Self { kind, base: zone.path().to_owned(), files: files.map(|files| files.origin().to_owned()) })
+    }
+
+    /// Returns the path of a target, relative to the zone.
+    pub(crate) fn path<'a>(&self, target: &'a str) -> &'a str {
+        without_query(target).strip_prefix(&self.base).unwrap_or_default()
+    }
+
+    /// Returns what a path with its query names. A path that an origin could resolve to another one names nothing.
+    pub(crate) fn classify(&self, target: &str) -> Option<Resource> {
+        let path = self.path(target);
+        let decoded = percent_decode_str(path).decode_utf8_lossy();
+        let has_dots = decoded.split(['/', '\\', ';']).any(|segment| matches!(segment, "." | ".."));
+        let query = target.split_once('?').unwrap_or_default().1;
+        self.kind.classify(path, query).filter(|_| !has_dots && !path.contains('\\') && !path.contains("//"))
+    }
+
+    /// Returns the URL of a target at an origin.
+    pub(crate) fn url_at(&self, origin: &str, target: &str) -> Option<String> {
+        let rest = if self.classify(target)?.has_query() {
+            target.strip_prefix(&self.base)?
+        } else {
+            self.path(target)
+        };
+        let (host, rest) =
+            self.files.as_deref().zip(rest.strip_prefix(FILES_FOLDER)).unwrap_or((origin, rest));
+        Some(format!("{host}/{rest}"))
+    }
+
+    /// Returns the path in the zone for a link in the response for `page`, if the mirror serves it.
+    pub(crate) fn to_local(&self, origin: &str, page: &Url, link: &str) -> Option<String> {
+        let url = page.join(link).ok()?;
+        let below = |host: &str| url.as_str().strip_prefix(host)?.strip_prefix('/');
+        let on_other_host = || Some(format!("{FILES_FOLDER}{}", below(self.files.as_ref()?)?));
+        let path = below(origin).map(str::to_owned).or_else(on_other_host)?;
+        let resource = self.classify(&format!("{}{}", self.base, path.split('#').next()?))?;
+        // The query of a file is usually a signature.
+        (resource.has_query() || url.query().is_none()).then_some(path)
+    }
+
+    /// Returns the headers of a response for `page` that clients get. Links become paths of the zone.
+    pub(crate) fn filter_headers(&self, origin: &str, page: &Url, sent: &HeaderMap) -> HeaderMap {
+        let kept = sent.iter().filter(|(name, _)| KEPT.contains(&name.as_str()));
+        let links = fields::items(sent, header::LINK).filter_map(|link| {
+            let (url, parameters) = str::from_utf8(link).ok()?.strip_prefix('<')?.split_once('>')?;
+            let link = format!("<{}{}>{parameters}", self.base, self.to_local(origin, page, url)?);
+            Some((header::LINK, link.try_into().ok()?))
+        });
+        kept.map(|(name, value)| (name.clone(), value.clone())).chain(links).collect()
+    }
+}
+
+impl Resource {
+    const fn file(digest: Option<ContentDigest>) -> Self {
+        Self { class: Class::File(digest), is_fixed: true }
+    }
+
+    const fn moving(class: Class) -> Self {
+        Self { class, is_fixed: false }
+    }
+
+    /// Returns whether the origin gets the query.
+    pub(crate) const fn has_query(&self) -> bool {
+        matches!(self.class, Class::Index | Class::Relayed)
+    }
+
+    /// Returns what replaces the path in the key, so that all repositories share a file.
+    pub(crate) fn key(&self) -> Option<String> {
+        let Class::File(Some(digest)) = &self.class else { return None };
+        Some(format!("{} {}", digest.scope, digest.text))
+    }
+
+    /// Returns the `Cache-Control` for a status. Clients also need to know while the origin is down that a name is missing.
+    pub(crate) fn cache_control(&self, status: StatusCode) -> HeaderValue {
+        HeaderValue::from_static(match (&self.class, status.as_u16()) {
+            (_, 200 | 206 | 304) if self.is_fixed => FOR_EVER,
+            (Class::Pointer | Class::Index, 200 | 304 | 404) => FOR_TEN_SECONDS,
+            _ => "no-store",
+        })
+    }
+}
+
+impl ContentDigest {
+    /// Parses `ALGORITHM:HEX`, or the digits of a SHA-256 alone.
+    fn parse(scope: &'static str, text: &str) -> Option<Self> {
+        let (algorithm, digits) = match text.split_once(':').unwrap_or(("sha256", text)) {
+            ("sha256", digits) => (&SHA256, digits),
+            ("sha512", digits) => (&SHA512, digits),
+            _ => return None,
+        };
+        let bytes = hex::decode(digits).ok().filter(|_| is_hex(digits, algorithm.output_len() * 2))?;
+        Some(Self { algorithm, bytes, text: text.to_owned(), scope })
+    }
+}
+
+/// Returns the text of a header.
+pub(crate) fn text(headers: &HeaderMap, name: impl header::AsHeaderName) -> Option<&str> {
+    headers.get(name)?.to_str().ok()
+}
+
+fn is_hex(text: &str, length: usize) -> bool {
+    text.len() == length && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+}

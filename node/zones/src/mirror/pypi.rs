@@ -1,0 +1,57 @@
+//! Indexes of Python packages: the Simple Repository API, as HTML (PEP 503) and as JSON (PEP 691).
+
+use http::{HeaderMap, HeaderValue, header};
+
+use super::{Class, Kind, Resource, text};
+
+const JSON_FIRST: &str =
+    "application/vnd.pypi.simple.v1+json, application/vnd.pypi.simple.v1+html;q=0.2, text/html;q=0.01";
+/// The endings of the names of packages.
+const ENDINGS: [&str; 8] = [".whl", ".tar.gz", ".zip", ".tar.bz2", ".tar.xz", ".tgz", ".tar", ".egg"];
+/// What follows that for the core metadata of a package (PEP 658).
+const METADATA: &str = ".metadata";
+
+#[derive(Debug)]
+pub(super) struct Pypi;
+
+impl Kind for Pypi {
+    fn classify(&self, path: &str, _: &str) -> Option<Resource> {
+        if matches!(path.split('/').collect::<Vec<_>>()[..], ["simple"] | ["simple", _] | ["simple", _, ""]) {
+            return Some(Resource::moving(Class::Index));
+        }
+        let package = path.strip_suffix(METADATA).unwrap_or(path);
+        ENDINGS.iter().any(|ending| package.ends_with(ending)).then(|| Resource::file(None))
+    }
+
+    fn accept(&self, class: &Class, request: &HeaderMap) -> Option<HeaderValue> {
+        let knows_json = text(request, header::ACCEPT).is_some_and(|types| types.contains("+json"));
+        (*class == Class::Index)
+            .then(|| HeaderValue::from_static(if knows_json { JSON_FIRST } else { "text/html" }))
+    }
+
+    /// Makes links relative, so that they work under any name of the node. All other bytes stay.
+    fn edit(&self, path: &str, index: &str, to_local: &dyn Fn(&str) -> Option<String>) -> Option<String> {
+        let name = if index.trim_start().starts_with('{') { "\"url\"" } else { "href" };
+        let up = "../".repeat(path.matches('/').count());
+        let (mut edited, mut rest) = (String::with_capacity(index.len()), index);
+        while let Some((_, after)) = rest.split_once(name) {
+            let quoted = after.trim_start_matches([' ', '\n', ':', '=']);
+            let found = ['"', '\''].into_iter().find_map(|quote| {
+                let value = quoted.strip_prefix(quote)?;
+                Some(value.split_at(value.find(quote)?))
+            });
+            let (link, after) = found.unwrap_or(("", after));
+            edited.push_str(&rest[..rest.len() - link.len() - after.len()]);
+            match found.and_then(|_| to_local(&link.replace("\\/", "/"))) {
+                Some(local) => edited.extend([up.as_str(), &local]),
+                None => edited.push_str(link),
+            }
+            rest = after;
+        }
+        Some(edited + rest)
+    }
+
+    fn is_pull(&self, path: &str, _: &HeaderMap) -> bool {
+        !path.ends_with(METADATA)
+    }
+}

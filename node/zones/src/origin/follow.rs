@@ -1,0 +1,193 @@
+//! A request of a mirror, with the redirects and the anonymous token that its origin asks for.
+//!
+//! The URL of a redirect is usually signed, so it is neither kept nor logged.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, Limited};
+use pop_gateway::hosts::Body;
+use serde_json::Value;
+use tokio::time::{Instant, timeout};
+use url::Url;
+
+use super::OriginClient;
+use super::connection::Reach;
+use super::exchange::{NoResponse, RequestBody, exchange};
+use crate::mirror::{oci, text};
+use crate::zone::ActiveZone;
+
+/// The number of repositories with a token. Beyond it, rarely used ones get a new one each time.
+pub(super) const MAX_TOKENS: usize = 1024;
+const MAX_REDIRECTS: usize = 5;
+/// The size of the answer with a token.
+const MAX_TOKEN_SIZE: usize = 32 << 10;
+/// The seconds for which a token is used if it states no lifetime, and at most.
+const TOKEN_SECONDS: [u64; 2] = [60, 3600];
+
+/// The values for `Authorization` with their expiry, by server and repository.
+pub(super) type Tokens = quick_cache::sync::Cache<(url::Origin, String), (HeaderValue, Instant)>;
+
+/// A request that can be sent several times.
+#[derive(Clone)]
+pub(super) struct MirrorRequest {
+    pub(super) origins: Arc<OriginClient>,
+    pub(super) zone: Arc<ActiveZone>,
+    pub(super) method: Method,
+    pub(super) url: Url,
+    pub(super) headers: HeaderMap,
+    /// The repository, if the origin is a registry.
+    pub(super) repository: Option<String>,
+    pub(super) silence: Duration,
+}
+
+/// The response at the end of the redirects.
+pub(super) struct Followed {
+    pub(super) response: Response<Body>,
+    pub(super) url: Url,
+    /// The addresses to which this server may send the mirror: none that is more private than its own.
+    reach: Reach,
+    is_redirected: bool,
+}
+
+impl MirrorRequest {
+    /// Sends the request. Cancel safe.
+    pub(super) async fn send(&self) -> Result<Followed, NoResponse> {
+        let mut followed = self.send_with_token().await?;
+        // The signature has expired, or is only for `GET`.
+        let is_refused = |followed: &Followed| {
+            let has_reason = followed.response.headers().contains_key("x-error-code");
+            followed.is_redirected
+                && !has_reason
+                && matches!(followed.response.status().as_u16(), 400 | 403 | 410)
+        };
+        let headers = followed.response.headers();
+        let lacks_size = followed.response.status() == StatusCode::OK
+            && !(headers.contains_key(header::CONTENT_LENGTH) || headers.contains_key(oci::DIGEST));
+        if is_refused(&followed) || (self.method == Method::HEAD && lacks_size) {
+            followed = Self { method: Method::GET, ..self.clone() }.send_with_token().await?;
+        }
+        if is_refused(&followed) {
+            let (host, status) = (followed.url.host_str().unwrap_or_default(), followed.response.status());
+            return Err(format!("the origin leads to {host}, which answers {status}").into());
+        }
+        Ok(followed)
+    }
+
+    /// Returns a whole body of at most `limit` bytes. Cancel safe.
+    pub(super) async fn read_body(&self, body: Body, limit: usize) -> Result<Bytes, NoResponse> {
+        match timeout(self.silence, Limited::new(body, limit).collect()).await {
+            Ok(Ok(body)) => Ok(body.to_bytes()),
+            Ok(Err(error)) => Err(format!("the origin sent no complete list or token: {error}").into()),
+            Err(_) => Err(format!("no complete response within {} s", self.silence.as_secs()).into()),
+        }
+    }
+
+    async fn send_with_token(&self) -> Result<Followed, NoResponse> {
+        let reach = Reach::of(&self.zone);
+        let Some(repository) = &self.repository else { return self.follow(reach, None).await };
+        let key = (self.url.origin(), repository.clone());
+        let token = self.origins.tokens.get(&key).filter(|(_, expiry)| Instant::now() < *expiry);
+        let refused = self.follow(reach, token.map(|(token, _)| token)).await?;
+        let url = oci::token_url(&refused.url, refused.response.headers(), repository);
+        let Some(url) = url.filter(|_| refused.response.status() == StatusCode::UNAUTHORIZED) else {
+            return Ok(refused);
+        };
+        check_step(&refused.url, &url)?;
+        let headers = self.headers.get(header::USER_AGENT).map(|agent| (header::USER_AGENT, agent.clone()));
+        let request =
+            Self { method: Method::GET, url, headers: headers.into_iter().collect(), ..self.clone() };
+        let answer =
+            request.follow(refused.reach, None).await.map_err(|error| at_host(&request.url, error))?;
+        let status = answer.response.status();
+        if status.is_client_error() || status.is_server_error() {
+            return Ok(answer);
+        }
+        let body = self.read_body(answer.response.into_body(), MAX_TOKEN_SIZE).await?;
+        let (token, lifetime) = parse_token(&body).ok_or("the origin sent an invalid token".to_owned())?;
+        // A registry can redirect to another one, and only that may get its token.
+        if refused.url.origin() != key.0 {
+            return Self { url: refused.url, ..self.clone() }.follow(refused.reach, Some(token)).await;
+        }
+        self.origins.tokens.insert(key, (token.clone(), Instant::now() + lifetime));
+        self.follow(reach, Some(token)).await
+    }
+
+    async fn follow(&self, mut reach: Reach, token: Option<HeaderValue>) -> Result<Followed, NoResponse> {
+        let (mut head, mut url) = (Request::new(()), self.url.clone());
+        *head.method_mut() = self.method.clone();
+        *head.headers_mut() = self.headers.clone();
+        head.headers_mut().extend(token.map(|token| (header::AUTHORIZATION, token)));
+        // A hub describes a file in its redirect.
+        let mut described = HeaderMap::new();
+        for is_redirected in (0..=MAX_REDIRECTS).map(|count| count > 0) {
+            *head.uri_mut() =
+                url.as_str().parse().map_err(|_| "the origin sent an invalid URL".to_owned())?;
+            let client = self.origins.client(None, reach).await.map_err(|failure| failure.to_string())?;
+            let sent =
+                exchange(&client, || head.clone(), &RequestBody::new(Body::empty()), true, self.silence)
+                    .await;
+            let mut response =
+                sent.map_err(|error| if is_redirected { at_host(&url, error) } else { error })?;
+            reach = reach.min(response.extensions().get().copied().unwrap_or(Reach::Public));
+            response.headers_mut().extend(std::mem::take(&mut described));
+            let (status, headers) = (response.status().as_u16(), response.headers());
+            let is_enough = self.method == Method::HEAD && headers.contains_key("x-linked-size");
+            if is_enough || !matches!(status, 301..=303 | 307 | 308) {
+                return Ok(Followed { response, url, reach, is_redirected });
+            }
+            let next = text(headers, header::LOCATION).and_then(|location| url.join(location).ok());
+            let next = next.ok_or("the origin sent a redirect without a valid URL".to_owned())?;
+            check_step(&url, &next)?;
+            if next.origin() != url.origin() {
+                head.headers_mut().remove(header::AUTHORIZATION);
+            }
+            let own = headers.iter().filter(|(name, _)| name.as_str().starts_with("x-"));
+            described.extend(own.map(|(name, value)| (name.clone(), value.clone())));
+            url = next;
+        }
+        Err(format!("the origin redirects more than {MAX_REDIRECTS} times").into())
+    }
+}
+
+/// Checks that a server may send the mirror to a URL. Its address is checked when it is resolved.
+fn check_step(from: &Url, to: &Url) -> Result<(), String> {
+    if to.scheme() == "https" || to.scheme() == from.scheme() {
+        return Ok(());
+    }
+    Err(format!("the origin leads from {} to {}", from.scheme(), to.scheme()))
+}
+
+fn at_host(url: &Url, error: NoResponse) -> NoResponse {
+    let cause = format!("the origin leads to {}: {}", url.host_str().unwrap_or_default(), error.cause);
+    NoResponse { cause, ..error }
+}
+
+/// Returns the value for `Authorization`, and its lifetime.
+fn parse_token(body: &[u8]) -> Option<(HeaderValue, Duration)> {
+    let answer: Value = serde_json::from_slice(body).ok()?;
+    let token = answer["token"].as_str().or(answer["access_token"].as_str())?;
+    let [usual, longest] = TOKEN_SECONDS;
+    let lifetime = Duration::from_secs(answer["expires_in"].as_u64().unwrap_or(usual).min(longest));
+    Some((format!("Bearer {token}").try_into().ok()?, lifetime))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirect_never_drops_encryption() {
+        for (from, to, is_allowed) in [
+            ("http", "http", true),
+            ("http", "https", true),
+            ("https", "http", false),
+            ("http", "ftp", false),
+        ] {
+            let [from, to] = [from, to].map(|scheme| format!("{scheme}://a.example").parse().unwrap());
+            assert_eq!(check_step(&from, &to).is_ok(), is_allowed, "{from} {to}");
+        }
+    }
+}

@@ -1,0 +1,235 @@
+//! Makes the origin of a mirror look like a plain HTTP server that states the right lifetimes.
+
+use std::io::Read;
+use std::sync::Arc;
+use std::time::Duration;
+
+use flate2::read::MultiGzDecoder;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
+use pop_dag::hash::sha256;
+use pop_gateway::hosts::Body;
+use pop_units::ByteCount;
+
+use super::OriginClient;
+use super::exchange::NoResponse;
+use super::follow::{Followed, MirrorRequest};
+use super::verify::verified;
+use crate::mirror::{Class, ContentDigest, MISMATCH, Mirror, TARGET, oci, text};
+use crate::request::{CDN_LOOP, ZoneRequest};
+use crate::rules::fields;
+use crate::rules::range::{ContentRange, content_length};
+
+/// The size of an index, also after decoding it.
+const MAX_INDEX: ByteCount = ByteCount::new(64 << 20);
+/// The size of a manifest that every registry must accept.
+const MAX_MANIFEST: usize = 4 << 20;
+/// The start of the entity tag of an edited index. The origin's tag follows.
+const EDITED: &str = "\"pop-";
+
+/// The read of one resource at one origin.
+struct MirrorRead<'a> {
+    request: MirrorRequest,
+    mirror: &'a Mirror,
+    origin: &'a str,
+    /// The path in the zone.
+    path: &'a str,
+    /// The entity tag of the stored response.
+    known: Option<&'a str>,
+}
+
+/// Answers a `GET` or `HEAD` of the cache. The origin learns nothing about the client, unless the response is not stored.
+pub(super) async fn read(
+    origins: &Arc<OriginClient>,
+    request: &ZoneRequest,
+    mirror: &Mirror,
+    origin: &str,
+    head: &Request<()>,
+    silence: Duration,
+) -> Result<Response<Body>, NoResponse> {
+    let (zone, target) = (&request.zone, request.target.as_str());
+    let found = mirror.classify(target).zip(head.uri().to_string().parse().ok());
+    let (resource, url) = found.ok_or("invalid path".to_owned())?;
+    let is_file = matches!(resource.class, Class::File(_));
+    let is_forwarded = |name: &header::HeaderName| {
+        name == CDN_LOOP
+            || (name == header::RANGE && is_file)
+            || (name == header::AUTHORIZATION && request.is_bypass)
+    };
+    let forwarded = head.headers().iter().filter(|(name, _)| is_forwarded(name));
+    let mut headers: HeaderMap = forwarded.map(|(name, value)| (name.clone(), value.clone())).collect();
+    let accept = mirror.kind.accept(&resource.class, head.headers());
+    headers.insert(header::ACCEPT, accept.clone().unwrap_or(HeaderValue::from_static("*/*")));
+    headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+    headers.insert(header::USER_AGENT, HeaderValue::from_static(concat!("pop/", env!("CARGO_PKG_VERSION"))));
+    let path = mirror.path(target);
+    let repository = oci::split(path).filter(|_| zone.policy.is_registry()).map(|[name, ..]| name.to_owned());
+    let (origins, method) = (Arc::clone(origins), head.method().clone());
+    let sent = MirrorRequest { origins, zone: Arc::clone(zone), method, url, headers, repository, silence };
+    let read = MirrorRead {
+        request: sent,
+        mirror,
+        origin,
+        path,
+        known: text(head.headers(), header::IF_NONE_MATCH),
+    };
+    let mut response = match &resource.class {
+        Class::Pointer => read.pointer().await?,
+        Class::Index => read.index().await?,
+        Class::File(digest) => read.file(digest.as_ref()).await?,
+        Class::Relayed => read.file(None).await?,
+    };
+    let lifetime = if request.is_bypass {
+        HeaderValue::from_static("no-store")
+    } else {
+        resource.cache_control(response.status())
+    };
+    response.headers_mut().insert(header::CACHE_CONTROL, lifetime);
+    response.headers_mut().extend(accept.filter(|_| !is_file).map(|_| (header::VARY, header::ACCEPT.into())));
+    Ok(response)
+}
+
+impl MirrorRead<'_> {
+    /// Asks with `HEAD`, which registries do not count as a pull.
+    async fn pointer(mut self) -> Result<Response<Body>, NoResponse> {
+        self.request.method = Method::HEAD;
+        let mut followed = self.request.send().await?;
+        if self.request.repository.is_some()
+            && followed.response.status().is_success()
+            && !followed.response.headers().contains_key(oci::DIGEST)
+        {
+            self.request.method = Method::GET;
+            followed = self.request.send().await?;
+            let manifest =
+                self.request.read_body(std::mem::take(followed.response.body_mut()), MAX_MANIFEST).await?;
+            let digest = fields::value(format!("sha256:{}", hex::encode(sha256(&manifest))));
+            followed.response.headers_mut().insert(oci::DIGEST, digest);
+        }
+        let pointer = self.mirror.kind.pointer(self.path, followed.response.headers(), self.known);
+        let mut response = with_body(self.filter(followed), Vec::new());
+        if response.status().as_u16() >= 400 {
+            return Ok(response);
+        }
+        let headers = response.headers_mut();
+        headers.remove(header::CONTENT_TYPE);
+        headers.extend(
+            pointer.into_iter().flatten().filter_map(|(name, value)| Some((name, value.try_into().ok()?))),
+        );
+        if !headers.contains_key("x-xet-hash") {
+            headers.remove(header::LINK);
+        }
+        let content = text(headers, TARGET).map(|path| format!("{}{path}", self.request.zone.config.path()));
+        let content = content.and_then(|target| self.mirror.classify(&target));
+        if !content.is_some_and(|content| matches!(content.class, Class::File(_))) {
+            return Err("the origin names no valid digest or commit, so it may be of another kind"
+                .to_owned()
+                .into());
+        }
+        *response.status_mut() = self.status_for(response.headers());
+        Ok(response)
+    }
+
+    async fn index(mut self) -> Result<Response<Body>, NoResponse> {
+        let known = self.known.and_then(|tag| format!("\"{}", tag.strip_prefix(EDITED)?).try_into().ok());
+        self.request.headers.extend(known.map(|tag: HeaderValue| (header::IF_NONE_MATCH, tag)));
+        self.request.headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("gzip"));
+        self.request.method = Method::GET;
+        let followed = self.request.send().await?;
+        let (page, sent) = (followed.url.clone(), followed.response.headers());
+        let is_packed = sent.get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity");
+        let tag =
+            text(sent, header::ETAG).map(|tag| tag.trim_start_matches("W/").trim_matches('"').to_owned());
+        let mut response = self.filter(followed);
+        response.headers_mut().remove(header::ETAG);
+        if response.status() != StatusCode::OK {
+            return Ok(if is_packed { with_body(response, Vec::new()) } else { response });
+        }
+        let permit = tokio::time::timeout(self.request.silence, self.request.origins.edits.acquire()).await;
+        let _permit = permit.map_err(|_| "too many indexes arrive at once".to_owned())?;
+        let body = self.request.read_body(std::mem::take(response.body_mut()), MAX_INDEX.as_usize()).await?;
+        let (zone, origin, path) =
+            (Arc::clone(&self.request.zone), self.origin.to_owned(), self.path.to_owned());
+        let edit = move || {
+            let (mirror, body) =
+                (zone.mirror.as_ref()?, if is_packed { unpack(&body)? } else { body.into() });
+            let edited = mirror
+                .kind
+                .edit(&path, &String::from_utf8_lossy(&body), &|link| mirror.to_local(&origin, &page, link));
+            let body = edited.map_or(body, String::into_bytes);
+            let tag = tag.map_or_else(
+                || format!("\"{}\"", hex::encode(sha256(&body))),
+                |tag| format!("{EDITED}{tag}\""),
+            );
+            Some((body, tag))
+        };
+        let edited = tokio::task::spawn_blocking(edit).await.ok().flatten();
+        let (body, tag) =
+            edited.ok_or(format!("the origin sent an index that is damaged, or larger than {MAX_INDEX}"))?;
+        response.headers_mut().insert(header::ETAG, fields::value(tag));
+        *response.status_mut() = self.status_for(response.headers());
+        let is_new = response.status() == StatusCode::OK;
+        Ok(with_body(response, if is_new { body } else { Vec::new() }))
+    }
+
+    async fn file(self, digest: Option<&ContentDigest>) -> Result<Response<Body>, NoResponse> {
+        let mut response = self.filter(self.request.send().await?);
+        let (status, headers) = (response.status(), response.headers_mut());
+        let is_whole = match (status, ContentRange::parse(headers)) {
+            (StatusCode::OK, _) => true,
+            (StatusCode::PARTIAL_CONTENT, Some(part)) => part.range == (0..part.size),
+            _ if status.as_u16() >= 400 => return Ok(response),
+            _ => return Err(format!("the origin answers {status} for a file").into()),
+        };
+        headers.remove(header::LINK);
+        headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+        let Some(digest) = digest else { return Ok(response) };
+        headers.insert(header::ETAG, fields::value(format!("\"{}\"", digest.text)));
+        headers.extend(
+            self.request.repository.as_ref().map(|_| (oci::DIGEST, fields::value(digest.text.clone()))),
+        );
+        headers.extend(
+            self.request.origins.mismatches.get(&digest.bytes).map(|()| (MISMATCH, HeaderValue::from(1))),
+        );
+        if !is_whole || self.request.method == Method::HEAD {
+            return Ok(response);
+        }
+        let is_empty = content_length(headers) == Some(0);
+        let mut response = response.map(|body| verified(self.request.clone(), body, digest.clone()));
+        // It has no bytes to hold back.
+        if is_empty {
+            self.request.read_body(std::mem::take(response.body_mut()), 0).await?;
+        }
+        Ok(response)
+    }
+
+    /// Returns a response with only the headers for clients. After a 404, a client of a registry asks that itself, with its login.
+    fn filter(&self, Followed { mut response, url, .. }: Followed) -> Response<Body> {
+        if response.headers().contains_key(header::TRANSFER_ENCODING) {
+            response.headers_mut().remove(header::CONTENT_LENGTH);
+        }
+        *response.headers_mut() = self.mirror.filter_headers(self.origin, &url, response.headers());
+        if self.request.repository.is_some() && matches!(response.status().as_u16(), 401 | 403) {
+            *response.status_mut() = StatusCode::NOT_FOUND;
+        }
+        if response.status().as_u16() < 400 {
+            return response;
+        }
+        response.headers_mut().remove(header::ETAG);
+        // The error page of a bucket repeats the signature.
+        if url == self.request.url { response } else { with_body(response, Vec::new()) }
+    }
+
+    fn status_for(&self, headers: &HeaderMap) -> StatusCode {
+        if text(headers, header::ETAG) == self.known { StatusCode::NOT_MODIFIED } else { StatusCode::OK }
+    }
+}
+
+fn with_body(mut response: Response<Body>, body: Vec<u8>) -> Response<Body> {
+    response.headers_mut().insert(header::CONTENT_LENGTH, body.len().into());
+    response.map(|_| body.into())
+}
+
+fn unpack(packed: &[u8]) -> Option<Vec<u8>> {
+    let mut plain = Vec::new();
+    MultiGzDecoder::new(packed).take(MAX_INDEX.get() + 1).read_to_end(&mut plain).ok()?;
+    (ByteCount::of(&plain) <= MAX_INDEX).then_some(plain)
+}

@@ -1,0 +1,194 @@
+//! Mirrors in front of origins with tokens, redirects, rate limits and wrong bytes.
+
+use pop_dag::hash::sha256;
+
+use super::*;
+
+const OURS: &str = "trusted: 1";
+const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
+const MANIFEST: &str = "content-type: application/vnd.oci.image.manifest.v1+json";
+
+fn to_mirror(node: Node, origin: &Origin, kind: &str) -> Node {
+    node.zones.set_policies(format!(r#"{{"a.example": {{"kind": "{kind}"}}}}"#).parse().unwrap());
+    node.zones.set_zones(&[format!("a.example={}", origin.url()).parse().unwrap()]);
+    node
+}
+
+async fn start(kind: &str) -> (Origin, Node) {
+    let origin = Origin::new().await;
+    let node = to_mirror(Node::new(&origin), &origin, kind);
+    (origin, node)
+}
+
+fn digest(data: impl AsRef<[u8]>) -> String {
+    format!("sha256:{}", hex::encode(sha256(data.as_ref())))
+}
+
+/// Makes all entries ten seconds older.
+fn age(node: &Node) {
+    let entries = &node.zones.cache.entries;
+    for old in entries.in_memory() {
+        let mut bodies = Vec::new();
+        let saved = old.save(&mut bodies).unwrap();
+        let mut new = Entry::restore(old.key, saved, &bodies).unwrap();
+        Arc::get_mut(&mut new).unwrap().freshness.times.received -= Duration::from_secs(10);
+        entries.insert(&new);
+        entries.remove(&old);
+    }
+}
+
+#[tokio::test]
+async fn a_blob_comes_once_through_a_token_and_a_redirect_without_credentials() {
+    let ((origin, node), storage) = (start("oci").await, Origin::new().await);
+    let path = format!("/v2/one/blobs/{}", digest("layer"));
+    let request =
+        node.begin(&format!("{path}?ns=a.example"), "trusted: 1 | authorization: secret | cookie: secret");
+    let first = origin.answer(401, r#"www-authenticate: Bearer realm="/token""#, "").await;
+    assert!(!first.contains("secret") && !first.contains("192.0.2.1") && !first.contains("ns="), "{first}");
+    origin.answer(200, "", r#"{"token": "anonymous"}"#).await;
+    // The first signature has expired.
+    for (status, body) in [(403, ""), (200, "layer")] {
+        let head = origin.answer(307, &format!("location: {}/signed", storage.url()), "").await;
+        assert!(head.contains("authorization: Bearer anonymous"), "{head}");
+        let head = storage.answer(status, "cache-control: private | set-cookie: a=b", body).await;
+        assert!(!head.contains("authorization"), "{head}");
+    }
+    let answer = finish(request).await;
+    assert_eq!((answer.text(), &answer.headers["oci-namespace"]), ("layer", &"a.example".parse().unwrap()));
+    age(&node);
+    let again = node.get(&path.replace("one", "a.example/two"), OURS).await;
+    assert_eq!((again.text(), again.cache_status()), ("layer", "pop; hit"));
+    assert_eq!(again.headers["docker-content-digest"], digest("layer"));
+    for (line, headers, status) in [
+        (format!("GET {path}"), "", 403),
+        ("GET /v2/".to_owned(), "", 403),
+        ("GET /v2/".to_owned(), OURS, 200),
+        (format!("DELETE {path}"), OURS, 405),
+        (format!("GET {path}?ns=other.example"), OURS, 404),
+        ("GET /v2/_catalog".to_owned(), OURS, 404),
+    ] {
+        assert_eq!(finish(node.send(&line, headers, "")).await.status, status, "{line}");
+    }
+}
+
+#[tokio::test]
+async fn a_tag_follows_the_origin_and_outlives_its_failures() {
+    let (origin, node) = start("oci").await;
+    for (head, tagged, get, expected) in [
+        (200, "1", Some(200), "1"),
+        (200, "1", None, "1"),
+        (429, "2", None, "1"),
+        (520, "2", None, "1"),
+        (200, "2", Some(429), "1"),
+        (200, "2", Some(429), "1"),
+        (200, "2", Some(200), "2"),
+    ] {
+        let request = node.begin("/v2/a/manifests/latest", OURS);
+        let asked = origin.answer(head, &format!("docker-content-digest: {}", digest(tagged)), "").await;
+        assert!(asked.starts_with("HEAD /v2/a/manifests/latest "), "{asked}");
+        if let Some(status) = get {
+            assert!(origin.answer(status, MANIFEST, tagged).await.contains(&digest(tagged)));
+        }
+        let answer = finish(request).await;
+        assert_eq!(
+            (answer.text(), answer.headers["docker-content-digest"].to_str().unwrap()),
+            (expected, &*digest(expected))
+        );
+        assert!(!answer.headers.keys().any(|name| name.as_str().starts_with("pop-")), "{answer:?}");
+        age(&node);
+    }
+    assert_eq!(node.zones.stats()[0].saved_pulls, Some(5));
+    // The image has become private.
+    let request = node.begin("/v2/a/manifests/latest", OURS);
+    origin.answer(401, "", "").await;
+    let answer = finish(request).await;
+    assert!(answer.status == 404 && answer.text().contains("MANIFEST_UNKNOWN"), "{answer:?}");
+}
+
+#[tokio::test]
+async fn a_wrong_byte_is_not_stored_and_no_download_can_be_completed_with_it() {
+    for size in [10, MIB, 7 * MIB + 1] {
+        let ((origin, node), right) = (start("oci").await, content(size, 0));
+        let file = origin.serve(&[&[9], &right[1..]].concat().into(), "");
+        let path = format!("/v2/a/blobs/{}", digest(&right));
+        let resume = format!("{OURS} | range: bytes={}-", size - 1);
+        for headers in [OURS, &resume] {
+            let answer = node.get(&path, headers).await;
+            assert!(answer.status == 502 || answer.body.is_none(), "{size} {headers}");
+        }
+        assert_eq!(node.wait_for_bodies(0).await, []);
+        file.lock().data = right.clone();
+        assert!(node.get(&path, &resume).await.is(200, &right), "{size}");
+    }
+}
+
+#[tokio::test]
+async fn a_cut_body_continues_at_a_new_url() {
+    let ((origin, node), data) = (start("oci").await, content(3 * MIB, 0));
+    let request = node.begin(&format!("/v2/a/blobs/{}", digest(&data)), OURS);
+    origin.answer(307, "location: /signed", "").await;
+    let mut first = origin.next().await;
+    first.send_head(200, &format!("content-length: {}", data.len())).await;
+    first.send(&data[..MIB]).await;
+    drop(first);
+    let second = origin.next().await;
+    assert!(
+        second.head.starts_with("GET /v2/") && second.header("range") == Some("bytes=1048576-"),
+        "{}",
+        second.head
+    );
+    second.send_part(&data, MIB..data.len(), "").await;
+    assert!(finish(request).await.is(200, &data));
+}
+
+#[tokio::test]
+async fn three_members_fetch_a_layer_once() {
+    let (origin, data) = (Origin::new().await, content(7 * MIB, 0));
+    let nodes = cluster::cluster(&origin, limits()).0.map(|node| to_mirror(node, &origin, "oci"));
+    let (file, name) = (origin.serve(&data, ""), digest(&data));
+    let pull = |(repository, node): (usize, &Node)| {
+        finish(node.begin(&format!("/v2/{repository}/blobs/{name}"), OURS))
+    };
+    let answers = futures::future::join_all(nodes.iter().cycle().take(8).enumerate().map(pull)).await;
+    assert!(answers.iter().all(|answer| answer.is(200, &data)));
+    assert_eq!(file.lock().requests, ["all"]);
+}
+
+#[tokio::test]
+async fn a_gated_model_is_relayed_with_the_token_and_a_public_one_is_stored_without() {
+    let ((origin, node), storage) = (start("huggingface").await, Origin::new().await);
+    let redirect = format!(
+        "location: {}/signed | x-repo-commit: {COMMIT} | x-linked-etag: \"{}\" | x-linked-size: 7 | x-xet-hash: 1",
+        storage.url(),
+        &digest("weights")[7..]
+    );
+    for is_gated in [true, false] {
+        let request = node.begin("/o/n/resolve/main/w", "trusted: 1 | authorization: secret");
+        if is_gated {
+            assert!(!origin.answer(401, "x-error-code: GatedRepo", "").await.contains("secret"));
+        }
+        for start in ["HEAD /o/n/resolve/main/w ".to_owned(), format!("GET /o/n/resolve/{COMMIT}/w ")] {
+            let head = origin.answer(302, &redirect, "").await;
+            assert!(head.starts_with(&start) && head.contains("secret") == is_gated, "{head}");
+        }
+        assert!(!storage.answer(200, "", "weights").await.contains("secret"));
+        let answer = finish(request).await;
+        assert!(answer.is(200, b"weights") && !answer.headers.contains_key("x-xet-hash"), "{answer:?}");
+        assert_eq!(node.wait_for_bodies(usize::from(!is_gated)).await.is_empty(), is_gated);
+    }
+    let head = finish(node.send("HEAD /o/n/resolve/main/w", OURS, "")).await.headers;
+    assert_eq!([&head["content-length"], &head["x-repo-commit"]], ["7", COMMIT]);
+}
+
+#[tokio::test]
+async fn an_index_is_edited_and_revalidated_with_the_tag_of_the_origin() {
+    let (origin, node) = start("pypi").await;
+    for (status, condition) in [(200, None), (304, Some("\"1\"")), (429, Some("\"1\""))] {
+        let request = node.begin("/simple/a/", OURS);
+        let exchange = origin.next().await;
+        assert_eq!(exchange.header("if-none-match"), condition);
+        exchange.answer(status, "etag: \"1\" | cache-control: max-age=600", r#"<a href="/p/a.whl">"#).await;
+        assert_eq!(finish(request).await.text(), r#"<a href="../../p/a.whl">"#);
+        age(&node);
+    }
+}

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks the Helm chart and the rules for Prometheus. It lints the chart, validates the rendered objects with the schemas of
 # three Kubernetes versions and with security policies, compares infra/kustomize/base with them, and runs the tests of the
-# alerts.
+# alerts. It also lints infra/mirror-test and checks its types.
 #
 #   infra/check.sh             checks everything
 #   infra/check.sh --install   only installs the tools
@@ -15,12 +15,13 @@ cd "$(dirname "$0")/.."
 chart=infra/helm/pop
 base=infra/kustomize/base/pop.yaml
 versions=(1.28 1.32 1.35)
-tools="${XDG_CACHE_HOME:-$HOME/.cache}/pop-infra/tools-3"
+tools="${XDG_CACHE_HOME:-$HOME/.cache}/pop-infra/tools-4"
 
 helm_package=kubernetes-helm=4.2
 kubectl_package=kubernetes-client=1.34
 schema_package=kubernetes-validate==1.37.0
 policy_package=checkov==3.3.30
+lint_packages=(ruff==0.17.8 mypy==2.5.0)
 
 # The policies that do not apply:
 #   CKV_K8S_11  a CPU limit would slow down transfers while processors are idle
@@ -34,7 +35,7 @@ install_tools() {
     [ -e "$tools/complete" ] && return
     rm -rf "$tools"
     python3 -m venv "$tools"
-    "$tools/bin/pip" -q --disable-pip-version-check install --no-compile "$schema_package" "$policy_package"
+    "$tools/bin/pip" -q --disable-pip-version-check install --no-compile "$schema_package" "$policy_package" "${lint_packages[@]}"
     if ! command -v helm >/dev/null || ! command -v kubectl >/dev/null; then
         command -v micromamba >/dev/null || {
             echo "infra/check.sh needs helm and kubectl, or micromamba to install them" >&2
@@ -153,6 +154,48 @@ check_https() {
     check_rejected "$ingress,$proxies,ingress.hosts={https://a.example}" hosts
 }
 
+check_mirrors() {
+    local m="mirrors[0]" port=containerd.nodePort=30500 write=containerd.writeHostsToml=true from="networkPolicy.gatewayFrom[0]"
+    local oci="$m.name=a.example,$m.kind=oci,$m.origin=http://b" pypi="$m.name=a,$m.kind=pypi,$m.origin=http://b"
+    check_rendered "$oci" '+zones=a.example=http://b"' '+{\"a.example\":{\"kind\":\"oci\"}}' -NodePort -DaemonSet
+    check_rendered "$pypi,$m.files=http://c" "+zones=a=http://b;path=/a/" '+{\"a\":{\"files\":\"http://c\",\"kind\":\"pypi\"}}'
+    check_rendered "$pypi,$m.name=a.example" "-;path="
+    check_rendered "$pypi,$m.name=a.example,$m.path=/c" "+;path=/c/" '+{\"a.example/c/\":'
+    check_rendered "$oci,gateway.fetch=off" +fetch-for=
+    check_rendered "$oci,$port,$from.ipBlock.cidr=10.1.0.0/16" "+nodePort: 30500" "+externalTrafficPolicy: Local" -DaemonSet
+    check_rendered "$oci,$port,$write,$m.origin=http://a.example:5000" '+REGISTRIES, value: "a.example:5000"'
+    # The values of a release that had none for mirrors.
+    check_rendered mirrors=null,containerd=null,gateway.fetch=off -containerd -fetch-for=
+    check_rendered "$oci,zones=null,containerd=null" +zones=
+    check_rendered "$oci,$port,$write,containerd.image=null,containerd.configPath=null" +busybox: +/etc/containerd/certs.d
+    check_rejected "$oci,gateway.enabled=false" "require gateway.enabled"
+    check_rejected "$oci,gateway.service.type=LoadBalancer" "require gateway.fetchFor"
+    check_rejected "$oci,ingress.enabled=true,ingress.hosts={a},gateway.proxies={10.1.0.0/16}" "require gateway.fetchFor"
+    check_rejected "$oci,$m.kind=npm" kind
+    check_rejected "$oci,$m.path=/c/" "cannot have a path"
+    check_rejected "$oci,$m.files=http://c" "cannot have files"
+    check_rejected "$pypi,zones[0].name=a,zones[0].origin=http://b" "another mirror or zone"
+    check_rejected "$pypi,$port" "of the kind oci"
+    check_rejected "$oci,$write" "requires containerd.nodePort"
+    check_rejected "$oci,$port,$from.podSelector.matchLabels.a=b" "requires an ipBlock"
+}
+
+# Checks that the script of the DaemonSet writes and removes only its own files.
+check_hosts_toml() (
+    script=$PWD/$chart/files/write-hosts-toml.sh
+    mkdir -p "$work"/before/{foreign,certified}
+    echo foreign | tee "$work/before/foreign/hosts.toml" >"$work/before/certified/ca.crt"
+    cp -r "$work/before" "$work/after"
+    cd "$work/after"
+    mkfifo ../output
+    RELEASE=a/b REGISTRIES="foreign certified new" HOST_IP=fd00::1 HOSTS_TOML="\$HOST_IP:1" sh -eu "$script" >../output &
+    grep -q waiting ../output
+    written=$(tail -qn1 ./*/hosts.toml)
+    kill $! && wait $!
+    diff <(printf '%s\n' foreign "[fd00::1]:1") - <<<"$written"
+    diff -r ../before .
+)
+
 install_tools
 if [ "${1:-}" = --install ]; then
     exit
@@ -180,6 +223,8 @@ for value in replicas=many unknown=1 cache.sizeGiB=0 settings.price=1 wallet.cha
 done
 check_values
 check_https
+check_mirrors
+check_hosts_toml
 for version in "${versions[@]}"; do
     # An object without a schema, like one of an API that was removed, is only a warning.
     problems=$(kubernetes-validate --quiet --strict -k "$version" "$work"/*.yaml 2>&1) || problems+=" (failed)"
@@ -196,4 +241,6 @@ if ! render_base | diff -u "$base" -; then
     echo "infra/kustomize/base differs from the chart; run infra/check.sh --write" >&2
     exit 1
 fi
+ruff check --quiet --no-cache --line-length 140 infra/mirror-test/{run,*.py}
+mypy --strict --scripts-are-modules --no-error-summary --cache-dir "$work/mypy" infra/mirror-test/{run,*.py}
 echo "chart and kustomize base are valid for Kubernetes ${versions[*]}, and the alerts pass their tests"

@@ -29,6 +29,7 @@ gateway:
   fetch: free
   # Networks of clients for which missing content is fetched. When empty: 127.0.0.1 and ::1, for `kubectl port-forward`,
   # and the private networks, unless a load balancer or proxy can make internet clients look private: see README.md.
+  # Mirrors serve only these networks, also if fetch is off.
   fetchFor: []
   # Networks of reverse proxies, such as an ingress controller, whose X-Forwarded headers are trusted.
   proxies: []
@@ -85,6 +86,22 @@ httpRoute:
 # nodes outside of the cluster. `policy` has the keys of docs/reference/zone-policy.md, like
 # {host: keep, rules: [{path: "/static/*", ttl: 7d}]}.
 zones: []
+
+# Mirrors of registries, model hubs and package indexes, like {name: registry.example, kind: oci, origin:
+# "https://registry.example"}. The kinds huggingface and pypi can have a `path`, which is /NAME/ by default if the name has no
+# dot. For pypi, `files` is the URL of the host that the index links to.
+mirrors: []
+
+# Access to the mirrors of the kind oci for containerd on the hosts.
+containerd:
+  # The port on each host, like 30500; off when 0. It leads to the whole gateway: see README.md.
+  nodePort: 0
+  # Whether a DaemonSet writes a hosts.toml for each registry on all hosts. It runs as root, and mounts configPath.
+  writeHostsToml: false
+  # The folder that containerd has as config_path.
+  configPath: /etc/containerd/certs.d
+  # The image of the DaemonSet, which needs a POSIX shell and its utilities.
+  image: busybox:1.37
 
 backingStore:
   # A bucket that also keeps the pinned content of all nodes, like s3://BUCKET/PREFIX, so that it survives the loss of all

@@ -2,6 +2,7 @@
 image: {pullSecrets: [{name: registry}]}
 cache: {storageClass: fast}
 gateway:
+  fetchFor: [192.168.0.0/16]
   proxies: [10.0.0.0/8]
   tokenSecret: pop-tokens
   service: {type: LoadBalancer, ipFamilyPolicy: PreferDualStack, annotations: {example.org/internal: "true"}}
@@ -21,6 +22,11 @@ httpRoute:
 zones:
   - {name: assets.example, origin: "https://origin.example"}
   - {name: debian, origin: "http://mirror.example/debian/", path: /debian/, share: true}
+mirrors:
+  - {name: registry.example, kind: oci, origin: "https://registry.example"}
+  - {name: models, kind: huggingface, origin: "https://hub.example", path: /hub/}
+  - {name: pypi, kind: pypi, origin: "https://index.example", files: "https://files.example"}
+containerd: {nodePort: 30500, writeHostsToml: true}
 backingStore: {url: "s3://bucket/pop", existingSecret: pop-bucket}
 peers:
   hostPort: true
@@ -34,7 +40,7 @@ extraVolumes: [{name: google, secret: {secretName: pop-google}}]
 extraVolumeMounts: [{name: google, mountPath: /etc/pop/google, readOnly: true}]
 networkPolicy:
   allowMetadata: true
-  gatewayFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: ingress}}}]
+  gatewayFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: ingress}}}, {ipBlock: {cidr: 192.168.0.0/16}}]
   metricsFrom: [{namespaceSelector: {matchLabels: {kubernetes.io/metadata.name: monitoring}}}]
 serviceMonitor: {enabled: true, labels: {release: prometheus}}
 podAnnotations: {example.org/a: b}

@@ -86,7 +86,7 @@ true
 - --gateway-serve={{ .serve }}
 {{- /* YAML reads off as false. */}}
 - --gateway-fetch={{ .fetch | default "off" }}
-{{- if not (has .fetch (list "off" false)) }}
+{{- if or $.Values.mirrors (not (has .fetch (list "off" false))) }}
 - --gateway-fetch-for={{ include "pop.fetchFor" $ }}
 {{- end }}
 {{- with .proxies }}
@@ -110,8 +110,15 @@ true
 {{- end }}
 {{- end }}
 {{- $policies := dict }}
-{{- range .Values.zones }}
+{{- $labels := dict }}
+{{- $zones := .Values.zones | default list }}
+{{- range .Values.mirrors }}
+{{- $zones = append $zones (dict "name" .name "origin" .origin "path" (include "pop.mirrorPath" .) "policy" (pick . "kind" "files")) }}
+{{- end }}
+{{- range $zones }}
 {{- $label := ternary (print .name (.path | default "")) .name (contains "." .name) }}
+{{- if and (.policy).kind (hasKey $labels $label) }}{{ fail (printf "the mirror %s has the name of another mirror or zone" $label) }}{{ end }}
+{{- $_ := set $labels $label true }}
 {{- if .policy }}{{ $_ := set $policies $label .policy }}{{ end }}
 - "--zones={{ .name }}={{ .origin }}{{ with .path }};path={{ . }}{{ end }}{{ if .share }};share{{ end }}"
 {{- end }}

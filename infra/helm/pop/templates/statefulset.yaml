@@ -1,3 +1,4 @@
+{{- include "pop.checkMirrors" . }}
 {{- if and .Values.wallet.chain (not .Values.wallet.existingSecret) }}
 {{- fail "wallet.chain requires wallet.existingSecret: wallet keys for Filecoin must be encrypted" }}
 {{- end }}

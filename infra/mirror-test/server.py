@@ -1,0 +1,146 @@
+"""The HTTP server of all stand-ins, with signed URLs, faults and counters."""
+
+import hashlib
+import hmac
+import json
+import os
+import re
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from http.server import BaseHTTPRequestHandler as Request
+from http.server import ThreadingHTTPServer
+from pathlib import Path
+from typing import Literal
+
+from testbed import Testbed
+
+MIB = 1 << 20
+# Shorter than the wait for revalidation, so that a mirror which keeps a signed URL or a token fails.
+SIGNATURE_SECONDS = 8
+Fault = Literal["down", "429", "wrong byte"]
+
+
+@dataclass
+class Response:
+    status: int
+    body: bytes | Path = b""
+    headers: dict[str, str] = field(default_factory=dict)
+
+
+def json_response(value: object, content_type: str = "application/json", **headers: str) -> Response:
+    return Response(200, json.dumps(value).encode(), {"Content-Type": content_type, **headers})
+
+
+def sha256(file: Path) -> str:
+    with file.open("rb") as content:
+        return hashlib.file_digest(content, "sha256").hexdigest()
+
+
+def write_random(file: Path, mib: int) -> Path:
+    with file.open("wb") as output:
+        output.writelines(os.urandom(MIB) for _ in range(mib))
+    return file
+
+
+class Origin:
+    """A server at `url`, and its storage for large files at `storage_url`."""
+
+    def __init__(self, bed: Testbed) -> None:
+        self.bed, self.folder, self.key = bed, bed.folder(), os.urandom(16)
+        self.fault: Fault | None = None
+        self.bytes_per_second = float("inf")
+        self.file_bytes = self.leaked_credentials = 0
+        self.lock = threading.Lock()
+        self.url, self.storage_url = self.listen(self.answer), self.listen(self.answer_storage)
+
+    def answer(self, request: Request) -> Response:
+        file = (self.folder / request.path.partition("?")[0].lstrip("/")).resolve()
+        if not file.is_relative_to(self.folder.resolve()) or not file.is_file():
+            return Response(404)
+        modified = request.date_time_string(file.stat().st_mtime)
+        if request.headers["If-Modified-Since"] == modified:
+            return Response(304)
+        return Response(200, file, {"Last-Modified": modified})
+
+    def answer_storage(self, request: Request) -> Response:
+        self.leaked_credentials += "Authorization" in request.headers
+        path, _, signature = request.path.partition("?signature=")
+        return Origin.answer(self, request) if self.is_signed(path, signature) else Response(403)
+
+    def sign(self, subject: str, expiry: str = "") -> str:
+        expiry = expiry or str(int(time.time()) + 1 + SIGNATURE_SECONDS)
+        return f"{expiry}-{hmac.digest(self.key, f'{subject} {expiry}'.encode(), 'sha256').hex()}"
+
+    def is_signed(self, subject: str, signature: str) -> bool:
+        expiry = signature.partition("-")[0]
+        return signature == self.sign(subject, expiry) and time.time() < int(expiry)
+
+    def signed_url(self, path: str) -> str:
+        return f"{self.storage_url}{path}?signature={self.sign(path)}"
+
+    def listen(self, answer: Callable[[Request], Response]) -> str:
+        origin = self
+
+        class Handler(Request):
+            protocol_version = "HTTP/1.1"
+            disable_nagle_algorithm = True
+
+            def do_GET(self) -> None:
+                if origin.fault == "down":
+                    self.close_connection = True
+                else:
+                    origin.send(self, Response(429) if origin.fault == "429" else answer(self))
+
+            do_HEAD = do_GET
+
+            def handle(self) -> None:
+                with suppress(ConnectionError):
+                    super().handle()
+
+            def log_message(self, format: str, *args: object) -> None:
+                pass
+
+        server = self.bed.enter_context(ThreadingHTTPServer(("127.0.0.1", 0), Handler))
+        server.socket.listen(128)
+        threading.Thread(target=server.serve_forever, args=(0.1,), daemon=True).start()
+        self.bed.callback(server.shutdown)
+        return f"http://127.0.0.1:{server.server_port}"
+
+    def send(self, request: Request, response: Response) -> None:
+        status, body, headers = response.status, response.body, dict(response.headers)
+        size = body.stat().st_size if isinstance(body, Path) else len(body)
+        start, end = 0, size
+        if isinstance(body, Path) and (asked := re.fullmatch(r"bytes=(\d+)-(\d*)", request.headers.get("Range", ""))):
+            start, end = min(int(asked[1]), size), min(int(asked[2] or size) + 1, size)
+            status, span = (206, f"{start}-{end - 1}") if start < end else (416, "*")
+            headers["Content-Range"] = f"bytes {span}/{size}"
+        request.send_response(status)
+        for name, value in {"Content-Length": str(end - start), **headers}.items():
+            request.send_header(name, value)
+        request.end_headers()
+        if request.command == "HEAD":
+            return
+        if isinstance(body, Path):
+            self.send_file(request, body, start, end)
+        else:
+            request.wfile.write(body)
+
+    def send_file(self, request: Request, file: Path, start: int, end: int) -> None:
+        due, wrong = time.monotonic(), MIB // 2
+        with file.open("rb") as content:
+            for offset in range(start, end, MIB):
+                count = min(MIB, end - offset)
+                # As on a real link, a reader that has stalled cannot catch up by more than a small buffer.
+                due = max(due, time.monotonic() - 0.02) + count / self.bytes_per_second
+                time.sleep(max(0, due - time.monotonic()))
+                with self.lock:
+                    self.file_bytes += count
+                if self.fault == "wrong byte" and offset <= wrong < offset + count:
+                    chunk = bytearray(os.pread(content.fileno(), count, offset))
+                    chunk[wrong - offset] ^= 1
+                    request.wfile.write(chunk)
+                else:
+                    request.connection.sendfile(content, offset, count)

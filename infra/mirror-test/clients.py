@@ -89,6 +89,7 @@ def installer(bed: Testbed, node: Node, *command: str) -> Client:
 def npm(bed: Testbed, node: Node) -> Client:
     origin = NpmRegistry(bed)
     add_zone(node, "npm", origin.url)
+    node.pop("zone", "rule", "add", "npm", "/npm/*", "--stale-if-error", "30d")
     flags = [f"--registry=http://{node.host}/npm/", "--replace-registry-host=always", f"--globalconfig={os.devnull}"]
     flags += ["--no-audit", "--no-update-notifier", "--fetch-retries=0"]
     return Client(node, origin, lambda name, folder: bed.run("npm", "install", *flags, "--prefix", folder, name))
@@ -97,6 +98,7 @@ def npm(bed: Testbed, node: Node) -> Client:
 def apt(bed: Testbed, node: Node) -> Client:
     origin = AptArchive(bed)
     add_zone(node, "debian", origin.url)
+    node.pop("zone", "rule", "add", "debian", "/debian/*", "--stale-if-error", "30d")
 
     def download(name: str, folder: Path) -> None:
         for path in ("etc/apt/apt.conf.d", "var/lib/apt/lists/partial", "var/cache/apt/archives/partial", "var/lib/dpkg"):

@@ -78,7 +78,7 @@ pub(crate) trait Kind: std::fmt::Debug + Sync {
         None
     }
 
-    /// Returns an index that leads clients to the mirror, or `None` if it needs no change. `to_local` maps a link to its path.
+    /// Returns an index that leads clients to the mirror, or `None` if it needs no change. `to_local` maps a link to its path, or to a URL.
     fn edit(&self, _path: &str, _index: &str, _to_local: &dyn Fn(&str) -> Option<String>) -> Option<String> {
         None
     }
@@ -86,6 +86,11 @@ pub(crate) trait Kind: std::fmt::Debug + Sync {
     /// Returns whether the origin may answer differently to the client's credentials.
     fn needs_login(&self, _status: StatusCode, _response: &HeaderMap) -> bool {
         false
+    }
+
+    /// Returns whether clients verify the files that they have put together from ranges.
+    fn has_verifying_clients(&self) -> bool {
+        true
     }
 
     /// Returns whether the statistics count the `GET` of a file as a pull.
@@ -164,8 +169,14 @@ impl Mirror {
         Some(format!("{host}/{rest}"))
     }
 
+    /// Like [`Self::to_local`], but a relative link that the mirror does not serve becomes a URL of the origin.
+    pub(crate) fn to_link(&self, origin: &str, page: &Url, link: &str) -> Option<String> {
+        let absolute = || page.join(link).ok().filter(|_| link.starts_with(['/', '.'])).map(String::from);
+        self.to_local(origin, page, link).or_else(absolute)
+    }
+
     /// Returns the path in the zone for a link in the response for `page`, if the mirror serves it.
-    pub(crate) fn to_local(&self, origin: &str, page: &Url, link: &str) -> Option<String> {
+    fn to_local(&self, origin: &str, page: &Url, link: &str) -> Option<String> {
         let url = page.join(link).ok()?;
         let below = |host: &str| url.as_str().strip_prefix(host)?.strip_prefix('/');
         let on_other_host = || Some(format!("{FILES_FOLDER}{}", below(self.files.as_ref()?)?));

@@ -27,6 +27,8 @@ const MEMBER_PAUSE: Duration = Duration::from_secs(10);
 
 /// How long the origins of a zone with a policy may be silent, unless it says so.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The same for a mirror. containerd waits 30 seconds for an answer.
+const MIRROR_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// A zone that this node serves.
 #[derive(Debug)]
@@ -84,7 +86,8 @@ pub(crate) enum OriginHost {
 
 impl ActiveZone {
     pub(crate) fn new(config: Zone, policy: Option<&ZonePolicy>) -> Self {
-        let timeout = policy.map(|policy| policy.timeout.map_or(TIMEOUT, |timeout| timeout.as_duration()));
+        let usual = if policy.is_some_and(|policy| policy.kind.is_some()) { MIRROR_TIMEOUT } else { TIMEOUT };
+        let timeout = policy.map(|policy| policy.timeout.map_or(usual, |timeout| timeout.as_duration()));
         let policy = policy.cloned().unwrap_or_default();
         let fallback =
             |url: &String| Some(Zone::new(config.name(), url, None, false).ok()?.origin().to_owned());

@@ -209,6 +209,8 @@ impl Zones {
         let zone = zone.ok_or_else(|| no_zone(format!("this node has no zone {name:?}")))?;
         let own_paths = PurgeScope::Prefix(zone.path().to_owned());
         let scope = if named.is_empty() && *scope == PurgeScope::All { &own_paths } else { scope };
+        let is_registry = self.find(|active| active.config == *zone && active.policy.is_registry()).is_some();
+        let scope = if is_registry { &registries::without_name(scope, zone.name()) } else { scope };
         purge::record(&self.cache.records, zone, scope).await?;
         let (mut purge, Confirmations { confirmed, missing }) =
             (ZonePurge::default(), self.cache.records.replicated().await);

@@ -54,6 +54,8 @@ fn response_text(response: &StoredResponse) -> String {
     let part = (response.stored_size < response.size).then(|| format!("{} of ", response.stored_size));
     let freshness = match response.fresh_for_s {
         0 => "stale, so the next request asks the origin".to_owned(),
+        // More than thirty years.
+        1_000_000_000.. => "never expires".to_owned(),
         seconds => format!("fresh for {}", time(seconds)),
     };
     let (status, part, age) = (response.status, part.unwrap_or_default(), time(response.age_s));

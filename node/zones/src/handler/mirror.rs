@@ -143,7 +143,7 @@ impl MirrorVisit<'_> {
             pointer.headers_mut().insert(header::CONTENT_LENGTH, size);
             return Ok(pointer);
         }
-        let mut headers = pointer.into_parts().0.headers;
+        let (mut headers, is_stale) = (pointer.into_parts().0.headers, self.trace.is_stale);
         let mut result = self.read_file(&target, Method::GET).await;
         // A registry that limits pulls still tells that a tag has moved.
         let has_failed = |result: &Result<Response<Body>, Failure>| {
@@ -157,6 +157,7 @@ impl MirrorVisit<'_> {
             result = self.read_file(&previous, Method::GET).await;
             self.trace.is_stale = true;
         }
+        self.trace.is_stale |= is_stale;
         let mut response = result?;
         if response.status().as_u16() < 400 {
             headers.remove(header::CONTENT_LENGTH);
@@ -167,17 +168,27 @@ impl MirrorVisit<'_> {
 
     async fn read_file(&mut self, target: &str, method: Method) -> Result<Response<Body>, Failure> {
         let mut response = self.read(target, method, &CONDITIONS).await?;
-        // The client may continue a download with a wrong byte, and need not verify it. So it gets the whole file, once that is right.
-        if response.headers().contains_key(MISMATCH)
-            && matches!(WantedRange::parse(&self.head.headers), Some(WantedRange::Between(1.., u64::MAX)))
-        {
+        // The client may continue a download with a wrong byte. So it gets the whole file, once that is right.
+        let is_resumed =
+            matches!(WantedRange::parse(&self.head.headers), Some(WantedRange::Between(1.., u64::MAX)));
+        let is_hit = self.trace.is_hit() || self.trace.is_member_hit;
+        if is_resumed && response.headers().contains_key(MISMATCH) {
             response = self.read(target, Method::GET, &[]).await?;
             let checked =
                 response.into_body().into_data_stream().try_for_each(|_| std::future::ready(Ok(())));
             checked.await.map_err(|_| Failure::WrongDigest)?;
             return self.read(target, Method::GET, &[]).await;
         }
-        if (self.trace.is_hit() || self.trace.is_member_hit)
+        // Its first bytes may be from a fetch that was never verified: on another member, or before a crash.
+        if is_resumed
+            && !is_hit
+            && response.status() == StatusCode::PARTIAL_CONTENT
+            && self.login.is_none()
+            && !self.mirror.kind.has_verifying_clients()
+        {
+            return self.read(target, Method::GET, &[]).await;
+        }
+        if is_hit
             && (&self.head.method, response.status()) == (&Method::GET, StatusCode::OK)
             && self.mirror.kind.is_pull(self.mirror.path(target), response.headers())
         {

@@ -67,6 +67,10 @@ impl Kind for HuggingFace {
         serde_json::to_string(&files).ok()
     }
 
+    fn has_verifying_clients(&self) -> bool {
+        false
+    }
+
     fn needs_login(&self, status: StatusCode, response: &HeaderMap) -> bool {
         let is_missing = matches!(text(response, "x-error-code"), Some("EntryNotFound" | "RevisionNotFound"));
         // Users with a token have higher rate limits.

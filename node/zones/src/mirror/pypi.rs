@@ -43,7 +43,7 @@ impl Kind for Pypi {
             let (link, after) = found.unwrap_or(("", after));
             edited.push_str(&rest[..rest.len() - link.len() - after.len()]);
             match found.and_then(|_| to_local(&link.replace("\\/", "/"))) {
-                Some(local) => edited.extend([up.as_str(), &local]),
+                Some(local) => edited.extend([if local.contains("://") { "" } else { up.as_str() }, &local]),
                 None => edited.push_str(link),
             }
             rest = after;

@@ -15,7 +15,7 @@ fn mirror(kind: &str) -> Mirror {
 
 fn edit(kind: &str, index: &str) -> Option<String> {
     let (mirror, page) = (mirror(kind), "https://index.example/simple/a/".parse().unwrap());
-    mirror.kind.edit("simple/a/", index, &|link| mirror.to_local("https://index.example", &page, link))
+    mirror.kind.edit("simple/a/", index, &|link| mirror.to_link("https://index.example", &page, link))
 }
 
 #[test]
@@ -73,6 +73,7 @@ fn only_links_to_the_index_and_its_files_become_local() {
         ("https://files.example/p/a-1%2Bcpu.whl#sha256=ab", "../../_files/p/a-1%2Bcpu.whl#sha256=ab"),
         (r"https:\/\/files.example\/a.whl", "../../_files/a.whl"),
         ("/packages/a.whl", "../../packages/a.whl"),
+        ("/a.whl?signature=1", "https://index.example/a.whl?signature=1"),
         ("a.whl", "../../simple/a/a.whl"),
         ("https://files.example.org/a.whl", "https://files.example.org/a.whl"),
         ("https://files.example/a.whl?signature=1", "https://files.example/a.whl?signature=1"),

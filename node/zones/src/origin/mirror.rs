@@ -111,6 +111,7 @@ impl MirrorRead<'_> {
         }
         let headers = response.headers_mut();
         headers.remove(header::CONTENT_TYPE);
+        headers.remove(header::ETAG);
         headers.extend(
             pointer.into_iter().flatten().filter_map(|(name, value)| Some((name, value.try_into().ok()?))),
         );
@@ -153,7 +154,7 @@ impl MirrorRead<'_> {
                 (zone.mirror.as_ref()?, if is_packed { unpack(&body)? } else { body.into() });
             let edited = mirror
                 .kind
-                .edit(&path, &String::from_utf8_lossy(&body), &|link| mirror.to_local(&origin, &page, link));
+                .edit(&path, &String::from_utf8_lossy(&body), &|link| mirror.to_link(&origin, &page, link));
             let body = edited.map_or(body, String::into_bytes);
             let tag = tag.map_or_else(
                 || format!("\"{}\"", hex::encode(sha256(&body))),

@@ -98,7 +98,9 @@ pub(crate) struct Freshness {
     is_for_all: bool,
     /// Whether these times count only with [`RequestTraits::is_stale_with_s_maxage`].
     has_s_maxage: bool,
-    is_mirror: bool,
+    pub(crate) is_mirror: bool,
+    /// Whether a rule of the zone allows stale responses, which then also replace 429.
+    has_stale_rule: bool,
 }
 
 /// How a stored response can answer a request.
@@ -179,6 +181,7 @@ impl Freshness {
             if_unreachable: window(directives.stale_if_error.or(unasked).or(stale_if_error)),
             is_public: is_strict || directives.public,
             is_mirror: terms.is_mirror,
+            has_stale_rule: terms.stale_if_error.is_some(),
             has_s_maxage: directives.s_maxage.is_some(),
         };
         let code = status.as_u16();
@@ -260,6 +263,7 @@ impl Freshness {
         match status.map(|status| status.as_u16()) {
             None => self.is_within(self.window(self.if_unreachable, request), now),
             Some(500 | 502..=504) => self.is_within(self.window(self.if_error, request), now),
+            Some(429) if self.has_stale_rule => self.is_within(self.window(self.if_error, request), now),
             Some(429 | 500..) => self.is_mirror,
             Some(_) => false,
         }

@@ -26,12 +26,16 @@ fn digest(data: impl AsRef<[u8]>) -> String {
 
 /// Makes all entries ten seconds older.
 fn age(node: &Node) {
+    move_entries(node, |received| received - Duration::from_secs(10));
+}
+
+fn move_entries(node: &Node, change: fn(std::time::SystemTime) -> std::time::SystemTime) {
     let entries = &node.zones.cache.entries;
     for old in entries.in_memory() {
         let mut bodies = Vec::new();
         let saved = old.save(&mut bodies).unwrap();
         let mut new = Entry::restore(old.key, saved, &bodies).unwrap();
-        Arc::get_mut(&mut new).unwrap().freshness.times.received -= Duration::from_secs(10);
+        Arc::get_mut(&mut new).unwrap().freshness.times.received = change(old.freshness.times.received);
         entries.insert(&new);
         entries.remove(&old);
     }
@@ -69,6 +73,9 @@ async fn a_blob_comes_once_through_a_token_and_a_redirect_without_credentials() 
     ] {
         assert_eq!(finish(node.send(&line, headers, "")).await.status, status, "{line}");
     }
+    assert_eq!(node.count_stored(&path).await, 1);
+    node.purge(PurgeScope::Prefix("/v2/a.example/one/".to_owned())).await;
+    assert_eq!(node.count_stored(&path).await, 0);
 }
 
 #[tokio::test]
@@ -158,7 +165,7 @@ async fn three_members_fetch_a_layer_once() {
 async fn a_gated_model_is_relayed_with_the_token_and_a_public_one_is_stored_without() {
     let ((origin, node), storage) = (start("huggingface").await, Origin::new().await);
     let redirect = format!(
-        "location: {}/signed | x-repo-commit: {COMMIT} | x-linked-etag: \"{}\" | x-linked-size: 7 | x-xet-hash: 1",
+        "location: {}/signed | x-repo-commit: {COMMIT} | x-linked-etag: \"{}\" | x-linked-size: 7 | x-xet-hash: 1 | etag: other",
         storage.url(),
         &digest("weights")[7..]
     );
@@ -178,6 +185,47 @@ async fn a_gated_model_is_relayed_with_the_token_and_a_public_one_is_stored_with
     }
     let head = finish(node.send("HEAD /o/n/resolve/main/w", OURS, "")).await.headers;
     assert_eq!([&head["content-length"], &head["x-repo-commit"]], ["7", COMMIT]);
+    assert_eq!(head.get_all("etag").iter().count(), 1);
+}
+
+#[tokio::test]
+async fn the_client_of_a_hub_resumes_only_from_a_stored_file() {
+    let ((origin, node), data) = (start("huggingface").await, content(3 * MIB, 0));
+    origin.serve(&data, &format!("x-repo-commit: {COMMIT} | x-linked-etag: {}", &digest(&data)[7..]));
+    for (status, start) in [(200, 0), (206, 2_000_000)] {
+        assert!(
+            node.get("/o/n/resolve/main/w", "trusted: 1 | range: bytes=2000000-")
+                .await
+                .is(status, &data[start..])
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_clock_that_was_set_back_loses_no_file() {
+    let (origin, node) = start("oci").await;
+    for status in [200, 503] {
+        let request = node.begin(&format!("/v2/a/blobs/{}", digest("layer")), OURS);
+        origin.answer(status, "", "layer").await;
+        assert!(finish(request).await.is(200, b"layer"));
+        move_entries(&node, |received| received + Duration::from_secs(60));
+    }
+}
+
+#[tokio::test]
+async fn a_plain_zone_replaces_429_only_with_a_rule() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    node.zones.set_policies(
+        r#"{"a.example": {"rules": [{"path": "/ruled", "stale_if_error": "1h"}]}}"#.parse().unwrap(),
+    );
+    node.zones.set_zones(&[format!("a.example={}", origin.url()).parse().unwrap()]);
+    for (path, status) in [("/ruled", 200), ("/other", 429)] {
+        node.fill(&origin, path, STALE, "old").await;
+        let request = node.begin(path, "");
+        origin.answer(429, "", "").await;
+        assert_eq!(finish(request).await.status, status);
+    }
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 use percent_encoding::percent_decode_str;
-use pop_gateway::hosts::{Body, ZoneContext, ZoneHandler};
+use pop_gateway::hosts::{Body, PurgeScope, ZoneContext, ZoneHandler};
 
 use super::Zones;
 use crate::failure::Failure;
@@ -63,6 +63,16 @@ pub(super) fn select(zones: &Zones, host: &str, uri: &mut Uri) -> Option<(Arc<Ha
     };
     *uri = format!("/v2/{path}?{}", others.join("&")).trim_end_matches('?').parse().ok()?;
     Some((Arc::clone(handler), naming))
+}
+
+/// Returns the scope of a purge without the name of the registry, which clients can have in their paths.
+pub(super) fn without_name(scope: &PurgeScope, name: &str) -> PurgeScope {
+    let cut = |path: &str| path.replacen(&format!("/v2/{name}/"), "/v2/", 1);
+    match scope {
+        PurgeScope::Path(path) => PurgeScope::Path(cut(path)),
+        PurgeScope::Prefix(prefix) => PurgeScope::Prefix(cut(prefix)),
+        PurgeScope::Group(_) | PurgeScope::All => scope.clone(),
+    }
 }
 
 impl ZoneHandler for Registries {

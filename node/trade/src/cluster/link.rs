@@ -21,6 +21,8 @@ use super::message::MemberBody;
 
 /// How long a member may be silent before it gets a ping.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// The same for the side that serves, which also pings an idle connection. The pings of libp2p find a dead member sooner.
+const SERVER_PING_INTERVAL: Duration = Duration::from_secs(120);
 /// The time in which a member that has become reachable connects over TCP too.
 const SETTLE: Duration = Duration::from_secs(3);
 /// The largest window of HTTP/2, so that slow readers cannot stop the other responses of a connection.
@@ -145,7 +147,7 @@ impl MemberLink {
         let mut builder = hyper::server::conn::http2::Builder::new(self.spawner.clone());
         builder
             .timer(TokioTimer::new())
-            .keep_alive_interval(PING_INTERVAL * 10)
+            .keep_alive_interval(SERVER_PING_INTERVAL)
             .keep_alive_timeout(kind.silence * 3)
             .initial_stream_window_size(kind.window)
             .initial_connection_window_size(CONNECTION_WINDOW)

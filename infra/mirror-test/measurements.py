@@ -60,6 +60,8 @@ def copies(bed: Testbed, options: Namespace) -> None:
 
 def speed(bed: Testbed, options: Namespace) -> None:
     origin, folder, mib = Registry(bed), bed.folder(), options.layer_mib
+    # skopeo keeps a short-lived token beyond its lifetime, so one must outlast a direct pull.
+    origin.signature_seconds = 3600
     digest = origin.publish("app", mib)
     registry = start_registry(bed, folder, origin.url)
     timed_pull(bed, registry)

@@ -18,14 +18,7 @@ from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler as Request
 from urllib.parse import parse_qs
 
-from server import (
-    SIGNATURE_SECONDS,
-    Origin,
-    Response,
-    json_response,
-    sha256,
-    write_random,
-)
+from server import Origin, Response, json_response, sha256, write_random
 from testbed import Testbed, start_registry
 
 OCI = "application/vnd.oci.image"
@@ -61,7 +54,7 @@ class Registry(Origin):
         path, _, query = request.path.partition("?")
         if path == "/token":
             token = self.sign(parse_qs(query).get("scope", [""])[0])
-            return json_response({"token": token, "expires_in": SIGNATURE_SECONDS})
+            return json_response({"token": token, "expires_in": self.signature_seconds})
         route = re.fullmatch(r"/v2/(.+)/(manifests|blobs|tags|referrers)/(.+)", path)
         scope = f"repository:{route[1]}:pull" if route else ""
         if not self.is_signed(scope, request.headers.get("Authorization", "").removeprefix("Bearer ")):

@@ -52,6 +52,7 @@ class Origin:
         self.bed, self.folder, self.key = bed, bed.folder(), os.urandom(16)
         self.fault: Fault | None = None
         self.bytes_per_second = float("inf")
+        self.signature_seconds = SIGNATURE_SECONDS
         self.file_bytes = self.leaked_credentials = 0
         self.lock = threading.Lock()
         self.url, self.storage_url = self.listen(self.answer), self.listen(self.answer_storage)
@@ -71,7 +72,7 @@ class Origin:
         return Origin.answer(self, request) if self.is_signed(path, signature) else Response(403)
 
     def sign(self, subject: str, expiry: str = "") -> str:
-        expiry = expiry or str(int(time.time()) + 1 + SIGNATURE_SECONDS)
+        expiry = expiry or str(int(time.time()) + 1 + self.signature_seconds)
         return f"{expiry}-{hmac.digest(self.key, f'{subject} {expiry}'.encode(), 'sha256').hex()}"
 
     def is_signed(self, subject: str, signature: str) -> bool:

@@ -31,8 +31,10 @@ impl Frequent {
             (known.count, known.weight) =
                 (known.count.saturating_add(count), known.weight.saturating_add(count));
         } else if self.0.len() < CAPACITY {
-            // A vector would grow beyond the capacity.
-            self.0.reserve_exact(usize::from(self.0.len() == self.0.capacity()) * CAPACITY / 3);
+            // `push` doubles the allocation, which would end above `CAPACITY`.
+            if self.0.len() == self.0.capacity() {
+                self.0.reserve_exact(CAPACITY / 3);
+            }
             self.0.push(FrequentText { text: text.to_owned(), count, weight: count, tag });
         } else if let Some(least) = self.0.iter_mut().min_by_key(|known| known.weight) {
             least.text.clear();

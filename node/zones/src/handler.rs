@@ -248,8 +248,8 @@ impl ZoneHandler for Handler {
             .is_none()
             .then(|| (head.method.clone(), head.uri.clone()));
         Box::pin(async move {
-            let response = if let Some(kind) = &self.zone.mirror {
-                Box::pin(mirror::respond(&self, kind, &head, &context)).await
+            let response = if let Some(mirror) = &self.zone.mirror {
+                Box::pin(mirror::respond(&self, mirror, &head, &context)).await
             } else {
                 match ZoneRequest::from_client(Arc::clone(&self.zone), head, context, &self.cache.name) {
                     Ok(request) => self.respond_to_client(request, body).await,

@@ -127,7 +127,7 @@ pub(crate) struct ContentDigest {
     pub(crate) bytes: Vec<u8>,
     /// The digest as the protocol writes it.
     pub(crate) text: String,
-    /// What tells it from the same bytes with other headers.
+    /// A part of the cache key, because a blob and a manifest with the same bytes have different headers.
     scope: &'static str,
 }
 

@@ -181,8 +181,8 @@ async fn try_origins(
                 bucket::filter(response, head.method() != Method::OPTIONS).await
             };
             Box::pin(read_object).await
-        } else if let Some(kind) = &zone.mirror {
-            Box::pin(mirror::read(origins, request, kind, origin, &head, silence)).await
+        } else if let Some(mirror) = &zone.mirror {
+            Box::pin(mirror::read(origins, request, mirror, origin, &head, silence)).await
         } else {
             exchange(client, || head.clone(), &body, is_read, silence).await
         };

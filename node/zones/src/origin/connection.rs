@@ -30,7 +30,7 @@ pub(super) struct OriginConnection {
     stream: Either<TcpStream, Compat<ShapedStream<Compat<TcpStream>>>>,
     /// `None` for an origin on this machine.
     meter: Option<Meter>,
-    /// What its address needs. Each response has it as an extension.
+    /// The narrowest reach that includes the server's address. Each response has it as an extension.
     reach: Reach,
 }
 

@@ -202,7 +202,9 @@ impl MirrorRead<'_> {
         Ok(response)
     }
 
-    /// Returns a response with only the headers for clients. After a 404, a client of a registry asks that itself, with its login.
+    /// Returns a response with only the headers for clients.
+    ///
+    /// A registry's refusal becomes 404, so that the client asks the registry directly, with its login.
     fn filter(&self, Followed { mut response, url, .. }: Followed) -> Response<Body> {
         if response.headers().contains_key(header::TRANSFER_ENCODING) {
             response.headers_mut().remove(header::CONTENT_LENGTH);

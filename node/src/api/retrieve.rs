@@ -10,7 +10,7 @@ use pop_content::early_output::{ArrivingBlocks, OutputJob};
 use pop_content::output::{check_path_unused, check_writable};
 use pop_content::{CancellableStore, get as getting};
 use pop_dag::walk::{ByteRange, ParseByteRangeError};
-use pop_dag::{Block, Buf, DagScope, Scope, unixfs};
+use pop_dag::{Block, Buf, Codec, DagScope, MemoryBlocks, Scope, unixfs};
 use pop_exchange::offer::OfferStrategy;
 use pop_limiter::TrafficCapReached;
 use pop_net::{Multiaddr, PeerId};
@@ -22,13 +22,14 @@ use pop_rpc::{
     ErrorCode, Extended, GetParams, GetResult, OutputOptions, ProviderShare, Reporter, Source, Ticket,
     TicketAccess,
 };
+use pop_store::internal::Objects;
 use pop_store::{Staging, Store};
 use pop_task::Cancel;
 use pop_units::{AttoFil, ByteCount};
 use pop_upstream::BaseUrl;
 use pop_wire::AccessKey;
 
-use super::content::blocking_for;
+use super::content::{blocking_for, run_on_store};
 use super::peers::parse_address;
 use crate::influx::retrieval_point;
 use crate::node::NodeState;
@@ -68,17 +69,7 @@ pub(super) async fn get(
         }
         node.pool.run(move || check_writable(&output)).await??;
     }
-    // Protects the content from eviction until it has been written.
-    let root = params.cid.cid;
-    let _eviction_guard = blocking_for(node, &params, move |store| Ok(store.protect(&root))).await?;
-    let (scope, bytes) = (wanted.clone(), wanted.bytes);
-    let stored = blocking_for(node, &params, move |store| getting::stored_size(store, &root, &scope)).await?;
-    let is_local = stored.is_some();
-    if let Some(cluster) = node.trade.cluster() {
-        cluster.counters.on_request(is_local);
-    }
-    // The owner asks for it, so it may be content that was removed.
-    let _permit = node.store.permit_retrieval(&root);
+    let (root, scope, bytes) = (params.cid.cid, wanted.clone(), wanted.bytes);
     let job = output.clone().map(|path| OutputJob {
         target: params.cid.clone(),
         bytes,
@@ -88,6 +79,18 @@ pub(super) async fn get(
         tmp: node.repo.join("tmp"),
         progress: progress.clone(),
     });
+    // Protects the content from eviction until it has been written.
+    let _eviction_guard = match blocking_for(node, &params, move |store| Ok(store.protect(&root))).await {
+        Ok(guard) => guard,
+        Err(error) => return write_zone_body(node, &params, job).await?.ok_or(error),
+    };
+    let stored = blocking_for(node, &params, move |store| getting::stored_size(store, &root, &scope)).await?;
+    let is_local = stored.is_some();
+    if let Some(cluster) = node.trade.cluster() {
+        cluster.counters.on_request(is_local);
+    }
+    // The owner asks for it, so it may be content that was removed.
+    let _permit = node.store.permit_retrieval(&root);
     let (mut got, written) = match &job {
         _ if is_local => (get_local(node, &params).await?, None),
         None => (retrieve(node, &params, wanted.what, &progress, None).await?, None),
@@ -111,6 +114,28 @@ pub(super) async fn get(
     .await?;
     (got.cid, got.size, got.left_out) = (cid.into(), size, left_out);
     Ok(got)
+}
+
+/// Writes a small body of a zone that cannot become a ref, as on a full disk. Returns `None` for other content.
+async fn write_zone_body(
+    node: &NodeState,
+    params: &GetParams,
+    job: Option<OutputJob>,
+) -> Result<Option<GetResult>> {
+    let (root, got) = (params.cid.cid, result_from_store(params));
+    run_on_store(node, move |store| {
+        let Some((job, data)) = job.zip(Objects::of(store).read_body(&root)) else { return Ok(None) };
+        let (whole, mut blocks) = (ByteCount::of(&data).get(), MemoryBlocks::new());
+        blocks.insert(Block::of(Codec::Raw, data));
+        job.write(&blocks)?;
+        let range = job.bytes.and_then(|bytes| bytes.to_absolute(whole)).unwrap_or(0..whole);
+        Ok(Some(GetResult {
+            size: ByteCount::new(range.end.saturating_sub(range.start)),
+            path: Some(job.path),
+            ..got
+        }))
+    })
+    .await
 }
 
 /// Returns the result of a `get` for content that is stored on this node, and records an access to the root.

@@ -47,6 +47,21 @@ fn no_fault_causes_a_wrong_byte_a_private_byte_or_a_lost_purge() {
     assert_eq!(Vec::from_iter(failed), [""; 0]);
 }
 
+#[test]
+#[ignore = "needs root to mount a small disk"]
+fn a_small_body_of_a_zone_is_read_by_its_cid_on_a_full_disk() {
+    let (mut setup, expected) = (Setup::start(Fault::FullDisk, 1), body(ZONE, "/small", 1));
+    expect(&setup.nodes[0], ZONE, "/small", 1, true, TIMEOUT);
+    let cid = pop_dag::Block::of(pop_dag::Codec::Raw, expected.clone().into()).cid().to_string();
+    wait_for("the body", TIMEOUT, || {
+        Ok(setup.nodes[0].call(&["list"]).unwrap().to_string().contains(&cid).then_some(()))
+    })
+    .unwrap();
+    setup.inject();
+    assert_eq!(setup.nodes[0].call(&["get", &cid, "-o", "body"]).unwrap()["size"], expected.len());
+    assert!(std::fs::read(setup.nodes[0].file("body")).unwrap() == expected);
+}
+
 /// Runs one cell. The site goes from version 2 back to 1, and the origin from version 1 to 2.
 fn run(fault: Fault, size: usize) {
     let mut setup = Setup::start(fault, size);

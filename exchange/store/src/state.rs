@@ -449,7 +449,6 @@ fn state_error(dir: &Path, error: io::Error) -> KeyValueError {
 
 /// Returns the error for a damaged database.
 fn damaged_error(dir: &Path, what: &str) -> KeyValueError {
-    let advice =
-        "restore the folder from a backup, or move it away to start empty without its refs and money";
+    let advice = "restore the folder from a backup, or move it and the folder `blocks` beside it away to start without their content and money";
     KeyValueError::Damaged { path: dir.to_owned(), what: format!("{what}; {advice}") }
 }

@@ -70,7 +70,7 @@ pub(crate) fn hit_counts(node: &NodeState) -> [u64; 2] {
 pub(crate) async fn websites(node: &NodeState, params: WebsitesParams) -> Result<Websites> {
     let mut websites = list_websites(&node.sites, &node.zones);
     if let Some(name) = &params.name {
-        websites = vec![find(websites, name)?];
+        websites = vec![find(node, websites, name)?];
     }
     let is_sum = params.place.is_some() || (params.cluster == Some(true) && node.trade.cluster().is_some());
     let (mut period, has_paths) = (HistoryParams::new(params.since, None), params.name.is_some());
@@ -108,16 +108,23 @@ fn problems_of(node: &NodeState, websites: &[Website]) -> BTreeMap<String, Strin
     websites.iter().filter_map(of).collect()
 }
 
-/// Returns the website with this name, or the only zone of this host.
-fn find(websites: Vec<Website>, name: &str) -> Result<Website> {
+/// Returns the website with this name or alias, or the only zone of this host.
+fn find(node: &NodeState, websites: Vec<Website>, name: &str) -> Result<Website> {
     let (host, path) = name.split_once('/').unwrap_or((name, ""));
     let (host, path) = (host.trim_end_matches('.').to_ascii_lowercase(), path.trim_matches('/'));
+    let site = || {
+        websites.iter().map(|website| &website.name).find(|site| node.sites.aliases_of(site).contains(&host))
+    };
+    let is_known = websites.iter().any(|website| website.name.split('/').next() == Some(&host));
+    let target = (!is_known)
+        .then(|| pop_zones::internal::alias_target(&node.zones, &host).or_else(|| site().cloned()));
+    let host = target.flatten().unwrap_or(host);
     let mut found: Vec<_> =
         websites.into_iter().filter(|website| website.name.split('/').next() == Some(&host)).collect();
     let exact = found.iter().position(|website| website.name[host.len()..].trim_matches('/') == path);
     let at = exact.or((found.len() == 1 && path.is_empty()).then_some(0)).ok_or_else(|| {
         ApiError::new(ErrorCode::NotFound, format!("this node has no site or zone {name:?}"))
-            .with_hint("`pop websites` lists them; an alias counts for its site or zone")
+            .with_hint("`pop websites` lists them")
     })?;
     Ok(found.swap_remove(at))
 }

@@ -18,6 +18,8 @@ use crate::zone::ActiveZone;
 pub(crate) const PASS_HEADER: HeaderName = HeaderName::from_static("pop-pass");
 /// Its value for a WebSocket.
 pub(crate) const WEB_SOCKET: &str = "websocket";
+/// The end of the error of a zone whose holders cannot be asked.
+pub(crate) const NOT_CONNECTED: &str = "is not connected";
 /// The number of holders that are tried for a request that can be repeated.
 const MAX_TRIED: usize = 3;
 

@@ -53,7 +53,7 @@ pub mod internal {
     pub use crate::members::{Asker, ClusterLinks, KnownMember};
     pub use crate::zones::cluster::ClusterZones;
     pub use crate::zones::registries::find_registries;
-    pub use crate::zones::{find_rule, remote_holders, zone_counters};
+    pub use crate::zones::{alias_target, find_rule, remote_holders, zone_counters};
 }
 
 pub use pop_config::{Zone, ZonePolicies};

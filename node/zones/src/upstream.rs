@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::download::{Download, Sender};
 use crate::failure::Failure;
-use crate::holders::{Holders, PASS_HEADER};
+use crate::holders::{Holders, NOT_CONNECTED, PASS_HEADER};
 use crate::key::Key;
 use crate::limits::Limits;
 use crate::members::{MemberOrder, Members};
@@ -244,8 +244,7 @@ impl Upstream {
         }
         if zone.origins.is_empty() {
             let names = self.holders.names(zone).join(", ");
-            let why =
-                if failure.is_some() { "has sent no response of the origin" } else { "is not connected" };
+            let why = if failure.is_some() { "has sent no response of the origin" } else { NOT_CONNECTED };
             report(zone, format!("its holder {names} {why}"));
             zone.counters.count_origin(|counts| counts.origin_errors += 1);
         }

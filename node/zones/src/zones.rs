@@ -28,6 +28,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use crate::cache::{Cache, Commit, MAX_COMMITS};
 use crate::explain;
 use crate::handler::Handler;
+use crate::holders::NOT_CONNECTED;
 use crate::key::without_query;
 use crate::limits::Limits;
 use crate::members::{Asker, Members};
@@ -269,7 +270,10 @@ impl Zones {
         let describe = |handler: &Arc<Handler>| {
             let (mut entry, zone) = (handler.zone.describe(), &handler.zone.config);
             if handler.zone.is_remote {
-                entry.holders = self.cache.upstream.holders.names(&handler.zone);
+                let holders = &self.cache.upstream.holders;
+                entry.holders = holders.names(&handler.zone);
+                let is_back = || !holders.reachable(&handler.zone).is_empty();
+                entry.origin_error.take_if(|error| error.ends_with(NOT_CONNECTED) && is_back());
             }
             entry.label = if counts[zone.name()] > 1 { zone.label() } else { zone.name().to_owned() };
             entry
@@ -372,6 +376,11 @@ pub fn find_rule(zones: &Zones, name: &str, path: &str) -> Option<(String, Strin
     let handler = zones.find(|zone| zone.config.label() == name)?;
     let rule = &handler.zone.rules.find(path).config;
     (!rule.path.is_empty()).then(|| (rule.path.clone(), rule.to_string()))
+}
+
+/// Returns the name of the zone that has this alias.
+pub fn alias_target(zones: &Zones, alias: &str) -> Option<String> {
+    Some(zones.find(|zone| zone.hosts().any(|host| host == alias))?.zone.config.name().to_owned())
 }
 
 /// Returns the names of the holders of the zone with this name, unless this node is one.

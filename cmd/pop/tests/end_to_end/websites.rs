@@ -308,3 +308,33 @@ fn a_cut_upload_is_no_fault_of_the_origin_and_all_members_know_its_holder_and_it
     visit(&holder, ZONE, &["/broken"; 3]);
     assert_eq!(report()["websites"][0]["problem"], "origin");
 }
+
+#[test]
+fn a_holder_that_is_back_is_no_problem_without_a_further_request() {
+    let (server, (origin, _)) = (Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap(), start_origin());
+    let mut holder = join(&server, "home", &[]);
+    wait_for_members(&server, 2);
+    holder.call(&["zone", "add", ZONE, "--origin", &origin.url(), "--cluster"]).unwrap();
+    holder.stop().unwrap();
+    let is_reported = || call(&server, "zone list").to_string().contains("is not connected");
+    wait_for("the error", TIMEOUT, || {
+        Ok((get(&server, ZONE, "/a").head.status == 502 && is_reported()).then_some(()))
+    })
+    .unwrap();
+    holder.start_daemon().unwrap();
+    wait_for("its end", TIMEOUT, || Ok((!is_reported()).then_some(()))).unwrap();
+    assert_eq!(call(&server, "websites")["websites"][0]["problem"], Value::Null);
+}
+
+#[test]
+fn an_alias_has_the_statistics_of_its_site_or_zone() {
+    let (node, (origin, _)) = (Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap(), start_origin());
+    call(&node, &format!("zone add {ZONE} --origin {} --alias a.example", origin.url()));
+    std::fs::create_dir(node.file("dist")).unwrap();
+    std::fs::write(node.file("dist/index.html"), "site").unwrap();
+    call(&node, "site deploy site.example dist");
+    call(&node, "site alias site.example b.example");
+    for (alias, name) in [("A.example", ZONE), ("b.example", "site.example")] {
+        assert_eq!(call(&node, &format!("websites {alias}"))["websites"][0]["name"], name);
+    }
+}

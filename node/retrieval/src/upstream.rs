@@ -22,6 +22,8 @@ use crate::source::{ContentSource, Provider, ProviderFinder};
 
 /// How long to wait for a busy gateway that does not state a time.
 const DEFAULT_WAIT: Duration = Duration::from_secs(5);
+/// The time for the DNS lookup of an index, which has just answered.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A node's client for HTTP gateways and indexes. Clones share its connections.
 #[derive(Clone)]
@@ -38,8 +40,30 @@ pub struct UpstreamClient {
 struct HttpService {
     client: UpstreamClient,
     url: BaseUrl,
-    /// Whether anyone could have chosen the URL.
-    is_stranger: bool,
+    named_by: NamedBy,
+}
+
+/// Who has chosen the URL of a gateway.
+enum NamedBy {
+    Owner,
+    Index(BaseUrl),
+    Stranger,
+}
+
+impl HttpService {
+    /// Returns whether the host must resolve to public addresses. Only an index in the own network may name gateways there.
+    async fn is_checked(&self) -> bool {
+        match &self.named_by {
+            NamedBy::Owner => false,
+            NamedBy::Index(index) => {
+                !self.url.has_proxy()
+                    && !tokio::time::timeout(LOOKUP_TIMEOUT, index.resolves_to_private())
+                        .await
+                        .unwrap_or(false)
+            }
+            NamedBy::Stranger => true,
+        }
+    }
 }
 
 impl UpstreamClient {
@@ -50,18 +74,18 @@ impl UpstreamClient {
 
     /// Returns the gateway with this URL as a source.
     pub fn gateway(&self, url: &BaseUrl) -> Arc<dyn ContentSource> {
-        Arc::new(HttpService { client: self.clone(), url: url.clone(), is_stranger: false })
+        Arc::new(HttpService { client: self.clone(), url: url.clone(), named_by: NamedBy::Owner })
     }
 
     /// Returns the gateway at an address of a stranger as a source, or `None` if that is no public HTTP address.
     pub fn public_gateway(&self, address: &Multiaddr) -> Option<Arc<dyn ContentSource>> {
         let url = parse_gateway_address(&address.to_string()).filter(|url| !url.is_private())?;
-        Some(Arc::new(HttpService { client: self.clone(), url, is_stranger: true }))
+        Some(Arc::new(HttpService { client: self.clone(), url, named_by: NamedBy::Stranger }))
     }
 
     /// Returns the index with this URL as a finder of providers.
     pub fn index(&self, url: &BaseUrl) -> Arc<dyn ProviderFinder> {
-        Arc::new(HttpService { client: self.clone(), url: url.clone(), is_stranger: false })
+        Arc::new(HttpService { client: self.clone(), url: url.clone(), named_by: NamedBy::Owner })
     }
 
     /// Returns whether this node has already forwarded an HTTP request, or whether too many other servers have.
@@ -113,7 +137,7 @@ impl ContentSource for HttpService {
         attempt.staged().progress.report("transfer", 0, None);
         let active = attempt.clone();
         let client = self.client.http().await?.with_activity(Arc::new(move || active.on_data()));
-        let client = if self.is_stranger { client.for_strangers() } else { client };
+        let client = if self.is_checked().await { client.for_strangers() } else { client };
         let fetched = client.fetch_without_retries(dag, attempt.blocks(), attempt.on_received()).await;
         attempt.set_complete(fetched.map_err(gateway_error)?.target);
         Ok(())
@@ -133,7 +157,10 @@ impl ProviderFinder for HttpService {
         found: &(dyn Fn(Provider) + Send + Sync),
     ) -> Result<(), SourceFailure> {
         let mut on_found = |providers: Providers| {
-            providers.gateways.iter().for_each(|url| found(Provider::Source(self.client.gateway(url))));
+            for url in providers.gateways {
+                let named_by = NamedBy::Index(self.url.clone());
+                found(Provider::Source(Arc::new(Self { client: self.client.clone(), url, named_by })));
+            }
             providers.peers.into_iter().for_each(|address| found(Provider::Peer(address)));
         };
         let result =
@@ -184,4 +211,28 @@ fn gateway_error(error: UpstreamError) -> SourceFailure {
         }
     };
     SourceFailure::new(kind, ApiError::of(code, &error).with_hint(hint))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn gateways_of_strangers_and_public_indexes_are_checked_after_dns() {
+        let client = UpstreamClient::new(PeerId::random(), &Pool::new(), &Shaper::default());
+        let url: BaseUrl = "https://gateway.example".parse().unwrap();
+        let index = |url: &str| NamedBy::Index(url.parse().unwrap());
+        for (named_by, expected) in [
+            (NamedBy::Owner, false),
+            (NamedBy::Stranger, true),
+            (index("http://10.0.0.1"), false),
+            (index("http://localhost"), false),
+            (index("http://11.0.0.1"), !url.has_proxy()),
+        ] {
+            assert_eq!(
+                HttpService { client: client.clone(), url: url.clone(), named_by }.is_checked().await,
+                expected
+            );
+        }
+    }
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use hyper_util::client::proxy::matcher::Matcher;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use pop_dag::{Cid, DagScope, Scope};
 use pop_limiter::internal::is_loopback_host;
@@ -74,6 +75,20 @@ impl BaseUrl {
     /// Returns whether the host is `localhost` or an IP address that is not public. Other host names are not resolved.
     pub fn is_private(&self) -> bool {
         is_private(&self.0)
+    }
+
+    /// Returns whether the host resolves, and only to addresses that are not public. Cancel safe.
+    pub async fn resolves_to_private(&self) -> bool {
+        let host = self.0.host_str().unwrap_or_default();
+        self.is_private()
+            || tokio::net::lookup_host((host, 0))
+                .await
+                .is_ok_and(|mut found| found.all(|address| !is_public_address(address.ip())))
+    }
+
+    /// Returns whether the environment names a proxy for this URL. The proxy then resolves the host.
+    pub fn has_proxy(&self) -> bool {
+        self.0.as_str().parse().is_ok_and(|url| Matcher::from_env().intercept(&url).is_some())
     }
 
     /// Returns the URL at which the gateway serves the content at `path` below a CID.

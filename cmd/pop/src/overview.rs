@@ -35,10 +35,11 @@ fn text(node: &Overview) -> String {
     };
     let cap = node.monthly_cap.map_or(", without a cap".to_owned(), |cap| format!(" of {cap}"));
     let balance = node.balance_atto.map_or("not known".to_owned(), |balance| balance.to_string());
+    let ipfs = node.ipfs_peers.map(|count| format!(", and {count} in IPFS")).unwrap_or_default();
     fields(&[
         health,
         ("reach", node.reach.clone()),
-        ("peers", node.peers.to_string()),
+        ("peers", format!("{}{ipfs}", node.peers)),
         ("disk", format!("{} of {}, {} pinned", node.used, node.capacity, node.pinned)),
         ("hit ratio", node.hit_ratio.map_or("no requests yet".to_owned(), percent)),
         ("sent", traffic(node.sent, node.up_limit)),

@@ -63,6 +63,7 @@ struct Retrieval<'a> {
     traversal: Arc<Mutex<Traversal>>,
     /// Whether blocks were stored since the traversal has last continued.
     has_stored: bool,
+    first_block: Option<Instant>,
     /// Whether the session knows all missing blocks, because none of them has links.
     knows_all: bool,
     session: Session,
@@ -93,6 +94,7 @@ pub(crate) async fn retrieve(bitswap: &Bitswap, attempt: &Attempt) -> Result<(),
         attempt,
         traversal,
         has_stored: false,
+        first_block: None,
         knows_all: false,
         session,
         providers: Vec::new(),
@@ -121,7 +123,7 @@ pub(crate) async fn retrieve(bitswap: &Bitswap, attempt: &Attempt) -> Result<(),
             ended => break ended.map(drop),
         }
     };
-    attempt.set_deals(run.summary(begun.elapsed()));
+    attempt.set_deals(run.summary(begun));
     result.map(|()| attempt.set_complete(run.traversal.lock().target()))
 }
 
@@ -330,6 +332,7 @@ impl Retrieval<'_> {
         for block in verified.iter().flatten() {
             let (root, id) = (self.attempt.request().root, provider.id);
             self.search.progress = now;
+            self.first_block.get_or_insert(now);
             let new = || {
                 let earlier = state.recent.get(&root).into_iter().flatten().filter(|peer| peer.id != id);
                 let recent = self.search.on_delivery(id).into_iter().chain(earlier);
@@ -345,8 +348,10 @@ impl Retrieval<'_> {
         Ok(verified.into_iter().flatten().collect())
     }
 
-    /// Returns what each provider has sent.
-    fn summary(&self, transfer: Duration) -> Fetched {
+    /// Returns what each provider has sent. The time until the first block counts as routing.
+    fn summary(&self, begun: Instant) -> Fetched {
+        let found = self.first_block.unwrap_or_else(Instant::now);
+        let (routing, transfer) = (found.saturating_duration_since(begun), found.elapsed());
         let senders = self.providers.iter().filter(|provider| !provider.received.is_zero());
         let purchase = |provider: &ProviderLink| Purchase {
             provider: provider.id,
@@ -354,7 +359,13 @@ impl Retrieval<'_> {
             spent: AttoFil::ZERO,
         };
         let provider = senders.clone().max_by_key(|provider| provider.received).map(|provider| provider.id);
-        Fetched { provider, purchases: senders.map(purchase).collect(), transfer, ..Fetched::default() }
+        Fetched {
+            provider,
+            purchases: senders.map(purchase).collect(),
+            routing,
+            transfer,
+            ..Fetched::default()
+        }
     }
 
     /// Returns why the content has not arrived.

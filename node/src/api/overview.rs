@@ -14,6 +14,8 @@ pub(super) async fn overview(node: &NodeState) -> Result<Overview> {
     overview.finding = first(CheckStatus::Error).or_else(|| first(CheckStatus::Warning));
     overview.reach = diagnosis.reach;
     overview.peers = count(&node.net.peers().await.unwrap_or_default());
+    overview.ipfs_peers =
+        Some(count(&node.net.ipfs_peers().await.unwrap_or_default())).filter(|count| *count > 0);
 
     let store = content::store(node).await?;
     (overview.used, overview.pinned, overview.capacity) = (store.used, store.pinned, store.capacity);

@@ -42,6 +42,7 @@ fn get_and_the_gateway_fetch_with_bitswap() {
     let got = client.call(&["get", &path, "--output", "copy"]).unwrap();
     assert_eq!([&got["source"], &got["transport"]], ["network", "bitswap"]);
     assert_eq!(got["provider"], sharer.call(&["ping"]).unwrap()["peer_id"]);
+    assert!(got["routing_s"].as_f64() > Some(0.0), "{got}");
     assert!(std::fs::read(client.file("copy")).unwrap() == content);
     let gateway = start_client(&sharer, &["--gateway-listen", "127.0.0.1:0", "--gateway-fetch", "free"]);
     assert!(http::get(gateway.gateway().unwrap(), &format!("/ipfs/{path}")).unwrap().expect_ok() == content);

@@ -29,6 +29,9 @@ results! {
         pub reach: String,
         /// The number of connected nodes.
         pub peers: u64,
+        /// The number of connected IPFS peers, unless there are none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub ipfs_peers: Option<u64>,
         /// The disk space that blocks use.
         #[schemars(with = "u64")]
         pub used: ByteCount,

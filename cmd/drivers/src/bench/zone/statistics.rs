@@ -38,6 +38,7 @@ pub(super) fn measure(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     crawl(&node, 1, 1)?;
     let idle = node.resident_memory()?;
     crawl(&node, 2, PATHS)?;
+    let crawled = node.peak_memory()?;
     let link = node.call(&["dashboard"])?["url"].as_str().context("no link")?.replace("http://", "");
     let (address, code) = link.split_once("/#code=").context("invalid link")?;
     let token = call_dashboard(address, "POST /login", code)?;
@@ -61,13 +62,12 @@ pub(super) fn measure(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
         .zip(times)
         .max_by(|one, other| median(&one.1).total_cmp(&median(&other.1)))
         .context("no page")?;
+    let memory = |name, peak: u64| {
+        MeasurementRow::new(name, RowLimit::AtMost(32.0), "MiB", vec![to_mib(peak.saturating_sub(idle))])
+    };
     Ok(vec![
-        MeasurementRow::new(
-            "1,000 zones and a crawler: peak memory above idle",
-            RowLimit::AtMost(32.0),
-            "MiB",
-            vec![to_mib(peak.saturating_sub(idle))],
-        ),
+        memory("1,000 zones and a crawler: peak memory above idle", crawled),
+        memory("the same with pages of the dashboard and a stop", peak),
         MeasurementRow::new(
             "1,000 zones after two years: the slowest page",
             RowLimit::AtMost(50.0),

@@ -2,13 +2,14 @@
 
 import hashlib
 import os
-import shutil
 import time
 from argparse import Namespace
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from itertools import combinations
+from pathlib import Path
 from statistics import median
+from tempfile import TemporaryDirectory
 from urllib.request import ProxyHandler, build_opener
 
 from clients import add_zone, mirror_registry, pull
@@ -21,11 +22,17 @@ GIGABIT = 1e9 / 8
 
 
 def timed_pull(bed: Testbed, source: str) -> float:
-    folder, began = bed.folder(), time.monotonic()
-    pull(bed, source, "app", folder)
-    seconds = time.monotonic() - began
-    shutil.rmtree(folder)
-    return seconds
+    # A real client does not share its disk with the mirror.
+    with TemporaryDirectory(dir="/dev/shm") as folder:
+        began = time.monotonic()
+        pull(bed, source, "app", Path(folder))
+        return time.monotonic() - began
+
+
+def timed_download(bed: Testbed, source: str, digest: str) -> float:
+    began = time.monotonic()
+    bed.run("curl", "-fsS", "-o", os.devnull, f"http://{source}/v2/team/app/blobs/sha256:{digest}")
+    return time.monotonic() - began
 
 
 def node_for(bed: Testbed, mib: int, *flags: str) -> Node:
@@ -84,8 +91,11 @@ def speed(bed: Testbed, options: Namespace) -> None:
                 for speeds, source in ((theirs, reference), (ours, node.host)):
                     os.sync()
                     speeds[row].append(mib / timed_pull(trial, source))
+            # skopeo is slower than both mirrors.
+            for speeds, source in ((theirs, registry), (ours, node.host)):
+                speeds[f"{warm}, curl"].append(mib / timed_download(trial, source, digest))
     for row in sorted(ours):
-        ratio, limit = median(ours[row]) / median(theirs[row]), 1.0 if row == warm else 0.8
+        ratio, limit = median(ours[row]) / median(theirs[row]), 1.0 if row.startswith(warm) else 0.8
         result = f"{ratio:.2f} ({median(ours[row]):.0f} ÷ {median(theirs[row]):.0f} MiB/s)"
         bed.report(f"a layer of {mib} MiB, {row}", result, f"≥ {limit}", ratio >= limit)
 

@@ -18,7 +18,7 @@ use pop_units::HumanDuration;
 use serde_json::{Value, json};
 
 use self::rule::RuleCommand;
-use self::text::{explanation_text, zones_table};
+use self::text::{explanation_text, option_warnings, zones_table};
 use crate::client::connect;
 use crate::config;
 use crate::context::Context;
@@ -424,37 +424,6 @@ async fn change_zones<T>(
         client.reload(NoParams {}).await?;
     }
     Ok(result)
-}
-
-/// Returns what the owner should know about the options of a zone that had the policy `old`.
-fn option_warnings(zone: &Zone, policy: &ZonePolicy, old: &ZonePolicy) -> impl Iterator<Item = &'static str> {
-    let has_wildcard =
-        zone.name().starts_with('*') || policy.aliases.iter().any(|name| name.starts_with('*'));
-    let warnings = [
-        (
-            policy.app && !policy.signed,
-            "everyone who reaches the gateway can reach the application; pop adds no login",
-        ),
-        (
-            policy.cluster && !old.cluster,
-            "the members of the cluster see the traffic of the zone, also with HTTPS",
-        ),
-        (
-            old.cluster && !policy.cluster,
-            "the other members no longer serve the zone; to keep that, repeat --cluster",
-        ),
-        (old.app && !policy.app, "the zone is no longer an application; to keep that, repeat --app"),
-        (old.signed && !policy.signed, "the zone no longer needs signed URLs; to keep that, repeat --signed"),
-        (
-            policy.s3 && !policy.signed,
-            "everyone who reaches the gateway can read all objects below the origin's URL",
-        ),
-        (
-            has_wildcard,
-            "no certificate is ordered for a wildcard; for HTTPS, add each name with --alias, or set tls_cert_file",
-        ),
-    ];
-    warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning)
 }
 
 /// Adds a zone to a list. Returns the zone with the same name and path that it replaces.

@@ -22,6 +22,13 @@ pub trait BlockSource {
     /// The source cannot be read.
     fn block(&self, cid: &Cid) -> Result<Option<Buf>, SourceError>;
 
+    /// Returns a file on disk that has the content of a UnixFS file, and that an export may take instead of writing a copy.
+    /// That is only for the crates of this workspace.
+    #[doc(hidden)]
+    fn finished_file(&self, _root: &Cid) -> Option<std::path::PathBuf> {
+        None
+    }
+
     /// Returns a copy of the bytes of a block in `range`; `None` if the source does not have the block.
     ///
     /// Only for blocks that the caller has already read in full, because a source that verifies checksums of whole
@@ -59,6 +66,10 @@ pub trait BlockSink {
     /// # Errors
     /// The block cannot be stored.
     fn accept(&mut self, block: Block) -> Result<(), SinkError>;
+
+    /// Announces a file on disk, whose leaves follow those of the files before it. That is only for the crates of this workspace.
+    #[doc(hidden)]
+    fn begin_file(&mut self, _path: &std::path::Path, _metadata: &std::fs::Metadata) {}
 
     /// Returns the hasher for blocks that are written to this sink. Override this to hash on other threads.
     fn hasher(&self) -> Hasher {

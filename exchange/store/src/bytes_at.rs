@@ -40,3 +40,26 @@ pub(crate) fn random_generation_id() -> u64 {
     use std::hash::{BuildHasher, Hasher};
     std::collections::hash_map::RandomState::new().build_hasher().finish()
 }
+
+/// Reads into an existing buffer, replacing its content. The memory is not zeroed first, which would slow down
+/// reads from the page cache by a third.
+pub(crate) fn read_into(
+    file: &std::fs::File,
+    bytes: &mut Vec<u8>,
+    offset: u64,
+    len: u64,
+) -> std::io::Result<()> {
+    let len = to_usize(len);
+    bytes.clear();
+    bytes.reserve_exact(len);
+    while bytes.len() < len {
+        let at = offset.saturating_add(len_u64(bytes));
+        match rustix::io::pread(file, rustix::buffer::spare_capacity(bytes), at) {
+            Ok(0) => return Err(std::io::ErrorKind::UnexpectedEof.into()),
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    bytes.truncate(len);
+    Ok(())
+}

@@ -36,6 +36,8 @@ pub(crate) struct CacheState {
     block_capacity: ByteCount,
     /// The part of that space that objects have.
     object_size: ByteCount,
+    /// The size of the blocks in files outside of the store, which take none of its space.
+    pub(crate) in_place: ByteCount,
     counted_uses: RecentProbationUses,
     log: PolicyLog,
     pub(crate) totals: RefSummary,
@@ -81,6 +83,7 @@ impl CacheState {
             shadows: ShadowPolicies::new(capacity, 0),
             block_capacity,
             object_size: ByteCount::ZERO,
+            in_place: ByteCount::ZERO,
             counted_uses: RecentProbationUses::default(),
             log,
             totals,
@@ -92,7 +95,7 @@ impl CacheState {
     /// Sets the space for all blocks, and tells the policies how much of it the pinned refs leave.
     pub(crate) fn set_block_capacity(&mut self, block_capacity: ByteCount) {
         self.block_capacity = block_capacity;
-        let unpinned = block_capacity.saturating_sub(self.totals.pinned);
+        let unpinned = block_capacity.saturating_sub(self.totals.pinned.saturating_sub(self.in_place));
         // Refs can win space back from objects only if the policy admits them.
         let capacity =
             unpinned.saturating_sub(self.object_size).max(ByteCount::new(unpinned.get() / MIN_SHARE));

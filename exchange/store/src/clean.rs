@@ -14,6 +14,8 @@ use crate::bytes_at::{sync_dir, u32_at};
 
 /// Increment this when the format of this file changes.
 const VERSION: u32 = 1;
+/// The version for a store with blocks in place. Releases that cannot read them rebuild their index, and so see them as missing.
+const IN_PLACE_VERSION: u32 = 2;
 const NAME: &str = "CLEAN";
 /// The folder with the files that are valid only with the marker and its stamp.
 pub(crate) const INDEX_DIR: &str = "index";
@@ -49,6 +51,10 @@ impl CleanMarker {
         }
     }
 
+    pub(crate) const fn set_blocks_in_place(&mut self) {
+        self.version = IN_PLACE_VERSION;
+    }
+
     /// Writes the CLEAN file durably. It tells that the store was closed normally.
     pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
         let mut out = serde_ipld_dagcbor::to_vec(self).map_err(io::Error::other)?;
@@ -73,6 +79,6 @@ impl CleanMarker {
             return Ok(None);
         }
         let clean: Option<Self> = serde_ipld_dagcbor::from_slice(body).ok();
-        Ok(clean.filter(|clean| clean.version == VERSION))
+        Ok(clean.filter(|clean| matches!(clean.version, VERSION | IN_PLACE_VERSION)))
     }
 }

@@ -115,6 +115,16 @@ pub enum Error {
         /// The location and a description of the damage.
         what: String,
     },
+    /// A file that has the bytes of a block is gone, or has other bytes now. The block is readable again when the file is back.
+    /// The message has only the name of the file, because other nodes may get it.
+    #[error("the file {:?} {what}", path.file_name().unwrap_or_default())]
+    #[non_exhaustive]
+    FileChanged {
+        /// The file.
+        path: PathBuf,
+        /// What has happened to it.
+        what: String,
+    },
     /// An I/O error.
     #[error("{doing}")]
     Io {

@@ -36,6 +36,15 @@ const RAW_ID: [u8; 2] = [0x01, 0x55];
 type UsualKey = [u8; 34];
 
 impl BlockLocation {
+    /// Returns the location of a new block whose bytes are in a file outside of the store. No segment has its ID.
+    pub(crate) const fn in_place(len: u32) -> Self {
+        Self { segment: u32::MAX, offset: 0, len, refs: 0 }
+    }
+
+    pub(crate) const fn is_in_place(&self) -> bool {
+        self.segment == u32::MAX
+    }
+
     /// Encodes the location as a row of the index.
     fn to_bytes(self) -> [u8; LOCATION] {
         let mut out = [0; LOCATION];

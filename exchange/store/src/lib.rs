@@ -50,6 +50,7 @@ mod clean;
 mod completeness;
 mod entry_file;
 mod error;
+mod file_places;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -77,8 +78,10 @@ mod tests;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::file_places::{FilePlace, MIN_IN_PLACE};
     pub use crate::objects::StoredObject;
     pub use crate::objects::record::{BodyKind, MAX_BODIES, Object, ObjectBody};
+    pub use crate::store::in_place::{FilesInPlace, InPlace, put_in_place};
     pub use crate::store::objects::Objects;
 }
 

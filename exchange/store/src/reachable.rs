@@ -7,7 +7,7 @@
 use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes as Buf;
-use pop_dag::Cid;
+use pop_dag::{Cid, Codec};
 
 use crate::error::Error;
 
@@ -17,6 +17,13 @@ pub(crate) type BlockKey = Box<[u8]>;
 /// Returns the key of a block: the multihash of its CID.
 pub(crate) fn block_key(cid: &Cid) -> BlockKey {
     cid.hash().to_bytes().into()
+}
+
+/// Returns a CID with the raw codec for the key of a block, which is its multihash.
+pub(crate) fn raw_cid(key: &[u8]) -> Result<Cid, Error> {
+    let hash = pop_dag::Multihash::from_bytes(key);
+    let hash = hash.map_err(|error| Error::Damaged { what: format!("a name in the index: {error}") })?;
+    Ok(Cid::new_v1(Codec::Raw.code(), hash))
 }
 
 /// A trait for access to stored blocks by their key.

@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 
 use parking_lot::Mutex;
-use rustix::buffer::spare_capacity;
 
-use crate::bytes_at::{len_u64, to_usize};
+use crate::bytes_at::{len_u64, read_into, to_usize};
 use crate::record::{PUT, ScannedRecord};
 
 /// A segment file. Readers share it through an `Arc`, so they can finish after the file is deleted.
@@ -167,26 +166,8 @@ impl Segment {
     /// Reads `len` bytes at `offset`. The caller must check the range.
     pub(crate) fn read(&self, offset: u64, len: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        self.read_into(&mut bytes, offset, len)?;
+        read_into(&self.file, &mut bytes, offset, len)?;
         Ok(bytes)
-    }
-
-    /// Reads into an existing buffer, replacing its content. The memory is not zeroed first, which would slow down
-    /// reads from the page cache by a third.
-    pub(crate) fn read_into(&self, bytes: &mut Vec<u8>, offset: u64, len: u64) -> io::Result<()> {
-        let len = to_usize(len);
-        bytes.clear();
-        bytes.reserve_exact(len);
-        while bytes.len() < len {
-            let at = offset.saturating_add(len_u64(bytes));
-            match rustix::io::pread(&self.file, spare_capacity(bytes), at) {
-                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                Ok(_) | Err(rustix::io::Errno::INTR) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        bytes.truncate(len);
-        Ok(())
     }
 
     /// Reads a range of a segment that another thread may truncate at the same time. Returns `None` if the range is not

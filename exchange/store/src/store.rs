@@ -9,10 +9,12 @@ mod close;
 mod commit;
 pub(crate) mod compact;
 pub(crate) mod damage;
+mod download;
 pub(crate) mod evict;
 pub(crate) mod eviction_guard;
 mod format;
 pub(crate) mod idle;
+pub(crate) mod in_place;
 mod lend;
 pub(crate) mod objects;
 pub(crate) mod open;
@@ -29,8 +31,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes as Buf;
 use parking_lot::Mutex;
@@ -87,6 +89,10 @@ pub(crate) struct StoreInner {
     pub(crate) unreported_damage: Mutex<Vec<DamagedBlock>>,
     pub(crate) buffers: BufferPool,
     pub(crate) chunk_checksums: ChunkChecksums,
+    /// The files that get the leaves of a download instead of the segments.
+    download: OnceLock<download::Download>,
+    /// The error of the last read of a file in place that has failed.
+    last_change: Mutex<Option<String>>,
     checked_pages: lend::CheckedPages,
     pub(crate) state: KeyValueStore,
     pub(crate) report: OpenReport,
@@ -387,6 +393,10 @@ impl BlockSource for Store {
         self.inner.read_part(cid, &range, |_, entry| entry.refs > 0).map_err(SourceError::new)
     }
 
+    fn finished_file(&self, root: &Cid) -> Option<PathBuf> {
+        self.inner.download.get()?.finish_file(self, root)
+    }
+
     /// Returns a part of a block from the page cache.
     fn try_read_range(&self, cid: &Cid, range: Range<u64>) -> Option<Buf> {
         self.inner.try_read_part(cid, &range)
@@ -433,7 +443,12 @@ impl StoreInner {
         admit: impl Fn(&[u8], &BlockLocation) -> bool,
     ) -> Result<Option<Buf>, Error> {
         let key = reachable::block_key(cid);
-        self.read_located(&key, admit, |entry| self.log.read(entry, &key))
+        self.read_located(&key, admit, |entry| self.read_block(entry, &key))
+    }
+
+    /// Reads a block like [`SegmentLog::read`], from a segment or from a file in place.
+    fn read_block(&self, entry: &BlockLocation, key: &[u8]) -> Result<Option<Buf>, Error> {
+        if entry.is_in_place() { self.read_in_place(key, &(0..u64::MAX)) } else { self.log.read(entry, key) }
     }
 
     /// Looks up the location of a block and calls `read` with it, if `admit` returns true for it. Retries if the block
@@ -477,6 +492,9 @@ impl BlockLookup for StoreInner {
     }
 
     fn block_data(&self, key: &[u8]) -> Result<Option<Buf>, Error> {
-        self.read_located(key, |_, _| true, |entry| self.log.read(entry, key))
+        if self.index.get(key).is_some_and(|entry| entry.is_in_place()) {
+            return crate::file_places::read_links(&self.state, key);
+        }
+        self.read_located(key, |_, _| true, |entry| self.read_block(entry, key))
     }
 }

@@ -38,6 +38,8 @@ pub const TRANSFER: &str = "/pop/transfer/1.0.0";
 pub const OFFER: &str = "/pop/offer/1.0.0";
 /// The protocol ID for a few free blocks, with one request per substream and [`small::SmallMessage`] in both directions.
 pub const SMALL: &str = "/pop/small/1.0.0";
+/// The protocol by which the receiver of a ticket confirms that it has all of its content.
+pub const DOWNLOADED: &str = "/pop/downloaded/1.0.0";
 /// The protocol ID for requests to store a copy, with one request per substream and [`dispatch::DispatchMessage`] in
 /// both directions.
 pub const DISPATCH: &str = "/pop/dispatch/1.0.0";

@@ -21,7 +21,7 @@ use crate::source::BlockSink;
 /// A queue of new blocks that are hashed as a batch and then written to a sink.
 pub(super) struct HashQueue<'a> {
     profile: &'a Profile,
-    sink: &'a mut dyn BlockSink,
+    pub(super) sink: &'a mut dyn BlockSink,
     /// The data of the queued blocks.
     blocks: Vec<(CidPrefix, Buf)>,
     /// The total size of `blocks`.

@@ -236,6 +236,7 @@ impl Importer<'_> {
         // It was a regular file when it was listed, so anything else is a change.
         let mut file = open_regular(path)?.ok_or_else(changed)?;
         let before = stat(&file, path)?;
+        self.queue.sink.begin_file(path, &before);
         // Reading one byte more than expected is enough to detect that the file is growing.
         let mut reader = std::io::Read::take(&mut file, before.len().saturating_add(1));
         let name = path.file_name().and_then(|name| name.to_str());

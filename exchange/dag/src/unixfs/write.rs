@@ -252,7 +252,26 @@ impl DiskWriter<'_> {
         let may_replace = self.directories.last().is_none_or(|parent| !parent.new);
         let replaced = may_replace.then(|| fs::symlink_metadata(path).ok()).flatten();
         let access = self.destination.file_access(attributes, replaced.as_ref());
+        let finished = match &content {
+            FileBody::Leaf(root) | FileBody::File(root, _) => self.source.finished_file(root),
+            FileBody::Value(_) => None,
+        };
         self.create_entry(path, REPLACEABLE, &mut |writer, parent, name| {
+            if let Some(finished) = &finished
+                && let Ok(file) = File::open(finished)
+                && rustix::fs::linkat(rustix::fs::CWD, finished, parent, name, AtFlags::empty()).is_ok()
+            {
+                // A new file would have got the group of such a directory.
+                if let Ok(folder) = rustix::fs::fstat(parent)
+                    && Mode::from_raw_mode(folder.st_mode).contains(Mode::SGID)
+                {
+                    let _ = std::os::unix::fs::fchown(&file, None, Some(folder.st_gid));
+                }
+                access.apply_to(&file);
+                let size = ByteCount::new(file.metadata().map_err(|error| write_error(path, error))?.len());
+                (writer.progress)(size);
+                return Ok(size);
+            }
             let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
             let mode = Mode::from_raw_mode(pop_platform::to_raw_mode(access.creation_mode()));
             let fd =

@@ -48,6 +48,9 @@ impl StoreInner {
             (writer.next_id, writer.next_seq)
         };
         let mut clean = CleanMarker::new(self.state.generation(), stamp, next_id, next_seq);
+        if !self.cache.lock().in_place.is_zero() {
+            clean.set_blocks_in_place();
+        }
         clean.blocks = self.index.block_count();
         clean.active = self.log.active();
         let table = self.log.table();

@@ -104,7 +104,7 @@ impl StoreInner {
             && let Some((key, _)) =
                 self.index.damaged().iter().find(|(key, _)| reachable.blocks.contains_key(key))
         {
-            return Err(Error::Incomplete { missing: super::damage::raw_cid(key)? });
+            return Err(Error::Incomplete { missing: crate::reachable::raw_cid(key)? });
         }
         meta.complete = visibility == Visibility::Listed && (meta.complete || reachable.is_complete());
         meta.size = reachable.size();

@@ -11,12 +11,12 @@ use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes as Buf;
 use parking_lot::Mutex;
-use pop_dag::{Cid, Codec};
+use pop_dag::Cid;
 
 use super::{Store, StoreInner};
 use crate::error::Error;
 use crate::index::BlockLocation;
-use crate::reachable::{BlockKey, BlockLookup, ReachableBlocks, block_key};
+use crate::reachable::{BlockKey, BlockLookup, ReachableBlocks, block_key, raw_cid};
 use crate::record;
 use crate::refs::{self, RefMeta, names};
 use crate::state::Batch;
@@ -80,7 +80,9 @@ impl Store {
 
     /// Reads all blocks below a root, and returns whether they are stored and have valid checksums.
     pub fn is_intact(&self, root: &Cid) -> bool {
-        let is_readable = |key: &BlockKey| matches!(self.inner.block_data(key), Ok(Some(_)));
+        let is_readable = |key: &BlockKey| {
+            matches!(raw_cid(key).and_then(|cid| self.inner.read_cid(&cid, |_, _| true)), Ok(Some(_)))
+        };
         ReachableBlocks::find(&[*root], &*self.inner)
             .is_ok_and(|reachable| reachable.is_complete() && reachable.blocks.keys().all(is_readable))
     }
@@ -127,6 +129,9 @@ impl StoreInner {
         let mut writer = self.log.lock();
         for (key, entry) in self.index.damaged() {
             self.index.remove(&key);
+            if entry.is_in_place() {
+                self.forget_place(&key, &entry);
+            }
             self.log.mark_damaged_dead(&mut writer, &entry, record::record_len(key.len(), entry.len));
             self.stagings.lock().values().for_each(|staged| staged.remove_blocks([&key].into_iter()));
             match self.log.append_tombstone(&mut writer, &key, &entry) {
@@ -245,13 +250,6 @@ impl BlockLookup for LostBlockTracker<'_> {
     fn block_data(&self, key: &[u8]) -> Result<Option<Buf>, Error> {
         self.inner.block_data(key)
     }
-}
-
-/// Returns a CID with the raw codec for the key of a block, which is its multihash.
-pub(crate) fn raw_cid(key: &[u8]) -> Result<Cid, Error> {
-    let hash = pop_dag::Multihash::from_bytes(key);
-    let hash = hash.map_err(|error| Error::Damaged { what: format!("a name in the index: {error}") })?;
-    Ok(Cid::new_v1(Codec::Raw.code(), hash))
 }
 
 /// Adds to a batch that damage has made a ref incomplete, if it is pinned.

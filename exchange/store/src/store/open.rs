@@ -23,6 +23,7 @@ use crate::cache::CacheState;
 use crate::chunk_checksums::ChunkChecksums;
 use crate::clean::{CleanMarker, INDEX_DIR};
 use crate::error::{Error, OpenError};
+use crate::file_places;
 use crate::hint;
 use crate::index::{BlockLocation, Index};
 use crate::log::{SegmentLog, SegmentTable};
@@ -98,6 +99,7 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
         Some(cache) => cache,
         None => CacheState::rebuild(&blocks, &opener.state, options.policy, capacity)?,
     };
+    cache.in_place = sweep_places(&opener.state, &index)?;
     cache.set_object_size(ByteCount::new(objects.size()));
     let stagings = Mutex::new(stagings);
     Ok(StoreInner {
@@ -112,6 +114,8 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
         unreported_damage: Mutex::default(),
         buffers: BufferPool::default(),
         chunk_checksums: ChunkChecksums::default(),
+        download: std::sync::OnceLock::new(),
+        last_change: Mutex::default(),
         checked_pages: super::lend::CheckedPages::default(),
         eviction_guards: GuardCounts::default(),
         expected_size: 0.into(),
@@ -124,6 +128,21 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
         blocks_dir: blocks,
         _lock: lock,
     })
+}
+
+/// Deletes the places of blocks that were dropped or copied, and returns the size of the others.
+fn sweep_places(state: &KeyValueStore, index: &Index) -> Result<ByteCount, OpenError> {
+    let (mut size, mut outdated) = (ByteCount::ZERO, Batch::new().use_reserve());
+    for row in state.rows(file_places::TABLE, &[]) {
+        let (key, _) = row?;
+        match index.get(&key).filter(BlockLocation::is_in_place) {
+            Some(entry) => size = size.saturating_add(ByteCount::new(entry.len.into())),
+            None => outdated.delete_row(file_places::TABLE, &key),
+        }
+    }
+    // On a full disk, they stay.
+    let _ = state.apply_unsynced(outdated);
+    Ok(size)
 }
 
 /// Locks the store for this process.
@@ -163,7 +182,8 @@ impl StoreOpener<'_> {
         if let Some(active) = clean.active {
             log.activate(active);
         }
-        let stagings = self.restore_stagings(&IndexedBlocks { index: &index, log: &log }).ok()?;
+        let stagings =
+            self.restore_stagings(&IndexedBlocks { index: &index, log: &log, state: &self.state }).ok()?;
         Some((log, index, stagings))
     }
 
@@ -199,10 +219,18 @@ impl StoreOpener<'_> {
             }
             table.insert(*id, segment.into());
         }
+        for row in self.state.rows(file_places::TABLE, &[]) {
+            let (key, row) = row?;
+            let location =
+                file_places::decode(&row).first().map(|place| BlockLocation::in_place(place.block_len()));
+            let (_, known) = catalog.newest.entry(key.into()).or_default();
+            *known = known.or(location);
+        }
         let next_id = ids.last().map_or(0, |id| id.saturating_add(1));
         let log = self.new_log(table, next_id, catalog.last_seq.saturating_add(1));
         self.count_refs(&mut catalog, &log, &index)?;
-        let stagings = self.restore_stagings(&CatalogBlocks { catalog: &catalog, log: &log })?;
+        let stagings =
+            self.restore_stagings(&CatalogBlocks { catalog: &catalog, log: &log, state: &self.state })?;
         self.report.dropped = catalog.write_index(&log, &index, &stagings);
         if let Some(active) = active {
             log.activate(active);
@@ -221,7 +249,8 @@ impl StoreOpener<'_> {
         let mut batch = Batch::new().use_reserve();
         for found in refs::metas(&self.state) {
             let mut found = found?;
-            let reachable = ReachableBlocks::find(&[found.root], &CatalogBlocks { catalog, log })?;
+            let reachable =
+                ReachableBlocks::find(&[found.root], &CatalogBlocks { catalog, log, state: &self.state })?;
             for key in reachable.blocks.keys() {
                 if let Some(Some(entry)) = catalog.newest.get_mut(key).map(|(_, entry)| entry.as_mut()) {
                     entry.refs = entry.refs.saturating_add(1);
@@ -248,7 +277,7 @@ impl StoreOpener<'_> {
                     &mut batch,
                     &found.root,
                     &reachable,
-                    &CatalogBlocks { catalog, log },
+                    &CatalogBlocks { catalog, log, state: &self.state },
                 )?;
             }
             if was_complete != found.complete || found.size != reachable.size() {
@@ -340,6 +369,7 @@ impl RecordCatalog {
 /// Access to stored blocks while the index is rebuilt.
 struct CatalogBlocks<'a> {
     catalog: &'a RecordCatalog,
+    state: &'a KeyValueStore,
     log: &'a SegmentLog,
 }
 
@@ -349,13 +379,14 @@ impl BlockLookup for CatalogBlocks<'_> {
     }
 
     fn block_data(&self, key: &[u8]) -> Result<Option<Buf>, Error> {
-        self.catalog.location(key).map_or(Ok(None), |entry| self.log.read(entry, key))
+        self.catalog.location(key).map_or(Ok(None), |entry| read_links(self.log, self.state, entry, key))
     }
 }
 
 /// Access to blocks through the index, while a store that was closed normally is opened.
 struct IndexedBlocks<'a> {
     index: &'a Index,
+    state: &'a KeyValueStore,
     log: &'a SegmentLog,
 }
 
@@ -365,6 +396,15 @@ impl BlockLookup for IndexedBlocks<'_> {
     }
 
     fn block_data(&self, key: &[u8]) -> Result<Option<Buf>, Error> {
-        self.index.get(key).map_or(Ok(None), |entry| self.log.read(&entry, key))
+        self.index.get(key).map_or(Ok(None), |entry| read_links(self.log, self.state, &entry, key))
     }
+}
+
+fn read_links(
+    log: &SegmentLog,
+    state: &KeyValueStore,
+    entry: &BlockLocation,
+    key: &[u8],
+) -> Result<Option<Buf>, Error> {
+    if entry.is_in_place() { file_places::read_links(state, key) } else { log.read(entry, key) }
 }

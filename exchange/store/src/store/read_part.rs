@@ -34,6 +34,9 @@ impl StoreInner {
     ) -> Result<Option<Buf>, Error> {
         let key = block_key(cid);
         self.read_located(&key, admit, |entry| {
+            if entry.is_in_place() {
+                return self.read_in_place(&key, range);
+            }
             let read = |segment: &Segment, at, len| segment.read(at, len).map(Buf::from);
             if let Some(part) = self.read_chunks(entry, &key, range, read) {
                 return Ok(Some(part));

@@ -139,6 +139,10 @@ impl StoreInner {
                     continue;
                 }
                 self.index.remove(&key);
+                if entry.is_in_place() {
+                    self.forget_place(&key, &entry);
+                    continue;
+                }
                 self.log.mark_dead(&mut writer, &entry, record::record_len(key.len(), entry.len));
                 freed = freed.saturating_add(entry.len.into());
                 removed.push((key, entry));

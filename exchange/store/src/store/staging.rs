@@ -34,8 +34,8 @@ pub enum BlockHolders {
 /// A handle to a staging area. The staging area stays open under its name when the handle is dropped.
 #[derive(Clone)]
 pub struct Staging {
-    inner: Arc<StoreInner>,
-    staged: Arc<StagingState>,
+    pub(super) inner: Arc<StoreInner>,
+    pub(super) staged: Arc<StagingState>,
 }
 
 impl Staging {
@@ -43,7 +43,8 @@ impl Staging {
         Self { inner, staged }
     }
 
-    /// Adds a block to the staging area. A block that is already stored is not written again, unless it is damaged.
+    /// Adds a block to the staging area. A block that is already stored is not written again, unless it is damaged or
+    /// only in a file outside of the store.
     ///
     /// # Errors
     /// The block is too large, the store is full, or an I/O error occurs.
@@ -55,6 +56,12 @@ impl Staging {
             return Err(Error::LargeBlock { cid: *block.cid(), size: ByteCount::of(block.data()) });
         }
         let key = block_key(block.cid());
+        if let Some(download) = self.inner.download.get()
+            && let Some(place) = download.write(block).map_err(Error::io_error("writing the download"))?
+            && self.inner.put_place(&self.staged, &key, &place)?
+        {
+            return Ok(());
+        }
         // This marks a stored copy that is damaged.
         let _ = self.inner.block_data(&key);
         let record = NewRecord::new_block(&key, block.data());
@@ -79,7 +86,7 @@ impl Staging {
         let mut writer = self.inner.log.lock();
         self.inner.check_open()?;
         self.staged.check_open()?;
-        if self.inner.index.get_undamaged(key).is_none() {
+        if self.inner.index.get_undamaged(key).is_none_or(|entry| entry.is_in_place()) {
             let balance = self.staged.balance.lock().clone();
             let append = |writer: &mut LogWriter| self.inner.log.append(writer, record);
             let entry = match balance {
@@ -91,6 +98,8 @@ impl Staging {
             if let Some(damaged) = self.inner.index.get(key) {
                 self.inner.index.update(key, |old| BlockLocation { refs: old.refs, ..entry });
                 self.inner.index.set_damaged(key, &entry, false);
+                // Its row stays until the next start, because the record is not durable yet.
+                self.inner.subtract_in_place(&damaged);
                 self.inner.log.mark_damaged_dead(
                     &mut writer,
                     &damaged,
@@ -111,6 +120,9 @@ impl Staging {
     /// The staging area is closed, or an I/O error occurs.
     pub fn adopt(&self, cid: &Cid, holders: BlockHolders) -> Result<Option<ByteCount>, Error> {
         let key = block_key(cid);
+        if self.inner.check_places(&key).is_err() {
+            return Ok(None);
+        }
         // No block is dropped while this lock is held.
         let _writer = self.inner.log.lock();
         self.inner.check_open()?;
@@ -172,7 +184,13 @@ impl Staging {
     /// # Errors
     /// An I/O error occurs.
     pub fn get_undamaged(&self, cid: &Cid) -> Result<Option<Buf>, Error> {
-        self.get(cid).or_else(|error| if error.is_damage() { Ok(None) } else { Err(error) })
+        self.get(cid).or_else(|error| {
+            if error.is_damage() || matches!(error, Error::FileChanged { .. }) {
+                Ok(None)
+            } else {
+                Err(error)
+            }
+        })
     }
 
     /// Returns true if the block belongs to a ref or is staged here, so that [`Self::get`] would return it.
@@ -181,7 +199,8 @@ impl Staging {
     /// None, as the index is in memory.
     pub fn has(&self, cid: &Cid) -> Result<bool, Error> {
         let found = self.inner.find_block(cid, |key, entry| entry.refs > 0 || self.staged.contains(key));
-        Ok(found.is_some())
+        Ok(found
+            .is_some_and(|entry| !entry.is_in_place() || self.inner.check_places(&block_key(cid)).is_ok()))
     }
 
     /// Durably sets the roots of the staging area. The blocks below them survive a restart. Syncs the blocks first.

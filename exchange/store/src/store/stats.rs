@@ -24,7 +24,7 @@ pub struct StoreStats {
     pub written: ByteCount,
     /// The number of bytes moved by compactions since the store was opened.
     pub moved: ByteCount,
-    /// The total size of pinned refs. Shared blocks count once for each ref.
+    /// The total size of pinned refs, without files in place. Shared blocks count once for each ref.
     pub pinned: ByteCount,
     /// The number of refs.
     pub refs: u64,
@@ -71,7 +71,7 @@ impl Store {
             reserved: log.reserved(),
             written,
             moved,
-            pinned: cache.totals.pinned,
+            pinned: cache.totals.pinned.saturating_sub(cache.in_place),
             refs: cache.totals.refs,
             pinned_refs: cache.totals.pinned_refs,
             blocks: self.inner.index.block_count(),

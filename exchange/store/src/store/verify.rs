@@ -14,11 +14,11 @@ use pop_dag::hash::Hasher;
 use pop_dag::{Block, BlockError, Cid};
 use pop_units::ByteCount;
 
-use super::damage::{DamagedBlock, raw_cid};
+use super::damage::DamagedBlock;
 use super::{Store, StoreInner};
 use crate::error::{Error, is_data_loss};
 use crate::index::BlockLocation;
-use crate::reachable::BlockKey;
+use crate::reachable::{BlockKey, raw_cid};
 use crate::record::{self, PUT, ScannedRecord};
 use crate::scan;
 use crate::segment::Segment;

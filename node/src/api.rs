@@ -82,6 +82,9 @@ impl Api for NodeState {
         store() -> StoreStatistics = content::store;
         put(PutParams, Reporter) -> PutResult = content::put;
         add_with(Extended<AddParams, CopyOptions>, Reporter) -> AddResult = content::add;
+        add_in_place(Extended<AddParams, CopyOptions>, Reporter) -> AddResult = content::add_in_place;
+        share_watch(pop_rpc::ShareWatchParams, Reporter) -> String = share::watch;
+        share_forward(pop_rpc::ShareForwardParams, Reporter) -> String = crate::shares::links::forward;
         commit_with(Extended<CommitParams, CopyOptions>, Reporter) -> CommitResult = content::commit;
         dispatch_with(Extended<DispatchParams, CopyOptions>, Reporter) -> DispatchResult = content::dispatch;
         import(ImportParams, Reporter) -> ImportResult = content::import;

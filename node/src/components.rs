@@ -7,6 +7,8 @@ pub(crate) fn all() -> Vec<Box<dyn Component>> {
     vec![
         Box::new(crate::sites::SitesComponent),
         Box::new(crate::damage::DamageComponent),
+        Box::new(crate::in_place::InPlaceComponent),
+        Box::new(crate::shares::SharesComponent),
         Box::new(crate::zones::ZonesComponent),
         Box::new(crate::cluster::ClusterComponent),
         Box::new(crate::health::HealthComponent),

@@ -344,6 +344,7 @@ impl Running {
 }
 
 /// Opens the stores and the wallet, and starts the network and the protocols. Returns the node and its identity.
+#[expect(clippy::too_many_lines, reason = "one line for each part of the node")]
 async fn build_node(
     blueprint: &Blueprint,
     repo: &Repo,
@@ -379,7 +380,9 @@ async fn build_node(
     let upstream = UpstreamClient::new(net.local_peer_id(), &pool, traffic.shaper());
     let ipfs = ipfs::open(&parts, &upstream, settings.subscribe(), repo.path(), &tasks.workers).await?;
     let (ipfs, dht) = ipfs.unzip();
-    let (trade, records, zones, roster) = start_trade(parts, &config, events, ipfs.as_ref(), tasks).await?;
+    let downloads = crate::shares::channel();
+    let (trade, records, zones, roster) =
+        start_trade(parts, &config, events, ipfs.as_ref(), &downloads, tasks).await?;
     let backed = BackedContent::new(&config, net.local_peer_id(), &store, &pool, traffic.shaper())?;
     let retriever = build_retriever(blueprint, &trade, &upstream, backed.as_ref(), ipfs.as_ref());
     trade.start_popular_fetches(retriever.clone(), &config);
@@ -391,6 +394,8 @@ async fn build_node(
         retriever,
         zones,
         host_names: watch::Sender::default(),
+        downloads,
+        links: Default::default(),
         ipfs,
         dht,
         wallet: WalletHandle::new(&money),

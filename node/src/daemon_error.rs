@@ -20,7 +20,7 @@ use crate::connector_error::ConnectorError;
 #[non_exhaustive]
 pub enum DaemonError {
     /// The repository cannot be used.
-    #[error("repository")]
+    #[error(transparent)]
     Repo(#[from] RepoError),
     /// The store could not be opened.
     #[error("store")]

@@ -16,6 +16,7 @@ pub mod doctor;
 mod embedded;
 mod gateway_urls;
 mod health;
+mod in_place;
 mod influx;
 mod ipfs;
 pub mod log;
@@ -26,6 +27,7 @@ mod problems;
 mod publish;
 mod resources;
 mod settings_check;
+mod shares;
 pub mod signals;
 mod sites;
 mod tasks;
@@ -41,6 +43,15 @@ pub use pop_rpc::{Error, ErrorCode};
 
 pub use self::embedded::{Node, NodeBuilder};
 pub use self::ticket_reach::is_local_ticket;
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use pop_content::output::check_writable;
+
+    pub use crate::in_place::DOWNLOAD_FOLDER;
+    pub use crate::shares::is_spooled;
+}
 
 /// Own sources of content.
 pub mod source {

@@ -84,6 +84,10 @@ pub(crate) struct NodeParts {
     pub(crate) dns: DnsState,
     /// The source of its readiness, once the servers are running.
     pub(crate) status: OnceLock<Weak<dyn pop_gateway::admin::NodeStatus>>,
+    /// The roots whose downloads receivers confirm.
+    pub(crate) downloads: tokio::sync::broadcast::Sender<pop_dag::Cid>,
+    /// The links on this machine that the members forward.
+    pub(crate) links: pop_gateway::internal::ForwardedLinks,
     pub(crate) traffic: Traffic,
     pub(crate) upstream: UpstreamClient,
     pub(crate) retriever: Retriever,

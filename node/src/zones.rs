@@ -13,7 +13,7 @@ use pop_rpc::{
     CheckStatus, Diagnosis, ErrorCode, Finding, PurgeTarget, ZoneEntry, ZonePurge, ZonePurgeParams,
 };
 
-pub(crate) use self::members::connect;
+pub(crate) use self::members::{connect, to_member_body};
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, NodeState};
 use crate::tasks::Tasks;

@@ -5,12 +5,14 @@ mod byte_range;
 mod export;
 mod file_name;
 mod get;
+mod get_progress;
 mod import;
 mod list;
 mod ls;
 mod names;
 mod output_target;
 mod put;
+mod receivers;
 mod replicas;
 pub(crate) mod resolve;
 mod share;
@@ -36,10 +38,12 @@ pub(crate) async fn run(command: ContentCommand, context: &Context) -> Result<Ex
         // These may have to stop a temporary node after a signal.
         ContentCommand::Share(args) => share::run(args, context).await?,
         ContentCommand::Get(args) => get::run(*args, context).await?,
-        ContentCommand::Ls { target, peer, provider, timeout } => {
-            ls::run(target, peer, provider, timeout, context).await?;
+        ContentCommand::Ls { target, peer, provider, timeout, standalone } => {
+            ls::run(target, peer, provider, timeout, standalone, context).await?;
         }
-        ContentCommand::Cat { target, terms } => get::get_to_stdout(target, terms, context).await?,
+        ContentCommand::Cat { target, standalone, terms } => {
+            get::get_to_stdout(target, standalone, terms, context).await?
+        }
         ContentCommand::Replicas { root, check } => {
             return until_interrupted(replicas::show(root, check, context)).await;
         }
@@ -53,10 +57,14 @@ async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), E
     let output = context.output;
     match command {
         ContentCommand::Put(args) => put::run(args, context).await?,
-        ContentCommand::Add { put, replication } => {
-            let added =
-                share::add_content(put::PutRequest::new(put, context).await?, false, &replication, context)
-                    .await?;
+        ContentCommand::Add { put, in_place, replication } => {
+            let added = share::add_content(
+                put::PutRequest::new(put, in_place, context).await?,
+                false,
+                &replication,
+                context,
+            )
+            .await?;
             output.show(&added, |added| text::format_added(added, &command_for(&context.repo)));
         }
         ContentCommand::Share(_)

@@ -212,6 +212,14 @@ async fn finish_setup(client: &Client, repo: &Path, key: Option<String>) -> Resu
     Ok(NewRepo { repo: repo.to_string_lossy().into_owned(), peer_id, address })
 }
 
+/// Returns a size in the decimal unit in which it was probably typed, if that is exact and shorter.
+fn with_decimal_unit(value: &str) -> Option<String> {
+    let size = value.parse::<pop_units::ByteCount>().ok().filter(|_| value.ends_with('B'))?.get();
+    let units = [("TB", 10_u64.pow(12)), ("GB", 10_u64.pow(9)), ("MB", 10_u64.pow(6))];
+    let (name, unit) = units.into_iter().find(|(_, unit)| size.is_multiple_of(*unit))?;
+    Some(format!("{}{name}", size / unit)).filter(|text| text.len() < value.len())
+}
+
 /// Asks the questions on the terminal. The current settings are the defaults. A repo that `exists` keeps its wallet key.
 async fn ask(repo: &Path, exists: bool) -> Result<Answers, Error> {
     let current = Config::load(repo, &[]).map_err(|error| config_error(&error))?.entries();
@@ -222,9 +230,10 @@ async fn ask(repo: &Path, exists: bool) -> Result<Answers, Error> {
             let mut rows = SETTINGS.iter().zip(&current);
             let Some((row, current)) = rows.find(|(row, _)| row.key == question.key) else { continue };
             let text = format!("\n{}\n{}", question.explanation, row.key.replace('_', " "));
+            let offered = with_decimal_unit(&current.value).unwrap_or_else(|| current.value.clone());
             loop {
-                let answer = prompt(&text, &current.value, |text| row.check(text))?;
-                if answer == current.value {
+                let answer = prompt(&text, &offered, |text| row.check(text))?;
+                if answer == offered {
                     break;
                 }
                 let warning = (question.warning)(&answer);

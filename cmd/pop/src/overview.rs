@@ -36,11 +36,12 @@ fn text(node: &Overview) -> String {
     let cap = node.monthly_cap.map_or(", without a cap".to_owned(), |cap| format!(" of {cap}"));
     let balance = node.balance_atto.map_or("not known".to_owned(), |balance| balance.to_string());
     let ipfs = node.ipfs_peers.map(|count| format!(", and {count} in IPFS")).unwrap_or_default();
+    let in_place = node.in_place.map(|size| format!("; {size} in place")).unwrap_or_default();
     fields(&[
         health,
         ("reach", node.reach.clone()),
         ("peers", format!("{}{ipfs}", node.peers)),
-        ("disk", format!("{} of {}, {} pinned", node.used, node.capacity, node.pinned)),
+        ("disk", format!("{} of {}, {} pinned{in_place}", node.used, node.capacity, node.pinned)),
         ("hit ratio", node.hit_ratio.map_or("no requests yet".to_owned(), percent)),
         ("sent", traffic(node.sent, node.up_limit)),
         ("received", traffic(node.received, node.down_limit)),

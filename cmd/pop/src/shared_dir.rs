@@ -75,12 +75,15 @@ impl SharedDir {
     }
 
     /// Copies the daemon's output to `target`. A file replaces an existing file; directories are merged.
-    pub(crate) async fn copy_out(&self, target: &Path) -> Result<(), Error> {
+    /// Returns the files in a directory that it has replaced.
+    pub(crate) async fn copy_out(&self, target: &Path) -> Result<Vec<PathBuf>, Error> {
         let from = self.dir.path.join(target.file_name().unwrap_or_default());
         let to = target.to_owned();
-        blocking::run_blocking(move || merge_tree(&from, &to))
-            .await
-            .map_err(|error| errors::file_error(target, &error))
+        let merge = move || {
+            let replaced = common_files(&from, &to);
+            merge_tree(&from, &to).map(|()| replaced)
+        };
+        blocking::run_blocking(merge).await.map_err(|error| errors::file_error(target, &error))
     }
 }
 
@@ -191,6 +194,18 @@ fn unused_partial_path(path: &Path) -> PathBuf {
 /// Deletes a file or directory, if that is possible.
 fn remove_entry(path: &Path) {
     let _ = fs::remove_file(path).or_else(|_| fs::remove_dir_all(path));
+}
+
+/// Returns the files and symlinks below the directory `to` that `from` has too.
+fn common_files(from: &Path, to: &Path) -> Vec<PathBuf> {
+    let below = |entry: fs::DirEntry| {
+        let path = to.join(entry.file_name());
+        match path.symlink_metadata() {
+            Ok(found) if found.is_dir() => common_files(&entry.path(), &path),
+            found => Vec::from_iter(found.map(|_| path)),
+        }
+    };
+    fs::read_dir(from).into_iter().flatten().flatten().flat_map(below).collect()
 }
 
 #[cfg(test)]

@@ -68,6 +68,10 @@ impl From<pop_store::Error> for ApiError {
         use pop_store::Error as E;
         let full = error.is_full();
         let (code, hint) = match &error {
+            E::FileChanged { path, what, .. } => {
+                return Self::new(ErrorCode::Storage, format!("{} {what}", path.display()))
+                    .with_hint("it was added in place; put it back, or add it again and remove the old root with `pop rm`");
+            }
             E::NoRef { .. } => (ErrorCode::NotFound, "`pop list` shows the stored roots"),
             E::Withheld { .. } => (ErrorCode::NotFound, "`pop get CID` fetches it again"),
             E::Incomplete { .. } => {
@@ -251,8 +255,7 @@ impl From<ImportError> for ApiError {
     fn from(error: ImportError) -> Self {
         match error {
             ImportError::Sink(sink) => sink.into(),
-            other => Self::of(ErrorCode::BadInput, &other)
-                .with_hint("nothing was added; the open transaction is unchanged"),
+            other => Self::of(ErrorCode::BadInput, &other).with_hint("nothing was added"),
         }
     }
 }

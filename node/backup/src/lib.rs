@@ -163,6 +163,7 @@ impl BackupContent {
         if self.tables.remove(TX_TABLE).is_some() {
             self.left_out.push("the open transaction, which `pop status` lists".to_owned());
         }
+        self.name_files_in_place(store)?;
         let pinned: HashSet<_> = pinned.iter().map(Cid::hash).collect();
         let mut annotations = read_rows(&store.state(), ANNOTATIONS)?;
         annotations
@@ -180,6 +181,14 @@ impl BackupContent {
             partial.iter().map(|found| format!("the private root {}, which lacks blocks", found.root)),
         );
         self.private_tables = read_tables(&store.state())?;
+        self.name_files_in_place(store)
+    }
+
+    fn name_files_in_place(&mut self, store: &Store) -> Result<()> {
+        let roots = pop_store::internal::InPlace(store).survey(None)?.roots;
+        self.left_out.extend(roots.iter().map(|root| {
+            format!("the paths of the files that were added in place for {root}; add them again after a restore, unless --content has saved them and they fit into the capacity")
+        }));
         Ok(())
     }
 

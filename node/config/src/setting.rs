@@ -42,6 +42,8 @@ pub(super) trait Setting: Sized {
 pub(super) trait Element: FromStr<Err: fmt::Display> + fmt::Display + PartialEq {
     /// The name of a value in help texts.
     const VALUE_NAME: &str;
+    /// What follows the error for an invalid value.
+    const ADVICE: &str = "";
     /// Returns a warning if the unit of a valid value is ambiguous.
     fn unit_warning(_text: &str) -> Option<String> {
         None
@@ -52,8 +54,13 @@ macro_rules! elements {
     ($($name:literal: $($type:ty),+;)*) => { $($( impl Element for $type { const VALUE_NAME: &str = $name; } )+)* };
 }
 
+impl Element for SocketAddr {
+    const VALUE_NAME: &str = "ADDR";
+    const ADVICE: &str =
+        "; write an IP address and a port, like 127.0.0.1:8080, or 0.0.0.0:8080 for other machines";
+}
+
 elements! {
-    "ADDR": SocketAddr;
     "AMOUNT": AttoFil;
     "HOURS": HourRange;
     "LIST": Network, Region, String;
@@ -118,7 +125,7 @@ impl<T: Element> Setting for Option<T> {
     fn parse(text: &str) -> Result<Self, String> {
         match pop_text::trim(text) {
             "" => Ok(None),
-            text => text.parse().map(Some).map_err(|error: T::Err| error.to_string()),
+            text => text.parse().map(Some).map_err(|error: T::Err| format!("{error}{}", T::ADVICE)),
         }
     }
 

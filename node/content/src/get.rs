@@ -1,8 +1,12 @@
 //! `get`: resolves local content and writes it to files.
 
+use std::collections::HashMap;
 use std::fs;
 use std::io::{BufWriter, Write};
 use std::ops::Range;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use pop_api_error::{ApiError, Result, file_error};
 use pop_dag::unixfs::{
@@ -12,8 +16,9 @@ use pop_dag::walk::{ByteRange, Walk};
 use pop_dag::{BlockSource, Cid, DagScope, Scope, is_leaf};
 use pop_rpc::{CidPath, ErrorCode, Reporter};
 use pop_store::Store;
+use pop_store::internal::InPlace;
 use pop_task::unix_seconds;
-use pop_units::ByteCount;
+use pop_units::{ByteCount, name};
 
 use super::output::PendingFile;
 
@@ -22,6 +27,8 @@ const BUFFER: usize = 256 << 10;
 
 /// The number of characters of an overlong name that an error shows.
 const NAME_START: usize = 40;
+/// The number of replaced files that are named. They must fit into the queue of reports.
+const MAX_NAMED: usize = 40;
 
 /// Returns whether all content of `target` is stored on this node, without reading leaves. Blocks the thread.
 ///
@@ -36,13 +43,14 @@ pub fn is_complete(store: &Store, target: &CidPath) -> Result<bool> {
 /// the thread.
 ///
 /// # Errors
-/// The path does not exist in the DAG, or the store failed.
+/// The path does not exist in the DAG, a file that was added in place has changed, or the store failed.
 pub fn stored_size(store: &Store, root: &Cid, scope: &Scope) -> Result<Option<ByteCount>> {
     let (mut walk, mut sum) = (Walk::new(*root, scope)?, ByteCount::ZERO);
     while let Some(cid) = walk.want().copied() {
         let is_repeated = walk.is_revisit();
         let size = if is_leaf(&cid) {
             let Some(size) = store.size(&cid)? else { return Ok(None) };
+            InPlace(store).check(&cid)?;
             walk.on_leaf_skipped()?;
             size
         } else {
@@ -140,7 +148,10 @@ pub fn write_to_disk(
     };
     match resolved.kind {
         EntryKind::Directory | EntryKind::Symlink => {
-            let tree = destination.write_tree(&resolved.cid, store, &tree_options(), &mut on_piece)?;
+            let existing = find_existing(store, resolved.cid, destination.path());
+            let tree = destination.write_tree(&resolved.cid, store, &tree_options(), &mut on_piece);
+            report_replaced(existing, progress);
+            let tree = tree?;
             if resolved.kind == EntryKind::Symlink {
                 let target = fs::read_link(destination.path()).unwrap_or_default();
                 progress.note("write", format!("the content is a symlink to {}", target.display()));
@@ -161,6 +172,37 @@ pub fn write_to_disk(
     Ok(0)
 }
 
+/// Returns the files and symlinks that writing a directory would replace, with their inodes.
+fn find_existing(store: &dyn BlockSource, root: Cid, destination: &Path) -> Vec<(PathBuf, u64)> {
+    let (mut waiting, mut existing) = (vec![(root, destination.to_owned())], Vec::new());
+    while let Some((directory, path)) = waiting.pop().filter(|_| destination.is_dir()) {
+        let entries = unixfs::list(&directory, store).unwrap_or_default().into_iter();
+        // Only names that the directory has become paths.
+        let entries: HashMap<_, _> = entries.map(|entry| (entry.name, entry.cid)).collect();
+        for found in fs::read_dir(path).into_iter().flatten().flatten() {
+            match entries.get(&*name::to_text(found.file_name().as_bytes())).zip(found.metadata().ok()) {
+                Some((cid, metadata)) if metadata.is_dir() => waiting.push((*cid, found.path())),
+                Some((_, metadata)) => existing.push((found.path(), metadata.ino())),
+                None => {}
+            }
+        }
+    }
+    existing
+}
+
+/// Names those of the files that are others now.
+fn report_replaced(mut files: Vec<(PathBuf, u64)>, progress: &Reporter) {
+    files.retain(|(path, inode)| path.symlink_metadata().is_ok_and(|now| now.ino() != *inode));
+    files.sort();
+    files
+        .iter()
+        .take(MAX_NAMED)
+        .for_each(|(path, _)| progress.note("write", format!("replaced {}", path.display())));
+    if files.len() > MAX_NAMED {
+        progress.note("write", format!("replaced {} more files", files.len() - MAX_NAMED));
+    }
+}
+
 /// Returns the options with which `get` writes directories.
 pub(crate) fn tree_options() -> TreeOptions {
     TreeOptions { overwrite: true, outside: OutsideSymlinks::LeaveOut, ..TreeOptions::default() }
@@ -178,14 +220,17 @@ pub(crate) fn prepare_file(
     let has_attributes = !is_leaf(&file.cid) && bytes.is_none();
     let root = if has_attributes { store.block(&file.cid)? } else { None };
     let stored = root.map_or(Attributes::NONE, |root| unixfs::read_attributes(&file.cid, &root));
-    let pending = PendingFile::create(destination, stored)?;
+    let mut pending = PendingFile::create(destination, stored)?;
+    if bytes.is_none() && store.finished_file(&file.cid).is_some_and(|path| pending.take(&path).is_ok()) {
+        return Ok(pending);
+    }
     let mut out = BufWriter::with_capacity(BUFFER, pending.reopen()?);
     unixfs::read_range(&file.cid, range, store, &mut out, on_piece)?;
     out.flush().map_err(|io| file_error(destination.path(), "written", &io))?;
     Ok(pending)
 }
 
-/// Reports the symlinks that were left out of a written tree, and returns their number.
+/// Reports the number of files in a written tree, and the symlinks that were left out. Returns the number of these.
 ///
 /// # Errors
 /// Entries were left out because their names are too long.
@@ -195,6 +240,7 @@ pub(crate) fn report_skipped(tree: &TreeStats, progress: &Reporter) -> Result<u6
             format!("skipped: the symlink {} leads outside of the tree, to {target:?}", link.display());
         progress.note("write", note);
     }
+    progress.report("files", tree.files, Some(tree.files));
     long_name_error(tree).map_or(Ok(tree.left_out), Err)
 }
 

@@ -50,6 +50,10 @@ impl BlockSource for CancellableStore<'_> {
             false => self.store.block(cid),
         }
     }
+
+    fn finished_file(&self, root: &Cid) -> Option<std::path::PathBuf> {
+        self.store.finished_file(root).filter(|_| !self.cancel.is_cancelled())
+    }
 }
 
 /// Discards the staged blocks of a failed operation. Errors are only logged.

@@ -46,8 +46,12 @@ pub enum EntryError {
 
 impl From<EntryError> for ApiError {
     fn from(error: EntryError) -> Self {
-        Self::of(ErrorCode::BadInput, &error)
-            .with_hint("use another name, or commit the open transaction first")
+        let is_full = matches!(error, EntryError::Full);
+        Self::of(ErrorCode::BadInput, &error).with_hint(if is_full {
+            "commit the open transaction first"
+        } else {
+            "use another name"
+        })
     }
 }
 

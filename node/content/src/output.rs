@@ -75,6 +75,14 @@ impl PendingFile {
         self.file.try_clone().map_err(|io| file_error(&self.output, "written", &io))
     }
 
+    /// Replaces the empty file by one that has the content. Fails on a file system without hard links.
+    pub(crate) fn take(&mut self, finished: &Path) -> io::Result<()> {
+        let (file, link) = (File::open(finished)?, partial_path(&self.output));
+        fs::hard_link(finished, &link)?;
+        self.file = file;
+        fs::remove_file(std::mem::replace(&mut self.temporary, link))
+    }
+
     /// Renames the file to its final name and returns its size.
     pub(crate) fn persist(mut self) -> Result<ByteCount> {
         let fail = |io: io::Error| file_error(&self.output, "written", &io);

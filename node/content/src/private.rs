@@ -14,6 +14,7 @@ use pop_api_error::{ApiError, Result};
 use pop_dag::{Block, Buf, Cid, Scope, SinkError, walk};
 use pop_net::PeerId;
 use pop_rpc::ErrorCode;
+use pop_store::internal::{InPlace, put_in_place};
 use pop_store::{Batch, KeyValueError, OpenError, Options, Staging, Store};
 use pop_units::ByteCount;
 use pop_wire::AccessKey;
@@ -297,7 +298,7 @@ fn copy_root(root: &Cid, from: &Store, to: &Store) -> Result<()> {
 fn copy_blocks(root: &Cid, from: &Store, to: &Staging) -> Result<()> {
     walk::walk_local(*root, &Scope::all(), from, &mut |cid: &Cid, data: &Buf| {
         let block = Block::verify(*cid, data.clone()).map_err(SinkError::new)?;
-        to.put(&block).map_err(SinkError::new)
+        put_in_place(to, &block, InPlace(from).find(cid).as_ref()).map_err(SinkError::new)
     })?;
     Ok(())
 }

@@ -41,6 +41,7 @@ pub struct PutJob {
     options: AddOptions,
     secrets: SecretPaths,
     is_site: bool,
+    is_in_place: bool,
 }
 
 impl PutJob {
@@ -92,12 +93,19 @@ impl PutJob {
             options,
             secrets: SecretPaths::default(),
             is_site: false,
+            is_in_place: false,
         })
     }
 
     /// Makes the job leave out the secrets of this node. It leaves out repositories in any case.
     pub fn without(self, secrets: SecretPaths) -> Self {
         Self { secrets, ..self }
+    }
+
+    /// Sets whether the store refers to the files instead of copying them. Their paths must be absolute.
+    #[must_use]
+    pub fn in_place(self, is_in_place: bool) -> Self {
+        Self { is_in_place, ..self }
     }
 
     /// Makes the job leave out hidden files, and name them.
@@ -174,12 +182,17 @@ impl PutJob {
         let (secrets, cancel) = (self.secrets.load(), space.cancel);
         let mut survey = Survey::new(self.is_site);
         self.paths.iter().try_for_each(|path| survey.add_tree(path, &self.options, &secrets, cancel))?;
-        space.check(survey.size, survey.entries, |sink| {
+        survey.check_readable()?;
+        let [size, entries] = if self.is_in_place { [0; 2] } else { [survey.size.get(), survey.entries] };
+        space.check(ByteCount::new(size), entries, |sink| {
             let mut on_chunk = report_chunks(progress, "check", Some(survey.size));
             self.read_paths(&secrets, sink, &mut on_chunk, &Reporter::mute()).map(drop)
         })?;
         let mut on_chunk = report_chunks(progress, "read", self.pipes.is_empty().then_some(survey.size));
         staging_writer::write_with_sink(staging, cancel, |sink| {
+            if self.is_in_place {
+                sink.keep_in_place();
+            }
             let mut read = self.read_paths(&secrets, sink, &mut on_chunk, progress)?;
             for pipe in &self.pipes {
                 read.check_new(&pipe.name)?;
@@ -265,9 +278,8 @@ impl AddedEntries {
     fn check_new(&self, key: &str) -> Result<()> {
         if self.added.iter().any(|named| named.name == key) {
             let message = format!("two paths have the name {key:?}");
-            return Err(ApiError::new(ErrorCode::Usage, message).with_hint(
-                "put them with separate commands, and choose another key for one of them with --name",
-            ));
+            return Err(ApiError::new(ErrorCode::Usage, message)
+                .with_hint("rename one of them, or use separate commands and --name"));
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use pop_api_error::{ApiError, Cancelled, Result};
 use pop_dag::hash::Hasher;
 use pop_dag::{Block, BlockSink, SinkError};
 use pop_rpc::ErrorCode;
+use pop_store::internal::InPlace;
 use pop_store::{Staging, Store};
 use pop_task::Cancel;
 use pop_units::ByteCount;
@@ -75,7 +76,8 @@ impl BlockSink for BlockCounter<'_> {
         let FreeSpace { store, transaction, cancel } = &self.space;
         let is_stored =
             transaction.as_ref().map_or_else(|| store.has(block.cid()), |staged| staged.has(block.cid()));
-        if !is_stored.map_err(SinkError::new)? && self.seen.insert(self.keys.hash_one(block.cid())) {
+        let is_stored = is_stored.map_err(SinkError::new)? && !InPlace(store).contains(block.cid());
+        if !is_stored && self.seen.insert(self.keys.hash_one(block.cid())) {
             let needed = block.size().saturating_add(BLOCK_OVERHEAD);
             self.left = self.left.filter(|left| *left >= needed).map(|left| left.saturating_sub(needed));
         }

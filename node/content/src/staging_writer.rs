@@ -2,14 +2,19 @@
 //!
 //! Blocks are written in the order in which they arrive. The queue between the threads is limited in bytes and blocks.
 
+use std::collections::VecDeque;
+use std::fs::Metadata;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread;
 
 use pop_api_error::{ApiError, Cancelled, Result};
 use pop_dag::hash::Hasher;
+use pop_dag::unixfs::FileNode;
 use pop_dag::{Block, BlockSink, SinkError};
 use pop_rpc::ErrorCode;
 use pop_store::Staging;
+use pop_store::internal::{FilePlace, MIN_IN_PLACE, put_in_place};
 use pop_task::Cancel;
 use pop_units::ByteCount;
 
@@ -67,7 +72,8 @@ pub(crate) fn write_with_sink<T, E: From<StagingError>>(
         let writer = writer.spawn_scoped(scope, move || span.in_scope(|| write_batches(staging, &receiver)));
         let writer = writer.map_err(StagingError::Thread)?;
         let import = RunningImport::start();
-        let mut sink = StagingSink { sender, cancel, import, batch: Vec::new(), size: ByteCount::ZERO };
+        let mut sink =
+            StagingSink { sender, cancel, import, batch: Vec::new(), size: ByteCount::ZERO, files: None };
         let result = produce(&mut sink)
             .and_then(|value| sink.flush().map(|()| value).map_err(|sink| StagingError::Sink(sink).into()));
         // Closes the channel, which stops the writer.
@@ -83,9 +89,9 @@ pub(crate) fn write_with_sink<T, E: From<StagingError>>(
 }
 
 /// Writes batches of new blocks to a staging area until the channel closes or the store fails.
-fn write_batches(staging: &Staging, batches: &Receiver<Vec<Block>>) -> Result<(), pop_store::Error> {
+fn write_batches(staging: &Staging, batches: &Receiver<Vec<NewBlock>>) -> Result<(), pop_store::Error> {
     // An early return closes the channel, so that `produce` fails when it sends its next batch.
-    batches.iter().flatten().try_for_each(|block| staging.put(&block))
+    batches.iter().flatten().try_for_each(|(block, place)| put_in_place(staging, &block, place.as_ref()))
 }
 
 /// The error of a [`StagingSink`] whose writer thread has stopped, because the store has failed.
@@ -95,14 +101,44 @@ struct WriterClosed;
 
 /// A sink that sends new blocks in batches to the thread that writes them to a staging area.
 pub(crate) struct StagingSink<'a> {
-    sender: SyncSender<Vec<Block>>,
+    sender: SyncSender<Vec<NewBlock>>,
     cancel: &'a Cancel,
     import: RunningImport,
-    batch: Vec<Block>,
+    batch: Vec<NewBlock>,
     size: ByteCount,
+    /// The files whose leaves come next, if leaves stay in place.
+    files: Option<VecDeque<SourceFile>>,
+}
+
+/// A block, with its place unless it is copied.
+type NewBlock = (Block, Option<FilePlace>);
+
+/// A file that is being read.
+struct SourceFile {
+    path: PathBuf,
+    metadata: Metadata,
+    /// The start of its next leaf.
+    offset: u64,
 }
 
 impl StagingSink<'_> {
+    /// Makes the leaves of files on disk stay there.
+    pub(crate) fn keep_in_place(&mut self) {
+        self.files = Some(VecDeque::new());
+    }
+
+    /// Returns the place of a block if it is the next leaf, and worth one.
+    fn next_place(&mut self, block: &Block) -> Option<FilePlace> {
+        let files = self.files.as_mut()?;
+        while files.pop_front_if(|file| file.offset >= file.metadata.len()).is_some() {}
+        let file = files.front_mut()?;
+        let leaf =
+            FileNode::decode(block.cid(), block.data(), None).ok().filter(|node| node.child_count() == 0)?;
+        let place = FilePlace::new(block, leaf.inline_data(), &file.path, file.offset, Some(&file.metadata));
+        file.offset += leaf.size().get();
+        place.filter(|_| leaf.size().get() >= MIN_IN_PLACE)
+    }
+
     /// Sends the current batch of blocks to the writer thread.
     fn flush(&mut self) -> Result<(), SinkError> {
         self.size = ByteCount::ZERO;
@@ -117,8 +153,15 @@ impl BlockSink for StagingSink<'_> {
             return Err(SinkError::new(Cancelled));
         }
         self.size = self.size.saturating_add(block.size());
-        self.batch.push(block);
+        let place = self.next_place(&block);
+        self.batch.push((block, place));
         if self.size >= BATCH || self.batch.len() >= BATCH_BLOCKS { self.flush() } else { Ok(()) }
+    }
+
+    fn begin_file(&mut self, path: &Path, metadata: &Metadata) {
+        if let Some(files) = &mut self.files {
+            files.push_back(SourceFile { path: path.to_owned(), metadata: metadata.clone(), offset: 0 });
+        }
     }
 
     fn hasher(&self) -> Hasher {

@@ -53,6 +53,7 @@ pub(super) struct Survey {
     sensitive: Warnings,
     links: Warnings,
     hidden: Warnings,
+    unreadable: Warnings,
     /// Whether the files are those of a site, which follows its symlinks and cannot have special files.
     is_site: bool,
 }
@@ -62,6 +63,11 @@ pub(super) struct Survey {
 struct Warnings {
     first: Vec<String>,
     more: u64,
+}
+
+fn is_forbidden(path: &Path) -> bool {
+    use rustix::fs::{Access, AtFlags, CWD, accessat};
+    accessat(CWD, path, Access::READ_OK, AtFlags::EACCESS) == Err(rustix::io::Errno::ACCESS)
 }
 
 impl Warnings {
@@ -106,6 +112,10 @@ impl Survey {
                     self.left_out.push(format!("left out {shown}, which is {kind}"));
                     return false;
                 }
+                if (found.is_file() || found.is_dir()) && is_forbidden(path) {
+                    self.unreadable.push(path.display().to_string());
+                    return false;
+                }
                 self.count(found);
                 if self.is_site && !(found.is_file() || found.is_dir() || found.is_symlink()) {
                     self.left_out.push(format!("left out {shown}, which is not a regular file"));
@@ -134,6 +144,17 @@ impl Survey {
         )?;
         self.hidden = hidden;
         if cancel.is_cancelled() { Err(SinkError::new(Cancelled).into()) } else { Ok(()) }
+    }
+
+    /// Fails with the names of the entries that this user may not read.
+    pub(super) fn check_readable(&self) -> Result<()> {
+        let Warnings { first, more } = &self.unreadable;
+        if first.is_empty() {
+            return Ok(());
+        }
+        let others = if *more > 0 { format!(" and {more} more") } else { String::new() };
+        Err(ApiError::new(ErrorCode::BadInput, format!("cannot read {}{others}: Permission denied", first.join(", ")))
+            .with_hint("nothing was added; change the permissions, or leave them out with --exclude or a .popignore file"))
     }
 
     /// Returns the warnings, one line each.

@@ -81,3 +81,6 @@ impl SentFile {
         self.path.iter().chain([&self.cid])
     }
 }
+
+/// The start of the paths of forwarded links. What follows is secret, and is not logged.
+pub const LINK_PATH: &str = "/.pop/link/";

@@ -87,6 +87,7 @@ mod handler;
 mod headers;
 pub mod hosts;
 mod https_redirect;
+mod link;
 mod memory;
 mod metrics;
 pub mod names;
@@ -127,8 +128,10 @@ pub use crate::upload_sink::{
 pub mod internal {
     pub use crate::compression::Encoding;
     pub use crate::counters::{CacheResult, CountedByServer, Frequent, FrequentText, HostCounters, TopLists};
-    pub use crate::extensions::{OriginSocket, WebSocketRequest};
+    pub use crate::extensions::{LINK_PATH, OriginSocket, WebSocketRequest};
     pub use crate::hosts::service::{SiteTerms, served_site};
+    pub use crate::link::forward::{ForwardedLink, ForwardedLinks, relay_link};
+    pub use crate::link::{Link, LinkEvent};
     pub use crate::request::range::RangeSpec;
     pub use crate::secret_file::SecretFile;
     pub use crate::tail::Tail;

@@ -382,6 +382,12 @@ contract! {
         reconcile = "pop_reconcile", ReconcileParams => Vec<ReconciledAccount>;
         /// Copies the pinned content to a bucket or folder. Content that is there already is not copied again.
         backup_content = "pop_backupContent", BackupContentParams => ContentBackup;
+        /// Like `pop_add`, but the node refers to the files instead of copying them.
+        add_in_place = "pop_addInPlace", Extended<AddParams, CopyOptions> => AddResult;
+        /// Reports what happens to a share, in notes of the stages `link`, `finished`, `download` and `changed`. Returns the last note.
+        share_watch = "pop_shareWatch", ShareWatchParams => String;
+        /// Lets the members with HTTPS forward a link during the call. A note of the stage `link` has its URL. Returns the URL of such a member.
+        share_forward = "pop_shareForward", ShareForwardParams => String;
         /// Joins a cluster with the ticket of a member.
         cluster_join = "pop_clusterJoin", ClusterJoinParams => ClusterChange;
         /// Takes over sites that nodes with other peer IDs have left in the backing store.

@@ -142,7 +142,12 @@ pub(super) async fn gc(node: &NodeState, params: GcParams, progress: Reporter) -
     let (private, zones) = (node.private.clone(), node.zones.clone());
     run_on_store(node, move |public| {
         let stores = || [Some(public), private.store()].into_iter().flatten();
-        let verify = || removing::verify_stores(stores(), &cancel, &progress);
+        let verify = || {
+            let verified = removing::verify_stores(stores(), &cancel, &progress)?;
+            stores()
+                .try_for_each(|store| crate::in_place::verify(store, &cancel, &progress))
+                .map(|()| verified)
+        };
         let verified = params.verify.then(verify);
         // A sweep drops damaged responses without a report, so it comes second.
         if !params.dry_run {
@@ -196,6 +201,24 @@ pub(super) async fn add(
     call: Extended<AddParams, CopyOptions>,
     progress: Reporter,
 ) -> Result<AddResult> {
+    add_root(node, call, false, progress).await
+}
+
+/// Like [`add`], but the store refers to the files.
+pub(super) async fn add_in_place(
+    node: &NodeState,
+    call: Extended<AddParams, CopyOptions>,
+    progress: Reporter,
+) -> Result<AddResult> {
+    add_root(node, call, true, progress).await
+}
+
+async fn add_root(
+    node: &NodeState,
+    call: Extended<AddParams, CopyOptions>,
+    is_in_place: bool,
+    progress: Reporter,
+) -> Result<AddResult> {
     let mut params = call.params;
     resolve_paths(node, &mut params.put)?;
     putting::check_paths(&params.put.paths)?;
@@ -205,7 +228,7 @@ pub(super) async fn add(
     }
     let private = node.private.clone();
     let options = CommitOptions { pin: params.pin, private: (!params.private).then(|| private.clone()) };
-    let job = putting::PutJob::from_params(params.put)?.without(node.secret_paths());
+    let job = putting::PutJob::from_params(params.put)?.without(node.secret_paths()).in_place(is_in_place);
     let cancel = Cancel::default();
     let guard = cancel.cancel_on_drop();
     let reporter = progress.clone();

@@ -19,6 +19,7 @@ pub(super) async fn overview(node: &NodeState) -> Result<Overview> {
 
     let store = content::store(node).await?;
     (overview.used, overview.pinned, overview.capacity) = (store.used, store.pinned, store.capacity);
+    overview.in_place = Some(crate::in_place::size(node)).filter(|size| !size.is_zero());
     let of_requests = node.recorder.gateway().and_then(|metrics| metrics.totals().hit_ratio());
     overview.hit_ratio = of_requests.or((store.sampled.requests > 0).then_some(store.sampled.hit_ratio));
 

@@ -1,9 +1,11 @@
 //! `get`: from the parameters of a call to a job for the retriever, and from its result to a file or a stream.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use futures::StreamExt;
+use futures::future::OptionFuture;
 use futures::stream::BoxStream;
 use pop_api_error::{ApiError, Result};
 use pop_content::early_output::{ArrivingBlocks, OutputJob};
@@ -31,6 +33,7 @@ use pop_wire::AccessKey;
 
 use super::content::{blocking_for, run_on_store};
 use super::peers::parse_address;
+use crate::in_place;
 use crate::influx::retrieval_point;
 use crate::node::NodeState;
 
@@ -62,13 +65,7 @@ pub(super) async fn get(
 ) -> Result<GetResult> {
     let params = call.params;
     let wanted = parse_scope(&params)?;
-    let output = params.output.as_deref().map(|output| node.resolve_path(output)).transpose()?;
-    if let Some(output) = output.clone() {
-        if !params.replace {
-            check_path_unused(&output)?;
-        }
-        node.pool.run(move || check_writable(&output)).await??;
-    }
+    let output = checked_output(node, &params).await?;
     let (root, scope, bytes) = (params.cid.cid, wanted.clone(), wanted.bytes);
     let job = output.clone().map(|path| OutputJob {
         target: params.cid.clone(),
@@ -84,26 +81,40 @@ pub(super) async fn get(
         Ok(guard) => guard,
         Err(error) => return write_zone_body(node, &params, job).await?.ok_or(error),
     };
-    let stored = blocking_for(node, &params, move |store| getting::stored_size(store, &root, &scope)).await?;
-    let is_local = stored.is_some();
+    let cancel = Cancel::default();
+    let _guard = cancel.cancel_on_drop();
+    let folder = in_place::download_folder(&node.repo).filter(|_| output.is_some() && bytes.is_none());
+    let begin = folder.map(|folder| in_place::begin_download(folder, root, cancel.clone(), progress.clone()));
+    let download =
+        OptionFuture::from(begin.map(|begin| blocking_for(node, &params, begin))).await.transpose()?;
+    let stored = blocking_for(node, &params, move |store| getting::stored_size(store, &root, &scope)).await;
+    // Other nodes may have what a file in place no longer has.
+    let (is_local, unreadable) = match stored {
+        Err(error) if error.0.code == ErrorCode::Storage => (false, Some(error)),
+        stored => (stored?.is_some(), None),
+    };
     if let Some(cluster) = node.trade.cluster() {
         cluster.counters.on_request(is_local);
     }
     // The owner asks for it, so it may be content that was removed.
     let _permit = node.store.permit_retrieval(&root);
-    let (mut got, written) = match &job {
-        _ if is_local => (get_local(node, &params).await?, None),
-        None => (retrieve(node, &params, wanted.what, &progress, None).await?, None),
-        Some(job) => {
+    let result = match (&job, download) {
+        _ if is_local => get_local(node, &params).await.map(|got| (got, None)),
+        (None, _) => retrieve(node, &params, wanted.what, &progress, None).await.map(|got| (got, None)),
+        (Some(_), Some(store)) => {
+            let retrieval = Box::pin(retrieve(node, &params, wanted.what, &progress, None));
+            in_place::save_during(retrieval, &store, &node.pool).await.map(|got| (got, None))
+        }
+        (Some(job), None) => {
             let blocks = Arc::<ArrivingBlocks>::default();
             let observer = Arc::new(OutputObserver(Arc::clone(&blocks)));
             let retrieval = Box::pin(retrieve(node, &params, wanted.what, &progress, Some(observer)));
-            job.write_during(retrieval, blocks, &node.pool).await?
+            job.write_during(retrieval, blocks, &node.pool).await
         }
     };
+    let (mut got, written) = result
+        .map_err(|error| unreadable.filter(|_| error.0.code == ErrorCode::NotFound).unwrap_or(error))?;
     got.path = output;
-    let cancel = Cancel::default();
-    let _guard = cancel.cancel_on_drop();
     let (cid, size, left_out) = blocking_for(node, &params, move |store| {
         let left_out = match job.filter(|_| written.is_none()) {
             Some(job) => job.write(&CancellableStore { store, cancel: &cancel })?,
@@ -113,7 +124,22 @@ pub(super) async fn get(
     })
     .await?;
     (got.cid, got.size, got.left_out) = (cid.into(), size, left_out);
+    crate::shares::confirm(node, &params).await;
     Ok(got)
+}
+
+/// Returns the absolute path of the output, unless it cannot be written.
+async fn checked_output(node: &NodeState, params: &GetParams) -> Result<Option<PathBuf>> {
+    let Some(output) = &params.output else { return Ok(None) };
+    let (output, stores) = (node.resolve_path(output)?, in_place::stores(node));
+    if !params.replace {
+        check_path_unused(&output)?;
+    }
+    let check = move || {
+        check_writable(&output)?;
+        in_place::check_output(stores, &output).map(|()| Some(output))
+    };
+    node.pool.run(check).await?
 }
 
 /// Writes a small body of a zone that cannot become a ref, as on a full disk. Returns `None` for other content.

@@ -5,11 +5,14 @@ use pop_content::commit::private_error;
 use pop_content::get as getting;
 use pop_dag::{Cid, DagScope, Scope};
 use pop_net::{Multiaddr, dialable_addresses};
-use pop_rpc::{CidPath, ErrorCode, ShareParams, SharePrivateParams, ShareResult, Ticket, TicketAccess};
+use pop_rpc::{
+    CidPath, ErrorCode, Reporter, ShareParams, SharePrivateParams, ShareResult, ShareWatchParams, Ticket,
+    TicketAccess,
+};
 use pop_store::Store;
 use pop_units::ByteCount;
 
-use super::content::run_on_store;
+use super::content::{run_on_store, run_on_store_of};
 use super::peers::parse_peer;
 use crate::node::NodeState;
 
@@ -61,6 +64,15 @@ pub(super) async fn share_private(node: &NodeState, params: SharePrivateParams) 
     })
     .await?;
     create_ticket(node, target, size, access).await
+}
+
+/// Reports the downloads of stored content, and serves its link.
+pub(super) async fn watch(node: &NodeState, params: ShareWatchParams, progress: Reporter) -> Result<String> {
+    let target = params.cid.clone();
+    let check =
+        move |store: &Store| stored_size(store, &target).map(|_| (store.clone(), store.protect(&target.cid)));
+    let (store, _guard) = run_on_store_of(node, &params.cid.cid, check).await?;
+    crate::shares::watch(node, store, params, &progress).await
 }
 
 /// Returns the size of content. Fails if it is not stored locally, or not completely.

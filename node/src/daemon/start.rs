@@ -191,7 +191,11 @@ pub(super) async fn open_stores(
     config: &Config,
 ) -> Result<(Store, PrivateContent), DaemonError> {
     let path = repo.path().to_owned();
-    let options = store_options(config);
+    let mut options = store_options(config);
+    // A store keeps the space of two segments free, and that of a temporary node has few blocks of its own.
+    if crate::in_place::download_folder(&path).is_some() {
+        options.segment_size = ByteCount::MIB.saturating_mul(16);
+    }
     let opened = tokio::task::spawn_blocking(move || {
         let store = Store::open(&path, options.clone())?;
         pop_content::commit::clean_up_interrupted_commit(&store)
@@ -262,7 +266,7 @@ pub(super) fn start_net(
         allow: config.allow_peer.clone(),
         block: config.block_peer.clone(),
         topics: trade::topics(&config.regions),
-        protocols: trade::protocols(),
+        protocols: [trade::protocols(), vec![pop_wire::DOWNLOADED.to_owned()]].concat(),
         relay: relay_mode(config),
         nat: network_mode(config.nat),
         upnp: network_mode(config.upnp),
@@ -372,6 +376,7 @@ pub(super) async fn start_trade(
     config: &Config,
     events: tokio::sync::mpsc::Receiver<NetEvent>,
     ipfs: Option<&pop_bitswap::Bitswap>,
+    downloads: &tokio::sync::broadcast::Sender<pop_dag::Cid>,
     tasks: &mut Tasks,
 ) -> Result<(Trade, Records, Zones, Roster), DaemonError> {
     let members = load_members(config, parts.net.local_peer_id())?;
@@ -394,6 +399,7 @@ pub(super) async fn start_trade(
     if let Some(ipfs) = ipfs {
         crate::ipfs::route(&mut router, ipfs);
     }
+    crate::shares::route(&mut router, downloads);
     let task = trade.run(router, events);
     tasks.spawn("trade", task.instrument(tracing::info_span!("trade")));
     start_settlement(&trade, tasks);

@@ -227,7 +227,8 @@ impl Content for NodeContent {
 
     /// Returns the zone for a request, or else the site with this host name.
     fn hosted(&self, host: &str, path: &str) -> Option<Hosted> {
-        let zone = self.node.zones.lookup(host, path).map(Hosted::Zone);
+        let link = crate::shares::links::find(&self.node, path);
+        let zone = link.or_else(|| self.node.zones.lookup(host, path)).map(Hosted::Zone);
         zone.or_else(|| self.node.sites.served(host).map(Hosted::Site))
             .or_else(|| super::unknown_host::handler(&self.node, host, path))
             .or_else(|| {

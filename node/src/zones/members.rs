@@ -134,6 +134,6 @@ const fn to_asker(relation: MemberRelation) -> Asker {
     Asker { has_seed: relation.has_seed, is_near: relation.is_near }
 }
 
-fn to_member_body(body: Body) -> MemberBody {
+pub(crate) fn to_member_body(body: Body) -> MemberBody {
     body.map_err(io::Error::other).boxed_unsync()
 }

@@ -33,10 +33,13 @@ pub(crate) enum ContentCommand {
     Add {
         #[command(flatten)]
         put: PutArgs,
+        /// Serve the files from where they are, without a copy; they must then neither change nor move
+        #[arg(long)]
+        in_place: bool,
         #[command(flatten)]
         replication: ReplicationArgs,
     },
-    /// Print a ticket with which another machine can fetch a file or directory
+    /// Print a ticket with which another machine can fetch files, or a link for a browser
     Share(ShareArgs),
     /// Show the open transaction
     Status,
@@ -79,12 +82,18 @@ pub(crate) enum ContentCommand {
         /// Give up when no data arrives for this long [default: 60s]
         #[arg(long, value_name = "TIME")]
         timeout: Option<HumanDuration>,
+        /// Fetch with a temporary node [default: for a ticket, if no daemon runs]
+        #[arg(long)]
+        standalone: bool,
     },
     /// Write a file to standard output; fetches it if necessary
     Cat {
         /// File to write: CID, CID/path, ticket, gateway URL, or a name that `pop list` shows
         #[arg(value_name = "CID|TICKET")]
         target: TypedTarget,
+        /// Fetch with a temporary node [default: for a ticket, if no daemon runs]
+        #[arg(long)]
+        standalone: bool,
         #[command(flatten)]
         terms: RetrievalArgs,
     },
@@ -124,10 +133,28 @@ pub(crate) enum ContentCommand {
 /// The arguments of `pop share`.
 #[derive(Debug, Args)]
 pub(crate) struct ShareArgs {
-    /// File or directory to add, or stored content: CID, CID/path or a name that `pop list` shows
-    #[arg(value_name = "PATH|CID")]
-    pub(crate) what: PathBuf,
-    /// Share from a temporary node until Ctrl-C [default: on a terminal, if there is no repo]
+    /// Files and directories, or stored content: one CID, CID/path or name that `pop list` shows
+    #[arg(required = true, value_name = "PATH|CID")]
+    pub(crate) what: Vec<PathBuf>,
+    /// Name that the receiver sees, if there is only one path [default: last part of the path]
+    #[arg(long, value_parser = key_parser())]
+    pub(crate) name: Option<String>,
+    /// Skip matching files in directories; repeatable, with the syntax of .gitignore. Files named .popignore are applied too
+    #[arg(long, value_name = "PATTERN")]
+    pub(crate) exclude: Vec<String>,
+    /// Print a secret link and a QR code for a receiver with only a browser; the link works until Ctrl-C
+    #[arg(long, conflicts_with = "to")]
+    pub(crate) link: bool,
+    /// Port of the link in the local network [default: a free one]
+    #[arg(long, requires = "link")]
+    pub(crate) port: Option<u16>,
+    /// End the share after the first finished download
+    #[arg(long)]
+    pub(crate) once: bool,
+    /// Let the daemon send the files from where they are, as a temporary node does
+    #[arg(long)]
+    pub(crate) in_place: bool,
+    /// Share from a temporary node until Ctrl-C [default: with --link or --once, and on a terminal if no daemon runs]
     #[arg(long)]
     pub(crate) standalone: bool,
     /// Relay through which other networks reach the temporary node; implies --standalone; repeatable
@@ -334,13 +361,13 @@ pub(crate) struct GetArgs {
     /// Content to retrieve: CID, CID/path, /ipns/NAME, ticket, gateway URL, a name that `pop list` shows, or - to read a ticket from standard input. Without a daemon, ipfs://CID and ipns://NAME ask the public IPFS network
     #[arg(value_name = "CID|TICKET")]
     pub(crate) target: TypedTarget,
-    /// Output path, where existing files are replaced, or - for standard output [default: the name of the content, in the current directory]
+    /// Output path, where existing files are replaced, or a folder to write into, or - for standard output [default: the name of the content, in the current directory]
     #[arg(long, short, value_name = "PATH")]
     pub(crate) output: Option<PathBuf>,
     /// Replace an existing file in the current directory
     #[arg(long)]
     pub(crate) force: bool,
-    /// Fetch with a temporary node, and keep only the files [default: on a terminal, if there is no repo]
+    /// Fetch with a temporary node, and keep only the files [default: for a ticket, if no daemon runs]
     #[arg(long, conflicts_with_all = ["keep_only", "depth"])]
     pub(crate) standalone: bool,
     /// Let the temporary node ask the public IPFS network, or the IPFS node of --peer

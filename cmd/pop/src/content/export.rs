@@ -29,7 +29,7 @@ pub(super) async fn run(args: ExportArgs, context: &Context) -> Result<(), Error
     let output = target.path_for_daemon(&client, context)?;
     let params = ExportParams { cid, output, car_version, scope, partial };
     let exported = finish(client.export_with(params, target.options()).await?, context.output).await?;
-    if !target.copy_output().await? {
+    if !target.copy_output(context.output).await? {
         context.output.show(&exported, |exported| text::format_exported(exported, &path));
     }
     Ok(())

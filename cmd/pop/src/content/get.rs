@@ -6,13 +6,16 @@ use std::io::{self, IsTerminal};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use pop_rpc::{Error, ErrorCode, GetParams, NoParams, Target};
+use pop_node::internal::{DOWNLOAD_FOLDER, check_writable, is_spooled};
+use pop_rpc::{Client, Error, ErrorCode, GetParams, GetResult, NoParams, Source, Target};
+use pop_units::{AttoFil, ByteCount, Overflow};
 
 use super::args::{GetArgs, RetrievalArgs};
+use super::get_progress::{GetProgress, is_changed_file};
 use super::output_target::OutputTarget;
 use super::standalone::TemporaryNode;
 use super::{file_name, ls, resolve, standalone, text};
-use crate::client::{connect, finish};
+use crate::client::connect;
 use crate::context::Context;
 use crate::interrupt::until_interrupted;
 use crate::start::TempDir;
@@ -20,10 +23,13 @@ use crate::{blocking, errors, input, paths};
 
 /// Maximum size of the input of `get -` in bytes: many times that of a ticket.
 const MAX_INPUT: u64 = 64 << 10;
+/// The size of blocks from which an unfinished download stays. It is more than any first block has.
+const WORTH_KEEPING: ByteCount = ByteCount::new(3 << 20);
 
 /// Runs `pop cat`, which retrieves a file and writes it to stdout.
 pub(super) async fn get_to_stdout(
     target: resolve::TypedTarget,
+    standalone: bool,
     terms: RetrievalArgs,
     context: &Context,
 ) -> Result<(), Error> {
@@ -32,13 +38,13 @@ pub(super) async fn get_to_stdout(
         target,
         output,
         force: false,
-        standalone: false,
+        standalone,
         ipfs: false,
         keep_only: false,
         depth: None,
         terms,
     };
-    if args.target.has_ipfs_scheme {
+    if standalone || args.target.has_ipfs_scheme || matches!(args.target.content, Target::Ticket(_)) {
         run(args, context).await
     } else {
         until_interrupted(get(args, context)).await
@@ -62,11 +68,15 @@ pub(super) async fn run(mut args: GetArgs, context: &Context) -> Result<(), Erro
         Target::Content(content) => (has_source || uses_ipfs).then(|| content.cid.to_string()),
         named @ Target::Name(_) => named.as_ipns_path().filter(|_| asks_network).map(digest),
     };
+    let is_implied = async |target: &Target| match target {
+        Target::Ticket(_) => standalone::reads_ticket(target, context).await,
+        Target::Content(_) | Target::Name(_) => standalone::is_implied(context).await,
+    };
     match name {
         Some(name) if asks_network && (args.standalone || standalone::replaces_daemon(context).await) => {
             get_standalone(args, &name, standalone::ipfs_settings(context)?, context).await
         }
-        Some(name) if args.standalone || standalone::is_implied(context).await => {
+        Some(name) if args.standalone || is_implied(&args.target.content).await => {
             let settings = Vec::from_iter(uses_ipfs.then(|| ("ipfs", "fetch".to_owned())));
             get_standalone(args, &name, settings, context).await
         }
@@ -131,18 +141,23 @@ async fn get_standalone(
             )
             .with_hint("wait until it has ended");
         }
-        // This deletes only an empty directory.
-        let _ = fs::remove_dir(&repo);
+        // This deletes only empty directories.
+        let _ = fs::remove_dir(repo.join(DOWNLOAD_FOLDER)).and_then(|()| fs::remove_dir(&repo));
         error
     })?;
     let result = node.run(get(args, &context)).await;
-    let is_kept = result.is_err() && temporary.is_none() && has_blocks(&context).await.unwrap_or(true);
+    let is_kept = result.is_err() && temporary.is_none() && has_content(&context).await.unwrap_or(true);
     node.stop().await;
     let shown = paths::to_display(&repo);
     if is_kept {
-        let kept = format!("what has arrived is kept in {shown}; run the same command again to continue");
         return result.map_err(|error| {
-            let hint = error.hint.iter().chain([&kept]).map(String::as_str).collect::<Vec<_>>().join("\n");
+            let next = if is_changed_file(&error) {
+                "delete it if the file stays changed"
+            } else {
+                "run the same command again to continue"
+            };
+            let own = error.hint.iter().filter(|hint| !hint.ends_with(next)).map(|hint| format!("{hint}\n"));
+            let hint = format!("{}what has arrived is kept in {shown}; {next}", own.collect::<String>());
             error.with_hint(hint)
         });
     }
@@ -152,10 +167,12 @@ async fn get_standalone(
     result
 }
 
-/// Returns whether the node has stored any blocks.
-async fn has_blocks(context: &Context) -> Result<bool, Error> {
+/// Returns whether the node has received more than the first nodes of the content.
+async fn has_content(context: &Context) -> Result<bool, Error> {
     let store = connect(&context.repo).await?.store(NoParams {}).await?;
-    Ok(!store.used.is_zero() || !store.private.is_zero())
+    let has_files =
+        fs::read_dir(context.repo.join(DOWNLOAD_FOLDER)).is_ok_and(|mut files| files.next().is_some());
+    Ok(has_files || store.used.saturating_add(store.private) > WORTH_KEEPING)
 }
 
 /// Creates the directory for the blocks of the content `name` on the file system of the output, or finds that of an earlier command.
@@ -180,11 +197,12 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), Error> {
     let client = connect(&context.repo).await?;
     // The owner of the name can choose the name of the file, as the author of a ticket can.
     let is_ipns = args.target.content.as_ipns_path().is_some();
-    let (cid, ticket) = resolve::resolve_to_read(&client, args.target.content, context.output).await?;
+    let (mut cid, ticket) = resolve::resolve_to_read(&client, args.target.content, context.output).await?;
+    cid.path.extend(args.target.below);
+    let name = file_name::safe_file_name(&cid, is_ipns || ticket.is_some());
     let mut target = match chosen {
         None if !args.keep_only && args.depth.is_none() => {
-            let target =
-                OutputTarget::file(Path::new(&file_name::safe_file_name(&cid, is_ipns || ticket.is_some())))?;
+            let target = OutputTarget::file(Path::new(&name))?;
             // Checked here and not by the daemon, which may not have access to the caller's files.
             if !args.force {
                 target.check_unused()?;
@@ -196,34 +214,111 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), Error> {
     let mut params = GetParams::new(cid);
     params.ticket = ticket;
     params.replace = args.force || args.output.is_some();
-    params.output = target.as_mut().map(|target| target.path_for_daemon(&client, context)).transpose()?;
-    params.bytes = args.terms.range;
     params.depth = args.depth;
-    params.strategy = args.terms.strategy.map(Into::into);
-    params.max_price = args.terms.max_price;
-    params.max_spend = args.terms.max_spend;
-    params.max_providers = args.terms.max_providers;
-    params.peer = args.terms.peer;
-    params.providers = args.terms.provider;
-    if let Some(timeout) = args.terms.timeout {
-        params.timeout = timeout;
-    }
+    set_terms(&mut params, args.terms);
     let is_local = params.peer.is_none() && params.ticket.as_ref().is_some_and(pop_node::is_local_ticket);
     let explain = |error| if is_local { explain_local_ticket(error) } else { error };
-    if target.as_ref().is_some_and(OutputTarget::is_stdout) {
-        ls::check_not_directory(&client, &params, context).await.map_err(explain)?;
+    let (mut progress, mut first, mut replaced) = (GetProgress::new(&params, context), None, None);
+    if let Some(target) = &mut target {
+        if target.is_stdout() && ls::is_directory(&client, &params, &mut progress).await.map_err(explain)? {
+            return Err(Error::new(ErrorCode::BadInput, format!("{} is a directory", params.cid)).with_hint(
+                "write it with `pop get`, or add the name of a file to the path; `pop ls` lists the names",
+            ));
+        }
+        // The user of a ticket may not know what it contains.
+        if args.output.is_some()
+            && (target.is_folder() || (params.ticket.is_some() && target.path().is_file()))
+        {
+            check_writable(target.path())?;
+            first = Some(get_first_block(&client, &mut params, &mut progress).await.map_err(explain)?);
+            let is_folder = target.is_folder();
+            target.fit(ls::is_directory(&client, &params, &mut progress).await?, &name)?;
+            replaced = (is_folder && target.path().is_file()).then(|| paths::to_display(target.path()));
+        }
+        params.output = Some(target.path_for_daemon(&client, context)?);
     }
-    let options = target.as_ref().map(OutputTarget::options).unwrap_or_default();
-    let mut got = finish(client.get_with(params, options).await?, context.output).await.map_err(explain)?;
-    got.path = target.as_ref().map(|target| target.path().to_owned());
-    let is_on_stdout = match target {
-        Some(target) => target.copy_output().await?,
-        None => false,
-    };
-    if !is_on_stdout {
-        context.output.show(&got, text::format_get);
+    let (options, has_ticket) =
+        (target.as_ref().map(OutputTarget::options).unwrap_or_default(), params.ticket.is_some());
+    let got = progress.finish(client.get_with(params.clone(), options).await?).await.map_err(explain)?;
+    let files = progress.into_file_count();
+    let got = add_results(first, got).map_err(|error| Error::of(ErrorCode::Internal, &error))?;
+    let got = GetResult { path: target.as_ref().map(|target| target.path().to_owned()), ..got };
+    if let Some(target) = target
+        && deliver(target, &client, params, context).await?
+    {
+        return Ok(());
     }
+    replaced.inspect(|path| context.output.note(&format!("replaced {path}")));
+    context.output.show(&got, |got| match &got.path {
+        Some(path) if has_ticket && got.spent_atto.is_zero() && context.verbose == 0 => {
+            text::format_received(got, path, files)
+        }
+        _ => text::format_get(got, files),
+    });
     Ok(())
+}
+
+/// Copies the output to a target that the daemon could not write, and returns whether that is stdout.
+async fn deliver(
+    target: OutputTarget,
+    client: &Client,
+    params: GetParams,
+    context: &Context,
+) -> Result<bool, Error> {
+    let is_stdout = target.copy_output(context.output).await?;
+    if params.ticket.is_some() && params.output.as_deref().is_some_and(is_spooled) {
+        // This call finds the content stored, and only tells the sender that it has arrived.
+        let params = GetParams { output: None, max_spend: Some(AttoFil::ZERO), ..params };
+        let _ = async { client.get(params).await?.finish(drop).await }.await;
+    }
+    Ok(is_stdout)
+}
+
+fn set_terms(params: &mut GetParams, terms: RetrievalArgs) {
+    params.bytes = terms.range;
+    params.strategy = terms.strategy.map(Into::into);
+    params.max_price = terms.max_price;
+    params.max_spend = terms.max_spend;
+    params.max_providers = terms.max_providers;
+    params.peer = terms.peer;
+    params.providers = terms.provider;
+    if let Some(timeout) = terms.timeout {
+        params.timeout = timeout;
+    }
+}
+
+/// Retrieves the block that shows the kind of the content, on the user's terms. Its cost counts for the limit.
+async fn get_first_block(
+    client: &Client,
+    params: &mut GetParams,
+    progress: &mut GetProgress,
+) -> Result<GetResult, Error> {
+    let first = progress
+        .finish(client.get(GetParams { depth: Some(0), bytes: None, ..params.clone() }).await?)
+        .await?;
+    params.max_spend = params.max_spend.map(|limit| limit.saturating_sub(first.spent_atto));
+    Ok(first)
+}
+
+/// Returns the result of a retrieval, with the cost of its first block.
+fn add_results(first: Option<GetResult>, mut rest: GetResult) -> Result<GetResult, Overflow> {
+    let Some(first) = first else { return Ok(rest) };
+    if rest.source == Source::Local {
+        return Ok(GetResult { size: rest.size, left_out: rest.left_out, ..first });
+    }
+    rest.spent_atto = rest.spent_atto.checked_add(first.spent_atto)?;
+    rest.fees_atto = rest.fees_atto.checked_add(first.fees_atto)?;
+    rest.vouchers += first.vouchers;
+    for share in first.providers {
+        match rest.providers.iter_mut().find(|known| known.peer == share.peer) {
+            Some(known) => {
+                known.size = known.size.saturating_add(share.size);
+                known.spent_atto = known.spent_atto.checked_add(share.spent_atto)?;
+            }
+            None => rest.providers.push(share),
+        }
+    }
+    Ok(rest)
 }
 
 /// Adds the likely reason to the error for a sender that cannot be reached at its private addresses.

@@ -1,8 +1,9 @@
 //! `ls`: lists a directory.
 
-use pop_rpc::{Client, DirectoryEntry, Error, ErrorCode, GetParams, Kind, LsParams, LsResult};
+use pop_rpc::{Client, DirectoryEntry, Error, GetParams, Kind, LsParams, LsResult};
 use pop_units::HumanDuration;
 
+use super::get_progress::GetProgress;
 use super::resolve;
 use super::standalone::{self, TemporaryNode};
 use crate::client::{connect, finish};
@@ -17,12 +18,17 @@ pub(super) async fn run(
     peer: Option<String>,
     providers: Vec<String>,
     timeout: Option<HumanDuration>,
+    is_standalone: bool,
     context: &Context,
 ) -> Result<(), Error> {
     let asks_network = target.has_ipfs_scheme && peer.is_none() && providers.is_empty();
+    let is_standalone = is_standalone
+        || standalone::reads_ticket(&target.content, context).await
+        || (asks_network && standalone::replaces_daemon(context).await);
     let list = async |context: &Context| {
         let client = connect(&context.repo).await?;
-        let (cid, ticket) = resolve::resolve_to_read(&client, target.content, context.output).await?;
+        let (mut cid, ticket) = resolve::resolve_to_read(&client, target.content, context.output).await?;
+        cid.path.extend(target.below);
         let mut params = LsParams { ticket, peer, providers, ..LsParams::new(cid) };
         if let Some(timeout) = timeout {
             params.timeout = timeout;
@@ -31,34 +37,28 @@ pub(super) async fn run(
         context.output.show(&listed, format_listing);
         Ok(())
     };
-    if !(asks_network && standalone::replaces_daemon(context).await) {
+    if !is_standalone {
         return until_interrupted(list(context)).await;
     }
     let dir = TempDir::on_disk()?;
     let context = standalone::context_in(dir.path(), context);
-    let mut node = TemporaryNode::start(&context, standalone::ipfs_settings(&context)?).await?;
+    let settings = if asks_network { standalone::ipfs_settings(&context)? } else { Vec::new() };
+    let mut node = TemporaryNode::start(&context, settings).await?;
     let result = node.run(list(&context)).await;
     node.stop().await;
     result
 }
 
-/// Fails if the content is a directory. Retrieves only the blocks that `ls` needs.
-pub(super) async fn check_not_directory(
+/// Returns whether the content is a directory. Retrieves only the blocks that `ls` needs.
+pub(super) async fn is_directory(
     client: &Client,
     params: &GetParams,
-    context: &Context,
-) -> Result<(), Error> {
+    progress: &mut GetProgress,
+) -> Result<bool, Error> {
     let GetParams { cid, ticket, peer, providers, timeout, .. } = params.clone();
     let listed =
-        finish(client.ls(LsParams { cid, ticket, peer, providers, timeout }).await?, context.output).await?;
-    match listed.kind {
-        Kind::Directory => {
-            let message = format!("{} is a directory", params.cid);
-            Err(Error::new(ErrorCode::BadInput, message)
-                .with_hint("add the name of a file to the path; `pop ls CID` lists the names"))
-        }
-        Kind::File | Kind::Symlink | Kind::Value => Ok(()),
-    }
+        progress.finish(client.ls(LsParams { cid, ticket, peer, providers, timeout }).await?).await?;
+    Ok(listed.kind == Kind::Directory)
 }
 
 /// Formats a directory as a table of its entries, or other content as one line.

@@ -53,6 +53,33 @@ impl OutputTarget {
         self.spool.is_some()
     }
 
+    /// Returns whether the path is a directory, or ends with a slash.
+    pub(super) fn is_folder(&self) -> bool {
+        self.path.is_dir() || self.path.as_os_str().as_encoded_bytes().ends_with(b"/")
+    }
+
+    /// Makes a file land in a folder under its `name`, as with `cp`.
+    ///
+    /// # Errors
+    /// A file would take the place of a directory, or the other way round.
+    pub(super) fn fit(&mut self, is_directory: bool, name: &str) -> Result<(), Error> {
+        let is_into_folder = self.is_folder() && !is_directory;
+        self.path = self.path.components().collect();
+        if is_into_folder && !self.path.exists() {
+            std::fs::create_dir(&self.path).map_err(|error| crate::errors::file_error(&self.path, &error))?;
+        }
+        if is_into_folder {
+            self.path.push(name);
+        }
+        if !self.path.exists() || self.path.is_dir() == is_directory {
+            return Ok(());
+        }
+        let [content, found] = if is_directory { ["directory", "file"] } else { ["file", "directory"] };
+        let message =
+            format!("the content is a {content}, but {} is a {found}", paths::to_display(&self.path));
+        Err(Error::new(ErrorCode::BadInput, message).with_hint("choose another path with -o"))
+    }
+
     /// Fails if a file already exists at the output path.
     pub(super) fn check_unused(&self) -> Result<(), Error> {
         // Any other problem with the path is reported when the output is written.
@@ -86,13 +113,15 @@ impl OutputTarget {
 
     /// Copies the daemon's output to the target, if the daemon could not write it there. Returns true if the target is
     /// stdout.
-    pub(super) async fn copy_output(self) -> Result<bool, Error> {
+    pub(super) async fn copy_output(self, output: crate::output::Output) -> Result<bool, Error> {
         if let Some(spool) = self.spool {
             spool.copy_to_stdout().await?;
             return Ok(true);
         }
         if let Some(shared_dir) = self.shared_dir {
-            shared_dir.copy_out(&self.path).await?;
+            for replaced in shared_dir.copy_out(&self.path).await? {
+                output.note(&format!("replaced {}", paths::to_display(&replaced)));
+            }
         }
         Ok(false)
     }

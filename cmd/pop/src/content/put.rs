@@ -45,21 +45,24 @@ pub(super) struct PutRequest {
     pub(super) params: PutParams,
     pub(super) pipes: InputPipes,
     pub(super) client: Client,
+    /// Whether the daemon refers to the files instead of copying them.
+    pub(super) is_in_place: bool,
     /// Keeps copies of the files until the daemon has read them.
     _shared_dir: Option<SharedDir>,
 }
 
 impl PutRequest {
     /// Checks the arguments, then connects to the daemon and makes the files available to it.
-    pub(super) async fn new(args: PutArgs, context: &Context) -> Result<Self, Error> {
+    pub(super) async fn new(args: PutArgs, is_in_place: bool, context: &Context) -> Result<Self, Error> {
         let (mut params, streams) = parse_args(args)?;
         let client = connect(&context.repo).await?;
-        let shared_dir = SharedDir::create_if_needed(&client, &context.repo)?;
+        let shared_dir =
+            if is_in_place { None } else { SharedDir::create_if_needed(&client, &context.repo)? };
         if let Some(shared_dir) = &shared_dir {
             params.paths = shared_dir.copy_in(params.paths).await?;
         }
         let pipes = InputPipes::new(streams, &context.repo, &mut params)?;
-        Ok(Self { params, pipes, client, _shared_dir: shared_dir })
+        Ok(Self { params, pipes, client, is_in_place, _shared_dir: shared_dir })
     }
 }
 
@@ -103,7 +106,7 @@ fn with_file_name(path: PathBuf) -> PathBuf {
 
 /// Runs `pop put`.
 pub(super) async fn run(args: PutArgs, context: &Context) -> Result<(), Error> {
-    let PutRequest { params, pipes, client, _shared_dir } = PutRequest::new(args, context).await?;
+    let PutRequest { params, pipes, client, _shared_dir, .. } = PutRequest::new(args, false, context).await?;
     let put = pipes.send_while(async { finish(client.put(params).await?, context.output).await }).await?;
     context.output.show(&put, text::format_put);
     Ok(())

@@ -21,6 +21,8 @@ pub(crate) struct TypedTarget {
     pub(super) content: Target,
     /// Whether it begins with `ipfs://` or `ipns://`, which lets a temporary node ask the public network.
     pub(super) has_ipfs_scheme: bool,
+    /// The path after a ticket.
+    pub(super) below: Vec<String>,
 }
 
 impl FromStr for TypedTarget {
@@ -28,8 +30,14 @@ impl FromStr for TypedTarget {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let scheme = text.split_once("://").map(|(scheme, _)| scheme.trim().to_ascii_lowercase());
+        let content = text.parse()?;
+        let below = text
+            .split('/')
+            .skip(1)
+            .filter(|name| matches!(content, Target::Ticket(_)) && !matches!(*name, "" | "."));
         Ok(Self {
-            content: text.parse()?,
+            below: below.map(str::to_owned).collect(),
+            content,
             has_ipfs_scheme: matches!(scheme.as_deref(), Some("ipfs" | "ipns")),
         })
     }

@@ -4,14 +4,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use pop_rpc::{
-    AddParams, AddResult, CidPath, Client, Error, ErrorCode, ShareParams, SharePrivateParams, ShareResult,
-    Target,
+    AddParams, AddResult, CidPath, Client, Error, ErrorCode, Extended, ShareParams, SharePrivateParams,
+    ShareResult, Target,
 };
 use pop_units::name;
 use serde::Serialize;
 
 use super::args::{PutArgs, ReplicationArgs, ShareArgs};
 use super::put::PutRequest;
+use super::receivers::{self, Receivers};
 use super::standalone::TemporaryNode;
 use super::text::PUBLIC;
 use super::{resolve, standalone};
@@ -31,6 +32,8 @@ struct Shared {
     private: bool,
     /// Whether the ticket works only in the network of this node.
     local_only: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    link: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<String>,
 }
@@ -42,48 +45,63 @@ pub(super) async fn add_content(
     replication: &ReplicationArgs,
     context: &Context,
 ) -> Result<AddResult, Error> {
-    let PutRequest { params, pipes, client, .. } = &request;
+    let PutRequest { params, pipes, client, is_in_place, .. } = &request;
     let params = AddParams::new(params.clone(), is_private, replication.params(2));
     pipes
         .send_while(async {
-            finish(client.add_with(params, replication.options()).await?, context.output).await
+            let options = replication.options();
+            let adding = if *is_in_place {
+                client.add_in_place(Extended { params, options }).await?
+            } else {
+                client.add_with(params, options).await?
+            };
+            finish(adding, context.output).await
         })
         .await
 }
 
 /// Runs `pop share`.
 pub(super) async fn run(mut args: ShareArgs, context: &Context) -> Result<(), Error> {
-    args.standalone = args.standalone || !args.relay.is_empty() || standalone::is_implied(context).await;
+    let missing =
+        args.what.iter().find_map(|path| Some(errors::file_error(path, &check_exists(path).err()?)));
+    // Only the share of a temporary node can end, and only a daemon has stored content.
+    args.standalone |= !args.relay.is_empty() || (args.once && !args.link);
+    args.standalone =
+        args.standalone || (missing.is_none() && (args.link || standalone::is_implied(context).await));
     if !args.standalone {
-        let is_path = check_exists(&args.what).is_ok();
-        let shared = until_interrupted(share(args, context)).await;
-        return shared.map_err(|error| if is_path { standalone::suggest(error, "share") } else { error });
+        let shared = match until_interrupted(share(&args, context, context)).await {
+            Err(error) if error.code == ErrorCode::NoDaemon && missing.is_none() => {
+                Err(standalone::suggest(error, "share"))
+            }
+            Err(error) if error.code == ErrorCode::NoDaemon => Err(missing
+                .filter(|_| args.link)
+                .unwrap_or(error)
+                .with_hint("check the path; to share stored content, start the daemon with `pop start`")),
+            shared => shared,
+        };
+        let Some(receivers) = shared? else { return Ok(()) };
+        return end_share(until_interrupted(receivers.show()).await);
     }
-    if let Err(error) = check_exists(&args.what) {
-        let hint = "check the path; stored content can only be shared by its daemon";
-        return Err(errors::file_error(&args.what, &error).with_hint(hint));
+    if let Some(error) = missing {
+        return Err(error.with_hint("check the path; stored content can only be shared by its daemon"));
     }
     // The store of a temporary node is empty, so there is nothing to make public.
     args.private = !std::mem::take(&mut args.public);
     let dir = TempDir::on_disk()?;
-    let context = standalone::context_in(dir.path(), context);
+    let temporary = standalone::context_in(dir.path(), context);
     let relays = (!args.relay.is_empty()).then(|| ("bootstrap", args.relay.join(" ")));
-    let mut node = TemporaryNode::start(&context, Vec::from_iter(relays)).await?;
-    let result =
-        match node.run(share(args, &context)).await {
-            Err(error) if error.code == ErrorCode::Storage => Err(error
-                .with_hint("the content is copied to a temporary directory; choose another one with TMPDIR")),
-            // Without the ticket, there is no receiver to wait for.
-            Ok(()) if output::stdout_error().is_none() => {
-                match node.run(standalone::show_receivers(&context)).await {
-                    Err(error) if error == errors::interrupted_error() => Ok(()),
-                    ended => ended,
-                }
-            }
-            shared => shared,
-        };
+    let mut node = TemporaryNode::start(&temporary, Vec::from_iter(relays)).await?;
+    let result = match node.run(share(&args, &temporary, context)).await {
+        Ok(Some(receivers)) => end_share(node.run(receivers.show()).await),
+        shared => shared.map(drop),
+    };
     node.stop().await;
     result
+}
+
+/// Makes Ctrl-C a successful end.
+fn end_share(result: Result<(), Error>) -> Result<(), Error> {
+    result.or_else(|error| if error == errors::interrupted_error() { Ok(()) } else { Err(error) })
 }
 
 /// Fails unless `source` is an existing path, or stands for standard input.
@@ -91,11 +109,16 @@ fn check_exists(source: &Path) -> std::io::Result<()> {
     if source == Path::new("-") { Ok(()) } else { source.symlink_metadata().map(drop) }
 }
 
-/// Prints a ticket for the name or CID of stored content, or for a file or directory, which is added first.
-async fn share(args: ShareArgs, context: &Context) -> Result<(), Error> {
+/// Prints a ticket or a link for stored content, or for files and directories, which are added first. Returns the receivers if the
+/// share lasts as long as the command. `own` is the context of the user's daemon.
+async fn share(args: &ShareArgs, context: &Context, own: &Context) -> Result<Option<Receivers>, Error> {
     let is_private = args.private || !args.to.is_empty();
-    let stored = args.what.to_str().and_then(|text| text.parse::<Target>().ok()).filter(|target| {
-        !args.standalone && (!matches!(target, Target::Name(_)) || check_exists(&args.what).is_err())
+    let only = if let [only] = &args.what[..] { Some(only) } else { None };
+    let stored = only.filter(|_| !args.standalone).and_then(|what| {
+        what.to_str()?
+            .parse()
+            .ok()
+            .filter(|target| !matches!(target, Target::Name(_)) || check_exists(what).is_err())
     });
     let client = connect(&context.repo).await?;
     let stored = match stored {
@@ -103,48 +126,82 @@ async fn share(args: ShareArgs, context: &Context) -> Result<(), Error> {
         Some(target) => Some(resolve::resolve_content(&client, target).await?.0),
         None => None,
     };
-    if stored.is_some() && args.preserve {
-        return Err(Error::new(ErrorCode::Usage, "--preserve cannot change stored content")
+    let flags = [
+        ("preserve", args.preserve),
+        ("exclude", !args.exclude.is_empty()),
+        ("name", args.name.is_some()),
+        ("in-place", args.in_place),
+    ];
+    if let Some((flag, _)) = flags.iter().find(|(_, is_given)| *is_given && stored.is_some()) {
+        return Err(Error::new(ErrorCode::Usage, format!("--{flag} cannot change stored content"))
             .with_hint("share the path of the file or directory"));
     }
     // This is the first line, so that the user can still interrupt a share with the wrong access.
     context.output.note(&match (is_private, &args.to[..]) {
         (false, _) => format!("{PUBLIC}; for a private share, use --private"),
+        (true, []) if args.link => "private: only those who have this link can read it".to_owned(),
         (true, []) => "private: only those who have this ticket can read it".to_owned(),
         (true, _) => "private: only the named nodes can read it".to_owned(),
     });
     let (cid, warnings) = match stored {
         Some(cid) => (cid, Vec::new()),
         None => {
-            let put = PutArgs { preserve: args.preserve, ..follow_link(&args.what)? };
-            let request = PutRequest::new(put, context).await?;
+            let put = only.map_or_else(
+                || Ok(PutArgs { paths: args.what.clone(), ..PutArgs::default() }),
+                |path| follow_link(path),
+            )?;
+            let put = PutArgs {
+                preserve: args.preserve,
+                exclude: args.exclude.clone(),
+                name: args.name.clone().or(put.name),
+                ..put
+            };
+            let request = PutRequest::new(put, args.standalone || args.in_place, context).await?;
             // The receiver of the ticket fetches the content from this node, so no copies are needed. A path of private
             // content becomes public only after it was added as private.
             let added =
                 add_content(request, is_private || args.public, &ReplicationArgs::no_copies(), context)
                     .await?;
-            let keys = added.entries.into_iter().map(|entry| entry.key).collect();
+            let keys = added.entries.into_iter().map(|entry| entry.key).filter(|_| only.is_some()).collect();
             (CidPath { cid: added.committed.dispatched.root.0, path: keys }, added.committed.warnings)
         }
     };
     let result = match is_private {
-        true => client.share_private(SharePrivateParams { cid, to: args.to }).await?,
+        true => client.share_private(SharePrivateParams { cid, to: args.to.clone() }).await?,
         false if args.public => client.share_public(ShareParams { cid }).await?,
         false => client.share(ShareParams { cid }).await?,
     };
     let local_only = pop_node::is_local_ticket(&result.ticket);
-    print_ticket(&Shared { result, private: is_private, local_only, warnings }, args.standalone, context);
-    Ok(())
+    let mut shared = Shared { result, private: is_private, local_only, link: None, warnings };
+    let mut receivers = None;
+    if args.standalone || args.link {
+        let watched = Receivers::watch(client, shared.result.ticket.target().clone(), args, own).await?;
+        shared.link.clone_from(&receivers.insert(watched).link);
+    }
+    print_ticket(&shared, args, context);
+    // Without the ticket, there is no receiver to wait for.
+    Ok(receivers.filter(|_| output::stdout_error().is_none()))
 }
 
-/// Prints a ticket, and before it the warnings and where it works.
-fn print_ticket(shared: &Shared, is_standalone: bool, context: &Context) {
+/// Prints a ticket or a link, and before it the warnings and where it works.
+fn print_ticket(shared: &Shared, args: &ShareArgs, context: &Context) {
+    let is_standalone = args.standalone;
     let (ShareResult { root, size, .. }, command) = (&shared.result, command_for(&context.repo));
     for warning in shared.warnings.iter().filter(|_| !context.output.json) {
         output::print_note(&format!("warning: {}", output::printable(warning)));
     }
     if !shared.private && !is_standalone {
         context.output.note(&format!("to make it private later: {command} share {root} --private"));
+    }
+    let until = match (args.once, is_standalone || args.link) {
+        (true, _) => "until one download has finished",
+        (false, true) => "until you press Ctrl-C",
+        (false, false) => "while this node runs",
+    };
+    if let Some(link) = &shared.link {
+        receivers::describe_link(link, context.output);
+        context.output.note(&format!("shared {size}; open this link in a browser {until}:"));
+        return context.output.show(shared, |_| link.clone());
     }
     if shared.local_only {
         let step = if is_standalone {
@@ -157,7 +214,6 @@ fn print_ticket(shared: &Shared, is_standalone: bool, context: &Context) {
              (`pop relay` on a machine with a public address prints ADDR)"
         ));
     }
-    let until = if is_standalone { "until you press Ctrl-C" } else { "while this node runs" };
     context.output.note(&format!("shared {size}; to fetch it on another machine {until}: pop get TICKET"));
     context.output.show(shared, |shared| shared.result.ticket.to_string());
 }

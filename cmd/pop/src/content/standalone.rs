@@ -3,45 +3,51 @@
 use std::io::{self, IsTerminal};
 use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use pop_node::Node;
 use pop_node::config::{Config, SETTINGS};
+use pop_node::internal::DOWNLOAD_FOLDER;
 use pop_node::signals::Signals;
 use pop_rpc::socket::is_locked;
-use pop_rpc::{Error, ErrorCode, Event, NoParams, Progress, TransfersParams};
-use pop_units::{ByteCount, HumanDuration};
+use pop_rpc::{Error, ErrorCode, Target, TicketAccess};
 
 use crate::client::{LAUNCH_TIMEOUT, POLL_INTERVAL, connect};
 use crate::context::Context;
 use crate::errors::{self, config_error};
-use crate::progress::ProgressDisplay;
 use crate::starting::is_starting;
 
 /// The settings that environment variables can change. All other variables are meant for the user's own node, and would
 /// give the temporary one its keys, ports or bucket.
 const FROM_ENVIRONMENT: &[&str] =
     &["listen", "announce", "bootstrap", "regions", "nat", "upnp", "mdns", "up_limit", "down_limit"];
-/// The interval at which the progress of receivers is displayed.
-const PROGRESS_INTERVAL: HumanDuration = HumanDuration::new(Duration::from_millis(200));
-/// The time without a transfer after which a receiver counts as gone. One `get` consists of several transfers.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns whether a person runs the command where there is no repo. Scripts get no temporary node unless they ask for it,
-/// because they rely on the exit code for a missing daemon.
+/// Returns whether a person runs the command while no daemon does. Scripts get no temporary node unless they ask for it, because
+/// they rely on the exit code for a missing daemon. So with a repo, stdout must be a terminal too.
 pub(super) async fn is_implied(context: &Context) -> bool {
     !context.output.json
-        && io::stdout().is_terminal()
         && io::stderr().is_terminal()
-        && lacks_repo(context).await
+        && if io::stdout().is_terminal() { is_stopped(context).await } else { lacks_repo(context).await }
+}
+
+/// Returns whether a target is a ticket that a temporary node reads, because no daemon runs. A ticket for named peers needs the
+/// identity of the repo.
+pub(super) async fn reads_ticket(target: &Target, context: &Context) -> bool {
+    matches!(target, Target::Ticket(ticket) if ticket.access() != TicketAccess::NamedPeers)
+        && is_stopped(context).await
+}
+
+async fn is_stopped(context: &Context) -> bool {
+    connect(&context.repo)
+        .await
+        .is_err_and(|error| error.code == ErrorCode::NoDaemon && !is_locked(&context.repo))
 }
 
 /// Returns whether a temporary node reads an `ipfs://` address: if there is no repo, or if a person runs the command while no
 /// daemon does. Scripts with a repo rely on the exit code for its missing daemon.
 pub(super) async fn replaces_daemon(context: &Context) -> bool {
     let is_person = !context.output.json && io::stderr().is_terminal();
-    let is_stopped = |error: Error| error.code == ErrorCode::NoDaemon && !is_locked(&context.repo);
-    lacks_repo(context).await || (is_person && connect(&context.repo).await.is_err_and(is_stopped))
+    lacks_repo(context).await || (is_person && is_stopped(context).await)
 }
 
 /// Returns the settings with which a temporary node asks the IPFS network, and tells the user.
@@ -106,6 +112,8 @@ impl TemporaryNode {
                 &Config::load(&context.repo, &settings).map_err(|error| config_error(&error))?,
             );
         }
+        let folder = context.repo.join(DOWNLOAD_FOLDER);
+        std::fs::create_dir_all(&folder).map_err(|error| errors::file_error(&folder, &error))?;
         // The store has a file for each segment. Without the higher limit, only very large content fails.
         let _ = pop_node::daemon::raise_file_limit(None);
         let builder = Node::builder(&context.repo).with_control_api();
@@ -125,13 +133,12 @@ impl TemporaryNode {
 
     /// Replaces the advice for a full store, which suits only a node with a repo.
     fn explain_full_disk(&self, error: Error) -> Error {
-        if !error.message.contains("the store is full") {
+        if !is_full_disk(&error.message) || error.message.contains("standard output") {
             return error;
         }
         let dir = crate::paths::to_display(&self.dir);
-        error.with_hint(format!(
-            "make room on the disk of {dir}, or choose another one with TMPDIR or `get -o`"
-        ))
+        let way = if dir.contains(".pop-get-") { "-o" } else { "TMPDIR" };
+        error.with_hint(format!("make room on the disk of {dir}, or choose another one with {way}"))
     }
 
     /// Stops the node. Another signal ends the wait.
@@ -153,7 +160,7 @@ fn settings(context: &Context) -> Result<Vec<(&'static str, String)>, Error> {
     // Nodes ask only the nodes of their own region to store copies.
     let random = getrandom::u64().map_err(|error| Error::new(ErrorCode::Internal, error.to_string()))?;
     let region = format!("temporary-{random:016x}");
-    // More than the disk has. The store keeps the space of two segments free, whose size follows from the capacity.
+    // More than the disk has.
     let disk = context.repo.ancestors().find_map(|dir| rustix::fs::statvfs(dir).ok());
     let size = disk.map_or(u64::MAX, |disk| disk.f_blocks.saturating_mul(disk.f_frsize));
     let capacity = format!("{}B", size.saturating_mul(2).clamp(1 << 30, 1 << 60));
@@ -173,38 +180,9 @@ fn settings(context: &Context) -> Result<Vec<(&'static str, String)>, Error> {
     Ok(fixed.map(|(key, value)| (key, value.to_owned())).collect())
 }
 
-/// Displays the progress of the receivers, and a line when they have ended. Returns only after an error.
-pub(super) async fn show_receivers(context: &Context) -> Result<(), Error> {
-    let client = connect(&context.repo).await?;
-    let mut lists = client.transfers(TransfersParams { interval: Some(PROGRESS_INTERVAL) }).await?;
-    let (mut display, mut last_transfer) = (None, Instant::now());
-    // The bytes of the completed transfers up to the last line, and the highest progress since then.
-    let (mut reported, mut highest) = (0_u64, 0_u64);
-    loop {
-        let running = match lists.next().await? {
-            Event::Progress(report) => report.transfers.unwrap_or_default(),
-            Event::Done(running) => running,
-            Event::Failed(error) => return Err(error),
-        };
-        if !running.is_empty() {
-            let done: u64 = running.iter().map(|transfer| transfer.done.get()).sum();
-            let total = running.iter().map(|transfer| transfer.total.map(ByteCount::get)).sum();
-            let report = Progress { stage: "send".to_owned(), done, total, ..Progress::default() };
-            display.get_or_insert_with(|| ProgressDisplay::new(context.output)).update(report);
-            (highest, last_transfer) = (highest.max(done), Instant::now());
-        } else if last_transfer.elapsed() >= IDLE_TIMEOUT {
-            // The node counts only completed transfers, and a short one can begin and end between two lists.
-            let roots = client.list(NoParams {}).await?;
-            let (served, stored) = roots.first().map_or((0, 0), |root| (root.served.get(), root.size.get()));
-            let sent = ByteCount::new(served.saturating_sub(reported).max(highest));
-            (display, last_transfer) = (None, Instant::now());
-            // A receiver first fetches a few small blocks, and may then wait for a direct connection.
-            if sent > ByteCount::new(stored / 2).min(ByteCount::MIB) {
-                context.output.note(&format!("sent {sent}; Ctrl-C ends the share"));
-                (reported, highest) = (served, 0);
-            }
-        }
-    }
+/// Returns whether a message is about a lack of space.
+pub(super) fn is_full_disk(message: &str) -> bool {
+    ["the store is full", "No space left", "no storage space"].iter().any(|text| message.contains(text))
 }
 
 /// Returns the context for commands that use the temporary node in `dir`.

@@ -149,9 +149,21 @@ pub(crate) fn format_speed(size: ByteCount, seconds: f64) -> String {
     format!("{}/s", ByteCount::new(u64::try_from(per_second).unwrap_or(u64::MAX)))
 }
 
+/// Formats the result of a free `get` of a ticket. `files` is the number of files in a directory.
+pub(super) fn format_received(got: &GetResult, path: &Path, files: Option<u64>) -> String {
+    let speed = if got.transfer_s >= 0.1 { format!(", in {:.1} s", got.transfer_s) } else { String::new() };
+    format!(
+        "wrote {}: {}, {}{speed}",
+        paths::to_display(path),
+        format_count(files.unwrap_or(1), "file"),
+        got.size
+    )
+}
+
 /// Formats the result of `get`.
-pub(super) fn format_get(got: &GetResult) -> String {
+pub(super) fn format_get(got: &GetResult, files: Option<u64>) -> String {
     let mut rows = vec![("cid", got.cid.to_string()), ("size", got.size.to_string())];
+    rows.extend(files.map(|count| ("files", count.to_string())));
     rows.extend(got.path.iter().map(|path| ("path", paths::to_display(path))));
     match got.source {
         Source::Local => rows.push(("source", "local".to_owned())),

@@ -1,5 +1,8 @@
 //! `share` and `get` with temporary nodes, and what they tell the user.
 
+mod in_place;
+mod links;
+
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::process::{Child, Command, Output};
@@ -65,6 +68,10 @@ impl Running {
     /// Sends a signal, and returns the exit code.
     fn end(&mut self, name: &str) -> Option<i32> {
         signal(self.process.id(), name);
+        self.wait()
+    }
+
+    fn wait(&mut self) -> Option<i32> {
         wait_for("end of the command", TIMEOUT, || Ok(self.process.try_wait()?)).unwrap().code()
     }
 }
@@ -99,7 +106,7 @@ fn one_command_on_each_side_copies_a_directory_and_leaves_nothing_else() {
     assert!(fs::read(receiver.file("tools/run")).unwrap() == random_bytes(3 * MIB, 1));
     assert_eq!(receiver.file("tools/run").metadata().unwrap().mode() & 0o777, 0o700);
 
-    share.line(|line| line.starts_with("sent 3"));
+    share.line(|line| line.starts_with("finished: "));
     assert_eq!(share.end("-INT"), Some(0));
     assert_eq!(files(&sender), ["mail", "tools"]);
     let (code, errors) = outcome(&mut pop(&receiver, &["get", "--standalone", &ticket, "-o", "late"]));
@@ -122,14 +129,21 @@ fn an_interrupted_get_continues_with_a_new_ticket() {
     slow.line(|line| line == "sending");
     assert_eq!(get.end("-INT"), Some(130));
     assert!(get.text().contains("run the same command again to continue"), "{}", get.text());
+    slow.line(|line| line.starts_with("interrupted: "));
     drop(slow);
+    // A flipped bit in what has arrived.
+    let unfinished = fs::read_dir(receiver.file(&files(&receiver)[0]).join(".unfinished-files")).unwrap();
+    let unfinished = File::options().write(true).open(unfinished.last().unwrap().unwrap().path()).unwrap();
+    std::os::unix::fs::FileExt::write_all_at(&unfinished, &[content[9] ^ 1], 9).unwrap();
 
     let share = Running::start(&mut pop(&sender, &args));
-    let (code, errors) = outcome(&mut pop(&receiver, &["get", "--standalone", &share.ticket()]));
+    let Output { status, stdout, stderr } =
+        pop(&receiver, &["--json", "get", &share.ticket()]).output().unwrap();
+    let (code, errors) = (status.code().unwrap(), String::from_utf8(stderr).unwrap());
     assert!(code == 0 && fs::read(receiver.file("film")).unwrap() == content, "{errors}");
     assert_eq!(files(&receiver), ["film"]);
-    let sent = share.line(|line| line.starts_with("sent "));
-    assert!(sent.split(' ').nth(1).unwrap().parse::<f64>().unwrap() < 28.0, "{sent}");
+    let got: Value = serde_json::from_slice(&stdout).unwrap();
+    assert!(got["providers"][0]["size"].as_u64().unwrap() < 28 << 20, "{got}");
     assert_eq!(files(&sender).len(), 2, "the directory of the killed share is deleted");
 }
 
@@ -183,7 +197,7 @@ fn scripts_and_wrong_arguments_get_no_temporary_node() {
 
 #[test]
 #[ignore = "needs the program script"]
-fn a_terminal_without_a_repo_needs_no_flag() {
+fn a_terminal_without_a_daemon_needs_no_flag() {
     let on_terminal = |user: &Node, line: &str| {
         let (inner, mut script) = (pop(user, &[]), Command::new("script"));
         script.args(["-qefc", &format!("exec \"$PROGRAM\" {line}"), "/dev/null"]).current_dir(user.file(""));
@@ -198,7 +212,62 @@ fn a_terminal_without_a_repo_needs_no_flag() {
     assert!(share.text().starts_with("private: "), "{}", share.text());
     assert_eq!(outcome(&mut on_terminal(&receiver, &get)).0, 0);
     assert_eq!(files(&receiver), ["a"]);
-    // With a repo, the user expects its node.
     receiver.call(&["init"]).unwrap();
-    assert_eq!(outcome(&mut on_terminal(&receiver, &get)).0, 3);
+    assert!(Running::start(&mut on_terminal(&receiver, "share a")).ticket().starts_with("popticket2"));
+}
+
+#[test]
+fn a_share_of_several_paths_ends_after_one_download_whose_merge_is_named() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    for (user, name) in
+        [(&sender, "code/.env"), (&sender, "code/main"), (&sender, "notes"), (&receiver, "out/notes")]
+    {
+        fs::create_dir_all(user.file(name).parent().unwrap()).unwrap();
+        fs::write(user.file(name), name).unwrap();
+    }
+    receiver.call(&["init"]).unwrap();
+    let mut share =
+        Running::start(&mut pop(&sender, &["share", "--once", "--exclude", ".env", "code", "notes"]));
+    let listed = pop(&receiver, &["ls", &share.ticket()]).output().unwrap();
+    assert!(String::from_utf8_lossy(&listed.stdout).contains("notes"), "{listed:?}");
+    assert_eq!(
+        pop(&receiver, &["cat", &format!("{}/code/main", share.ticket())]).output().unwrap().stdout,
+        b"code/main"
+    );
+    let (code, errors) = outcome(&mut pop(&receiver, &["get", &share.ticket(), "-o", "out/notes"]));
+    assert!(code == 7 && errors.contains("is a directory, but") && !errors.contains("again"), "{errors}");
+    let mut get = Running::start(&mut pop(&receiver, &["get", &share.ticket(), "-o", "out/"]));
+    get.line(|line| line.starts_with("replaced ") && line.ends_with("out/notes"));
+    get.line(|line| line.starts_with("wrote ") && line.contains("2 files"));
+    assert_eq!([get.wait(), share.wait()], [Some(0); 2]);
+    assert_eq!(fs::read(receiver.file("out/notes")).unwrap(), b"notes");
+    assert_eq!(fs::read_dir(receiver.file("out")).unwrap().count(), 2);
+}
+
+#[test]
+fn a_file_lands_in_a_folder_or_in_a_pipe() {
+    let [sender, receiver] = [(); 2].map(|()| Node::new(&[]).unwrap());
+    let content = random_bytes(2 * MIB, 3);
+    fs::write(sender.file("a"), &content).unwrap();
+    let share = Running::start(&mut pop(&sender, &["share", "--standalone", "a"]));
+    for (target, is_replaced) in [(".", false), ("new/", false), ("new", true)] {
+        let (code, notes) = outcome(&mut pop(&receiver, &["get", &share.ticket(), "-o", target]));
+        assert!(code == 0 && notes.contains("replaced ") == is_replaced, "{target}: {notes}");
+        assert_eq!(notes.matches("receiving").count(), 1, "{notes}");
+        assert!(fs::read(receiver.file(target).join("a")).unwrap() == content);
+    }
+    assert!(pop(&receiver, &["cat", &share.ticket()]).output().unwrap().stdout == content);
+    assert_eq!(files(&receiver), ["a", "new"]);
+}
+
+#[test]
+fn a_download_that_does_not_reach_stdout_is_not_the_one_of_once() {
+    let user = Node::new(&[]).unwrap();
+    fs::write(user.file("a"), "text").unwrap();
+    let mut share = Running::start(&mut pop(&user, &["share", "--once", "a"]));
+    let (code, errors) =
+        outcome(pop(&user, &["cat", &share.ticket()]).stdout(File::create("/dev/full").unwrap()));
+    assert!(code != 0 && !errors.contains("TMPDIR"), "{errors}");
+    assert_eq!(pop(&user, &["cat", &share.ticket()]).output().unwrap().stdout, b"text");
+    assert_eq!(share.wait(), Some(0));
 }

@@ -38,6 +38,10 @@ results! {
         /// The sum of the sizes of the pinned roots.
         #[schemars(with = "u64")]
         pub pinned: ByteCount,
+        /// The size of the files that were added in place, unless there are none.
+        #[schemars(with = "Option<u64>")]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub in_place: Option<ByteCount>,
         /// The disk space that blocks may use.
         #[schemars(with = "u64")]
         pub capacity: ByteCount,

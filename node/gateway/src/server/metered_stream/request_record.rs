@@ -13,6 +13,7 @@ use pop_dag::Cid;
 use pop_units::ByteCount;
 
 use crate::counters::{CacheResult, HostCounters, own_cache_status};
+use crate::extensions::LINK_PATH;
 use crate::extensions::{HealthCheck, ServedRoot};
 use crate::metrics::{AbortReason, GatewayMetrics};
 use crate::server::access_log::{AccessLogger, LogEntry};
@@ -219,6 +220,7 @@ impl RequestHead<'_> {
         let headers = &self.parts.headers;
         let uri = &self.parts.uri;
         let target = uri.path_and_query().map_or_else(|| uri.path(), PathAndQuery::as_str);
+        let target = if target.contains(LINK_PATH) { LINK_PATH } else { target };
         let host = match uri.authority() {
             Some(authority) => Some(truncate(authority.as_str())),
             None => headers.get(header::HOST).map(header_text),

@@ -1,0 +1,174 @@
+//! Files outside of the store: those that were added in place, and the download of a temporary node.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use pop_api_error::{ApiError, Result};
+use pop_dag::Cid;
+use pop_gateway::admin::Sample;
+use pop_rpc::{CheckStatus, Diagnosis, ErrorCode, Finding, Reporter};
+use pop_store::Store;
+use pop_store::internal::{FilesInPlace, InPlace};
+use pop_task::{Cancel, Pool};
+use pop_units::ByteCount;
+
+use crate::daemon_error::DaemonError;
+use crate::node::{Component, NodeState};
+use crate::tasks::Tasks;
+
+/// The folder that only the repo of a temporary node has. `get` writes its unfinished files there.
+pub const DOWNLOAD_FOLDER: &str = ".unfinished-files";
+/// How much of a download a killed process loses.
+const SAVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The number of files or roots that a message names.
+const MAX_NAMED: usize = 5;
+const NEXT_STEP: &str = "put them back, or add them again with `pop add --in-place` and, if the root differs, remove the old one with `pop rm`";
+
+/// The component for files that were added in place.
+pub(crate) struct InPlaceComponent;
+
+#[async_trait]
+impl Component for InPlaceComponent {
+    async fn start(&self, _: &NodeState, _: &mut Tasks) -> Result<(), DaemonError> {
+        Ok(())
+    }
+
+    async fn metrics(&self, node: &NodeState) -> Vec<Sample> {
+        vec![Sample::gauge(
+            "pop_store_in_place_bytes",
+            "Size of the blocks in files that were added in place",
+            size(node).get(),
+        )]
+    }
+
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
+        for store in stores(node) {
+            diagnosis.findings.extend(node.pool.run(move || finding(&store)).await.ok().flatten());
+        }
+    }
+}
+
+/// Reads all files that were added in place, and fails if one has changed. Blocks the thread.
+pub(crate) fn verify(store: &Store, cancel: &Cancel, progress: &Reporter) -> Result<()> {
+    let found = InPlace(store).survey(Some(&mut report_reads(store, cancel, progress)))?;
+    describe_changes(&found)
+        .map_or(Ok(()), |changes| Err(ApiError::new(ErrorCode::Storage, changes).with_hint(NEXT_STEP)))
+}
+
+/// Fails if writing to a path could replace a file that was added in place. Blocks the thread.
+pub(crate) fn check_output(stores: impl Iterator<Item = Store>, output: &Path) -> Result<()> {
+    let Ok(output) = output.canonicalize() else { return Ok(()) };
+    let is_below = |file: &PathBuf| {
+        !file.iter().any(|name| name == DOWNLOAD_FOLDER)
+            && file.canonicalize().is_ok_and(|file| file.starts_with(&output))
+    };
+    for store in stores {
+        if let Some(file) = InPlace(&store).survey(None)?.files.into_keys().find(is_below) {
+            let message = format!(
+                "writing to {} could replace {}, which was added in place",
+                output.display(),
+                file.display()
+            );
+            return Err(ApiError::new(ErrorCode::Refused, message).with_hint("choose a new path with -o"));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the size of all blocks in place.
+pub(crate) fn size(node: &NodeState) -> ByteCount {
+    stores(node).map(|store| InPlace(&store).size()).fold(ByteCount::ZERO, ByteCount::saturating_add)
+}
+
+/// Returns the folder for unfinished files if a repo is that of a temporary node.
+pub(crate) fn download_folder(repo: &Path) -> Option<PathBuf> {
+    Some(repo.join(DOWNLOAD_FOLDER)).filter(|folder| folder.is_dir())
+}
+
+/// Returns the blocking work that makes a store write to this folder.
+pub(crate) fn begin_download(
+    folder: PathBuf,
+    root: Cid,
+    cancel: Cancel,
+    progress: Reporter,
+) -> impl FnOnce(&Store) -> Result<Store> {
+    move |store| {
+        InPlace(store).download_into(&folder, &root, &mut report_reads(store, &cancel, &progress))?;
+        Ok(store.clone())
+    }
+}
+
+/// Runs a retrieval, and meanwhile saves which leaves have arrived. The files need no sync, as the next process checks them.
+pub(crate) async fn save_during<T>(
+    mut retrieval: impl Future<Output = T> + Unpin,
+    store: &Store,
+    pool: &Pool,
+) -> T {
+    loop {
+        let state = store.state();
+        let save = async {
+            tokio::time::sleep(SAVE_INTERVAL).await;
+            pool.run(move || state.sync()).await
+        };
+        tokio::select! {
+            biased;
+            result = &mut retrieval => return result,
+            // The retrieval reports a failing disk.
+            _ = save => {}
+        }
+    }
+}
+
+fn report_reads(store: &Store, cancel: &Cancel, progress: &Reporter) -> impl FnMut(ByteCount) -> bool {
+    let (mut done, total) = (0, InPlace(store).size().get());
+    move |size| {
+        done += size.get();
+        progress.report("check", done, Some(total));
+        !cancel.is_cancelled()
+    }
+}
+
+pub(crate) fn stores(node: &NodeState) -> impl Iterator<Item = Store> + use<> {
+    [node.store.clone()].into_iter().chain(node.private.store().cloned())
+}
+
+/// Returns what depends on files in place, if anything does. Blocks the thread.
+fn finding(store: &Store) -> Option<Finding> {
+    let found = InPlace(store).survey(None).ok().filter(|found| !found.files.is_empty())?;
+    let (count, size, changes) = (found.files.len(), InPlace(store).size(), describe_changes(&found));
+    let first = found.files.keys().next()?;
+    let folder = first.ancestors().find(|folder| found.files.keys().all(|path| path.starts_with(folder)))?;
+    let roots = list_roots(&found.roots);
+    let summary =
+        format!("files in place: {count}, with {size}, in {}; needed for {roots}", folder.display());
+    Some(Finding {
+        check: "in-place".to_owned(),
+        status: if changes.is_some() { CheckStatus::Error } else { CheckStatus::Ok },
+        next_step: changes.as_ref().map(|_| NEXT_STEP.to_owned()),
+        message: changes.unwrap_or(summary),
+    })
+}
+
+fn describe_changes(found: &FilesInPlace) -> Option<String> {
+    let changed =
+        list(found.files.iter().filter(|(_, is_changed)| **is_changed).map(|(path, _)| path.display()));
+    (!changed.is_empty()).then(|| {
+        format!(
+            "touched, changed or moved after they were added in place: {changed}; needed for {}",
+            list_roots(&found.changed_roots)
+        )
+    })
+}
+
+fn list_roots(roots: &[Cid]) -> String {
+    if roots.is_empty() { "cached content".to_owned() } else { list(roots.iter()) }
+}
+
+fn list(mut items: impl Iterator<Item = impl ToString>) -> String {
+    let named: Vec<_> = items.by_ref().take(MAX_NAMED).map(|item| item.to_string()).collect();
+    match items.count() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}

@@ -14,6 +14,7 @@ mod money;
 mod network;
 mod roots;
 mod routing;
+mod share;
 mod store;
 mod trace;
 mod transfer;
@@ -54,6 +55,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["network", flags @ ..] => network::run(flags),
         ["roots", flags @ ..] => roots::run(flags),
         ["routing", flags @ ..] => routing::run(flags),
+        ["share", flags @ ..] => share::run(flags),
         ["store", flags @ ..] => store::run(flags),
         ["store-process", args @ ..] => store::run_process(args),
         ["transfer", flags @ ..] => transfer::run(flags),
@@ -62,7 +64,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         _ => {
             bail!(
                 "bench needs one of: cache, cluster, evict, gateway, hash, ilp, import, ipfs, ledger, money, network, \
-                 roots, routing, store, transfer, zone"
+                 roots, routing, share, store, transfer, zone"
             )
         }
     }

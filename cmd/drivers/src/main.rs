@@ -89,6 +89,10 @@ usage: cargo drivers COMMAND
       [--roots 1000000] [--repeat 5] [--seconds 3] [--keep DIR] [--pop PATH] [--dir DIR] [--json]
   bench routing     measure the time from a query to the first offer among 8 and 32 nodes
       [--repeat 5] [--json]
+  bench share       send a file between two network namespaces, beside sendme; measure the disk, and the memory for a zip;
+                    needs root and `apt-get install curl iproute2 nftables`
+      [--size 2GiB] [--disk 10GiB] [--zip 20GiB] [--repeat 3] [--only speed,disk,zip] [--sendme PATH] [--pop PATH]
+      [--dir DIR] [--json]
   bench store       compare the block store with plain files on the same disk
       [--repeat 5] [--size 1GiB] [--blocks 100000] [--only put,get,commit,disk,memory,open]
       [--dir DIR] [--json]

@@ -20,7 +20,7 @@ pub(crate) enum RowLimit {
 #[derive(Debug, Clone)]
 pub(crate) struct MeasurementRow {
     name: String,
-    limit: RowLimit,
+    pub(crate) limit: RowLimit,
     unit: &'static str,
     values: Vec<f64>,
     note: String,

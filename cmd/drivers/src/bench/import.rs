@@ -270,7 +270,9 @@ fn compare_with_kubo(bench: &ImportBench) -> Result<Vec<MeasurementRow>> {
         eprintln!("  {name}");
         let input = path_to_str(input)?;
         let kubo = || {
-            let node = Kubo::start(ipfs, &unused_path(&bench.folder, "kubo")?)?;
+            let node = Kubo::start_with(ipfs, &unused_path(&bench.folder, "kubo")?, |config| {
+                config["Experimental"]["FilestoreEnabled"] = kubo_args.contains(&"--nocopy").into();
+            })?;
             let started = Instant::now();
             node.call(&[kubo_args, &[input]].concat())?;
             Ok(amount / started.elapsed().as_secs_f64())
@@ -282,6 +284,19 @@ fn compare_with_kubo(bench: &ImportBench) -> Result<Vec<MeasurementRow>> {
     let (file, size) = (bench.random_file()?, to_mib(bench.size.get()));
     let name = format!("`add` of {} ÷ `ipfs add`", bench.size);
     let mut rows = vec![compare(name, &file, size, "MiB/s", ADD, KUBO_ADD)?];
+    for (flags, least) in [(&[][..], 4.0), (&["--nocopy"], 2.5)] {
+        let name = format!("`add --in-place` ÷ `{}`", [&["ipfs add"], flags].concat().join(" "));
+        let mut row = compare(
+            name,
+            &file,
+            size,
+            "MiB/s",
+            &[ADD, &["--in-place"]].concat(),
+            &[KUBO_ADD, flags].concat(),
+        )?;
+        row.limit = RowLimit::AtLeast(least);
+        rows.push(row);
+    }
     let car = bench.create_car()?;
     let name = format!("CAR import of {} ÷ `ipfs dag import`", bench.size);
     rows.push(compare(name, &car, size, "MiB/s", &["import"], &["dag", "import"])?);

@@ -141,6 +141,10 @@ fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
                 format!("the zone {name} has answered {} requests with 503 since the start", zone.rejected),
                 "if that continues, check the speed of the origin, gateway_requests, max_open_files and monthly_cap".to_owned(),
             ),
+            None if zone.too_large > Some(0) => (
+                format!("the mirror {name} has relayed files that are too large for its store"),
+                "set capacity to at least three times the size of the largest file, and restart the node".to_owned(),
+            ),
             None => return None,
         };
         Some(Finding { check: "origin".to_owned(), status: CheckStatus::Warning, message, next_step: Some(next_step) })

@@ -302,6 +302,9 @@ impl Fetch {
     }
 
     fn pass(&self, reply: Reply, refusal: Refusal) -> FetchOutcome {
+        if refusal == Refusal::TooLarge {
+            self.request.zone.too_large.fetch_add(1, Ordering::Relaxed);
+        }
         // These statuses say nothing about the stored response, or about the next one.
         if !matches!(reply.status.as_u16(), 304 | 412 | 416) {
             self.refuse(refusal, reply.status);

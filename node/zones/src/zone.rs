@@ -64,6 +64,8 @@ pub(crate) struct ActiveZone {
     pub(crate) errors_in_a_row: AtomicU64,
     /// The same for the last bodies, whose heads were good.
     pub(crate) cuts_in_a_row: AtomicU64,
+    /// The number of responses that were too large for the store.
+    pub(crate) too_large: AtomicU64,
     /// Why the last request to the origin got no response.
     pub(crate) last_error: Mutex<Option<String>>,
     pub(crate) health: Mutex<OriginHealth>,
@@ -119,6 +121,7 @@ impl ActiveZone {
             rejected: Arc::default(),
             errors_in_a_row: AtomicU64::new(0),
             cuts_in_a_row: AtomicU64::new(0),
+            too_large: AtomicU64::new(0),
             last_error: Mutex::default(),
             health: Mutex::default(),
             paused: Mutex::default(),
@@ -236,6 +239,7 @@ impl ActiveZone {
         (entry.origin_requests, entry.origin_errors) = (counts.origin_requests, counts.origin_errors);
         entry.origin_time_s = Duration::from_micros(counts.origin_time_us).as_secs_f64();
         entry.saved_pulls = self.mirror.as_ref().map(|_| counts.saved_pulls);
+        entry.too_large = self.mirror.as_ref().map(|_| self.too_large.load(Ordering::Relaxed));
         entry.rejected = self.rejected.load(Ordering::Relaxed);
         entry.origin_errors_in_a_row =
             self.errors_in_a_row.load(Ordering::Relaxed).max(self.cuts_in_a_row.load(Ordering::Relaxed));

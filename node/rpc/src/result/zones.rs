@@ -42,6 +42,9 @@ results! {
         /// For a mirror, the number of images, or of files of models and packages, that it has sent without fetching them.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub saved_pulls: Option<u64>,
+        /// For a mirror, the number of downloads that were too large for the store.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub too_large: Option<u64>,
         /// The number of requests to the origin.
         pub origin_requests: u64,
         /// The number of them that failed, were cut off or had a status from 500.

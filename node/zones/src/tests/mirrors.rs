@@ -240,3 +240,13 @@ async fn an_index_is_edited_and_revalidated_with_the_tag_of_the_origin() {
         age(&node);
     }
 }
+
+#[tokio::test]
+async fn a_blob_that_is_too_large_for_the_store_is_counted() {
+    let origin = Origin::new().await;
+    let node = to_mirror(Node::with(&origin, limits(), storage::small_store()), &origin, "oci");
+    let layer = "a".repeat(9 << 20);
+    let request = node.begin(&format!("/v2/one/blobs/{}", digest(&layer)), OURS);
+    let (_, answer) = tokio::join!(origin.answer(200, "", &layer), finish(request));
+    assert_eq!((answer.text().len(), node.zones.stats()[0].too_large), (layer.len(), Some(1)));
+}

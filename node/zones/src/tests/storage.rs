@@ -5,7 +5,7 @@ use pop_dag::{Block, Codec, MemoryBlocks};
 
 use super::*;
 
-fn small_store() -> Options {
+pub(super) fn small_store() -> Options {
     Options {
         capacity: ByteCount::MIB.saturating_mul(16),
         segment_size: ByteCount::MIB.saturating_mul(2),

@@ -186,7 +186,7 @@ pub(super) fn describe_link(link: &str, output: Output) {
     } else if link.starts_with("http://127.") {
         "note: the link works on this machine only, and is not encrypted"
     } else {
-        "note: the link works in this network only, and is not encrypted"
+        "note: the link works wherever this address can be reached, and is not encrypted"
     });
 }
 

@@ -3,17 +3,47 @@
 use std::time::{Duration, SystemTime};
 
 use pop_config::Config;
+use pop_gateway::internal::hold_orders;
 use pop_gateway::{CertificateState as State, CertificateStatus, Certificates};
 use pop_rpc::{CertificateEntry, CertificateState, CheckStatus, Error, ErrorCode, Finding, Result};
 use pop_task::unix_seconds;
+use tokio::time::{sleep, timeout};
 
 use crate::node::NodeState;
+use crate::tasks::Tasks;
 
 /// How long a deploy and a requested retry wait for the authority. The order continues after that.
 const DEPLOY_WAIT: Duration = Duration::from_secs(5);
 const RETRY_WAIT: Duration = Duration::from_secs(60);
 /// The number of names without a problem that `pop doctor` shows.
 const MAX_SHOWN: usize = 5;
+/// The time in which a load balancer notices that a node is ready, and begins to send it connections.
+const ROUTING_DELAY: Duration = Duration::from_secs(8);
+/// The longest wait for a node to become ready. One that never does may still be reachable.
+const MAX_READY_WAIT: Duration = Duration::from_secs(60);
+const READY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Delays the first orders of a node with probes until a load balancer can pass the authority's connections to it. A failed
+/// validation would cost minutes.
+pub(crate) fn await_load_balancer(node: &NodeState, certificates: &Certificates, tasks: &mut Tasks) {
+    if node.config.admin_listen.is_none() {
+        return;
+    }
+    hold_orders(certificates, true);
+    let (node, certificates) = (node.clone(), certificates.clone());
+    tasks.spawn_endless("first orders", async move {
+        let ready = async {
+            while !node.passes_probes() {
+                sleep(READY_INTERVAL).await;
+            }
+        };
+        let _ = timeout(MAX_READY_WAIT, ready).await;
+        sleep(ROUTING_DELAY).await;
+        hold_orders(&certificates, false);
+        // The node takes the end of a task for a failure.
+        std::future::pending().await
+    });
+}
 
 /// Returns the certificates of all names; none without HTTPS.
 pub(crate) fn list(node: &NodeState) -> Vec<CertificateEntry> {

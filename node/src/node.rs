@@ -127,6 +127,11 @@ pub(crate) struct StopRequest {
 }
 
 impl NodeState {
+    /// Returns whether `/readyz` succeeds.
+    pub(crate) fn passes_probes(&self) -> bool {
+        self.status.get().and_then(Weak::upgrade).is_some_and(|status| status.problems().is_empty())
+    }
+
     pub(crate) fn new(parts: NodeParts, sites: Sites, names: Names) -> Self {
         let books = parts.trade.interledger().cloned().map(|interledger| Books {
             chain: parts.money.chain.id().to_string(),

@@ -97,7 +97,9 @@ impl Gateway {
             let _ = node.net.announce(address).await;
         }
         if let Some(certificates) = bound.certificates() {
-            crate::cluster::certificates::share(node, node.certificates.get_or_init(|| certificates));
+            let certificates = node.certificates.get_or_init(|| certificates);
+            crate::cluster::certificates::share(node, certificates);
+            crate::certificates::await_load_balancer(node, certificates, tasks);
         }
         let tls = bound.shared_tls()?;
         let (ended, uploads) = (CancellationToken::new(), node_content.uploads.clone());

@@ -136,5 +136,5 @@ pub mod internal {
     pub use crate::secret_file::SecretFile;
     pub use crate::tail::Tail;
     pub use crate::tls::sharing::{CertificatePeers, CertificateSharing};
-    pub use crate::tls::status::certificate_sharing;
+    pub use crate::tls::status::{certificate_sharing, hold_orders};
 }

@@ -30,9 +30,7 @@ impl HostService for NodeState {
     }
 
     fn is_ready(&self) -> bool {
-        let status = self.status.get().and_then(std::sync::Weak::upgrade);
-        status.is_some_and(|status| status.problems().is_empty())
-            && !crate::cluster::certificates::are_awaited(self)
+        self.passes_probes() && !crate::cluster::certificates::are_awaited(self)
     }
 
     async fn run(&self, command: SiteCommand, body: DeployBody) -> Result<Value, HostError> {

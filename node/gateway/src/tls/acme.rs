@@ -232,6 +232,7 @@ impl AcmeRenewal {
             && SystemTime::now() >= self.next_order()
             && !self.config.has_reserved_name()
             && !self.waits_for_dns()
+            && (self.is_requested || !self.certificates.are_orders_held())
     }
 
     fn needs_certificate(&self) -> bool {

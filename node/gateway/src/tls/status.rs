@@ -33,6 +33,8 @@ struct Orders {
     /// The names for which a retry is requested, and those whose request the task has taken but not completed.
     requested: BTreeSet<String>,
     taken: BTreeSet<String>,
+    /// Whether orders wait, unless they are requested.
+    is_held: bool,
 }
 
 /// The reason why a name gets no new certificate.
@@ -236,6 +238,11 @@ impl Certificates {
         });
     }
 
+    /// Returns whether [`hold_orders`] applies.
+    pub(super) fn are_orders_held(&self) -> bool {
+        self.0.orders.borrow().is_held
+    }
+
     /// Waits until a retry is requested. Cancel safe.
     pub(super) async fn wait_for_request(&self) {
         let _ = self.0.orders.subscribe().wait_for(|orders| !orders.requested.is_empty()).await.is_ok();
@@ -256,6 +263,11 @@ impl Certificates {
 /// Returns the side of these certificates that the other members of a cluster see.
 pub fn certificate_sharing(certificates: &Certificates) -> &Arc<CertificateSharing> {
     &certificates.0.sharing
+}
+
+/// Makes automatic orders wait, or lets them go on. Requested orders never wait, and certificates of members are still adopted.
+pub fn hold_orders(certificates: &Certificates, is_held: bool) {
+    certificates.0.orders.send_modify(|orders| orders.is_held = is_held);
 }
 
 impl Orders {

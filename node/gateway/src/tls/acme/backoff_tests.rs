@@ -198,6 +198,19 @@ async fn requested_retries_come_at_once_until_the_limit_is_reached_also_across_r
 }
 
 #[tokio::test]
+async fn held_orders_wait_for_their_release_or_a_request() {
+    let authority = RejectingAuthority::start(403, "rejectedIdentifier", "").await;
+    let mut node = authority.node(NAME, &AcmeOptions::default());
+    follow(&mut node, &["a.example"]);
+    for (is_held, is_requested, orders) in [(true, false, 0), (true, true, 1), (false, false, 2)] {
+        crate::internal::hold_orders(&node.certificates, is_held);
+        node.is_requested = is_requested;
+        renew_all(&mut node).await;
+        assert_eq!(authority.orders(), orders);
+    }
+}
+
+#[tokio::test]
 async fn reserved_and_excluded_names_are_not_ordered() {
     let hosts =
         ["a.test", "a.invalid", "a.home", "a.corp", "nas.local", "old.example.org", "a.b.example.net"];

@@ -31,6 +31,10 @@ const MAX_PENDING: u32 = 64;
 /// Maximum number of concurrent inbound handshakes from one address.
 const MAX_PENDING_PER_ADDRESS: usize = 16;
 
+/// The time between two pings on a connection. Pings are a large part of an idle node's traffic, and QUIC, transfers and members
+/// notice a dead peer by themselves.
+const PING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The libp2p behaviour of a node, which combines all of its protocols.
 #[derive(NetworkBehaviour)]
 pub(super) struct Behaviour {
@@ -91,7 +95,7 @@ impl Behaviour {
             ),
             limits: connection_limits::Behaviour::new(limits),
             identify: identify::Behaviour::new(identify),
-            ping: ping::Behaviour::default(),
+            ping: ping::Behaviour::new(ping::Config::new().with_interval(PING_INTERVAL)),
             kad: Toggle::from(discovery),
             gossip: new_gossipsub(config)?,
             streams,

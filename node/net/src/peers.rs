@@ -27,7 +27,7 @@ const MAX_ADDRESSES: usize = 16;
 const MAX_AGENT: usize = 64;
 
 /// The number of consecutive unanswered pings after which a connection is closed. TCP would take 15 minutes to detect a dead peer.
-const MAX_UNANSWERED: u8 = 3;
+const MAX_UNANSWERED: u8 = 2;
 
 /// The protocols of relays (circuit relay v2) and of peers that test addresses (AutoNAT v2).
 const HELPER_PROTOCOLS: [StreamProtocol; 2] =
@@ -304,12 +304,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_connection_is_closed_after_three_consecutive_failed_pings() {
+    fn a_connection_is_closed_after_two_consecutive_failed_pings() {
         let mut peer = ConnectedPeer::new(Instant::now());
         let (dead, slow) = (ConnectionId::new_unchecked(1), ConnectionId::new_unchecked(2));
         let latency = Some(Duration::from_millis(7));
         assert_eq!([peer.record_ping(dead, None), peer.record_ping(slow, None)], [false, false]);
-        assert_eq!([peer.record_ping(dead, None), peer.record_ping(slow, latency)], [false, false]);
+        assert!(!peer.record_ping(slow, latency));
         assert_eq!([peer.record_ping(dead, None), peer.record_ping(slow, None)], [true, false]);
         assert_eq!(peer.latency, latency);
     }
@@ -317,11 +317,11 @@ mod tests {
     #[test]
     fn a_connection_stays_open_without_answers_to_pings_while_data_arrives() {
         let (mut peer, slow) = (ConnectedPeer::new(Instant::now()), ConnectionId::new_unchecked(1));
-        let is_closed = [1, 2, 3, 4, 4, 4].map(|received| {
+        let is_closed = [1, 2, 3, 4, 4].map(|received| {
             peer.record_traffic(ByteCount::new(received));
             peer.record_ping(slow, None)
         });
-        assert_eq!(is_closed, [false, false, false, false, false, true]);
+        assert_eq!(is_closed, [false, false, false, false, true]);
     }
 
     #[test]

@@ -106,7 +106,7 @@ fn quic_config(keypair: &Keypair, timeout: Duration) -> quic::Config {
     config.handshake_timeout = timeout;
     // In milliseconds. Longer than the delays of a busy machine; pings also detect dead peers.
     config.max_idle_timeout = 20_000;
-    // One packet between two pings, which come every 15 seconds.
+    // Two packets within that time, so that one may be lost.
     config.keep_alive_interval = Duration::from_secs(9);
     // Enough for four streams of 500 MiB/s each with a round-trip time of 30 ms.
     config.max_stream_data = 16 * 1024 * 1024;

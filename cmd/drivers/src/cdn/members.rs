@@ -15,8 +15,10 @@ const FILE_SIZE: u32 = 64 << 10;
 /// The most bytes that may reach a place for each byte of the files. Headers of HTTP, TLS, TCP and IP add about 6%.
 const MAX_CROSSINGS: f64 = 1.15;
 const MEMBERS: usize = 30;
-/// How long the members are left alone before their idle traffic is counted, and how long it is counted.
-const IDLE_TIME: Duration = Duration::from_secs(30);
+/// How long the members are left alone before their idle traffic is counted.
+const SETTLE_TIME: Duration = Duration::from_secs(20);
+/// How long it is counted: a whole period of the rarest ping.
+const IDLE_TIME: Duration = Duration::from_secs(120);
 
 /// Requests the same URLs at two servers in each place at once, and counts what reaches the origin and each place.
 pub(super) fn count_crossings(network: &mut CdnNetwork<'_>) -> Result<Vec<MeasurementRow>> {
@@ -100,7 +102,7 @@ pub(super) fn thirty_members(network: &mut CdnNetwork<'_>) -> Result<Vec<Measure
     ];
     let members = || groups.iter().flat_map(|(_, members)| members);
     members().try_for_each(|member| member.wait_for_members(MEMBERS))?;
-    std::thread::sleep(IDLE_TIME);
+    std::thread::sleep(SETTLE_TIME);
     let sample = |member: &&MachineNode| {
         anyhow::Ok((Instant::now(), member.machine.traffic("rx")? + member.machine.traffic("tx")?))
     };

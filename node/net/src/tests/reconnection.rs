@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::relays::unreachable_node;
 use super::*;
 
-/// Well below the minute after which libp2p's pings close a dead connection.
+/// Well below the minutes after which libp2p's pings close a dead connection.
 const SOON: Duration = Duration::from_secs(25);
 
 /// A TCP proxy in front of a node.

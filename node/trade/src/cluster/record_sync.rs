@@ -19,7 +19,9 @@ use crate::shared::split_stream;
 /// The interval of empty updates, by which both sides notice a dead substream.
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// The least part of that interval for each connected member, so that the idle traffic does not grow with the cluster.
-const HEARTBEAT_PER_MEMBER: Duration = Duration::from_millis(350);
+const HEARTBEAT_PER_MEMBER: Duration = Duration::from_millis(480);
+/// The longest interval, which with a late confirmation stays below [`IDLE_TIMEOUT`].
+const MAX_HEARTBEAT: Duration = Duration::from_secs(14);
 /// How long a member may take to accept the substream, or to store an update. Then writers no longer wait for it.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a receiver waits for the next update.
@@ -85,7 +87,7 @@ impl RecordLink {
             reader.read_message::<()>(CONFIRM_TIMEOUT).await?;
             feed.on_confirmed();
             let members = u32::try_from(self.cache.members.lock().connected().count()).unwrap_or(u32::MAX);
-            let heartbeat = HEARTBEAT_PER_MEMBER.saturating_mul(members).clamp(HEARTBEAT, IDLE_TIMEOUT / 2);
+            let heartbeat = HEARTBEAT_PER_MEMBER.saturating_mul(members).clamp(HEARTBEAT, MAX_HEARTBEAT);
             // After the timeout, the update is empty.
             let _ = timeout(heartbeat, feed.changed()).await;
         }

@@ -11,7 +11,7 @@ use pop_gateway::admin::Sample;
 use pop_net::dialable_addresses;
 use pop_records::RecordError;
 use pop_rpc::{CheckStatus, Diagnosis, Finding};
-use pop_trade::internal::{MemberProfile, to_member_name};
+use pop_trade::internal::{MemberProfile, RosterEntry, to_member_name};
 
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, NodeState};
@@ -40,17 +40,11 @@ impl Component for ClusterComponent {
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
         let members = node.roster.members();
         // A home connects to its members, and they serve its visitors.
-        if members
-            .iter()
-            .any(|member| member.is_reachable && !member.relation.has_seed && member.profile.domain.is_some())
-            && node.config.gateway_listen.is_none()
-            && let Some(ports) = diagnosis
-                .findings
-                .iter_mut()
-                .find(|finding| finding.check == "ports" && finding.status == CheckStatus::Error)
-        {
-            (ports.status, ports.next_step) = (CheckStatus::Ok, None);
-            "the node has no open port, and needs none for its cluster".clone_into(&mut ports.message);
+        let is_server = |member: &RosterEntry| {
+            !member.is_own && !member.relation.has_seed && member.profile.domain.is_some()
+        };
+        if members.iter().any(is_server) && node.config.gateway_listen.is_none() {
+            advise_home(diagnosis);
         }
         let mut warn = |check: &str, (message, next): (String, &str)| {
             let (check, next_step) = (check.to_owned(), Some(next.to_owned()));
@@ -68,18 +62,35 @@ impl Component for ClusterComponent {
                 (format!("geo_file: {why}"), "replace the file; without locations, visitors get all places"),
             );
         }
-        for member in crate::problems::missing_members(node) {
+        // At its cap, this node is the cause, and another finding says so.
+        let is_capped = node.traffic.shaper().is_cap_reached();
+        for member in crate::problems::missing_members(node).into_iter().filter(|_| !is_capped) {
             let name = &member.profile.name;
             let next = if member.relation.has_seed {
                 "check that it runs; if the cluster was made smaller, this warning ends after a day"
                     .to_owned()
             } else {
-                format!("check that it runs; if it is gone for good, run `pop cluster remove {name}`")
+                format!(
+                    "run `pop doctor` there; only if it is gone for good, run `pop cluster remove {name}`"
+                )
             };
             warn("cluster", (format!("the member {name} is not connected"), &next));
         }
         let delegation = dns::check_delegation(node).await;
         dns::problems(node).into_iter().chain(delegation).for_each(|problem| warn("dns", problem));
+    }
+}
+
+/// Replaces the advice that does not apply to a node which only connects to the servers of its cluster.
+fn advise_home(diagnosis: &mut Diagnosis) {
+    for finding in &mut diagnosis.findings {
+        let Some(next) = &mut finding.next_step else { continue };
+        if finding.check == "ports" && next.starts_with("forward ") {
+            (finding.status, finding.next_step) = (CheckStatus::Ok, None);
+            "the node has no open port, and needs none for its cluster".clone_into(&mut finding.message);
+        } else if finding.check == "peers" {
+            "check the internet connection, and that the servers of the cluster run".clone_into(next);
+        }
     }
 }
 
@@ -111,6 +122,11 @@ pub(crate) async fn publish(node: &NodeState) -> Result<(), RecordError> {
         has_seed: false,
         domain,
         http_port: config.gateway_listen.and_then(http_port),
+        has_https: config.gateway_listen.is_some()
+            && (!config.domains.is_empty() || config.tls_cert_file.is_some())
+            && config
+                .tls_listen
+                .is_none_or(|listen| listen.port() == dns::HTTPS_PORT && !listen.ip().is_loopback()),
         has_dns: !config.dns_listen.is_empty(),
     };
     node.roster.publish(profile).await

@@ -113,6 +113,8 @@ pub(crate) struct NodeParts {
 pub(crate) struct DnsState {
     /// Its name server with the bound addresses, if it has one.
     pub(crate) server: OnceLock<(Arc<pop_dns::internal::NameServer>, Vec<std::net::SocketAddr>)>,
+    /// The names of the members that its name server leaves out, with the addresses that fail the checks.
+    pub(crate) failing: tokio::sync::watch::Sender<Vec<(String, std::net::IpAddr)>>,
     /// Whether it is about to stop, and waits until no visitor is sent to it.
     pub(crate) is_leaving: std::sync::atomic::AtomicBool,
 }

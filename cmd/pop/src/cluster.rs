@@ -61,7 +61,11 @@ pub(crate) async fn run(command: Option<ClusterCommand>, context: &Context) -> R
         }
         Some(ClusterCommand::Remove { member }) => {
             let removed = client.cluster_remove(ClusterMemberParams::new(member)).await?;
-            show_change(&removed, &format!("removed {}", removed.member), output);
+            let text = format!(
+                "removed {}; delete the DNS records that lead to it, and make new backups",
+                removed.member
+            );
+            show_change(&removed, &text, output);
         }
         Some(ClusterCommand::Dns { name, off }) => {
             let mut params = ClusterDnsParams::default();

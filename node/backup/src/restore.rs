@@ -16,6 +16,7 @@ use pop_content::discard_staging;
 use pop_content::private::PrivateContent;
 use pop_dag::Cid;
 use pop_limiter::Shaper;
+use pop_records::internal::MEMBER_FOLDER;
 use pop_rpc::ErrorCode;
 use pop_store::{Batch, KeyValueError, KeyValueStore, Options, Ref, Staging, Store};
 use pop_task::unix_seconds;
@@ -30,6 +31,9 @@ use super::{Backup, BackupContent, RestoreError, RestoredRepo, Tables};
 const BATCH: usize = 1000;
 /// How long the search for missing public roots may take. The node does not depend on its result.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
+/// The note for a member of a cluster. The members that it connects to may not know of a removal either.
+const EARLIER_CLUSTER: &str = "the members and zones of the cluster are those at the time of the backup; \
+    check `pop cluster` and `pop zone list`, and repeat later removals";
 
 /// The result of [`Backup::restore`].
 #[derive(Clone, Debug, Serialize)]
@@ -80,7 +84,10 @@ impl BackupContent {
         }
         let repo =
             RestoredRepo { repo: path.to_owned(), keys: self.count_keys(), pinned: self.pinned.clone() };
-        let notes = self.left_out.iter().map(|what| format!("not in the backup: {what}")).collect();
+        let notes = self.left_out.iter().map(|what| format!("not in the backup: {what}"));
+        let mut records = self.tables.get("records").into_iter().flatten();
+        let is_member = records.any(|(key, _)| key.starts_with(MEMBER_FOLDER.as_bytes()));
+        let notes = is_member.then(|| EARLIER_CLUSTER.to_owned()).into_iter().chain(notes).collect();
         let mut result = Restoration { repo, private: Vec::new(), private_missing: Vec::new(), notes };
         let source = match content {
             Some(url) => self.open_content(url, &mut result.notes).await?,

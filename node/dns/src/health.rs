@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_millis(1150);
 /// The most rounds from one check of a steady address to the next. With the streak, a change shows within ten seconds.
 const MAX_REST: usize = 5;
 /// The number of checks on one connection. A new one costs as much as a check, but shows that visitors can connect.
-const CHECKS_PER_CONNECTION: u8 = 10;
+const CHECKS_PER_CONNECTION: u8 = 20;
 /// The most bytes of a response that are read.
 const MAX_HEAD: u64 = 4096;
 
@@ -39,14 +39,18 @@ impl HealthChecks {
     /// The time from the start of one round to the next.
     pub const INTERVAL: Duration = Duration::from_millis(1200);
 
-    /// Runs a round: asks those of these gateways that are due, and forgets all other addresses. Cancel safe.
-    pub async fn check(&mut self, addresses: &[SocketAddr]) {
+    /// Runs a round: asks those of these gateways that are due, and forgets all other addresses. With each new connection, the
+    /// `https_port` of the gateway must accept one too. Cancel safe.
+    pub async fn check(&mut self, addresses: &[SocketAddr], https_port: impl Fn(&SocketAddr) -> Option<u16>) {
         self.known.retain(|known, _| addresses.contains(known));
         self.connections
             .retain(|known, (_, checks)| addresses.contains(known) && *checks < CHECKS_PER_CONNECTION);
         let due = self.next_round(addresses);
         let ask = |address: &SocketAddr| {
-            tokio::time::timeout(TIMEOUT, ask(*address, self.connections.remove(address)))
+            tokio::time::timeout(
+                TIMEOUT,
+                ask(*address, https_port(address), self.connections.remove(address)),
+            )
         };
         for (address, result) in due.iter().zip(join_all(due.iter().map(ask)).await) {
             let connection = result.ok().and_then(Result::ok);
@@ -79,10 +83,19 @@ impl HealthChecks {
 }
 
 /// Returns the connection for the next check, if the gateway is ready.
-async fn ask(address: SocketAddr, open: Option<(TcpStream, u8)>) -> io::Result<(TcpStream, u8)> {
+async fn ask(
+    address: SocketAddr,
+    https_port: Option<u16>,
+    open: Option<(TcpStream, u8)>,
+) -> io::Result<(TcpStream, u8)> {
     let (mut stream, checks) = match open {
         Some(open) => open,
-        None => (TcpStream::connect(address).await?, 0),
+        None => {
+            let https = OptionFuture::from(https_port.map(|port| TcpStream::connect((address.ip(), port))));
+            let (plain, https) = tokio::join!(TcpStream::connect(address), https);
+            https.transpose()?;
+            (plain?, 0)
+        }
     };
     stream.write_all(format!("HEAD /.pop/ready HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
     let (mut head, mut limited) = (Vec::with_capacity(512), (&mut stream).take(MAX_HEAD));

@@ -121,6 +121,28 @@ fn three_equal_results_change_the_state_of_an_address() {
     assert_eq!("+--+---++-+++".chars().map(state).collect::<String>(), "++++++------+");
 }
 
+#[tokio::test]
+async fn a_gateway_is_alive_only_if_its_https_port_accepts_connections() {
+    use tokio::io::AsyncWriteExt;
+    use tokio::net::{TcpListener, TcpSocket};
+
+    let (open, closed) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), TcpSocket::new_v4().unwrap());
+    closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    for (https, is_alive) in [(None, true), (open.local_addr().ok(), true), (closed.local_addr().ok(), false)]
+    {
+        let (mut checks, gateway) =
+            (HealthChecks::default(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let addresses = [gateway.local_addr().unwrap()];
+        let answer = async {
+            let mut stream = gateway.accept().await.unwrap().0;
+            let _ = stream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await;
+            stream
+        };
+        tokio::join!(checks.check(&addresses, |_| https.map(|https| https.port())), answer);
+        assert_eq!(checks.is_alive(&addresses[0]), is_alive, "{https:?}");
+    }
+}
+
 #[test]
 fn a_steady_address_rests_but_its_failure_shows_within_ten_seconds() {
     for (count, steady_checks) in [(2, 30), (20, 15), (29, 12), (250, 12)] {

@@ -72,6 +72,14 @@ impl NodeState {
             let error = ApiError::new(ErrorCode::Usage, format!("{site} is the name of a zone"));
             return Err(error.with_hint(format!("remove it first: `pop zone rm {}`", zone.name())));
         }
+        drop(config);
+        let is_held =
+            |zone: &pop_rpc::ZoneEntry| !zone.holders.is_empty() && zone.path == "/" && zone.zone == site;
+        if let Some(zone) = self.zones.stats().into_iter().find(is_held) {
+            let error = ApiError::new(ErrorCode::Usage, format!("{site} is the name of a zone"));
+            let holders = zone.holders.join(" and ");
+            return Err(error.with_hint(format!("remove it first: `pop zone rm {site}` on {holders}")));
+        }
         Ok(site)
     }
 }

@@ -22,6 +22,8 @@ use crate::tasks::Tasks;
 const KEY: &str = "dns/name";
 /// How long a member that is in the answers serves on before it stops: three failed checks, and the lifetime of an answer.
 const LEAVE_DELAY: Duration = Duration::from_secs(40);
+/// The port at which visitors expect HTTPS.
+pub(super) const HTTPS_PORT: u16 = 443;
 /// The time for the lookup by which `pop doctor` checks the delegation.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -122,7 +124,7 @@ pub(crate) async fn leave(node: &NodeState) {
     }
 }
 
-/// Returns the problems that the records show.
+/// Returns the problems that the records and the health checks show.
 pub(super) fn problems(node: &NodeState) -> Vec<DnsProblem> {
     let (Some(name), members) = (name(node), node.roster.members()) else { return Vec::new() };
     let mut problems = Vec::new();
@@ -139,6 +141,13 @@ pub(super) fn problems(node: &NodeState) -> Vec<DnsProblem> {
                 "it needs a public IP address in listen or announce, and a location or a gateway on port 80";
             problems.push((format!("the member {} is not in the answers for {name}", profile.name), next));
         }
+    }
+    for (member, address) in node.dns.failing.borrow().iter() {
+        let next = "run `pop doctor` there, and let ports 80 and 443 in";
+        problems.push((
+            format!("the member {member} fails the health checks at {address}, so it is not in the answers"),
+            next,
+        ));
     }
     let has_places = members.iter().any(|member| !member.relation.is_near && !gateways(member).is_empty());
     if has_places && node.config.geo_file.is_none() && !node.config.dns_listen.is_empty() {
@@ -185,11 +194,19 @@ async fn follow_members(node: NodeState, server: Arc<NameServer>) {
             biased;
             _ = ticks.tick() => {
                 let others = members.iter().filter(|member| !member.is_own && name.is_some());
-                checks.check(&others.flat_map(gateways).collect::<Vec<_>>()).await;
+                let secure: Vec<_> = others.clone().filter(|member| member.profile.has_https).flat_map(gateways).collect();
+                let https_port = |address: &SocketAddr| secure.contains(address).then_some(HTTPS_PORT);
+                checks.check(&others.clone().flat_map(gateways).collect::<Vec<_>>(), https_port).await;
+                node.dns.failing.send_replace(others.flat_map(|member| failing_addresses(member, &checks)).collect());
             }
             _ = changed.changed() => {}
         }
     }
+}
+
+fn failing_addresses(member: &RosterEntry, checks: &HealthChecks) -> Vec<(String, IpAddr)> {
+    let failing = gateways(member).into_iter().filter(|address| !checks.is_alive(address));
+    failing.map(|address| (member.profile.name.clone(), address.ip())).collect()
 }
 
 /// Binds an address. A wildcard stands for each of this node's addresses: on it, answers could come from another address than

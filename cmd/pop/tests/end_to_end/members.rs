@@ -126,6 +126,32 @@ fn a_removed_member_gets_nothing_changes_nothing_and_cannot_return() {
 }
 
 #[test]
+fn a_home_gets_advice_for_its_cluster_and_its_zone_keeps_its_name() {
+    let https = ["--domains", "eu.example", "--tls-listen", "127.0.0.1:0"];
+    let home = Node::start(&[]).unwrap();
+    let mut eu = join(&home, "eu", &[&GATEWAY[..], &https].concat());
+    home.call(&["zone", "add", "app.example", "--origin", "http://127.0.0.1:1", "--cluster"]).unwrap();
+    deploy(&eu, "a.example", "one");
+    let refused = eu.call(&["site", "deploy", "app.example", "site"]).unwrap_err().json.to_string();
+    assert!(refused.contains("`pop zone rm app.example` on "), "{refused}");
+
+    fs::write(home.file("passphrase"), "a long passphrase").unwrap();
+    home.call(&["backup", "home.backup", "--passphrase-file", "passphrase"]).unwrap();
+    let [backup, passphrase] =
+        ["home.backup", "passphrase"].map(|name| home.file(name).display().to_string());
+    let restored =
+        Node::new(&[]).unwrap().call(&["restore", &backup, "--passphrase-file", &passphrase]).unwrap();
+    assert!(restored["notes"].to_string().contains("repeat later removals"), "{restored}");
+
+    eu.stop().unwrap();
+    wait_for("the advice", TIMEOUT, || {
+        let findings = home.call(&["doctor"]).unwrap_or_else(|error| error.json).to_string();
+        Ok(findings.contains("that the servers of the cluster run").then_some(()))
+    })
+    .unwrap();
+}
+
+#[test]
 fn the_members_of_a_seed_accept_a_node_that_one_of_them_has_invited() {
     let folder = tempfile::tempdir().unwrap();
     let seed = folder.path().join("seed");
@@ -186,6 +212,8 @@ fn the_name_server_answers_with_the_members_that_are_alive() {
     assert_eq!(http::get(us.gateway().unwrap(), "/.pop/ready").unwrap().expect_ok(), b"ready\n");
     us.kill();
     wait_until(&[1]);
+    let warnings = eu.call(&["cluster", "dns"]).unwrap()["warnings"].to_string();
+    assert!(warnings.contains("fails the health checks at 127.0.0.2"), "{warnings}");
     eu.call(&["cluster", "dns", "--off"]).unwrap();
     wait_until(&[]);
 }

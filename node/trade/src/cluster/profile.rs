@@ -25,6 +25,9 @@ pub struct MemberProfile {
     pub domain: Option<String>,
     /// The port of its gateway for plain HTTP.
     pub http_port: Option<u16>,
+    /// Whether it serves HTTPS on port 443.
+    #[serde(default)]
+    pub has_https: bool,
     /// Whether it is a name server.
     pub has_dns: bool,
 }

@@ -147,7 +147,7 @@ class Index(Origin):
 
 
 class NpmRegistry(Origin):
-    """A registry whose documents have absolute links, and expire during the test."""
+    """A registry whose documents have absolute links, and no explicit lifetime."""
 
     def publish(self, name: str) -> str:
         package, tarball, version = self.bed.folder(), self.folder / f"{name}.tgz", {"name": name, "version": "1.0.0"}
@@ -159,11 +159,6 @@ class NpmRegistry(Origin):
         dist = {"tarball": f"{self.url}/{tarball.name}", "integrity": f"sha512-{integrity}"}
         (self.folder / name).write_text(json.dumps({"name": name, "versions": {"1.0.0": {**version, "dist": dist}}}))
         return sha256(payload)
-
-    def answer(self, request: Request) -> Response:
-        response = super().answer(request)
-        response.headers["Cache-Control"] = f"public, max-age={86400 if request.path.endswith('.tgz') else 5}"
-        return response
 
 
 class AptArchive(Origin):

@@ -121,6 +121,10 @@ fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
                 format!("the zone {name} cannot read its bucket: {error}"),
                 "check the AWS credentials and the region of the node, its clock, and the name of the bucket".to_owned(),
             ),
+            Some(error) if error.contains("UnknownIssuer") => (
+                format!("the zone {name} does not trust the certificate of its origin: {error}"),
+                "add its authority to the certificates of the system, and restart the node".to_owned(),
+            ),
             Some(error) if error.starts_with("the origin ") => (
                 format!("the mirror {name} serves only what it has: {error}"),
                 format!("if that continues, check {} with a client, or ask its operator", zone.origin),
@@ -143,7 +147,7 @@ fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
             ),
             None if zone.too_large > Some(0) => (
                 format!("the mirror {name} has relayed files that are too large for its store"),
-                "set capacity to at least three times the size of the largest file, and restart the node".to_owned(),
+                "set capacity to twice the size of the largest file, plus what is pinned; a restart ends this warning".to_owned(),
             ),
             None => return None,
         };

@@ -78,6 +78,21 @@ pub(crate) trait Kind: std::fmt::Debug + Sync {
         None
     }
 
+    /// Returns the path of the index that names the revision of a pointer, if there is one.
+    fn revision_of(&self, _path: &str) -> Option<String> {
+        None
+    }
+
+    /// Returns the path of a pointer at the revision that this index names.
+    fn at_revision(&self, _path: &str, _index: &[u8]) -> Option<String> {
+        None
+    }
+
+    /// Returns whether a response in HTML can be the wanted index or file. Otherwise it is a page of a proxy or for maintenance.
+    fn allows_html(&self, _class: &Class, _response: &HeaderMap) -> bool {
+        false
+    }
+
     /// Returns an index that leads clients to the mirror, or `None` if it needs no change. `to_local` maps a link to its path, or to a URL.
     fn edit(&self, _path: &str, _index: &str, _to_local: &dyn Fn(&str) -> Option<String>) -> Option<String> {
         None

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use futures::TryStreamExt;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, Limited};
 use pop_gateway::hosts::{Body, ZoneContext};
 
 use super::Handler;
@@ -17,6 +18,8 @@ use crate::trace::Trace;
 /// The headers of all responses. Anyone can publish a page at an origin, and the host may also be that of a site.
 const PROTECTIONS: [(HeaderName, &str); 2] =
     [(header::CONTENT_SECURITY_POLICY, "sandbox"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
+/// The size of the index of a revision that is read for one client. It lists up to about 50,000 files.
+const MAX_REVISION: usize = 4 << 20;
 
 /// The request of a client on its way through a mirror.
 struct MirrorVisit<'a> {
@@ -113,6 +116,14 @@ pub(crate) fn edit_links(headers: &mut HeaderMap, edit: impl Fn(&str) -> String)
     }
 }
 
+/// Returns whether the origin has failed or limits requests.
+fn has_failed(result: &Result<Response<Body>, Failure>) -> bool {
+    result.as_ref().map_or_else(
+        |failure| !matches!(failure, Failure::Denied { .. }),
+        |response| matches!(response.status().as_u16(), 429 | 500..),
+    )
+}
+
 impl MirrorVisit<'_> {
     async fn resolve(&mut self) -> Result<Response<Body>, Failure> {
         let Parts { method, uri, .. } = self.head;
@@ -133,7 +144,15 @@ impl MirrorVisit<'_> {
     }
 
     async fn follow_pointer(&mut self, path: &str) -> Result<Response<Body>, Failure> {
-        let mut pointer = self.read(path, Method::GET, &[]).await?;
+        let mut pointer = self.read(path, Method::GET, &[]).await;
+        if has_failed(&pointer) {
+            let trace = self.trace;
+            match self.read_at_known_revision(path).await {
+                Some(known) => (pointer, self.trace.is_stale) = (Ok(known), true),
+                None => self.trace = trace,
+            }
+        }
+        let mut pointer = pointer?;
         let base = self.handler.zone.config.path();
         let [target, previous] =
             [TARGET, PREVIOUS].map(|name| Some(format!("{base}{}", text(pointer.headers(), name)?)));
@@ -146,12 +165,6 @@ impl MirrorVisit<'_> {
         let (mut headers, is_stale) = (pointer.into_parts().0.headers, self.trace.is_stale);
         let mut result = self.read_file(&target, Method::GET).await;
         // A registry that limits pulls still tells that a tag has moved.
-        let has_failed = |result: &Result<Response<Body>, Failure>| {
-            result.as_ref().map_or_else(
-                |failure| !matches!(failure, Failure::Denied { .. }),
-                |response| matches!(response.status().as_u16(), 429 | 500..),
-            )
-        };
         if let Some(previous) = previous.filter(|_| has_failed(&result)) {
             headers.remove(header::ETAG);
             result = self.read_file(&previous, Method::GET).await;
@@ -164,6 +177,17 @@ impl MirrorVisit<'_> {
             response.headers_mut().extend(headers);
         }
         Ok(response)
+    }
+
+    /// Returns the pointer at the revision that a branch last had. A download of a whole model stores only such pointers.
+    async fn read_at_known_revision(&mut self, target: &str) -> Option<Response<Body>> {
+        let (kind, path, base) =
+            (self.mirror.kind, self.mirror.path(target), self.handler.zone.config.path());
+        let index = self.read(&format!("{base}{}", kind.revision_of(path)?), Method::GET, &[]).await.ok()?;
+        let index = Limited::new(index.into_body(), MAX_REVISION).collect().await.ok()?.to_bytes();
+        let pointer =
+            self.read(&format!("{base}{}", kind.at_revision(path, &index)?), Method::GET, &[]).await;
+        pointer.ok().filter(|pointer| pointer.status().is_success())
     }
 
     async fn read_file(&mut self, target: &str, method: Method) -> Result<Response<Body>, Failure> {

@@ -57,6 +57,25 @@ impl Kind for HuggingFace {
         Some(headers)
     }
 
+    fn revision_of(&self, path: &str) -> Option<String> {
+        let segments: Vec<_> = path.split('/').collect();
+        let index = revision_index(&segments).filter(|index| !is_commit(segments[*index]))?;
+        let kind = if matches!(segments[0], "datasets" | "spaces") { "" } else { "models/" };
+        Some(format!("api/{kind}{}/revision/{}", segments[..index - 1].join("/"), segments[index]))
+    }
+
+    fn at_revision(&self, path: &str, index: &[u8]) -> Option<String> {
+        let revision: Value = serde_json::from_slice(index).ok()?;
+        let mut segments: Vec<_> = path.split('/').collect();
+        let index = revision_index(&segments)?;
+        segments[index] = revision["sha"].as_str().filter(|commit| is_commit(commit))?;
+        Some(segments.join("/"))
+    }
+
+    fn allows_html(&self, _: &Class, response: &HeaderMap) -> bool {
+        response.contains_key("x-repo-commit")
+    }
+
     fn edit(&self, _: &str, index: &str, _: &dyn Fn(&str) -> Option<String>) -> Option<String> {
         let mut files: Vec<Map<String, Value>> = serde_json::from_str(index).ok()?;
         for file in

@@ -23,6 +23,10 @@ impl Kind for Pypi {
         ENDINGS.iter().any(|ending| package.ends_with(ending)).then(|| Resource::file(None))
     }
 
+    fn allows_html(&self, class: &Class, _: &HeaderMap) -> bool {
+        *class == Class::Index
+    }
+
     fn accept(&self, class: &Class, request: &HeaderMap) -> Option<HeaderValue> {
         let knows_json = text(request, header::ACCEPT).is_some_and(|types| types.contains("+json"));
         (*class == Class::Index)

@@ -9,6 +9,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header
 use pop_dag::hash::sha256;
 use pop_gateway::hosts::Body;
 use pop_units::ByteCount;
+use serde::de::IgnoredAny;
 
 use super::OriginClient;
 use super::exchange::NoResponse;
@@ -78,6 +79,16 @@ pub(super) async fn read(
         Class::File(digest) => read.file(digest.as_ref()).await?,
         Class::Relayed => read.file(None).await?,
     };
+    let is_page =
+        text(response.headers(), header::CONTENT_TYPE).is_some_and(|kind| kind.starts_with("text/html"));
+    let is_unverified = matches!(resource.class, Class::Index | Class::File(None));
+    if is_page
+        && is_unverified
+        && response.status().is_success()
+        && !mirror.kind.allows_html(&resource.class, response.headers())
+    {
+        return Err("the origin sent a web page instead of a list or a file".to_owned().into());
+    }
     let lifetime = if request.is_bypass {
         HeaderValue::from_static("no-store")
     } else {
@@ -101,6 +112,8 @@ impl MirrorRead<'_> {
             followed = self.request.send().await?;
             let manifest =
                 self.request.read_body(std::mem::take(followed.response.body_mut()), MAX_MANIFEST).await?;
+            serde_json::from_slice::<IgnoredAny>(&manifest)
+                .map_err(|_| "the origin sent a manifest that is not JSON".to_owned())?;
             let digest = fields::value(format!("sha256:{}", hex::encode(sha256(&manifest))));
             followed.response.headers_mut().insert(oci::DIGEST, digest);
         }

@@ -21,6 +21,11 @@ const ANONYMOUS: &[&str] = &[
     "from",
     "icy-metadata",
     "max-forwards",
+    "npm-auth-type",
+    "npm-command",
+    "npm-in-ci",
+    "npm-scope",
+    "npm-session",
     "origin",
     "pragma",
     "priority",
@@ -49,7 +54,7 @@ const ANONYMOUS: &[&str] = &[
 ];
 /// The beginnings of further ones. Of the `X-Forwarded-` headers, the origin gets only those that this cache sets.
 const ANONYMOUS_PREFIXES: &[&str] =
-    &["accept-", "amz-sdk-", "if-", "sec-ch-", "sec-fetch-", "x-b3-", "x-forwarded-"];
+    &["accept-", "amz-sdk-", "if-", "pacote-", "sec-ch-", "sec-fetch-", "x-b3-", "x-forwarded-"];
 
 /// Returns the first header of a request that may be a credential.
 pub(crate) fn find(request: &HeaderMap) -> Option<&HeaderName> {

@@ -65,6 +65,8 @@ fn only_responses_for_all_clients_are_stored() {
         ("x-api-key: a", 200, "cc: max-age=9 | date: @-3600", Some(Refusal::Credential)),
         ("x-api-key: a", 200, "cc: max-age=9", None),
         ("user-agent: a | accept-language: de | sec-fetch-mode: cors", 200, "last-modified: @-100", None),
+        ("npm-command: ci | npm-auth-type: web | pacote-version: 1", 200, "etag: \"a\"", None),
+        ("npm-otp: 123456", 200, "etag: \"a\"", Some(Refusal::Credential)),
         ("cc: no-store", 200, "cc: max-age=9", Some(Refusal::Request)),
         ("", 200, "", Some(Refusal::NoLifetime)),
         ("", 200, "etag: \"a\"", None),

@@ -202,6 +202,50 @@ async fn the_client_of_a_hub_resumes_only_from_a_stored_file() {
 }
 
 #[tokio::test]
+async fn one_file_of_a_stored_model_is_found_by_its_branch_while_the_hub_fails() {
+    for (repository, api) in [("o/n", "models/o/n"), ("datasets/o/n", "datasets/o/n")] {
+        let (origin, node) = start("huggingface").await;
+        let request = node.begin(&format!("/api/{api}/revision/main"), OURS);
+        origin.answer(200, "", &format!(r#"{{"sha": "{COMMIT}"}}"#)).await;
+        finish(request).await;
+        let request = node.begin(&format!("/{repository}/resolve/{COMMIT}/w"), OURS);
+        for body in ["", "weights"] {
+            origin.answer(200, &format!("x-repo-commit: {COMMIT} | etag: \"1\""), body).await;
+        }
+        finish(request).await;
+        age(&node);
+        let request = node.begin(&format!("/{repository}/resolve/main/w"), OURS);
+        for start in ["HEAD /", "GET /api/"] {
+            assert!(origin.answer(503, "", "").await.starts_with(start));
+        }
+        let answer = finish(request).await;
+        assert!(answer.is(200, b"weights") && answer.headers["x-repo-commit"] == COMMIT, "{answer:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_page_for_maintenance_is_never_stored_as_a_manifest_a_list_or_a_file() {
+    let pointer = format!("x-repo-commit: {COMMIT} | etag: \"1\"");
+    for (kind, path, answer_to_head) in [
+        ("oci", "/v2/a/manifests/latest", Some("content-type: text/html")),
+        ("oci", "/v2/a/tags/list", None),
+        ("huggingface", "/api/models/o/n", None),
+        ("huggingface", "/o/n/resolve/main/w", Some(&*pointer)),
+        ("pypi", "/p/a.whl", None),
+    ] {
+        let (origin, node) = start(kind).await;
+        let request = node.begin(path, OURS);
+        if let Some(headers) = answer_to_head {
+            origin.answer(200, headers, "").await;
+        }
+        origin.answer(200, "content-type: text/html", "<p>back soon").await;
+        assert_eq!(finish(request).await.status, 502, "{path}");
+        let error = node.zones.stats().remove(0).origin_error.unwrap();
+        assert!(error.starts_with("the origin sent a "), "{path}: {error}");
+    }
+}
+
+#[tokio::test]
 async fn a_clock_that_was_set_back_loses_no_file() {
     let (origin, node) = start("oci").await;
     for status in [200, 503] {

@@ -20,12 +20,12 @@ use crate::paths::command_for;
 /// The commands for accounts with other nodes, and for payments through them.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AccountsCommand {
-    /// List the accounts with other nodes and the debts on them, or change accounts with nodes of other systems
+    /// List the accounts with other nodes and their debts, or manage accounts with other systems
     Accounts {
         #[command(subcommand)]
         change: Option<ChangeCommand>,
     },
-    /// Set how much another node can owe this one, and open an account with it
+    /// Open an account with another node, or change how much that node can owe
     Limit {
         /// Peer ID of the other node, or name of its account
         peer: String,
@@ -56,13 +56,13 @@ pub(crate) enum AccountsCommand {
 /// The options of `pop limit` that determine when this node pays its debt to the other one.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SettlementArgs {
-    /// Debt of this node at which it pays, with a voucher or through a settlement engine [default: never]
+    /// Debt at which this node pays, with a voucher or through a settlement engine [default: never]
     #[arg(long, value_name = "AMOUNT")]
     settle_at: Option<AssetAmount>,
     /// Debt that is left after a payment [default: 0]
     #[arg(long, value_name = "AMOUNT")]
     settle_to: Option<AssetAmount>,
-    /// Time since the last payment after which smaller debts are paid as well, like 24h [default: never]
+    /// Also pay debts below --settle-at this long after the last payment, like 24h [default: never]
     #[arg(long, value_name = "TIME")]
     settle_after: Option<HumanDuration>,
     /// Stop paying the other node

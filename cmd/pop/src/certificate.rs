@@ -12,9 +12,9 @@ use crate::output::{Output, table, unix_seconds};
 pub(crate) enum CertificateCommand {
     /// List the names with the state, expiry and last error of their certificates
     List,
-    /// Order a missing or due certificate now, and wait up to a minute for it
+    /// Order a certificate that is missing or due for renewal, and wait up to a minute
     Retry {
-        /// Name of a site or a zone, or one of those in the setting domains
+        /// Name of a site or a zone, or a name in the setting domains
         name: String,
     },
 }
@@ -51,7 +51,8 @@ fn check_outcome(entry: &CertificateEntry, now: u64) -> Result<(), Error> {
         let error = Error::new(ErrorCode::Refused, format!("nothing was ordered: {message}"));
         let hint = problem.and_then(|problem| problem.next_step);
         return Err(error.with_hint(hint.unwrap_or_else(|| {
-            "the node orders only names of domains, sites and zones that are not in acme_exclude".to_owned()
+            "the node orders certificates only for domains, sites and zones that are not in acme_exclude"
+                .to_owned()
         })));
     }
     let Some(hint) = problem.and_then(|problem| problem.next_step) else { return Ok(()) };

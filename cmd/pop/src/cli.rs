@@ -77,7 +77,7 @@ enum Command {
         #[command(subcommand)]
         command: Option<cluster::ClusterCommand>,
     },
-    /// Check the node and its reachability; ends with code 1 after an error
+    /// Check the node and its reachability; exit code 1 on an error
     Doctor,
     #[command(flatten)]
     Content(content::ContentCommand),
@@ -87,7 +87,7 @@ enum Command {
     /// Cache other HTTP servers under host names
     #[command(subcommand)]
     Zone(zone::ZoneCommand),
-    /// Show the TLS certificate of each name, or order one again
+    /// Show the TLS certificate of each name, or retry an order
     #[command(subcommand)]
     Certificate(crate::certificate::CertificateCommand),
     /// Publish and resolve IPNS names
@@ -101,7 +101,7 @@ enum Command {
     Pay(pay::PayCommand),
     #[command(flatten)]
     Accounts(accounts::AccountsCommand),
-    /// Compare payments with other nodes now; ends with code 1 if the books differ
+    /// Reconcile payments with other nodes now; exit code 1 if the records differ
     Reconcile {
         /// Peer ID of the other node, or name of its account [default: all accounts]
         #[arg(value_name = "PEER")]
@@ -110,7 +110,7 @@ enum Command {
     /// Tell other programs about payments, debts and new peers
     #[command(subcommand)]
     Webhook(webhook::WebhookCommand),
-    /// Show the chain for payments, or advance the embedded one
+    /// Show the chain for payments, or advance the embedded chain
     #[command(subcommand)]
     Chain(chain::ChainCommand),
     /// Show, check and change settings
@@ -123,7 +123,7 @@ enum Command {
     /// Run the node as a service of this user
     #[command(subcommand)]
     Service(service::ServiceCommand),
-    /// Install a newer version of this program, and restart the node
+    /// Install a newer version of pop, and restart the node
     Update(update::UpdateArgs),
     /// Run three nodes on this machine that publish, replicate, buy and pay for a file
     Demo(demo::DemoArgs),
@@ -158,7 +158,7 @@ pub(crate) fn run() -> ExitCode {
     let result = match &cli.command {
         Command::Start(args) | Command::Relay(args) if has_repo_flag && args.is_temporary() => {
             Err(Error::new(ErrorCode::Usage, "--temp-repo and --repo cannot be used together")
-                .with_hint("leave one of them out"))
+                .with_hint("use either --temp-repo or --repo"))
         }
         _ => dispatch(cli, output),
     };

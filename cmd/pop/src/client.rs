@@ -69,7 +69,7 @@ pub(crate) async fn wait_until_stopped(repo: &Path, pid: Option<i32>, limit: Dur
     };
     tokio::time::timeout(limit, stopped).await.map_err(|_| {
         Error::new(ErrorCode::TimedOut, "the daemon is still running")
-            .with_hint("it is waiting for paid transfers to finish; try again later")
+            .with_hint("the daemon is waiting for paid transfers to finish; try again later")
     })
 }
 

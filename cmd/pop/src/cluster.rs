@@ -14,9 +14,9 @@ use crate::output::{Output, percent, print_warning, table, unix_seconds};
 /// The subcommands of `pop cluster`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Print a ticket with which one other node can join, within an hour
+    /// Print a ticket that lets one node join the cluster; expires after an hour
     Invite,
-    /// Join a cluster; its members then serve and can change the sites of this node
+    /// Join a cluster; all members can then serve and change the sites of this node
     Join {
         /// Ticket from `pop cluster invite` on a member
         ticket: String,
@@ -24,14 +24,14 @@ pub(crate) enum ClusterCommand {
         #[arg(long)]
         name: Option<String>,
     },
-    /// Remove a member for good, and replace the keys of the shared certificates
+    /// Remove a member permanently, and replace the keys of the shared certificates
     Remove {
         /// Name or peer ID of the member
         member: String,
     },
-    /// Send visitors to the nearest living members by DNS, and print the records that this needs
+    /// Route visitors to the nearest live members by DNS, and print the required DNS records
     Dns {
-        /// Name that is delegated to the members with dns_listen, like cdn.example.org [default: the current one]
+        /// DNS name delegated to the members that set dns_listen, like cdn.example.org [default: the current name]
         name: Option<String>,
         /// Stop answering for the name
         #[arg(long, conflicts_with = "name")]

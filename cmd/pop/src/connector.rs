@@ -25,10 +25,10 @@ pub(crate) struct ConnectorArgs {
     #[arg(long, value_name = "ADDR")]
     settlement_listen: Option<String>,
     /// PostgreSQL database with the accounts, which several connectors share, like "host=/run/postgresql dbname=pop"
-    /// [default: they are in the repo]
+    /// [default: accounts are stored in the repo]
     #[arg(long, value_name = "CONNECTION", env = "POP_CONNECTOR_POSTGRES", hide_env_values = true)]
     postgres: Option<String>,
-    /// Interledger address, like test.example.bob [default: the last one, or a random one at first]
+    /// Interledger address, like test.example.bob [default: the previous address; random on the first start]
     #[arg(long)]
     address: Option<String>,
     /// Part of each payment that this connector keeps as its fee, like 0.1% [default: 0%]

@@ -12,7 +12,7 @@ use crate::output::Output;
 /// The arguments of `pop dashboard`.
 #[derive(Debug, Args)]
 pub(crate) struct DashboardArgs {
-    /// Print a link whose login can change nothing
+    /// Print a link for a read-only login
     #[arg(long)]
     read_only: bool,
     /// End the logins of all browsers

@@ -39,7 +39,7 @@ pub(crate) struct DemoArgs {
     /// Price that the selling nodes charge
     #[arg(long, value_name = "PRICE", default_value = "0.004 FIL/GiB")]
     price: PricePerByte,
-    /// Keep the nodes trading and a site and a zone busy until Ctrl-C, and open the dashboard
+    /// Open the dashboard, and generate trades and traffic for a site and a zone until Ctrl-C
     #[arg(long)]
     dashboard: bool,
 }

@@ -22,7 +22,7 @@ pub(crate) enum HistoryCommand {
         /// Length of the period that ends now, like 1h, 7d or 365d [default: 1d]
         #[arg(long, value_name = "DURATION")]
         since: Option<HumanDuration>,
-        /// Length of a row [default: minute up to 3h, hour up to 3d, else day]
+        /// Time span of each row [default: minute up to 3h, hour up to 3d, else day]
         #[arg(long, value_name = "STEP")]
         step: Option<StepChoice>,
     },

@@ -37,7 +37,7 @@ pub(crate) async fn read_token(file: &Path) -> Result<String, Error> {
 pub(crate) async fn read_passphrase(file: &Path, limit: u64) -> Result<Passphrase, Error> {
     read_input(file, limit, Passphrase::read).await?.ok_or_else(|| {
         let message = format!("{} contains no passphrase", file.display());
-        Error::new(ErrorCode::Usage, message).with_hint("write one into the file")
+        Error::new(ErrorCode::Usage, message).with_hint("write a passphrase into the file")
     })
 }
 

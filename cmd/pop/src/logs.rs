@@ -28,13 +28,13 @@ pub(crate) struct LogsArgs {
     /// Print each HTTP request when it ends, until the command is interrupted
     #[arg(long)]
     requests: bool,
-    /// Only the requests for this host name or wildcard; an alias is a name of its own
+    /// Only the requests for this host name or wildcard; requests for its aliases are not included
     #[arg(long, value_name = "NAME", requires = "requests")]
     host: Option<String>,
     /// Only the responses with this status, like 404 or 5xx
     #[arg(long, value_name = "STATUS", requires = "requests")]
     status: Option<String>,
-    /// Only the responses with this result of the cache
+    /// Only the responses with this cache status
     #[arg(long, value_name = "RESULT", requires = "requests", value_parser = ["hit", "miss", "none"])]
     cache: Option<String>,
 }

@@ -30,10 +30,10 @@ pub(crate) enum NameCommand {
         /// Follow the deploys of this site
         #[arg(long, value_name = "HOST")]
         site: Option<String>,
-        /// Key to sign with; each key is one name, and is created on first use [default: default, or the site]
+        /// Signing key, created on first use; each key has its own IPNS name [default: "default", or the host name of --site]
         #[arg(long, value_name = "NAME")]
         key: Option<String>,
-        /// How long others may cache the value [default: 5m]
+        /// How long resolvers may cache the record [default: 5m]
         #[arg(long, value_name = "TIME")]
         ttl: Option<HumanDuration>,
     },
@@ -47,9 +47,9 @@ pub(crate) enum NameCommand {
     },
     /// List the names that this node publishes or has imported
     List,
-    /// Verify a signed record of another key, and serve it from this node
+    /// Verify an IPNS record signed with another key, and serve the record from this node
     Import {
-        /// File with the record, as `ipfs name get` writes it
+        /// File with the record, in the format of Kubo's `ipfs name get`
         file: PathBuf,
         /// Name that the record belongs to [default: the name of the file, up to a dot or underscore]
         #[arg(long)]

@@ -51,7 +51,7 @@ pub(crate) enum PayCommand {
         /// Address of the channel
         channel: String,
     },
-    /// Show the money earned and spent, and from which sales and fees it came
+    /// Show the money earned and spent, and the sales and fees behind the earnings
     Earnings {
         #[command(flatten)]
         report: income::IncomeArgs,

@@ -35,11 +35,11 @@ pub(crate) enum SiteCommand {
         #[arg(long)]
         no_fallback: bool,
     },
-    /// Redirect a further name to a site
+    /// Redirect another host name to a site
     Alias {
         /// Host name of the site, like www.example.org
         site: String,
-        /// Host name that redirects to it, like example.org
+        /// Host name that redirects to the site, like example.org
         alias: String,
     },
     /// List the sites with their current versions, aliases and previews
@@ -53,7 +53,7 @@ pub(crate) enum SiteCommand {
     Rollback {
         /// Host name of the site
         site: String,
-        /// Number of the version [default: the previous one]
+        /// Number of the version [default: the previous version]
         version: Option<u64>,
         /// Stop serving the files of the current version at once, not after a day
         #[arg(long)]

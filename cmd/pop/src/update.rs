@@ -37,7 +37,7 @@ pub(crate) struct UpdateArgs {
     /// Keep running, and update at this interval, like 1d
     #[arg(long, value_name = "TIME", conflicts_with_all = ["check", "rollback"])]
     every: Option<HumanDuration>,
-    /// Also look for an update after each HTTP POST request to this address; its content is ignored
+    /// Also check for an update after each HTTP POST to this address; the request body is ignored
     #[arg(long, value_name = "ADDR", requires = "every")]
     webhook: Option<SocketAddr>,
 }

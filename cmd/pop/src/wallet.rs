@@ -60,7 +60,7 @@ pub(crate) enum WalletCommand {
         /// Output file, readable by you alone [default: standard output]
         file: Option<PathBuf>,
     },
-    /// Show a key as 24 words to write down, and check that you have done so
+    /// Show a key as a recovery phrase of 24 words, and check that you wrote it down
     Backup {
         /// Address of the key [default: the default address]
         address: Option<String>,
@@ -79,7 +79,7 @@ pub(crate) enum WalletCommand {
     Rm {
         /// Address of the key
         address: String,
-        /// Delete it even if it has money or open payment channels
+        /// Delete the key even if it has money or open payment channels
         #[arg(long)]
         force: bool,
     },

@@ -36,7 +36,7 @@ pub(crate) enum WebhookCommand {
         /// Name of the webhook
         name: String,
     },
-    /// Send a test event to a webhook, and enable it again if it confirms the event
+    /// Send a test event, and re-enable the webhook if it confirms the event
     Test {
         /// Name of the webhook
         name: String,

@@ -13,7 +13,7 @@ use crate::{client, errors};
 /// The arguments of `pop websites`.
 #[derive(Debug, Args)]
 pub(crate) struct WebsitesArgs {
-    /// Site or zone whose top paths and causes of misses are shown [default: a line for each]
+    /// Site or zone for which to show top paths and causes of misses [default: one line per site and zone]
     name: Option<String>,
     /// Length of the period that ends now, like 1h, 7d or 365d [default: 1d]
     #[arg(long, value_name = "DURATION")]

@@ -31,7 +31,7 @@ use crate::paths::{command_for, to_absolute};
 pub(crate) enum ZoneCommand {
     /// Cache an HTTP server under a host name, or change a zone
     Add(Box<AddArgs>),
-    /// Change what a zone does for some paths: lifetimes, cookies, queries and headers
+    /// Manage the per-path rules of a zone: TTLs, cookies, query strings and headers
     #[command(subcommand)]
     Rule(RuleCommand),
     /// List the zones, with their hits and what they have saved
@@ -46,12 +46,12 @@ pub(crate) enum ZoneCommand {
         #[command(flatten)]
         what: PurgeArgs,
     },
-    /// Show whether the response for a URL is cached, until when, or why not
+    /// Show whether a URL is cached and when it expires, or why it is not cached
     Explain {
         /// URL as clients request it, like https://assets.example.org/app.js
         url: String,
     },
-    /// Make a URL that a zone or a site with --signed answers for a time
+    /// Create an expiring signed URL for a zone or site that uses --signed
     Sign {
         /// URL as clients request it, like https://files.example.org/report.pdf
         url: String,
@@ -61,7 +61,7 @@ pub(crate) enum ZoneCommand {
     },
     /// Remove a zone
     Rm {
-        /// Name of the zone; with its path if the host has several, like www.example.org/api/
+        /// Name of the zone; add the path if the host has several zones, like www.example.org/api/
         zone: String,
     },
 }
@@ -71,13 +71,13 @@ pub(crate) enum ZoneCommand {
 pub(crate) struct AddArgs {
     /// Host name that clients ask for, like assets.example.org or '*.example.org'; with --path, a name without a dot applies to all hosts
     zone: String,
-    /// URL of the server, like https://origin.example.org; further ones take over in their order
+    /// URL of the origin, like https://origin.example.org; repeat for failover, in order
     #[arg(long, value_name = "URL", required = true)]
     origin: Vec<String>,
-    /// Serve only the paths with this prefix, which the path of the origin replaces [default: /]
+    /// Serve only paths with this prefix; the origin's path replaces the prefix [default: /]
     #[arg(long, value_name = "PREFIX")]
     path: Option<String>,
-    /// Mirror a registry of images, a hub of models or an index of Python packages
+    /// Mirror a container registry, a model hub or a Python package index
     #[arg(long, value_parser = PossibleValuesParser::new(["oci", "huggingface", "pypi"]).try_map(|name| name.parse::<MirrorKind>()))]
     kind: Option<MirrorKind>,
     /// With --kind pypi: URL of the other host that the index links to, like https://files.example.org
@@ -89,13 +89,14 @@ pub(crate) struct AddArgs {
     /// Offer the cached bodies to other nodes by their CIDs
     #[arg(long)]
     share: bool,
-    /// Name for the origin in Host and for TLS: keep for the visitor's, or a host name [default: that in its URL]
+    /// Host header and TLS name for the origin; keep forwards the visitor's Host [default: from --origin]
     #[arg(long, value_name = "keep|NAME")]
     host: Option<String>,
-    /// The origin is an application with logins: keep Host, and store only what it marks as public
+    /// The origin is an application with logins: keep Host, and cache only responses marked public
     #[arg(long)]
     app: bool,
-    /// How long an origin may be silent [default: 60s, or 30s without rules and without the options from --alias on]
+    /// Read timeout for the origin [default: 60s; 30s if the zone has one origin, no rules, and no options except --path and
+    /// --share]
     #[arg(long, value_name = "DURATION")]
     timeout: Option<HumanDuration>,
     /// Compress stored text with brotli and gzip
@@ -110,7 +111,7 @@ pub(crate) struct AddArgs {
     /// The origin is a private S3 bucket: read its objects with the node's AWS credentials
     #[arg(long)]
     s3: bool,
-    /// Answer only the URLs that `pop zone sign` makes
+    /// Serve only URLs signed with `pop zone sign`
     #[arg(long)]
     signed: bool,
     /// Let all members of the cluster serve the zone; they reach the origin through this node
@@ -153,7 +154,7 @@ impl AddArgs {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 pub(crate) struct PurgeArgs {
-    /// Path like /app.js, which is purged with all its queries; a final * purges the prefix
+    /// Path to purge, like /app.js, with any query string; a trailing * matches a prefix
     path: Option<String>,
     /// Remove all responses whose paths begin with this text
     #[arg(long)]
@@ -306,7 +307,7 @@ async fn remove(name: &str, context: &Context) -> Result<(), Error> {
         let error =
             Error::new(ErrorCode::Refused, format!("the zone {name} is in the settings of {holders}"));
         return Err(error.with_hint(format!(
-            "run the command there; if {holders} is gone for good, use `pop cluster remove`"
+            "run the command there; if {holders} is permanently offline, use `pop cluster remove`"
         )));
     }
     let take = |config: &mut Config| {
@@ -349,9 +350,8 @@ async fn find_daemon(context: &Context) -> Result<Option<Client>, Error> {
         {
             let error =
                 Error::new(ErrorCode::Refused, format!("the zones of this node are set by {sources}"));
-            return Err(
-                error.with_hint("change them where the node is started; with Helm, in the value `zones`")
-            );
+            return Err(error
+                .with_hint("change the zones where the node is started; with Helm, in the value `zones`"));
         }
     }
     Ok(Some(client))
@@ -375,7 +375,7 @@ fn usage_error(error: &(impl std::error::Error + 'static)) -> Error {
 fn find_zone<'a>(zones: &'a [Zone], name: &str) -> Result<&'a Zone, Error> {
     internal::find_zone(zones, name).map_err(|why| {
         Error::new(ErrorCode::NotFound, why).with_hint(
-            "`pop zone list` shows the zones; one that another member holds is changed on that member",
+            "`pop zone list` shows the zones; to change another member's zone, run the command on that member",
         )
     })
 }
@@ -434,8 +434,9 @@ fn insert(zones: &mut Vec<Zone>, zone: &Zone) -> Result<Option<Zone>, Error> {
     if let Some(other) = replaced.as_ref().filter(|other| other.path() != zone.path()) {
         let message =
             format!("the zone {name} already serves {}, and a zone has only one path", other.path());
-        let hint =
-            format!("give the new zone another name; to replace the old one, first run `pop zone rm {name}`");
+        let hint = format!(
+            "give the new zone another name; to replace the old zone, first run `pop zone rm {name}`"
+        );
         return Err(Error::new(ErrorCode::Refused, message).with_hint(hint));
     }
     zones.push(zone.clone());

@@ -70,17 +70,17 @@ impl From<pop_store::Error> for ApiError {
         let (code, hint) = match &error {
             E::FileChanged { path, what, .. } => {
                 return Self::new(ErrorCode::Storage, format!("{} {what}", path.display()))
-                    .with_hint("it was added in place; put it back, or add it again and remove the old root with `pop rm`");
+                    .with_hint("the file was added in place; restore the file, or add it again and remove the old root with `pop rm`");
             }
             E::NoRef { .. } => (ErrorCode::NotFound, "`pop list` shows the stored roots"),
-            E::Withheld { .. } => (ErrorCode::NotFound, "`pop get CID` fetches it again"),
+            E::Withheld { .. } => (ErrorCode::NotFound, "`pop get CID` fetches the root again"),
             E::Incomplete { .. } => {
                 (ErrorCode::BadInput, "blocks are missing; `pop get CID` fetches them from another node")
             }
             E::LongName { .. } => (ErrorCode::BadInput, "use a shorter name"),
             E::LargeBlock { .. } => (ErrorCode::BadInput, "blocks can have up to 2 MiB"),
             E::NoStaging { .. } => {
-                (ErrorCode::Internal, "try again; the operation was cancelled by another one")
+                (ErrorCode::Internal, "try again; another operation cancelled this operation")
             }
             E::TooLarge { .. } => (ErrorCode::Storage, "unpin or remove roots, or raise --capacity"),
             E::Closed => (ErrorCode::Interrupted, "start the node again with `pop start`"),
@@ -118,8 +118,8 @@ impl From<pop_net::NetStopped> for ApiError {
 impl From<AccessDenied> for ApiError {
     fn from(error: AccessDenied) -> Self {
         let hint = match error {
-            AccessDenied::Blocked => "remove it with `pop config remove block_peer PEER`",
-            AccessDenied::NotAllowed => "add it with `pop config add allow_peer PEER`",
+            AccessDenied::Blocked => "unblock the node with `pop config remove block_peer PEER`",
+            AccessDenied::NotAllowed => "allow the node with `pop config add allow_peer PEER`",
         };
         Self::of(ErrorCode::Refused, &error).with_hint(hint)
     }
@@ -145,7 +145,7 @@ impl From<ChainError> for ApiError {
             ChainError::Unreachable(_) => (ErrorCode::Refused, CHAIN_DOWN),
             ChainError::Protocol(_) => (ErrorCode::Internal, "check --chain and --chain-token-file"),
             ChainError::ReadOnly(_) => {
-                (ErrorCode::Refused, "put such a token into the file of --chain-token-file")
+                (ErrorCode::Refused, "put a token with write permission into the file of --chain-token-file")
             }
             ChainError::OldApi => (ErrorCode::Refused, "use the path /rpc/v1 in --chain"),
             ChainError::Storage(_) => (ErrorCode::Storage, DAMAGED),
@@ -155,7 +155,7 @@ impl From<ChainError> for ApiError {
             ChainError::Funds { .. } => {
                 (ErrorCode::Refused, "`pop wallet balance` shows the available money")
             }
-            _ => (ErrorCode::Refused, "the chain rejected it; nothing was spent"),
+            _ => (ErrorCode::Refused, "the chain rejected the request; nothing was spent"),
         };
         Self::of(code, &error).with_hint(hint)
     }
@@ -166,7 +166,7 @@ impl From<WalletError> for ApiError {
         let (code, hint) = match error {
             WalletError::Chain(chain) => return chain.into(),
             WalletError::State(state) => return state.into(),
-            WalletError::NoKey => (ErrorCode::Refused, "create one with `pop wallet new`"),
+            WalletError::NoKey => (ErrorCode::Refused, "create a key with `pop wallet new`"),
             WalletError::KeyInUse { .. } => {
                 (ErrorCode::Refused, "choose another default key, or use --force if you have a backup")
             }
@@ -200,8 +200,8 @@ impl From<WalletError> for ApiError {
 fn exit_code_hint(exit: u32) -> &'static str {
     match exit {
         5 => "the channel was already collected",
-        18 => "too early: `pop pay list` shows from which epoch on it can be collected",
-        20 => "it is already settling: `pop pay list` shows until when",
+        18 => "too early: `pop pay list` shows the first epoch at which the channel can be collected",
+        20 => "the channel is already settling: `pop pay list` shows until when",
         _ => "`pop pay list` shows the state of the channels",
     }
 }
@@ -209,9 +209,10 @@ fn exit_code_hint(exit: u32) -> &'static str {
 /// Converts an error of the wallet's keystore.
 fn keystore_error(error: &KeystoreError) -> ApiError {
     let (code, hint) = match error {
-        KeystoreError::Text(_) => {
-            (ErrorCode::BadInput, "use a phrase of `pop wallet backup`, or the text of `pop wallet export`")
-        }
+        KeystoreError::Text(_) => (
+            ErrorCode::BadInput,
+            "use the 24 words from `pop wallet backup`, or the output of `pop wallet export`",
+        ),
         KeystoreError::Io { .. } => (ErrorCode::Storage, "check the keystore directory"),
         KeystoreError::Damaged { .. } => (ErrorCode::Storage, "restore the key file from a backup"),
         KeystoreError::Locked(_) | KeystoreError::NeedsPassphrase(_) => {
@@ -315,7 +316,7 @@ impl From<ExportError> for ApiError {
                 Self::of(ErrorCode::Usage, &error).with_hint("choose another path with -o")
             }
             ExportError::SameName { .. } => Self::of(ErrorCode::BadInput, &error).with_hint(
-                "the output is incomplete; choose a file system that tells upper from lower case, or get the entries one by \
+                "the output is incomplete; choose a case-sensitive file system, or get the entries one by \
                  one with `pop get CID/path -o NAME`",
             ),
             other => Self::of(ErrorCode::BadInput, &other),

@@ -144,31 +144,34 @@ settings! {
     /// Multiaddrs to listen on.
     listen: Vec<Multiaddr> = "/ip4/0.0.0.0/tcp/41504 /ip4/0.0.0.0/udp/41504/quic-v1 /ip4/0.0.0.0/tcp/41505/ws \
         /ip6/::/tcp/41504 /ip6/::/udp/41504/quic-v1 /ip6/::/tcp/41505/ws";
-    /// Public multiaddrs to announce to other nodes, if they differ from the listening ones.
+    /// Public multiaddrs to announce to other nodes, if they differ from the listen addresses.
     announce: Vec<Multiaddr> = "";
     /// Nodes to connect to at start: multiaddrs that end in /p2p/PEER, or /dns/NAME/tcp/PORT for all nodes behind a DNS
     /// name.
     bootstrap: Vec<Multiaddr> = "" => LIVE;
-    /// The only nodes with which this node has connections, besides those in bootstrap: peer IDs and IP networks; all
+    /// Allowlist of peer IDs and IP networks: this node talks only to these nodes and its bootstrap nodes; no restriction
     /// when empty.
     allow_peer: Vec<PeerRule> = "" => LIVE;
-    /// Nodes with which this node has no connections: peer IDs and IP networks.
+    /// Blocklist of peer IDs and IP networks: this node neither dials nor accepts these nodes.
     block_peer: Vec<PeerRule> = "" => LIVE;
-    /// File with 32 random bytes from which several nodes derive their keys, each with its ordinal; each node has random
-    /// keys when empty.
+    /// File with a seed of 32 random bytes that several nodes share. Each node derives its keys from the seed and its
+    /// identity_ordinal; random keys when empty.
     identity_seed_file: Option<PathBuf> = "";
-    /// Ordinal of this node among those with the same seed; the number at the end of the host name when empty.
+    /// Ordinal of this node among the nodes with the same seed; the number at the end of the host name when empty.
     identity_ordinal: Option<u32> = "";
     /// Whether the nodes with the same seed share one cache: auto (if bootstrap has the DNS name of all nodes), on or off.
     shared_cache: SwitchChoice = "auto";
-    /// Where this member of a cluster is: a country code like DE, or coordinates like 40.7,-74. Members with the same value
+    /// Location of this cluster member: a country code like DE, or coordinates like 40.7,-74. Members with the same location
     /// form a place.
     location: Option<Location> = "";
-    /// Addresses on which this member answers DNS queries for the name of `pop cluster dns`, like 0.0.0.0:53; off when empty.
+    /// Addresses on which this member answers DNS queries for the name set with `pop cluster dns`, like 0.0.0.0:53; off when
+    /// empty.
     dns_listen: Vec<SocketAddr> = "";
-    /// Maximum number of DNS answers per second over UDP for one network, above which it must use TCP; 0 for no limit.
+    /// Maximum number of DNS answers per second over UDP to one client network. Above this rate, clients must use TCP; 0 for
+    /// no limit.
     dns_rate: u32 = "200";
-    /// MMDB file with the locations of IP addresses, by which DNS answers name the nearest place; all places when empty.
+    /// GeoIP database (MMDB file), so that DNS answers list the members nearest to the visitor; when empty, answers list the
+    /// members of all places.
     geo_file: Option<PathBuf> = "";
     /// Whether this node relays connections for nodes behind NATs: auto (while it is publicly reachable), on or off.
     relay: SwitchChoice = "auto";
@@ -178,7 +181,7 @@ settings! {
     upnp: SwitchChoice = "auto";
     /// Whether to find nodes in the local network with mDNS: auto (in private networks, except in Kubernetes), on or off.
     mdns: SwitchChoice = "auto";
-    /// Encryption that this node proposes first on TCP: tls, or noise, which is slower. It accepts both.
+    /// Encryption that this node proposes first on TCP: tls, or noise, which is slower. The node accepts both.
     encryption: EncryptionChoice = "tls";
     /// Regions in which this node answers queries for content.
     regions: Vec<Region> = "Global";
@@ -186,36 +189,36 @@ settings! {
     capacity: ByteCount = "10GiB" => LIVE;
     /// Eviction policy for cached content: aged, lru, s3-fifo or sieve.
     eviction: PolicyKind = "aged";
-    /// Fill level down to which content is evicted, in percent of the space without pinned content, from 50 to 100.
+    /// Disk usage at which eviction stops, as a percentage of the space that pinned content leaves free; from 50 to 100.
     low_watermark: Percent<50> = "95%" => LIVE;
     /// Highest rate at which this node sends content, over all connections, like 10MiB/s or 50Mbit/s; unlimited when
     /// empty.
     up_limit: Option<ByteRate> = "" => LIVE;
     /// Highest rate at which this node receives content, over all connections; unlimited when empty.
     down_limit: Option<ByteRate> = "" => LIVE;
-    /// Highest part of these rates for one peer or HTTP client while others need less than their share, from 1 to 100.
+    /// Maximum percentage of up_limit and down_limit for one peer or HTTP client, even if the rest is unused; from 1 to 100.
     peer_share: Percent<1> = "100%" => LIVE;
-    /// Hours of the day, in local time, in which these rates apply, like 8-18 or 22-6; always when empty.
+    /// Hours of the day, in local time, in which up_limit and down_limit apply, like 8-18 or 22-6; always when empty.
     limit_hours: Vec<HourRange> = "" => LIVE;
     /// Traffic in a calendar month, sent and received together, after which transfers stop; unlimited when empty.
     monthly_cap: Option<ByteCount> = "" => LIVE;
     /// Maximum number of connections to other nodes.
     max_connections: NonZeroUsize = "500";
-    /// Memory use of this node above which it rejects connections from others; unlimited when empty.
+    /// Memory use above which this node rejects incoming connections; unlimited when empty.
     max_memory: Option<ByteCount> = "";
-    /// Maximum number of open files and sockets; as many as the system allows when 0.
+    /// Maximum number of file descriptors (open files and sockets); the system's limit when 0.
     max_open_files: u32 = "0";
     /// Price that other nodes pay for content from this node, like 0.01 FIL/GiB or 0.50 USD/TiB.
     price: ConfiguredPrice = "0 FIL/GiB" => LIVE;
-    /// Exchange rate for a price in another currency, like 4.20 USD/FIL. It is also used to show amounts.
+    /// Exchange rate for a price in another currency, like 4.20 USD/FIL. Amounts are also shown in that currency.
     price_rate: Option<ExchangeRate> = "" => LIVE;
     /// URL of a JSON document with the current exchange rate, instead of price_rate.
     price_rate_url: Option<String> = "", "URL" => LIVE;
-    /// JSON pointer to the exchange rate in this document, like /filecoin/usd.
+    /// JSON pointer to the exchange rate in the document at price_rate_url, like /filecoin/usd.
     price_rate_path: String = "", "POINTER" => LIVE;
-    /// Maximum age of a downloaded exchange rate. If it is older, the node sells nothing until it gets a new one.
+    /// Maximum age of a downloaded exchange rate. With an older rate, the node sells nothing until a download succeeds.
     price_rate_max_age: HumanDuration = "1h" => LIVE;
-    /// Highest price that this node pays for content, unless the get command sets one.
+    /// Highest price that this node pays for content, unless `pop get` has --max-price.
     max_price: PricePerByte = "0.01 FIL/GiB" => LIVE;
     /// Spending limit for 24 hours; unlimited when empty.
     max_spend_per_day: Option<AttoFil> = "" => LIVE;
@@ -225,21 +228,23 @@ settings! {
     index: Vec<BaseUrl> = "" => LIVE;
     /// HTTP indexes to which the pinned roots and the addresses of this node are published.
     index_publish: Vec<BaseUrl> = "";
-    /// Use of the IPFS network: off, fetch (look for missing content there, which shows its CID to strangers) or share (also
-    /// give pinned content to everyone, if it is free).
+    /// Use of the IPFS network: off, fetch (search IPFS for missing content, which reveals the CIDs to other IPFS nodes) or
+    /// share (also serve pinned content to everyone, if the content is free).
     ipfs: IpfsMode = "off";
-    /// Entry points to the IPFS network: public for those of the public one, or multiaddrs of IPFS nodes that end in /p2p/PEER.
+    /// Bootstrap nodes for IPFS: multiaddrs that end in /p2p/PEER, or public for the public IPFS network.
     ipfs_bootstrap: Vec<Multiaddr> = "";
-    /// IPNS names and domains with fixed values, like docs.example=/ipfs/CID. They are never looked up.
+    /// IPNS names and domains with fixed values, like docs.example=/ipfs/CID. The node never looks these names up.
     name_map: Vec<String> = "", "NAME=PATH";
-    /// Servers for DNS over HTTPS that resolve the DNSLinks below a suffix, like eth=https://dns.example/dns-query.
+    /// DNS-over-HTTPS servers that resolve DNSLinks for domains with a given suffix, like eth=https://dns.example/dns-query.
     name_resolvers: Vec<String> = "", "SUFFIX=URL" => LIVE;
     /// Bucket or folder that also keeps the pinned content, like s3://BUCKET/PREFIX, gs://BUCKET/PREFIX,
-    /// az://CONTAINER/PREFIX or /FOLDER; off when empty. Credentials come from the environment variables of the provider.
+    /// az://CONTAINER/PREFIX or /FOLDER; off when empty. Credentials come from the environment variables of the cloud
+    /// provider.
     backing_store: Option<BackingStoreUrl> = "";
-    /// Bucket or folder of a backup, which the node only reads while it is the backing store. `pop restore --content` sets it.
+    /// Bucket or folder of a backup. If backing_store has the same value, the backing store is read-only. Set by `pop restore
+    /// --content`.
     backing_store_backup: Option<BackingStoreUrl> = "";
-    /// How often to ask other nodes for popular content and store it; 0s disables it.
+    /// How often to fetch and store content that is popular at other nodes; never when 0s.
     replicate_interval: HumanDuration = "0s";
     /// Maximum size of the popular content that is fetched in 24 hours.
     replicate_budget: ByteCount = "1GiB";
@@ -251,12 +256,12 @@ settings! {
     chain_listen: Option<SocketAddr> = "";
     /// File with the access token for the chain's API.
     chain_token_file: Option<PathBuf> = "";
-    /// Epochs of half a minute after which deposits and messages on a Filecoin chain count as final.
+    /// Number of epochs (30 s each) after which deposits and messages on a Filecoin chain count as final.
     chain_confirmations: u32 = "5";
-    /// Part of each payment between two other nodes that this node keeps as its fee, like 0.1%.
+    /// Fee that this node keeps from each payment that it forwards between other nodes, like 0.1%.
     payment_fee: PartsPerMillion = "0%";
-    /// Address for the Interledger nodes of other systems, which use HTTP or BTP; off when empty. It needs the certificate of
-    /// the gateway or tls_cert_file, unless it is on loopback.
+    /// Address for the Interledger nodes of other systems, which use HTTP or BTP; off when empty. An address outside loopback
+    /// needs a TLS certificate, from domains or tls_cert_file.
     interledger_listen: Option<SocketAddr> = "";
     /// Loopback address where settlement engines of other projects report payments, like 127.0.0.1:7771; off when empty.
     settlement_listen: Option<SocketAddr> = "";
@@ -266,36 +271,38 @@ settings! {
     gateway_serve: ServeChoice = "auto";
     /// Host names under which each CID has its own web origin, like CID.ipfs.localhost.
     gateway_hosts: Vec<String> = "localhost";
-    /// Domains for which the gateway serves the content of their DNSLink, to every client.
+    /// Domains whose DNSLink content the gateway serves to every client.
     gateway_dnslink: Vec<String> = "", "DOMAIN";
-    /// Whether the gateway is an HTTP index (Routing v1) for the content and names of this node, which shows its peer ID and
-    /// addresses: on or off.
+    /// Whether the gateway is an HTTP index (Routing v1) for the content and names of this node: on or off. The index reveals
+    /// the node's peer ID and addresses.
     gateway_routing: RoutingChoice = "off";
     /// Networks of reverse proxies whose X-Forwarded headers are trusted.
     gateway_proxies: Vec<Network> = "127.0.0.0/8 ::1/128";
     /// Whether the gateway fetches missing content: off, upstream (only from the upstream gateways), free (also from
     /// other nodes, if it costs nothing) or paid.
     gateway_fetch: FetchChoice = "off";
-    /// Networks of clients for which the gateway fetches missing content, which mirrors serve, and whose Cache-Control zones obey.
+    /// Networks of trusted clients. Only these clients can make the gateway fetch missing content, use mirrors, and make
+    /// zones revalidate with Cache-Control.
     gateway_fetch_for: Vec<Network> = "127.0.0.0/8 ::1/128";
-    /// Spending limit for each fetch of the gateway.
+    /// Spending limit for each fetch by the gateway.
     gateway_fetch_spend: AttoFil = "0.1 FIL" => LIVE;
-    /// Timeout for each step of a fetch of the gateway; a response begins within four steps.
+    /// Timeout for each step when the gateway fetches content; a response begins within four times this timeout.
     gateway_timeout: HumanDuration = "30s";
-    /// Price of content over HTTP: free, or node for the price setting. HTTP clients are told the price, but cannot
-    /// pay.
+    /// Price of content over HTTP: free, or node (the value of the setting price). HTTP clients are told the price, but
+    /// cannot pay.
     gateway_sell: SellChoice = "free";
     /// File with CIDs and paths that the gateway never serves, and that are not shared with IPFS.
     gateway_deny_file: Option<PathBuf> = "";
     /// File with the only CIDs and paths that the gateway serves; no restriction when empty.
     gateway_allow_file: Option<PathBuf> = "";
-    /// HTTP servers that the gateway caches, each as NAME=ORIGIN[;path=/PREFIX/][;share]; `pop zone add` writes them.
+    /// HTTP servers that the gateway caches, each as NAME=ORIGIN[;path=/PREFIX/][;share]; `pop zone add` writes this setting.
     zones: Vec<Zone> = "" => LIVE;
-    /// Further origins, options and rules of zones; `pop zone add` and `pop zone rule` write them as tables.
+    /// Further origins, options and rules of zones; `pop zone add` and `pop zone rule` write this setting as TOML tables.
     zone_policy: ZonePolicies = "" => LIVE;
-    /// File with the keys for signed URLs, one per line; the first one signs.
+    /// File with the keys for signed URLs, one per line; new URLs are signed with the first key.
     signing_key_file: Option<PathBuf> = "" => LIVE;
-    /// Whether zones obey stale-while-revalidate and stale-if-error in responses with s-maxage, which RFC 9111 forbids.
+    /// Whether zones obey stale-while-revalidate and stale-if-error in responses with s-maxage, although RFC 9111 forbids
+    /// serving such responses stale.
     stale_with_s_maxage: Toggle = "off";
     /// Maximum number of concurrent connections to the gateway.
     gateway_connections: NonZeroUsize = "4096";
@@ -323,7 +330,7 @@ settings! {
     acme_directory: String = "https://acme-v02.api.letsencrypt.org/directory", "URL";
     /// Contact address for the certificate authority, like mailto:me@example.org.
     acme_contact: Option<String> = "", "URL";
-    /// File with root certificates to trust for the certificate authority; the system's when empty.
+    /// File with root certificates to trust for the certificate authority; the system's trust store when empty.
     acme_roots_file: Option<PathBuf> = "";
     /// Profile of the certificate, like shortlived; the default of the certificate authority when empty.
     acme_profile: Option<String> = "", "NAME";
@@ -331,13 +338,13 @@ settings! {
     acme_eab_id: Option<String> = "", "ID";
     /// File with the HMAC key for external account binding, in base64.
     acme_eab_key_file: Option<PathBuf> = "";
-    /// Folder through which all nodes with the same domains share one certificate; acme in the repo when empty.
+    /// Folder through which all nodes with the same domains share one certificate; the repo's folder acme when empty.
     acme_storage: Option<PathBuf> = "", "FOLDER";
     /// Sites and zones for which no certificate is ordered or reported as missing, like www.example.org or *.example.org.
     acme_exclude: Vec<String> = "", "NAMES";
     /// Address for HTTPS; 0.0.0.0:443 when empty and domains or a certificate are set.
     tls_listen: Option<SocketAddr> = "";
-    /// Port to which plain HTTP requests are redirected, as clients see it, usually 443; no redirect when empty.
+    /// Public HTTPS port to which plain HTTP requests are redirected, usually 443; no redirect when empty.
     https_redirect: Option<NonZeroU16> = "";
     /// File with a TLS certificate chain.
     tls_cert_file: Option<PathBuf> = "";
@@ -345,18 +352,20 @@ settings! {
     tls_key_file: Option<PathBuf> = "";
     /// Address for /startupz, /livez, /readyz and /metrics, which need no authentication; off when empty.
     admin_listen: Option<SocketAddr> = "";
-    /// Address of the dashboard, like 127.0.0.1:41507; when empty, `pop dashboard` opens a free port on loopback. Other
-    /// addresses than loopback need dashboard_hosts.
+    /// Address of the dashboard, like 127.0.0.1:41507; when empty, `pop dashboard` opens a free port on loopback. An address
+    /// outside loopback needs dashboard_hosts.
     dashboard_listen: Option<SocketAddr> = "";
     /// Host names under which a reverse proxy serves the dashboard with HTTPS.
     dashboard_hosts: Vec<String> = "";
     /// How long paid transfers and HTTP responses can take to finish when the node stops.
     drain: HumanDuration = "30s";
-    /// How long the gateway accepts connections before that, while /readyz fails, so that load balancers notice.
+    /// How long the gateway still accepts connections before draining begins. Meanwhile /readyz fails, so that load balancers
+    /// notice the shutdown.
     shutdown_delay: HumanDuration = "0s";
     /// Loopback address for the control API over TCP, with the token in rpc.token; off when empty.
     rpc_listen: Option<SocketAddr> = "";
-    /// System group whose members may control this node, by name or number; only its own user and root when empty.
+    /// System group whose members may control this node, by name or number; only the node's user and the superuser when
+    /// empty.
     rpc_group: Option<String> = "", "GROUP";
     /// Address for the control API over WebSocket for web pages, with the token in rpc.token; off when empty.
     rpc_browser_listen: Option<SocketAddr> = "";
@@ -364,7 +373,7 @@ settings! {
     rpc_origins: Vec<String> = "";
     /// URL of the signed manifest of releases, for `pop update`; no updates when empty.
     update_url: Option<String> = "", "URL";
-    /// Minisign public keys that releases must be signed with: the current one, and the next one if it is known.
+    /// Minisign public keys that releases must be signed with: the current key, and the next key if it is known.
     update_key: Vec<String> = "", "KEY";
     /// Log level: error, warn, info, debug or trace.
     log_level: LogLevel = "info" => LIVE;

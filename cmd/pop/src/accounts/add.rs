@@ -18,7 +18,8 @@ use crate::output::print_note;
 pub(crate) struct AddArgs {
     /// Name of the account: letters, digits and _-~
     name: String,
-    /// URL of the other node's server, https://… for HTTP or btp+wss://… for BTP; without it, only the other node connects
+    /// URL of the other node's server, https://… for HTTP or btp+wss://… for BTP; without a URL, this node waits for the
+    /// other node to connect
     #[arg(long)]
     url: Option<String>,
     /// File with the secret token that both nodes use, or - for standard input
@@ -27,7 +28,7 @@ pub(crate) struct AddArgs {
     /// File with another token for connections from the other node [default: the same token]
     #[arg(long, value_name = "FILE")]
     incoming_token_file: Option<PathBuf>,
-    /// Relation of the other node to this one [default: peer with --url, otherwise child]
+    /// Relation of the other node to this node [default: peer with --url, otherwise child]
     #[arg(long)]
     relation: Option<RelationArg>,
     /// Send payments for addresses with this prefix, like g.example, to the other node; repeat for more [default: none]
@@ -36,7 +37,7 @@ pub(crate) struct AddArgs {
     /// Decimal places of amounts in packets [default: 9]
     #[arg(long, value_name = "NUMBER")]
     scale: Option<u8>,
-    /// URL of a settlement engine of another project (IL-RFC-38) that pays the debts [default: they are not paid]
+    /// URL of a settlement engine of another project (IL-RFC-38) that pays the debts [default: debts are not paid]
     #[arg(long, value_name = "URL")]
     settlement_engine: Option<String>,
     /// Largest debt of the other node, like "0.5 FIL" or "10 USD"; the account is in this currency
@@ -62,7 +63,7 @@ pub(super) enum RelationArg {
     Peer,
     /// The other node is a wallet or a program that gets its address from this node
     Child,
-    /// The other node gets all payments for which this one has no other route
+    /// The other node is the default route for payments
     Parent,
 }
 

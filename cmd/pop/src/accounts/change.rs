@@ -15,11 +15,11 @@ use crate::output::table;
 /// The subcommands of `pop accounts`, which change the accounts.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ChangeCommand {
-    /// Open an account with a node that uses HTTP or BTP, or change it
+    /// Open or change an account with a node that uses HTTP or BTP
     Add(AddArgs),
-    /// Open or change the accounts in a CSV or JSON file; importing it again changes nothing
+    /// Open or change the accounts in a CSV or JSON file; a repeated import changes nothing
     Import(ImportAccountsArgs),
-    /// Close such an account, and forget how the other node is reached; the debt stays
+    /// Close an HTTP or BTP account, and delete its connection details; the debt remains
     Remove {
         /// Name of the account
         name: String,
@@ -32,7 +32,7 @@ pub(crate) enum ChangeCommand {
         #[arg(long, value_name = "TIME", requires = "rate")]
         valid_for: Option<HumanDuration>,
     },
-    /// Ask another node to pay what it owes to this one
+    /// Ask another node to pay its debt to this node
     Withdraw {
         /// Peer ID of the other node, or name of its account
         #[arg(value_name = "PEER")]

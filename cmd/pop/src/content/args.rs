@@ -33,7 +33,7 @@ pub(crate) enum ContentCommand {
     Add {
         #[command(flatten)]
         put: PutArgs,
-        /// Serve the files from where they are, without a copy; they must then neither change nor move
+        /// Serve the files from their paths instead of storing them; the files must not change or move
         #[arg(long)]
         in_place: bool,
         #[command(flatten)]
@@ -47,7 +47,7 @@ pub(crate) enum ContentCommand {
     Commit(ReplicationArgs),
     /// Replicate a stored root to other nodes
     Dispatch {
-        /// CID of the root, or its name if it has only one
+        /// CID of the root, or the name of its only entry
         #[arg(value_parser = parse_root)]
         root: Target,
         #[command(flatten)]
@@ -55,10 +55,10 @@ pub(crate) enum ContentCommand {
     },
     /// Show which nodes keep copies of a root, or a summary of all roots
     Replicas {
-        /// CID of the root, or its name if it has only one [default: all roots]
+        /// CID of the root, or the name of its only entry [default: all roots]
         #[arg(value_parser = parse_root)]
         root: Option<Target>,
-        /// Ask for new proofs now, and replace the copies that fail. The exit code is 1 if some are still missing
+        /// Ask for new proofs now, and replace the copies that fail. The exit code is 1 if copies are still missing
         #[arg(long)]
         check: bool,
     },
@@ -101,25 +101,25 @@ pub(crate) enum ContentCommand {
     List(super::list::ListArgs),
     /// Protect a root from eviction
     Pin {
-        /// CID of the root, or its name if it has only one
+        /// CID of the root, or the name of its only entry
         #[arg(value_parser = parse_root)]
         root: Target,
     },
     /// Allow a root to be evicted when space is needed
     Unpin {
-        /// CID of the root, or its name if it has only one
+        /// CID of the root, or the name of its only entry
         #[arg(value_parser = parse_root)]
         root: Target,
     },
     /// Remove a root from this node
     Rm {
-        /// CID of the root, or its name if it has only one
+        /// CID of the root, or the name of its only entry
         #[arg(value_parser = parse_root)]
         root: Target,
     },
     /// Delete blocks that no root needs
     Gc {
-        /// Only show how much space it would free
+        /// Only show how much space would be freed
         #[arg(long)]
         dry_run: bool,
         /// Also read and verify every block
@@ -145,13 +145,13 @@ pub(crate) struct ShareArgs {
     /// Print a secret link and a QR code for a receiver with only a browser; the link works until Ctrl-C
     #[arg(long, conflicts_with = "to")]
     pub(crate) link: bool,
-    /// Port of the link in the local network [default: a free one]
+    /// Port of the link in the local network [default: a free port]
     #[arg(long, requires = "link")]
     pub(crate) port: Option<u16>,
     /// End the share after the first finished download
     #[arg(long)]
     pub(crate) once: bool,
-    /// Let the daemon send the files from where they are, as a temporary node does
+    /// Make the daemon send the files without storing them, as a temporary node does
     #[arg(long)]
     pub(crate) in_place: bool,
     /// Share from a temporary node until Ctrl-C [default: with --link or --once, and on a terminal if no daemon runs]
@@ -163,13 +163,13 @@ pub(crate) struct ShareArgs {
     /// Send file modes and modification times too
     #[arg(long)]
     pub(crate) preserve: bool,
-    /// Only those who have the ticket can fetch it [default: with a temporary node]
+    /// Allow only holders of the ticket to fetch the content [default: with a temporary node]
     #[arg(long, conflicts_with_all = ["to", "public"])]
     pub(crate) private: bool,
-    /// Only the node with this peer ID can fetch it; repeatable
+    /// Allow only the node with this peer ID to fetch the content; repeatable
     #[arg(long, value_name = "PEER", value_delimiter = ',', conflicts_with = "public")]
     pub(crate) to: Vec<String>,
-    /// Anyone can fetch it, even if it was private [default: with a daemon, unless it is private]
+    /// Allow anyone to fetch the content, even if it was private [default: with a daemon, unless the content is private]
     #[arg(long)]
     pub(crate) public: bool,
 }
@@ -235,7 +235,7 @@ words! {
         First,
         /// The cheapest of the first offers
         Cheapest,
-        /// The first offer that does not exceed the highest price
+        /// The first offer that does not exceed --max-price
         FirstBelow
     }
 }
@@ -273,7 +273,8 @@ pub(crate) struct PutArgs {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Copies")]
 pub(crate) struct ReplicationArgs {
-    /// Number of copies at any connected nodes [default: 2, only at nodes that you have named or that those know; import: 0]
+    /// Number of copies, at any connected nodes [default: 2, only at nodes that you have named (bootstrap, `pop connect`) and
+    /// their peers; import: 0]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8))]
     cache_rf: Option<u8>,
     /// Peer IDs to ask first, separated by commas
@@ -282,7 +283,7 @@ pub(crate) struct ReplicationArgs {
     /// Number of retries while copies are missing
     #[arg(long, value_name = "N", default_value_t = 0)]
     attempts: u32,
-    /// Delay before the first retry; doubles for each further one
+    /// Delay before the first retry; doubles with each retry
     #[arg(long, value_name = "TIME", default_value = "3m")]
     backoff: HumanDuration,
     /// Allow the root to be evicted when space is needed
@@ -361,7 +362,8 @@ pub(crate) struct GetArgs {
     /// Content to retrieve: CID, CID/path, /ipns/NAME, ticket, gateway URL, a name that `pop list` shows, or - to read a ticket from standard input. Without a daemon, ipfs://CID and ipns://NAME ask the public IPFS network
     #[arg(value_name = "CID|TICKET")]
     pub(crate) target: TypedTarget,
-    /// Output path, where existing files are replaced, or a folder to write into, or - for standard output [default: the name of the content, in the current directory]
+    /// Output path, a folder to write into, or - for standard output. Existing files at PATH are replaced [default: the name
+    /// of the content, in the current directory]
     #[arg(long, short, value_name = "PATH")]
     pub(crate) output: Option<PathBuf>,
     /// Replace an existing file in the current directory
@@ -376,7 +378,8 @@ pub(crate) struct GetArgs {
     /// Store the content in this node without writing a file
     #[arg(long, conflicts_with_all = ["output", "force"])]
     pub(crate) keep_only: bool,
-    /// Store only blocks at most N links below the content in this node, without writing a file. A later get without this option completes the content, and pays only for the rest
+    /// Store the DAG only down to depth N in this node, without writing a file. A later get without --depth fetches and pays
+    /// for only the missing blocks
     #[arg(long, value_name = "N", conflicts_with_all = ["output", "force", "range"], hide_short_help = true)]
     pub(crate) depth: Option<u32>,
     #[command(flatten)]
@@ -398,7 +401,7 @@ pub(crate) struct RetrievalArgs {
     /// Highest total cost, like "0.5 FIL" [default: 10 FIL]
     #[arg(long, value_name = "AMOUNT", help_heading = PRICES)]
     pub(crate) max_spend: Option<AttoFil>,
-    /// Most providers that send large content at the same time [default: 4]
+    /// Maximum number of parallel providers for large content [default: 4]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=16), help_heading = SOURCES, hide_short_help = true)]
     pub(crate) max_providers: Option<u8>,
     /// Provider to ask directly

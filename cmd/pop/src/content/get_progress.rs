@@ -59,7 +59,7 @@ impl GetProgress {
             error.with_hint("check the path after the ticket; `pop ls TICKET` lists the names")
         } else if self.is_explained && error.code == ErrorCode::TimedOut {
             Error::new(error.code, "the sender has stopped sharing, or is offline")
-                .with_hint("if it shares again, use its new ticket")
+                .with_hint("if the sender shares again, use the new ticket")
         } else {
             error
         }

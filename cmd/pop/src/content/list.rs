@@ -10,16 +10,16 @@ use crate::context::Context;
 /// The options of `pop list`. Each of them asks for a page.
 #[derive(Debug, Args)]
 pub(crate) struct ListArgs {
-    /// Show a page of the roots with this text in a name or at the start of their CID
+    /// Show a page of the roots whose name contains this text, or whose CID starts with it
     #[arg(long, value_name = "TEXT")]
     search: Option<String>,
-    /// Show a page with the latest or highest value first [default for pages: used]
+    /// Show a page sorted by this field, latest or highest first [default for pages: used]
     #[arg(long, value_name = "ORDER")]
     order: Option<OrderChoice>,
     /// Show a page of at most this many roots, up to 1000 [default for pages: 50]
     #[arg(long, value_name = "N")]
     limit: Option<u16>,
-    /// Show the page after the one that has printed this cursor
+    /// Show the next page, using the cursor that the previous page printed
     #[arg(long, value_name = "CURSOR")]
     cursor: Option<String>,
 }

@@ -71,9 +71,7 @@ fn parse_args(args: PutArgs) -> Result<(PutParams, Vec<(InputStream, String)>), 
     let PutArgs { paths, name, codec, profile, chunker, layout, preserve, exclude } = args;
     if name.is_some() && paths.len() != 1 {
         let message = format!("--name needs exactly one path, not {}", paths.len());
-        return Err(
-            Error::new(ErrorCode::Usage, message).with_hint("put each path with a command of its own")
-        );
+        return Err(Error::new(ErrorCode::Usage, message).with_hint("run the command once for each path"));
     }
     let (codec, layout) = (codec.map(Into::into), layout.map(Into::into).unwrap_or_default());
     let mut params = PutParams { codec, profile, chunker, layout, preserve, exclude, ..PutParams::default() };

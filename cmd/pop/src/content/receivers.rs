@@ -192,7 +192,7 @@ pub(super) fn describe_link(link: &str, output: Output) {
 
 fn daemon_stopped() -> Error {
     Error::new(ErrorCode::NoDaemon, "the daemon has stopped or restarted, so the link has ended")
-        .with_hint("share again when it runs")
+        .with_hint("share again when the daemon is running")
 }
 
 /// Waits for the first report of a call, and returns its note.

@@ -93,8 +93,7 @@ pub(super) async fn resolve_root(client: &Client, target: Target) -> Result<CidT
         _ if roots.len() > 1 => Err(ambiguous_name_error(&name, roots)),
         [one, ..] if one.keys > 1 || one.key != name => {
             let message = format!("{name:?} is only one part of the root {}", one.root);
-            Err(Error::new(ErrorCode::Usage, message)
-                .with_hint("use the CID of the root if you mean all of it"))
+            Err(Error::new(ErrorCode::Usage, message).with_hint("to select the whole root, use its CID"))
         }
         _ => Ok(found[0].root),
     }

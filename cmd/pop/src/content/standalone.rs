@@ -55,7 +55,7 @@ pub(super) fn ipfs_settings(context: &Context) -> Result<Vec<(&'static str, Stri
     let value = |key: &'static str| Some((key, std::env::var(variable(key)).ok()?));
     if value("ipfs").is_some_and(|(_, mode)| mode.trim().eq_ignore_ascii_case("off")) {
         return Err(Error::new(ErrorCode::NoDaemon, "no daemon runs, and POP_IPFS=off forbids asking IPFS")
-            .with_hint("unset it, or start a node with `pop start`"));
+            .with_hint("unset POP_IPFS, or start a node with `pop start`"));
     }
     let entry = value("ipfs_bootstrap").unwrap_or(("ipfs_bootstrap", "public".to_owned()));
     let network = if entry.1 == "public" {
@@ -138,7 +138,7 @@ impl TemporaryNode {
         }
         let dir = crate::paths::to_display(&self.dir);
         let way = if dir.contains(".pop-get-") { "-o" } else { "TMPDIR" };
-        error.with_hint(format!("make room on the disk of {dir}, or choose another one with {way}"))
+        error.with_hint(format!("make room on the disk of {dir}, or choose another disk with {way}"))
     }
 
     /// Stops the node. Another signal ends the wait.

@@ -76,7 +76,7 @@ impl Grouping {
 pub(super) async fn show_income(args: IncomeArgs, client: &Client, output: Output) -> Result<(), Error> {
     if args.csv && output.json {
         let error = Error::new(ErrorCode::Usage, "--csv cannot be used with --json");
-        return Err(error.with_hint("choose one of them"));
+        return Err(error.with_hint("use either --csv or --json"));
     }
     let by = args.by.unwrap_or(Grouping::Day);
     let grouping = match by {

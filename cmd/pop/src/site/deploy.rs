@@ -23,7 +23,7 @@ const MAX_NETLIFY_TOML: u64 = 2 << 20;
 pub(crate) struct DeployArgs {
     /// Host name of the site, like www.example.org
     site: String,
-    /// Directory with the files; hidden ones are left out, except .well-known
+    /// Directory with the files; hidden files are skipped, except .well-known
     directory: PathBuf,
     /// Publish the files at NAME.preview.SITE instead, hidden from search engines
     #[arg(long, value_name = "NAME")]
@@ -37,7 +37,7 @@ pub(crate) struct DeployArgs {
     /// Fail if there is any warning about the files
     #[arg(long)]
     strict: bool,
-    /// Skip rules with a part missing, instead of failing
+    /// Skip incomplete redirect and header rules instead of failing
     #[arg(long, conflicts_with = "strict")]
     skip_invalid: bool,
     /// Stop serving the files of the previous version at once, not after a day
@@ -46,10 +46,10 @@ pub(crate) struct DeployArgs {
     /// Ask visitors for the password in this file, also after later deploys
     #[arg(long, value_name = "FILE", conflicts_with_all = ["signed", "no_signed"])]
     password_file: Option<PathBuf>,
-    /// Answer only the URLs that `pop zone sign` makes, also after later deploys
+    /// Serve only URLs signed with `pop zone sign`, also after later deploys
     #[arg(long)]
     signed: bool,
-    /// Make a site with signed URLs or a password public
+    /// Make the site public: stop requiring signed URLs or a password
     #[arg(long, visible_alias = "no-password", conflicts_with = "signed")]
     no_signed: bool,
 }

@@ -14,14 +14,14 @@ use crate::output::{print_warning, table};
 /// The subcommands of `pop zone rule`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RuleCommand {
-    /// Add a rule, or replace the one for this path
+    /// Add a rule, or replace the rule for this path
     Add {
         /// Name of the zone
         zone: String,
         #[command(flatten)]
         rule: Box<RuleArgs>,
     },
-    /// List the rules in their order; the first one that matches a path applies
+    /// List the rules in their order; the first rule that matches a path applies
     List {
         /// Name of the zone
         zone: String,
@@ -40,10 +40,10 @@ pub(crate) enum RuleCommand {
 pub(crate) struct RuleArgs {
     /// Path like /about or '/static/*'
     path: String,
-    /// Store responses for this time if the origin states no lifetime
+    /// Cache responses for this time if the origin sets no TTL
     #[arg(long, value_name = "DURATION")]
     ttl: Option<HumanDuration>,
-    /// Store responses for this time, whatever lifetime the origin states
+    /// Cache responses for this time, overriding the origin's TTL
     #[arg(long, value_name = "DURATION")]
     force_ttl: Option<HumanDuration>,
     /// Tell browsers to keep stored responses for this time
@@ -52,10 +52,10 @@ pub(crate) struct RuleArgs {
     /// Serve a stale response for this time while the origin answers with errors
     #[arg(long, value_name = "DURATION")]
     stale_if_error: Option<HumanDuration>,
-    /// Send all requests past the cache
+    /// Bypass the cache for all requests
     #[arg(long)]
     bypass: bool,
-    /// Send requests with this cookie past the cache; can end with *, and be repeated
+    /// Bypass the cache for requests with this cookie; NAME can end with *; repeatable
     #[arg(long, value_name = "NAME")]
     bypass_cookie: Vec<String>,
     /// Remove the cookies from requests that use the cache
@@ -64,7 +64,7 @@ pub(crate) struct RuleArgs {
     /// Remove the query from requests that use the cache
     #[arg(long)]
     ignore_query: bool,
-    /// Remove only this parameter from their queries; can end with *, and be repeated
+    /// Like --ignore-query, for this parameter only; NAME can end with *; repeatable
     #[arg(long, value_name = "NAME")]
     ignore_param: Vec<String>,
     /// Set a header in responses, like 'Access-Control-Allow-Origin: *'; can be repeated
@@ -73,7 +73,7 @@ pub(crate) struct RuleArgs {
     /// Remove a header from responses; can be repeated
     #[arg(long, value_name = "NAME")]
     remove_header: Vec<String>,
-    /// With --force-ttl, also give all visitors responses with private or no-store, and drop Set-Cookie
+    /// With --force-ttl, cache even private and no-store responses for all visitors, and drop Set-Cookie
     #[arg(long)]
     share_private_responses: bool,
 }

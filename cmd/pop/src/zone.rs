@@ -95,8 +95,8 @@ pub(crate) struct AddArgs {
     /// The origin is an application with logins: keep Host, and cache only responses marked public
     #[arg(long)]
     app: bool,
-    /// Read timeout for the origin [default: 60s; 30s if the zone has one origin, no rules, and no options except --path and
-    /// --share]
+    /// Read timeout for the origin [default: 60s; 25s with --kind; 30s with one origin, no rules and no options except
+    /// --path and --share]
     #[arg(long, value_name = "DURATION")]
     timeout: Option<HumanDuration>,
     /// Compress stored text with brotli and gzip

@@ -241,6 +241,11 @@ if ! render_base | diff -u "$base" -; then
     echo "infra/kustomize/base differs from the chart; run infra/check.sh --write" >&2
     exit 1
 fi
+version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
+if [ "$(grep -cxE "(version|appVersion): $version" "$chart/Chart.yaml")" -ne 2 ]; then
+    echo "version and appVersion in $chart/Chart.yaml must be $version, as in Cargo.toml" >&2
+    exit 1
+fi
 ruff check --quiet --no-cache --line-length 140 infra/mirror-test/{run,*.py} infra/cluster-test/acme.py
 mypy --strict --scripts-are-modules --no-error-summary --cache-dir "$work/mypy" infra/mirror-test/{run,*.py}
 # cluster.py has no annotations.

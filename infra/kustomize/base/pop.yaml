@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: pop
     app.kubernetes.io/instance: pop
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
 spec:
   podSelector:
     matchLabels:
@@ -49,7 +49,7 @@ metadata:
   labels:
     app.kubernetes.io/name: pop
     app.kubernetes.io/instance: pop
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow
@@ -68,7 +68,7 @@ metadata:
   labels:
     app.kubernetes.io/name: pop
     app.kubernetes.io/instance: pop
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -88,7 +88,7 @@ metadata:
   labels:
     app.kubernetes.io/name: pop
     app.kubernetes.io/instance: pop
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
 spec:
   type: ClusterIP
   selector:
@@ -105,7 +105,7 @@ metadata:
   labels:
     app.kubernetes.io/name: pop
     app.kubernetes.io/instance: pop
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.1.1"
 spec:
   replicas: 3
   serviceName: pop-nodes
@@ -153,7 +153,7 @@ spec:
               app.kubernetes.io/instance: pop
       containers:
         - name: pop
-          image: "pop:0.1.0"
+          image: "pop:0.1.1"
           imagePullPolicy: IfNotPresent
           command: [pop, start]
           args:

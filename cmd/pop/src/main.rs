@@ -60,6 +60,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Runs the command, and ends the process without the exit handlers of C libraries. Those of mimalloc and AWS-LC free state
 /// that other threads, which nothing waits for, may still use.
 fn main() {
+    if cfg!(target_feature = "crt-static") {
+        pop_platform::internal::use_built_in_name_services();
+    }
     let code = cli::run();
     // A command has reported its own failure to write.
     let _ = std::io::Write::flush(&mut std::io::stdout());

@@ -6,6 +6,7 @@
 
 mod durable_file;
 mod group;
+mod name_services;
 pub mod process;
 pub mod processor;
 
@@ -36,6 +37,7 @@ pub mod internal {
         DEFAULT_MODE, PRIVATE_MODE, replace_file, sync_parent, write_edited_file, write_private_file,
     };
     pub use crate::group::SystemGroup;
+    pub use crate::name_services::use_built_in_name_services;
 }
 
 /// Starts to write a range of a file to disk, without waiting. Pages that are already written leave the page cache. Does

@@ -20,7 +20,7 @@ jobs:
       # Incremental builds only fill the disk of a machine that builds once.
       CARGO_INCREMENTAL: 0
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - name: Install the tools that .ci/run cannot install without root
@@ -35,11 +35,13 @@ jobs:
 
   macos:
     runs-on: macos-15
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
-      - run: cargo test --locked --package pop-platform
+      - run: cargo check --locked --workspace --lib --bins
+      # The other tests need Linux.
+      - run: cargo test --locked --package pop-platform --package pop-dag --package pop-store
       - run: cargo run --locked --bin pop -- demo --size 64MiB

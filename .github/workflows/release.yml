@@ -1,5 +1,5 @@
-# Builds the archives of a tag like v0.1.0, and attaches them to a draft release. The signing key stays with its owner, who signs
-# manifest.json before publishing the draft: see docs/guides/updates.md.
+# Builds and tests all files of a tag like v0.1.1, and attaches them to a draft release. The signing key stays with its owner, who
+# signs before publishing the draft: see docs/guides/updates.md.
 name: Release
 
 on:
@@ -11,46 +11,60 @@ permissions:
 
 jobs:
   build:
-    strategy:
-      matrix:
-        # The oldest system, because a binary needs at least the glibc with which it was built.
-        runner: [ubuntu-22.04, ubuntu-22.04-arm]
-    runs-on: ${{ matrix.runner }}
-    timeout-minutes: 120
+    runs-on: ubuntu-24.04
+    timeout-minutes: 150
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
-      - run: infra/release
-      - name: Check that the archive has the version of the tag, and run its demo
+      - name: Check that the tag is the version of the program
+        run: grep -x "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - name: Install the tools that the runner lacks
         run: |
-          tar -xzf release/pop-"${GITHUB_REF_NAME#v}"-*.tar.gz -C "$RUNNER_TEMP" --strip-components=1
-          "$RUNNER_TEMP/pop" demo --size 64MiB
-      - uses: actions/upload-artifact@v4
+          rustup toolchain install 1.95 --profile minimal --target aarch64-unknown-linux-gnu
+          rustup default 1.95
+          sudo apt-get update
+          sudo apt-get install -y --no-install-recommends crossbuild-essential-arm64 qemu-user buildah debhelper help2man
+      # A year, because the manifest of an immutable release cannot be renewed.
+      - run: infra/release --all --days 365 --url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME"
+      - uses: actions/upload-artifact@v7
         with:
-          name: ${{ matrix.runner }}
-          path: release/*.tar.gz
+          name: release
+          path: release
           if-no-files-found: error
 
-  draft:
+  test:
     needs: build
-    runs-on: ubuntu-22.04
+    strategy:
+      matrix:
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v8
+        with:
+          name: release
+          path: release
+      - run: sudo apt-get update && sudo apt-get install -y --no-install-recommends qemu-user
+      - run: sudo infra/release-test release
+      - name: Install the Debian package, and run its demo
+        run: sudo apt-get install -y ./release/pop_*_"$(dpkg --print-architecture)".deb && pop demo --size 64MiB
+
+  draft:
+    needs: test
+    runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/download-artifact@v8
         with:
-          persist-credentials: false
-      - uses: actions/download-artifact@v5
-        with:
+          name: release
           path: release
-          merge-multiple: true
-      - name: Write the checksums and the manifest of all archives
-        run: |
-          tar -xzf release/pop-*-x86_64-linux.tar.gz -C "$RUNNER_TEMP" --strip-components=1
-          infra/release "$RUNNER_TEMP/pop"
       - run: gh release create "$GITHUB_REF_NAME" release/* --draft --verify-tag --notes "See CHANGELOG.md in the archives."
         env:
+          GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}

@@ -1,0 +1,50 @@
+#!/bin/sh
+# Installs pop @VERSION@ in a folder: by default /usr/local/bin for root, and ~/.local/bin for other users.
+#
+#   sh install.sh [FOLDER]
+#
+# The variable RELEASE_URL names another copy of the release. The archive must have the SHA-256 that is written here.
+set -eu
+
+fail() {
+    echo "error: $*" >&2
+    exit 1
+}
+
+# A function, so that a shell which receives only a part of this file runs nothing.
+main() {
+    url=${RELEASE_URL:-@URL@}
+    case $(uname -m)-$(uname -s) in
+    x86_64-Linux) target=x86_64-linux sum=@x86_64@ ;;
+    aarch64-Linux) target=aarch64-linux sum=@aarch64@ ;;
+    *) sum='' ;;
+    esac
+    [ -n "$sum" ] || fail "this release has no program for $(uname -s) on $(uname -m); build pop from its source"
+    if [ "$(id -u)" -eq 0 ]; then folder=${1:-/usr/local/bin}; else folder=${1:-$HOME/.local/bin}; fi
+    # In the folder itself, so that one rename replaces a program that runs.
+    if ! mkdir -p "$folder" || ! work=$(mktemp -d "$folder/.pop.XXXXXX"); then
+        fail "cannot write to $folder; name another folder, or run this as root"
+    fi
+    trap 'rm -rf "$work"' EXIT
+    trap 'exit 1' HUP INT TERM
+
+    name=pop-@VERSION@-$target
+    echo "downloading $url/$name.tar.gz" >&2
+    if command -v curl >/dev/null; then
+        curl -fsSL --connect-timeout 30 --speed-time 60 -o "$work/archive" "$url/$name.tar.gz"
+    else
+        wget -q -T 60 -O "$work/archive" "$url/$name.tar.gz"
+    fi || fail "cannot download $url/$name.tar.gz"
+    [ "$(sha256sum <"$work/archive")" = "$sum  -" ] || fail "$name.tar.gz has a wrong checksum; nothing was installed"
+    tar -xzf "$work/archive" -C "$work" "$name/pop" || fail "cannot unpack the archive in $folder"
+    version=$("$work/$name/pop" --version) || fail "the program does not run in $folder; nothing was installed"
+    [ ! -d "$folder/pop" ] || fail "$folder/pop is a folder; name another folder"
+    mv -f "$work/$name/pop" "$folder/pop"
+    echo "installed $version as $folder/pop"
+    case :$PATH: in
+    *:"$folder":*) ;;
+    *) echo "add $folder to your PATH" ;;
+    esac
+}
+
+main "$@"

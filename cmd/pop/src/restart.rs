@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use pop_platform::process::{SavedCommand, has_ended};
-use pop_rpc::{Client, Error, ErrorCode, OffParams, PingParams, Pong};
+use pop_rpc::{Client, Error, ErrorCode, NoParams, OffParams, PingParams, Pong};
 use pop_units::HumanDuration;
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -24,9 +24,24 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(180);
 /// Runs `pop restart`.
 pub(crate) async fn run(context: &Context) -> Result<(), Error> {
     let daemon = RunningDaemon::find(&context.repo).await?;
+    check_settings(&daemon.client, context).await?;
     let pong = daemon.restart(&context.repo).await?;
     context.output.show(&pong, |_| "the node runs again".to_owned());
     Ok(())
+}
+
+/// Fails if the node would not start with its settings. Both programs must reject them: only the daemon knows its flags, and
+/// only this program the settings of a newer version.
+async fn check_settings(client: &Client, context: &Context) -> Result<(), Error> {
+    if context.load_config().is_ok_and(|config| pop_node::daemon::check(&context.repo, &config).is_ok()) {
+        return Ok(());
+    }
+    match client.reload(NoParams {}).await {
+        Err(error) if error.code == ErrorCode::Usage => {
+            Err(error.with_hint("the node still runs; correct its settings, then run `pop restart`"))
+        }
+        Ok(_) | Err(_) => Ok(()),
+    }
 }
 
 /// Replaces this process by `program`, with the same arguments. Returns only if that fails.

@@ -151,3 +151,16 @@ fn init_on_a_terminal_changes_a_running_node() {
         [&json!(3072 * MIB), &json!(2 * MIB), &Value::Null]
     );
 }
+
+#[test]
+fn a_restart_with_settings_that_cannot_start_leaves_the_node_running() {
+    let node = Node::start(&[]).unwrap();
+    node.call(&["config", "set", "tls_listen", "127.0.0.1:0"]).unwrap();
+    let refused = node.call(&["restart"]).unwrap_err();
+    assert!(
+        refused.code == Some(2) && refused.json.to_string().contains("tls_listen requires"),
+        "{refused:?}"
+    );
+    node.call(&["config", "set", "tls_listen", ""]).unwrap();
+    node.call(&["restart"]).unwrap();
+}

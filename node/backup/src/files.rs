@@ -18,7 +18,7 @@ use super::{BackupContent, RestoreError};
 const INCLUDED: [&str; 8] =
     ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 13] = [
+const EXCLUDED: [&str; 14] = [
     "ipfs-announced",
     "ipfs-servers",
     "blocks",
@@ -29,6 +29,7 @@ const EXCLUDED: [&str; 13] = [
     "lock",
     "api",
     "api.sock",
+    "dashboard.json",
     "pop.log",
     "pop.log.old",
     FORMAT_FILE,

@@ -170,7 +170,7 @@ async fn check(node: &NodeState, dht: &DhtServices) -> Finding {
     } else if bootstrap.is_empty() && node.settings.borrow().index.is_empty() {
         Some((
             "no entry point to the IPFS network is set",
-            "set ipfs_bootstrap to public, or to the address of a kubo node",
+            "set ipfs_bootstrap to public, or to the address of a Kubo node",
         ))
     } else if !bootstrap.is_empty() && !is_reached {
         Some(("no peer of ipfs_bootstrap can be reached", "check their addresses, and that they run"))

@@ -283,7 +283,7 @@ impl Config {
         };
         self.ipfs_bootstrap.iter().find(|address| !has_id(address)).map_or(Ok(()), |address| {
             let why =
-                format!("{address} does not end in /p2p/PEER; `ipfs id` shows the addresses of a kubo node");
+                format!("{address} does not end in /p2p/PEER; `ipfs id` shows the addresses of a Kubo node");
             Err(ConfigCheckError::Wrong { key: "ipfs_bootstrap", why })
         })
     }

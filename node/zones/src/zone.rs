@@ -66,6 +66,8 @@ pub(crate) struct ActiveZone {
     pub(crate) cuts_in_a_row: AtomicU64,
     /// The number of responses that were too large for the store.
     pub(crate) too_large: AtomicU64,
+    /// The number of pulls whose `HEAD` has fetched the manifest, and whose `GET` therefore is a hit that has saved nothing.
+    pub(crate) begun_pulls: AtomicU64,
     /// Why the last request to the origin got no response.
     pub(crate) last_error: Mutex<Option<String>>,
     pub(crate) health: Mutex<OriginHealth>,
@@ -122,6 +124,7 @@ impl ActiveZone {
             errors_in_a_row: AtomicU64::new(0),
             cuts_in_a_row: AtomicU64::new(0),
             too_large: AtomicU64::new(0),
+            begun_pulls: AtomicU64::default(),
             last_error: Mutex::default(),
             health: Mutex::default(),
             paused: Mutex::default(),

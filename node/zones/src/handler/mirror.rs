@@ -1,6 +1,7 @@
 //! Answers the client of a mirror from the cache: with one response, or with a pointer and the content that it names.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use futures::TryStreamExt;
 use http::request::Parts;
@@ -191,6 +192,7 @@ impl MirrorVisit<'_> {
     }
 
     async fn read_file(&mut self, target: &str, method: Method) -> Result<Response<Body>, Failure> {
+        let is_fetched_for_head = method != self.head.method;
         let mut response = self.read(target, method, &CONDITIONS).await?;
         // The client may continue a download with a wrong byte. So it gets the whole file, once that is right.
         let is_resumed =
@@ -212,13 +214,24 @@ impl MirrorVisit<'_> {
         {
             return self.read(target, Method::GET, &[]).await;
         }
-        if is_hit
-            && (&self.head.method, response.status()) == (&Method::GET, StatusCode::OK)
+        if response.status() == StatusCode::OK
             && self.mirror.kind.is_pull(self.mirror.path(target), response.headers())
         {
-            self.handler.zone.counters.count_origin(|counts| counts.saved_pulls += 1);
+            self.count_pull(is_hit, is_fetched_for_head);
         }
         Ok(response)
+    }
+
+    /// Counts a `GET` that has spared the origin a pull.
+    fn count_pull(&self, is_hit: bool, is_fetched_for_head: bool) {
+        let zone = &self.handler.zone;
+        let end_begun_pull =
+            || zone.begun_pulls.fetch_update(Relaxed, Relaxed, |count| count.checked_sub(1)).is_ok();
+        if is_fetched_for_head && !is_hit {
+            zone.begun_pulls.fetch_add(1, Relaxed);
+        } else if is_hit && self.head.method == Method::GET && !end_begun_pull() {
+            zone.counters.count_origin(|counts| counts.saved_pulls += 1);
+        }
     }
 
     /// Sends the cache a request that has only these conditions of the client, so that all clients share its response.

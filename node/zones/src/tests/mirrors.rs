@@ -113,6 +113,21 @@ async fn a_tag_follows_the_origin_and_outlives_its_failures() {
 }
 
 #[tokio::test]
+async fn a_first_pull_that_begins_with_head_is_not_counted_as_saved() {
+    let (origin, node) = start("oci").await;
+    for saved in [0, 1] {
+        let request = node.send("HEAD /v2/a/manifests/latest", OURS, "");
+        if saved == 0 {
+            origin.answer(200, &format!("docker-content-digest: {}", digest("1")), "").await;
+            origin.answer(200, MANIFEST, "1").await;
+        }
+        assert_eq!(finish(request).await.status, 200);
+        assert_eq!(node.get(&format!("/v2/a/manifests/{}", digest("1")), OURS).await.text(), "1");
+        assert_eq!(node.zones.stats()[0].saved_pulls.unwrap_or(0), saved);
+    }
+}
+
+#[tokio::test]
 async fn a_wrong_byte_is_not_stored_and_no_download_can_be_completed_with_it() {
     for size in [10, MIB, 7 * MIB + 1] {
         let ((origin, node), right) = (start("oci").await, content(size, 0));

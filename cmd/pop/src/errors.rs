@@ -66,7 +66,9 @@ pub(crate) fn with_repo(mut error: Error, repo: &Path) -> Error {
 
 /// Adds `--repo` to each command in `text` that needs it. Commands have the form `` `pop COMMAND` ``.
 pub(crate) fn commands_with_repo(text: &str, repo: &Path) -> String {
-    text.replace("`pop ", &format!("`{} ", command_for(repo)))
+    // A node that root starts by hand in the repo of the system service leaves files that the service cannot write.
+    let start = if repo == Path::new("/var/lib/pop") { "`sudo systemctl start pop`" } else { "`pop start`" };
+    text.replace("`pop start`", start).replace("`pop ", &format!("`{} ", command_for(repo)))
 }
 
 /// Prints an error and returns its exit code.
@@ -166,5 +168,17 @@ fn keep_one_suggestion(error: &mut clap::Error) {
         {
             error.insert(kind, ContextValue::Strings(vec![nearest]));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_system_service_is_started_with_systemctl() {
+        let hint = |repo: &str| commands_with_repo("`pop start`", Path::new(repo));
+        assert_eq!(hint("/var/lib/pop"), "`sudo systemctl start pop`");
+        assert_eq!(hint("/srv/pop"), "`pop --repo /srv/pop start`");
     }
 }

@@ -52,12 +52,15 @@ struct ServiceStatus {
 pub(crate) async fn run(command: ServiceCommand, context: &Context) -> Result<(), Error> {
     check_systemd().await?;
     let folder = unit_folder()?;
+    let is_removal = matches!(command, ServiceCommand::Uninstall);
     match command {
         ServiceCommand::Install { update } => install(&folder, update, context).await?,
         ServiceCommand::Uninstall => uninstall(&folder).await?,
         ServiceCommand::Status => {}
     }
-    context.output.show(&status(&folder).await?, text);
+    context.output.show(&status(&folder).await?, |status| {
+        if is_removal { "removed the service".to_owned() } else { text(status) }
+    });
     Ok(())
 }
 

@@ -143,7 +143,7 @@ pub(super) fn problems(node: &NodeState) -> Vec<DnsProblem> {
         }
     }
     for (member, address) in node.dns.failing.borrow().iter() {
-        let next = "run `pop doctor` there, and let ports 80 and 443 in";
+        let next = "check that it runs, and that its firewall lets ports 80 and 443 in";
         problems.push((
             format!("the member {member} fails the health checks at {address}, so it is not in the answers"),
             next,

@@ -13,6 +13,9 @@ fail() {
 
 # A function, so that a shell which receives only a part of this file runs nothing.
 main() {
+    case ${1:-} in
+    -*) fail "usage: sh install.sh [FOLDER]" ;;
+    esac
     url=${RELEASE_URL:-@URL@}
     case $(uname -m)-$(uname -s) in
     x86_64-Linux) target=x86_64-linux sum=@x86_64@ ;;
@@ -20,20 +23,30 @@ main() {
     *) sum='' ;;
     esac
     [ -n "$sum" ] || fail "this release has no program for $(uname -s) on $(uname -m); build pop from its source"
-    if [ "$(id -u)" -eq 0 ]; then folder=${1:-/usr/local/bin}; else folder=${1:-$HOME/.local/bin}; fi
+    if [ "$(id -u)" -eq 0 ]; then
+        folder=${1:-/usr/local/bin}
+        umask 022
+    else
+        folder=${1:-${HOME:?name a folder instead}/.local/bin}
+    fi
     # In the folder itself, so that one rename replaces a program that runs.
     if ! mkdir -p "$folder" || ! work=$(mktemp -d "$folder/.pop.XXXXXX"); then
         fail "cannot write to $folder; name another folder, or run this as root"
     fi
     trap 'rm -rf "$work"' EXIT
     trap 'exit 1' HUP INT TERM
+    folder=$(CDPATH='' cd "$folder" && pwd)
+    df -Pk "$folder" | awk 'NR == 2 && $4 < 120 * 1024 { exit 1 }' || fail "the installation needs 120 MiB of free space in $folder"
 
     name=pop-@VERSION@-$target
     echo "downloading $url/$name.tar.gz" >&2
     if command -v curl >/dev/null; then
         curl -fsSL --connect-timeout 30 --speed-time 60 -o "$work/archive" "$url/$name.tar.gz"
+    elif wget --version >/dev/null 2>&1; then
+        wget -q --timeout 60 --tries 1 -O "$work/archive" "$url/$name.tar.gz"
     else
-        wget -q -T 60 -O "$work/archive" "$url/$name.tar.gz"
+        # That of BusyBox, whose option for a timeout crashes on Debian.
+        timeout 1800 wget -q -O "$work/archive" "$url/$name.tar.gz"
     fi || fail "cannot download $url/$name.tar.gz"
     [ "$(sha256sum <"$work/archive")" = "$sum  -" ] || fail "$name.tar.gz has a wrong checksum; nothing was installed"
     tar -xzf "$work/archive" -C "$work" "$name/pop" || fail "cannot unpack the archive in $folder"
@@ -43,7 +56,7 @@ main() {
     echo "installed $version as $folder/pop"
     case :$PATH: in
     *:"$folder":*) ;;
-    *) echo "add $folder to your PATH" ;;
+    *) echo "to run it as pop: export PATH=\"$folder:\$PATH\"" ;;
     esac
 }
 

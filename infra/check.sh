@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Checks the Helm chart and the rules for Prometheus. It lints the chart, validates the rendered objects with the schemas of
 # three Kubernetes versions and with security policies, compares infra/kustomize/base with them, and runs the tests of the
-# alerts. It also lints infra/mirror-test and the check of ACME in infra/cluster-test, and checks their types.
+# alerts. It also lints infra/mirror-test and the checks of ACME and upgrades in infra/cluster-test, and checks their types.
 #
 #   infra/check.sh             checks everything
 #   infra/check.sh --install   only installs the tools
@@ -246,8 +246,8 @@ if [ "$(grep -cxE "(version|appVersion): $version" "$chart/Chart.yaml")" -ne 2 ]
     echo "version and appVersion in $chart/Chart.yaml must be $version, as in Cargo.toml" >&2
     exit 1
 fi
-ruff check --quiet --no-cache --line-length 140 infra/mirror-test/{run,*.py} infra/cluster-test/acme.py
+ruff check --quiet --no-cache --line-length 140 infra/mirror-test/{run,*.py} infra/cluster-test/{acme,upgrade}.py
 mypy --strict --scripts-are-modules --no-error-summary --cache-dir "$work/mypy" infra/mirror-test/{run,*.py}
 # cluster.py has no annotations.
-mypy --strict --follow-imports skip --ignore-missing-imports --no-error-summary --cache-dir "$work/mypy" infra/cluster-test/acme.py
+mypy --strict --follow-imports skip --ignore-missing-imports --no-error-summary --cache-dir "$work/mypy" infra/cluster-test/{acme,upgrade}.py
 echo "chart and kustomize base are valid for Kubernetes ${versions[*]}, and the alerts pass their tests"

@@ -25,17 +25,7 @@ pub(super) fn time_to_https(network: &mut CdnNetwork<'_>) -> Result<Vec<Measurem
         wait_for(&format!("HTTPS at {address}"), TIMEOUT, || Ok(place.visitor.run(&line).ok()))?;
     }
     let served = network.begun.elapsed().as_secs_f64();
-    // This can take longer, because a resolver keeps an answer from before the near server was ready.
-    network.wait_for_https()?;
-    for place in network.places() {
-        let (name, near) = (&place.server.machine.name, place.server.machine.address());
-        // The resolver of the other place passes on the subnet of the visitor.
-        for resolver in network.places().map(|place| &place.visitor) {
-            wait_for(&format!("answer of {} with the server in {name}", resolver.name), TIMEOUT, || {
-                Ok((place.visitor.resolve(resolver, SITE)? == [near]).then_some(()))
-            })?;
-        }
-    }
+    wait_for_near_servers(network)?;
     let resolved = network.begun.elapsed().as_secs_f64();
     std::thread::sleep(ORDER_WAIT);
     for place in network.places() {
@@ -59,7 +49,7 @@ pub(super) fn time_to_https(network: &mut CdnNetwork<'_>) -> Result<Vec<Measurem
 /// Runs the checks of `photos.mjs` in Chromium in each place.
 pub(super) fn use_application(network: &mut CdnNetwork<'_>) -> Result<Vec<MeasurementRow>> {
     files::write_random(&network.lab.folder.join("upload.bin"), network.options.upload)?;
-    network.wait_for_https()?;
+    wait_for_near_servers(network)?;
     let mut rows = Vec::new();
     for place in network.places() {
         let (visitor, server) = (&place.visitor, &place.server.machine);
@@ -76,4 +66,19 @@ pub(super) fn use_application(network: &mut CdnNetwork<'_>) -> Result<Vec<Measur
         rows.push(row.with_note("login, WebSocket and private responses passed"));
     }
     Ok(rows)
+}
+
+/// Waits until the name leads only to the near server. A resolver keeps an answer from before that server was ready.
+fn wait_for_near_servers(network: &CdnNetwork<'_>) -> Result<()> {
+    network.wait_for_https()?;
+    for place in network.places() {
+        let (name, near) = (&place.server.machine.name, place.server.machine.address());
+        // The resolver of the other place passes on the subnet of the visitor.
+        for resolver in network.places().map(|place| &place.visitor) {
+            wait_for(&format!("answer of {} with the server in {name}", resolver.name), TIMEOUT, || {
+                Ok((place.visitor.resolve(resolver, SITE)? == [near]).then_some(()))
+            })?;
+        }
+    }
+    Ok(())
 }

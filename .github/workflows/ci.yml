@@ -41,7 +41,7 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
-      - run: cargo check --locked --workspace --lib --bins
+      - run: cargo check --locked --workspace --all-targets
       # The other tests need Linux.
       - run: cargo test --locked --package pop-platform --package pop-dag --package pop-store
       - run: cargo run --locked --bin pop -- demo --size 64MiB

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use pop_testkit::http::{self, ResponseHead};
-use rustix::net::{AddressFamily, SocketFlags, SocketType};
+use rustix::net::{AddressFamily, SocketType};
 
 /// Maximum number of response bytes to read.
 const MAX_RESPONSE: usize = 256 << 10;
@@ -79,9 +79,8 @@ impl RawResponse {
 
 /// Connects from the given loopback address, because the gateway has limits per client address.
 pub(crate) fn connect(server: SocketAddr, source: Ipv4Addr) -> Result<TcpStream> {
-    let socket =
-        rustix::net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)
-            .context("cannot create a socket; `ulimit -n` may be too low")?;
+    let socket = pop_platform::open_socket(AddressFamily::INET, SocketType::STREAM)
+        .context("cannot create a socket; `ulimit -n` may be too low")?;
     rustix::net::bind(&socket, &SocketAddr::from((source, 0)))?;
     rustix::net::connect(&socket, &server)?;
     let stream = TcpStream::from(socket);

@@ -183,6 +183,7 @@ const CRATES: &[Crate] = &[
         name: "pop-drivers",
         layer: 14,
         may_use: &[
+            "pop-platform",
             "pop-units",
             "pop-dag",
             "pop-keys",

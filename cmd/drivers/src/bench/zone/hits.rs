@@ -5,7 +5,6 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use pop_testkit::path_to_str;
 use pop_units::ByteCount;
-use rustix::fs::{Advice, fadvise};
 
 use super::scale::{Target, request_all};
 use super::{HOST, OBJECTS, ZoneBench};
@@ -172,7 +171,11 @@ pub(super) fn measure_cold(bench: &ZoneBench) -> Result<Vec<MeasurementRow>> {
     let folders = [bench.pop.node.repo().join("blocks"), bench.content.path("nginx/cache")];
     let run = |(server, folder): &(&ServerAddress, &std::path::Path)| {
         for name in files::list_files(folder)? {
-            fadvise(std::fs::File::open(folder.join(name))?, 0, None, Advice::DontNeed)?;
+            let file = std::fs::File::open(folder.join(name))?;
+            if let Some(size) = std::num::NonZeroU64::new(file.metadata()?.len()) {
+                // Pages that are already on the disk leave the page cache.
+                pop_platform::start_write_back(&file, 0, size);
+            }
         }
         run_and_settle(&load, server, 1)
     };

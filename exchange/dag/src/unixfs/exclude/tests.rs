@@ -209,8 +209,7 @@ fn pipes_and_sockets_are_skipped_and_reported() {
     let dir = tree(&[("a", ""), ("sub/b", "")]);
     let (socket, pipe) = (dir.path().join("sub/socket"), dir.path().join("pipe"));
     let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
-    rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, rustix::fs::Mode::RUSR, 0)
-        .unwrap();
+    pop_platform::create_fifo(&pipe).unwrap();
     let (all, left_out) = added(dir.path(), &[]).unwrap();
     assert_eq!(all, ["a", "sub/", "sub/b"]);
     let expected = vec![(pipe.clone(), "pipe"), (socket, "socket")];

@@ -284,6 +284,8 @@ pub(super) fn store(stats: &StoreStatistics) -> String {
         let BackingStoreStatus { url, pinned, uploaded, .. } = status;
         ("backing store", format!("{uploaded} of {pinned} pinned refs, {url}"))
     }));
+    let restoring = stats.backing_store.as_ref().map(|status| status.restoring).filter(|count| *count > 0);
+    rows.extend(restoring.map(|count| ("restoring", format!("{count} refs from the backing store"))));
     rows.extend(stats.backing_store.as_ref().and_then(|status| Some(("problem", status.error.clone()?))));
     let text = fields(&rows);
     if stats.sampled.requests == 0 {
@@ -295,14 +297,34 @@ pub(super) fn store(stats: &StoreStatistics) -> String {
         [name].into_iter().chain(uses).chain(ratios).collect::<Vec<_>>()
     };
     let mut rows = vec![row(format!("{} (in use)", stats.policy), &stats.sampled)];
-    rows.extend(stats.shadows.iter().map(|shadow| row(shadow.policy.clone(), shadow)));
+    rows.extend(stats.shadows.iter().map(|shadow| row(format!("{} (simulated)", shadow.policy), shadow)));
     let head = format!("sample of 1/{}", stats.sampled_one_in);
     text + &table(&[&head, "uses", "hits", "hit ratio", "byte hit ratio"], rows)
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn store_names_refs_that_are_being_restored_and_simulated_policies() {
+        let lru = json!({"policy": "lru", "requests": 1, "hits": 0, "hit_ratio": 0, "byte_hit_ratio": 0});
+        let mut stats: StoreStatistics = serde_json::from_value(json!({
+            "used": 0, "live": 0, "reclaimable": 0, "reserved": 0, "capacity": 0, "low": 0, "pinned": 0,
+            "refs": 0, "pinned_refs": 0, "blocks": 0, "private": 0,
+            "backing_store": {"url": "s3://b", "pinned": 0, "uploaded": 0, "incomplete": 0, "restoring": 0},
+            "policy": "lru", "sampled_one_in": 1, "sampled": lru, "shadows": [lru],
+        }))
+        .unwrap();
+        assert!(!store(&stats).contains("restoring"));
+        stats.backing_store.as_mut().unwrap().restoring = 3;
+        let text = store(&stats);
+        for expected in ["3 refs from the backing store", "lru (in use)", "lru (simulated)"] {
+            assert!(text.contains(expected), "{text}");
+        }
+    }
 
     #[test]
     fn age_is_shown_in_one_unit() {

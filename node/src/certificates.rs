@@ -25,7 +25,7 @@ const READY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Delays the first orders of a node with probes until a load balancer can pass the authority's connections to it. A failed
 /// validation would cost minutes.
-pub(crate) fn await_load_balancer(node: &NodeState, certificates: &Certificates, tasks: &mut Tasks) {
+pub(crate) fn delay_first_orders(node: &NodeState, certificates: &Certificates, tasks: &mut Tasks) {
     if node.config.admin_listen.is_none() {
         return;
     }

@@ -99,7 +99,7 @@ impl Gateway {
         if let Some(certificates) = bound.certificates() {
             let certificates = node.certificates.get_or_init(|| certificates);
             crate::cluster::certificates::share(node, certificates);
-            crate::certificates::await_load_balancer(node, certificates, tasks);
+            crate::certificates::delay_first_orders(node, certificates, tasks);
         }
         let tls = bound.shared_tls()?;
         let (ended, uploads) = (CancellationToken::new(), node_content.uploads.clone());

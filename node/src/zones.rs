@@ -217,6 +217,22 @@ mod tests {
                 Some("refused"),
                 Some(("the origin of the zone a.example has failed: refused", "http://origin.example")),
             ),
+            (
+                0,
+                Some("UnknownIssuer"),
+                Some((
+                    "the zone a.example does not trust the certificate of its origin: UnknownIssuer",
+                    "add its authority",
+                )),
+            ),
+            (
+                0,
+                Some("the origin answers 503"),
+                Some((
+                    "the mirror a.example serves only what it has: the origin answers 503",
+                    "http://origin.example",
+                )),
+            ),
         ] {
             let mut zone = ZoneEntry::default();
             zone.label = "a.example".to_owned();

@@ -54,7 +54,7 @@ impl PutJob {
         if params.name.is_some() && (params.paths.len(), params.pipes.len()) != (1, 0) {
             return Err(usage(
                 "a name requires exactly one path".into(),
-                "put each path with a command of its own",
+                "run a separate command for each path",
             ));
         }
         for name in params.name.iter().chain(params.pipes.iter().map(|pipe| &pipe.name)) {

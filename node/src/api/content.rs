@@ -135,7 +135,7 @@ pub(super) async fn gc(node: &NodeState, params: GcParams, progress: Reporter) -
     if params.verify && params.dry_run {
         let message =
             "--verify and --dry-run cannot be used together, because verifying removes damaged blocks";
-        return Err(ApiError::new(ErrorCode::Usage, message).with_hint("choose one of them"));
+        return Err(ApiError::new(ErrorCode::Usage, message).with_hint("use either --verify or --dry-run"));
     }
     let cancel = Cancel::default();
     let _guard = cancel.cancel_on_drop();

@@ -60,7 +60,7 @@ impl OrderError {
     /// Returns the message with its causes, and what a failed validation needs.
     pub(super) fn reason(&self) -> String {
         let hint = matches!(self, Self::Validation { .. }).then_some(
-            "; each connection to port 443 or to port 80 of the name must reach this node or its cluster. If separate nodes have this name, make them a cluster, give them one folder as acme_storage, or use certificate files",
+            "; port 443 or 80 of the name must lead to this node. Nodes that share a name need a cluster, or one folder as acme_storage",
         );
         error_chain(self) + hint.unwrap_or_default()
     }

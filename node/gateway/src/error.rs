@@ -12,8 +12,6 @@ pub(crate) enum ErrorCaching {
     ByStatus,
     /// Not at all, because the error depends on the client, the settings or the current state.
     Never,
-    /// For a long time, because the URL can never refer to content.
-    InvalidUrl,
     /// For a long time, because the verified DAG does not contain the path and never will.
     PathNotFound,
 }

@@ -5,7 +5,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use pop_serving::internal::{DecodedPath, encode_path, is_ipns_label, is_ipns_name, parse_any_base};
 use pop_units::name;
 
-use crate::error::{ErrorCaching, HttpError};
+use crate::error::HttpError;
 use crate::request::content_request::{RequestTarget, UrlStyle};
 use crate::request::host::HostKind;
 use crate::request::redirect;
@@ -106,10 +106,10 @@ fn invalid_root_error(root: &str, segments: &[String], why: &str) -> HttpError {
     HttpError::bad_request(format!("invalid path {path:?}: invalid CID {root:?}: {why}"))
 }
 
-/// Returns the error for a URL path that does not refer to content (404).
+/// Returns the error for a URL path that does not refer to content (404). Caches must not keep it, because the host
+/// name may get a site or a zone.
 fn not_found_error() -> HttpError {
-    let error = HttpError::new(StatusCode::NOT_FOUND, "not found").with_caching(ErrorCaching::InvalidUrl);
-    error.with_hint("use /ipfs/CID")
+    HttpError::new(StatusCode::NOT_FOUND, "not found").with_hint("use /ipfs/CID")
 }
 
 /// Returns the error for a path below `/ipns`.

@@ -66,9 +66,7 @@ fn cache_control(status: StatusCode, caching: ErrorCaching) -> HeaderValue {
         // Server errors may be temporary.
         (ErrorCaching::Never, _) | (_, 500..) => "no-store",
         (ErrorCaching::PathNotFound, _) => "public, max-age=86400",
-        (ErrorCaching::InvalidUrl, _) | (ErrorCaching::ByStatus, 300..=399 | 400 | 406) => {
-            "public, max-age=3600"
-        }
+        (ErrorCaching::ByStatus, 300..=399 | 400 | 406) => "public, max-age=3600",
         // A later version may be able to decode the content.
         (ErrorCaching::ByStatus, 422) => "max-age=3600",
         // Deny lists may change.
@@ -101,7 +99,6 @@ mod tests {
             assert_eq!(told(ErrorCaching::ByStatus), usual(status), "{status}");
             assert_eq!(told(ErrorCaching::Never), "no-store", "{status}");
             let fixed = |time| if status < 500 { time } else { "no-store" };
-            assert_eq!(told(ErrorCaching::InvalidUrl), fixed("public, max-age=3600"), "{status}");
             assert_eq!(told(ErrorCaching::PathNotFound), fixed("public, max-age=86400"), "{status}");
         }
     }

@@ -88,7 +88,8 @@ async fn errors_are_cached_while_they_stay_valid() {
     let cases = [
         (&open, "/ipfs/x".to_owned(), 400, "public, max-age=3600"),
         (&open, format!("/ipfs/{root}?format=x"), 400, "public, max-age=3600"),
-        (&open, "/favicon.ico".to_owned(), 404, "public, max-age=3600"),
+        // The host name may get a site.
+        (&open, "/favicon.ico".to_owned(), 404, "no-store"),
         (&open, format!("/ipfs/{root}/nope"), 404, "public, max-age=86400"),
         (&open, format!("/ipfs/{away}"), 404, "no-store"),
         (&open, "/ipns/en.wikipedia-on-ipfs.org".to_owned(), 404, "no-store"),

@@ -46,6 +46,11 @@ impl Component for ClusterComponent {
         if members.iter().any(is_server) && node.config.gateway_listen.is_none() {
             advise_home(diagnosis);
         }
+        if members.iter().any(|member| !member.is_own) {
+            let next = "check the network connection, and that the other members of the cluster run";
+            let peers = diagnosis.findings.iter_mut().filter(|finding| finding.check == "peers");
+            peers.filter_map(|finding| finding.next_step.as_mut()).for_each(|step| next.clone_into(step));
+        }
         let mut warn = |check: &str, (message, next): (String, &str)| {
             let (check, next_step) = (check.to_owned(), Some(next.to_owned()));
             diagnosis.findings.push(Finding { check, status: CheckStatus::Warning, message, next_step });
@@ -53,6 +58,7 @@ impl Component for ClusterComponent {
         if node.roster.is_removed() {
             let next = "its sites and zones stay as they were; to join a cluster again, use a new repo";
             warn("cluster", ("this node was removed from its cluster".to_owned(), next));
+            return;
         }
         if let Some(path) = node.config.geo_file.clone()
             && let Ok(Err(why)) = node.pool.run(move || pop_dns::internal::check_geo_file(&path)).await
@@ -84,12 +90,10 @@ impl Component for ClusterComponent {
 /// Replaces the advice that does not apply to a node which only connects to the servers of its cluster.
 fn advise_home(diagnosis: &mut Diagnosis) {
     for finding in &mut diagnosis.findings {
-        let Some(next) = &mut finding.next_step else { continue };
+        let Some(next) = &finding.next_step else { continue };
         if finding.check == "ports" && next.starts_with("forward ") {
             (finding.status, finding.next_step) = (CheckStatus::Ok, None);
             "the node has no open port, and needs none for its cluster".clone_into(&mut finding.message);
-        } else if finding.check == "peers" {
-            "check the internet connection, and that the servers of the cluster run".clone_into(next);
         }
     }
 }

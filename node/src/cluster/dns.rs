@@ -91,7 +91,8 @@ pub(crate) async fn configure(node: &NodeState, params: ClusterDnsParams) -> Res
             name_servers(&members).iter().map(|server| format!("{name}. NS {server}.")).collect();
         let hosts =
             node.sites.host_names().borrow().clone().into_iter().chain(node.cluster_zones.hosts(true));
-        result.records.extend(hosts.filter(|host| host != name).map(|host| format!("{host}. CNAME {name}.")));
+        let servers: Vec<_> = members.iter().flat_map(gateways).map(|address| address.ip()).collect();
+        result.records.extend(hosts.flat_map(|host| host_records(&host, name, &servers)));
     }
     result.listening =
         node.dns.server.get().iter().flat_map(|(_, bound)| bound).map(ToString::to_string).collect();
@@ -101,6 +102,19 @@ pub(crate) async fn configure(node: &NodeState, params: ClusterDnsParams) -> Res
         .warnings
         .extend(missing.iter().map(|member| format!("{member} learns of the name when it connects again")));
     Ok(result)
+}
+
+/// Returns the DNS records that lead visitors of `host` to the members, which answer for `name`. The apex of a domain cannot
+/// be a CNAME (RFC 1034, section 3.6.2), so it gets the addresses of the `servers`.
+fn host_records(host: &str, name: &str, servers: &[IpAddr]) -> Vec<String> {
+    let is_apex = host.matches('.').count() == 1 || name.ends_with(&format!(".{host}"));
+    if host == name {
+        Vec::new()
+    } else if is_apex {
+        servers.iter().map(|ip| format!("{host}. {} {ip}", if ip.is_ipv4() { "A" } else { "AAAA" })).collect()
+    } else {
+        vec![format!("{host}. CNAME {name}.")]
+    }
 }
 
 /// Returns how long this node serves on after a request to stop, unless `shutdown_delay` is set. Without another member in
@@ -252,11 +266,30 @@ fn gateways(member: &RosterEntry) -> Vec<SocketAddr> {
         .collect()
 }
 
-fn ip_addresses(addresses: &[Multiaddr]) -> Vec<IpAddr> {
+pub(crate) fn ip_addresses(addresses: &[Multiaddr]) -> Vec<IpAddr> {
     let ip = |address: &Multiaddr| match address.iter().next()? {
         Protocol::Ip4(ip) => Some(IpAddr::from(ip)),
         Protocol::Ip6(ip) => Some(ip.into()),
         _ => None,
     };
     addresses.iter().filter_map(ip).collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_apex_gets_addresses_and_other_hosts_a_cname() {
+        let servers = ["192.0.2.1".parse().unwrap(), "2001:db8::1".parse().unwrap()];
+        let table: [(&str, &[&str]); 4] = [
+            ("cdn.example.co.uk", &[]),
+            ("www.example.org", &["www.example.org. CNAME cdn.example.co.uk."]),
+            ("example.org", &["example.org. A 192.0.2.1", "example.org. AAAA 2001:db8::1"]),
+            ("example.co.uk", &["example.co.uk. A 192.0.2.1", "example.co.uk. AAAA 2001:db8::1"]),
+        ];
+        for (host, expected) in table {
+            assert_eq!(host_records(host, "cdn.example.co.uk", &servers), expected);
+        }
+    }
 }

@@ -146,7 +146,7 @@ fn a_home_gets_advice_for_its_cluster_and_its_zone_keeps_its_name() {
     eu.stop().unwrap();
     wait_for("the advice", TIMEOUT, || {
         let findings = home.call(&["doctor"]).unwrap_or_else(|error| error.json).to_string();
-        Ok(findings.contains("that the servers of the cluster run").then_some(()))
+        Ok(findings.contains("that the other members of the cluster run").then_some(()))
     })
     .unwrap();
 }

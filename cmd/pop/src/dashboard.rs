@@ -33,7 +33,7 @@ pub(crate) async fn run(args: &DashboardArgs, context: &Context) -> Result<(), E
     output.show(&link, |link| link.url.clone());
     // A read-only link is for another browser, and opening it would use it up.
     if args.read_only || !open_browser(&link.url, output) {
-        output.note("open this link in a browser; it logs in once, within a minute");
+        output.note("open this link in a browser; it works once, and expires after a minute");
     }
     Ok(())
 }
@@ -55,7 +55,7 @@ pub(crate) fn open_browser(url: &str, output: Output) -> bool {
     };
     let has_started = !output.json && programs.any(start);
     if has_started {
-        output.note("opening this link in your browser; it logs in once, within a minute");
+        output.note("opening this link in your browser; it works once, and expires after a minute");
     }
     has_started
 }

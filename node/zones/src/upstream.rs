@@ -244,7 +244,7 @@ impl Upstream {
         }
         if zone.origins.is_empty() {
             let names = self.holders.names(zone).join(", ");
-            let why = if failure.is_some() { "has sent no response of the origin" } else { NOT_CONNECTED };
+            let why = if failure.is_some() { "cannot get a response from the origin" } else { NOT_CONNECTED };
             report(zone, format!("its holder {names} {why}"));
             zone.counters.count_origin(|counts| counts.origin_errors += 1);
         }

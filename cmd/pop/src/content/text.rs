@@ -276,7 +276,7 @@ pub(super) fn store(stats: &StoreStatistics) -> String {
         ("reclaimable", stats.reclaimable.to_string()),
         ("reserved", stats.reserved.to_string()),
         ("refs", stats.refs.to_string()),
-        ("pinned", format!("{}, {} refs", stats.pinned, stats.pinned_refs)),
+        ("pinned", format!("{}, {}", stats.pinned, format_count(stats.pinned_refs, "ref"))),
         ("private", stats.private.to_string()),
         ("eviction", format!("{}, down to {}", stats.policy, stats.low)),
     ];
@@ -285,7 +285,10 @@ pub(super) fn store(stats: &StoreStatistics) -> String {
         ("backing store", format!("{uploaded} of {pinned} pinned refs, {url}"))
     }));
     let restoring = stats.backing_store.as_ref().map(|status| status.restoring).filter(|count| *count > 0);
-    rows.extend(restoring.map(|count| ("restoring", format!("{count} refs from the backing store"))));
+    rows.extend(
+        restoring
+            .map(|count| ("restoring", format!("{} from the backing store", format_count(count, "ref")))),
+    );
     rows.extend(stats.backing_store.as_ref().and_then(|status| Some(("problem", status.error.clone()?))));
     let text = fields(&rows);
     if stats.sampled.requests == 0 {

@@ -62,7 +62,7 @@ impl ContentPage {
                 Ok(page) => {
                     @let body = |root: &RefEntry| page.zone_bodies.iter().find(|body| body.root == root.root);
                     @let rows = page.roots.iter().map(|root| (format!("root-{}", root.root), root_row(root, body(root), context)));
-                    (table(&["Name", "#Size", "#Served to peers", revenue, "#Last used", ""], rows.collect(), empty))
+                    (table(&["Name", "#Size", "#Served", revenue, "#Last used", ""], rows.collect(), empty))
                 }
                 Err(error) => { (unavailable(error)) }
             }

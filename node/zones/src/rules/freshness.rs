@@ -54,10 +54,12 @@ pub(crate) enum Refusal {
         "the request had `Authorization`, and the response lacks `public`, `s-maxage` and `must-revalidate`"
     )]
     Authorization,
-    #[error("the request had `Cookie`, and the response has no explicit lifetime, or was stale on arrival")]
+    #[error(
+        "the request had `Cookie`, and the origin has not marked the response as fresh for all clients, as with `public, max-age=600`"
+    )]
     Cookie,
     #[error(
-        "the response has no explicit lifetime or was stale on arrival, and the request may have had a credential"
+        "the origin has not marked the response as fresh for all clients, and the request may have had a credential"
     )]
     Credential,
     #[error(

@@ -148,6 +148,8 @@ impl PopServer {
         let mut flags = vec!["--chain", "local", "--gateway-listen", &plain];
         // All slow readers use the same client address.
         flags.extend(["--gateway-requests-per-address", "8192", "--gateway-requests", "8192"]);
+        // At an address that is not loopback, the default serves no files by CID.
+        flags.extend(["--gateway-serve", "full"]);
         if content.uses_tls {
             flags.extend(tls_flags);
         }

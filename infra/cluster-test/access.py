@@ -61,6 +61,8 @@ def check_first_steps(cluster, report):
 
 def check_fetches(cluster, report, values):
     """Requests content that only the other node has from a private address, which a load balancer can have too."""
+    # Every client gets what the members of a shared cache have stored.
+    values = {**values, "settings.shared_cache": "off"}
     for kind, policy, expected in [("NodePort", "Local", "200"), ("NodePort", "Cluster", "404"), ("LoadBalancer", "Local", "404")]:
         cluster.install(RELEASE, **values, **{"gateway.service.type": kind, "gateway.service.externalTrafficPolicy": policy})
         address = cluster.get("pod", f"{RELEASE}-1")["status"]["podIP"]

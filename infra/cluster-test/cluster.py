@@ -56,7 +56,8 @@ class Cluster:
         return json.loads(self.kubectl("exec", *stdin, pod, "--", "pop", "--json", *args, input=input))
 
     def scale(self, release, replicas):
-        self.kubectl("scale", f"statefulset/{release}", f"--replicas={replicas}")
+        """Changes the number of nodes. After `kubectl scale`, Helm 4 would refuse the next upgrade."""
+        self.helm("upgrade", release, str(CHART), "--reuse-values", f"--set=replicas={replicas}")
         self.wait_until_ready(release)
 
     def wait_until_ready(self, release):

@@ -24,6 +24,11 @@ use super::streams;
 /// Maximum overhead of a signed gossip message in bytes: topic, author, sequence number, signature and key. The size
 /// limit of gossipsub includes it.
 const GOSSIP_OVERHEAD: usize = 1024;
+/// Maximum number of message IDs that this node announces or requests at once. They fit into the 16 KiB that gossipsub
+/// accepts by default. After a longer list, a peer never reads the stream again, and the sender does not notice.
+const MAX_GOSSIP_IDS: usize = 128;
+/// Maximum size of such a list from a peer in bytes: a whole frame, because version 0.1.0 sends longer lists.
+const MAX_GOSSIP_CONTROL: usize = 64 * 1024;
 
 /// Maximum number of concurrent handshakes in each direction. Handshakes cost CPU time before the peer is
 /// authenticated.
@@ -146,6 +151,8 @@ fn new_gossipsub(config: &NetConfig) -> Result<gossipsub::Behaviour, StartError>
         .validation_mode(gossipsub::ValidationMode::Strict)
         .validate_messages()
         .flood_publish(true)
+        .max_control_messages_sent(MAX_GOSSIP_IDS)
+        .max_control_message_size(MAX_GOSSIP_CONTROL)
         // By default, a new node waits five seconds before it builds its mesh.
         .heartbeat_initial_delay(Duration::from_millis(500))
         .heartbeat_interval(Duration::from_secs(1));

@@ -47,6 +47,31 @@ async fn the_largest_message_is_delivered() {
     other.shutdown().await;
 }
 
+/// A mesh has at most 12 peers. The others get lists of message IDs, and ask for the messages.
+#[tokio::test]
+async fn a_flood_does_not_cut_off_the_peers_outside_the_mesh() {
+    let (mut source, mut hub) = (Node::on(TCP), Node::on(TCP));
+    source.dial(&mut hub).await;
+    source.wait_for_subscription(hub.id()).await;
+    let mut neighbours: Vec<_> = (0..14).map(|_| Node::on(TCP)).collect();
+    for neighbour in &neighbours {
+        neighbour.dial(&mut hub).await;
+        hub.wait_for_subscription(neighbour.id()).await;
+    }
+    let flood = async {
+        for number in 0_u32.. {
+            source.net.publish(TOPIC, number.to_be_bytes().to_vec()).await.unwrap();
+            hub.gossip().await;
+        }
+    };
+    let late = 1000_u32.to_be_bytes().to_vec();
+    let received = neighbours.iter_mut().map(async |node| while node.gossip().await.1 < late {});
+    tokio::select! {
+        () = flood => panic!("the flood has ended"),
+        all = within(futures::future::join_all(received)) => assert_eq!(all.len(), 14),
+    }
+}
+
 #[tokio::test]
 async fn publish_errors_are_distinguished() {
     let node = Node::on(TCP);

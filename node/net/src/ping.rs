@@ -1,5 +1,6 @@
 //! Both sides of a ping on demand, which tests whether a connection works.
 
+use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
 use futures::{AsyncReadExt, AsyncWriteExt};
@@ -27,6 +28,12 @@ pub(super) async fn ping_stream(stream: &mut Stream) -> Result<Duration, PingErr
     exchange.await.map_err(|error| PingError::InvalidResponse(Some(error)))?;
     let latency = start.elapsed();
     if response == sent { Ok(latency) } else { Err(PingError::InvalidResponse(None)) }
+}
+
+/// Sends a ping on a stream, and returns whether its connection works. A stream that the peer ends shows that as well as an echo.
+pub(super) async fn is_answered(mut stream: Stream) -> bool {
+    let Err(PingError::InvalidResponse(Some(error))) = ping_stream(&mut stream).await else { return true };
+    matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
 }
 
 /// Answers a ping by echoing its bytes.

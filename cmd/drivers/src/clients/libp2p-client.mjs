@@ -30,7 +30,7 @@ export async function createClient () {
     const bytes = byteStream(stream)
     await bytes.write(await bytes.read({ bytes: 32 }))
     await stream.close()
-  })
+  }, { runOnLimitedConnection: true })
   return client
 }
 
@@ -40,8 +40,9 @@ export async function fetchFile (client, address, path) {
   const [cid, ...names] = path.split('/')
   const root = CID.parse(cid)
   const scope = { ...(names.length > 0 && { path: names }), what: 'entity' }
+  const connection = await client.dial(multiaddr(address))
   const open = async protocol => {
-    const stream = await client.dialProtocol(multiaddr(address), protocol, { runOnLimitedConnection: true })
+    const stream = await connection.newStream(protocol, { runOnLimitedConnection: true })
     return byteStream(stream, { maxBufferSize: 4 * CREDIT })
   }
   const offers = await open('/pop/offer/1.0.0')

@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 
 use super::Driver;
 use crate::peers::ConnectedPeer;
-use crate::ping::{EARLIER_CHECK_TIMEOUT, ping_stream};
+use crate::ping::{EARLIER_CHECK_TIMEOUT, is_answered};
 use crate::protocols::PING;
 
 /// The time in which a peer must answer a ping after this node has changed its network. Longer than a retransmission over a
@@ -118,7 +118,7 @@ impl Driver {
         let check = async move {
             let has_answered = tokio::select! {
                 biased;
-                answer = async { ping_stream(&mut stream.await.ok()?.ok()?).await.ok() } => answer.is_some(),
+                answer = async { Some(is_answered(stream.await.ok()?.ok()?).await) } => answer == Some(true),
                 () = activity.wait_until_idle(timeout) => false,
             };
             ConnectionCheck { peer, connection, has_answered }

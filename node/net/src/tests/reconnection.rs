@@ -135,6 +135,25 @@ async fn connecting_to_a_vanished_peer_fails_until_it_is_back() {
 }
 
 #[tokio::test]
+async fn a_refused_ping_shows_that_the_connection_works() {
+    for listen in [TCP, QUIC] {
+        let (client, mut server) = (Node::on(listen), Node::on(listen));
+        client.dial(&mut server).await;
+        let peer = server.id();
+        let ping = async || {
+            within(crate::ping::is_answered(client.net.open_stream(peer, TRANSFER).await.unwrap())).await
+        };
+        assert!(tokio::join!(ping(), async { drop(server.inbound().await) }).0, "a reset, {listen}");
+        let close = async {
+            let stream = server.inbound().await;
+            server.net.disconnect(client.id()).await.unwrap();
+            stream
+        };
+        assert!(!tokio::join!(ping(), close).0, "a closed connection, {listen}");
+    }
+}
+
+#[tokio::test]
 async fn an_idle_connection_that_works_is_used_again() {
     let (client, server, proxy) = connected_through_a_proxy(&Keypair::generate_ed25519()).await;
     within(client.net.connect(server.id(), vec![proxy.address.clone()])).await.unwrap();

@@ -8,6 +8,7 @@ use pop_config::ServeChoice;
 use pop_dag::Cid;
 use pop_gateway::GatewaySettings;
 use pop_gateway::settings::{CertificateSource, ServedFormats};
+use pop_net::internal::ip_address;
 
 /// Subdomains of this name also resolve to this machine (RFC 6761, section 6.3).
 const LOCALHOST: &str = "localhost";
@@ -151,6 +152,11 @@ pub(crate) fn local_ip() -> Option<IpAddr> {
     })
 }
 
+/// Returns the lowest IPv4 address of `listeners` that other machines can reach.
+pub(crate) fn network_ip(listeners: &[Multiaddr]) -> Option<IpAddr> {
+    listeners.iter().filter_map(ip_address).filter(|ip| ip.is_ipv4() && !ip.is_loopback()).min()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -158,6 +164,14 @@ mod tests {
 
     const ROOT: &str = "bafybeigdyrzt5sfp7udm7hu76uh7y26nf3efuylqabf3oclgtqy55fbzdi";
     const V0: &str = "QmbWqxBEKC3P8tqsKc98xmWNzrzDtRLMiMPL8wBuTGsMnR";
+
+    #[test]
+    fn the_address_without_a_default_route_is_never_loopback() {
+        let all = ["/ip4/127.0.0.1/tcp/1", "/ip6/fe80::1/tcp/1", "/ip4/192.168.1.7/tcp/1"];
+        let listeners = all.map(|address| address.parse().unwrap());
+        assert_eq!(network_ip(&listeners), Some([192, 168, 1, 7].into()));
+        assert_eq!(network_ip(&listeners[..2]), None);
+    }
 
     fn urls(http: &str, https: Option<&str>, flags: &[(&'static str, &str)]) -> GatewayUrls {
         let dir = tempfile::tempdir().unwrap();

@@ -90,10 +90,11 @@ impl Gateway {
             http: bound.http_address().map_err(unknown)?,
             https: bound.https_address().map_err(unknown)?,
         };
-        // A network without a way to the internet has no default route.
-        let own = crate::cluster::dns::ip_addresses(&node.net.listeners().await.unwrap_or_default());
-        let local_ip =
-            gateway_urls::local_ip().or_else(|| own.into_iter().find(|ip| ip.is_ipv4() && !ip.is_loopback()));
+        let local_ip = match gateway_urls::local_ip() {
+            Some(routed) => Some(routed),
+            // A network without a way to the internet has no default route.
+            None => gateway_urls::network_ip(&node.net.listeners().await.unwrap_or_default()),
+        };
         let urls = GatewayUrls::new(listeners, &settings, node.config.gateway_serve, local_ip);
         if let Some(address) = urls.web_socket_address() {
             // Fails only if the node is stopping.

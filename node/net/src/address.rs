@@ -48,7 +48,7 @@ impl TransportKind {
 }
 
 /// Returns the IP address at the beginning of a multiaddr.
-pub(super) fn ip_address(address: &Multiaddr) -> Option<IpAddr> {
+pub fn ip_address(address: &Multiaddr) -> Option<IpAddr> {
     match address.iter().next()? {
         Protocol::Ip4(ip) => Some(ip.into()),
         Protocol::Ip6(ip) => Some(ip.into()),

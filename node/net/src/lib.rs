@@ -69,6 +69,7 @@ pub use streams::Stream;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::address::ip_address;
     pub use crate::dns::{query_txt, texts};
     pub use crate::handle::ipfs::{ipfs_budget, ipfs_relay_addresses, keep_ipfs_reader};
     pub use crate::ipfs::addresses::{dial_order, is_dialable};

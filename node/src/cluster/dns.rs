@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use multiaddr::{Multiaddr, Protocol};
+use multiaddr::Multiaddr;
 use pop_api_error::{ApiError, Result};
 use pop_dns::internal::{DnsSocket, DnsZone, Endpoint, HealthChecks, NameServer, parse_name};
 use pop_gateway::hosts::HostService;
+use pop_net::internal::ip_address;
 use pop_rpc::{ClusterDns, ClusterDnsParams, ErrorCode};
 use pop_trade::internal::RosterEntry;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -266,13 +267,8 @@ fn gateways(member: &RosterEntry) -> Vec<SocketAddr> {
         .collect()
 }
 
-pub(crate) fn ip_addresses(addresses: &[Multiaddr]) -> Vec<IpAddr> {
-    let ip = |address: &Multiaddr| match address.iter().next()? {
-        Protocol::Ip4(ip) => Some(IpAddr::from(ip)),
-        Protocol::Ip6(ip) => Some(ip.into()),
-        _ => None,
-    };
-    addresses.iter().filter_map(ip).collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+fn ip_addresses(addresses: &[Multiaddr]) -> Vec<IpAddr> {
+    addresses.iter().filter_map(ip_address).collect::<std::collections::BTreeSet<_>>().into_iter().collect()
 }
 
 #[cfg(test)]

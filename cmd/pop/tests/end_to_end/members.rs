@@ -118,6 +118,8 @@ fn a_removed_member_gets_nothing_changes_nothing_and_cannot_return() {
     stolen.start_daemon().unwrap();
     wait_for("the news", TIMEOUT, || Ok((stolen.call(&["cluster"])?["removed"] == true).then_some(())))
         .unwrap();
+    let findings = stolen.call(&["doctor"]).unwrap_or_else(|error| error.json).to_string();
+    assert!(findings.contains("was removed") && !findings.contains("pop cluster remove"), "{findings}");
     assert_eq!(page(&stolen, "a.example"), "one");
     deploy(&stolen, "a.example", "defaced");
     assert!(refusal(&stolen, &["cluster", "join", &invite(&eu)]).contains("was removed"));

@@ -10,6 +10,7 @@ use pop_text::Passphrase;
 use serde::Serialize;
 
 use crate::client::{connect, finish};
+use crate::content::format_count;
 use crate::context::Context;
 use crate::input::{read_passphrase, read_text};
 use crate::output::{fields, print_note};
@@ -167,17 +168,17 @@ fn restore_error(error: RestoreError, file: &Path) -> Error {
 /// Formats the result of `restore`.
 fn restored_text(restoration: &Restoration, repo: &Path) -> String {
     let Restoration { repo: restored, private, private_missing, notes, .. } = restoration;
+    let roots = |count: usize| format_count(u64::try_from(count).unwrap_or(u64::MAX), "root");
     let mut rows = vec![
         ("repo", restored.repo.display().to_string()),
         ("keys", restored.keys.to_string()),
-        ("pinned", format!("{} roots", restored.pinned.len())),
+        ("pinned", roots(restored.pinned.len())),
     ];
     if !private.is_empty() {
-        rows.push(("private", format!("{} roots, with their content and tickets", private.len())));
+        rows.push(("private", format!("{}, with content and tickets", roots(private.len()))));
     }
     if !private_missing.is_empty() {
-        let count = private_missing.len();
-        rows.push(("private", format!("{count} roots without content; {SHARE_AGAIN}")));
+        rows.push(("private", format!("{} without content; {SHARE_AGAIN}", roots(private_missing.len()))));
     }
     rows.extend(notes.iter().take(MAX_LISTED).map(|note| ("note", note.clone())));
     if notes.len() > MAX_LISTED {

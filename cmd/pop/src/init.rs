@@ -17,6 +17,7 @@ use crate::context::Context;
 use crate::errors::{config_error, daemon_error, write_error};
 use crate::output::{fields, print_warning};
 use crate::paths::command_for;
+use crate::play_money::uses_play_money;
 use crate::{blocking, input, reload, service, start};
 
 /// A question that `pop init` asks about a setting.
@@ -100,6 +101,8 @@ struct NewRepo {
     repo: String,
     peer_id: String,
     address: String,
+    #[serde(skip)]
+    has_play_money: bool,
 }
 
 /// The answers to the questions of `pop init`.
@@ -160,6 +163,9 @@ async fn create_node(key: Option<String>, is_manual: bool, context: &Context) ->
         fields(&rows)
             + &if is_manual { format!("start it with: {} start", command_for(repo)) } else { String::new() }
     });
+    if created.has_play_money {
+        context.output.note("this address is for play money; send no real FIL to it");
+    }
     Ok(())
 }
 
@@ -209,7 +215,8 @@ async fn finish_setup(client: &Client, repo: &Path, key: Option<String>) -> Resu
     }
     let address = client.wallet_default(AddressParams::default()).await?.address;
     let (Pong::Own { peer_id, .. } | Pong::Peer { peer_id, .. }) = client.ping(PingParams::default()).await?;
-    Ok(NewRepo { repo: repo.to_string_lossy().into_owned(), peer_id, address })
+    let has_play_money = uses_play_money(client).await;
+    Ok(NewRepo { repo: repo.to_string_lossy().into_owned(), peer_id, address, has_play_money })
 }
 
 /// Returns a size in the decimal unit in which it was probably typed, if that is exact and shorter.

@@ -32,8 +32,10 @@ pub(crate) async fn after_change(keys: &[&str], context: &Context) -> Option<Rel
     let (result, client) = match reloaded.await {
         Ok(reloaded) => reloaded,
         Err(error) if error.code == ErrorCode::NoDaemon => {
-            let findings = context.load_config().map(|config| config.settings_without_effect(repo));
-            print_findings(findings.unwrap_or_default(), is_concerned, context);
+            let config = context.load_config().ok()?;
+            print_findings(config.settings_without_effect(repo), is_concerned, context);
+            let error = config.check_consistency().err()?;
+            print_warning(&format!("saved, but the node cannot start yet: {error}"), context.output);
             return None;
         }
         Err(error) => {

@@ -114,9 +114,11 @@ fn check_reachability(node: &NodeFacts) -> Finding {
             "a router or firewall blocks connections from the internet",
             format!("forward {port} for TCP and UDP to this machine in the settings of your router"),
         ),
-        Reach::Machine => {
-            warning_finding("ports", ONLY_THIS_MACHINE, "leave out --listen to use all networks")
-        }
+        Reach::Machine => warning_finding(
+            "ports",
+            ONLY_THIS_MACHINE,
+            "leave out --listen, and check that this machine has a network",
+        ),
     }
 }
 
@@ -278,6 +280,9 @@ pub(super) fn add_collection(
 fn check_wallet(node: &NodeFacts) -> Finding {
     let has_real_money = node.chain.url.is_some();
     match &node.key {
+        None if node.chain.error.is_some() => {
+            ok_finding("wallet", "the keys are not known while the chain does not answer")
+        }
         None => error_finding("wallet", "the wallet has no key", "create one with `pop wallet new`"),
         Some(KeyFacts { is_backed_up: false, .. }) if has_real_money => warning_finding(
             "wallet",

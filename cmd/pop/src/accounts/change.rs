@@ -78,7 +78,9 @@ fn withdrawal_text(requested: &RequestedWithdrawal) -> String {
     let RequestedWithdrawal { name, currency, owed_atto, paid } = requested;
     match (owed_atto.of(currency.as_ref()), paid) {
         _ if owed_atto.is_zero() => format!("{name} owes nothing to this node"),
-        (owed, true) => format!("{name} pays {owed} now; `pop accounts` shows when it has arrived"),
+        (owed, true) => {
+            format!("{name} has agreed to pay {owed} now; `pop accounts` shows when it has arrived")
+        }
         (owed, false) => format!("{name} owes {owed}, and its operator has been asked to pay"),
     }
 }

@@ -190,8 +190,11 @@ fn print_ticket(shared: &Shared, args: &ShareArgs, context: &Context) {
     for warning in shared.warnings.iter().filter(|_| !context.output.json) {
         output::print_note(&format!("warning: {}", output::printable(warning)));
     }
-    if !shared.private && !is_standalone {
-        context.output.note(&format!("to make it private later: {command} share {root} --private"));
+    if !is_standalone {
+        context.output.note(&match shared.private {
+            true => format!("earlier private shares of it stay valid; to end all: {command} rm {root}"),
+            false => format!("to make it private later: {command} share {root} --private"),
+        });
     }
     let until = match (args.once, is_standalone || args.link) {
         (true, _) => "until one download has finished",

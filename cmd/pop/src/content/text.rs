@@ -219,7 +219,7 @@ pub(crate) fn format_spent(got: &GetResult) -> String {
 }
 
 /// Formats a number with a noun in the singular or plural.
-fn format_count(number: u64, noun: &str) -> String {
+pub(crate) fn format_count(number: u64, noun: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{number} {noun}{plural}")
 }

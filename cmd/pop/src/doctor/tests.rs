@@ -78,6 +78,12 @@ fn reports_of_prepared_faults_match_the_golden_files() {
         ("disk", with(|facts| facts.free_disk = Some(ByteCount::GIB))),
         ("open-files", with(|facts| facts.file_limit = Some(1024))),
         ("chain", with_node(|node| node.chain.error = Some("connection refused".to_owned()))),
+        (
+            "unknown-chain",
+            with_node(|node| {
+                (node.chain.error, node.key) = (Some("it has not answered since the start".to_owned()), None);
+            }),
+        ),
         ("wallet", with_node(|node| node.key.iter_mut().for_each(|key| key.balance = Some(AttoFil::ZERO)))),
         ("backing-store", with_node(|node| set_backing_store(node, 1, Some("the bucket is full")))),
         ("price", with(|facts| facts.price = "1 FIL/GiB".parse().ok())),

@@ -170,6 +170,13 @@ fn init_refuses_an_existing_repo() {
 }
 
 #[test]
+fn init_says_that_its_address_is_for_play_money() {
+    let node = Node::new(&[]).unwrap();
+    let output = node.command(&["init"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("send no real FIL"), "{output:?}");
+}
+
+#[test]
 fn interrupted_command_exits_with_130_and_leaves_no_files() {
     let node = Node::start(&[]).unwrap();
     let spooled = || fs::read_dir(node.repo().join("tmp")).unwrap().count();

@@ -134,6 +134,10 @@ fn a_setting_without_effect_is_named_with_the_reason() {
     }
     assert!(!run(&node, "config set gateway_serve full").contains("warning"));
     node.stop().unwrap();
+    assert!(
+        run(&node, "config set price 1USD/TiB").contains("cannot start yet: a price in another currency")
+    );
+    assert!(!run(&node, "config set price 0FIL/GiB").contains("warning"));
     let output =
         node.command(&["config", "set", "capacity", "1GiB"]).env("POP_CAPACITY", "2GiB").output().unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("POP_CAPACITY overrides it"), "{output:?}");

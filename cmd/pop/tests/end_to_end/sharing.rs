@@ -211,6 +211,13 @@ fn content_for_named_nodes_needs_their_peer_id() {
     friend.call(&["get", ticket]).unwrap();
     assert_eq!(fs::read(friend.file("letter.txt")).unwrap(), b"for you only");
 
+    // A share adds access, and says how to end that of earlier shares.
+    let ticket = owner.call(&["share", "letter.txt", "--private"]).unwrap()["ticket"].clone();
+    let notes = owner.command(&["share", "letter.txt", "--to", &id]).output().unwrap().stderr;
+    let root = shared["root"].as_str().unwrap();
+    assert!(String::from_utf8(notes).unwrap().contains(&format!("stay valid; to end all: pop rm {root}")));
+    other.call(&["get", ticket.as_str().unwrap()]).unwrap();
+
     // The settings are named if they are the reason.
     let address = friend.address().unwrap();
     for args in [&["ping", &address][..], &["get", UNKNOWN, "--peer", &address]] {

@@ -109,18 +109,16 @@ impl BackedContent {
         self.status_mut().clone()
     }
 
-    /// Like [`Self::status`], but checks first that a folder is mounted. Cancel safe.
+    /// Like [`Self::status`], but checks first that a folder is mounted, and counts roots that were just pinned. Cancel safe.
     pub async fn current_status(&self) -> BackingStoreStatus {
         let checked = tokio::time::timeout(CHECK_TIMEOUT, self.0.backing_store.check_folder()).await;
-        let limit = CHECK_TIMEOUT;
+        let (limit, store, status) = (CHECK_TIMEOUT, self.0.store.clone(), self.status());
+        let pinned = self.0.pool.run(move || store.stats().pinned_refs).await.unwrap_or(status.pinned);
         match checked
             .unwrap_or_else(|_| Err(Error::TimedOut { url: self.0.backing_store.url().clone(), limit }))
         {
-            Ok(()) => self.status(),
+            Ok(()) => BackingStoreStatus { pinned: pinned.max(status.pinned), ..status },
             Err(error) => {
-                let (store, status) = (self.0.store.clone(), self.status());
-                let pinned =
-                    self.0.pool.run(move || store.stats().pinned_refs).await.unwrap_or(status.pinned);
                 BackingStoreStatus { pinned, uploaded: 0, error: Some(error.to_string()), ..status }
             }
         }

@@ -69,6 +69,16 @@ pub(crate) fn finding_of(node: &Node, check: &str) -> Option<Value> {
 }
 
 #[test]
+fn a_new_root_counts_as_pinned_before_its_upload_begins() {
+    let cluster = Cluster::new();
+    let node = cluster.start("0");
+    for count in 1..=3_u8 {
+        node.publish_bytes("note", &[count]).unwrap();
+        assert_eq!(node.call(&["store"]).unwrap()["backing_store"]["pinned"], count);
+    }
+}
+
+#[test]
 fn a_new_node_serves_the_content_of_a_lost_one() {
     let cluster = Cluster::new();
     let lost = cluster.start("0");

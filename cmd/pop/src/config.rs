@@ -60,6 +60,12 @@ pub(crate) async fn run(command: ConfigCommand, context: &Context) -> Result<(),
             }
             if origin {
                 context.output.show(&shown, |shown| settings_table(shown, true));
+                let mut overrides = running_overrides(context).await;
+                overrides.0.retain(|key, _| shown.0.contains_key(key));
+                if !overrides.0.is_empty() {
+                    let table = settings_table(&overrides, true);
+                    context.output.note(&format!("the running node was started with:\n{}", table.trim_end()));
+                }
             } else {
                 let values: BTreeMap<&String, &Value> =
                     shown.0.iter().map(|(key, value)| (key, &value.value)).collect();
@@ -145,11 +151,15 @@ async fn show_value(key: &str, value: &str, context: &Context) {
 
 /// Returns whether an option or a variable of the running node selects or shares its chain, which the file does not show.
 async fn has_chain_override(context: &Context) -> bool {
+    running_overrides(context).await.0.keys().any(|key| key == "chain" || key == "chain_listen")
+}
+
+/// Returns the settings that the running node has from options and variables. Returns none if no node runs.
+async fn running_overrides(context: &Context) -> EffectiveConfig {
     let running = async { Client::open(&context.repo).await?.config_show(NoParams {}).await };
-    running.await.is_ok_and(|config| {
-        let mut values = ["chain", "chain_listen"].into_iter().filter_map(|key| config.0.get(key));
-        values.any(|value| ["flag", "environment"].contains(&value.origin.as_str()))
-    })
+    let mut config = running.await.unwrap_or_else(|_| EffectiveConfig(BTreeMap::new()));
+    config.0.retain(|_, value| ["flag", "environment"].contains(&value.origin.as_str()));
+    config
 }
 
 /// Formats all settings as a table.

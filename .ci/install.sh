@@ -39,6 +39,10 @@ can_inject_faults() {
     [ "$(id -u)" -eq 0 ] && need faketime=faketime mount=mount && unshare --mount true
 }
 
+can_intercept_calls() {
+    grep -qsw user_notif /proc/sys/kernel/seccomp/actions_avail && unshare --map-root-user --net true
+}
+
 # Installs what the build needs.
 install_basics() {
     need cc=build-essential cmake=cmake curl=curl git=git
@@ -62,7 +66,7 @@ install_for_ignored_tests() {
         node=nodejs npm=npm shellcheck=shellcheck /usr/sbin/dnsmasq=dnsmasq-base
     can_emulate_networks || fail "network namespaces and /dev/net/tun, for the tests with NATs"
     can_inject_faults || fail "mounts and faketime, for the table of faults"
-    need_go
+    need_go || fail "micromamba, or Go 1.25"
     (cd "${go_peer:?}" && go build -o /dev/null .) || fail "the modules of $go_peer"
     [ -n "${POP_ILP_MODULES:-}" ] || install_npm_peers
     need_javascript_tools || fail "the tools that check JavaScript"
@@ -72,14 +76,13 @@ install_for_ignored_tests() {
     [ -n "${POP_RELEASED:-}" ] || build_first_release
 }
 
-# Installs Go from conda-forge, unless a version that builds pebble is there. That of Debian 12 is too old.
+# Installs Go from conda-forge, unless a version that builds pebble and `disk-faults` is there. That of Debian 12 is too old.
 need_go() {
     local version
-    export PATH=${cache:?}/go/bin:$PATH
+    [[ $PATH == "${cache:?}/go/bin:"* ]] || export PATH=$cache/go/bin:$PATH
     version=$(go env GOVERSION 2>/dev/null) || version=go0
     printf '%s\n' go1.25 "$version" | sort --check=quiet --version-sort ||
-        micromamba create -y -q -p "$cache/go" -c conda-forge --override-channels 'go-nocgo>=1.25' ||
-        fail "micromamba, or Go 1.25"
+        micromamba create -y -q -p "$cache/go" -c conda-forge --override-channels 'go-nocgo>=1.25'
 }
 
 # Installs the Interledger packages of other projects.

@@ -29,6 +29,7 @@ mod cdn;
 mod clients;
 mod crash;
 mod dht;
+mod disk_faults;
 mod filecoin;
 mod files;
 mod flags;
@@ -126,6 +127,9 @@ usage: cargo drivers COMMAND
                     needs root and `apt-get install curl dnsmasq-base iproute2 nftables nginx-light`
       --kubo PATH [--only get,burst,site,names,announce,records,transports,relay,parts,reader] [--repeat 5]
       [--wait] [--out target/dht] [--pop PATH] [--dir DIR] [--json]
+  disk-faults       make each system call of a node fail, and damage each file of its repo; needs Go 1.25
+      [--only PATTERN] [--sample N] [--exhaustive] [--seed 1] [--jobs N] [--timeout 30s] [--list] [--verbose]
+      [--keep-repos] [--pop PATH] [--dir /dev/shm]
   filecoin          serve a simulated Filecoin node
       [--listen 127.0.0.1:1234] [--token simulated] [--epoch-millis 1000] [--kind lotus]
   ipfs              let pop and Kubo find each other's content and names through a DHT in a network namespace
@@ -162,6 +166,7 @@ fn main() -> ExitCode {
         ["crash", args @ ..] => crash::run(args),
         ["dht", "serve"] => dht::serve(),
         ["dht", flags @ ..] => dht::run(flags),
+        ["disk-faults", flags @ ..] => disk_faults::run(flags),
         ["filecoin", flags @ ..] => filecoin::run(flags),
         ["ipfs", flags @ ..] => ipfs::run(flags),
         ["load", flags @ ..] => load::run(flags),

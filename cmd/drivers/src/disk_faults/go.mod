@@ -1,0 +1,3 @@
+module disk-faults
+
+go 1.25

@@ -1,4 +1,4 @@
-//! What a program answers in a session with two nodes: JSON fields, exit codes, settings, variables, routes and metrics.
+//! What a program answers in a session with three nodes: JSON fields, exit codes, settings, variables, routes and metrics.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -38,6 +38,30 @@ const WEB: &str = "
     zone list; zone explain http://zone.example/a; zone purge zone.example /a; zone purge zone.example --prefix /a/;
     zone purge zone.example --group a; zone purge zone.example --all; zone purge none.example --all;
     name publish ROOT; name list; stats; events; reload";
+
+/// The commands for previews, aliases, protected sites, rules of zones, pages of roots and the figures of websites.
+const HOSTING: &str = "
+    site deploy www.example site --preview draft; site promote www.example draft; site alias www.example old.example;
+    site deploy locked.example site --password-file passphrase; site deploy signed.example site --signed; site list;
+    site history www.example; site rm www.example 2; zone sign http://signed.example/index.html;
+    zone add app.example --origin ORIGIN --app; zone rule add app.example /* --ttl 1h; zone rule list app.example;
+    zone list; zone rule rm app.example /*; add other --in-place --cache-rf 0; list --order served; websites;
+    websites www.example; history; overview; logs; certificate list; certificate retry none.example;
+    dashboard --read-only; dashboard --logout";
+
+/// The commands of a node that joins the provider's cluster.
+const MEMBER: &str = "
+    cluster join TICKET --name edge; cluster; cluster dns; site deploy edge.example site;
+    zone add edge-zone.example --origin ORIGIN --cluster; zone list; websites --cluster";
+
+/// The requests to that node, which have a token.
+const MEMBER_ROUTES: &str = "
+    gateway POST /.pop/deploy/edge.example; gateway POST /.pop/deploy/edge.example?preview=draft;
+    gateway GET /.pop/history/edge.example; gateway POST /.pop/promote/edge.example?preview=draft;
+    gateway POST /.pop/rollback/edge.example; gateway POST /.pop/rm/edge.example?version=1;
+    gateway POST /.pop/purge/edge-zone.example?all; gateway POST /.pop/rollback/none.example;
+    gateway GET /.pop/link/unknown; gateway GET /.pop/ready";
+const TOKEN: &str = "0123456789abcdef0123";
 
 /// The commands that undo those of [`WEB`].
 const WEB_REMOVAL: &str = "zone rm zone.example; site rm www.example";
@@ -91,7 +115,9 @@ pub(crate) fn observe(program: &Path, folder: &Path, surface: &mut Surface) {
     session.run_commands(&buyer, BUYER);
     session.run_commands(&seller, SELLER);
     session.run_commands(&seller, WEB);
-    session.request_routes(&seller);
+    session.request_routes(&seller, ROUTES, "");
+    session.run_commands(&seller, HOSTING);
+    session.run_member(program, &folder.join("member"), &seller);
     session.run_commands(&seller, WEB_REMOVAL);
     session.call_methods(&seller);
     session.run_commands(&seller, "rm ROOT; off");
@@ -117,6 +143,7 @@ fn start_seller(program: &Path, folder: &Path, surface: &mut Surface, influx: &s
         ("--interledger-listen", "127.0.0.4:0"),
         ("--backing-store", bucket.to_str().unwrap()),
         ("--monthly-cap", "1TiB"),
+        ("--signing-key-file", "signing.key"),
     ] {
         if surface.has("command start", "flags", &format!("{flag}=")) {
             flags.extend([flag, value]);
@@ -131,6 +158,7 @@ fn start_seller(program: &Path, folder: &Path, surface: &mut Surface, influx: &s
     std::fs::write(seller.file("other/index.html"), "<h1>other</h1>").unwrap();
     std::fs::write(seller.file("site/data.bin"), random_bytes(100_000, 1)).unwrap();
     std::fs::write(seller.file("passphrase"), "a passphrase for tests").unwrap();
+    std::fs::write(seller.file("signing.key"), "ab".repeat(32)).unwrap();
     let log = std::fs::File::create(seller.file("log")).unwrap();
     let variables = [("URL", influx), ("ORG", "the-org"), ("BUCKET", "the-bucket"), ("TOKEN", "the-token")];
     let started = seller.start_daemon_with(|command| {
@@ -162,21 +190,41 @@ impl Session<'_> {
         }
     }
 
+    /// Adds the facts of a node that joins the cluster of `inviter` and is removed again, if the program has invitations.
+    fn run_member(&mut self, program: &Path, folder: &Path, inviter: &Node) {
+        let Ok(invitation) = inviter.call(&["cluster", "invite"]) else { return };
+        self.surface.add_json("pop --json cluster invite", "", &invitation);
+        self.words.push(("TICKET", invitation["ticket"].as_str().unwrap().to_owned()));
+        let flags = ["--gateway-listen", "127.0.0.5:0", "--upload-token-file", "tokens"];
+        let mut member = Node::create(program, folder, &flags).unwrap();
+        std::fs::write(
+            member.file("tokens"),
+            format!("ci:{TOKEN} deploy=edge.example purge=edge-zone.example"),
+        )
+        .unwrap();
+        std::fs::create_dir(member.file("site")).unwrap();
+        std::fs::write(member.file("site/index.html"), "<h1>edge</h1>").unwrap();
+        member.start_daemon().unwrap();
+        self.run_commands(&member, MEMBER);
+        self.request_routes(&member, MEMBER_ROUTES, &format!("Authorization: Bearer {TOKEN}\r\n"));
+        self.run_commands(inviter, "cluster remove edge");
+    }
+
     /// Adds the status, the headers and the JSON fields of each route, and the metric series.
-    fn request_routes(&mut self, node: &Node) {
+    fn request_routes(&mut self, node: &Node, routes: &str, headers: &str) {
         let log = node.log();
         let mut reports: Vec<Value> =
             log.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
         reports.push(node.call(&["ping"]).unwrap());
-        for route in ROUTES.split(';').map(str::trim) {
+        for route in routes.split(';').map(str::trim) {
             let (listener, request) = route.split_once(' ').unwrap();
             let Some(url) = reports.iter().find_map(|report| report[listener].as_str()) else { continue };
             let host = url.trim_start_matches("http://").split('/').next().unwrap();
-            let body = if request.starts_with("POST") { "{}" } else { "" };
+            let body = request_body(request);
             let response = wait_for("metrics of the store and the zone", TIMEOUT, || {
                 let stream = TcpStream::connect(host)?;
                 stream.set_read_timeout(Some(TIMEOUT))?;
-                let response = exchange(stream, &self.fill(request), host, body);
+                let response = exchange(stream, &self.fill(request), host, headers, &body);
                 Ok(Some(response).filter(|it| {
                     !route.ends_with("/metrics")
                         || ["pop_store_", "pop_zone_"].iter().all(|name| it.text().contains(name))
@@ -210,7 +258,7 @@ impl Session<'_> {
             let stream = UnixStream::connect(address.trim().trim_start_matches("unix:")).unwrap();
             stream.set_read_timeout(Some(TIMEOUT)).unwrap();
             let body = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
-            exchange(stream, "POST /", "localhost", &body.to_string()).json().unwrap()["result"].take()
+            exchange(stream, "POST /", "localhost", "", &body.to_string()).json().unwrap()["result"].take()
         };
         crate::rpc::observe(&call("rpc.discover", json!({})), self.surface);
         let imported = call("pop_import", json!({ "path": node.file("site.car"), "partial": true }));
@@ -220,9 +268,28 @@ impl Session<'_> {
     }
 }
 
-/// Sends a request, and reads its response.
-fn exchange(mut stream: impl Read + Write, request: &str, host: &str, body: &str) -> HttpResponse {
-    let headers = format!("Host: {host}\r\nConnection: close\r\nContent-Type: application/json\r\n");
+/// Returns the body for a method and a target.
+fn request_body(request: &str) -> String {
+    if !request.starts_with("POST /.pop/deploy/") {
+        return if request.starts_with("POST") { "{}" } else { "" }.to_owned();
+    }
+    let mut header = tar::Header::new_ustar();
+    header.set_size(request.len().try_into().unwrap());
+    header.set_mode(0o644);
+    let mut archive = tar::Builder::new(Vec::new());
+    archive.append_data(&mut header, "index.html", request.as_bytes()).unwrap();
+    String::from_utf8(archive.into_inner().unwrap()).unwrap()
+}
+
+/// Sends a request with further `headers`, and reads its response.
+fn exchange(
+    mut stream: impl Read + Write,
+    request: &str,
+    host: &str,
+    headers: &str,
+    body: &str,
+) -> HttpResponse {
+    let headers = format!("Host: {host}\r\nConnection: close\r\nContent-Type: application/json\r\n{headers}");
     let request = format!("{request} HTTP/1.1\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len());
     stream.write_all(request.as_bytes()).unwrap();
     let mut bytes = Vec::new();

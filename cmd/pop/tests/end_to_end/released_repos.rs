@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::net::TcpStream;
 use std::path::Path;
+use std::time::Duration;
 
 use pop_testkit::http::HttpResponse;
 use pop_testkit::json::{atto_field, string_field};
@@ -19,6 +20,12 @@ use crate::testdata;
 const PASSPHRASE: &str = "POP_WALLET_PASSPHRASE";
 /// The test set with the repos of a release that has sites, zones and names.
 const WITH_SITES: &str = "repos/repos-80e5e6d.tar.xz";
+/// The repos of a release that also has a cluster by invitation, protected sites and files in place.
+const WITH_CLUSTER: &str = "repos/repos-84cb4a6.tar.xz";
+/// How long its preview and its stored responses are valid.
+const LIFETIME: Duration = Duration::from_secs(29 * 86_400);
+/// Where its file in place has been added.
+const IN_PLACE: &str = "/tmp/pop-in-place/collection.txt";
 /// The sections of `expected.json`, the commands that print them, and the field by which their lists are sorted.
 const SECTIONS: [(&str, &[&str], &str); 9] = [
     ("ping", &["ping"], ""),
@@ -51,7 +58,87 @@ fn vectors_repos_of_80e5e6d_open_whole() {
 #[test]
 #[ignore = "needs POP_VECTORS"]
 fn vectors_the_site_zone_and_name_of_80e5e6d_open_whole() {
-    let (folder, expected) = unpack(vectors::path(WITH_SITES).unwrap());
+    check_web_repo(vectors::path(WITH_SITES).unwrap());
+}
+
+#[test]
+#[ignore = "needs POP_VECTORS"]
+fn vectors_the_backup_of_80e5e6d_has_its_site_zone_and_name() {
+    check_web_backup(vectors::path(WITH_SITES).unwrap());
+}
+
+#[test]
+fn repos_of_84cb4a6_open_whole() {
+    check_release(testdata(WITH_CLUSTER));
+}
+
+#[test]
+fn the_site_zone_and_name_of_84cb4a6_open_whole() {
+    check_web_repo(testdata(WITH_CLUSTER));
+}
+
+#[test]
+fn the_backup_of_84cb4a6_has_its_site_zone_and_name() {
+    check_web_backup(testdata(WITH_CLUSTER));
+}
+
+#[test]
+fn the_edge_of_84cb4a6_serves_all_without_its_home_and_its_origin() {
+    let (folder, expected) = unpack(testdata(WITH_CLUSTER));
+    let edge = start_edge(&folder);
+    let page = |host: &str, path: &str| request(&edge, &format!("GET {path}"), host);
+    assert_eq!(page("www.test", "/").text().trim_end(), "live");
+    let alias = page("old.test", "/x").head;
+    assert!(alias.header("location").is_some_and(|url| url.contains("www.test") && url.ends_with("/x")));
+    assert_eq!(page("signed.test", text(&expected["edge"]["signed"])).text().trim_end(), "signed");
+    assert_eq!(page("signed.test", "/index.html").head.status, 403);
+    // The login is "me:a long site password".
+    let with_password = "staging.test\r\nauthorization: Basic bWU6YSBsb25nIHNpdGUgcGFzc3dvcmQ=";
+    assert_eq!(page(with_password, "/").text().trim_end(), "staging");
+    assert_eq!(page("staging.test", "/").head.status, 401);
+    let written = fs::metadata(edge.repo().join("signing.key")).unwrap().modified().unwrap();
+    if written.elapsed().is_ok_and(|age| age < LIFETIME) {
+        assert_eq!(page("pr-1.preview.www.test", "/").text().trim_end(), "draft");
+        assert_eq!(page("app.test", "/small.txt").text().trim_end(), "small");
+        assert_eq!(sha256(&page("app.test", "/large.txt").expect_ok()), expected["edge"]["large"]);
+    }
+    edge.call(&["gc", "--verify"]).unwrap();
+}
+
+#[test]
+fn the_home_of_84cb4a6_has_its_rule_and_its_file_in_place_and_is_still_a_member() {
+    let (folder, expected) = unpack(testdata(WITH_CLUSTER));
+    let content = fs::read(folder.path().join("in-place/collection.txt")).unwrap();
+    if fs::read(IN_PLACE).ok().as_ref() != Some(&content) {
+        fs::create_dir_all(Path::new(IN_PLACE).parent().unwrap()).unwrap();
+        fs::write(IN_PLACE, &content).unwrap();
+    }
+    let edge = start_edge(&folder);
+    let home = start(Node::create(env!("CARGO_BIN_EXE_pop"), folder.path(), &[]).unwrap().with_repo("home"));
+    let rules = home.call(&["zone", "rule", "list", "app.test"]).unwrap();
+    assert_contains(&rules["rules"], &serde_json::json!([{"path": "/*"}]), "rules");
+    assert!(rules["rules"][0]["ttl"].is_string(), "{rules}");
+    assert!(home.command(&["cat", text(&expected["edge"]["in_place"])]).output().unwrap().stdout == content);
+
+    // The records have the ports of the earlier run.
+    home.call(&["connect", &edge.address().unwrap()]).unwrap();
+    fs::create_dir(home.file("again")).unwrap();
+    fs::write(home.file("again/index.html"), "again").unwrap();
+    home.call(&["site", "deploy", "www.test", "again"]).unwrap();
+    let is_served = || Ok((request(&edge, "GET /", "www.test").text() == "again").then_some(()));
+    wait_for("the deploy on the edge", TIMEOUT, is_served).unwrap();
+}
+
+/// Starts the member that has the gateway, and waits until it has stopped waiting for the other one.
+fn start_edge(folder: &TempDir) -> Node {
+    let edge = start(web_node(folder, "edge"));
+    let is_ready = || Ok((request(&edge, "GET /.pop/ready", "localhost").head.status == 200).then_some(()));
+    wait_for("the edge", TIMEOUT, is_ready).unwrap();
+    edge
+}
+
+fn check_web_repo(archive: impl AsRef<Path>) {
+    let (folder, expected) = unpack(archive);
     let node = start(web_node(&folder, "web"));
     // The origin does not run. A zone with another one would start with an empty cache.
     assert_eq!(request(&node, "GET /kept.txt", "assets.test").text().trim_end(), "kept");
@@ -60,10 +147,8 @@ fn vectors_the_site_zone_and_name_of_80e5e6d_open_whole() {
     check_web(&node, &expected["web"]);
 }
 
-#[test]
-#[ignore = "needs POP_VECTORS"]
-fn vectors_the_backup_of_80e5e6d_has_its_site_zone_and_name() {
-    let (folder, expected) = unpack(vectors::path(WITH_SITES).unwrap());
+fn check_web_backup(archive: impl AsRef<Path>) {
+    let (folder, expected) = unpack(archive);
     let node = web_node(&folder, "restored");
     fs::write(node.file("passphrase"), "a long passphrase\n").unwrap();
     let content = format!("file://{}", node.file("web-content").display());
@@ -236,8 +321,6 @@ fn get(node: &Node, path: &str, hash: &Value, source: &str) -> Value {
 
 /// Returns the SHA-256 digest of what `sha256sum` prints for the sorted files of a folder.
 fn folder_hash(folder: &Path) -> String {
-    let sha256 =
-        |bytes: &[u8]| Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let files = files_below(folder).into_iter().filter_map(|(name, content)| Some((name, content?)));
     sha256(
         files
@@ -245,6 +328,10 @@ fn folder_hash(folder: &Path) -> String {
             .collect::<String>()
             .as_bytes(),
     )
+}
+
+fn sha256(bytes: &[u8]) -> String {
+    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn text(value: &Value) -> &str {

@@ -115,6 +115,13 @@ pub enum Error {
         /// The location and a description of the damage.
         what: String,
     },
+    /// The disk returns errors for some blocks. They stay stored.
+    #[error("{count} blocks cannot be read at present; they are kept, and read again later")]
+    #[non_exhaustive]
+    Unreadable {
+        /// The number of these blocks.
+        count: u64,
+    },
     /// A file that has the bytes of a block is gone, or has other bytes now. The block is readable again when the file is back.
     /// The message has only the name of the file, because other nodes may get it.
     #[error("the file {:?} {what}", path.file_name().unwrap_or_default())]
@@ -193,13 +200,9 @@ impl Error {
         }
     }
 
-    /// Returns true if the error of a read means that the data is lost.
+    /// Returns true if the error of a read proves that the data is lost. An error of the disk proves nothing.
     pub(crate) fn is_damage(&self) -> bool {
-        match self {
-            Self::Damaged { .. } => true,
-            Self::Io { source, .. } => is_data_loss(source),
-            _ => false,
-        }
+        matches!(self, Self::Damaged { .. })
     }
 
     /// Returns true if the error was caused by a lack of space.
@@ -210,12 +213,6 @@ impl Error {
             _ => false,
         }
     }
-}
-
-/// Returns true if an I/O error indicates lost data.
-pub(crate) fn is_data_loss(error: &io::Error) -> bool {
-    error.kind() == io::ErrorKind::UnexpectedEof
-        || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
 /// An error from an operation on the key-value store.

@@ -2,6 +2,10 @@
 //!
 //! A row of the table `store/in-place` maps a multihash to a list of [`FilePlace`] in dag-cbor, the newest first. Each read
 //! compares checksums, and also the hash once the file has been touched, because a checksum can be forged.
+//!
+//! A place that does not fit into that row moves to a row of its own, as long as its [`owners`] need it.
+
+pub(crate) mod owners;
 
 use std::ffi::OsStr;
 use std::fs::{File, Metadata};
@@ -19,9 +23,11 @@ use serde::{Deserialize, Serialize};
 use crate::bytes_at::{len_u64, read_into, to_usize};
 use crate::error::{Error, KeyValueError};
 use crate::reachable::raw_cid;
-use crate::state::KeyValueStore;
+use crate::state::{Batch, KeyValueStore};
 
 pub(crate) const TABLE: &str = "store/in-place";
+/// The table of further places. A key is the multihash and the SHA-256 of the path, and a value is a list of one place.
+const OLDER: &str = "store/in-place-older";
 /// The size below which a leaf is copied into the store, because its place would save little.
 pub const MIN_IN_PLACE: u64 = 4 << 10;
 /// The number of bytes that share a checksum.
@@ -40,6 +46,9 @@ pub struct FilePlace {
     checksums: Vec<u32>,
     /// The times of modification and of change that the file had, unless the store writes it.
     times: Option<[i64; 2]>,
+    /// The IDs of the staging areas that have added it. If there are none, any root may need it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    owners: Vec<u64>,
 }
 
 impl FilePlace {
@@ -60,6 +69,7 @@ impl FilePlace {
             frame: frame.map(Buf::copy_from_slice),
             checksums: checksums(content).collect(),
             times: metadata.map(times),
+            owners: Vec::new(),
         })
     }
 
@@ -119,18 +129,33 @@ impl FilePlace {
     }
 }
 
-/// Returns the places of a block.
-pub(crate) fn load(state: &KeyValueStore, key: &[u8]) -> Result<Vec<FilePlace>, KeyValueError> {
-    Ok(decode(&state.get(TABLE, key)?.unwrap_or_default()))
+/// Returns the places of a block, the newest first. The older ones are read only when they are needed.
+pub(crate) fn load<'a>(
+    state: &'a KeyValueStore,
+    key: &'a [u8],
+) -> impl Iterator<Item = Result<FilePlace, KeyValueError>> + 'a {
+    let newest = state.get(TABLE, key).transpose();
+    let older =
+        std::iter::once_with(move || state.rows(OLDER, key)).flatten().map(|row| row.map(|(_, row)| row));
+    newest.into_iter().chain(older).flat_map(|row| match row {
+        Ok(row) => decode(&row).into_iter().map(Ok).collect(),
+        Err(error) => vec![Err(error)],
+    })
 }
 
 /// Returns data with the links of a block. A leaf has none, so the ref counts do not depend on its file.
 pub(crate) fn read_links(state: &KeyValueStore, key: &[u8]) -> Result<Option<Buf>, Error> {
-    let (places, cid) = (load(state, key)?, raw_cid(key)?);
-    let read = |place: &FilePlace| {
-        if place.has_frame() { Some(Buf::new()) } else { place.read(&cid, &(0..u64::MAX)).ok()? }
-    };
-    Ok(places.iter().find_map(read))
+    let cid = raw_cid(key)?;
+    for place in load(state, key) {
+        let place = place?;
+        if place.has_frame() {
+            return Ok(Some(Buf::new()));
+        }
+        if let Ok(Some(data)) = place.read(&cid, &(0..u64::MAX)) {
+            return Ok(Some(data));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns the places in a row; none if it is damaged.
@@ -138,12 +163,46 @@ pub(crate) fn decode(row: &[u8]) -> Vec<FilePlace> {
     serde_ipld_dagcbor::from_slice(row).unwrap_or_default()
 }
 
-/// Returns the row for a new place and as many known ones as fit, or `None` if its path is too long.
-pub(crate) fn encode(new: &FilePlace, known: &[FilePlace]) -> Option<Vec<u8>> {
-    let places: Vec<_> =
-        [new].into_iter().chain(known.iter().filter(|place| place.path != new.path)).collect();
-    let rows = (1..=places.len()).rev().filter_map(|count| serde_ipld_dagcbor::to_vec(&places[..count]).ok());
-    rows.into_iter().find(|row| row.len() <= MAX_ROW)
+/// Returns the batch that adds a place of a block for an owner, or `None` if its path is too long.
+pub(crate) fn add(
+    state: &KeyValueStore,
+    key: &[u8],
+    new: &FilePlace,
+    owner: u64,
+) -> Result<Option<Batch>, KeyValueError> {
+    let mut places = decode(&state.get(TABLE, key)?.unwrap_or_default());
+    let mut new = FilePlace { owners: vec![owner], ..new.clone() };
+    places
+        .extract_if(.., |place| place.path == new.path)
+        .for_each(|old| owners::unite(&mut new.owners, &old.owners));
+    places.insert(0, new);
+    let mut batch = Batch::new();
+    loop {
+        if let Some(row) = encode(&places) {
+            return Ok(Some(batch.put(TABLE, key, row)));
+        }
+        let Some(mut oldest) = places.pop().filter(|_| !places.is_empty()) else { return Ok(None) };
+        if places.iter().any(|place| owners::includes(&place.owners, &oldest.owners)) {
+            continue;
+        }
+        let older_key = [key, &pop_dag::hash::sha256(&oldest.path)].concat();
+        for known in decode(&state.get(OLDER, &older_key)?.unwrap_or_default()) {
+            owners::unite(&mut oldest.owners, &known.owners);
+        }
+        let Ok(row) = serde_ipld_dagcbor::to_vec(&[oldest][..]) else { return Ok(None) };
+        batch.set_row(OLDER, &older_key, row);
+    }
+}
+
+/// Returns the batch that deletes all places of a block.
+pub(crate) fn delete(state: &KeyValueStore, key: &[u8]) -> Result<Batch, KeyValueError> {
+    let older = state.scan(OLDER, key)?;
+    Ok(older.iter().fold(Batch::new().delete(TABLE, key), |batch, (key, _)| batch.delete(OLDER, key)))
+}
+
+/// Returns the row for places, or `None` if they do not fit.
+fn encode(places: &[FilePlace]) -> Option<Vec<u8>> {
+    serde_ipld_dagcbor::to_vec(places).ok().filter(|row| row.len() <= MAX_ROW)
 }
 
 fn checksums(data: &[u8]) -> impl Iterator<Item = u32> {

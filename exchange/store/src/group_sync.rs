@@ -1,20 +1,24 @@
 //! Group commit: one sync serves all callers that were waiting when it began.
 //!
 //! A sync takes milliseconds and covers everything written before, so callers that arrive during one share the next.
-//! After a failed sync, the kernel may have dropped dirty pages, so data written since the last successful sync may not
-//! be on disk. All later callers therefore get the error until the store is reopened.
+//! A failed sync fails the callers that waited for it, and no later ones. The kernel may have dropped dirty pages and
+//! reports that only once, so the owner of the file must write them again before its next sync succeeds.
 
 use std::io;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Condvar, Mutex};
 
-/// The numbers of started and finished syncs of a file, and the error of a failed one.
+/// The result of one sync, which its waiters share.
+type RoundResult = Arc<OnceLock<io::Result<()>>>;
+
+/// The numbers of the last started and the last successful sync of a file, and the results that callers wait for.
 #[derive(Default)]
 struct SyncRounds {
     started: u64,
     done: u64,
-    running: bool,
-    failed: Option<(io::ErrorKind, String)>,
+    running: Option<RoundResult>,
+    next: RoundResult,
 }
 
 /// A group commit for one file, which combines concurrent syncs.
@@ -37,42 +41,41 @@ impl GroupSync {
         self.sync_after(self.last(), sync)
     }
 
-    /// Waits for a later sync than the one with the number `last`. Calls `sync` if there is none and no other caller
+    /// Waits for a later sync than the one with the number `last`. Calls `sync` if none has succeeded and no other caller
     /// does.
     pub(crate) fn sync_after(&self, last: u64, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let mut rounds = self.rounds.lock();
-        let mine = last.saturating_add(1);
-        while rounds.running || rounds.done >= mine {
-            if let Some((kind, text)) = &rounds.failed {
-                return Err(io::Error::new(*kind, text.clone()));
-            }
-            if rounds.done >= mine {
-                return Ok(());
-            }
+        if rounds.done > last {
+            return Ok(());
+        }
+        let mine =
+            Arc::clone(rounds.running.as_ref().filter(|_| rounds.started > last).unwrap_or(&rounds.next));
+        while mine.get().is_none() && rounds.running.is_some() {
             self.changed.wait(&mut rounds);
         }
-        if let Some((kind, text)) = &rounds.failed {
-            return Err(io::Error::new(*kind, text.clone()));
+        if let Some(outcome) = mine.get() {
+            return copy_result(outcome);
         }
-        rounds.running = true;
-        rounds.started = mine.max(rounds.started.saturating_add(1));
-        let round = rounds.started;
+        rounds.running = Some(std::mem::take(&mut rounds.next));
+        rounds.started = rounds.started.max(last).saturating_add(1);
         drop(rounds);
         let outcome = sync();
         let mut rounds = self.rounds.lock();
-        rounds.running = false;
-        match &outcome {
-            Ok(()) => rounds.done = round,
-            Err(error) => {
-                rounds.failed = Some((
-                    error.kind(),
-                    format!("an earlier sync failed, so the store must be reopened: {error}"),
-                ));
-            }
+        mine.get_or_init(|| copy_result(&outcome));
+        rounds.running = None;
+        if outcome.is_ok() {
+            rounds.done = rounds.started;
         }
         self.changed.notify_all();
         outcome
     }
+}
+
+fn copy_result(outcome: &io::Result<()>) -> io::Result<()> {
+    outcome.as_ref().copied().map_err(|error| match error.raw_os_error() {
+        Some(code) => io::Error::from_raw_os_error(code),
+        None => io::Error::new(error.kind(), error.to_string()),
+    })
 }
 
 #[cfg(test)]
@@ -124,9 +127,28 @@ mod tests {
     }
 
     #[test]
-    fn all_syncs_fail_after_a_failed_one() {
+    fn a_failed_sync_is_neither_kept_nor_taken_for_a_success() {
         let group = GroupSync::default();
-        assert!(group.sync(|| Err(io::Error::other("no"))).is_err());
-        assert!(group.sync(|| Ok(())).is_err());
+        let last = group.last();
+        assert!(group.sync(|| Err(io::Error::other("first"))).is_err());
+        let again = group.sync_after(last, || Err(io::Error::other("second")));
+        assert_eq!(again.unwrap_err().to_string(), "second");
+        group.sync(|| Ok(())).unwrap();
+    }
+
+    #[test]
+    fn a_failed_sync_fails_its_waiters() {
+        let group = GroupSync::default();
+        let waiters = || group.rounds.lock().running.as_ref().map_or(0, Arc::strong_count);
+        std::thread::scope(|scope| {
+            let failed = group.sync(|| {
+                scope.spawn(|| assert!(group.sync_after(0, || Ok(())).is_err()));
+                while waiters() < 3 {
+                    std::thread::yield_now();
+                }
+                Err(io::Error::other("no"))
+            });
+            assert!(failed.is_err());
+        });
     }
 }

@@ -4,17 +4,21 @@
 //! The index is in memory, with about 70 bytes for each block, so a lookup never waits for the disk. A clean shutdown
 //! saves it.
 
+mod doubts;
 mod removals;
 mod saved;
+mod unreadable;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use pop_evict::SlotMap;
 
+pub(crate) use self::doubts::Doubts;
 use self::removals::Removals;
+use self::unreadable::UnreadableBlocks;
 use crate::bytes_at::{len_u64, u32_at, u64_at};
 use crate::reachable::BlockKey;
 
@@ -90,8 +94,11 @@ struct IndexTables {
 
 /// The index of the stored blocks.
 pub(crate) struct Index {
-    /// No other lock is acquired while this one is held.
+    /// No other lock than that of `unreadable` is acquired while this one is held.
     tables: RwLock<IndexTables>,
+    pub(crate) unreadable: UnreadableBlocks,
+    /// Changed only under the lock `ops` of the store, except for the request of a recount.
+    pub(crate) doubts: Mutex<Doubts>,
     pub(crate) removals: Removals,
     stale: AtomicBool,
     damage_count: AtomicU64,
@@ -136,6 +143,8 @@ impl Index {
     pub(crate) fn new() -> Self {
         Self {
             tables: RwLock::default(),
+            unreadable: UnreadableBlocks::default(),
+            doubts: Mutex::default(),
             removals: Removals::new(),
             stale: false.into(),
             damage_count: 0.into(),
@@ -155,7 +164,7 @@ impl Index {
 
     /// Returns true if the index may not match the segments.
     pub(crate) fn is_stale(&self) -> bool {
-        self.stale.load(Ordering::Relaxed)
+        self.stale.load(Ordering::Relaxed) || !self.doubts.lock().is_empty()
     }
 
     /// Records that the index may not match the segments, so that it is rebuilt when the store is opened again.
@@ -175,19 +184,34 @@ impl Index {
         Some(BlockLocation::from_bytes(&block.location))
     }
 
-    /// Sets whether a block is damaged, unless it is no longer at this location.
+    /// Sets whether a block that was read is damaged, unless it is no longer at this location.
     pub(crate) fn set_damaged(&self, multihash: &[u8], at: &BlockLocation, is_damaged: bool) {
         let mut tables = self.tables.write();
         let now = tables.get(multihash).map(|block| BlockLocation::from_bytes(&block.location));
         if !now.is_some_and(|now| now.is_at(at.segment, at.offset)) {
             return;
         }
+        self.unreadable.remove(multihash);
         if !is_damaged {
             tables.damaged.remove(multihash);
         } else if tables.damaged.insert(multihash.into()) {
             self.removals.record(multihash);
             self.damage_count.fetch_add(1, Ordering::Relaxed);
         }
+    }
+
+    /// Notes that the disk has returned an error for a block, unless it is no longer at this location.
+    pub(crate) fn set_unreadable(&self, multihash: &[u8], at: &BlockLocation) {
+        let tables = self.tables.read();
+        let now = tables.get(multihash).map(|block| BlockLocation::from_bytes(&block.location));
+        if now.is_some_and(|now| now.is_at(at.segment, at.offset)) {
+            self.unreadable.insert(multihash);
+        }
+    }
+
+    /// Returns the blocks that are marked as damaged or as unreadable.
+    pub(crate) fn unavailable(&self) -> BTreeSet<BlockKey> {
+        self.tables.read().damaged.iter().cloned().chain(self.unreadable.keys()).collect()
     }
 
     /// Returns the blocks that are marked as damaged.
@@ -228,6 +252,7 @@ impl Index {
         let mut tables = self.tables.write();
         self.removals.record(multihash);
         tables.damaged.remove(multihash);
+        self.unreadable.remove(multihash);
         match UsualKey::try_from(multihash) {
             Ok(key) => tables.usual.remove(&key),
             Err(_) => tables.others.remove(multihash),

@@ -5,7 +5,8 @@
 //! memory and never returns disk space. Other durable data (refs, staging areas, rows of the wallet) is stored in a
 //! sled database, [`KeyValueStore`], whose commits include a flush and an explicit fsync.
 //!
-//! Every read is checked against a checksum. A block that fails is dropped, and the next put replaces it.
+//! Every read is checked against a checksum. A block that fails is dropped, and the next put replaces it. A block
+//! that cannot be read stays, and is read again.
 //!
 //! All calls block the thread, so async callers must use a thread pool. This crate never reads a clock, spawns a task
 //! or prints.
@@ -50,6 +51,8 @@ mod clean;
 mod completeness;
 mod entry_file;
 mod error;
+#[cfg(test)]
+mod faults;
 mod file_places;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
@@ -81,6 +84,7 @@ pub mod internal {
     pub use crate::file_places::{FilePlace, MIN_IN_PLACE};
     pub use crate::objects::StoredObject;
     pub use crate::objects::record::{BodyKind, MAX_BODIES, Object, ObjectBody};
+    pub use crate::store::health::{check_block, check_health, unreadable_blocks, unreadable_roots};
     pub use crate::store::in_place::{FilesInPlace, InPlace, put_in_place};
     pub use crate::store::objects::Objects;
 }

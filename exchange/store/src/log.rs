@@ -5,10 +5,11 @@
 
 mod balance;
 mod disk_space;
+mod probe;
 mod seal;
 
 use std::collections::BTreeMap;
-use std::fs;
+use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use parking_lot::{Mutex, MutexGuard};
 use pop_units::ByteCount;
 
 pub(crate) use self::balance::ReservationBalance;
+pub(crate) use self::disk_space::RESERVE;
 use self::seal::UnsealedSegments;
-use crate::bytes_at::sync_dir;
 use crate::error::{Error, SpaceLimit};
 use crate::group_sync::GroupSync;
 use crate::hint;
@@ -41,14 +42,26 @@ const CHECK_EVERY: u64 = 1 << 20;
 pub(crate) struct LogWriter {
     pub(crate) next_id: u32,
     pub(crate) next_seq: u64,
+    /// The bytes that were appended, and those that were moved, since the free disk space was checked for them.
     unchecked: u64,
+    unchecked_moved: u64,
     recent: RecentRecords,
 }
 
 /// The append-only log of a store, which consists of segment files.
 pub(crate) struct SegmentLog {
     dir: PathBuf,
+    /// The open folder, so that a sync needs no new descriptor.
+    folder: File,
     sizes: ArcSwap<SizeLimits>,
+    /// The largest segment size that suited the disk at its last check.
+    disk_segment: AtomicU64,
+    /// Whether a write or a sync has failed, and no probe has succeeded since.
+    has_write_error: AtomicBool,
+    /// Whether the last probe could read nothing.
+    has_read_error: AtomicBool,
+    /// Held while the records are checked that were written again after a failed sync. It comes before the writer lock.
+    pub(crate) checking_rewrites: Mutex<()>,
     table: ArcSwap<SegmentTable>,
     active: ArcSwapOption<Segment>,
     /// The segment to which compactions move records. They are kept apart from new records, which are more likely to be
@@ -70,6 +83,9 @@ pub(crate) struct SegmentLog {
     group: GroupSync,
     #[cfg(test)]
     pub(crate) fault: AtomicBool,
+    /// The size of a simulated disk that has only this store.
+    #[cfg(test)]
+    pub(crate) disk_size: Mutex<Option<u64>>,
     #[cfg(test)]
     pub(crate) on_step: Mutex<Option<Box<dyn FnMut() + Send>>>,
 }
@@ -82,12 +98,17 @@ impl SegmentLog {
         table: SegmentTable,
         next_id: u32,
         next_seq: u64,
-    ) -> Self {
+    ) -> io::Result<Self> {
         let used = table.values().map(|segment| segment.len()).sum();
         // A killed process may have created the last segments.
         let has_unsynced_name = AtomicBool::new(!table.is_empty());
-        Self {
+        Ok(Self {
             dir: dir.to_owned(),
+            folder: File::open(dir)?,
+            disk_segment: AtomicU64::new(u64::MAX),
+            has_write_error: AtomicBool::new(false),
+            has_read_error: AtomicBool::new(false),
+            checking_rewrites: Mutex::new(()),
             sizes: ArcSwap::from_pointee(sizes),
             table: ArcSwap::from_pointee(table),
             active: ArcSwapOption::empty(),
@@ -102,15 +123,18 @@ impl SegmentLog {
             writer: Mutex::new(LogWriter {
                 next_id,
                 next_seq,
-                unchecked: 0,
+                unchecked: CHECK_EVERY,
+                unchecked_moved: 0,
                 recent: RecentRecords::default(),
             }),
             group: GroupSync::default(),
             #[cfg(test)]
             fault: false.into(),
             #[cfg(test)]
+            disk_size: Mutex::new(None),
+            #[cfg(test)]
             on_step: Mutex::new(None),
-        }
+        })
     }
 
     /// Selects the segment to append to.
@@ -213,7 +237,7 @@ impl SegmentLog {
         self.inject(&segment)?;
         let offset = segment
             .append(&head, record.payload(), span)
-            .map_err(Error::io_error("appending a record to its segment"))?;
+            .map_err(self.write_error("appending a record to its segment"))?;
         writer.unchecked = writer.unchecked.saturating_add(span);
         self.written.fetch_add(span, Ordering::Relaxed);
         self.used.fetch_add(span, Ordering::Relaxed);
@@ -232,10 +256,10 @@ impl SegmentLog {
     fn segment_for(&self, writer: &mut LogWriter, record: &NewRecord<'_>) -> Result<Arc<Segment>, Error> {
         let active = self.active.load_full();
         if let Some(segment) = active {
-            if segment.len() == 0 || segment.len().saturating_add(record.record_len()) <= self.sizes().segment
+            if segment.len() == 0 || segment.len().saturating_add(record.record_len()) <= self.segment_size()
             {
-                if record.is_block() && writer.unchecked >= CHECK_EVERY {
-                    self.check_disk(self.sizes().segment)?;
+                if writer.unchecked >= CHECK_EVERY && record.is_block() {
+                    self.check_disk_for(record)?;
                     writer.unchecked = 0;
                 }
                 return Ok(segment);
@@ -256,17 +280,18 @@ impl SegmentLog {
 
     /// Creates a segment and adds it to the table.
     fn create(&self, writer: &mut LogWriter) -> Result<Arc<Segment>, Error> {
+        let id = writer.next_id;
+        // A failed attempt can leave a file with this ID.
+        writer.next_id = id.saturating_add(1);
         let segment =
-            Segment::create(&self.dir, writer.next_id).map_err(Error::io_error("creating a segment"))?;
-        let segment = Arc::new(segment);
+            Arc::new(Segment::create(&self.dir, id).map_err(self.write_error("creating a segment"))?);
         self.has_unsynced_name.store(true, Ordering::SeqCst);
-        writer.next_id = writer.next_id.saturating_add(1);
         self.change_table(|table| drop(table.insert(segment.id, segment.clone())));
         Ok(segment)
     }
 
     /// Appends a record with its existing sequence number to the target segment of compactions. The caller must sync
-    /// that segment before it deletes the source.
+    /// that segment and the folder before it deletes the source.
     pub(crate) fn append_cold(
         &self,
         writer: &mut LogWriter,
@@ -274,24 +299,28 @@ impl SegmentLog {
         bytes: &[u8],
     ) -> Result<(Arc<Segment>, u64), Error> {
         let span = record.span();
-        let fits = |cold: &Arc<Segment>| cold.len().saturating_add(span) <= self.sizes().segment;
-        let cold = match self.cold.load_full() {
+        let fits = |cold: &Arc<Segment>| cold.len().saturating_add(span) <= self.segment_size();
+        if writer.unchecked_moved >= CHECK_EVERY {
+            self.check_disk(RESERVE)?;
+            writer.unchecked_moved = 0;
+        }
+        let cold = match self.cold.load_full().filter(|cold| !cold.has_failed_sync()) {
             Some(cold) if cold.len() == 0 || fits(&cold) => cold,
             full => {
-                self.check_disk(self.sizes().segment)?;
+                self.check_disk(RESERVE)?;
                 if let Some(full) = full {
-                    full.sync().map_err(Error::io_error("syncing a segment"))?;
+                    full.sync().map_err(self.write_error("syncing a segment"))?;
                     self.write_hint(&full);
                 }
                 let cold = self.create(writer)?;
-                self.sync_dir()?;
                 self.cold.store(Some(cold.clone()));
                 cold
             }
         };
         #[cfg(test)]
         self.inject(&cold)?;
-        let offset = cold.append(bytes, &[], span).map_err(Error::io_error("moving a record"))?;
+        let offset = cold.append(bytes, &[], span).map_err(self.write_error("moving a record"))?;
+        writer.unchecked_moved = writer.unchecked_moved.saturating_add(span);
         self.moved.fetch_add(span, Ordering::Relaxed);
         self.used.fetch_add(span, Ordering::Relaxed);
         if record.kind == PUT {
@@ -344,7 +373,21 @@ impl SegmentLog {
 
     /// Syncs the folder of the segments.
     pub(crate) fn sync_dir(&self) -> Result<(), Error> {
-        sync_dir(&self.dir).map_err(Error::io_error("syncing the segments' folder"))
+        self.folder.sync_all().map_err(self.write_error("syncing the segments' folder"))
+    }
+
+    /// Cuts off the copies that a failed compaction has appended from `offset` on, because a rebuild would prefer them. If
+    /// that fails, they are dead records.
+    pub(crate) fn discard_copies(&self, _writer: &mut LogWriter, target: &Segment, offset: u64) {
+        self.cold.store(None);
+        let freed = target.len().saturating_sub(offset);
+        // A segment that has nothing else is deleted as a whole.
+        if offset > 0
+            && self.table.load().contains_key(&target.id)
+            && self.truncate_unhinted(target, offset).is_ok()
+        {
+            self.used.fetch_sub(freed, Ordering::Relaxed);
+        }
     }
 
     /// Appends a tombstone for a block that was deleted.
@@ -405,19 +448,23 @@ impl SegmentLog {
         }
     }
 
-    /// Truncates a sealed segment and writes a new hint. The old hint is deleted first: if a rebuild reopens the
-    /// segment for appending, it could grow back to the length in the old hint.
+    /// Truncates a sealed segment and writes a new hint.
     fn truncate_sealed(&self, segment: &Segment, len: u64) -> io::Result<()> {
-        match fs::remove_file(hint::hint_path(&self.dir, segment.id)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            Ok(()) | Err(_) => sync_dir(&self.dir)?,
-        }
-        segment.truncate(len)?;
+        self.truncate_unhinted(segment, len)?;
         // Later syncs do not cover this segment. After an error here, the next rebuild scans the segment.
         if segment.sync().is_ok() {
             self.write_hint(segment);
         }
         Ok(())
+    }
+
+    /// Deletes the hint of a segment and then truncates it. Otherwise the segment could grow back to the length in that hint.
+    fn truncate_unhinted(&self, segment: &Segment, len: u64) -> io::Result<()> {
+        match fs::remove_file(hint::hint_path(&self.dir, segment.id)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            Ok(()) | Err(_) => self.folder.sync_all()?,
+        }
+        segment.truncate(len)
     }
 
     /// Deletes segments without live blocks. The caller must hold the writer lock or be the only user.

@@ -49,6 +49,8 @@ pub(crate) struct ObjectLog {
     size: Arc<AtomicU64>,
     /// The place from which the objects on probation are young.
     young: Mutex<Place>,
+    /// The files that no table leads to, but that could not be deleted. A start would find their objects again.
+    undeleted: Mutex<Vec<Arc<ObjectFile>>>,
     latest_time: AtomicU64,
     damage_count: AtomicU64,
 }
@@ -116,6 +118,7 @@ impl ObjectLog {
             writer: Mutex::default(),
             size,
             young: Mutex::new(Place { file: u32::MAX, offset: 0 }),
+            undeleted: Mutex::default(),
             latest_time: 0.into(),
             damage_count: 0.into(),
         };
@@ -152,22 +155,23 @@ impl ObjectLog {
         self.decode(&record, place).filter(|found| found.object.key == *key)
     }
 
-    /// Returns an object. One that is damaged is dropped.
+    /// Returns an object. One that is damaged is dropped, and one that cannot be read is kept for the next call.
     pub(crate) fn get(&self, key: &Digest) -> Option<StoredObject> {
-        self.read(fingerprint(key)).filter(|found| found.object.key == *key)
+        self.read(fingerprint(key)).ok()?.filter(|found| found.object.key == *key)
     }
 
     /// Returns an object that has a body with this digest, unless that is hidden.
-    pub(crate) fn find_body(&self, digest: &Digest) -> Option<StoredObject> {
-        let (key, _) = self.read_start(self.bodies.get(fingerprint(digest))?)?;
+    pub(crate) fn find_body(&self, digest: &Digest) -> io::Result<Option<StoredObject>> {
+        let Some(place) = self.bodies.get(fingerprint(digest)) else { return Ok(None) };
+        let Some((key, _)) = self.read_start(place)? else { return Ok(None) };
         let is_named = |body: &record::ObjectBody| body.digest == *digest && body.kind != BodyKind::Hidden;
-        self.read(key).filter(|found| found.object.bodies.iter().any(is_named))
+        Ok(self.read(key)?.filter(|found| found.object.bodies.iter().any(is_named)))
     }
 
     /// Returns each public body once, without verifying its record.
     pub(crate) fn list_bodies(&self) -> impl Iterator<Item = ListedBody> {
         self.bodies.rows().filter_map(|(wanted, place)| {
-            let (key, start) = self.read_start(place)?;
+            let (key, start) = self.read_start(place).ok()??;
             let body = record::descriptors(&start)
                 .find(|body| body.kind == BodyKind::Public && fingerprint(&body.digest) == wanted)?;
             let (size, uses) = (ByteCount::new(body.len.into()), self.slot_at(key, place)?.uses);
@@ -176,23 +180,24 @@ impl ObjectLog {
     }
 
     /// Reads the objects in the order of their files, until `visit` returns false. One that is moved meanwhile can come twice.
-    /// Returns whether it has reached the end.
+    /// Returns whether it has reached the end, or else the first read error, after it has visited all other objects.
     pub(crate) fn for_each(&self, visit: &mut dyn FnMut(StoredObject) -> bool) -> io::Result<bool> {
+        let mut failure = None;
         // Objects move only to later files of their queue, or from probation to the main queue.
         for queue in [Queue::Probation, Queue::Main] {
             let mut next = 0;
             while let Some(file) = self.first_file(queue, next) {
-                let rows = match file.list() {
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-                    listing => listing?.rows,
-                };
-                if !rows.iter().filter_map(|row| self.read(row.key)).all(&mut *visit) {
+                let rows =
+                    file.list().map_err(|error| _ = failure.get_or_insert(error)).unwrap_or_default().rows;
+                let read =
+                    |row: &Row| self.read(row.key).map_err(|error| _ = failure.get_or_insert(error)).ok()?;
+                if !rows.iter().filter_map(read).all(&mut *visit) {
                     return Ok(false);
                 }
                 next = file.id.saturating_add(1);
             }
         }
-        Ok(true)
+        failure.map_or(Ok(true), Err)
     }
 
     /// Counts a use for eviction. Does not block.
@@ -218,9 +223,10 @@ impl ObjectLog {
             queues.entry(queue).or_default().push(NewRecord { bytes, uses });
         }
         for (queue, records) in queues {
-            for old in self.append(writer, queue, &records, file_size)? {
-                self.erase(writer, old);
-            }
+            let mut replaced = Vec::new();
+            let appended = self.append(writer, queue, &records, file_size, &mut replaced);
+            replaced.into_iter().for_each(|old| self.erase(writer, old));
+            appended?;
         }
         if let Some(file) = writer.active.get(&Queue::Probation) {
             let young = u32::try_from(self.queue_size(Queue::Probation) / YOUNG_SHARE).unwrap_or(u32::MAX);
@@ -238,17 +244,30 @@ impl ObjectLog {
         }
     }
 
-    /// Makes all records durable.
+    /// Makes all records and removals durable. A file whose sync fails is deleted, because its removals may be lost.
     pub(crate) fn sync(&self) -> io::Result<()> {
         let files = self.files.load_full();
-        files.values().try_for_each(|file| file.sync())?;
+        for file in files.values() {
+            file.sync().inspect_err(|_| {
+                self.delete_file(&mut self.writer.lock(), file, &file.list().unwrap_or_default().rows)
+            })?;
+        }
+        self.finish_removals()?;
         if files.is_empty() { Ok(()) } else { sync_dir(&self.dir) }
+    }
+
+    /// Deletes the files for which that has failed.
+    pub(crate) fn finish_removals(&self) -> io::Result<()> {
+        let mut outcome = Ok(());
+        self.undeleted.lock().retain(|file| file.delete().map_err(|error| outcome = Err(error)).is_err());
+        outcome
     }
 
     /// Writes all hints again, with the uses and without the removed records.
     pub(crate) fn close(&self) {
         let _writer = self.writer.lock();
         self.files.load().values().for_each(|file| self.write_hint(file));
+        let _ = self.finish_removals();
     }
 
     pub(crate) fn size(&self) -> u64 {
@@ -287,21 +306,26 @@ impl ObjectLog {
     }
 
     /// Reads the record of a slot, and follows it if it is moved or replaced meanwhile.
-    fn read(&self, key: Fingerprint) -> Option<StoredObject> {
+    fn read(&self, key: Fingerprint) -> io::Result<Option<StoredObject>> {
         loop {
-            let Slot { place, len, .. } = self.slots.get(key)?;
+            let Some(Slot { place, len, .. }) = self.slots.get(key) else { return Ok(None) };
             let file = self.files.load().get(&place.file).cloned();
-            let record = file.map(|file| file.read(place.offset, len).unwrap_or_default());
+            let record = file.as_ref().map(|file| read_or_empty(file, place.offset, len)).transpose()?;
             if let Some(found) = record.as_ref().and_then(|record| self.decode(record, place)) {
-                return Some(found);
+                return Ok(Some(found));
             }
+            let writer = &mut *self.writer.lock();
             let Some(slot) = self.slots.remove_if(key, |slot| slot.place == place) else { continue };
             self.subtract_live(slot);
             // After a crash, hints can list records that were removed, or have never reached the disk.
-            let is_damage = record
-                .is_some_and(|record| !record.starts_with(&record::REMOVED) && !record.starts_with(&[0; 4]));
-            self.damage_count.fetch_add(is_damage.into(), Relaxed);
-            return None;
+            if record
+                .is_some_and(|record| !record.starts_with(&record::REMOVED) && !record.starts_with(&[0; 4]))
+            {
+                self.damage_count.fetch_add(1, Relaxed);
+                // The disk may return the right bytes later, when a removal has missed the object.
+                self.erase(writer, slot);
+            }
+            return Ok(None);
         }
     }
 
@@ -318,23 +342,23 @@ impl ObjectLog {
     }
 
     /// Returns the key of a record, and its start with the descriptors of the listed bodies.
-    fn read_start(&self, place: Place) -> Option<(Fingerprint, Bytes)> {
-        let file = self.files.load().get(&place.file).cloned()?;
-        let len =
-            u32::try_from(record::prefix_len(LISTED_BODIES)).ok()?.min(file.len().checked_sub(place.offset)?);
-        let start = file.read(place.offset, len).ok()?;
-        Some((fingerprint(&record::key(&start)), start))
+    fn read_start(&self, place: Place) -> io::Result<Option<(Fingerprint, Bytes)>> {
+        let Some(file) = self.files.load().get(&place.file).cloned() else { return Ok(None) };
+        let len = u32::try_from(record::prefix_len(LISTED_BODIES)).unwrap_or(u32::MAX);
+        let start = read_or_empty(&file, place.offset, len.min(file.len().saturating_sub(place.offset)))?;
+        Ok((!start.is_empty()).then(|| (fingerprint(&record::key(&start)), start)))
     }
 
-    /// Appends records to a queue, and returns the slots that they replace.
+    /// Appends records to a queue, and adds the slots that they replace to `replaced`, also before an error.
     fn append(
         &self,
         writer: &mut Writer,
         queue: Queue,
         mut records: &[NewRecord],
         file_size: u64,
-    ) -> io::Result<Vec<Slot>> {
-        let (file_size, mut replaced) = (file_size.min(MAX_FILE), Vec::new());
+        replaced: &mut Vec<Slot>,
+    ) -> io::Result<()> {
+        let file_size = file_size.min(MAX_FILE);
         while let Some(first) = records.first() {
             let file = self.active_file(writer, queue, file_size.saturating_sub(len_u64(&first.bytes)))?;
             let mut end = u64::from(file.len());
@@ -352,7 +376,7 @@ impl ObjectLog {
             }
             records = later;
         }
-        Ok(replaced)
+        Ok(())
     }
 
     /// Returns the last file of a queue, or a new one if that is longer than `max_len`.
@@ -426,9 +450,12 @@ impl ObjectLog {
         }
         writer.active.retain(|_, active| active.id != file.id);
         let mut files = BTreeMap::clone(&self.files.load());
-        if files.remove(&file.id).is_some() {
+        if let Some(file) = files.remove(&file.id) {
             self.files.store(files.into());
-            file.delete();
+            self.size.fetch_sub(file.size(), Relaxed);
+            if file.delete().is_err() {
+                self.undeleted.lock().push(file);
+            }
         }
     }
 }
@@ -436,5 +463,13 @@ impl ObjectLog {
 impl Row {
     const fn place(&self, file: u32) -> Place {
         Place { file, offset: self.offset }
+    }
+}
+
+/// Reads a range of a file, and returns no bytes if the file is too short for it.
+fn read_or_empty(file: &ObjectFile, offset: u32, len: u32) -> io::Result<Bytes> {
+    match file.read(offset, len) {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Bytes::new()),
+        read => read,
     }
 }

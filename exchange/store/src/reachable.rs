@@ -30,7 +30,7 @@ pub(crate) fn raw_cid(key: &[u8]) -> Result<Cid, Error> {
 pub(crate) trait BlockLookup {
     /// Returns the length of a block, or `None` if it is not in the store.
     fn block_len(&self, key: &[u8]) -> Result<Option<u32>, Error>;
-    /// Returns a block, or `None` if it is not in the store.
+    /// Returns a block, or `None` if it is not in the store or the traversal must go on without it.
     fn block_data(&self, key: &[u8]) -> Result<Option<Buf>, Error>;
 }
 
@@ -42,6 +42,10 @@ pub(crate) struct ReachableBlocks {
     pub(crate) missing: Option<Cid>,
     /// True if a block has an unknown codec or malformed data, so that its links are unknown.
     pub(crate) opaque: bool,
+    /// True if a block that can have links is missing, damaged or unreadable.
+    pub(crate) lacks_node: bool,
+    /// The stored blocks whose links could not be read.
+    pub(crate) unread: Vec<BlockKey>,
     seen: HashSet<Cid>,
     stack: Vec<Cid>,
 }
@@ -63,6 +67,8 @@ impl ReachableBlocks {
             };
             let Some(data) = data else {
                 reachable.missing.get_or_insert(cid);
+                reachable.lacks_node = true;
+                reachable.unread.push(block_key(&cid));
                 continue;
             };
             match pop_dag::links(&cid, &data) {
@@ -81,6 +87,7 @@ impl ReachableBlocks {
             if !self.blocks.contains_key(&key) {
                 let Some(len) = blocks.block_len(&key)? else {
                     self.missing.get_or_insert(*cid);
+                    self.lacks_node |= !pop_dag::is_leaf(cid);
                     return Ok(());
                 };
                 self.blocks.insert(key, len);

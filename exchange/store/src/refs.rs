@@ -4,6 +4,7 @@
 //! large for sled to store safely, and counting a use must not read all names.
 
 pub(crate) mod annotations;
+pub(crate) mod damaged;
 pub(crate) mod names;
 pub(crate) mod unlisted;
 

@@ -8,7 +8,7 @@ use std::io;
 
 use pop_dag::{Cid, Multihash};
 
-use crate::bytes_at::{len_u64, read_into, to_usize};
+use crate::bytes_at::{len_u64, to_usize};
 use crate::record::{HEADER, HEADER_LEN, PUT, RecordHeader, ScannedRecord, TOMBSTONE};
 use crate::segment::Segment;
 
@@ -50,7 +50,7 @@ impl<'a> ReadWindow<'a> {
         }
         let is_here = at >= self.start && at + len <= self.start + len_u64(&self.bytes);
         if !is_here {
-            read_into(&self.segment.file, &mut self.bytes, at, len.max(self.ahead).min(rest))?;
+            self.segment.read_into(&mut self.bytes, at, len.max(self.ahead).min(rest))?;
             self.start = at;
         }
         let from = to_usize(at - self.start);

@@ -1,5 +1,7 @@
 //! A segment file, readable by any number of threads and appended to by one.
 
+mod sync;
+
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::num::NonZeroU64;
@@ -10,6 +12,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 
 use parking_lot::Mutex;
 
+use self::sync::SyncProgress;
 use crate::bytes_at::{len_u64, read_into, to_usize};
 use crate::record::{PUT, ScannedRecord};
 
@@ -31,6 +34,7 @@ pub(crate) struct Segment {
     /// The offset up to which the kernel was asked to write back dirty pages.
     write_back_begun: AtomicU64,
     excluded: AtomicBool,
+    progress: SyncProgress,
 }
 
 /// The number of appended bytes after which write-back is started: often enough that little is left for the final sync,
@@ -52,6 +56,8 @@ impl Segment {
 
     /// Creates an empty segment. An existing file is an error.
     pub(crate) fn create(dir: &Path, id: u32) -> io::Result<Self> {
+        #[cfg(test)]
+        crate::faults::check(&crate::faults::FileCall::Create)?;
         let file =
             OpenOptions::new().read(true).write(true).create_new(true).open(Self::segment_path(dir, id))?;
         Ok(Self::new(id, file, 0, u64::MAX))
@@ -85,6 +91,7 @@ impl Segment {
             oldest: AtomicU64::new(oldest),
             write_back_begun: AtomicU64::new(len),
             excluded: AtomicBool::new(false),
+            progress: SyncProgress::new(len),
         }
     }
 
@@ -148,7 +155,7 @@ impl Segment {
         (self.dead_bytes() > 0).then(|| self.oldest.load(Ordering::Relaxed))
     }
 
-    /// Excludes the segment from compactions until a rebuild, because they would fail.
+    /// Excludes the segment from compactions for a while, because they would fail.
     pub(crate) fn exclude_from_compaction(&self) {
         self.excluded.store(true, Ordering::Relaxed);
     }
@@ -166,8 +173,15 @@ impl Segment {
     /// Reads `len` bytes at `offset`. The caller must check the range.
     pub(crate) fn read(&self, offset: u64, len: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        read_into(&self.file, &mut bytes, offset, len)?;
+        self.read_into(&mut bytes, offset, len)?;
         Ok(bytes)
+    }
+
+    /// Like [`Self::read`], but replaces the content of a buffer.
+    pub(crate) fn read_into(&self, bytes: &mut Vec<u8>, offset: u64, len: u64) -> io::Result<()> {
+        #[cfg(test)]
+        crate::faults::check(&crate::faults::FileCall::Read(self.id, offset..offset.saturating_add(len)))?;
+        read_into(&self.file, bytes, offset, len)
     }
 
     /// Reads a range of a segment that another thread may truncate at the same time. Returns `None` if the range is not
@@ -226,6 +240,7 @@ impl Segment {
         }
         self.truncations.fetch_add(1, Ordering::SeqCst);
         self.write_back_begun.fetch_min(len, Ordering::Relaxed);
+        self.progress.on_truncated(len);
         self.len.store(len, Ordering::SeqCst);
         let outcome = self.file.set_len(len);
         if outcome.is_err() {
@@ -274,6 +289,8 @@ impl Segment {
 
     /// Writes all parts with one system call, or more after a short write.
     fn write_all(&self, parts: &[&[u8]; 3], offset: u64) -> io::Result<()> {
+        #[cfg(test)]
+        crate::faults::check(&crate::faults::FileCall::Write)?;
         let mut done = rustix::io::pwritev(&self.file, &parts.map(io::IoSlice::new), offset)?;
         let mut at = offset;
         for part in parts {
@@ -292,15 +309,16 @@ impl Segment {
         self.file.sync_all()?;
         let mut lent = self.lent.lock();
         *lent = len.min(*lent);
+        self.progress.on_truncated(len);
         self.len.store(len, Ordering::Release);
         Ok(())
     }
 
-    /// Makes all data that was appended to the segment so far durable.
-    pub(crate) fn sync(&self) -> io::Result<()> {
-        // These pages become clean, so starting their write-back later would drop them from the cache.
-        self.write_back_begun.fetch_max(self.len().next_multiple_of(PAGE), Ordering::Relaxed);
-        self.file.sync_data()
+    /// Writes behind the last record and removes that again, to find out whether appends work. The caller must hold the
+    /// writer lock.
+    pub(crate) fn probe_write(&self) -> io::Result<()> {
+        self.write_all(&[&[0; 8], &[], &[]], self.len())?;
+        self.file.set_len(self.len())
     }
 
     /// Returns the free space of the file system that is available to this process.

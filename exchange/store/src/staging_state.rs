@@ -29,6 +29,8 @@ pub(crate) struct StagingState {
     last_used: Mutex<Option<u64>>,
     /// The number of the last sync before the roots were saved, if they may not be durable yet.
     pub(crate) unsynced_roots: Mutex<Option<u64>>,
+    /// The [owners](crate::file_places::owners) of the places that it has added, or has taken over from other staging areas.
+    place_owners: Mutex<Vec<u64>>,
 }
 
 /// The blocks of a staging area and their total size.
@@ -54,6 +56,7 @@ impl StagingState {
             balance: Mutex::default(),
             last_used: Mutex::default(),
             unsynced_roots: Mutex::default(),
+            place_owners: Mutex::default(),
         })
     }
 
@@ -90,6 +93,26 @@ impl StagingState {
     /// Returns the roots that were added to the staging area.
     pub(crate) fn roots(&self) -> Vec<Cid> {
         self.roots.lock().clone()
+    }
+
+    /// Returns the owner for a new place.
+    pub(crate) fn place_owner(&self) -> u64 {
+        let mut owners = self.place_owners.lock();
+        if owners.is_empty() {
+            owners.push(crate::bytes_at::random_generation_id());
+        }
+        owners[0]
+    }
+
+    /// Returns the owners of all its places.
+    pub(crate) fn place_owners(&self) -> Vec<u64> {
+        self.place_owners.lock().clone()
+    }
+
+    /// Takes over the places of another staging area.
+    pub(crate) fn adopt_place_owners(&self, other: &Self) {
+        let owners = other.place_owners();
+        self.place_owners.lock().extend(owners);
     }
 
     /// Removes blocks from the staging area.

@@ -9,16 +9,19 @@ mod close;
 mod commit;
 pub(crate) mod compact;
 pub(crate) mod damage;
+mod disk_space;
 mod download;
 pub(crate) mod evict;
 pub(crate) mod eviction_guard;
 mod format;
+pub(crate) mod health;
 pub(crate) mod idle;
 pub(crate) mod in_place;
 mod lend;
 pub(crate) mod objects;
 pub(crate) mod open;
 mod read_part;
+mod recount;
 mod removal;
 pub(crate) mod reservation;
 pub(crate) mod staging;
@@ -138,6 +141,7 @@ impl Store {
     ///
     /// # Errors
     /// The block is damaged, or an I/O error occurs. A damaged block is missing from then on, until it is put again.
+    /// After an I/O error, the next call reads the block again.
     pub fn get(&self, cid: &Cid) -> Result<Option<Buf>, Error> {
         if let Some(inline) = pop_dag::identity_data(cid) {
             return Ok(Some(Buf::copy_from_slice(inline)));
@@ -321,7 +325,7 @@ impl Store {
     /// An I/O error occurs.
     pub fn remove(&self, root: &Cid) -> Result<ByteCount, Error> {
         let freed = self.inner.remove(root)?;
-        Ok(freed.saturating_add(self.inner.remove_body(root)))
+        Ok(freed.saturating_add(self.inner.remove_body(root)?))
     }
 
     /// Compacts one segment, if there is a suitable one: moves its live blocks to another segment and frees the rest.
@@ -448,11 +452,14 @@ impl StoreInner {
 
     /// Reads a block like [`SegmentLog::read`], from a segment or from a file in place.
     fn read_block(&self, entry: &BlockLocation, key: &[u8]) -> Result<Option<Buf>, Error> {
-        if entry.is_in_place() { self.read_in_place(key, &(0..u64::MAX)) } else { self.log.read(entry, key) }
+        if entry.is_in_place() {
+            return self.read_in_place(key, &(0..u64::MAX));
+        }
+        Ok(self.log.read(entry, key)?.inspect(|_| self.index.unreadable.remove(key)))
     }
 
     /// Looks up the location of a block and calls `read` with it, if `admit` returns true for it. Retries if the block
-    /// was moved in the meantime, and marks it if it is damaged.
+    /// was moved in the meantime, and marks it if it is damaged or unreadable.
     pub(crate) fn read_located(
         &self,
         key: &[u8],
@@ -462,8 +469,10 @@ impl StoreInner {
         let locate = || self.index.get_undamaged(key).filter(|entry| admit(key, entry));
         let read = |entry: &BlockLocation| {
             let data = read(entry);
-            if data.as_ref().is_err_and(Error::is_damage) {
-                self.index.set_damaged(key, entry, true);
+            match &data {
+                Err(error) if error.is_damage() => self.index.set_damaged(key, entry, true),
+                Err(_) if !entry.is_in_place() => self.index.set_unreadable(key, entry),
+                Ok(_) | Err(_) => {}
             }
             data
         };
@@ -495,6 +504,10 @@ impl BlockLookup for StoreInner {
         if self.index.get(key).is_some_and(|entry| entry.is_in_place()) {
             return crate::file_places::read_links(&self.state, key);
         }
-        self.read_located(key, |_, _| true, |entry| self.read_block(entry, key))
+        match self.read_located(key, |_, _| true, |entry| self.read_block(entry, key)) {
+            // A bad sector must not keep a ref from being removed or repaired.
+            Err(_) if self.index.unreadable.is_lasting(key) => Ok(None),
+            read => read,
+        }
     }
 }

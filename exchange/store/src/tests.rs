@@ -3,10 +3,13 @@
 mod compact;
 mod crash;
 mod damage;
+mod disk_errors;
+mod disk_space;
 mod durable;
 mod evict;
 mod format;
 mod idle;
+mod in_place;
 mod model;
 mod objects;
 mod refs;

@@ -10,7 +10,6 @@ use std::sync::atomic::Ordering;
 use parking_lot::Mutex;
 
 use super::{LogWriter, SegmentLog};
-use crate::bytes_at::sync_dir;
 use crate::error::Error;
 use crate::segment::Segment;
 use crate::{hint, scan};
@@ -108,16 +107,22 @@ impl SegmentLog {
         }
     }
 
-    /// Makes all records that were appended before this call durable.
+    /// Makes all records that were appended before this call durable. After a failed sync, some may be lost instead: see
+    /// [`Segment::take_rewritten`].
     pub(crate) fn sync(&self) -> Result<(), Error> {
         let sync = || {
             // In this order, a segment that becomes full meanwhile is not missed.
             let active = self.active.load_full();
             self.unsealed.sync()?;
             active.map_or(Ok(()), |segment| segment.sync())?;
-            if self.has_unsynced_name.swap(false, Ordering::SeqCst) { sync_dir(&self.dir) } else { Ok(()) }
+            if self.has_unsynced_name.swap(false, Ordering::SeqCst) {
+                self.folder
+                    .sync_all()
+                    .inspect_err(|_| self.has_unsynced_name.store(true, Ordering::SeqCst))?;
+            }
+            Ok(())
         };
-        self.group.sync(sync).map_err(Error::io_error("syncing a segment"))?;
+        self.group.sync(sync).map_err(self.write_error("syncing a segment"))?;
         // If the lock is taken, a later sync or append writes the hints.
         if let Some(mut writer) = self.writer.try_lock() {
             self.write_hints(&mut writer);

@@ -4,13 +4,14 @@
 //! main queue with one use less.
 
 use std::cmp::Reverse;
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use pop_units::ByteCount;
 
 use super::file::{ObjectFile, Queue, Row};
-use super::{NewRecord, ObjectLog, Writer, record};
+use super::{NewRecord, ObjectLog, Writer, read_or_empty, record};
 
 /// Probation is evicted first while it has more than an eighth of the space.
 const PROBATION_SHARE: u64 = 8;
@@ -42,7 +43,8 @@ impl ObjectLog {
         let Some(file) = self.victim() else { return false };
         writer.owed = writer.owed.saturating_sub(file.size());
         writer.ghosts.resize(self.count());
-        let mut rows = self.rows_with_uses(&file);
+        // The slots for a file that cannot be read are dropped when they are used.
+        let mut rows = self.rows_with_uses(&file).unwrap_or_default();
         rows.sort_by_key(|row| Reverse(row.uses));
         let is_limited = file.queue == Queue::Main && must_free;
         let mut budget = file.len() - if is_limited { file.len().div_ceil(EVICTED_SHARE) } else { 0 };
@@ -56,7 +58,8 @@ impl ObjectLog {
         }
         kept.sort_by_key(|row| row.offset);
         if let Some(file_size) = file_size {
-            self.move_records(writer, &file, &kept, Queue::Main, file_size);
+            // What cannot move is evicted too.
+            let _ = self.move_records(writer, &file, &kept, Queue::Main, file_size);
         }
         self.delete_file(writer, &file, &rows);
         true
@@ -76,8 +79,9 @@ impl ObjectLog {
             files.values().filter(|file| file.dead() == file.len() || (is_sparse(file) && may_move(file)));
         let file = found.min_by_key(|file| file.live.load(Relaxed))?;
         let (rows, moved) = (self.rows_with_uses(file), ByteCount::new(file.live.load(Relaxed).into()));
+        let rows = if moved.is_zero() { rows.unwrap_or_default() } else { rows.ok()? };
         if let Some(file_size) = file_size {
-            self.move_records(writer, file, &rows.iter().collect::<Vec<_>>(), file.queue, file_size);
+            self.move_records(writer, file, &rows.iter().collect::<Vec<_>>(), file.queue, file_size).ok()?;
         }
         self.delete_file(writer, file, &rows);
         Some(moved)
@@ -89,25 +93,34 @@ impl ObjectLog {
     }
 
     /// Returns the rows of a file with their current uses, which are none for a removed record.
-    fn rows_with_uses(&self, file: &ObjectFile) -> Vec<Row> {
-        // The slots for a file that cannot be read are dropped when they are used.
-        let mut rows = file.list().unwrap_or_default().rows;
+    fn rows_with_uses(&self, file: &ObjectFile) -> io::Result<Vec<Row>> {
+        let mut rows = file.list()?.rows;
         for row in &mut rows {
             row.uses = self.slot_at(row.key, row.place(file.id)).map_or(0, |slot| slot.uses);
         }
-        rows
+        Ok(rows)
     }
 
     /// Appends the records that are live and intact to a queue. After an error, the rest stays where it is.
-    fn move_records(&self, writer: &mut Writer, file: &ObjectFile, rows: &[&Row], to: Queue, file_size: u64) {
+    fn move_records(
+        &self,
+        writer: &mut Writer,
+        file: &ObjectFile,
+        rows: &[&Row],
+        to: Queue,
+        file_size: u64,
+    ) -> io::Result<()> {
         writer.active.retain(|_, active| active.id != file.id);
-        let read = |row: &&Row| {
-            self.slot_at(row.key, row.place(file.id))?;
-            let bytes = file.read(row.offset, row.len).ok().filter(|bytes| record::is_intact(bytes))?;
-            Some(NewRecord { bytes, uses: row.uses })
-        };
-        let _ = rows.chunks(MOVED_AT_ONCE).try_for_each(|rows| {
-            self.append(writer, to, &rows.iter().filter_map(read).collect::<Vec<_>>(), file_size).map(drop)
+        let mut replaced = Vec::new();
+        let moved = rows.chunks(MOVED_AT_ONCE).try_for_each(|rows| {
+            let mut records = Vec::new();
+            for row in rows.iter().filter(|row| self.slot_at(row.key, row.place(file.id)).is_some()) {
+                let bytes = read_or_empty(file, row.offset, row.len)?;
+                records.extend(record::is_intact(&bytes).then_some(NewRecord { bytes, uses: row.uses }));
+            }
+            self.append(writer, to, &records, file_size, &mut replaced)
         });
+        // The file may stay, and a removal marks only the new record.
+        moved.inspect_err(|_| replaced.into_iter().for_each(|old| self.erase(writer, old)))
     }
 }

@@ -5,7 +5,7 @@
 //! bodies that are not hidden, u64 each.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader};
+use std::io::{self, BufReader, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use super::record::{self, BodyKind};
 use super::table::{Fingerprint, fingerprint};
-use crate::bytes_at::{to_usize, u32_at, u64_at};
+use crate::bytes_at::{len_u64, to_usize, u32_at, u64_at};
 use crate::entry_file;
 
 /// The length of a row of a hint without its bodies.
@@ -64,6 +64,22 @@ pub(super) struct Listing {
     pub(super) time: u64,
     /// The offset after the last record.
     pub(super) end: u32,
+}
+
+/// A reader that needs neither a descriptor nor a position of its own in the kernel.
+struct FileReader<'a> {
+    file: &'a File,
+    offset: u64,
+}
+
+impl Read for FileReader<'_> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        #[cfg(test)]
+        crate::faults::check(&crate::faults::FileCall::ReadObject)?;
+        let len = self.file.read_at(bytes, self.offset)?;
+        self.offset += len_u64(&bytes[..len]);
+        Ok(len)
+    }
 }
 
 impl Queue {
@@ -118,6 +134,8 @@ impl ObjectFile {
     }
 
     pub(super) fn read(&self, offset: u32, len: u32) -> io::Result<Bytes> {
+        #[cfg(test)]
+        crate::faults::check(&crate::faults::FileCall::ReadObject)?;
         let mut bytes = vec![0; to_usize(len.into())];
         self.file.read_exact_at(&mut bytes, offset.into()).map(|()| bytes.into())
     }
@@ -129,6 +147,8 @@ impl ObjectFile {
 
     /// Appends records without a sync, and returns the offset of the first. After an error, the file is unchanged.
     pub(super) fn append(&self, records: &[u8]) -> io::Result<u32> {
+        #[cfg(test)]
+        crate::faults::check(&crate::faults::FileCall::WriteObject)?;
         let (offset, len) = (self.len(), u32::try_from(records.len()).map_err(io::Error::other)?);
         self.file
             .write_all_at(records, offset.into())
@@ -140,6 +160,8 @@ impl ObjectFile {
 
     /// Marks a record as removed. On most file systems, that needs no space.
     pub(super) fn mark_removed(&self, offset: u32) -> io::Result<()> {
+        #[cfg(test)]
+        crate::faults::check(&crate::faults::FileCall::WriteObject)?;
         self.file.write_all_at(&record::REMOVED, offset.into())
     }
 
@@ -153,6 +175,8 @@ impl ObjectFile {
     }
 
     pub(super) fn sync(&self) -> io::Result<()> {
+        #[cfg(test)]
+        crate::faults::check(&crate::faults::FileCall::SyncObjects)?;
         self.file.sync_data()
     }
 
@@ -161,11 +185,13 @@ impl ObjectFile {
         if let Some(listing) = self.read_hint() {
             return Ok(listing);
         }
-        let (mut listing, file) = (Listing::default(), File::open(&self.path)?);
+        let mut listing = Listing::default();
+        let file = FileReader { file: &self.file, offset: 0 };
         listing.end = record::scan(BufReader::with_capacity(SCAN_BUFFER, file), |offset, record| {
             listing.time = listing.time.max(if record::is_intact(record) { record::time(record) } else { 0 });
             listing.rows.push(Row::of(record, offset, 0));
-        });
+        })
+        .map_err(|error| io::Error::new(error.kind(), format!("the cache file {:?}: {error}", self.path)))?;
         Ok(listing)
     }
 
@@ -185,12 +211,15 @@ impl ObjectFile {
         self.measure_hint();
     }
 
-    /// Deletes the file and its hint. Running reads still succeed.
-    pub(super) fn delete(&self) {
-        // A file that stays is found again at the next start.
+    /// Deletes the file and its hint, or else empties it. Running reads of a deleted file still succeed.
+    pub(super) fn delete(&self) -> io::Result<()> {
+        #[cfg(test)]
+        crate::faults::check(&crate::faults::FileCall::DeleteObjects)?;
         let _ = fs::remove_file(self.hint_path());
-        let _ = fs::remove_file(&self.path);
-        self.total.fetch_sub(self.size(), Relaxed);
+        match fs::remove_file(&self.path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => self.file.set_len(0),
+            Ok(()) | Err(_) => Ok(()),
+        }
     }
 
     fn read_hint(&self) -> Option<Listing> {

@@ -4,7 +4,7 @@
 //! of the record u32; the number of bodies u32; the time u64; the key, 32 bytes. Then comes a descriptor for each body: its
 //! digest, 32 bytes, its length u32 and its kind u8. The bytes of the bodies follow, and the rest is the head.
 
-use std::io::Read;
+use std::io::{self, Read};
 
 use bytes::Bytes;
 use pop_dag::hash::Digest;
@@ -137,23 +137,30 @@ pub(crate) fn descriptors(record: &[u8]) -> impl Iterator<Item = Descriptor> {
 
 /// Calls `visit` with the offset and the bytes of each record that is not removed, and returns the offset after the last record that has
 /// a valid magic and length.
-pub(crate) fn scan(mut file: impl Read, mut visit: impl FnMut(u32, &[u8])) -> u32 {
+pub(crate) fn scan(mut file: impl Read, mut visit: impl FnMut(u32, &[u8])) -> io::Result<u32> {
     let (mut offset, mut record) = (0u32, Vec::new());
     loop {
         record.resize(HEADER, 0);
-        let has_magic =
-            file.read_exact(&mut record).is_ok() && [LIVE, REMOVED].contains(&array_at(&record, 0));
+        let has_magic = try_fill(&mut file, &mut record)? && [LIVE, REMOVED].contains(&array_at(&record, 0));
         let len = u32_at(&record, UNCHECKED);
         let is_valid = has_magic && (HEADER..=MAX_RECORD).contains(&to_usize(len.into()));
-        let Some(end) = offset.checked_add(len).filter(|_| is_valid) else { return offset };
+        let Some(end) = offset.checked_add(len).filter(|_| is_valid) else { return Ok(offset) };
         record.resize(to_usize(len.into()), 0);
-        if file.read_exact(&mut record[HEADER..]).is_err() {
-            return offset;
+        if !try_fill(&mut file, &mut record[HEADER..])? {
+            return Ok(offset);
         }
         if record.starts_with(&LIVE) {
             visit(offset, &record);
         }
         offset = end;
+    }
+}
+
+/// Fills a buffer, and returns false if the file ends before that.
+fn try_fill(file: &mut impl Read, bytes: &mut [u8]) -> io::Result<bool> {
+    match file.read_exact(bytes) {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
+        read => read.map(|()| true),
     }
 }
 

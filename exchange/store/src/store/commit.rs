@@ -3,13 +3,14 @@
 //! A commit takes effect when one durable batch is written to the state. Blocks are synced before that, and the index
 //! is updated afterwards. After a crash in between, there is no CLEAN marker, so the next open rebuilds the index.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::StoreInner;
 use crate::completeness::CompletenessCheck;
 use crate::error::Error;
+use crate::file_places::owners;
 use crate::index::BlockLocation;
-use crate::reachable::{BlockKey, ReachableBlocks};
+use crate::reachable::{BlockKey, BlockLookup, ReachableBlocks, raw_cid};
 use crate::refs::names::{self, NameRow};
 use crate::refs::unlisted::{self, Visibility};
 use crate::refs::{self, NamedEntry, PreviousRef, Ref, RefMeta};
@@ -69,9 +70,18 @@ impl StoreInner {
                 None => drop(united.insert(refs::ref_id(&meta.root), (meta, names))),
             }
         }
-        let pending = united.into_values().map(|(meta, names)| self.prepare_ref(meta, names, visibility));
+        let unavailable = self.index.unavailable();
+        let pending =
+            united.into_values().map(|(meta, names)| self.prepare_ref(meta, names, visibility, &unavailable));
         let mut pending = pending.collect::<Result<Vec<_>, _>>()?;
-        self.log.sync()?;
+        self.sync_blocks()?;
+        // An earlier sync may have failed and lost blocks.
+        let is_needed = |key: &&BlockKey| pending.iter().any(|found| found.reached.contains_key(*key));
+        self.index
+            .unavailable()
+            .difference(&unavailable)
+            .filter(is_needed)
+            .try_for_each(|key| self.check_readable(key))?;
         let before = |found: &PendingRef| (refs::ref_id(&found.meta.root), found.before.clone());
         *self.committing.lock() = pending.iter().map(before).collect();
         let recorded = self.write_refs(staged, &mut pending, visibility);
@@ -95,18 +105,19 @@ impl StoreInner {
         mut meta: RefMeta,
         mut names: BTreeMap<String, NamedEntry>,
         visibility: Visibility,
+        unavailable: &BTreeSet<BlockKey>,
     ) -> Result<PendingRef, Error> {
         let reachable = ReachableBlocks::find(&[meta.root], self)?;
         if let (true, Some(missing)) = (meta.complete, reachable.missing) {
             return Err(Error::Incomplete { missing });
         }
-        if meta.complete
-            && let Some((key, _)) =
-                self.index.damaged().iter().find(|(key, _)| reachable.blocks.contains_key(key))
-        {
-            return Err(Error::Incomplete { missing: crate::reachable::raw_cid(key)? });
-        }
-        meta.complete = visibility == Visibility::Listed && (meta.complete || reachable.is_complete());
+        let mut marked = unavailable.iter().filter(|key| reachable.blocks.contains_key(*key));
+        let is_readable = match marked.try_for_each(|key| self.check_readable(key)) {
+            Err(Error::Incomplete { .. }) if !meta.complete => false,
+            checked => checked.map(|()| true)?,
+        };
+        meta.complete =
+            visibility == Visibility::Listed && (meta.complete || (is_readable && reachable.is_complete()));
         meta.size = reachable.size();
         let old = refs::load_meta(&self.state, &meta.root)?;
         let counted = match &old {
@@ -129,6 +140,15 @@ impl StoreInner {
         Ok(PendingRef { meta, names, reached: reachable.blocks, counted, before })
     }
 
+    /// Reads a block that was marked, and returns [`Error::Incomplete`] if it is damaged or stays unreadable.
+    fn check_readable(&self, key: &[u8]) -> Result<(), Error> {
+        match self.block_data(key) {
+            Ok(Some(_)) => Ok(()),
+            Err(error) if !error.is_damage() => Err(error),
+            Ok(None) | Err(_) => Err(Error::Incomplete { missing: raw_cid(key)? }),
+        }
+    }
+
     /// Writes refs to the database, merged with their existing rows, and deletes the rows of the staging area. After
     /// this, the commit is final.
     fn write_refs(
@@ -149,6 +169,10 @@ impl StoreInner {
             }
             unlisted::update_mark(&mut batch, &found.meta.root, old.is_none(), visibility);
             rows.push(old);
+            staged
+                .place_owners()
+                .iter()
+                .for_each(|owner| owners::add_root(&mut batch, *owner, &found.meta.root));
             let added = found.before.names.values().filter(|old| old.is_none()).count();
             found.meta.names = found.meta.names.saturating_add(u64::try_from(added).unwrap_or(0));
             refs::put_meta(&mut batch, &found.meta)?;
@@ -168,8 +192,8 @@ impl StoreInner {
         }
         let reachable = ReachableBlocks::find(&[meta.root], self)?;
         if reachable.missing.is_some() {
-            // The children of a damaged node keep a count that is one too high until a rebuild.
-            self.index.mark_stale();
+            // The children of a damaged node keep a count that is one too high until a recount.
+            self.index.doubts.lock().is_overcounted = true;
         }
         Ok(reachable.blocks)
     }
@@ -219,6 +243,7 @@ impl StoreInner {
         // ended.
         let _writer = self.log.lock();
         into.extend(other.blocks());
+        into.adopt_place_owners(other);
         self.stagings.lock().remove(&other.name);
         other.close();
         Ok(())

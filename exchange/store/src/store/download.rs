@@ -66,7 +66,11 @@ impl Download {
         while let Some(cid) = waiting.pop() {
             let key = block_key(&cid);
             let Some(entry) = store.index.get(&key).filter(|_| seen.insert(key.clone())) else { continue };
-            let Ok(Some(data)) = store.read_cid(&cid, |_, _| true) else {
+            let read = store.read_cid(&cid, |_, _| true);
+            if store.index.unreadable.contains(&key) {
+                return Err(Error::Unreadable { count: store.index.unreadable.count() });
+            }
+            let Ok(Some(data)) = read else {
                 store.index.set_damaged(&key, &entry, true);
                 continue;
             };
@@ -100,7 +104,7 @@ impl Download {
                     && size.is_none_or(|size| size == place.size)
                     && place.has_frame() != is_leaf(&cid)
             };
-            if !store.inner.places(&block_key(&cid)).iter().any(is_here) {
+            if !store.inner.places(&block_key(&cid)).any(|place| is_here(&place)) {
                 let node = FileNode::decode(&cid, &store.get(&cid).ok()??, size.map(ByteCount::new)).ok()?;
                 file.write_all_at(node.inline_data(), offset).ok()?;
                 waiting.extend(children(&node).map(|(cid, start, size)| (cid, offset + start, Some(size))));

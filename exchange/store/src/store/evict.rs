@@ -8,7 +8,7 @@ use pop_evict::{Policy, RefId};
 use super::StoreInner;
 use crate::cache;
 use crate::error::Error;
-use crate::refs::{self, RefMeta};
+use crate::refs::{self, Ref, RefMeta};
 
 /// The maximum number of refs evicted in one step. It limits the size of the batch, and how much a crash can leave
 /// unfinished.
@@ -72,6 +72,9 @@ impl StoreInner {
         select: impl FnOnce(&mut Vec<RefMeta>) -> Result<(), Error>,
         for_space: bool,
     ) -> Result<bool, Error> {
+        if for_space && self.index.doubts.lock().holds_all {
+            return Ok(false);
+        }
         let _dropping = self.eviction_guards.dropping.lock();
         let deleted = {
             let _ops = self.ops.lock();
@@ -92,7 +95,7 @@ impl StoreInner {
                     deleted
                 }
                 Err(error) => {
-                    self.restore_victims(&victims)?;
+                    self.restore_victims(&victims);
                     return Err(error);
                 }
             }
@@ -117,7 +120,10 @@ impl StoreInner {
             let Some(id) = self.cache.lock().policy.evict(&may_evict) else { break };
             // The rows are authoritative. IDs without a row are only removed from the policy.
             let Ok(root) = Cid::try_from(id.as_bytes()) else { continue };
-            let Some(meta) = refs::load_meta(&self.state, &root)? else { continue };
+            // After an error, the caller returns the victims to the policy. The size of this one is unknown.
+            let loaded = refs::load_meta(&self.state, &root)
+                .inspect_err(|_| victims.push(Ref::new(root).into_parts().0));
+            let Some(meta) = loaded? else { continue };
             if !meta.pinned {
                 size = size.saturating_add(meta.size.get());
                 victims.push(meta);
@@ -126,17 +132,14 @@ impl StoreInner {
         Ok(())
     }
 
-    /// Adds refs that were selected for eviction to the policy again if their rows were not deleted.
-    fn restore_victims(&self, victims: &[RefMeta]) -> Result<(), Error> {
+    /// Adds refs that were selected for eviction to the policy again, because their rows were not deleted.
+    fn restore_victims(&self, victims: &[RefMeta]) {
+        let mut cache = self.cache.lock();
         for meta in victims {
-            if refs::load_meta(&self.state, &meta.root)?.is_some() {
-                let mut cache = self.cache.lock();
-                if !cache.policy.contains(&cache::ref_id(meta)) {
-                    let revenue_weight = cache.revenue_weight(meta);
-                    cache.policy.insert(&cache::ref_id(meta), meta.size, revenue_weight);
-                }
+            if !cache.policy.contains(&cache::ref_id(meta)) {
+                let revenue_weight = cache.revenue_weight(meta);
+                cache.policy.insert(&cache::ref_id(meta), meta.size, revenue_weight);
             }
         }
-        Ok(())
     }
 }

@@ -26,7 +26,11 @@ impl Store {
         for id in ids {
             let found = Segment::open_to_read(&segs, id).and_then(|segment| {
                 let is_sealed = hint::has_hint(&segs, id, segment.len());
-                scan::find_newer_record(&segment, if is_sealed { 1 } else { segment.len() })
+                if !is_sealed {
+                    return scan::find_newer_record(&segment, segment.len());
+                }
+                // A rebuild does not cut a segment with a hint, so a bad sector in it must not prevent the start.
+                Ok(scan::find_newer_record(&segment, 1).unwrap_or(None))
             });
             let path = Segment::segment_path(&segs, id);
             match found {

@@ -19,7 +19,6 @@ use crate::file_places::{self, FilePlace, TABLE};
 use crate::index::BlockLocation;
 use crate::reachable::{BlockKey, ReachableBlocks, block_key, raw_cid};
 use crate::staging_state::StagingState;
-use crate::state::Batch;
 
 /// A handle to the blocks in place of a store. All calls block the thread.
 pub struct InPlace<'a>(pub &'a Store);
@@ -54,7 +53,7 @@ impl InPlace<'_> {
 
     /// Returns a place of a block whose file looks unchanged, unless the store has a copy.
     pub fn find(&self, cid: &Cid) -> Option<FilePlace> {
-        self.0.inner.places(&block_key(cid)).into_iter().find(FilePlace::looks_unchanged)
+        self.0.inner.places(&block_key(cid)).find(FilePlace::looks_unchanged)
     }
 
     /// Returns whether the bytes of a block are only in files outside of the store.
@@ -92,13 +91,13 @@ impl InPlace<'_> {
             let (places, cid) = (file_places::decode(&row), raw_cid(&key)?);
             let Some(newest) = places.first().filter(|_| is_in_place(&key)) else { continue };
             let usable = match on_read.as_mut().map(|on_read| on_read(ByteCount::new(newest.size))) {
-                None => places.iter().find(|place| place.looks_unchanged()),
+                None => inner.places(&key).find(FilePlace::looks_unchanged),
                 Some(true) => {
-                    places.iter().find(|place| matches!(place.read(&cid, &(0..u64::MAX)), Ok(Some(_))))
+                    inner.places(&key).find(|place| matches!(place.read(&cid, &(0..u64::MAX)), Ok(Some(_))))
                 }
                 Some(false) => break,
             };
-            for place in usable.map_or(&places[..], std::slice::from_ref) {
+            for place in usable.as_ref().map_or(&places[..], std::slice::from_ref) {
                 *found.files.entry(place.path().to_owned()).or_default() |= usable.is_none();
             }
             changed.extend(usable.is_none().then_some(key));
@@ -141,11 +140,13 @@ impl StoreInner {
         self.check_open()?;
         staged.check_open()?;
         let (known, new) = (self.index.get(key), BlockLocation::in_place(place.block_len()));
-        let row = file_places::encode(place, &self.places(key));
-        let Some(row) = row.filter(|_| known.is_none_or(|entry| entry.is_in_place())) else {
+        if known.is_some_and(|entry| !entry.is_in_place()) {
+            return Ok(false);
+        }
+        let Some(batch) = file_places::add(&self.state, key, place, staged.place_owner())? else {
             return Ok(false);
         };
-        self.state.apply_unsynced(Batch::new().put(TABLE, key, row))?;
+        self.state.apply_unsynced(batch)?;
         if known.is_none() {
             self.index.insert(key, new);
             let size = &mut self.cache.lock().in_place;
@@ -157,14 +158,14 @@ impl StoreInner {
     }
 
     /// Returns the places of a block, or none if the store has a copy.
-    pub(super) fn places(&self, key: &[u8]) -> Vec<FilePlace> {
+    pub(super) fn places<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = FilePlace> + 'a {
         let entry = self.index.get(key).filter(BlockLocation::is_in_place);
-        entry.and_then(|_| file_places::load(&self.state, key).ok()).unwrap_or_default()
+        entry.into_iter().flat_map(move |_| file_places::load(&self.state, key)).map_while(Result::ok)
     }
 
     pub(super) fn check_places(&self, key: &[u8]) -> Result<(), Error> {
-        let places = self.places(key);
-        if places.is_empty() || places.iter().any(FilePlace::looks_unchanged) {
+        let is_in_place = self.index.get(key).is_some_and(|entry| entry.is_in_place());
+        if !is_in_place || self.places(key).any(|place| place.looks_unchanged()) {
             return Ok(());
         }
         self.read_in_place(key, &(0..u64::MAX)).map(drop)
@@ -173,7 +174,8 @@ impl StoreInner {
     /// Reads the bytes of a block in place that are in `range`. Returns `None` if it has no place any more.
     pub(super) fn read_in_place(&self, key: &[u8], range: &Range<u64>) -> Result<Option<Buf>, Error> {
         let (cid, mut first) = (raw_cid(key)?, None);
-        for place in file_places::load(&self.state, key)? {
+        for place in file_places::load(&self.state, key) {
+            let place = place?;
             let what = match place.read(&cid, range) {
                 Ok(Some(data)) => return Ok(Some(data)),
                 Ok(None) => "has changed".to_owned(),
@@ -190,7 +192,7 @@ impl StoreInner {
     /// Deletes the places of a block that was dropped. After an error, the next start does.
     pub(super) fn forget_place(&self, key: &[u8], entry: &BlockLocation) {
         self.subtract_in_place(entry);
-        let _ = self.state.apply_unsynced(Batch::new().delete(TABLE, key));
+        let _ = file_places::delete(&self.state, key).and_then(|batch| self.state.apply_unsynced(batch));
     }
 
     /// Counts that a block has left its location.

@@ -8,8 +8,8 @@ use pop_units::ByteCount;
 use super::compact::{CompactionStats, HALF};
 use super::{Store, StoreInner};
 use crate::bytes_at::len_u64;
-use crate::error::{Error, SpaceLimit};
-use crate::log::ReservationBalance;
+use crate::error::Error;
+use crate::log::{RESERVE, ReservationBalance};
 use crate::objects::record::{BodyKind, Object, ObjectBody};
 use crate::objects::{NewRecord, StoredObject};
 use crate::refs::Ref;
@@ -66,7 +66,7 @@ impl Objects {
     /// Reads all objects until `visit` returns false, and returns whether it has reached the end. Some can come twice.
     ///
     /// # Errors
-    /// A file cannot be opened.
+    /// Some objects cannot be read. All others were visited.
     pub fn for_each(&self, mut visit: impl FnMut(StoredObject) -> bool) -> Result<bool, Error> {
         self.0.inner.objects.for_each(&mut visit).map_err(Error::io_error("reading the objects"))
     }
@@ -78,7 +78,8 @@ impl Objects {
     /// The store is full or closed, or an I/O error occurs.
     pub fn put(&self, objects: &[Object]) -> Result<(), Error> {
         let inner = &self.0.inner;
-        let (limit, mut rest) = (BATCH.min(inner.log.sizes().segment), objects);
+        let limit = BATCH.min(inner.log.segment_size());
+        let mut rest = objects;
         while !rest.is_empty() {
             let (mut records, mut size, mut count) = (Vec::new(), 0, 0);
             while let Some(object) = rest.get(count).filter(|_| size < limit) {
@@ -106,9 +107,11 @@ impl Objects {
         }
     }
 
-    /// Frees a file that is more than half dead, and returns whether there was one.
+    /// Frees a file that is more than half dead, and returns whether there was one. On a disk with little space, that can
+    /// also be a segment, which has the larger bodies.
     pub fn compact(&self) -> bool {
-        self.0.inner.compact_objects(HALF, false) != CompactionStats::default()
+        let inner = &self.0.inner;
+        inner.compact_objects(HALF, false) != CompactionStats::default() || inner.compact_on_tight_disk()
     }
 
     /// Makes all objects durable.
@@ -121,7 +124,7 @@ impl Objects {
 
     /// Returns an object that has this CID as a body that is not hidden.
     pub fn find_body(&self, cid: &Cid) -> Option<Object> {
-        Some(self.0.inner.objects.find_body(cid.hash().digest().try_into().ok()?)?.object)
+        self.0.inner.find_body(cid).ok()?
     }
 
     /// Returns the bytes of a public body, unless they are withheld.
@@ -182,7 +185,7 @@ impl Objects {
         roots.sort();
         roots.dedup();
         let mut victims = Vec::new();
-        for root in roots.into_iter().filter(|root| self.find_body(root).is_none()) {
+        for root in roots.into_iter().filter(|root| matches!(inner.find_body(root), Ok(None))) {
             if !store.has(&root)? {
                 inner.index.removals.record(root.hash().digest());
             } else if let Some(meta) = store.ref_meta(&root)?
@@ -215,25 +218,31 @@ impl StoreInner {
     fn put_records(&self, records: Vec<NewRecord>, size: u64) -> Result<(), Error> {
         self.check_open()?;
         let (required, balance) = (ByteCount::new(size), ReservationBalance::default());
-        let Some(file_size) = self.object_file_size() else {
-            return Err(Error::Full { required, free: ByteCount::ZERO, limit: SpaceLimit::Disk });
-        };
+        if self.log.disk_shortage(size)? > 0 && !self.free_disk_space(size)? {
+            self.log.check_disk_for_content(size)?;
+        }
         self.refill(&balance, required, required)?;
-        let written = self.objects.put(records, file_size);
+        let written = self.objects.put(records, self.log.segment_size());
         balance.release(&self.log);
         self.cache.lock().set_object_size(ByteCount::new(self.objects.size()));
-        written.map_err(Error::io_error("appending objects"))
+        written.map_err(self.log.write_error("appending objects"))
     }
 
     /// Removes the object that a public body is found in, and returns the size of the body.
-    pub(crate) fn remove_body(&self, cid: &Cid) -> ByteCount {
-        let found = cid.hash().digest().try_into().ok().and_then(|digest| self.objects.find_body(digest));
-        let Some(StoredObject { object, .. }) = found else { return ByteCount::ZERO };
+    pub(crate) fn remove_body(&self, cid: &Cid) -> Result<ByteCount, Error> {
+        let Some(object) = self.find_body(cid)? else { return Ok(ByteCount::ZERO) };
         let is_wanted = |body: &&ObjectBody| body.kind == BodyKind::Public && body.cid() == *cid;
-        let Some(body) = object.bodies.iter().find(is_wanted) else { return ByteCount::ZERO };
+        let Some(body) = object.bodies.iter().find(is_wanted) else { return Ok(ByteCount::ZERO) };
         self.objects.remove(&object.key);
         self.index.removals.record(&body.digest);
-        ByteCount::of(&body.data)
+        Ok(ByteCount::of(&body.data))
+    }
+
+    /// Returns an object that has this CID as a body that is not hidden.
+    fn find_body(&self, cid: &Cid) -> Result<Option<Object>, Error> {
+        let Ok(digest) = cid.hash().digest().try_into() else { return Ok(None) };
+        let found = self.objects.find_body(digest).map_err(Error::io_error("reading an object"))?;
+        Ok(found.map(|found| found.object))
     }
 
     /// Evicts a file of objects or refs with at least `min_size` bytes, and returns false if there is nothing to evict. The caller
@@ -243,7 +252,7 @@ impl StoreInner {
         let before = cached();
         let is_due = self.objects.is_due(before);
         // Small steps give the log its turns.
-        let step = if self.objects.size() == 0 { min_size } else { min_size.min(self.log.sizes().segment) };
+        let step = if self.objects.size() == 0 { min_size } else { min_size.min(self.log.segment_size()) };
         if !is_due && self.evict_refs(step)? {
             self.objects.on_refs_evicted(before.saturating_sub(cached()), before);
             return Ok(true);
@@ -265,9 +274,11 @@ impl StoreInner {
         CompactionStats { moved, freed: ByteCount::new(before.saturating_sub(self.objects.size())) }
     }
 
-    /// Returns the size for files of objects, unless the disk is full.
-    fn object_file_size(&self) -> Option<u64> {
-        self.log.has_disk_space().then(|| self.log.sizes().segment)
+    /// Returns the size for files of objects, unless the disk is too full to move one. That may take half of the reserve, as the
+    /// old file is deleted at once.
+    pub(super) fn object_file_size(&self) -> Option<u64> {
+        let free = self.log.free_disk().ok()?;
+        Some(self.log.segment_size()).filter(|size| free >= size.saturating_add(RESERVE / 2))
     }
 }
 

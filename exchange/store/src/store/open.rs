@@ -2,9 +2,9 @@
 //!
 //! A rebuild reads the records of sealed segments from their hints and scans the other segments, keeps the newest
 //! record of each multihash, counts refs by traversing their DAGs, and drops blocks that are not reachable from a ref
-//! or from a staging area with roots.
+//! or from a staging area with roots. If a node is lost or unreadable, it [holds](crate::index::Doubts) them instead.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ use crate::objects::ObjectLog;
 use crate::options::{Options, SizeLimits};
 use crate::reachable::{BlockKey, BlockLookup, ReachableBlocks};
 use crate::record::{self, PUT, ScannedRecord};
-use crate::refs::{self, names, unlisted};
+use crate::refs::{self, damaged, names, unlisted};
 use crate::scan;
 use crate::segment::{Segment, list_segment_ids};
 use crate::staging_state::{self, StagingState};
@@ -140,6 +140,11 @@ fn sweep_places(state: &KeyValueStore, index: &Index) -> Result<ByteCount, OpenE
             None => outdated.delete_row(file_places::TABLE, &key),
         }
     }
+    file_places::owners::sweep(
+        state,
+        &|key| index.get(key).is_some_and(|entry| entry.is_in_place()),
+        &mut outdated,
+    )?;
     // On a full disk, they stay.
     let _ = state.apply_unsynced(outdated);
     Ok(size)
@@ -178,7 +183,7 @@ impl StoreOpener<'_> {
             table.insert(*id, segment.into());
         }
         let index = Index::load(&self.index_dir, clean.stamp, clean.blocks)?;
-        let log = self.new_log(table, clean.next_id, clean.next_seq);
+        let log = self.new_log(table, clean.next_id, clean.next_seq).ok()?;
         if let Some(active) = clean.active {
             log.activate(active);
         }
@@ -188,7 +193,7 @@ impl StoreOpener<'_> {
     }
 
     /// Creates the log from opened segments. `next` has the numbers of the next segment and the next record.
-    fn new_log(&self, table: SegmentTable, next_id: u32, next_seq: u64) -> SegmentLog {
+    fn new_log(&self, table: SegmentTable, next_id: u32, next_seq: u64) -> io::Result<SegmentLog> {
         SegmentLog::new(&self.segs, SizeLimits::new(self.options), table, next_id, next_seq)
     }
 
@@ -206,10 +211,10 @@ impl StoreOpener<'_> {
     fn rebuild(&mut self, ids: &[u32]) -> Result<(SegmentLog, Index, StagingAreas), OpenError> {
         self.report.rebuilt = !ids.is_empty();
         let index = Index::new();
-        let io = |source| OpenError::Io { path: self.segs.clone(), source };
         let mut catalog = RecordCatalog::default();
         let (mut table, mut active) = (SegmentTable::new(), None);
         for id in ids {
+            let io = |source| OpenError::Io { path: Segment::segment_path(&self.segs, *id), source };
             let segment = Segment::open(&self.segs, *id).map_err(io)?;
             let is_last = ids.last() == Some(id);
             let (cut, is_open) = catalog.read_segment(&self.segs, &segment, is_last).map_err(io)?;
@@ -227,7 +232,9 @@ impl StoreOpener<'_> {
             *known = known.or(location);
         }
         let next_id = ids.last().map_or(0, |id| id.saturating_add(1));
-        let log = self.new_log(table, next_id, catalog.last_seq.saturating_add(1));
+        let log = self
+            .new_log(table, next_id, catalog.last_seq.saturating_add(1))
+            .map_err(|source| OpenError::Io { path: self.segs.clone(), source })?;
         self.count_refs(&mut catalog, &log, &index)?;
         let stagings =
             self.restore_stagings(&CatalogBlocks { catalog: &catalog, log: &log, state: &self.state })?;
@@ -261,7 +268,18 @@ impl StoreOpener<'_> {
                 || (reachable.is_complete() && !unlisted::is_marked(&self.state, &found.root)?);
             if was_complete && !found.complete {
                 self.report.damaged.push(found.root);
-                super::damage::note_damaged_ref(&mut batch, &found);
+                damaged::note_damaged_ref(&mut batch, &found);
+            }
+            if found.pinned
+                && reachable.lacks_node
+                && (was_complete
+                    || reachable.size() < found.size
+                    || damaged::is_noted_as_damaged(&self.state, &found.root)?)
+            {
+                index.doubts.lock().broken_roots.insert(found.root);
+            }
+            if reachable.unread.iter().any(|key| catalog.unreadable.lock().contains(key)) {
+                index.doubts.lock().unread_roots.insert(found.root);
             }
             if !found.complete {
                 let id = refs::ref_id(&found.root);
@@ -295,6 +313,8 @@ impl StoreOpener<'_> {
 struct RecordCatalog {
     newest: HashMap<BlockKey, (u64, Option<BlockLocation>)>,
     last_seq: u64,
+    /// The nodes for which the disk has returned an error.
+    unreadable: Mutex<HashSet<BlockKey>>,
 }
 
 impl RecordCatalog {
@@ -305,6 +325,8 @@ impl RecordCatalog {
             self.add_records(segment, found);
             return Ok((0, false));
         }
+        // Data written by a killed process may exist only in the page cache. From here on it must be durable.
+        segment.sync_inherited()?;
         let scan = scan::scan_segment(segment)?;
         if let Some(version) = scan::newer_record_at(segment, scan.valid_len)? {
             let path = Segment::segment_path(segs, segment.id);
@@ -314,8 +336,6 @@ impl RecordCatalog {
         if cut > 0 {
             segment.truncate_synced(scan.valid_len)?;
         }
-        // Data written by a killed process may exist only in the page cache. From here on it must be durable.
-        segment.sync()?;
         let is_open = is_last && !scan.hole;
         if !is_open {
             // Errors are ignored: without a hint, the next rebuild scans the segment again.
@@ -349,11 +369,18 @@ impl RecordCatalog {
     /// Writes the blocks that refs or staging areas contain to the index, and returns the number of dropped blocks.
     fn write_index(self, log: &SegmentLog, index: &Index, stagings: &StagingAreas) -> u64 {
         let (table, mut dropped) = (log.table(), 0u64);
+        let mut doubts = index.doubts.lock();
+        doubts.unread_nodes = self.unreadable.into_inner();
+        doubts.unread_nodes.iter().for_each(|key| index.unreadable.insert(key));
+        doubts.holds_all = !doubts.unread_nodes.is_empty();
         for (key, (_, entry)) in self.newest {
             let Some(entry) = entry else { continue };
             if entry.refs == 0 && !stagings.values().any(|staged| staged.contains(&key)) {
-                dropped = dropped.saturating_add(1);
-                continue;
+                if !doubts.has_gaps() {
+                    dropped = dropped.saturating_add(1);
+                    continue;
+                }
+                doubts.held.insert(key.clone());
             }
             if !index.update(&key, |_| entry) {
                 index.insert(&key, entry);
@@ -379,7 +406,14 @@ impl BlockLookup for CatalogBlocks<'_> {
     }
 
     fn block_data(&self, key: &[u8]) -> Result<Option<Buf>, Error> {
-        self.catalog.location(key).map_or(Ok(None), |entry| read_links(self.log, self.state, entry, key))
+        let Some(entry) = self.catalog.location(key) else { return Ok(None) };
+        match read_links(self.log, self.state, entry, key) {
+            Err(error) if !error.is_damage() && !entry.is_in_place() => {
+                self.catalog.unreadable.lock().insert(key.into());
+                Ok(None)
+            }
+            read => read,
+        }
     }
 }
 

@@ -41,7 +41,7 @@ impl StoreInner {
             if let Some(part) = self.read_chunks(entry, &key, range, read) {
                 return Ok(Some(part));
             }
-            let Some(data) = self.log.read(entry, &key)? else { return Ok(None) };
+            let Some(data) = self.read_block(entry, &key)? else { return Ok(None) };
             if u64::from(entry.len) > SMALL_BLOCK {
                 self.chunk_checksums.0.insert((entry.segment, entry.offset), checksums(&data).collect());
             }

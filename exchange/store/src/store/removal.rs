@@ -67,7 +67,7 @@ impl StoreInner {
             Ok(DeletedRef { meta, members: Some(keys) })
         };
         let deleted: Result<Vec<DeletedRef>, Error> = metas.into_iter().map(to_deleted).collect();
-        self.mark_stale_on_error(deleted)
+        self.recount_after_error(deleted)
     }
 
     /// Drops the blocks of deleted refs that no other ref or staging area contains, and returns their total size. If
@@ -83,7 +83,7 @@ impl StoreInner {
         for DeletedRef { meta, members } in deleted {
             let keys = match members {
                 Some(keys) => keys,
-                None => self.mark_stale_on_error(self.already_counted_blocks(&meta))?.into_keys().collect(),
+                None => self.recount_after_error(self.already_counted_blocks(&meta))?.into_keys().collect(),
             };
             for step in keys.chunks(OPS_STEP) {
                 let _ops = self.ops.lock();
@@ -106,10 +106,10 @@ impl StoreInner {
         self.drop_without_tombstones(keys.iter().cloned(), removed)
     }
 
-    /// Marks the index as stale after an error, because only a rebuild can then correct the ref counts.
-    fn mark_stale_on_error<T>(&self, outcome: Result<T, Error>) -> Result<T, Error> {
+    /// Requests a recount after an error, because blocks are then still counted for deleted refs.
+    fn recount_after_error<T>(&self, outcome: Result<T, Error>) -> Result<T, Error> {
         if outcome.is_err() {
-            self.index.mark_stale();
+            self.index.doubts.lock().is_overcounted = true;
         }
         outcome
     }
@@ -135,7 +135,7 @@ impl StoreInner {
             let mut writer = self.log.lock();
             for key in keys.by_ref().take(RELEASE_STEP) {
                 let Some(entry) = self.index.get(&key).filter(|entry| entry.refs == 0) else { continue };
-                if self.is_staged(&key) {
+                if self.is_staged(&key) || self.index.doubts.lock().holds(&key) {
                     continue;
                 }
                 self.index.remove(&key);

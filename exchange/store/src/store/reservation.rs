@@ -41,7 +41,7 @@ use crate::log::ReservationBalance;
 use crate::refs;
 
 /// The maximum number of mostly live segments that one call compacts if nothing can be evicted.
-const MAX_FULL_SEGMENTS: u32 = 4;
+pub(super) const MAX_FULL_SEGMENTS: u32 = 4;
 /// Reservations include an additional 1/256 for record headers. Content with blocks under 16 KiB needs more, which is
 /// allocated when the blocks are put.
 const OVERHEAD: u64 = 256;
@@ -95,9 +95,10 @@ impl Store {
         self.inner.max_ref_size()
     }
 
-    /// Returns whether the disk has space for further blocks, whatever the capacity. Blocks the thread.
+    /// Returns whether the disk has space for further blocks, whatever the capacity. Space that a write would free by
+    /// compaction and eviction counts too. Blocks the thread.
     pub fn has_disk_space(&self) -> bool {
-        self.inner.log.has_disk_space()
+        self.inner.could_free_disk()
     }
 
     /// Like [`Self::reserve`], but for a size that a peer claims. Checks that the full size could fit, but reserves and

@@ -14,7 +14,7 @@ use super::StoreInner;
 use super::reservation::{MAX_TRIES, Reservation};
 use crate::error::{Error, SpaceLimit};
 use crate::index::BlockLocation;
-use crate::log::LogWriter;
+use crate::log::{LogWriter, RESERVE};
 use crate::reachable::{BlockKey, BlockLookup, block_key};
 use crate::record::{self, NewRecord};
 use crate::refs::Ref;
@@ -43,8 +43,8 @@ impl Staging {
         Self { inner, staged }
     }
 
-    /// Adds a block to the staging area. A block that is already stored is not written again, unless it is damaged or
-    /// only in a file outside of the store.
+    /// Adds a block to the staging area. A block that is already stored is not written again, unless it is damaged,
+    /// unreadable or only in a file outside of the store.
     ///
     /// # Errors
     /// The block is too large, the store is full, or an I/O error occurs.
@@ -62,18 +62,14 @@ impl Staging {
         {
             return Ok(());
         }
-        // This marks a stored copy that is damaged.
+        // This marks a stored copy that is damaged or unreadable.
         let _ = self.inner.block_data(&key);
         let record = NewRecord::new_block(&key, block.data());
         let span = record.record_len();
         let mut outcome = self.put_record(&key, &record);
         for _ in 0..MAX_TRIES {
-            if !matches!(outcome, Err(Error::Full { limit: SpaceLimit::Capacity, .. })) {
-                break;
-            }
-            let remaining = || self.staged.balance.lock().as_ref().map_or(0, |balance| balance.remaining());
-            let fits = || self.inner.log.available().saturating_add(remaining()) >= span;
-            if !self.inner.free_space(span.saturating_sub(remaining()), &fits)? {
+            let Err(error) = &outcome else { break };
+            if !self.make_room(error, span)? {
                 break;
             }
             outcome = self.put_record(&key, &record);
@@ -81,12 +77,31 @@ impl Staging {
         outcome
     }
 
-    /// Writes a block unless it is stored already and not marked as damaged, and adds it to the staging area.
+    /// Frees the space for a record of `span` bytes that was refused with `error`. Returns whether to try again.
+    fn make_room(&self, error: &Error, span: u64) -> Result<bool, Error> {
+        let inner = &self.inner;
+        let Error::Full { limit, required, .. } = error else { return Ok(false) };
+        match limit {
+            SpaceLimit::Capacity => {
+                let remaining =
+                    || self.staged.balance.lock().as_ref().map_or(0, |balance| balance.remaining());
+                let fits = || inner.log.available().saturating_add(remaining()) >= span;
+                inner.free_space(span.saturating_sub(remaining()), &fits)
+            }
+            // The log's own check requires the reserve. If the write itself has failed on a disk with space, as for a quota, it is
+            // unknown how much is missing.
+            SpaceLimit::Disk if required.get() < RESERVE && inner.log.has_disk_space() => Ok(false),
+            SpaceLimit::Disk => inner.free_disk_space(span),
+        }
+    }
+
+    /// Writes a block unless a good copy is stored already, and adds it to the staging area.
     fn put_record(&self, key: &BlockKey, record: &NewRecord<'_>) -> Result<(), Error> {
         let mut writer = self.inner.log.lock();
         self.inner.check_open()?;
         self.staged.check_open()?;
-        if self.inner.index.get_undamaged(key).is_none_or(|entry| entry.is_in_place()) {
+        let is_unreadable = self.inner.index.unreadable.contains(key);
+        if is_unreadable || self.inner.index.get_undamaged(key).is_none_or(|entry| entry.is_in_place()) {
             let balance = self.staged.balance.lock().clone();
             let append = |writer: &mut LogWriter| self.inner.log.append(writer, record);
             let entry = match balance {
@@ -95,6 +110,10 @@ impl Staging {
                 }
                 None => append(&mut writer)?,
             };
+            if is_unreadable {
+                self.prove_replacement(key, &entry)
+                    .inspect_err(|_| self.inner.log.mark_dead(&mut writer, &entry, record.record_len()))?;
+            }
             if let Some(damaged) = self.inner.index.get(key) {
                 self.inner.index.update(key, |old| BlockLocation { refs: old.refs, ..entry });
                 self.inner.index.set_damaged(key, &entry, false);
@@ -113,14 +132,21 @@ impl Staging {
         Ok(())
     }
 
+    /// Syncs and reads the new record of an unreadable block, because the old one may be intact.
+    fn prove_replacement(&self, key: &[u8], entry: &BlockLocation) -> Result<(), Error> {
+        self.inner.log.sync()?;
+        let lost = || Error::Damaged { what: "a record is lost after a failed sync".to_owned() };
+        self.inner.log.read(entry, key)?.map(drop).ok_or_else(lost)
+    }
+
     /// Adds a block that is already stored, without reading it, and returns its size. Returns `None` if it is not
-    /// stored, or not selected by `holders`.
+    /// stored, unreadable, or not selected by `holders`.
     ///
     /// # Errors
     /// The staging area is closed, or an I/O error occurs.
     pub fn adopt(&self, cid: &Cid, holders: BlockHolders) -> Result<Option<ByteCount>, Error> {
         let key = block_key(cid);
-        if self.inner.check_places(&key).is_err() {
+        if self.inner.check_places(&key).is_err() || self.inner.index.unreadable.contains(&key) {
             return Ok(None);
         }
         // No block is dropped while this lock is held.
@@ -128,7 +154,10 @@ impl Staging {
         self.inner.check_open()?;
         self.staged.check_open()?;
         let Some(entry) = self.inner.index.get_undamaged(&key) else { return Ok(None) };
-        let is_held = entry.refs > 0 || self.staged.contains(&key) || self.inner.is_staged_in(&key, holders);
+        let is_held = entry.refs > 0
+            || self.staged.contains(&key)
+            || self.inner.is_staged_in(&key, holders)
+            || self.inner.index.doubts.lock().held.contains(&key);
         if !is_held {
             return Ok(None);
         }
@@ -179,13 +208,16 @@ impl Staging {
         self.get(cid)
     }
 
-    /// Like [`Self::get`], but returns `None` for a damaged block, for callers that fetch what is missing.
+    /// Like [`Self::get`], but returns `None` for a block that is damaged or stays unreadable, for callers that fetch what is missing.
     ///
     /// # Errors
     /// An I/O error occurs.
     pub fn get_undamaged(&self, cid: &Cid) -> Result<Option<Buf>, Error> {
         self.get(cid).or_else(|error| {
-            if error.is_damage() || matches!(error, Error::FileChanged { .. }) {
+            if error.is_damage()
+                || matches!(error, Error::FileChanged { .. })
+                || self.inner.index.unreadable.is_lasting(&block_key(cid))
+            {
                 Ok(None)
             } else {
                 Err(error)
@@ -198,7 +230,9 @@ impl Staging {
     /// # Errors
     /// None, as the index is in memory.
     pub fn has(&self, cid: &Cid) -> Result<bool, Error> {
-        let found = self.inner.find_block(cid, |key, entry| entry.refs > 0 || self.staged.contains(key));
+        let found = self.inner.find_block(cid, |key, entry| {
+            (entry.refs > 0 || self.staged.contains(key)) && !self.inner.index.unreadable.contains(key)
+        });
         Ok(found
             .is_some_and(|entry| !entry.is_in_place() || self.inner.check_places(&block_key(cid)).is_ok()))
     }
@@ -209,7 +243,7 @@ impl Staging {
     /// The staging area is closed, or an I/O error occurs.
     pub fn set_roots(&self, roots: &[Cid]) -> Result<(), Error> {
         self.inner.check_open()?;
-        self.inner.log.sync()?;
+        self.inner.sync_blocks()?;
         self.set_roots_unsynced(roots)?;
         self.sync_roots()
     }
@@ -263,7 +297,7 @@ impl Staging {
     /// An I/O error occurs.
     pub fn sync(&self) -> Result<(), Error> {
         self.inner.check_open()?;
-        self.inner.log.sync()?;
+        self.inner.sync_blocks()?;
         self.sync_roots()
     }
 

@@ -70,7 +70,9 @@ impl Store {
         inner.cache.lock().update_revenue(&old, &new);
         let mut batch = Batch::new();
         refs::put_meta(&mut batch, &new)?;
-        inner.apply_unsynced_with_cache(batch)?;
+        inner
+            .apply_unsynced_with_cache(batch)
+            .inspect_err(|_| inner.cache.lock().update_revenue(&new, &old))?;
         Ok(true)
     }
 
@@ -118,7 +120,7 @@ impl Store {
             return inner.save_counters();
         }
         let _rows = inner.rows.lock();
-        if inner.check_open().is_ok() && inner.log.has_disk_space() {
+        if inner.check_open().is_ok() && inner.log.free_disk().is_ok_and(|free| free >= crate::log::RESERVE) {
             inner.cache.lock().write_policy();
         }
         Ok(())
@@ -196,7 +198,8 @@ impl StoreInner {
         }
         let mut batch = Batch::new();
         refs::put_meta(&mut batch, &new)?;
-        self.apply_unsynced_with_cache(batch)?;
+        self.apply_unsynced_with_cache(batch)
+            .inspect_err(|_| self.cache.lock().update_revenue(&new, &old))?;
         Ok(Some(counts))
     }
 }

@@ -4,9 +4,9 @@
 //! before it was written, for example by faulty memory.
 //!
 //! A damaged block in use is [dropped](super::damage). Damage to other records is only counted, and left to compaction.
+//! A block that cannot be read is kept.
 
 use std::collections::HashSet;
-use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes as Buf;
@@ -16,7 +16,7 @@ use pop_units::ByteCount;
 
 use super::damage::DamagedBlock;
 use super::{Store, StoreInner};
-use crate::error::{Error, is_data_loss};
+use crate::error::Error;
 use crate::index::BlockLocation;
 use crate::reachable::{BlockKey, raw_cid};
 use crate::record::{self, PUT, ScannedRecord};
@@ -92,7 +92,7 @@ impl Store {
     /// Damage found until then is still repaired.
     ///
     /// # Errors
-    /// The store is closed, or an I/O error other than damage occurs.
+    /// The store is closed, or an I/O error occurs. [`Error::Unreadable`] if no block is damaged, but some cannot be read.
     pub fn verify(&self, progress: &mut dyn FnMut(ByteCount) -> bool) -> Result<VerifyReport, Error> {
         let inner = &self.inner;
         let mut verified = VerifyReport { finished: true, ..VerifyReport::default() };
@@ -105,10 +105,19 @@ impl Store {
                 break;
             }
         }
-        verified.finished = verified.finished && inner.verify_objects(&mut verified, progress)?;
+        let objects =
+            if verified.finished { inner.verify_objects(&mut verified, progress) } else { Ok(false) };
         suspects.iter().try_for_each(|(key, entry)| inner.confirm_damage(key, entry))?;
         let dropped = inner.drop_damaged()?;
         verified.damaged = [inner.take_unreported_damage(), dropped].concat();
+        let count = inner.index.unreadable.count();
+        verified.finished = matches!(objects, Ok(true));
+        if verified.damaged.is_empty() {
+            objects?;
+            if verified.finished && count > 0 {
+                return Err(Error::Unreadable { count });
+            }
+        }
         Ok(verified)
     }
 }
@@ -147,13 +156,17 @@ impl StoreInner {
         let (mut met, mut strays, mut asked) = (HashSet::new(), HashSet::new(), verified.read);
         let (mut met_bytes, mut goes_on) = (0u64, true);
         let (hasher, mut batch_to_hash) = (Hasher::default(), HashBatch::default());
-        let records = ignore_damage(scan::list_records(segment))?.unwrap_or_default();
+        // After a read error, the blocks are suspects, and are read again one by one.
+        let records = scan::list_records(segment).unwrap_or_default();
         for found in &records {
-            let record = ignore_damage(scan::read_unchanged(segment, found))?.flatten();
+            let record = scan::read_unchanged(segment, found).ok().flatten();
             let entry = self.index.get(&found.multihash);
             let entry = entry.filter(|entry| found.kind == PUT && entry.is_at(segment.id, found.offset));
             match (entry, record) {
-                (Some(entry), Some(record)) => batch_to_hash.push_block(found, entry, record)?,
+                (Some(entry), Some(record)) => {
+                    self.index.unreadable.remove(&found.multihash);
+                    batch_to_hash.push_block(found, entry, record)?;
+                }
                 (Some(entry), None) => suspects.push((found.multihash.clone().into(), entry)),
                 (None, Some(_)) => verified.dead = verified.dead.saturating_add(1),
                 // Records that were truncated in the meantime are not damaged.
@@ -195,25 +208,22 @@ impl StoreInner {
         Ok(progress(verified.read))
     }
 
-    /// Checks a block again while no block can move, and marks it as damaged or as intact.
+    /// Checks a block again while no block can move, and marks it as damaged, unreadable or intact.
     pub(crate) fn confirm_damage(&self, key: &[u8], entry: &BlockLocation) -> Result<(), Error> {
         let _writer = self.log.lock();
         let is_damaged = match self.log.read(entry, key) {
             Ok(Some(data)) => matches!(Block::verify(raw_cid(key)?, data), Err(BlockError::Mismatch { .. })),
             Ok(None) => true,
             Err(error) if error.is_damage() => true,
-            Err(error) => return Err(error),
+            Err(_) => {
+                if self.index.get_undamaged(key).is_none() {
+                    self.index.set_damaged(key, entry, false);
+                }
+                self.index.set_unreadable(key, entry);
+                return Ok(());
+            }
         };
         self.index.set_damaged(key, entry, is_damaged);
         Ok(())
-    }
-}
-
-/// Returns the result of a read, or `None` if the read error means that data is damaged.
-fn ignore_damage<T>(outcome: io::Result<T>) -> Result<Option<T>, Error> {
-    match outcome {
-        Ok(value) => Ok(Some(value)),
-        Err(error) if is_data_loss(&error) => Ok(None),
-        Err(error) => Err(Error::io_error("reading a segment")(error)),
     }
 }

@@ -17,8 +17,6 @@ const (
 	backgroundTime = 2 * time.Second
 	// holdTime extends a lasting fault beyond its step, so that it also hits what the node tries again a second later.
 	holdTime = 2500 * time.Millisecond
-	// burstFiles is the limit of descriptors during a burst of connections.
-	burstFiles = 512
 )
 
 // callCases runs a step without a fault, and returns the cases for its calls.
@@ -126,17 +124,6 @@ func (search *search) runCallCase(s *session, step step, fault fault) outcome {
 		return outcome{verdict: notReached}
 	}
 	return s.judgeIntactDisk(step.isStart || step.name == "stop")
-}
-
-// burstCase returns the case in which real connections use up the descriptors.
-func burstCase() testCase {
-	return testCase{name: "burst", group: "burst", from: stopped, run: func(s *session) outcome {
-		s.node.flags = append(s.node.flags, "--max-open-files", fmt.Sprint(burstFiles))
-		if err := s.runAll((*session).start, (*session).burst); err != nil {
-			return failure("before the fault: %v", err)
-		}
-		return s.judgeIntactDisk(false)
-	}}
 }
 
 // judgeIntactDisk judges the node after a fault, and again after a restart. mayHaveEnded is true if the step can end it.

@@ -4,6 +4,7 @@ package main
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"maps"
@@ -59,7 +60,7 @@ func (file addedFile) url() string {
 type versionRange struct{ oldest, newest int }
 
 // An identity has what a node derives from its keys and its ledger.
-type identity struct{ peer, wallet, balance string }
+type identity struct{ peer, wallet, key, balance string }
 
 // confirmed has the changes that a node has confirmed.
 type confirmed struct {
@@ -217,7 +218,10 @@ func (s *session) readIdentity() (identity, error) {
 		Balance string `json:"balance_atto"`
 	}
 	err := errors.Join(s.node.call("ping", params{}, &ping), s.node.call("walletBalance", params{}, &wallet))
-	return identity{peer: ping.Peer, wallet: wallet.Address, balance: wallet.Balance}, err
+	var exported struct{ Key string }
+	err = errors.Join(err, s.node.call("walletExport", params{}, &exported))
+	key := fmt.Sprintf("%.4x", sha256.Sum256([]byte(exported.Key)))
+	return identity{peer: ping.Peer, wallet: wallet.Address, key: key, balance: wallet.Balance}, err
 }
 
 // checkIdentity compares the identity with the first one that the node has told.
@@ -229,7 +233,7 @@ func (s *session) checkIdentity() error {
 	case s.confirmed.identity == identity{}:
 		s.confirmed.identity = found
 	case s.confirmed.identity != found:
-		return fmt.Errorf("peer ID, wallet and balance are %v instead of %v", found, s.confirmed.identity)
+		return fmt.Errorf("peer ID, wallet, hash of its key and balance are %v instead of %v", found, s.confirmed.identity)
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -21,9 +22,10 @@ const (
 	stateParts = 5
 	// edgeSize is the number of bytes at the beginning and the end of a file that are parts of their own.
 	edgeSize = 16
-	// repairCommand is what a node must name if it has no intact copy of its state.
-	repairCommand = "pop repair"
 )
+
+// repairCommand matches what a node must name if it has no intact copy of its state.
+var repairCommand = regexp.MustCompile(`pop (--repo \S+ )?repair`)
 
 // damages return a file's bytes with a damage at an offset.
 var damages = map[string]func(bytes []byte, offset int) []byte{
@@ -253,7 +255,11 @@ func (d damage) startAndCheck(s *session) outcome {
 // isNamedIn reports whether a message names the damaged file, or the command for two damaged ones.
 func (d damage) isNamedIn(message string) bool {
 	if len(d.files) > 1 {
-		return strings.Contains(message, repairCommand)
+		return repairCommand.MatchString(message)
+	}
+	// A name like "format" is also a word.
+	if !strings.ContainsAny(d.files[0], "./") {
+		return strings.Contains(message, "repo/"+d.files[0])
 	}
 	return strings.Contains(message, d.files[0])
 }

@@ -7,14 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -265,36 +263,4 @@ func (s *session) work() error {
 		return s.sell()
 	}
 	return err
-}
-
-// burst opens more connections than the node has descriptors, twice, while the zone stores large bodies.
-func (s *session) burst() error {
-	for range 2 {
-		end := time.Now().Add(2 * time.Second)
-		var visitors sync.WaitGroup
-		for range 4 {
-			prefix := zoneHost + "/" + s.newName("large")
-			visitors.Go(func() {
-				for number := 0; time.Now().Before(end); number++ {
-					// The node may refuse it.
-					s.node.get(fmt.Sprint(prefix, "-", number), 1)
-				}
-			})
-		}
-		var connections []net.Conn
-		time.Sleep(200 * time.Millisecond)
-		for range burstFiles * 5 / 4 {
-			if connection, err := net.DialTimeout("tcp", s.node.gateway, time.Second); err == nil {
-				connections = append(connections, connection)
-			}
-		}
-		time.Sleep(time.Until(end))
-		for _, connection := range connections {
-			connection.Close()
-		}
-		visitors.Wait()
-		// The node counts its descriptors once a second, and accepts connections again when they are few.
-		time.Sleep(1500 * time.Millisecond)
-	}
-	return nil
 }

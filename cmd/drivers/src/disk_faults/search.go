@@ -20,6 +20,8 @@ import (
 var alwaysSampled = []string{
 	"stopped:flip:state/db:5",
 	"read:read:blocks/segs/N.seg:EIO:same",
+	"start:read:state/db:EIO:second",
+	"recover:read:blocks/segs/N.seg:EIO:last",
 	"add:open:blocks/segs:EMFILE:first",
 	"burst",
 }

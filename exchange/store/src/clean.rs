@@ -65,13 +65,21 @@ impl CleanMarker {
     /// Deletes the CLEAN file, and returns its content if it is valid. Returns `None` if the store was not closed
     /// normally.
     pub(crate) fn take_from(dir: &Path) -> io::Result<Option<Self>> {
+        // Without the content, the index is rebuilt.
+        let clean = Self::read(dir).unwrap_or(None);
+        match fs::remove_file(dir.join(NAME)) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            Ok(()) | Err(_) => sync_dir(dir).map(|()| clean),
+        }
+    }
+
+    /// Returns the content of the CLEAN file if there is a valid one.
+    pub(crate) fn read(dir: &Path) -> io::Result<Option<Self>> {
         let bytes = match fs::read(dir.join(NAME)) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error),
         };
-        fs::remove_file(dir.join(NAME))?;
-        sync_dir(dir)?;
         let Some((body, crc)) = bytes.len().checked_sub(4).and_then(|at| bytes.split_at_checked(at)) else {
             return Ok(None);
         };

@@ -19,7 +19,8 @@
 //! | `blocks/policy` | the log of the eviction policy; can be lost |
 //! | `blocks/CLEAN` | exists only after a clean shutdown; without it, the index is rebuilt |
 //! | `blocks/lock` | locked by the process that has the store open |
-//! | `state/` | sled: refs, staging areas and rows of other crates; cannot be rebuilt |
+//! | `blocks/COMMITS` | the last confirmed commit of the state, so that an older state deletes no blocks |
+//! | `state/` | refs, staging areas and rows of other crates, in sled and in a journal; each copy can replace the other |
 //!
 //! # Example
 //!
@@ -84,9 +85,13 @@ pub mod internal {
     pub use crate::file_places::{FilePlace, MIN_IN_PLACE};
     pub use crate::objects::StoredObject;
     pub use crate::objects::record::{BodyKind, MAX_BODIES, Object, ObjectBody};
-    pub use crate::store::health::{check_block, check_health, unreadable_blocks, unreadable_roots};
+    pub use crate::state::{Section, StateReport};
+    pub use crate::store::health::{
+        check_block, check_health, state_report, unreadable_blocks, unreadable_roots,
+    };
     pub use crate::store::in_place::{FilesInPlace, InPlace, put_in_place};
     pub use crate::store::objects::Objects;
+    pub use crate::store::repair::{PinCorrections, StateRepair, repair_state};
 }
 
 pub use crate::error::{Error, KeyValueError, OpenError, SpaceLimit};

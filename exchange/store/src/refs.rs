@@ -18,7 +18,7 @@ use self::names::{NameRow, Names};
 use crate::error::KeyValueError;
 use crate::state::{Batch, KeyValueStore};
 
-const REFS: &str = "store/ref";
+pub(crate) const REFS: &str = "store/ref";
 
 /// A root that the store keeps. Its DAG may be incomplete.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,130 +4,48 @@
 //! commit is therefore a flush followed by an explicit fsync of sled's file, which concurrent callers share. Values are
 //! limited to 4 KiB, because sled moves larger pages to files that it never syncs.
 //!
-//! The file `GENERATION` contains a random number that is also stored in the database. If the database does not contain
-//! the same number, its content was lost, and opening it fails instead of starting with an empty database.
+//! sled also skips damaged parts of its log without an error, and does not recover from a failed write. So each commit
+//! updates a [tally](tally) of all rows, and a [journal](journal) has a second copy of them. A database that does not
+//! match its tally, lacks a commit that the [witness](witness) knows, or has failed, is [rebuilt](rebuild).
 
-use std::fs::{self, File};
+mod batch;
+mod copies;
+mod database;
+mod files;
+mod inspection;
+mod journal;
+mod maintenance;
+mod marker;
+mod merge;
+mod open;
+mod rebuild;
+mod row_key;
+mod salvage;
+mod tally;
+#[cfg(test)]
+mod tests;
+mod witness;
+
 use std::io;
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
-use pop_platform::internal::{DEFAULT_MODE, replace_file};
-
-use crate::bytes_at::{random_generation_id, sync_dir, u32_at, u64_at};
+pub use self::batch::Batch;
+pub(crate) use self::batch::VALUE_LIMIT;
+pub use self::copies::StateReport;
+use self::copies::{CommitId, Copies};
+use self::database::Database;
+use self::maintenance::Maintenance;
+use self::row_key::{row_key, table_of};
+pub(crate) use self::salvage::Salvage;
+pub use self::tally::Section;
 use crate::error::KeyValueError;
 use crate::group_sync::GroupSync;
-use crate::reserve_file::{ReserveFile, Urgency};
-
-/// The maximum size of a value. Sixteen values share a page, which stays below 128 KiB including the keys. Sled writes
-/// larger pages to separate files.
-pub(crate) const VALUE_LIMIT: usize = 4 << 10;
-/// The maximum size of a key, for the same reason as [`VALUE_LIMIT`].
-const KEY_LIMIT: usize = 2 << 10;
-const TABLE_LIMIT: usize = 64;
-/// The size of sled's cache. It counts the bytes on disk, and uses about twice as much memory.
-const CACHE: u64 = 24 << 20;
-/// The number of attempts to open the database: two seconds in total, longer than a write takes on a slow disk.
-const OPEN_TRIES: u32 = 100;
-const OPEN_PAUSE: Duration = Duration::from_millis(20);
-/// The key of the generation. It cannot collide with a row, whose key starts with the length of a table name.
-const GENERATION: &[u8] = b"\xffgeneration";
-/// The bytes that sled writes for a changed row besides its content, when it also writes the rest of some pages again.
-const ROW_OVERHEAD: usize = 512;
-/// The size of the database for each byte of the snapshot that sled writes when it is opened, at least.
-const SNAPSHOT_RATIO: u64 = 32;
-const MARKER: &str = "GENERATION";
-const MARKER_MAGIC: &[u8; 8] = b"POPSTATE";
+use crate::reserve_file::Urgency;
 
 /// The key and the value of a row in a table.
 pub type Row = (Vec<u8>, Vec<u8>);
-
-/// Changes to database rows of one or more tables that are written atomically.
-#[derive(Debug, Default)]
-pub struct Batch {
-    rows: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    refused: Option<KeyValueError>,
-    /// Whether the batch can be written on a nearly full disk.
-    uses_reserve: bool,
-}
-
-impl Batch {
-    /// Returns an empty batch.
-    pub fn new() -> Self {
-        Self::default()
-    }
-
-    /// Makes the batch set a row. If the row exceeds the limits, [`KeyValueStore::apply`] rejects the whole
-    /// batch.
-    #[must_use]
-    pub fn put(mut self, table: &str, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Self {
-        self.set_row(table, key.as_ref(), value.as_ref().to_vec());
-        self
-    }
-
-    /// Makes the batch delete a row, if it exists.
-    #[must_use]
-    pub fn delete(mut self, table: &str, key: impl AsRef<[u8]>) -> Self {
-        self.delete_row(table, key.as_ref());
-        self
-    }
-
-    /// Lets the batch be written on a nearly full disk, in the space that is reserved for deletions. This is only for a few small
-    /// rows without which money would be lost, or wrong content be served.
-    #[must_use]
-    pub fn use_reserve(mut self) -> Self {
-        self.uses_reserve = true;
-        self
-    }
-
-    /// Returns true if the batch changes nothing.
-    pub fn is_empty(&self) -> bool {
-        self.rows.is_empty()
-    }
-
-    /// Makes the batch set a row.
-    pub(crate) fn set_row(&mut self, table: &str, key: &[u8], value: Vec<u8>) {
-        self.check_length("value", value.len(), VALUE_LIMIT);
-        self.push_change(table, key, Some(value));
-    }
-
-    /// Makes the batch delete a row.
-    pub(crate) fn delete_row(&mut self, table: &str, key: &[u8]) {
-        self.push_change(table, key, None);
-    }
-
-    /// Makes the batch set a row to `value`, or delete it if `value` is `None`.
-    fn push_change(&mut self, table: &str, key: &[u8], value: Option<Vec<u8>>) {
-        self.check_length("table name", table.len(), TABLE_LIMIT);
-        self.check_length("key", key.len(), KEY_LIMIT);
-        self.rows.push((row_key(table, key), value));
-    }
-
-    /// Records an error if a length exceeds its limit.
-    fn check_length(&mut self, what: &'static str, length: usize, limit: usize) {
-        if length > limit && self.refused.is_none() {
-            self.refused = Some(KeyValueError::TooLarge { what, length, limit });
-        }
-    }
-
-    /// Converts the batch for sled, or returns the recorded error if a row is too large.
-    fn into_sled(self) -> Result<sled::Batch, KeyValueError> {
-        if let Some(error) = self.refused {
-            return Err(error);
-        }
-        let mut batch = sled::Batch::default();
-        for (key, value) in self.rows {
-            match value {
-                Some(value) => batch.insert(key, value),
-                None => batch.remove(key),
-            }
-        }
-        Ok(batch)
-    }
-}
 
 /// A handle to the durable key-value store.
 #[derive(Clone)]
@@ -137,14 +55,20 @@ pub struct KeyValueStore {
 
 /// The state that all handles of the key-value store share.
 struct KeyValueStoreInner {
-    dir: PathBuf,
-    db: sled::Db,
-    file: File,
+    copies: Copies,
+    maintenance: Maintenance,
     generation: u64,
     group: GroupSync,
-    reserve_file: ReserveFile,
     /// The number of [`ReserveGuard`]s.
     reserve_guards: AtomicUsize,
+}
+
+impl Drop for KeyValueStoreInner {
+    fn drop(&mut self) {
+        // A caller that needs its rows has synced them. This only saves the next start from writing a new journal.
+        let _ = self.copies.confirm_all(&mut self.copies.files.lock(), &mut self.copies.commits.lock());
+        maintenance::sync_journal(&self.copies);
+    }
 }
 
 /// The permission for all writes to a [`KeyValueStore`] to use its reserve on a full disk, until it is dropped.
@@ -160,66 +84,37 @@ impl Drop for ReserveGuard {
 
 impl std::fmt::Debug for KeyValueStore {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("KeyValueStore").field("dir", &self.inner.dir).finish_non_exhaustive()
+        f.debug_struct("KeyValueStore").field("dir", &self.inner.copies.dir).finish_non_exhaustive()
     }
 }
 
 impl KeyValueStore {
-    /// Opens the database in a folder, creating it if there is none.
+    /// Opens the database in a folder, creating it if there is none. One that has lost rows is rebuilt from its journal.
     ///
     /// # Errors
-    /// Another process uses the database, its files are damaged or missing, or an I/O error occurs.
+    /// Another process uses the database, both copies of its rows are damaged or missing, or an I/O error occurs.
     pub fn open(dir: impl AsRef<Path>) -> Result<Self, KeyValueError> {
-        Self::open_with(dir.as_ref().to_owned(), true)
+        Self::open_with(dir.as_ref(), None, true)
     }
 
     /// Opens the database in a folder. A missing database is created if `may_create` is set, and otherwise an error.
-    pub(crate) fn open_with(dir: PathBuf, may_create: bool) -> Result<Self, KeyValueError> {
-        let io = |source| KeyValueError::Io { path: dir.clone(), source };
-        fs::create_dir_all(&dir).map_err(io)?;
-        let marked = read_marker(&dir)?;
-        let reserve_file = ReserveFile::new(&dir);
-        let snapshot = fs::metadata(dir.join("db")).map_or(0, |found| found.len() / SNAPSHOT_RATIO);
-        reserve_file.prepare(Urgency::Deletion, snapshot).map_err(io)?;
-        let db = open_db(&dir)?;
-        let file = File::open(dir.join("db")).map_err(io)?;
-        let found = catch_panics(|| db.get(GENERATION)).map_err(|error| state_error(&dir, error))?;
-        let found = found.map(|value| u64_at(&value, 0));
-        let generation = match (marked, found) {
-            (Some(marked), Some(found)) if marked == found => marked,
-            (Some(_), _) => return Err(damaged_error(&dir, "its rows are missing")),
-            (None, Some(found)) => found,
-            (None, None) if may_create && db.is_empty() => random_generation_id(),
-            (None, None) if !may_create => {
-                return Err(damaged_error(&dir, "it is missing, although there are blocks"));
-            }
-            (None, None) => return Err(damaged_error(&dir, "its first row is missing")),
+    ///
+    /// `dependent` is the folder with the data that the rows describe. A state that is older than that data is not opened.
+    pub(crate) fn open_with(
+        dir: &Path,
+        dependent: Option<&Path>,
+        may_create: bool,
+    ) -> Result<Self, KeyValueError> {
+        let copies = open::open(dir, dependent, may_create)?;
+        let generation = copies.files.lock().witnesses.current.generation;
+        let inner = KeyValueStoreInner {
+            copies,
+            maintenance: Maintenance::default(),
+            generation,
+            group: GroupSync::default(),
+            reserve_guards: AtomicUsize::new(0),
         };
-        let (group, reserve_guards) = (GroupSync::default(), AtomicUsize::new(0));
-        let inner = KeyValueStoreInner { dir, db, file, generation, group, reserve_file, reserve_guards };
-        let state = Self { inner: Arc::new(inner) };
-        if marked.is_none() {
-            state.write_marker()?;
-        }
-        Ok(state)
-    }
-
-    /// Writes the generation (a number that identifies the database) to the database and then to the marker file. In
-    /// this order, a crash in between does not look like a loss of data.
-    fn write_marker(&self) -> Result<(), KeyValueError> {
-        let generation = self.inner.generation.to_le_bytes();
-        self.call_sled(|db| db.insert(GENERATION, &generation))?;
-        self.sync()?;
-        let mut marker = MARKER_MAGIC.to_vec();
-        marker.extend_from_slice(&generation);
-        marker.extend_from_slice(&crc_fast::crc32_iscsi(&marker).to_le_bytes());
-        let dir = &self.inner.dir;
-        let write = || {
-            sync_dir(dir)?;
-            replace_file(&dir.join(MARKER), &marker, DEFAULT_MODE)?;
-            dir.parent().map_or(Ok(()), sync_dir)
-        };
-        write().map_err(|source| self.io_error(source))
+        Ok(Self { inner: Arc::new(inner) })
     }
 
     /// Returns the value of a row.
@@ -227,7 +122,8 @@ impl KeyValueStore {
     /// # Errors
     /// The database returns an error.
     pub fn get(&self, table: &str, key: &[u8]) -> Result<Option<Vec<u8>>, KeyValueError> {
-        Ok(self.call_sled(|db| db.get(row_key(table, key)))?.map(|value| value.to_vec()))
+        let key = row_key(table, key);
+        Ok(self.inner.copies.read(|database| database.get(&key))?.map(|value| value.to_vec()))
     }
 
     /// Returns the rows of a table whose keys start with `prefix`, in key order.
@@ -254,9 +150,27 @@ impl KeyValueStore {
         table: &str,
         prefix: &[u8],
     ) -> impl Iterator<Item = Result<Row, KeyValueError>> + use<'_> {
-        let (cut, mut rows) = (row_key(table, &[]).len(), self.inner.db.scan_prefix(row_key(table, prefix)));
-        let rows = std::iter::from_fn(move || self.call_sled(|_| rows.next().transpose()).transpose());
-        rows.map(move |row| row.map(|(key, value)| (key.get(cut..).unwrap_or(&[]).to_vec(), value.to_vec())))
+        let copies = &self.inner.copies;
+        let cut = row_key(table, &[]).len();
+        let prefix = row_key(table, prefix);
+        let mut database = copies.database.load_full();
+        let mut rows = database.rows_with_prefix(&prefix);
+        let mut last = None;
+        std::iter::from_fn(move || {
+            let row = match rows.next()? {
+                Ok(row) => Ok(row),
+                Err(error) => match copies.handle_read_error(&database, error) {
+                    Err(error) => Err(error),
+                    // The new database continues where the damaged one has stopped.
+                    Ok(()) => {
+                        database = copies.database.load_full();
+                        rows = database.rows_with_prefix(&prefix);
+                        rows.find(|row| !matches!(row, Ok((key, _)) if Some(key) <= last.as_ref()))?
+                    }
+                },
+            };
+            Some(row.map(|(key, value)| (last.insert(key)[cut..].to_vec(), value.to_vec())))
+        })
     }
 
     /// Returns the greatest key of a table, or `None` if the table is empty.
@@ -264,9 +178,10 @@ impl KeyValueStore {
     /// # Errors
     /// The database returns an error.
     pub fn last_key(&self, table: &str) -> Result<Option<Vec<u8>>, KeyValueError> {
-        let cut = row_key(table, &[]).len();
-        let last = self.call_sled(|db| db.scan_prefix(row_key(table, &[])).next_back().transpose())?;
-        Ok(last.map(|(key, _)| key.get(cut..).unwrap_or(&[]).to_vec()))
+        let prefix = row_key(table, &[]);
+        let last =
+            self.inner.copies.read(|database| database.rows_with_prefix(&prefix).next_back().transpose())?;
+        Ok(last.map(|(key, _)| key[prefix.len()..].to_vec()))
     }
 
     /// Returns the names of all tables that have rows.
@@ -274,29 +189,17 @@ impl KeyValueStore {
     /// # Errors
     /// The database returns an error.
     pub fn tables(&self) -> Result<Vec<String>, KeyValueError> {
-        self.call_sled(|db| {
-            let (mut tables, mut start) = (Vec::new(), Vec::new());
-            while let Some(row) = db.range(start..).next() {
-                let (key, _) = row?;
-                let table = key.split_first().and_then(|(len, rest)| rest.get(..usize::from(*len)));
-                // The key of the generation comes last, and is in no table.
-                let Some(table) = table else { break };
-                tables.push(String::from_utf8_lossy(table).into_owned());
-                // The first key after all rows of the table. Names are ASCII, so the last byte can be incremented.
-                start = key.get(..=table.len()).unwrap_or(&[]).to_vec();
-                start.last_mut().into_iter().for_each(|byte| *byte = byte.saturating_add(1));
-            }
-            Ok(tables)
-        })
+        self.inner.copies.read(list_tables)
     }
 
     /// Writes a batch atomically and durably.
     ///
     /// # Errors
-    /// A row exceeds the limits, or an I/O error occurs. After an I/O error, the batch may or may not exist after a
-    /// restart.
+    /// A row exceeds the limits, or an I/O error occurs. After an I/O error, the batch does not exist once writes succeed
+    /// again. If the program ends before that, it may or may not exist at the next start.
     pub fn apply(&self, batch: Batch) -> Result<(), KeyValueError> {
-        if self.apply_unsynced(batch)? { self.sync() } else { Ok(()) }
+        let Some(commit) = self.write(batch)? else { return Ok(()) };
+        self.sync().or_else(|error| if self.inner.copies.withdraw(commit) { Err(error) } else { Ok(()) })
     }
 
     /// Writes a batch atomically, but not durably: it may be lost in a crash within the next second. Returns false for
@@ -305,32 +208,35 @@ impl KeyValueStore {
     /// # Errors
     /// As [`Self::apply`].
     pub fn apply_unsynced(&self, batch: Batch) -> Result<bool, KeyValueError> {
-        let has_rows = !batch.is_empty();
-        if has_rows {
-            self.check_disk(&batch)?;
-        }
-        let batch = batch.into_sled()?;
-        if has_rows {
-            self.call_sled(|db| db.apply_batch(batch))?;
-        }
-        Ok(has_rows)
+        Ok(self.write(batch)?.is_some())
     }
 
-    /// Returns an error for a batch that adds rows if the disk is nearly full, because sled does not recover from a
-    /// full disk. Deletions are always allowed, and batches with [`Batch::use_reserve`] for longer than others.
+    /// Writes a batch without a sync. Returns `None` if it is empty.
+    fn write(&self, batch: Batch) -> Result<Option<CommitId>, KeyValueError> {
+        if batch.is_empty() {
+            return Ok(None);
+        }
+        self.check_disk(&batch)?;
+        self.inner.copies.write(batch.into_changes()?).map(Some)
+    }
+
+    /// Returns an error for a batch that adds rows if the disk is nearly full, because a failed write makes the database
+    /// unusable. Deletions are always allowed, and batches with [`Batch::use_reserve`] for longer than others.
     fn check_disk(&self, batch: &Batch) -> Result<(), KeyValueError> {
-        let urgency = if batch.rows.iter().all(|(_, value)| value.is_none()) {
+        let urgency = if batch.is_deletion() {
             Urgency::Deletion
         } else if self.inner.reserve_guards.load(Ordering::Relaxed) > 0 {
             Urgency::Start
-        } else if batch.uses_reserve {
+        } else if batch.is_important() {
             Urgency::Important
         } else {
             Urgency::Ordinary
         };
-        let sizes = batch.rows.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Vec::len));
-        let bytes = sizes.map(|size| size + ROW_OVERHEAD).sum::<usize>().try_into().unwrap_or(u64::MAX);
-        self.inner.reserve_file.prepare(urgency, bytes).map_err(|source| self.io_error(source))
+        self.inner
+            .copies
+            .reserve_file
+            .prepare(urgency, batch.disk_size())
+            .map_err(|source| self.io_error(source))
     }
 
     /// Lets all writes use the reserve, so that a node can start on a full disk.
@@ -341,13 +247,13 @@ impl KeyValueStore {
 
     /// Returns an error if the disk is too full for a batch with [`Batch::use_reserve`].
     pub(crate) fn check_reserve(&self) -> Result<(), KeyValueError> {
-        self.inner.reserve_file.prepare(Urgency::Important, 0).map_err(|source| self.io_error(source))
+        self.inner.copies.reserve_file.prepare(Urgency::Important, 0).map_err(|source| self.io_error(source))
     }
 
     /// Makes all rows written so far durable. Concurrent calls share a sync.
     ///
     /// # Errors
-    /// An I/O error occurs, or occurred during an earlier sync.
+    /// An I/O error occurs, and the rows cannot be written to a new database either. A later call tries that again.
     pub fn sync(&self) -> Result<(), KeyValueError> {
         self.sync_after(self.last_sync())
     }
@@ -359,11 +265,34 @@ impl KeyValueStore {
 
     /// Waits for a later sync than the one with the number `last`, or starts one.
     pub(crate) fn sync_after(&self, last: u64) -> Result<(), KeyValueError> {
-        let sync = || {
-            catch_panics(|| self.inner.db.flush())?;
-            self.inner.file.sync_all()
-        };
-        self.inner.group.sync_after(last, sync).map_err(|source| self.io_error(source))
+        let copies = &self.inner.copies;
+        let synced = self.inner.group.sync_after(last, || copies.sync().map_err(io::Error::other));
+        // The copies have the error with its type. If they have none, all commits have been written again since.
+        synced.or_else(|_| copies.check())?;
+        if copies.is_checkpoint_overdue.load(Ordering::Relaxed) {
+            // The rows are durable, whatever the outcome.
+            let _ = self.maintain();
+        }
+        Ok(())
+    }
+
+    /// Replaces a database that has failed, and does the work on the journal that is due. Meant to be called once a second.
+    /// For a large state, a call can take many seconds.
+    ///
+    /// # Errors
+    /// The state cannot be written at present.
+    pub(crate) fn maintain(&self) -> Result<(), KeyValueError> {
+        self.inner.maintenance.run(&self.inner.copies)
+    }
+
+    /// Makes a running [`Self::maintain`] return soon, and later ones at once.
+    pub(crate) fn stop_maintenance(&self) {
+        self.inner.maintenance.stop();
+    }
+
+    /// Returns what has happened to the files of the state.
+    pub(crate) fn report(&self) -> StateReport {
+        self.inner.copies.report()
     }
 
     /// Returns the random number that identifies this database.
@@ -371,84 +300,23 @@ impl KeyValueStore {
         self.inner.generation
     }
 
-    /// Calls sled and converts its errors.
-    fn call_sled<T>(&self, call: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, KeyValueError> {
-        catch_panics(|| call(&self.inner.db)).map_err(|error| state_error(&self.inner.dir, error))
-    }
-
     /// Converts an I/O error in the folder of the database.
     fn io_error(&self, source: io::Error) -> KeyValueError {
-        KeyValueError::Io { path: self.inner.dir.clone(), source }
+        files::at(&self.inner.copies.dir)(source)
     }
 }
 
-/// Calls a function of sled and converts its panics to errors.
-pub(crate) fn catch_panics<T>(call: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
-    match catch_unwind(AssertUnwindSafe(call)) {
-        Ok(Ok(value)) => Ok(value),
-        Ok(Err(sled::Error::Io(error))) => Err(error),
-        Ok(Err(error)) => Err(io::Error::other(error.to_string())),
-        Err(_) => Err(io::Error::other("the database panicked")),
+fn list_tables(database: &Database) -> Result<Vec<String>, KeyValueError> {
+    let mut tables = Vec::new();
+    let mut start = Vec::new();
+    while let Some(row) = database.rows(start..).next() {
+        let (key, _) = row?;
+        // The key of the generation comes last, and is in no table.
+        let Some(table) = table_of(&key) else { break };
+        tables.push(String::from_utf8_lossy(table).into_owned());
+        // The first key after all rows of the table. Names are ASCII, so the last byte can be incremented.
+        start = key[..=table.len()].to_vec();
+        start.last_mut().into_iter().for_each(|byte| *byte = byte.saturating_add(1));
     }
-}
-
-/// Opens the database. Retries for up to two seconds, because sled may release its lock only some time after the last
-/// handle was dropped.
-fn open_db(dir: &Path) -> Result<sled::Db, KeyValueError> {
-    let mut tries = 1;
-    loop {
-        let db = catch_panics(|| {
-            let config = sled::Config::new().path(dir).cache_capacity(CACHE).use_compression(false);
-            config.flush_every_ms(Some(1000)).open()
-        });
-        match db.map_err(|error| state_error(dir, error)) {
-            Err(KeyValueError::InUse { .. }) if tries < OPEN_TRIES => {
-                tries += 1;
-                std::thread::sleep(OPEN_PAUSE);
-            }
-            other => return other,
-        }
-    }
-}
-
-/// Returns the key of a row in the database.
-fn row_key(table: &str, key: &[u8]) -> Vec<u8> {
-    let table_len = u8::try_from(table.len()).unwrap_or(u8::MAX);
-    [&[table_len], table.as_bytes(), key].concat()
-}
-
-/// Returns the generation (a number that identifies the database) in the marker file, or `None` if there is no file.
-fn read_marker(dir: &Path) -> Result<Option<u64>, KeyValueError> {
-    let bytes = match fs::read(dir.join(MARKER)) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        Err(source) => return Err(KeyValueError::Io { path: dir.join(MARKER), source }),
-    };
-    let is_valid = bytes.len() == 20
-        && bytes.starts_with(MARKER_MAGIC)
-        && bytes.get(..16).is_some_and(|body| crc_fast::crc32_iscsi(body) == u32_at(&bytes, 16));
-    if is_valid {
-        Ok(Some(u64_at(&bytes, 8)))
-    } else {
-        Err(damaged_error(dir, "its GENERATION file is invalid"))
-    }
-}
-
-/// Converts an error from sled, and distinguishes I/O errors from a damaged database.
-fn state_error(dir: &Path, error: io::Error) -> KeyValueError {
-    if error.to_string().contains("could not acquire lock") {
-        return KeyValueError::InUse { path: dir.to_owned() };
-    }
-    match error.kind() {
-        io::ErrorKind::Other | io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
-            damaged_error(dir, &error.to_string())
-        }
-        _ => KeyValueError::Io { path: dir.to_owned(), source: error },
-    }
-}
-
-/// Returns the error for a damaged database.
-fn damaged_error(dir: &Path, what: &str) -> KeyValueError {
-    let advice = "restore the folder from a backup, or move it and the folder `blocks` beside it away to start without their content and money";
-    KeyValueError::Damaged { path: dir.to_owned(), what: format!("{what}; {advice}") }
+    Ok(tables)
 }

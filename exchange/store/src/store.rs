@@ -23,6 +23,7 @@ pub(crate) mod open;
 mod read_part;
 mod recount;
 mod removal;
+pub(crate) mod repair;
 pub(crate) mod reservation;
 pub(crate) mod staging;
 pub(crate) mod stats;

@@ -98,7 +98,7 @@ impl RefSummary {
     }
 
     /// Reads what [`Self::save`] has written with this stamp.
-    pub(super) fn load(dir: &Path, stamp: u64) -> Option<(Self, u64)> {
+    pub(crate) fn load(dir: &Path, stamp: u64) -> Option<(Self, u64)> {
         let (mut summary, mut log_entries) = (Self::default(), None);
         entry_file::read_stamped(&dir.join(NAME), stamp, |entry| {
             match entry.split_first()? {

@@ -13,7 +13,6 @@ use std::path::Path;
 use super::{BlockLocation, Index, IndexedBlock, LOCATION, RAW_ID, member_key};
 use crate::bytes_at::{array_at, u32_at};
 use crate::entry_file;
-use crate::state::catch_panics;
 
 const TABLE: &str = "table";
 const BLOCK: u8 = 0;
@@ -109,6 +108,12 @@ impl Index {
         };
         if dir.join("db").exists() { catch_panics(read).ok()? } else { None }
     }
+}
+
+/// Calls a function of sled and converts its panics to errors.
+fn catch_panics<T>(call: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
+    let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(call));
+    Ok(outcome.map_err(|_| io::Error::other("the database panicked"))??)
 }
 
 fn open_database(dir: &Path) -> sled::Result<sled::Db> {

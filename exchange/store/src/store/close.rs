@@ -14,6 +14,7 @@ use crate::staging_state::{self, StagingState};
 impl StoreInner {
     /// Closes the store and writes the CLEAN file, so that the next start does not have to check everything.
     pub(crate) fn close(&self) -> Result<(), Error> {
+        self.state.stop_maintenance();
         let _eviction = self.eviction.lock();
         let _ops = self.ops.lock();
         self.check_open()?;

@@ -9,6 +9,7 @@ use super::{Store, StoreInner};
 use crate::error::Error;
 use crate::reachable::{BlockLookup, ReachableBlocks, block_key};
 use crate::record::record_len;
+use crate::state::StateReport;
 
 /// Lasting errors are tried again at one of this many checks, because a disk needs seconds for each bad sector.
 const SLOW_RETRY: u64 = 60;
@@ -17,17 +18,25 @@ const MAX_RETRIES: u64 = 256;
 /// The number of failed reads at which a check leaves the other blocks to the next one.
 const MAX_FAILURES: usize = 4;
 
-/// Repeats failed syncs, reads and removals. It is to be called about once a second, and blocks the thread. While nothing has
-/// failed, it does not access the disk.
+/// Repeats failed syncs, reads and removals. It is to be called about once a second, and blocks the thread. It also maintains the
+/// journal of the state. An idle store without errors accesses the disk only for the daily check of its state.
 ///
 /// # Errors
 /// The store cannot write, or cannot read at all. A full disk is no error, nor are some unreadable blocks.
 pub fn check_health(store: &Store) -> Result<(), Error> {
     let inner = &store.inner;
     inner.check_open()?;
+    // A state that has failed stays unusable until it is rebuilt, so for it a full disk is an error too.
+    let state = inner.state.maintain();
     let outcomes =
         [inner.check_file_system(), inner.check_reads(), inner.check_writes(), inner.check_objects()];
+    state?;
     outcomes.into_iter().filter_map(Result::err).find(|error| !error.is_full()).map_or(Ok(()), Err)
+}
+
+/// Returns what has happened to the two copies of the state. Blocks the thread while the state is being rebuilt.
+pub fn state_report(store: &Store) -> StateReport {
+    store.inner.state.report()
 }
 
 /// Returns the number of blocks for which the disk has returned an error at the last attempt. Does not block.

@@ -76,7 +76,7 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
     let lock = lock_store(&blocks)?;
     let ids = list_segment_ids(&segs).map_err(io)?;
     // The state determines which blocks to keep. With a new, empty state, all existing blocks would be deleted.
-    let state = KeyValueStore::open_with(repo.join("state"), ids.is_empty())?;
+    let state = KeyValueStore::open_with(&repo.join("state"), Some(&blocks), ids.is_empty())?;
     let _reserve = state.lend_reserve();
     [repo, &blocks].into_iter().try_for_each(sync_dir).map_err(io)?;
     let clean = CleanMarker::take_from(&blocks).map_err(io)?;
@@ -151,7 +151,7 @@ fn sweep_places(state: &KeyValueStore, index: &Index) -> Result<ByteCount, OpenE
 }
 
 /// Locks the store for this process.
-fn lock_store(blocks: &Path) -> Result<File, OpenError> {
+pub(super) fn lock_store(blocks: &Path) -> Result<File, OpenError> {
     let path = blocks.join("lock");
     let io = |source| OpenError::Io { path: path.clone(), source };
     let mut file = File::options().create(true).truncate(false).write(true).open(&path).map_err(io)?;

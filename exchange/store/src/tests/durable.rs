@@ -1,6 +1,7 @@
 //! Tests of the durable state.
 
 use super::*;
+use crate::internal::{PinCorrections, Section, repair_state};
 use crate::{Batch, KeyValueError, KeyValueStore, OpenError};
 
 #[test]
@@ -54,13 +55,12 @@ fn concurrent_writes_are_all_applied() {
 }
 
 #[test]
-fn damaged_state_is_not_opened_as_an_empty_one() {
+fn damaged_state_without_a_journal_is_not_opened_as_an_empty_one() {
     type Damage = fn(&Path);
-    let cases: [(&str, Damage); 4] = [
+    let cases: [(&str, Damage); 3] = [
         ("no database", |dir| fs::remove_file(dir.join("db")).unwrap()),
         ("garbage", |dir| fs::write(dir.join("db"), vec![0xa5; 70_000]).unwrap()),
         ("zeros", |dir| fs::write(dir.join("db"), vec![0; 600_000]).unwrap()),
-        ("bad marker", |dir| fs::write(dir.join("GENERATION"), b"POPSTATE").unwrap()),
     ];
     for (name, damage) in cases {
         let dir = tempfile::tempdir().unwrap();
@@ -72,6 +72,7 @@ fn damaged_state_is_not_opened_as_an_empty_one() {
             }
         }
         damage(dir.path());
+        fs::remove_file(dir.path().join("journal")).unwrap();
         for _ in 0..2 {
             let refused = KeyValueStore::open(dir.path()).map(drop);
             assert!(matches!(refused, Err(KeyValueError::Damaged { .. })), "{name}: {refused:?}");
@@ -79,15 +80,63 @@ fn damaged_state_is_not_opened_as_an_empty_one() {
     }
 }
 
+/// Pins a block as a root.
+fn pin(store: &Store, block: &Block) {
+    let staging = store.stage("tests").unwrap();
+    put(&staging, &[block]);
+    staging.commit(Ref { pinned: true, ..Ref::new(*block.cid()) }).unwrap();
+}
+
 #[test]
-fn error_for_a_damaged_state_explains_how_to_restore_it() {
+fn an_older_state_deletes_no_block_until_the_owner_accepts_a_repair_which_keeps_the_pins() {
     let repo = tempfile::tempdir().unwrap();
-    open(repo.path()).close().unwrap();
-    fs::remove_file(repo.path().join("state/db")).unwrap();
+    let [removed, added] = [1, 2].map(|seed| leaf(seed, 100));
+    let [state, older] = ["state", "older"].map(|name| repo.path().join(name));
+    let store = open(repo.path());
+    pin(&store, &removed);
+    fs::create_dir(&older).unwrap();
+    for name in ["db", "journal", "COMMITS", "GENERATION"] {
+        fs::copy(state.join(name), older.join(name)).unwrap();
+    }
+    pin(&store, &added);
+    store.remove(removed.cid()).unwrap();
+    store.close().unwrap();
+    drop(store);
+    fs::remove_dir_all(&state).unwrap();
+    fs::rename(&older, &state).unwrap();
+
+    let repair = repair_state(repo.path(), false).unwrap();
+    assert!(!repair.is_usable);
+    assert_eq!(repair.incomplete, [Section::Content]);
     let refused = Store::open(repo.path(), options());
-    let Err(OpenError::Damaged { path, what }) = refused else { panic!("{refused:?}") };
-    assert_eq!(path, repo.path().join("state"));
-    assert!(what.contains("restore the folder"), "{what}");
+    assert!(
+        matches!(&refused, Err(OpenError::Damaged { path, .. }) if *path == state.join("db")),
+        "{refused:?}"
+    );
+
+    let repair = repair_state(repo.path(), true).unwrap();
+    assert_eq!(
+        repair.pins,
+        Some(PinCorrections { restored: vec![*added.cid()], removed: vec![*removed.cid()] })
+    );
+    let store = open(repo.path());
+    let found = store.get_ref(added.cid()).unwrap().unwrap();
+    assert!(found.pinned && found.complete && contains_all(&store, &[&added]));
+    assert!(contains_none(&store, &[&removed]));
+}
+
+#[test]
+fn a_repair_keeps_the_pinned_content_of_a_store_whose_state_is_gone() {
+    let repo = tempfile::tempdir().unwrap();
+    let block = leaf(1, 100);
+    let store = open(repo.path());
+    pin(&store, &block);
+    store.close().unwrap();
+    drop(store);
+    assert!(repair_state(repo.path(), false).unwrap().fault.is_none());
+    fs::remove_dir_all(repo.path().join("state")).unwrap();
+    assert_eq!(repair_state(repo.path(), true).unwrap().incomplete, Section::ALL);
+    assert!(contains_all(&open(repo.path()), &[&block]));
 }
 
 #[test]

@@ -1,0 +1,230 @@
+//! The file `COMMITS`, which says outside of the database what the database must contain.
+//!
+//! It is written after each sync of the database, but not synced itself. So it is never ahead of an intact database. It
+//! has `POPCOMMT`, the fields of [`Witness`] as little-endian `u64` in their order, and a CRC-32C. That fits into one sector,
+//! which a disk writes atomically.
+
+use std::fs::File;
+use std::io::Read;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+
+use super::database::{self, Database};
+use super::files::{self, at, seal, unseal};
+use super::tally::Tally;
+use crate::bytes_at::{len_u64, u64_at};
+use crate::error::KeyValueError;
+
+const NAME: &str = "COMMITS";
+const MAGIC: &[u8] = b"POPCOMMT";
+const BODY_LEN: usize = 5 * 8 + Tally::LEN;
+
+/// The program that has opened the database last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Opener {
+    /// One that keeps the journal.
+    ThisRelease,
+    /// One that changes rows without the tally and the journal.
+    EarlierRelease,
+    #[default]
+    Unknown,
+    /// This release, until it knows the snapshot that sled writes. Only the file has this value.
+    Opening,
+}
+
+impl Opener {
+    const BY_NUMBER: [Self; 4] = [Self::ThisRelease, Self::EarlierRelease, Self::Unknown, Self::Opening];
+
+    /// Returns who has opened the database last, from the `recorded` snapshot and the one that was `found`.
+    const fn given_snapshots(self, recorded: u64, found: u64) -> Self {
+        // A program that opens the database leaves a snapshot, so a missing one says nothing.
+        let was_opened = found != recorded && found != 0;
+        match self {
+            Self::ThisRelease if was_opened => Self::EarlierRelease,
+            Self::Opening if was_opened => Self::Unknown,
+            Self::ThisRelease | Self::Opening => Self::ThisRelease,
+            Self::EarlierRelease | Self::Unknown => self,
+        }
+    }
+}
+
+/// The content of the file.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Witness {
+    pub(super) generation: u64,
+    pub(super) opener: Opener,
+    /// The position of sled's snapshot after this release has opened the database.
+    snapshot: u64,
+    /// The length of the journal if it has all commits, and otherwise zero.
+    pub(super) journal_len: u64,
+    /// The length of the journal when the database was last opened and checked, or zero if it is another journal.
+    pub(super) journal_len_at_open: u64,
+    /// The tally after the last confirmed commit.
+    pub(super) tally: Tally,
+}
+
+impl Witness {
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let body = unseal(MAGIC, bytes).filter(|body| body.len() == BODY_LEN)?;
+        Some(Self {
+            generation: u64_at(body, 0),
+            opener: *Opener::BY_NUMBER.get(usize::try_from(u64_at(body, 8)).ok()?)?,
+            snapshot: u64_at(body, 16),
+            journal_len: u64_at(body, 24),
+            journal_len_at_open: u64_at(body, 32),
+            tally: Tally::decode(body.get(40..)?),
+        })
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let opener =
+            (0..).zip(Opener::BY_NUMBER).find_map(|(number, found)| (found == self.opener).then_some(number));
+        let numbers = [
+            self.generation,
+            opener.unwrap_or(u64::MAX),
+            self.snapshot,
+            self.journal_len,
+            self.journal_len_at_open,
+        ];
+        seal(MAGIC, &[numbers.map(u64::to_le_bytes).as_flattened(), &self.tally.encode()].concat())
+    }
+}
+
+/// An open file with a [`Witness`].
+struct WitnessFile {
+    path: PathBuf,
+    file: File,
+}
+
+impl WitnessFile {
+    fn open(dir: &Path) -> Result<Self, KeyValueError> {
+        let path = dir.join(NAME);
+        let file = File::options().read(true).write(true).create(true).truncate(false).open(&path);
+        Ok(Self { file: file.map_err(at(&path))?, path })
+    }
+
+    /// Returns the content, or `None` if the file is new or damaged.
+    fn read(&self) -> Result<Option<Witness>, KeyValueError> {
+        let mut bytes = Vec::new();
+        let len = len_u64(&Witness::default().encode());
+        (&self.file).take(len).read_to_end(&mut bytes).map_err(at(&self.path))?;
+        Ok(Witness::decode(&bytes))
+    }
+
+    fn write(&self, bytes: &[u8]) -> Result<(), KeyValueError> {
+        self.file.write_all_at(bytes, 0).map_err(at(&self.path))
+    }
+}
+
+/// The witness of a state, which also locks the state for this handle.
+pub(super) struct Witnesses {
+    dir: PathBuf,
+    own: WitnessFile,
+    /// A copy beside the data that depends on the state. It shows if the whole folder was replaced by an older one.
+    outside: Option<WitnessFile>,
+    /// What [`Self::write`] writes. Its opener is [`Opener::Unknown`] and its tally empty if there was no valid file.
+    pub(super) current: Witness,
+    /// The content of the copy when it was opened.
+    found_outside: Option<Witness>,
+    is_known: bool,
+}
+
+impl Witnesses {
+    /// Locks the state in `dir`, and reads its witness unless that has another generation than the expected one.
+    pub(super) fn open(
+        dir: &Path,
+        outside: Option<&Path>,
+        expected: Option<u64>,
+    ) -> Result<Self, KeyValueError> {
+        let own = WitnessFile::open(dir)?;
+        files::lock(&own.file, &own.path)?;
+        // Earlier releases lock only the database.
+        database::wait_until_closed(dir)?;
+        let found = own.read()?.filter(|found| expected.is_none_or(|expected| expected == found.generation));
+        let mut current = found.unwrap_or_default();
+        current.opener = current.opener.given_snapshots(current.snapshot, database::newest_snapshot(dir)?);
+        let outside = outside.map(WitnessFile::open).transpose()?;
+        let found_outside = outside.as_ref().map(WitnessFile::read).transpose()?.flatten();
+        Ok(Self { dir: dir.to_owned(), own, outside, current, found_outside, is_known: found.is_some() })
+    }
+
+    /// Returns the generation, if the state has a valid witness.
+    pub(super) fn generation(&self) -> Option<u64> {
+        self.is_known.then_some(self.current.generation)
+    }
+
+    /// Returns the latest tally that was confirmed for the database with this generation.
+    pub(super) fn confirmed(&self, generation: Option<u64>) -> Option<Tally> {
+        let own = self.is_known.then_some(self.current);
+        let outside = self.found_outside.filter(|found| Some(found.generation) == generation);
+        own.into_iter().chain(outside).map(|found| found.tally).max_by_key(|tally| tally.commits)
+    }
+
+    /// Opens the database, and records the new snapshot, so that a later start does not take it for that of an earlier release.
+    pub(super) fn open_database(&mut self) -> Result<Database, KeyValueError> {
+        if self.current.opener == Opener::ThisRelease {
+            self.own.write(&Witness { opener: Opener::Opening, ..self.current }.encode())?;
+        }
+        let database = Database::open(&self.dir)?;
+        database.outdate_snapshot()?;
+        self.current.snapshot = database::newest_snapshot(&self.dir)?;
+        if self.is_known {
+            self.own.write(&self.current.encode())?;
+        }
+        Ok(database)
+    }
+
+    /// Starts to witness a database that was checked, and is durable.
+    pub(super) fn begin(
+        &mut self,
+        generation: u64,
+        tally: Tally,
+        journal_len: u64,
+    ) -> Result<(), KeyValueError> {
+        self.is_known = true;
+        self.current = Witness {
+            generation,
+            opener: Opener::ThisRelease,
+            journal_len,
+            journal_len_at_open: journal_len,
+            tally,
+            ..self.current
+        };
+        self.write()?;
+        self.own.file.sync_data().map_err(at(&self.own.path))
+    }
+
+    pub(super) fn write(&self) -> Result<(), KeyValueError> {
+        let bytes = self.current.encode();
+        self.own.write(&bytes)?;
+        self.outside.iter().try_for_each(|outside| outside.write(&bytes))
+    }
+}
+
+impl Drop for Witnesses {
+    fn drop(&mut self) {
+        files::unlock(&self.own.file);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_that_was_not_recorded_shows_another_opener() {
+        use Opener::{EarlierRelease, Opening, ThisRelease, Unknown};
+        for (recorded, found, expected) in [
+            (ThisRelease, 5, ThisRelease),
+            (ThisRelease, 0, ThisRelease),
+            (ThisRelease, 9, EarlierRelease),
+            (ThisRelease, 2, EarlierRelease),
+            (Opening, 5, ThisRelease),
+            (Opening, 9, Unknown),
+            (EarlierRelease, 5, EarlierRelease),
+            (Unknown, 5, Unknown),
+        ] {
+            assert_eq!(recorded.given_snapshots(5, found), expected, "{recorded:?} {found}");
+        }
+    }
+}

@@ -465,7 +465,7 @@ pub mod internal {
 
     pub use crate::zone::{find_zone, matches_wildcard};
     pub use crate::zone_policy::request_headers::read_request_headers;
-    pub use crate::zone_policy::{published_options, without_origins};
+    pub use crate::zone_policy::{is_outside, published_options, without_origins};
 
     /// Returns whether a running node applies a change of this setting without a restart.
     pub fn is_live(key: &str) -> bool {

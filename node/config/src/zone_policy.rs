@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 pub use self::mirror::MirrorKind;
-pub use self::rule::ZoneRule;
+pub use self::rule::{ZoneRule, is_outside};
 use super::zone::{Zone, is_host_name, is_host_pattern, normalize_label};
 
 /// The value of [`ZonePolicy::host`] that stands for the visitor's host.

@@ -1,6 +1,7 @@
 //! `zone rule`: what a zone does for some of its paths.
 
 use clap::{Args, Subcommand};
+use pop_config::internal::is_outside;
 use pop_node::config::{Config, Zone, ZonePolicies, ZonePolicy, ZoneRule};
 use pop_rpc::{Error, ErrorCode};
 use pop_units::HumanDuration;
@@ -104,7 +105,11 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
         RuleCommand::Add { zone, rule } => {
             let rule = ZoneRule::from(*rule);
             let mut warnings = Vec::new();
-            let changed = change_policy(&zone, context, |policy| {
+            let changed = change_policy(&zone, context, |zone, policy| {
+                if is_outside(&rule, zone) {
+                    let hint = format!("write the whole path, like '{}'", whole_path(&rule, zone));
+                    return Err(Error::new(ErrorCode::Usage, never_applies(&rule, zone)).with_hint(hint));
+                }
                 let before = policy.clone();
                 policy.add_rule(rule.clone());
                 warnings = policy.warnings(&rule, &before);
@@ -124,7 +129,7 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
             changed
         }
         RuleCommand::Rm { zone, path } => {
-            let remove = |policy: &mut ZonePolicy| {
+            let remove = |_: &Zone, policy: &mut ZonePolicy| {
                 let index = policy.rules.iter().position(|rule| rule.path == path).ok_or_else(|| {
                     let error = Error::new(ErrorCode::NotFound, format!("there is no rule for {path:?}"));
                     error.with_hint("`pop zone rule list ZONE` shows the rules")
@@ -136,8 +141,14 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
         }
         RuleCommand::List { zone } => {
             let config = settings_in_use(context).await?;
-            let name = find_zone(&config.zones, &zone)?.label();
-            (name.clone(), config.zone_policy.get(&name).cloned().unwrap_or_default())
+            let zone = find_zone(&config.zones, &zone)?;
+            let policy = config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
+            for rule in policy.rules.iter().filter(|rule| is_outside(rule, zone)) {
+                let warning =
+                    format!("{}; replace it with '{}'", never_applies(rule, zone), whole_path(rule, zone));
+                print_warning(&warning, context.output);
+            }
+            (zone.label(), policy)
         }
     };
     context.output.show(&json!({ "zone": zone, "rules": policy.rules }), |_| match &policy.rules[..] {
@@ -149,17 +160,32 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
     Ok(())
 }
 
+fn never_applies(rule: &ZoneRule, zone: &Zone) -> String {
+    format!(
+        "the rule {} never applies, because all paths of the zone {} begin with {}",
+        rule.path,
+        zone.label(),
+        zone.path()
+    )
+}
+
+/// Returns the pattern of a rule that was written relative to its zone.
+fn whole_path(rule: &ZoneRule, zone: &Zone) -> String {
+    format!("{}{}", zone.path(), rule.path.trim_start_matches('/'))
+}
+
 /// Changes the policy of a zone. Returns the name of the zone, and the new policy.
 async fn change_policy(
     zone: &str,
     context: &Context,
-    change: impl FnOnce(&mut ZonePolicy) -> Result<(), Error>,
+    change: impl FnOnce(&Zone, &mut ZonePolicy) -> Result<(), Error>,
 ) -> Result<(String, ZonePolicy), Error> {
     let daemon = find_daemon(context).await?;
     let change = |config: &mut Config| {
-        let zone = find_zone(&config.zones, zone)?.label();
+        let found = find_zone(&config.zones, zone)?;
+        let zone = found.label();
         let mut policy = config.zone_policy.get(&zone).cloned().unwrap_or_default();
-        change(&mut policy)?;
+        change(found, &mut policy)?;
         config.zone_policy.set(&zone, policy.clone()).map_err(|error| usage_error(&error))?;
         Ok((zone, policy))
     };

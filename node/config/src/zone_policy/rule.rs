@@ -8,6 +8,7 @@ use pop_units::HumanDuration;
 use serde::{Deserialize, Serialize};
 
 use super::{ZonePolicyError, changed_keys, describe, mistake};
+use crate::zone::Zone;
 
 /// The headers that describe the connection or the bytes of a body, or that other options control.
 const FIXED_HEADERS: &[&str] = &[
@@ -186,6 +187,12 @@ impl fmt::Display for ZoneRule {
         options.remove("path");
         f.write_str(&describe(options))
     }
+}
+
+/// Returns whether the pattern of a rule matches no path of a zone. Rules see the whole path, with that of the zone.
+pub fn is_outside(rule: &ZoneRule, zone: &Zone) -> bool {
+    let patterns = [&rule.path, &format!("{}*", zone.path())].map(|path| PathPattern::parse(path));
+    matches!(patterns, [Ok(own), Ok(all)] if !own.overlaps(&all))
 }
 
 pub(super) fn parse_header(line: &str) -> Option<(HeaderName, HeaderValue)> {

@@ -129,3 +129,24 @@ fn changes_keep_comments_and_leave_the_other_settings_above_the_tables() {
     set_in_file(path, "zone_policy", "").unwrap();
     assert_eq!(read(), template);
 }
+
+#[test]
+fn a_rule_is_outside_of_a_zone_if_it_matches_none_of_its_paths() {
+    for (base, inside, outside) in [
+        ("/", "/ /* /cart* /:a/b", ""),
+        (
+            "/shop/",
+            "/* /sh* /shop /shop* /shop/ /shop/cart* /:a /:a/cart /%73hop/a //shop/a",
+            "/ /cart* /Shop/* /shops* /sho /a/shop/*",
+        ),
+        ("/a+b/c/", "/a+* /a+b/* /:x/c/d /:x/:y /a%2Bb/c*", "/a+b /:x /:x/d/* /c/* /a+b/cc*"),
+    ] {
+        let zone = Zone::new("a.example", "http://origin.example", Some(base), false).unwrap();
+        for (paths, expected) in [(inside, false), (outside, true)] {
+            for path in paths.split_whitespace() {
+                let rule = ZoneRule { path: path.to_owned(), ..ZoneRule::default() };
+                assert_eq!(is_outside(&rule, &zone), expected, "{path} in {base}");
+            }
+        }
+    }
+}

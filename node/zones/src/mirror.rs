@@ -6,6 +6,7 @@
 mod huggingface;
 pub(crate) mod oci;
 mod pypi;
+pub(crate) mod range;
 #[cfg(test)]
 mod tests;
 
@@ -13,6 +14,7 @@ use aws_lc_rs::digest::{Algorithm, SHA256, SHA512};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use pop_config::{MirrorKind, Zone, ZonePolicy};
+use pop_units::ByteCount;
 use url::Url;
 
 use crate::key::without_query;
@@ -26,6 +28,8 @@ pub(crate) const PREVIOUS: HeaderName = HeaderName::from_static("pop-previous");
 pub(crate) const SIZE: HeaderName = HeaderName::from_static("pop-size");
 /// The header of content that has once arrived with wrong bytes, which clients may still have.
 pub(crate) const MISMATCH: HeaderName = HeaderName::from_static("pop-mismatch");
+/// The size of an index, also after decoding it.
+pub(crate) const MAX_INDEX: ByteCount = ByteCount::new(64 << 20);
 /// The folder of a zone for the files on another host.
 const FILES_FOLDER: &str = "_files/";
 /// The headers of the origin that clients get. Others can have cookies, signed URLs or lifetimes.
@@ -100,6 +104,16 @@ pub(crate) trait Kind: std::fmt::Debug + Sync {
 
     /// Returns whether the origin may answer differently to the client's credentials.
     fn needs_login(&self, _status: StatusCode, _response: &HeaderMap) -> bool {
+        false
+    }
+
+    /// Returns whether the origin can leave something out of an index unless the client logs in.
+    fn can_redact(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the origin has done so. That counts as a refusal, although the status is 200.
+    fn is_redacted(&self, _index: &[u8]) -> bool {
         false
     }
 

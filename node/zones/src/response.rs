@@ -13,8 +13,8 @@ use crate::failure::Failure;
 use crate::parts::indexes;
 use crate::reader::Reader;
 use crate::request::ZoneRequest;
-use crate::rules::range::{ContentRange, WantedRange};
-use crate::rules::{fields, validation};
+use crate::rules::range::{ContentRange, WantedRange, select_range};
+use crate::rules::validation;
 use crate::upstream::Reply;
 
 /// The response from an entry, before its body is read.
@@ -126,22 +126,11 @@ pub(crate) fn from_reply(request: &ZoneRequest, mut reply: Reply) -> Option<Resp
 }
 
 /// Turns the headers into those of a 304.
-fn not_modified(headers: &mut HeaderMap) -> StatusCode {
+pub(crate) fn not_modified(headers: &mut HeaderMap) -> StatusCode {
     for name in
         [header::CONTENT_LENGTH, header::CONTENT_TYPE, header::CONTENT_ENCODING, header::CONTENT_RANGE]
     {
         headers.remove(name);
     }
     StatusCode::NOT_MODIFIED
-}
-
-/// Turns the headers into those of a part, or of a 416 if the part is empty.
-fn select_range(headers: &mut HeaderMap, part: ContentRange) -> StatusCode {
-    if part.range.is_empty() {
-        *headers =
-            HeaderMap::from_iter([(header::CONTENT_RANGE, fields::value(format!("bytes */{}", part.size)))]);
-        return StatusCode::RANGE_NOT_SATISFIABLE;
-    }
-    part.write(headers);
-    StatusCode::PARTIAL_CONTENT
 }

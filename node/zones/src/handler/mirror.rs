@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use futures::TryStreamExt;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
@@ -11,9 +10,11 @@ use pop_gateway::hosts::{Body, ZoneContext};
 
 use super::Handler;
 use crate::failure::Failure;
-use crate::mirror::{Class, MISMATCH, Mirror, PREVIOUS, SIZE, TARGET, oci, text};
-use crate::request::{CDN_LOOP, CONDITIONS, ZoneRequest};
-use crate::rules::range::WantedRange;
+use crate::mirror::{Class, MAX_INDEX, MISMATCH, Mirror, PREVIOUS, SIZE, TARGET, oci, range, text};
+use crate::request::{CDN_LOOP, ZoneRequest};
+use crate::response::not_modified;
+use crate::rules::range::{ContentRange, WantedRange, content_length};
+use crate::rules::validation;
 use crate::trace::Trace;
 
 /// The headers of all responses. Anyone can publish a page at an origin, and the host may also be that of a site.
@@ -21,6 +22,8 @@ const PROTECTIONS: [(HeaderName, &str); 2] =
     [(header::CONTENT_SECURITY_POLICY, "sandbox"), (header::X_CONTENT_TYPE_OPTIONS, "nosniff")];
 /// The size of the index of a revision that is read for one client. It lists up to about 50,000 files.
 const MAX_REVISION: usize = 4 << 20;
+/// The headers of a client that the cache evaluates for a file. `If-Range` would make it send the whole file.
+const FILE_CONDITIONS: [HeaderName; 3] = [header::RANGE, header::IF_NONE_MATCH, header::IF_MODIFIED_SINCE];
 
 /// The request of a client on its way through a mirror.
 struct MirrorVisit<'a> {
@@ -30,6 +33,8 @@ struct MirrorVisit<'a> {
     context: &'a ZoneContext,
     /// The client's credentials, once the origin has refused to answer without. Requests with them go past the cache.
     login: Option<HeaderValue>,
+    /// Whether the origin has left something out of the last index, because the request had no login.
+    is_redacted: bool,
     /// How the last request was answered.
     trace: Trace,
 }
@@ -41,14 +46,16 @@ pub(super) async fn respond(
     head: &Parts,
     context: &ZoneContext,
 ) -> Response<Body> {
-    let mut visit = MirrorVisit { handler, mirror, head, context, login: None, trace: Trace::default() };
-    let mut result = visit.resolve().await;
-    if result.as_ref().is_ok_and(|response| mirror.kind.needs_login(response.status(), response.headers()))
-        && let Some(login) = head.headers.get(header::AUTHORIZATION)
-    {
-        visit.login = Some(login.clone());
-        result = visit.resolve().await;
-    }
+    let mut visit = MirrorVisit {
+        handler,
+        mirror,
+        head,
+        context,
+        login: None,
+        is_redacted: false,
+        trace: Trace::default(),
+    };
+    let result = visit.answer().await;
     let (zone, path) = (&handler.zone, head.uri.path());
     let failure = result.as_ref().err().map(ToString::to_string);
     let mut response = handler.report(result, visit.trace, zone.rules.find(path), path, |trace, status| {
@@ -126,9 +133,54 @@ fn has_failed(result: &Result<Response<Body>, Failure>) -> bool {
 }
 
 impl MirrorVisit<'_> {
+    /// Asks without the client's login and, after a refusal, with it.
+    async fn answer(&mut self) -> Result<Response<Body>, Failure> {
+        let Parts { method, headers, .. } = self.head;
+        admit(method, self.context)?;
+        let wanted = if method == Method::GET { range::parse(headers)? } else { None };
+        let mut response = self.resolve().await?;
+        if (self.is_redacted || self.mirror.kind.needs_login(response.status(), response.headers()))
+            && let Some(login) = headers.get(header::AUTHORIZATION)
+        {
+            self.login = Some(login.clone());
+            response = self.resolve().await?;
+        }
+        match wanted.filter(|_| response.status().is_success()) {
+            Some(wanted) => Box::pin(self.select_range(response, wanted)).await,
+            None => Ok(response),
+        }
+    }
+
+    /// Turns a successful response into the wanted range, also if the origin has ignored that.
+    async fn select_range(
+        &mut self,
+        mut response: Response<Body>,
+        wanted: WantedRange,
+    ) -> Result<Response<Body>, Failure> {
+        range::check_condition(&self.head.headers, response.headers())?;
+        let mut size = content_length(response.headers());
+        // `Content-Range` needs the size, which only the end of this body shows.
+        if response.status() == StatusCode::OK && size.is_none() {
+            let (first, body) = response.into_parts();
+            size = Some(range::measure(body).await.ok_or(Failure::WrongLength)?);
+            response = self.resolve().await?;
+            if !response.status().is_success() {
+                return Ok(response);
+            }
+            if response.headers().get(header::ETAG) != first.headers.get(header::ETAG) {
+                return Err(Failure::Gone);
+            }
+        }
+        let sent = if response.status() == StatusCode::OK {
+            content_length(response.headers()).or(size).map(|size| ContentRange { range: 0..size, size })
+        } else {
+            ContentRange::parse(response.headers())
+        };
+        range::cut(response, sent.ok_or(Failure::WrongRange)?, wanted)
+    }
+
     async fn resolve(&mut self) -> Result<Response<Body>, Failure> {
         let Parts { method, uri, .. } = self.head;
-        admit(method, self.context)?;
         // Some clients escape the colon of a digest.
         let path = uri.path().replace("%3A", ":");
         let why = "a mirror of this kind has no such path".to_owned();
@@ -139,9 +191,50 @@ impl MirrorVisit<'_> {
             Class::File(_) => self.read_file(&path, method.clone()).await,
             Class::Index | Class::Relayed => {
                 let target = uri.query().map_or_else(|| path.clone(), |query| format!("{path}?{query}"));
+                if resource.class == Class::Index && self.mirror.kind.can_redact() && self.login.is_none() {
+                    return Box::pin(self.read_redactable(&target)).await;
+                }
                 self.read(&target, Method::GET, &[header::IF_NONE_MATCH]).await
             }
         }
+    }
+
+    /// Reads an index that may be redacted. Earlier releases have stored such indexes, here or at a member, for ever.
+    async fn read_redactable(&mut self, target: &str) -> Result<Response<Body>, Failure> {
+        let mut response = self.read_and_inspect(target).await?;
+        if self.is_redacted && (self.trace.is_stored || self.trace.is_member_hit) {
+            let Handler { cache, zone } = &**self.handler;
+            cache.upstream.invalidate(zone, "", target).await;
+            cache.entries.invalidate(&zone.key("", target), cache.records.now());
+            response = self.read_and_inspect(target).await?;
+        }
+        if response.status() == StatusCode::OK
+            && !self.is_redacted
+            && validation::is_not_modified(&self.head.headers, response.headers())
+            && self.head.headers.contains_key(header::IF_NONE_MATCH)
+        {
+            *response.status_mut() = not_modified(response.headers_mut());
+            *response.body_mut() = Body::empty();
+        }
+        Ok(response)
+    }
+
+    /// Reads a whole index, and notes whether it is redacted.
+    async fn read_and_inspect(&mut self, target: &str) -> Result<Response<Body>, Failure> {
+        self.is_redacted = false;
+        let response = self.read(target, Method::GET, &[]).await?;
+        if response.status() != StatusCode::OK {
+            return Ok(response);
+        }
+        let (head, body) = response.into_parts();
+        let index = Limited::new(body, MAX_INDEX.as_usize())
+            .collect()
+            .await
+            .map_err(|_| Failure::WrongLength)?
+            .to_bytes();
+        let (kind, inspected) = (self.mirror.kind, index.clone());
+        self.is_redacted = self.handler.cache.pool.run(move || kind.is_redacted(&inspected)).await?;
+        Ok(Response::from_parts(head, index.into()))
     }
 
     async fn follow_pointer(&mut self, path: &str) -> Result<Response<Body>, Failure> {
@@ -193,33 +286,34 @@ impl MirrorVisit<'_> {
 
     async fn read_file(&mut self, target: &str, method: Method) -> Result<Response<Body>, Failure> {
         let is_fetched_for_head = method != self.head.method;
-        let mut response = self.read(target, method, &CONDITIONS).await?;
-        // The client may continue a download with a wrong byte. So it gets the whole file, once that is right.
-        let is_resumed =
-            matches!(WantedRange::parse(&self.head.headers), Some(WantedRange::Between(1.., u64::MAX)));
-        let is_hit = self.trace.is_hit() || self.trace.is_member_hit;
+        let response = self.read(target, method, &FILE_CONDITIONS).await?;
+        let is_resumed = self.head.method == Method::GET
+            && matches!(WantedRange::parse(&self.head.headers), Some(WantedRange::Between(1.., u64::MAX)));
         if is_resumed && response.headers().contains_key(MISMATCH) {
-            response = self.read(target, Method::GET, &[]).await?;
-            let checked =
-                response.into_body().into_data_stream().try_for_each(|_| std::future::ready(Ok(())));
-            checked.await.map_err(|_| Failure::WrongDigest)?;
-            return self.read(target, Method::GET, &[]).await;
+            drop(response);
+            return Box::pin(self.resume_after_mismatch(target)).await;
         }
-        // Its first bytes may be from a fetch that was never verified: on another member, or before a crash.
-        if is_resumed
-            && !is_hit
-            && response.status() == StatusCode::PARTIAL_CONTENT
-            && self.login.is_none()
-            && !self.mirror.kind.has_verifying_clients()
-        {
-            return self.read(target, Method::GET, &[]).await;
-        }
+        let is_hit = self.trace.is_hit() || self.trace.is_member_hit;
         if response.status() == StatusCode::OK
             && self.mirror.kind.is_pull(self.mirror.path(target), response.headers())
         {
             self.count_pull(is_hit, is_fetched_for_head);
         }
         Ok(response)
+    }
+
+    /// Answers a client that may have a wrong byte of a file. If it would notice that, it gets the rest once the file is right.
+    async fn resume_after_mismatch(&mut self, target: &str) -> Result<Response<Body>, Failure> {
+        if !self.mirror.kind.has_verifying_clients() {
+            let why = "the origin has sent wrong bytes of this file: delete the partial file, and download it from the start";
+            return Err(Failure::Denied { status: StatusCode::CONFLICT, why: why.to_owned() });
+        }
+        let whole = self.read(target, Method::GET, &[]).await?;
+        if whole.status() != StatusCode::OK {
+            return Ok(whole);
+        }
+        range::measure(whole.into_body()).await.ok_or(Failure::WrongDigest)?;
+        self.read(target, Method::GET, &FILE_CONDITIONS).await
     }
 
     /// Counts a `GET` that has spared the origin a pull.

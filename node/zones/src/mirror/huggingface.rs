@@ -12,6 +12,8 @@ const MAX_PLAIN: u64 = 50_000_000_000;
 const XET_HASH: HeaderName = HeaderName::from_static("x-xet-hash");
 /// The start of the query of content. The SHA-256 follows if the hub knows it.
 const CONTENT: &str = "content=";
+/// The fields of an index with the checksum of a file.
+const CHECKSUMS: [&str; 4] = ["oid", "xetHash", "sha256", "blobId"];
 
 #[derive(Debug)]
 pub(super) struct HuggingFace;
@@ -86,6 +88,16 @@ impl Kind for HuggingFace {
         serde_json::to_string(&files).ok()
     }
 
+    fn can_redact(&self) -> bool {
+        true
+    }
+
+    /// The hub lists a gated repository for all clients, but replaces its checksums by stars.
+    fn is_redacted(&self, index: &[u8]) -> bool {
+        String::from_utf8_lossy(index).contains("\"*")
+            && serde_json::from_slice::<Value>(index).is_ok_and(|index| has_hidden_checksum(&index))
+    }
+
     fn has_verifying_clients(&self) -> bool {
         false
     }
@@ -103,6 +115,19 @@ fn revision_index(segments: &[&str]) -> Option<usize> {
     let has_file =
         |at: &usize| matches!(segments.get(at - 1..), Some(["resolve", _, .., file]) if !file.is_empty());
     [start + 3, start + 2].into_iter().find(has_file)
+}
+
+/// Returns whether stars replace a checksum anywhere in an index. The parser limits the depth.
+fn has_hidden_checksum(index: &Value) -> bool {
+    let is_hidden = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte == b'*');
+    match index {
+        Value::Array(items) => items.iter().any(has_hidden_checksum),
+        Value::Object(fields) => {
+            CHECKSUMS.iter().filter_map(|name| fields.get(*name)?.as_str()).any(is_hidden)
+                || fields.values().any(has_hidden_checksum)
+        }
+        _ => false,
+    }
 }
 
 fn is_commit(revision: &str) -> bool {

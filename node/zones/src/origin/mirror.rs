@@ -15,13 +15,11 @@ use super::OriginClient;
 use super::exchange::NoResponse;
 use super::follow::{Followed, MirrorRequest};
 use super::verify::verified;
-use crate::mirror::{Class, ContentDigest, MISMATCH, Mirror, TARGET, oci, text};
+use crate::mirror::{Class, ContentDigest, MAX_INDEX, MISMATCH, Mirror, TARGET, oci, text};
 use crate::request::{CDN_LOOP, ZoneRequest};
 use crate::rules::fields;
 use crate::rules::range::{ContentRange, content_length};
 
-/// The size of an index, also after decoding it.
-const MAX_INDEX: ByteCount = ByteCount::new(64 << 20);
 /// The size of a manifest that every registry must accept.
 const MAX_MANIFEST: usize = 4 << 20;
 /// The start of the entity tag of an edited index. The origin's tag follows.
@@ -36,6 +34,13 @@ struct MirrorRead<'a> {
     path: &'a str,
     /// The entity tag of the stored response.
     known: Option<&'a str>,
+}
+
+/// An index as clients get it.
+struct EditedIndex {
+    body: Vec<u8>,
+    tag: String,
+    is_redacted: bool,
 }
 
 /// Answers a `GET` or `HEAD` of the cache. The origin learns nothing about the client, unless the response is not stored.
@@ -94,7 +99,7 @@ pub(super) async fn read(
     } else {
         resource.cache_control(response.status())
     };
-    response.headers_mut().insert(header::CACHE_CONTROL, lifetime);
+    response.headers_mut().entry(header::CACHE_CONTROL).or_insert(lifetime);
     response.headers_mut().extend(accept.filter(|_| !is_file).map(|_| (header::VARY, header::ACCEPT.into())));
     Ok(response)
 }
@@ -165,6 +170,7 @@ impl MirrorRead<'_> {
         let edit = move || {
             let (mirror, body) =
                 (zone.mirror.as_ref()?, if is_packed { unpack(&body)? } else { body.into() });
+            let is_redacted = mirror.kind.is_redacted(&body);
             let edited = mirror
                 .kind
                 .edit(&path, &String::from_utf8_lossy(&body), &|link| mirror.to_link(&origin, &page, link));
@@ -173,12 +179,16 @@ impl MirrorRead<'_> {
                 || format!("\"{}\"", hex::encode(sha256(&body))),
                 |tag| format!("{EDITED}{tag}\""),
             );
-            Some((body, tag))
+            Some(EditedIndex { body, tag, is_redacted })
         };
         let edited = tokio::task::spawn_blocking(edit).await.ok().flatten();
-        let (body, tag) =
+        let EditedIndex { body, tag, is_redacted } =
             edited.ok_or(format!("the origin sent an index that is damaged, or larger than {MAX_INDEX}"))?;
         response.headers_mut().insert(header::ETAG, fields::value(tag));
+        if is_redacted {
+            response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            return Ok(with_body(response, body));
+        }
         *response.status_mut() = self.status_for(response.headers());
         let is_new = response.status() == StatusCode::OK;
         Ok(with_body(response, if is_new { body } else { Vec::new() }))

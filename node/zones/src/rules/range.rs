@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use http::{HeaderMap, HeaderValue, header};
+use http::{HeaderMap, HeaderValue, StatusCode, header};
 use pop_gateway::internal::RangeSpec;
 
 use super::fields;
@@ -85,6 +85,17 @@ impl ContentRange {
         response.insert(header::CONTENT_RANGE, fields::value(text));
         response.insert(header::CONTENT_LENGTH, end.saturating_sub(*start).into());
     }
+}
+
+/// Turns the headers into those of a part, or of a 416 if the part is empty.
+pub(crate) fn select_range(headers: &mut HeaderMap, part: ContentRange) -> StatusCode {
+    if part.range.is_empty() {
+        *headers =
+            HeaderMap::from_iter([(header::CONTENT_RANGE, fields::value(format!("bytes */{}", part.size)))]);
+        return StatusCode::RANGE_NOT_SATISFIABLE;
+    }
+    part.write(headers);
+    StatusCode::PARTIAL_CONTENT
 }
 
 /// Returns the number in `Content-Length`.

@@ -55,7 +55,7 @@ fn check_secret_files(config: &Config, signed: Option<&str>) -> Vec<Finding> {
     keys.into_iter().chain(headers).map(finding).collect()
 }
 
-/// Checks that the gateway serves all sites and zones.
+/// Checks that the gateway serves all sites and zones, and that the rules of zones can apply.
 pub(crate) fn check_hosts(node: &NodeState) -> Vec<Finding> {
     let (sites, config) = (node.sites.host_names().borrow().clone(), node.settings.borrow().clone());
     let zones = &config.zones;
@@ -85,7 +85,7 @@ pub(crate) fn check_hosts(node: &NodeState) -> Vec<Finding> {
                 .to_owned(),
         ),
     });
-    hidden.chain(unserved).collect()
+    hidden.chain(unserved).chain(pop_zones::internal::unmatched_rules(&node.zones)).collect()
 }
 
 /// Logs the sites and zones that the gateway does not serve.

@@ -1,6 +1,7 @@
 //! The extensions of requests and responses, through which the server, the handler and the responses inform each other.
 
-use std::sync::{Arc, Mutex};
+use std::any::Any;
+use std::sync::{Arc, Mutex, OnceLock};
 
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
@@ -30,6 +31,32 @@ pub(crate) enum Upgrade {
 /// An extension of a zone's request, which asks for a WebSocket on a connection that supports it.
 #[derive(Clone, Copy, Debug)]
 pub struct WebSocketRequest;
+
+/// A request extension with the logins that the client's connection has begun at the origins of zones. Clones share them.
+///
+/// NTLM and Negotiate log in a connection, so its later requests are personal although they have no credential.
+#[derive(Clone, Debug, Default)]
+pub struct ClientConnection(Arc<OnceLock<Box<dyn Any + Send + Sync>>>);
+
+impl ClientConnection {
+    /// Returns the logins, unless the connection has begun none.
+    pub fn logins<T: Any>(&self) -> Option<&T> {
+        self.0.get()?.downcast_ref()
+    }
+
+    /// Prepares the connection for logins, which are dropped when it and its requests have ended.
+    pub fn enable_logins<T: Any + Default + Send + Sync>(&self) {
+        self.0.get_or_init(|| Box::new(T::default()));
+    }
+
+    pub(crate) fn has_logins(&self) -> bool {
+        self.0.get().is_some()
+    }
+}
+
+/// An extension of a zone's response that asks for the next step of a login, which needs the same connection.
+#[derive(Clone, Copy, Debug)]
+pub struct LoginChallenge;
 
 /// An extension of a zone's response with status 101: the WebSocket at the origin, which the server joins with the client's.
 #[derive(Clone, Debug)]

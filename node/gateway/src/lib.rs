@@ -128,7 +128,9 @@ pub use crate::upload_sink::{
 pub mod internal {
     pub use crate::compression::Encoding;
     pub use crate::counters::{CacheResult, CountedByServer, Frequent, FrequentText, HostCounters, TopLists};
-    pub use crate::extensions::{LINK_PATH, OriginSocket, WebSocketRequest};
+    pub use crate::extensions::{
+        ClientConnection, LINK_PATH, LoginChallenge, OriginSocket, WebSocketRequest,
+    };
     pub use crate::hosts::service::{SiteTerms, served_site};
     pub use crate::link::forward::{ForwardedLink, ForwardedLinks, relay_link};
     pub use crate::link::{Link, LinkEvent};

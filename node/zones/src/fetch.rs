@@ -324,7 +324,11 @@ impl Fetch {
         self.cache.flights.note(&self.request, scope, refusal);
         let is_personal = matches!(
             refusal,
-            Refusal::Authorization | Refusal::Cookie | Refusal::Credential | Refusal::Request
+            Refusal::Authorization
+                | Refusal::Cookie
+                | Refusal::Credential
+                | Refusal::OnlySMaxage
+                | Refusal::Request
         );
         let is_transient = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
         if let Some(stale) = self.stale.as_ref().filter(|_| !is_personal && !is_transient) {

@@ -289,7 +289,7 @@ pub(crate) async fn request_range(
         && headers.get(header::CONTENT_ENCODING) == entry.headers().get(header::CONTENT_ENCODING)
         && matches!(
             Freshness::admit(reply.traits, StatusCode::OK, &headers, times),
-            Ok(_) | Err(Refusal::Cookie | Refusal::Credential | Refusal::Request)
+            Ok(_) | Err(Refusal::Cookie | Refusal::Credential | Refusal::OnlySMaxage | Refusal::Request)
         );
     if !is_same {
         return Err(Failure::Gone);

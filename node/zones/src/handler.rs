@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use futures::future::{BoxFuture, OptionFuture};
 use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
 use pop_gateway::hosts::{Body, ZoneContext, ZoneHandler};
-use pop_gateway::internal::{CacheResult, CountedByServer, HostCounters, OriginSocket};
+use pop_gateway::internal::{CacheResult, CountedByServer, HostCounters, LoginChallenge, OriginSocket};
 use pop_units::ByteCount;
 
 use crate::cache::Cache;
@@ -22,7 +22,7 @@ use crate::rules::range::content_length;
 use crate::trace::{Trace, rule_path};
 use crate::upstream::{FAILED, HIT, PASSED, STALE, STORED};
 use crate::zone::ActiveZone;
-use crate::{purge, tunnel};
+use crate::{login, purge, tunnel};
 
 /// The bytes of a WebSocket to a holder that are buffered in each direction.
 const PIPE_BUFFER: usize = 16 << 10;
@@ -108,7 +108,14 @@ impl Handler {
     async fn respond_to_client(self: &Arc<Self>, request: ZoneRequest, body: Body) -> Response<Body> {
         let (rule, target) = (Arc::clone(&request.rule), request.target.clone());
         let has_cookie = request.headers.contains_key(header::COOKIE);
-        let (result, trace) = self.send(request, body).await;
+        let has_login = request.login.is_some();
+        let (mut result, trace) = self.send(request, body).await;
+        if let Ok(response) = &mut result
+            && has_login
+            && login::is_challenge(response)
+        {
+            response.extensions_mut().insert(LoginChallenge);
+        }
         let cause = |trace: &Trace, status| trace.cause(status, target.query().is_some(), has_cookie);
         self.report(result, trace, &rule, target.path(), cause)
     }

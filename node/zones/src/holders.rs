@@ -9,9 +9,11 @@ use pop_gateway::hosts::Body;
 use tokio::time::timeout_at;
 
 use crate::failure::Failure;
+use crate::login::Login;
 use crate::members::{ClusterLinks, KnownMember};
 use crate::origin::RequestBody;
-use crate::request::MEMBER_HEADER;
+use crate::request::{LOGIN_PARAMETER, MEMBER_HEADER};
+use crate::rules::fields;
 use crate::zone::ActiveZone;
 
 /// The header of a request that goes past the cache of the holder. In a response, it stands for status 101.
@@ -68,8 +70,10 @@ impl Holders {
     ) -> Result<Response<Body>, Failure> {
         let links = self.0.read().clone().ok_or(Failure::Busy)?;
         let id = zone.id_for(head.method(), head.uri().path());
+        let login =
+            head.extensions_mut().remove::<Login>().map(|login| format!("{LOGIN_PARAMETER}{}", login.id));
         let headers = head.headers_mut();
-        headers.insert(MEMBER_HEADER, id.into());
+        headers.insert(MEMBER_HEADER, fields::value(format!("{id}{}", login.unwrap_or_default())));
         headers.remove(header::CONNECTION);
         let is_web_socket = headers.remove(header::UPGRADE).is_some();
         if is_web_socket {

@@ -21,6 +21,7 @@ mod health;
 mod holders;
 mod key;
 mod limits;
+mod login;
 mod lookup;
 mod members;
 mod mirror;
@@ -53,7 +54,7 @@ pub mod internal {
     pub use crate::members::{Asker, ClusterLinks, KnownMember};
     pub use crate::zones::cluster::ClusterZones;
     pub use crate::zones::registries::find_registries;
-    pub use crate::zones::{alias_target, find_rule, remote_holders, zone_counters};
+    pub use crate::zones::{alias_target, find_rule, remote_holders, unmatched_rules, zone_counters};
 }
 
 pub use pop_config::{Zone, ZonePolicies};

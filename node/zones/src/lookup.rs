@@ -17,7 +17,7 @@ use crate::flights::{Flight, FlightKey};
 use crate::request::ZoneRequest;
 use crate::response::{self, Planned};
 use crate::reuse;
-use crate::rules::freshness::Reuse;
+use crate::rules::freshness::{Refusal, Reuse};
 use crate::trace::Trace;
 
 /// The number of fetches that a request waits for: one that shows the `Vary`, one that fails, and one for its variant.
@@ -284,8 +284,15 @@ impl<'a> Lookup<'a> {
         let reply = match outcome {
             // A member of an earlier release ignores preconditions.
             FetchOutcome::Stored(entry) if is_from_member && !self.request.accepts(|| entry.headers()) => {
-                self.trace = Trace { forward: Some("request"), ..Trace::default() };
-                return Ok(self.cache.upstream.pass(self.request, Body::empty()).await?.into_response());
+                return self.pass_members().await;
+            }
+            // It also stores the response to another client's credential. What a member stores counts as anonymous.
+            FetchOutcome::Passed(reply)
+                if is_from_member
+                    && refusal == Some(Refusal::OnlySMaxage)
+                    && !reply.traits.has_credential =>
+            {
+                return self.pass_members().await;
             }
             FetchOutcome::Stored(entry) | FetchOutcome::Personal(entry) => {
                 let is_saving = status == StatusCode::NOT_MODIFIED && !is_from_member;
@@ -330,6 +337,12 @@ impl<'a> Lookup<'a> {
             ..self.trace
         };
         Ok(reply.into_response())
+    }
+
+    /// Forwards the request past the caches of all members.
+    async fn pass_members(&mut self) -> Result<Response<Body>, Failure> {
+        self.trace = Trace { forward: Some("request"), ..Trace::default() };
+        Ok(self.cache.upstream.pass(self.request, Body::empty()).await?.into_response())
     }
 
     /// Returns the stale response that is served after a failure, if there is one.

@@ -5,6 +5,7 @@ mod connection;
 mod exchange;
 mod follow;
 mod mirror;
+mod pool;
 mod verify;
 
 use std::borrow::Cow;
@@ -14,8 +15,6 @@ use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, Method, Request, Response, Uri, header};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use parking_lot::{Mutex, RwLock};
 use pop_gateway::hosts::Body;
 use pop_http_client::internal::TrustedAuthorities;
@@ -28,6 +27,7 @@ use self::bucket::Buckets;
 use self::connection::{Connector, Reach, connector, is_local};
 pub(crate) use self::exchange::RequestBody;
 use self::exchange::exchange;
+use self::pool::{ConnectionPool, LoginConnections};
 use crate::failure::Failure;
 use crate::key::short_hash;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
@@ -38,28 +38,21 @@ use crate::rules::terms::TERMS_HEADER;
 use crate::shares::Shares;
 use crate::zone::{ActiveZone, OriginHost};
 
-/// How long an unused connection is kept.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the connections of a pool get new requests. A new pool looks up the addresses of the origins again.
 const POOL_AGE: Duration = Duration::from_secs(60);
 /// The number of unused connections that are kept for each origin, or an eighth of the limit for requests if that is less.
 const MAX_IDLE: usize = 256;
 /// The number of pools. Each host of a wildcard has its own, so a further one replaces all.
 const MAX_POOLS: usize = 128;
-/// The size of the read buffer of a connection, which also limits the head of a response.
-const BUFFER: usize = 64 << 10;
-/// The number of header lines of a response.
-const MAX_HEADERS: usize = 1000;
 /// The number of indexes of mirrors that are read and edited at once. Further ones wait.
 const MAX_EDITS: usize = 16;
-
-type PooledClient = Client<HttpsConnector<Connector>, RequestBody>;
 
 /// A client with a pool of connections. It uses HTTP/1.1, so that a slow reader holds up no other response.
 pub(crate) struct OriginClient {
     /// Created for the first request, because the certificate authorities take time to load.
     tls: OnceCell<ClientConfig>,
     pools: Mutex<Pools>,
+    logins: Arc<LoginConnections>,
     requests: Shares,
     buckets: Buckets,
     tokens: follow::Tokens,
@@ -72,7 +65,7 @@ pub(crate) struct OriginClient {
 /// that they may lead to.
 struct Pools {
     created: Instant,
-    by_name: HashMap<(Option<String>, Reach), Arc<PooledClient>>,
+    by_name: HashMap<(Option<String>, Reach), Arc<ConnectionPool>>,
 }
 
 impl OriginClient {
@@ -80,6 +73,7 @@ impl OriginClient {
         Self {
             tls: OnceCell::new(),
             pools: Mutex::new(Pools::new()),
+            logins: Arc::new(LoginConnections::new(requests.clone())),
             requests,
             buckets: Buckets::default(),
             tokens: follow::Tokens::new(follow::MAX_TOKENS),
@@ -138,7 +132,7 @@ impl OriginClient {
 
     /// Returns the current pool for a name in TLS, or for the names in the URLs. The connections of an earlier one are
     /// closed after their responses.
-    async fn client(&self, tls_name: Option<&str>, reach: Reach) -> Result<Arc<PooledClient>, Failure> {
+    async fn client(&self, tls_name: Option<&str>, reach: Reach) -> Result<Arc<ConnectionPool>, Failure> {
         let load = async || tokio::task::spawn_blocking(tls_config).await.ok().flatten().ok_or(Failure::Busy);
         let tls = self.tls.get_or_try_init(load).await?;
         let mut pools = self.pools.lock();
@@ -147,7 +141,8 @@ impl OriginClient {
         }
         let max_idle = MAX_IDLE.min(self.requests.limit() / 8);
         let create = || {
-            new_client(tls.clone(), tls_name, connector(self.shaper.read().clone(), reach), max_idle).into()
+            let connector = with_tls(connector(self.shaper.read().clone(), reach), tls.clone(), tls_name);
+            Arc::new(ConnectionPool::new(connector, max_idle, Arc::clone(&self.logins)))
         };
         Ok(Arc::clone(pools.by_name.entry((tls_name.map(str::to_owned), reach)).or_insert_with(create)))
     }
@@ -161,7 +156,7 @@ impl Pools {
 
 /// Sends a request to one origin after the other, until one answers or the request must not be repeated.
 async fn try_origins(
-    client: &PooledClient,
+    client: &ConnectionPool,
     origins: &Arc<OriginClient>,
     request: &ZoneRequest,
     head: &Request<()>,
@@ -261,7 +256,7 @@ fn adapt(request: &ZoneRequest, origin: &str, response: Response<Body>) -> Respo
     };
     location::rewrite(visit, head.status, &mut head.headers);
     if request.uses_cache() {
-        request.rule.on_response(head.status, &mut head.headers, !request.traits.has_credential);
+        request.rule.on_response(head.status, &mut head.headers, &request.headers);
     }
     Response::from_parts(head, body)
 }
@@ -299,26 +294,12 @@ fn tls_config() -> Option<ClientConfig> {
     Some(config)
 }
 
-fn new_client(
-    tls: ClientConfig,
-    tls_name: Option<&str>,
-    connector: Connector,
-    max_idle: usize,
-) -> PooledClient {
+fn with_tls(connector: Connector, tls: ClientConfig, tls_name: Option<&str>) -> HttpsConnector<Connector> {
     let mut https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
     if let Some(name) = tls_name.and_then(|name| name.to_owned().try_into().ok()) {
         https = https.with_server_name_resolver(FixedServerNameResolver::new(name));
     }
-    Client::builder(TokioExecutor::new())
-        .pool_timer(TokioTimer::new())
-        .pool_idle_timeout(IDLE_TIMEOUT)
-        .pool_max_idle_per_host(max_idle)
-        .http1_max_buf_size(BUFFER)
-        .http1_max_headers(MAX_HEADERS)
-        // A proxy repairs these two forms (RFC 9112 §5.1 and §5.2).
-        .http1_allow_spaces_after_header_name_in_responses(true)
-        .http1_allow_obsolete_multiline_headers_in_responses(true)
-        .build(https.enable_http1().wrap_connector(connector))
+    https.enable_http1().wrap_connector(connector)
 }
 
 #[cfg(test)]

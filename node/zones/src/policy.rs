@@ -11,7 +11,7 @@ use pop_units::HumanDuration;
 use crate::key::short_hash;
 use crate::rules::directives::Directives;
 use crate::rules::terms::{TERMS_HEADER, Terms};
-use crate::rules::{compression, fields};
+use crate::rules::{compression, credentials, fields, vary};
 
 /// The rules of a zone.
 #[derive(Debug)]
@@ -83,6 +83,7 @@ impl PathRule {
             has_own_vary: !vary.is_empty(),
             varies_by_host: host.is_some(),
             is_mirror: policy.kind.is_some(),
+            covers_credentials: false,
         };
         let flags = [("s3", policy.s3), ("compress", policy.compress), ("signed", policy.signed)];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name);
@@ -114,15 +115,18 @@ impl PathRule {
         Some(if kept.is_empty() { path.to_owned() } else { format!("{path}?{}", kept.join("&")) })
     }
 
-    /// Prepares a response of the origin for the cache. `is_anonymous` says that its request had no credential.
-    pub(crate) fn on_response(&self, status: StatusCode, headers: &mut HeaderMap, is_anonymous: bool) {
+    /// Prepares the response of the origin to `request` for the cache.
+    pub(crate) fn on_response(&self, status: StatusCode, headers: &mut HeaderMap, request: &HeaderMap) {
         let is_part = matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED);
         let terms = self.terms.for_response(if is_part { StatusCode::OK } else { status }, headers);
-        if terms.shares_private && is_anonymous {
+        if terms.shares_private && credentials::find(request).is_none() {
             headers.remove(header::SET_COOKIE);
         }
         change(headers, &self.vary);
-        headers.extend(self.terms.to_value().map(|terms| (TERMS_HEADER, terms)));
+        let covers_credentials =
+            self.terms.is_app && credentials::are_among(request, &vary::names(headers).collect::<Vec<_>>());
+        let terms = Terms { covers_credentials, ..self.terms };
+        headers.extend(terms.to_value().map(|terms| (TERMS_HEADER, terms)));
     }
 
     /// Prepares the headers of a response for a client.

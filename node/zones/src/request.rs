@@ -11,6 +11,7 @@ use pop_gateway::internal::WebSocketRequest;
 
 use crate::failure::Failure;
 use crate::key::Key;
+use crate::login::{self, Login};
 use crate::policy::PathRule;
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::RequestTraits;
@@ -20,6 +21,9 @@ use crate::zone::{ActiveZone, OriginHost};
 
 /// The header between members. In a request it has the ID of the zone, and in a response how that was made.
 pub(crate) const MEMBER_HEADER: HeaderName = HeaderName::from_static("pop-zone");
+/// The text between the ID of the zone and that of a login. Earlier releases would share the login's connection, and find no
+/// zone for such a value.
+pub(crate) const LOGIN_PARAMETER: &str = ";login=";
 pub(crate) const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
@@ -71,8 +75,9 @@ const MAX_HOPS: usize = 16;
 pub(crate) struct ZoneRequest {
     pub(crate) zone: Arc<ActiveZone>,
     pub(crate) rule: Arc<PathRule>,
-    /// Whether the rule sends it past the cache, or it opens a WebSocket.
+    /// Whether the rule sends it past the cache, it opens a WebSocket, or it belongs to a login of its connection.
     pub(crate) is_bypass: bool,
+    pub(crate) login: Option<Login>,
     pub(crate) method: Method,
     /// See [`ActiveZone::alias`].
     pub(crate) alias: String,
@@ -141,7 +146,10 @@ impl ZoneRequest {
             headers.insert(FORWARDED_HOST, fields::value(host));
         }
         let rule = Arc::clone(zone.rules.find(head.uri.path()));
-        let is_bypass = is_web_socket || rule.bypasses(headers);
+        let login = Login::of_client(zone.id, &head, &context);
+        let headers = &mut head.headers;
+        let is_bypass =
+            is_web_socket || login.is_some() || login::has_credential(headers) || rule.bypasses(headers);
         if is_web_socket {
             ask_for_web_socket(headers);
         } else if is_read && !is_bypass {
@@ -154,7 +162,7 @@ impl ZoneRequest {
                 head.uri = target.parse().map_err(|_| Failure::Path)?;
             }
         }
-        Ok(Self { files: Some(context.files), is_bypass, ..Self::new(zone, rule, head, node)? })
+        Ok(Self { files: Some(context.files), is_bypass, login, ..Self::new(zone, rule, head, node)? })
     }
 
     /// Prepares the request of a member, which has prepared the headers of its client.
@@ -182,8 +190,9 @@ impl ZoneRequest {
                 .ok_or(Failure::Path)?;
         }
         let rule = Arc::clone(zone.rules.find(head.uri.path()));
-        let is_bypass = rule.bypasses(&head.headers);
-        Ok(Self { is_bypass, ..Self::new(zone, rule, head, node)? })
+        let login = head.extensions.remove::<Login>();
+        let is_bypass = login.is_some() || rule.bypasses(&head.headers);
+        Ok(Self { is_bypass, login, ..Self::new(zone, rule, head, node)? })
     }
 
     /// Creates a request whose headers are prepared.
@@ -219,6 +228,7 @@ impl ZoneRequest {
             skips_owner: AtomicBool::new(false),
             permit: OnceLock::new(),
             is_bypass: false,
+            login: None,
             zone,
             rule,
             method,

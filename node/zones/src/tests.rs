@@ -1,10 +1,13 @@
 //! Tests of the whole cache with a real store, an origin on loopback that each test scripts, and members in one process.
 
+mod applications;
 mod cluster;
 mod collapsing;
 mod damage;
 mod isolation;
 mod large_files;
+mod logins;
+mod mirror_ranges;
 mod mirrors;
 mod options;
 mod origins;
@@ -27,6 +30,7 @@ use http::{HeaderMap, Request, Response};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use pop_gateway::hosts::{Body, PurgeScope, StoredFileError, StoredFiles, StoredRange, ZoneContext};
+use pop_gateway::internal::ClientConnection;
 use pop_records::Records;
 use pop_store::internal::Objects;
 use pop_store::{Options, Ref, Store};
@@ -250,17 +254,31 @@ impl Node {
 
     /// Sends a request such as `GET /x` or `GET https://b.example/x`. With the header `trusted`, the client is trusted.
     fn send(&self, line: &str, headers: &str, body: &'static str) -> JoinHandle<Response<Body>> {
+        self.send_on(&ClientConnection::default(), line, headers, body)
+    }
+
+    /// The same on a connection that can have further requests. With `via`, the header `x-forwarded-for` sets the client's address.
+    fn send_on(
+        &self,
+        connection: &ClientConnection,
+        line: &str,
+        headers: &str,
+        body: &'static str,
+    ) -> JoinHandle<Response<Body>> {
         let (method, target) = line.split_once(' ').unwrap();
         let lines = headers.split(" | ").filter_map(|line| line.split_once(": "));
         let request = lines.fold(Request::builder().method(method).uri(target), |request, (name, value)| {
             request.header(name, value)
         });
-        let request = request.body(Body::from(body)).unwrap();
+        let request = request.extension(connection.clone()).body(Body::from(body)).unwrap();
+        let client =
+            request.headers().get("x-forwarded-for").and_then(|text| text.to_str().ok()?.parse().ok());
+        let client = client.filter(|_| request.headers().contains_key("via"));
         let context = ZoneContext {
             host: request.uri().host().unwrap_or("a.example").to_owned(),
             port: None,
             is_https: target.starts_with("https"),
-            client: Ipv4Addr::new(192, 0, 2, 1).into(),
+            client: client.unwrap_or(Ipv4Addr::new(192, 0, 2, 1).into()),
             is_trusted: request.headers().contains_key("trusted"),
             is_from_proxy: false,
             files: Arc::new(StoreFiles(self.store.clone())),

@@ -62,7 +62,9 @@ impl Trace {
             (_, Some(Refusal::Cookie)) => "cookie",
             (_, Some(Refusal::NoLifetime)) if has_cookie => "cookie",
             (_, Some(Refusal::SetCookie)) => "set-cookie",
-            (_, Some(Refusal::NoStore | Refusal::Private | Refusal::NotPublic)) => "private",
+            (_, Some(Refusal::NoStore | Refusal::Private | Refusal::NotPublic | Refusal::OnlySMaxage)) => {
+                "private"
+            }
             (_, Some(Refusal::Authorization)) => "authorization",
             (_, Some(Refusal::NoLifetime | Refusal::Credential)) => "lifetime",
             (_, Some(Refusal::TooLarge | Refusal::NoSpace)) => "space",

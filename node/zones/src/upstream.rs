@@ -436,5 +436,8 @@ fn head(request: &ZoneRequest, method: Method, extra: HeaderMap) -> Request<()> 
     (*head.method_mut(), *head.uri_mut()) = (method, request.target.clone().into());
     *head.headers_mut() = request.headers.clone();
     head.headers_mut().extend(extra);
+    if let Some(login) = &request.login {
+        head.extensions_mut().insert(login.clone());
+    }
     head
 }

@@ -12,13 +12,13 @@ use std::time::Duration;
 use http::{Method, Request, Response, StatusCode, Uri};
 use parking_lot::{Mutex, RwLock};
 use pop_api_error::ApiError;
-use pop_config::internal::find_zone;
-use pop_config::{Config, Toggle, Zone, ZonePolicies};
+use pop_config::internal::{find_zone, is_outside};
+use pop_config::{Config, Toggle, Zone, ZonePolicies, ZoneRule};
 use pop_gateway::hosts::{Body, PurgeScope, ZoneHandler};
 use pop_gateway::internal::HostCounters;
 use pop_limiter::Shaper;
 use pop_records::{Confirmations, Records};
-use pop_rpc::{ErrorCode, RequestCounts, ZoneEntry, ZoneExplanation, ZonePurge};
+use pop_rpc::{CheckStatus, ErrorCode, Finding, RequestCounts, ZoneEntry, ZoneExplanation, ZonePurge};
 use pop_serving::internal::without_signature;
 use pop_store::{KeyValueError, Store};
 use pop_task::Pool;
@@ -31,10 +31,11 @@ use crate::handler::Handler;
 use crate::holders::NOT_CONNECTED;
 use crate::key::without_query;
 use crate::limits::Limits;
+use crate::login::Login;
 use crate::members::{Asker, Members};
 use crate::published::HeldZone;
 use crate::purge;
-use crate::request::{MEMBER_HEADER, alias_of};
+use crate::request::{LOGIN_PARAMETER, MEMBER_HEADER, alias_of};
 use crate::rules::fields;
 use crate::saved;
 use crate::writer;
@@ -329,7 +330,12 @@ impl Zones {
 
     /// Returns the zone that a member asks for, if it may. Only those of this place can make this node ask a holder.
     fn find_for_member<B>(&self, request: &mut Request<B>) -> Option<Arc<Handler>> {
-        let id = fields::number(request.headers_mut().remove(MEMBER_HEADER)?.as_bytes())?;
+        let value = request.headers_mut().remove(MEMBER_HEADER)?;
+        let mut words = value.to_str().ok()?.splitn(2, LOGIN_PARAMETER);
+        let id = fields::number(words.next()?.as_bytes())?;
+        if let Some(login) = words.next() {
+            request.extensions_mut().insert(Login::parse(login)?);
+        }
         let asker = request.extensions().get().copied().unwrap_or(Asker { has_seed: true, is_near: true });
         self.find(|zone| {
             zone.id_for(request.method(), request.uri().path()) == id
@@ -376,6 +382,25 @@ pub fn find_rule(zones: &Zones, name: &str, path: &str) -> Option<(String, Strin
     let handler = zones.find(|zone| zone.config.label() == name)?;
     let rule = &handler.zone.rules.find(path).config;
     (!rule.path.is_empty()).then(|| (rule.path.clone(), rule.to_string()))
+}
+
+/// Returns a warning for each rule that matches no path of its zone, also in the zones of other members.
+pub fn unmatched_rules(zones: &Zones) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for zone in zones.handlers.read().iter().map(|handler| &handler.zone) {
+        let (label, base) = (zone.config.label(), zone.config.path());
+        let place = if zone.is_remote { "on the holder of the zone, " } else { "" };
+        let rules = zone.policy.rules.iter().filter(|rule| is_outside(rule, &zone.config));
+        findings.extend(rules.map(|ZoneRule { path, .. }| Finding {
+            check: "rules".to_owned(),
+            status: CheckStatus::Warning,
+            message: format!("the rule {path} of the zone {label} never applies, because all paths of the zone begin with {base}"),
+            next_step: Some(format!(
+                "{place}run `pop zone rule rm {label} '{path}'`, add the rule with the whole path, and purge the zone"
+            )),
+        }));
+    }
+    findings
 }
 
 /// Returns the name of the zone that has this alias.

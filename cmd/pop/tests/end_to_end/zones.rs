@@ -1,6 +1,7 @@
 //! The commands, the setting and the metrics of zones.
 
 mod holders;
+mod logins;
 mod policies;
 mod ways_out;
 

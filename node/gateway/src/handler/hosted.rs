@@ -10,7 +10,9 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, Version, hea
 use super::signed;
 use crate::counters::{CountedByServer, HostCounters};
 use crate::error::HttpError;
-use crate::extensions::{NoTimeLimit, OriginSocket, RequestTransport, Upgrade, WebSocketRequest};
+use crate::extensions::{
+    LoginChallenge, NoTimeLimit, OriginSocket, RequestTransport, Upgrade, WebSocketRequest,
+};
 use crate::headers;
 use crate::hosts::service::{SiteTerms, served_site};
 use crate::hosts::{Hosted, ZoneContext, ZoneHandler};
@@ -174,7 +176,7 @@ async fn respond_from_zone(
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
         response.headers_mut().insert(header::UPGRADE, HeaderValue::from_static("websocket"));
         response.extensions_mut().insert(Upgrade::WebSocket);
-    } else if is_forwarded {
+    } else if is_forwarded && response.extensions().get::<LoginChallenge>().is_none() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     } else if response.status().is_informational() {
         return HttpError::new(StatusCode::BAD_GATEWAY, "the origin sent no final response").into_response();

@@ -17,7 +17,7 @@ use pop_dag::Buf;
 use pop_serving::RetrievalRequest;
 use pop_units::ByteCount;
 
-use crate::extensions::{NoTimeLimit, SentFile};
+use crate::extensions::{ClientConnection, NoTimeLimit, SentFile};
 use crate::file_spans::MIN_SPAN;
 use crate::hosts::{Hosted, ReusableResponse};
 use crate::prepared::key::RequestKey;
@@ -42,6 +42,9 @@ pub(super) struct PlainRequest<'a> {
 impl<'a> PlainRequest<'a> {
     /// Returns `None` if the request has a body, conditions, or anything else that needs the full handler.
     pub(super) fn new(state: &'a Arc<GatewayState>, head: &Parts, body: &Body, peer: IpAddr) -> Option<Self> {
+        if head.extensions.get().is_some_and(ClientConnection::has_logins) {
+            return None;
+        }
         let key = RequestKey::of(&state.settings, head, peer).filter(|_| body.is_end_stream())?;
         Some(Self { state, key, peer })
     }

@@ -23,7 +23,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval_at};
 use tracing::Instrument;
 
 use crate::error::HttpError;
-use crate::extensions::{NoTimeLimit, OriginSocket, RequestTransport, Upgrade};
+use crate::extensions::{ClientConnection, NoTimeLimit, OriginSocket, RequestTransport, Upgrade};
 use crate::metrics::{AbortReason, RejectReason};
 use crate::server::client_limits::{Rejection, RequestPermit};
 use crate::server::http2_streams::{StreamExecutor, StreamStats};
@@ -186,7 +186,9 @@ async fn serve_http(
     let builder = http_builder(executor.clone());
     let stream = JoinedWrites::new(stream);
     let sender = stream.sender();
-    let service = service_fn(|request: Request<Incoming>| {
+    let client_connection = ClientConnection::default();
+    let service = service_fn(|mut request: Request<Incoming>| {
+        request.extensions_mut().insert(client_connection.clone());
         let is_http2 = request.version() == Version::HTTP_2;
         stats.start_request(is_http2);
         if is_http2 {

@@ -9,12 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode, header};
 use hyper::body::{Body as HttpBody, Frame};
-use hyper_util::client::legacy::Error;
 use parking_lot::Mutex;
 use pop_gateway::hosts::Body;
 use tokio::time::{Instant, timeout_at};
 
-use super::PooledClient;
+use super::pool::{ConnectionPool, SendError};
 use crate::failure::Failure;
 
 /// The body of a request. Clones share it, so it is still there if a connection could not be opened.
@@ -112,14 +111,14 @@ impl HttpBody for RequestBody {
 
 /// Sends a request, and waits for at most `silence` after its last byte.
 pub(super) async fn exchange(
-    client: &PooledClient,
+    client: &ConnectionPool,
     head: impl Fn() -> Request<()> + Sync,
     body: &RequestBody,
     may_repeat: bool,
     silence: Duration,
 ) -> Result<Response<Body>, NoResponse> {
     body.restart();
-    let send = || client.request(head().map(|()| body.clone()));
+    let send = || client.send(head().map(|()| Body::new(body.clone())));
     let mut response = Box::pin(async {
         match send().await {
             // The origin may have closed a connection of the pool while the request was on its way.
@@ -141,8 +140,7 @@ pub(super) async fn exchange(
             }
             Ok(Err(error)) => Err(NoResponse {
                 failure: to_failure(&error),
-                // The outermost message is "client error", which reads like a fault of the visitor.
-                cause: pop_task::error_chain(std::error::Error::source(&error).unwrap_or(&error)),
+                cause: pop_task::error_chain(error.reason()),
                 is_unsent: error.is_connect(),
             }),
             Err(_) if body.active() == since => {
@@ -153,8 +151,8 @@ pub(super) async fn exchange(
     }
 }
 
-fn to_failure(error: &Error) -> Failure {
-    let mut sources = std::iter::successors(std::error::Error::source(error), |error| error.source());
+fn to_failure(error: &SendError) -> Failure {
+    let mut sources = std::iter::successors(Some(error.reason()), |error| error.source());
     match sources.find_map(|source| source.downcast_ref().map(io::Error::kind)) {
         Some(io::ErrorKind::TimedOut) => Failure::TimedOut,
         Some(io::ErrorKind::QuotaExceeded) => Failure::TrafficCap,

@@ -58,8 +58,14 @@ const ANONYMOUS_PREFIXES: &[&str] =
 
 /// Returns the first header of a request that may be a credential.
 pub(crate) fn find(request: &HeaderMap) -> Option<&HeaderName> {
-    request.keys().find(|name| {
-        let name = name.as_str();
-        !ANONYMOUS.contains(&name) && !ANONYMOUS_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-    })
+    request.keys().find(|name| is_credential(name.as_str()))
+}
+
+/// Returns whether each credential of a request is one of these headers.
+pub(crate) fn are_among(request: &HeaderMap, names: &[HeaderName]) -> bool {
+    request.keys().all(|name| names.contains(name) || !is_credential(name.as_str()))
+}
+
+fn is_credential(name: &str) -> bool {
+    !ANONYMOUS.contains(&name) && !ANONYMOUS_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }

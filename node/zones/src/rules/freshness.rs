@@ -66,6 +66,10 @@ pub(crate) enum Refusal {
         "the zone is an application, and the response lacks `public`, `s-maxage` and `CDN-Cache-Control`"
     )]
     NotPublic,
+    #[error(
+        "the zone is an application, and `s-maxage` without `public`, `CDN-Cache-Control` or `Vary` does not share the response to a credential"
+    )]
+    OnlySMaxage,
     #[error("the request had `no-store`")]
     Request,
     #[error("the response has the status {0}, and no lifetime that applies to it")]
@@ -167,14 +171,17 @@ impl Freshness {
         let unasked = (!lifetime.is_zero() && !is_strict).then_some(Duration::MAX);
         let initial_age = initial_age(headers, date, times);
         let no_store = directives.no_store && !directives.must_understand;
-        let is_marked = directives.public || directives.s_maxage.is_some() || targeted.is_some();
+        let is_explicit = directives.public || targeted.is_some();
+        let is_marked = is_explicit || directives.s_maxage.is_some();
+        // Frameworks also send it for pages that a login in front of them protects.
+        let has_only_s_maxage = terms.is_app && is_marked && !is_explicit;
         // Only the origin can say so, and only for its own lifetime and variants.
         let is_for_all = stated.is_some_and(|stated| initial_age < stated)
             && (is_marked || !terms.is_app)
             && terms.force_ttl.is_none()
             && !terms.has_own_vary;
         let freshness = Self {
-            is_for_all,
+            is_for_all: is_for_all && !has_only_s_maxage,
             times,
             lifetime,
             initial_age,
@@ -200,6 +207,7 @@ impl Freshness {
             (fields::items(headers, header::VARY).any(|name| name == b"*"), Refusal::VaryStar),
             (is_unknown || !has_lifetime || REQUEST_STATUSES.contains(&code), Refusal::Status(code)),
             (terms.is_app && !is_marked && terms.ttl.or(terms.force_ttl).is_none(), Refusal::NotPublic),
+            (has_only_s_maxage && !terms.covers_credentials, Refusal::OnlySMaxage),
             (is_useless, Refusal::NoLifetime),
             (!freshness.applies_to(request), Refusal::Authorization),
             (request.has_cookie && !is_for_all, Refusal::Cookie),

@@ -30,6 +30,8 @@ pub(crate) struct Terms {
     pub(crate) varies_by_host: bool,
     /// Whether a stale response also replaces 429 and all server errors.
     pub(crate) is_mirror: bool,
+    /// Whether the request to an application had no credential that `Vary` does not name. Earlier releases never say so.
+    pub(crate) covers_credentials: bool,
 }
 
 impl Terms {
@@ -49,6 +51,7 @@ impl Terms {
                 b"vary" => terms.has_own_vary = true,
                 b"host" => terms.varies_by_host = true,
                 b"mirror" => terms.is_mirror = true,
+                b"covered" => terms.covers_credentials = true,
                 _ => {}
             }
         }
@@ -65,6 +68,7 @@ impl Terms {
             ("vary", self.has_own_vary),
             ("host", self.varies_by_host),
             ("mirror", self.is_mirror),
+            ("covered", self.covers_credentials),
         ];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned());
         let text = times.chain(flags).collect::<Vec<_>>().join(",");

@@ -23,12 +23,10 @@ impl Selector {
 
     /// Returns the selector of a saved response. An encoded one varies by `Accept-Encoding`, even if it does not say so.
     pub(crate) fn with_digest(response: &HeaderMap, digest: Digest) -> Self {
-        let names =
-            fields::items(response, header::VARY).filter_map(|name| HeaderName::from_bytes(name).ok());
         let encoding = response.contains_key(header::CONTENT_ENCODING).then_some(header::ACCEPT_ENCODING);
         // The origin can write the client's port into links.
         let host = Terms::of(response).varies_by_host.then_some(FORWARDED_HOST);
-        let mut names: Vec<_> = names.chain(encoding).chain(host).collect();
+        let mut names: Vec<_> = names(response).chain(encoding).chain(host).collect();
         names.sort_by(|one, other| one.as_str().cmp(other.as_str()));
         names.dedup();
         Self { names, digest }
@@ -64,6 +62,11 @@ impl Selector {
         }
         if text.is_empty() { Digest::default() } else { sha256(&text) }
     }
+}
+
+/// Returns the fields that the `Vary` of a response names.
+pub(crate) fn names(response: &HeaderMap) -> impl Iterator<Item = HeaderName> {
+    fields::items(response, header::VARY).filter_map(|name| HeaderName::from_bytes(name).ok())
 }
 
 /// Reduces `Accept-Encoding` to brotli and gzip, so that all clients share a few variants.

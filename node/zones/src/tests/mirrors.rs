@@ -2,25 +2,26 @@
 
 use pop_dag::hash::sha256;
 
+use super::applications::EarlierOwner;
 use super::*;
 
-const OURS: &str = "trusted: 1";
-const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
+pub(super) const OURS: &str = "trusted: 1";
+pub(super) const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 const MANIFEST: &str = "content-type: application/vnd.oci.image.manifest.v1+json";
 
-fn to_mirror(node: Node, origin: &Origin, kind: &str) -> Node {
+pub(super) fn to_mirror(node: Node, origin: &Origin, kind: &str) -> Node {
     node.zones.set_policies(format!(r#"{{"a.example": {{"kind": "{kind}"}}}}"#).parse().unwrap());
     node.zones.set_zones(&[format!("a.example={}", origin.url()).parse().unwrap()]);
     node
 }
 
-async fn start(kind: &str) -> (Origin, Node) {
+pub(super) async fn start(kind: &str) -> (Origin, Node) {
     let origin = Origin::new().await;
     let node = to_mirror(Node::new(&origin), &origin, kind);
     (origin, node)
 }
 
-fn digest(data: impl AsRef<[u8]>) -> String {
+pub(super) fn digest(data: impl AsRef<[u8]>) -> String {
     format!("sha256:{}", hex::encode(sha256(data.as_ref())))
 }
 
@@ -140,7 +141,7 @@ async fn a_wrong_byte_is_not_stored_and_no_download_can_be_completed_with_it() {
         }
         assert_eq!(node.wait_for_bodies(0).await, []);
         file.lock().data = right.clone();
-        assert!(node.get(&path, &resume).await.is(200, &right), "{size}");
+        assert!(node.get(&path, &resume).await.is(206, &right[size - 1..]), "{size}");
     }
 }
 
@@ -204,16 +205,55 @@ async fn a_gated_model_is_relayed_with_the_token_and_a_public_one_is_stored_with
 }
 
 #[tokio::test]
-async fn the_client_of_a_hub_resumes_only_from_a_stored_file() {
-    let ((origin, node), data) = (start("huggingface").await, content(3 * MIB, 0));
-    origin.serve(&data, &format!("x-repo-commit: {COMMIT} | x-linked-etag: {}", &digest(&data)[7..]));
-    for (status, start) in [(200, 0), (206, 2_000_000)] {
-        assert!(
-            node.get("/o/n/resolve/main/w", "trusted: 1 | range: bytes=2000000-")
-                .await
-                .is(status, &data[start..])
-        );
+async fn an_index_with_a_hidden_checksum_is_relayed_with_the_token_and_never_stored() {
+    for (path, index) in [
+        (format!("tree/{COMMIT}"), r#"[{"lfs":{"oid":"@"}}]"#),
+        ("tree/main?recursive=true".to_owned(), r#"[{"size":60000000000,"xetHash":"@"}]"#),
+        ("revision/main?blobs=true".to_owned(), r#"{"siblings":[{"lfs":{"sha256":"@"}}]}"#),
+    ] {
+        let (origin, node) = start("huggingface").await;
+        let path = format!("/api/models/o/n/{path}");
+        let [hidden, whole] = ["*", "a"].map(|digit| index.replace('@', &digit.repeat(64)));
+        for (token, expected) in [("", &hidden), ("authorization: secret", &whole), ("", &hidden)] {
+            let request = node.begin(&path, &format!("{OURS} | {token}"));
+            assert!(!origin.answer(200, "", &hidden).await.contains("secret"));
+            if !token.is_empty() {
+                assert!(origin.answer(200, "", &whole).await.contains("secret"));
+            }
+            let answer = finish(request).await;
+            assert!(
+                answer.is(200, expected.as_bytes()) && answer.headers["cache-control"] == "no-store",
+                "{answer:?}"
+            );
+            assert_eq!(node.count_stored(&path).await, 0);
+        }
     }
+}
+
+#[tokio::test]
+async fn an_index_with_stars_elsewhere_is_stored_and_validated() {
+    let (origin, node) = start("huggingface").await;
+    let path = format!("/api/models/o/n/tree/{COMMIT}");
+    let request = node.begin(&path, OURS);
+    origin.answer(200, "", r#"[{"oid":"a","path":"***"}]"#).await;
+    let tag = finish(request).await.headers["etag"].to_str().unwrap().to_owned();
+    let again = node.get(&path, &format!("{OURS} | authorization: a | if-none-match: {tag}")).await;
+    assert_eq!((again.status, again.cache_status()), (304, "pop; hit"));
+}
+
+#[tokio::test]
+async fn an_index_that_an_earlier_release_has_stored_with_hidden_checksums_is_dropped() {
+    let (origin, node) = start("huggingface").await;
+    let [hidden, whole] = ["*", "a"].map(|digit| format!(r#"[{{"lfs":{{"oid":"{}"}}}}]"#, digit.repeat(64)));
+    let headers = vec![("cache-control", "max-age=2147483647, immutable"), ("pop-terms", "mirror")];
+    let owner = Arc::new(EarlierOwner { headers, body: Some(hidden.clone()).into() });
+    node.zones.set_members(owner.clone());
+    let path = format!("/api/models/o/n/tree/{COMMIT}");
+    let request = node.begin(&path, &format!("{OURS} | authorization: secret"));
+    origin.answer(200, "", &hidden).await;
+    assert!(origin.answer(200, "", &whole).await.contains("secret"));
+    assert_eq!(finish(request).await.text(), whole);
+    assert!(node.count_stored(&path).await == 0 && owner.body.lock().is_none());
 }
 
 #[tokio::test]

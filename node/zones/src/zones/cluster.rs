@@ -9,7 +9,7 @@ use pop_gateway::hosts::Body;
 use pop_rpc::ErrorCode;
 use tokio::sync::{Mutex, watch};
 
-use super::{Zones, empty};
+use super::{Zones, empty, unmatched_rules};
 use crate::holders::PASS_HEADER;
 use crate::members::ClusterLinks;
 use crate::published::{self, FOLDER, Publication};
@@ -48,6 +48,9 @@ impl ClusterZones {
         let _following = self.following.lock();
         if self.read_records() {
             self.zones.activate(None);
+            for finding in unmatched_rules(&self.zones) {
+                tracing::warn!(next = finding.next_step, "{}", finding.message);
+            }
         }
     }
 

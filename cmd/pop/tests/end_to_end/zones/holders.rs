@@ -13,7 +13,7 @@ use crate::daemon::TIMEOUT;
 use crate::members::{join, wait_for_members};
 
 /// Returns a server, and a home that holds `a.example` for it.
-fn tunnel(origin: &str, flags: &[&str]) -> (Node, Node) {
+pub(super) fn tunnel(origin: &str, flags: &[&str]) -> (Node, Node) {
     let server = Node::start(&GATEWAY).unwrap();
     let home = join(&server, "home", &[]);
     let added =

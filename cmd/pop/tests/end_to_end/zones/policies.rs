@@ -180,3 +180,28 @@ fn a_bucket_gets_only_signed_reads_of_objects() {
     assert!(!head.contains("x-forwarded-host"), "{head}");
     assert_eq!(request(&node, "DELETE /a", "host: a.example").head.status, 405);
 }
+
+#[test]
+fn a_rule_outside_of_its_zone_is_refused_and_one_in_the_file_is_a_warning_on_all_members() {
+    let (origin, server) = (start_origin("o"), Node::start(&GATEWAY).unwrap());
+    let mut home = crate::members::join(&server, "home", &[]);
+    home.call(&["zone", "add", "a.example", "--path", "/shop/", "--origin", &origin.url(), "--cluster"])
+        .unwrap();
+    let refused = home.call(&["zone", "rule", "add", "a.example", "/cart*", "--bypass"]).unwrap_err();
+    assert!(refused.code == Some(2) && refused.json.to_string().contains("'/shop/cart*'"), "{refused}");
+    let added = home.call(&["zone", "rule", "add", "a.example", "/shop/cart*", "--bypass"]).unwrap();
+    assert_eq!(added["rules"].as_array().unwrap().len(), 1);
+
+    home.stop().unwrap();
+    let path = home.repo().join("config.toml");
+    fs::write(&path, fs::read_to_string(&path).unwrap().replace("/shop/cart*", "/cart*")).unwrap();
+    home.start_daemon().unwrap();
+    for node in [&home, &server] {
+        pop_testkit::wait_for("the warning", TIMEOUT, || {
+            let report = node.call(&["doctor"]).unwrap_or_else(|failed| failed.json).to_string();
+            Ok(report.contains("the rule /cart* of the zone a.example/shop/ never applies").then_some(()))
+        })
+        .unwrap();
+    }
+    assert_eq!(home.call(&["zone", "rule", "rm", "a.example", "/cart*"]).unwrap()["rules"], json!([]));
+}

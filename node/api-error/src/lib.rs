@@ -88,6 +88,10 @@ impl From<pop_store::Error> for ApiError {
                 ErrorCode::Storage,
                 "the block is dropped; check the disk, and add the content again or fetch it with `pop get`",
             ),
+            E::Unreadable { .. } | E::Io { .. } => (
+                ErrorCode::Storage,
+                "check the disk, and try again; `pop doctor` shows whether the error lasts",
+            ),
             _ if full => (ErrorCode::Storage, FULL),
             _ => (ErrorCode::Storage, DAMAGED),
         };

@@ -51,6 +51,7 @@ pub fn stored_size(store: &Store, root: &Cid, scope: &Scope) -> Result<Option<By
         let size = if is_leaf(&cid) {
             let Some(size) = store.size(&cid)? else { return Ok(None) };
             InPlace(store).check(&cid)?;
+            pop_store::internal::check_block(store, &cid)?;
             walk.on_leaf_skipped()?;
             size
         } else {

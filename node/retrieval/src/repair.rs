@@ -1,12 +1,14 @@
-//! The task that drops and reports damaged blocks, and fetches those of pinned roots again.
+//! The task that drops and reports damaged blocks, and fetches the damaged and unreadable ones of pinned roots again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
 use pop_content::private::PrivateContent;
-use pop_dag::{Cid, Scope};
+use pop_dag::Cid;
 use pop_rpc::ErrorCode;
+use pop_store::internal::{unreadable_blocks, unreadable_roots};
 use pop_store::{Ref, Store};
 use pop_task::error_chain;
 use tokio::sync::Notify;
@@ -62,9 +64,10 @@ pub fn explain_missing(store: &Store, root: &Cid, error: ApiError) -> ApiError {
         .with_hint(format!("add the same files again, or fetch them with `pop get {root}`"))
 }
 
-/// Logs and drops damaged blocks, and then notifies `dropped`.
+/// Logs and drops damaged blocks, and notifies `dropped` of them and of the first unreadable one.
 async fn watch_damage(stagings: &Stagings, private: &PrivateContent, dropped: &Notify) {
     let (mut reported, mut handled, mut pause) = (0, 0, CHECK_INTERVAL);
+    let mut had_unreadable = false;
     loop {
         sleep(pause).await;
         let count = damage_count(&stagings.store, private);
@@ -75,31 +78,43 @@ async fn watch_damage(stagings: &Stagings, private: &PrivateContent, dropped: &N
                 "found damaged blocks; check the disk, `pop doctor` shows what is affected"
             );
         }
-        if count == handled {
-            pause = CHECK_INTERVAL;
-            continue;
+        let blocks = unreadable_blocks(&stagings.store) + private.store().map_or(0, unreadable_blocks);
+        if blocks > 0 && !had_unreadable {
+            tracing::warn!(blocks, "cannot read some blocks; they are kept and tried again, check the disk");
+            dropped.notify_one();
         }
+        had_unreadable = blocks > 0;
+        // Without new damage, this restores the blocks below a node that is readable again.
         let (store, private, begun) = (stagings.store.clone(), private.clone(), Instant::now());
         let Ok(outcome) = stagings.pool.run(move || drop_damaged(&store, &private)).await else { continue };
+        let is_new = count != handled;
+        let least = CHECK_INTERVAL.max(begun.elapsed() * PAUSE_FACTOR);
         match outcome {
-            Ok(()) => (handled, pause) = (count, CHECK_INTERVAL.max(begun.elapsed() * PAUSE_FACTOR)),
+            Ok(()) => {
+                handled = count;
+                pause = least;
+            }
             Err(error) => {
                 tracing::warn!(error = %error_chain(&error), "cannot drop damaged blocks; they are not served");
-                pause = RETRY[1];
+                pause = RETRY[1].min(pause * 2).max(least);
             }
         }
-        dropped.notify_one();
+        if is_new {
+            dropped.notify_one();
+        }
     }
 }
 
-/// Repairs the pinned public roots at the start and whenever blocks were dropped, until all are complete.
+/// Repairs the pinned public roots at the start and whenever blocks were dropped, until all are complete and readable.
 async fn repair_roots(retriever: &Retriever, sources: &[Arc<dyn ContentSource>], dropped: &Notify) {
     let ([shortest, longest], Stagings { store, pool, .. }) = (RETRY, retriever.stagings());
     let mut pause = shortest;
     loop {
+        // A read error counts only when it lasts, so the roots are listed again as long as there is one.
+        let mut has_failed = unreadable_blocks(store) > 0;
         let store = store.clone();
-        let roots = pool.run(move || store.damaged_roots()).await.ok().and_then(Result::ok);
-        let mut has_failed = roots.is_none();
+        let roots = pool.run(move || roots_to_repair(&store)).await.ok().and_then(Result::ok);
+        has_failed |= roots.is_none();
         for root in roots.unwrap_or_default() {
             let outcome = repair_root(retriever, sources, root).await;
             has_failed |= outcome.is_err();
@@ -115,6 +130,13 @@ async fn repair_roots(retriever: &Retriever, sources: &[Arc<dyn ContentSource>],
         let is_notified = timeout(wait, dropped.notified()).await.is_ok();
         pause = if is_notified { shortest } else { longest.min(pause * 2) };
     }
+}
+
+/// Returns the pinned roots that lack blocks, or have some that stay unreadable. Blocks the thread.
+fn roots_to_repair(store: &Store) -> Result<BTreeSet<Cid>, pop_store::Error> {
+    // This fails while a read error is new, and the caller then comes back.
+    let unreadable = unreadable_roots(store).unwrap_or_default();
+    Ok(store.damaged_roots()?.into_iter().chain(unreadable).collect())
 }
 
 /// Completes a root with blocks that have been stored again for other content, or from `sources`.
@@ -134,13 +156,12 @@ async fn repair_root(retriever: &Retriever, sources: &[Arc<dyn ContentSource>], 
 
 /// Makes the ref of a root complete and returns true, if all its blocks are stored. Blocks the thread.
 fn commit_if_stored(store: &Store, root: Cid) -> Result<bool> {
-    if pop_content::get::stored_size(store, &root, &Scope::all())?.is_none() {
-        return Ok(false);
-    }
+    // Only a commit finds the blocks that the store has held below a lost node.
     let staging = stage_unsaved(store, "fetch:repair")?;
-    staging
-        .clone()
-        .commit(Ref { complete: true, ..Ref::new(root) })
-        .inspect_err(|_| drop(staging.discard()))?;
-    Ok(true)
+    let committed = staging.clone().commit(Ref { complete: true, ..Ref::new(root) });
+    match committed.inspect_err(|_| drop(staging.discard())) {
+        Ok(()) => Ok(true),
+        Err(pop_store::Error::Incomplete { .. }) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
 }

@@ -193,9 +193,11 @@ fn check_disk(facts: &Facts) -> Finding {
             format!("{} cannot be read", facts.repo.display()),
             "check that the directory exists and its permissions",
         ),
-        Some(free) if free < MIN_FREE_DISK => {
-            error_finding("disk", format!("only {free} are free"), "delete files that you do not need")
-        }
+        Some(free) if free < MIN_FREE_DISK => error_finding(
+            "disk",
+            format!("only {free} are free"),
+            "delete files that you do not need, or lower `capacity`; the node evicts cached content when the disk is full",
+        ),
         Some(free) if free < facts.unused_capacity => warning_finding(
             "disk",
             format!("{free} are free, but the store may grow by {}", facts.unused_capacity),

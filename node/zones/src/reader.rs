@@ -224,13 +224,14 @@ impl Reader {
         }
     }
 
-    /// Replaces the leaf at an offset of a ref if it is missing, and returns its wanted bytes.
+    /// Replaces the leaf at an offset of a ref if it is missing or unreadable, and returns its wanted bytes.
     async fn repair_ref(&mut self, root: Cid, size: ByteCount, offset: u64) -> Option<Bytes> {
         let store = self.cache.store.clone();
         let find_missing = move || {
             store.ref_meta(&root).ok()??;
             let (leaf, _) = find_leaf(&store, root, size, offset)?;
-            (!store.has(&leaf).ok()?).then_some(leaf)
+            (!store.has(&leaf).ok()? || pop_store::internal::check_block(&store, &leaf).is_err())
+                .then_some(leaf)
         };
         let missing = self.cache.pool.run(find_missing).await.ok()??;
         let (leaf, data) = self.refetch_leaf(missing).await?;

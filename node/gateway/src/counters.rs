@@ -1,13 +1,17 @@
 //! The counters of a site or a zone. The server counts each response once, here and in the metrics, with the same result.
 
+mod comparisons;
 mod frequent;
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use http::{HeaderValue, Response, StatusCode};
 use pop_rpc::RequestCounts;
 use pop_units::ByteCount;
 
+use self::comparisons::Comparisons;
+pub use self::comparisons::{Comparison, Visit};
 pub use self::frequent::{Frequent, FrequentText};
 
 /// What the cache has done for a response.
@@ -55,6 +59,7 @@ struct Tally {
     /// The total at the last call of [`HostCounters::take_change`].
     taken: RequestCounts,
     top: TopLists,
+    comparisons: Comparisons,
 }
 
 impl CacheResult {
@@ -135,6 +140,26 @@ impl HostCounters {
         let (rule, top) = (format!("{cause} {path}"), &mut self.lock().top);
         top.causes.add(cause, 1);
         top.rules.add(&rule, 1);
+    }
+
+    /// Records that a response below the path for a rule is meant for a single visitor.
+    pub fn mark_personal(&self, path: &str) {
+        self.lock().comparisons.mark_personal(path);
+    }
+
+    /// Records the start of a response that a rule for `path` could cache. Returns whether its digest is of use.
+    pub fn begin_comparison(&self, path: &str, visit: Visit) -> bool {
+        self.lock().comparisons.begin(path, visit)
+    }
+
+    /// Records the digest of that response, once it is complete.
+    pub fn finish_comparison(&self, path: &str, visit: Visit, digest: u64) {
+        self.lock().comparisons.finish(path, visit, digest);
+    }
+
+    /// Returns what the responses since the start have shown, by the path for a rule.
+    pub fn comparisons(&self) -> BTreeMap<String, Comparison> {
+        self.lock().comparisons.results()
     }
 
     /// Changes the counts for the origin.

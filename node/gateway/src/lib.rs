@@ -127,7 +127,9 @@ pub use crate::upload_sink::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::compression::Encoding;
-    pub use crate::counters::{CacheResult, CountedByServer, Frequent, FrequentText, HostCounters, TopLists};
+    pub use crate::counters::{
+        CacheResult, Comparison, CountedByServer, Frequent, FrequentText, HostCounters, TopLists, Visit,
+    };
     pub use crate::extensions::{
         ClientConnection, LINK_PATH, LoginChallenge, OriginSocket, WebSocketRequest,
     };

@@ -186,6 +186,7 @@ impl WebsiteHistory {
                 .for_each(|(_, value)| top.merge(parse_top(value)));
         }
         report.set_top(top);
+        report.comparisons = website.counters.comparisons();
     }
 }
 

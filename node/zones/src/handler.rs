@@ -12,6 +12,7 @@ use pop_gateway::internal::{CacheResult, CountedByServer, HostCounters, LoginCha
 use pop_units::ByteCount;
 
 use crate::cache::Cache;
+use crate::comparison::ComparedRequest;
 use crate::failure::Failure;
 use crate::holders::{PASS_HEADER, WEB_SOCKET};
 use crate::lookup::Lookup;
@@ -108,6 +109,7 @@ impl Handler {
     async fn respond_to_client(self: &Arc<Self>, request: ZoneRequest, body: Body) -> Response<Body> {
         let (rule, target) = (Arc::clone(&request.rule), request.target.clone());
         let has_cookie = request.headers.contains_key(header::COOKIE);
+        let compared = ComparedRequest::new(&request);
         let has_login = request.login.is_some();
         let (mut result, trace) = self.send(request, body).await;
         if let Ok(response) = &mut result
@@ -116,6 +118,7 @@ impl Handler {
         {
             response.extensions_mut().insert(LoginChallenge);
         }
+        let result = result.map(|response| compared.observe(&self.zone, &trace, response));
         let cause = |trace: &Trace, status| trace.cause(status, target.query().is_some(), has_cookie);
         self.report(result, trace, &rule, target.path(), cause)
     }

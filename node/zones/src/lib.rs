@@ -6,6 +6,7 @@
 //! each client's `reader` follows it, and the `writer` commits the parts in groups.
 
 mod cache;
+mod comparison;
 mod compress;
 mod download;
 mod entries;

@@ -21,9 +21,12 @@ const ZONE: &str = "zone.example";
 type Seen = [u64; 4];
 
 fn get(node: &Node, host: &str, path: &str) -> HttpResponse {
+    get_with(node, host, path, "cookie: a=b\r\n")
+}
+
+fn get_with(node: &Node, host: &str, path: &str, headers: &str) -> HttpResponse {
     let (mut stream, mut bytes) = (TcpStream::connect(node.gateway().unwrap()).unwrap(), Vec::new());
-    write!(stream, "GET {path} HTTP/1.1\r\nhost: {host}\r\ncookie: a=b\r\nconnection: close\r\n\r\n")
-        .unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nhost: {host}\r\n{headers}connection: close\r\n\r\n").unwrap();
     stream.read_to_end(&mut bytes).unwrap();
     HttpResponse::parse(&bytes, false).unwrap()
 }
@@ -181,7 +184,7 @@ fn assert_sums(node: &Node, seen: [[Seen; 3]; 3]) {
     let cookie =
         zone["top"]["causes"].as_array().unwrap().iter().find(|cause| cause["cause"] == "cookie").unwrap();
     assert!(cookie["advice"].as_str().unwrap().starts_with("33 % of the misses have a cookie"), "{zone}");
-    assert_eq!(cookie["command"], "pop zone rule add zone.example '/cart/*' --ignore-cookies --ttl 1h");
+    assert_eq!(cookie["command"], Value::Null, "one visitor shows nothing about the others");
     assert_eq!(counts(&site["total"]), sum(seen.map(|seen| seen[0])));
     assert_eq!(
         (&site["total"]["status_4xx"], &site["top"]["errors"]),
@@ -239,6 +242,32 @@ fn a_single_web_server_is_healthy_until_its_origin_fails() {
     // The totals keep a zone that is removed.
     node.call(&["zone", "rm", ZONE]).unwrap();
     assert_eq!(call(&node, "stats")["zones"]["requests"], 13);
+}
+
+#[test]
+fn the_advice_has_a_rule_only_for_pages_that_are_the_same_with_and_without_cookies() {
+    let origin = HttpServer::start(|request| {
+        let user = request.head.header("cookie").filter(|_| request.path().ends_with("/account"));
+        Reply { body: format!("page of {}", user.unwrap_or("u=0")).into(), ..Reply::status(200) }
+    });
+    let (node, origin) = (Node::start(&["--gateway-listen", "127.0.0.1:0"]).unwrap(), origin.unwrap());
+    let cookies = ["cookie: u=1\r\n", "cookie: u=2\r\n", ""];
+    for (zone, paths, visitors, expected) in [
+        ("a.example", &["/account"][..], 3, "the responses for /account differ"),
+        ("b.example", &["/shop/list", "/shop/account"], 3, "the responses for /shop/* differ"),
+        ("c.example", &["/shop/list"], 2, "has not seen that yet"),
+        ("d.example", &["/shop/list"], 3, "pop zone rule add d.example '/shop/*' --ignore-cookies --ttl 1h"),
+    ] {
+        node.call(&["zone", "add", zone, "--origin", &origin.url()]).unwrap();
+        for (path, cookie) in
+            paths.iter().flat_map(|path| cookies[..visitors].iter().map(move |own| (path, own)))
+        {
+            get_with(&node, zone, path, cookie);
+        }
+        let causes = call(&node, &format!("websites {zone}"))["top"]["causes"].to_string();
+        assert!(causes.contains(expected), "{causes}");
+        assert_eq!(causes.contains("rule add"), zone == "d.example", "{causes}");
+    }
 }
 
 #[test]
@@ -302,6 +331,7 @@ fn a_cut_upload_is_no_fault_of_the_origin_and_all_members_know_its_holder_and_it
         assert_eq!(status, "HTTP/1.1 400 Bad Request");
     }
     visit(&server, ZONE, &["/cart/a"]);
+    get_with(&server, ZONE, "/cart/a", "");
     let report = || call(&server, &format!("websites {ZONE} --cluster"));
     assert_eq!(report()["total"]["origin_errors"], 0);
     assert!(report()["top"]["causes"].to_string().contains("On home, which holds the zone"), "{}", report());

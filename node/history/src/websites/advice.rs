@@ -1,10 +1,17 @@
 //! What would raise the hit ratio of a zone.
 
-use pop_gateway::internal::{FrequentText, TopLists};
+use std::collections::BTreeMap;
+
+use pop_gateway::internal::{Comparison, FrequentText, TopLists};
 use pop_rpc::MissCause;
 
 /// The length of the longest path in a command. A longer one may have been cut.
 const MAX_PATH: usize = 80;
+/// What follows a cause if the responses for its paths differ.
+const DIFFERENT: &str = "differ, or some are meant for one visitor, so no rule should cache them";
+/// What follows a cause if the responses for its paths were not compared.
+const UNKNOWN: &str = "The node has not seen that yet: it needs the same response for each URL from different visitors, \
+                       also from one without cookies";
 /// For each cause: what the misses have in common, what would help, and the options of a rule that does.
 const CAUSES: [(&str, &str, &str); 15] = [
     (
@@ -58,8 +65,13 @@ pub(super) type FindRule<'a> = &'a dyn Fn(&str, &str) -> Option<(String, String)
 /// Returns the causes of the misses of a zone. The lists must be sorted.
 ///
 /// A new rule replaces or hides the one that applies, and with it, for example, the bypass for a login. So only a path without a
-/// rule gets a command, and only one.
-pub(super) fn explain(zone: &str, top: &TopLists, find_rule: FindRule<'_>) -> Vec<MissCause> {
+/// rule gets a command, and only one. No rule is proposed for a path unless its responses are known to be the same for all.
+pub(super) fn explain(
+    zone: &str,
+    top: &TopLists,
+    comparisons: &BTreeMap<String, Comparison>,
+    find_rule: FindRule<'_>,
+) -> Vec<MissCause> {
     let (all, mut proposed) =
         (top.causes.texts().iter().map(|cause| u128::from(cause.count)).sum::<u128>(), Vec::new());
     let explain = |counted: &FrequentText| {
@@ -68,13 +80,21 @@ pub(super) fn explain(zone: &str, top: &TopLists, find_rule: FindRule<'_>) -> Ve
         let percent = if percent == 0 { "under 1".to_owned() } else { percent.to_string() };
         let mut cause =
             MissCause::new(name.to_owned(), counted.count, format!("{percent} % of the misses {advice}"));
-        let mut paths =
+        let paths =
             top.rules.texts().iter().filter_map(|rule| rule.text.strip_prefix(name)?.strip_prefix(' '));
-        let Some(path) = paths.find(|path| is_plain(path)).filter(|_| !options.is_empty()) else {
+        let comparison = |path: &str| comparisons.get(path).copied().unwrap_or_default();
+        // Of equal paths, the first is taken: the most frequent one.
+        let path =
+            paths.filter(|path| is_plain(path)).min_by_key(|path| comparison(path) != Comparison::Same);
+        let Some(path) = path.filter(|_| !options.is_empty()) else {
             return Some(cause);
         };
         match find_rule(zone, &path.replace('*', "-")) {
             Some((_, own)) if has_options(&own, options) => cause.advice += ". The zone has such a rule now",
+            _ if comparison(path) == Comparison::Different => {
+                cause.advice += &format!(". But the responses for {path} {DIFFERENT}");
+            }
+            _ if comparison(path) == Comparison::Unknown => cause.advice += &format!(". {UNKNOWN}"),
             Some(_) => {
                 cause.advice +=
                     &format!(". Add `{options}` to the rule that applies to them, and keep its other options")
@@ -89,6 +109,14 @@ pub(super) fn explain(zone: &str, top: &TopLists, find_rule: FindRule<'_>) -> Ve
         Some(cause)
     };
     top.causes.texts().iter().filter_map(explain).collect()
+}
+
+/// Returns the paths of the misses that a rule could cache.
+pub(super) fn cacheable_paths(top: &TopLists) -> impl Iterator<Item = &str> {
+    let has_rule =
+        |cause: &str| CAUSES.iter().any(|(name, _, options)| *name == cause && !options.is_empty());
+    let rules = top.rules.texts().iter().filter_map(|rule| rule.text.split_once(' '));
+    rules.filter(move |(cause, _)| has_rule(cause)).map(|(_, path)| path)
 }
 
 /// Returns whether the description of a rule has the keys for all these options.

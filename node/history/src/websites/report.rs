@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use pop_gateway::internal::{Frequent, TopLists};
+use pop_gateway::internal::{Comparison, Frequent, TopLists};
 use pop_rpc::{PathCount, RequestCounts, TopPaths, WebsiteEntry, WebsiteRow, Websites};
 use serde::{Deserialize, Serialize};
 
@@ -26,6 +26,8 @@ pub struct WebsiteReport {
     pub(super) paths_from_s: u64,
     /// The texts and counts of the [`TopLists`], in their order.
     pub(super) top: Vec<Vec<(String, u64)>>,
+    /// What the responses have shown, by the path for a rule.
+    pub(super) comparisons: BTreeMap<String, Comparison>,
 }
 
 impl WebsiteReport {
@@ -59,6 +61,11 @@ impl WebsiteReport {
         self.paths_from_s = self.paths_from_s.max(other.paths_from_s);
         self.problems.extend(other.problems.clone());
         self.is_damaged |= other.is_damaged;
+        let mut comparisons = self.all_comparisons();
+        for (path, theirs) in other.all_comparisons() {
+            comparisons.entry(path).and_modify(|own| *own = theirs.min(*own)).or_insert(theirs);
+        }
+        self.comparisons = comparisons;
         let mut top = self.top();
         top.merge(other.top());
         self.set_top(top);
@@ -90,8 +97,8 @@ impl WebsiteReport {
             };
             [paths.requests, paths.misses, paths.errors] =
                 [&top.requests, &top.misses, &top.errors].map(shown);
-            (paths.from_s, paths.causes) =
-                (self.paths_from_s, advice::explain(&website.name, &top, find_rule));
+            paths.from_s = self.paths_from_s;
+            paths.causes = advice::explain(&website.name, &top, &self.comparisons, find_rule);
             paths
         });
     }
@@ -100,6 +107,15 @@ impl WebsiteReport {
         let texts =
             |list: &mut Frequent| list.texts().iter().map(|text| (text.text.clone(), text.count)).collect();
         self.top = top.all().map(texts).into();
+    }
+
+    /// Returns the comparisons, with the paths that have misses but were not compared, as at a member of an earlier release.
+    fn all_comparisons(&self) -> BTreeMap<String, Comparison> {
+        let mut comparisons = self.comparisons.clone();
+        for path in advice::cacheable_paths(&self.top()) {
+            comparisons.entry(path.to_owned()).or_default();
+        }
+        comparisons
     }
 
     /// Returns the lists, with the most frequent texts first.

@@ -1,6 +1,6 @@
 use std::os::unix::fs::MetadataExt;
 
-use pop_gateway::internal::CacheResult;
+use pop_gateway::internal::{CacheResult, Visit};
 use pop_rpc::{HistoryStep, Websites};
 
 use super::*;
@@ -15,6 +15,16 @@ fn website(name: &str) -> Website {
 fn request(history: &mut WebsiteHistory, website: &Website, path: &str, time: u64) {
     website.counters.count_response(404.try_into().unwrap(), CacheResult::Miss, path);
     history.record(std::slice::from_ref(website), RecordedAt { time, fine_start: None });
+}
+
+/// Counts a miss for two visitors, of whom the second has a cookie, and who get responses with these digests.
+fn miss(website: &Website, cause: &str, path: &str, digests: &[u64]) {
+    website.counters.count_cause(cause, path);
+    for (visitor, digest) in (0..).zip(digests) {
+        let visit = Visit { url: 0, visitor, has_cookie: visitor > 0 };
+        website.counters.begin_comparison(path, visit);
+        website.counters.finish_comparison(path, visit, *digest);
+    }
 }
 
 fn find_rule(_: &str, path: &str) -> Option<(String, String)> {
@@ -120,7 +130,7 @@ fn a_thousand_busy_hosts_keep_two_years_in_64_mib() {
 fn advice_names_the_share_and_a_rule_whose_path_is_harmless_in_a_shell() {
     let (folder, zone) = (tempfile::tempdir().unwrap(), website("a.example"));
     for (cause, path, count) in [("cookie", "/'$(reboot)'/*", 3), ("cookie", "/img/*", 2), ("new", "/", 3)] {
-        (0..count).for_each(|_| zone.counters.count_cause(cause, path));
+        (0..count).for_each(|_| miss(&zone, cause, path, &[7, 7]));
     }
     let history = WebsiteHistory::open(folder.path(), START);
     let causes = result(&history, &zone, HistoryStep::Day, START..START + DAY).top.unwrap().causes;
@@ -142,10 +152,39 @@ fn advice_has_no_command_that_would_replace_or_hide_a_rule() {
         (&[("query", "/item")], "can do so too", 0),
     ] {
         let (folder, zone) = (tempfile::tempdir().unwrap(), website("a.example"));
-        counted.iter().for_each(|(cause, path)| zone.counters.count_cause(cause, path));
+        counted.iter().for_each(|(cause, path)| miss(&zone, cause, path, &[7, 7]));
         let history = WebsiteHistory::open(folder.path(), START);
         let causes = result(&history, &zone, HistoryStep::Day, START..START + DAY).top.unwrap().causes;
         assert!(causes[0].advice.ends_with(ends), "{causes:?}");
         assert_eq!(causes.iter().filter(|cause| cause.command.is_some()).count(), commands, "{causes:?}");
+    }
+}
+
+#[test]
+fn advice_proposes_no_rule_for_responses_that_differ_or_are_unknown_at_any_member() {
+    let folder = tempfile::tempdir().unwrap();
+    let (history, mut period) = (WebsiteHistory::open(folder.path(), START), History::default());
+    period.from_s = START;
+    period.to_s = START + DAY;
+    for cause in ["cookie", "lifetime", "expired"] {
+        for (path, members, expected) in [
+            ("/account", &[&[7, 8][..]][..], "the responses for /account differ"),
+            ("/account", &[&[7]], "has not seen that yet"),
+            ("/shop/*", &[&[7, 8]], "the responses for /shop/* differ"),
+            ("/account", &[&[7, 7], &[7, 8]], "the responses for /account differ"),
+            ("/account", &[&[], &[7, 7]], "has not seen that yet"),
+            ("/account", &[&[7, 7], &[7, 7]], "pop zone rule add"),
+        ] {
+            let (mut sum, mut result) = (WebsiteReport::default(), Websites::default());
+            for digests in members {
+                let zone = [website("a.example")];
+                miss(&zone[0], cause, path, digests);
+                sum.merge(&history.report(&zone, &period, true));
+            }
+            sum.fill(&mut result, &[website("a.example")], Some(&find_rule));
+            let found = result.top.unwrap().causes.remove(0);
+            let text = found.command.unwrap_or(found.advice);
+            assert!(text.contains(expected) && !text.contains("Add `"), "{members:?}: {text}");
+        }
     }
 }

@@ -126,7 +126,9 @@ impl Api for NodeState {
         site_deploy_with(Extended<SiteDeployParams, pop_rpc::SiteDeployOptions>, Reporter) -> SiteChange = sites::deploy;
         site_alias(pop_rpc::SiteAliasParams) -> pop_rpc::SiteAlias = sites::alias;
         site_promote(pop_rpc::SitePromoteParams, Reporter) -> SiteChange = sites::promote;
-        site_rollback(SiteRollbackParams, Reporter) -> SiteChange = sites::rollback;
+        site_rollback_with(Extended<SiteRollbackParams, pop_rpc::SiteRollbackOptions>, Reporter) -> SiteChange = sites::rollback;
+        site_rm_file(pop_rpc::SiteFileParams, Reporter) -> pop_rpc::SiteFileRemoval = sites::remove_file;
+        site_history_with(SiteParams) -> Vec<Extended<SiteEntry, pop_rpc::SiteDetails>> = sites::history;
         zone_purge(ZonePurgeParams) -> ZonePurge = crate::zones::purge;
     }
 
@@ -169,6 +171,7 @@ impl Api for NodeState {
             let mut options = pop_rpc::SiteDetails::default();
             options.counts = Some(counters.get(&entry.site).map(|own| own.total()).unwrap_or_default());
             options.certificate = crate::certificates::find(self, &entry.site);
+            options.access = pop_sites::internal::site_access(&self.sites, &entry.site);
             options.aliases = Some(self.sites.aliases_of(&entry.site)).filter(|aliases| !aliases.is_empty());
             let preview = self.sites.preview_details(&entry.site);
             (options.preview_of, options.expires_s) =
@@ -423,6 +426,11 @@ impl Api for NodeState {
     /// Makes a directory the current version of a site.
     async fn site_deploy(&self, params: SiteDeployParams, progress: Reporter) -> Result<SiteChange> {
         self.site_deploy_with(params.into(), progress).await
+    }
+
+    /// Makes an earlier version of a site the current one.
+    async fn site_rollback(&self, params: SiteRollbackParams, progress: Reporter) -> Result<SiteChange> {
+        self.site_rollback_with(params.into(), progress).await
     }
 
     /// Lists the running transfers with other nodes.

@@ -87,6 +87,9 @@ pub(crate) async fn websites(node: &NodeState, params: WebsitesParams) -> Result
     }
     let find_rule = |zone: &str, path: &str| pop_zones::internal::find_rule(&node.zones, zone, path);
     report.fill(&mut result, &websites, has_paths.then_some(&find_rule));
+    for entry in result.websites.iter_mut().filter(|entry| entry.kind == "site") {
+        entry.access = pop_sites::internal::site_access(&node.sites, &entry.name);
+    }
     if let Some((top, website)) = result.top.as_mut().zip(websites.first())
         && let Some(holders) = pop_zones::internal::remote_holders(&node.zones, &website.name)
     {

@@ -2,12 +2,15 @@
 
 mod deploy;
 
-use clap::Subcommand;
+use std::io::{self, IsTerminal};
+
+use clap::{Args, Subcommand};
+use pop_rpc::internal::{NO_GATEWAY, delivery_warnings, unconfirmed_warning};
 use pop_rpc::{
-    Client, Error, NoParams, SiteAliasParams, SiteChange, SiteEntry, SiteParams, SitePromoteParams,
-    SiteRollbackParams,
+    Client, Error, Extended, NoParams, SiteAccess, SiteAdoptParams, SiteAliasParams, SiteChange, SiteDetails,
+    SiteEntry, SiteFileParams, SiteFileRemoval, SiteParams, SitePromoteParams, SiteRollbackOptions,
+    SiteRollbackParams, SiteVersionName, SiteVersionParams,
 };
-use pop_rpc::{Extended, SiteAdoptParams, SiteDetails, SiteVersionParams};
 
 use self::deploy::DeployArgs;
 use crate::certificate::{note_after_deploy, table_with_certificates};
@@ -15,10 +18,6 @@ use crate::client::{connect, finish};
 use crate::content::format_age;
 use crate::context::Context;
 use crate::output::{Output, fields, print_warning, unix_seconds};
-
-/// The note for a node that has sites, but cannot serve them.
-const NO_GATEWAY: &str = "this node has no gateway, so it serves no site itself: run `pop config set gateway_listen \
-                          127.0.0.1:8080`, or 0.0.0.0:8080 for other machines, and then `pop restart`";
 
 /// The subcommands of `pop site`.
 #[derive(Debug, Subcommand)]
@@ -50,21 +49,16 @@ pub(crate) enum SiteCommand {
         site: String,
     },
     /// Serve an earlier version of a site again
-    Rollback {
-        /// Host name of the site
-        site: String,
-        /// Number of the version [default: the previous version]
-        version: Option<u64>,
-        /// Stop serving the files of the current version at once, not after a day
-        #[arg(long)]
-        no_fallback: bool,
-    },
-    /// Remove a site with all its versions, one earlier version, an alias or a preview
+    Rollback(RollbackArgs),
+    /// Remove a site with all its versions, one earlier version, a file, an alias or a preview
     Rm {
         /// Host name of the site, the alias or the preview
         site: String,
         /// Number of the version whose files are removed [default: the whole site]
         version: Option<u64>,
+        /// Remove only this file, from all versions and previews
+        #[arg(long, value_name = "PATH", conflicts_with = "version")]
+        file: Option<String>,
     },
     /// Take over the sites that lost nodes have left in the backing store
     Adopt {
@@ -72,6 +66,36 @@ pub(crate) enum SiteCommand {
         #[arg(value_name = "SITE")]
         sites: Vec<String>,
     },
+}
+
+/// The arguments of `pop site rollback`.
+#[derive(Debug, Args)]
+pub(crate) struct RollbackArgs {
+    /// Host name of the site
+    site: String,
+    /// Number of the version [default: the previous version]
+    version: Option<u64>,
+    /// Stop serving the files of the current version at once, not after a day
+    #[arg(long)]
+    no_fallback: bool,
+    /// Keep the password or the signed URLs if that version was public [default on a terminal]
+    #[arg(long)]
+    keep_access: bool,
+    /// Make the site public if that version was public [default without a terminal, and with --json]
+    #[arg(long, conflicts_with = "keep_access")]
+    public: bool,
+}
+
+impl RollbackArgs {
+    /// Sends the rollback to the daemon, and waits for it.
+    async fn roll_back(self, client: &Client, output: Output) -> Result<SiteChange, Error> {
+        let Self { site, version, no_fallback, keep_access, public } = self;
+        let is_person = !output.json && (io::stdin().is_terminal() || io::stderr().is_terminal());
+        let mut options = SiteRollbackOptions::default();
+        options.keep_access = (keep_access || (is_person && !public)).then_some(true);
+        let params = SiteRollbackParams { site, version, no_fallback };
+        finish(client.site_rollback_with(params, options).await?, output).await
+    }
 }
 
 /// Runs a subcommand of `pop site`.
@@ -93,14 +117,12 @@ pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), E
             warn_of_missing(&added.missing, output);
             note_after_deploy(&client, &added.alias, output).await;
         }
-        SiteCommand::Rollback { site, version, no_fallback } => {
-            let rollback = client.site_rollback(SiteRollbackParams { site, version, no_fallback }).await?;
-            show_change(&finish(rollback, output).await?, output);
+        SiteCommand::Rollback(args) => {
+            show_change(&client, &args.roll_back(&client, output).await?, output).await
         }
         SiteCommand::List => show_versions(&client.site_list_with(NoParams {}).await?, output),
         SiteCommand::History { site } => {
-            let versions = client.site_history(SiteParams { site }).await?;
-            show_versions(&versions.into_iter().map(Extended::from).collect::<Vec<_>>(), output);
+            show_versions(&client.site_history_with(SiteParams { site }).await?, output);
         }
         SiteCommand::Adopt { sites } => {
             let mut params = SiteAdoptParams::default();
@@ -112,12 +134,16 @@ pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), E
             output.show(&changes, |changes| changes.iter().map(line).collect::<Vec<_>>().join("\n"));
             changes.iter().for_each(|change| show_warnings(change, output));
         }
-        SiteCommand::Rm { site, version: Some(version) } => {
+        SiteCommand::Rm { site, file: Some(file), .. } => {
+            let removal = client.site_rm_file(SiteFileParams::new(site, file)).await?;
+            show_file_removal(&finish(removal, output).await?, output);
+        }
+        SiteCommand::Rm { site, version: Some(version), file: None } => {
             let change = client.site_rm_version(SiteVersionParams::new(site, version)).await?;
             output.show(&change, |change| format!("removed version {version} of {}", change.current.site));
             show_warnings(&change, output);
         }
-        SiteCommand::Rm { site, version: None } => {
+        SiteCommand::Rm { site, version: None, file: None } => {
             let removed = client.site_rm(SiteParams { site }).await?;
             output.show(&removed, |removed| format!("removed {}", removed.site));
             warn_of_missing(&removed.missing, output);
@@ -129,7 +155,7 @@ pub(crate) async fn run(command: SiteCommand, context: &Context) -> Result<(), E
 
 /// Prints the result of a deploy, with the state of its certificate and the end of a preview.
 async fn show_deploy(client: &Client, change: SiteChange, output: Output) -> Result<(), Error> {
-    show_change(&change, output);
+    show_change(client, &change, output).await;
     note_after_deploy(client, &change.current.site, output).await;
     if change.current.site.contains(".preview.") {
         let entries = client.site_list_with(NoParams {}).await?;
@@ -157,8 +183,13 @@ fn notes(entry: &Extended<SiteEntry, SiteDetails>) -> Vec<String> {
 }
 
 /// Prints the result of a deploy or a rollback, and its warnings.
-fn show_change(change: &SiteChange, output: Output) {
+async fn show_change(client: &Client, change: &SiteChange, output: Output) {
     let current = &change.current;
+    // The change is done, so it is printed even if this call fails.
+    let versions =
+        client.site_history_with(SiteParams { site: current.site.clone() }).await.unwrap_or_default();
+    let access = versions.iter().find(|entry| entry.params.version == current.version);
+    let access = access.and_then(|entry| entry.options.access);
     output.show(change, |change| {
         let state = if change.changed { "" } else { ", unchanged" };
         let mut rows = vec![
@@ -167,6 +198,7 @@ fn show_change(change: &SiteChange, output: Output) {
             ("root", current.root.to_string()),
             ("size", current.size.to_string()),
         ];
+        rows.extend(access.map(|access| ("access", access.label().to_owned())));
         rows.extend((!change.confirmed.is_empty()).then(|| ("also on", change.confirmed.join(", "))));
         fields(&rows)
     });
@@ -178,18 +210,32 @@ fn show_warnings(change: &SiteChange, output: Output) {
     if !output.json {
         change.warnings.iter().for_each(|warning| print_warning(warning, output));
     }
-    warn_of_missing(&change.missing, output);
-    if change.current.url.is_none() {
-        print_warning(NO_GATEWAY, output);
-    }
+    delivery_warnings(change).iter().for_each(|warning| print_warning(warning, output));
+}
+
+/// Prints the versions from which a file was removed, and where its bytes remain.
+fn show_file_removal(removal: &SiteFileRemoval, output: Output) {
+    output.show(removal, |removal| {
+        let name = |name: &SiteVersionName| format!("version {} of {}", name.version, name.site);
+        let rewritten =
+            removal.rewritten.iter().map(|own| format!("removed {} from {}", removal.file, name(own)));
+        let removed =
+            removal.removed.iter().map(|own| format!("removed {}, whose files are not kept", name(own)));
+        rewritten.chain(removed).collect::<Vec<_>>().join("\n")
+    });
+    removal.warnings.iter().filter(|_| !output.json).for_each(|warning| print_warning(warning, output));
+    warn_of_missing(&removal.missing, output);
 }
 
 /// Prints versions as a table.
 fn show_versions(entries: &[Extended<SiteEntry, SiteDetails>], output: Output) {
     let has_counts = entries.iter().any(|entry| entry.options.counts.is_some());
     let counted = ["requests", "hits", "saved"].into_iter().filter(|_| has_counts);
-    let names: Vec<_> =
-        ["site", "version", "deployed", "size", "stored", "root"].into_iter().chain(counted).collect();
+    let names: Vec<_> = ["site", "version", "deployed", "size", "stored", "root"]
+        .into_iter()
+        .chain(counted)
+        .chain(["access"])
+        .collect();
     let row = |Extended { params: entry, options }: &Extended<SiteEntry, SiteDetails>| {
         let counts = options
             .counts
@@ -201,6 +247,7 @@ fn show_versions(entries: &[Extended<SiteEntry, SiteDetails>], output: Output) {
         [entry.site.clone(), format_version(entry), age, size, stored.to_owned(), root]
             .into_iter()
             .chain(counts)
+            .chain([options.access.map_or("unknown", SiteAccess::label).to_owned()])
             .collect()
     };
     output.show(&entries, |entries| match entries {
@@ -226,9 +273,7 @@ fn format_version(entry: &SiteEntry) -> String {
 
 /// Names the members that lack a change.
 fn warn_of_missing(missing: &[String], output: Output) {
-    if !missing.is_empty() {
-        let warning =
-            format!("not confirmed by {}; the change follows as soon as possible", missing.join(", "));
+    if let Some(warning) = unconfirmed_warning(missing) {
         print_warning(&warning, output);
     }
 }

@@ -63,7 +63,10 @@ fn text(all: &Websites) -> String {
     }
     let rows = all.websites.iter().map(|entry| {
         let problem = entry.problem.as_ref().map(|problem| format!("{problem}; see `pop doctor`"));
-        [vec![entry.name.clone(), entry.kind.clone()], cells(&entry.counts), Vec::from_iter(problem)].concat()
+        let protection = entry.access.filter(|access| *access != pop_rpc::SiteAccess::Public);
+        let kind =
+            protection.map_or(entry.kind.clone(), |access| format!("{} ({})", entry.kind, access.label()));
+        [vec![entry.name.clone(), kind], cells(&entry.counts), Vec::from_iter(problem)].concat()
     });
     let total =
         (all.websites.len() > 1).then(|| [vec!["all".to_owned(), String::new()], cells(&all.total)].concat());

@@ -11,6 +11,7 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand};
 use pop_config::internal::{self, read_request_headers};
 use pop_node::config::{Config, LockedConfigFile, MirrorKind, Origin, Zone, ZonePolicies, ZonePolicy};
+use pop_rpc::internal::{unconfirmed_purge_warning, wildcard_warning};
 use pop_rpc::{
     Client, Error, ErrorCode, NamedMember, NoParams, PurgeTarget, ZoneExplainParams, ZonePurgeParams,
 };
@@ -183,8 +184,8 @@ pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), E
             output.show(&zones, |zones| zones_table(zones));
         }
         ZoneCommand::Purge { zone, what: PurgeArgs { path, prefix, group, .. } } => {
-            if path.iter().chain(&prefix).any(|text| text.trim_end_matches('*').contains('*')) {
-                print_warning("only a final * is a wildcard; any other matches only itself", output);
+            if let Some(warning) = path.iter().chain(&prefix).find_map(|text| wildcard_warning(text)) {
+                print_warning(warning, output);
             }
             let what = path.map(PurgeTarget::Path).or(prefix.map(PurgeTarget::Prefix));
             let what = what.or(group.map(PurgeTarget::Group)).unwrap_or(PurgeTarget::All);
@@ -193,12 +194,8 @@ pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), E
                 let others = purged.confirmed.iter().map(|name| format!(", {name}"));
                 format!("purged on this node{}", others.collect::<String>())
             });
-            if !purged.missing.is_empty() {
-                let missing = purged.missing.join(", ");
-                print_warning(
-                    &format!("not confirmed by {missing}; the purge follows on reconnection"),
-                    output,
-                );
+            if let Some(warning) = unconfirmed_purge_warning(&purged) {
+                print_warning(&warning, output);
             }
         }
         ZoneCommand::Explain { url } => {

@@ -34,7 +34,7 @@ calls! {
     list_page(ListPageParams) -> RootPage;
     websites(pop_rpc::WebsitesParams) -> pop_rpc::Websites;
     zone_explain(pop_rpc::ZoneExplainParams) -> pop_rpc::ZoneExplanation;
-    site_history(SiteParams) -> Vec<SiteEntry>;
+    site_history_with(SiteParams) -> Vec<Extended<SiteEntry, pop_rpc::SiteDetails>>;
     zone_list(NoParams) -> Vec<ZoneEntry>;
     certificate_list(NoParams) -> Vec<pop_rpc::CertificateEntry>;
     transfers(TransfersParams, Reporter::mute()) -> Vec<Transfer>;
@@ -45,6 +45,6 @@ calls! {
     pin(RootParams) -> PinState;
     unpin(RootParams) -> PinState;
     rm(RootParams) -> FreedSpace;
-    site_rollback(SiteRollbackParams, Reporter::mute()) -> SiteChange;
+    site_rollback_with(Extended<SiteRollbackParams, pop_rpc::SiteRollbackOptions>, Reporter::mute()) -> SiteChange;
     zone_purge(ZonePurgeParams) -> ZonePurge;
 }

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::login_file::LoginFile;
 use crate::logins::Access;
 use crate::origin::{has_known_host, has_own_origin};
-use crate::source::NodeSource;
+use crate::source::{NodeSource, Outcome};
 use crate::view::{Action, View};
 
 /// Maximum number of connections. Further ones wait in the queue of the listener.
@@ -27,6 +27,8 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(120);
 
 const HTML: &str = "text/html; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
+/// The header with the number of warnings in the outcome of an action. The page does not hide such an outcome.
+const WARNINGS: HeaderName = HeaderName::from_static("pop-warnings");
 /// The files that need no login: path, type and content.
 const FILES: [(&str, &str, &str); 4] = [
     ("/", HTML, include_str!("assets/frame.html")),
@@ -113,14 +115,14 @@ impl Server {
             (false, _) => Err(Error::new(ErrorCode::NotFound, "no such page")),
             (true, "/logout") => {
                 self.file.logins().end(secret, now);
-                self.file.save().await.map(|()| String::new())
+                self.file.save().await.map(|()| text(StatusCode::OK, ""))
             }
             (true, _) if access == Access::ReadOnly => {
                 Err(Error::new(ErrorCode::Refused, "this login is read-only"))
             }
-            (true, _) => async { self.source.perform(Action::parse(path, query)?).await }.await,
+            (true, _) => async { self.source.perform(Action::parse(path, query)?).await }.await.map(success),
         };
-        result.map_or_else(failure, |message| text(StatusCode::OK, &message))
+        result.unwrap_or_else(failure)
     }
 
     /// Exchanges a code for a token.
@@ -134,6 +136,15 @@ impl Server {
         }
         text(StatusCode::OK, &token)
     }
+}
+
+fn success(Outcome { message, warnings }: Outcome) -> Response<String> {
+    let message = warnings.iter().fold(message, |message, warning| format!("{message}. Warning: {warning}"));
+    let mut response = text(StatusCode::OK, &message);
+    if !warnings.is_empty() {
+        response.headers_mut().insert(WARNINGS, warnings.len().into());
+    }
+    response
 }
 
 fn failure(error: Error) -> Response<String> {

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use maud::Markup;
+use pop_rpc::internal::{delivery_warnings, unconfirmed_purge_warning, wildcard_warning};
 use pop_rpc::{
     CheckStatus, ClusterDetails, ClusterStatus, Diagnosis, Error, ErrorCode, Extended, History,
     HistoryParams, IncomeParams, ListPageParams, NoParams, PingParams, PurgeTarget, ReplicasParams,
-    ReplicatedRoot, Result, RootOrder, RootPage, RootParams, SiteParams, SiteRollbackParams, TransfersParams,
-    Websites, WebsitesParams, ZoneEntry, ZoneExplainParams, ZonePurgeParams,
+    ReplicatedRoot, Result, RootOrder, RootPage, RootParams, SiteParams, SiteRollbackOptions,
+    SiteRollbackParams, TransfersParams, Websites, WebsitesParams, ZoneEntry, ZoneExplainParams,
+    ZonePurgeParams,
 };
 use pop_units::HumanDuration;
 use tokio::join;
@@ -35,6 +37,12 @@ pub(crate) struct NodeSource {
     doctor: Reused<Diagnosis>,
     replicas: Reused<Vec<ReplicatedRoot>>,
     cluster: Reused<Extended<ClusterStatus, ClusterDetails>>,
+}
+
+/// What an action has done, with the warnings that the same command prints.
+pub(crate) struct Outcome {
+    pub(crate) message: String,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// The last result of a call, with its time.
@@ -108,35 +116,40 @@ impl NodeSource {
         pages::layout(&context, &panels)
     }
 
-    /// Performs an action, and returns a message about the outcome.
-    pub(crate) async fn perform(&self, action: Action) -> Result<String> {
-        let api = &*self.calls;
-        let except = |missing: &[String]| match missing.len() {
-            0 => String::new(),
-            count => format!(", except on {count} of the other nodes, which will follow"),
-        };
-        match action {
-            Action::Pin(root) => api.pin(RootParams { root }).await.map(|_| "pinned".to_owned()),
-            Action::Unpin(root) => api.unpin(RootParams { root }).await.map(|_| "unpinned".to_owned()),
-            Action::Remove(root) => {
-                Ok(format!("removed; {} freed", api.rm(RootParams { root }).await?.freed))
-            }
+    /// Performs an action.
+    pub(crate) async fn perform(&self, action: Action) -> Result<Outcome> {
+        let (api, mut warnings) = (&*self.calls, Vec::new());
+        let message = match action {
+            Action::Pin(root) => api.pin(RootParams { root }).await.map(|_| "pinned".to_owned())?,
+            Action::Unpin(root) => api.unpin(RootParams { root }).await.map(|_| "unpinned".to_owned())?,
+            Action::Remove(root) => format!("removed; {} freed", api.rm(RootParams { root }).await?.freed),
             Action::Rollback { site, version } => {
                 let params = SiteRollbackParams { site, version: Some(version), no_fallback: false };
-                let change = api.site_rollback(params).await?;
-                let site = change.current.site;
-                Ok(format!("the site {site} has the files of version {version}{}", except(&change.missing)))
+                let mut options = SiteRollbackOptions::default();
+                options.keep_access = Some(true);
+                let change = api.site_rollback_with(Extended { params, options }).await?;
+                warnings = [change.warnings.clone(), delivery_warnings(&change)].concat();
+                format!("the site {} has the files of version {version}", change.current.site)
             }
             Action::Purge { zone } => {
                 let purge = api.zone_purge(ZonePurgeParams { zone, what: PurgeTarget::All }).await?;
-                Ok(format!("purged {}{}", purge.zone, except(&purge.missing)))
+                warnings.extend(unconfirmed_purge_warning(&purge));
+                format!("purged {}", purge.zone)
             }
             Action::PurgePath { zone, path } => {
                 let purge =
                     api.zone_purge(ZonePurgeParams { zone, what: PurgeTarget::Path(path.clone()) }).await?;
-                Ok(format!("purged {path} of {}{}", purge.zone, except(&purge.missing)))
+                let wildcard = wildcard_warning(&path);
+                warnings.extend(wildcard.map(str::to_owned));
+                warnings.extend(unconfirmed_purge_warning(&purge));
+                if wildcard.is_some() {
+                    format!("the paths of {} that {path} would match as a pattern stay cached", purge.zone)
+                } else {
+                    format!("purged {path} of {}", purge.zone)
+                }
             }
-        }
+        };
+        Ok(Outcome { message, warnings })
     }
 
     /// Collects the results for the page of a site or a zone, and renders its panels.
@@ -151,7 +164,7 @@ impl NodeSource {
                 Err(error) => return WebsitePage::missing(&error),
             };
         let details = if entry.kind == "site" {
-            WebsiteDetails::Site(limit(api.site_history(SiteParams { site: entry.name.clone() })).await)
+            WebsiteDetails::Site(limit(api.site_history_with(SiteParams { site: entry.name.clone() })).await)
         } else {
             let host = entry.name.split('/').next().unwrap_or_default();
             let explain = async {

@@ -17,7 +17,7 @@ use crate::description::{MethodDescription, describe};
 use crate::extended::{extend_all, released};
 use crate::{
     AccountDetails, Client, CopyOptions, Diagnosis, Extended, OutputOptions, RouteOptions, SiteDeployOptions,
-    Watch, WebhookDetails, params::*, result::*,
+    SiteRollbackOptions, Watch, WebhookDetails, params::*, result::*,
 };
 
 macro_rules! contract {
@@ -330,6 +330,7 @@ contract! {
         #[doc(hidden)]
         site_list = "pop_siteList", NoParams => Vec<SiteEntry>;
         /// Lists the versions of a site, the newest first.
+        #[doc(hidden)]
         site_history = "pop_siteHistory", SiteParams => Vec<SiteEntry>;
         /// Makes a further name redirect to a site.
         site_alias = "pop_siteAlias", SiteAliasParams => SiteAlias;
@@ -398,7 +399,10 @@ contract! {
         /// Makes the files of a preview the current version of its site.
         site_promote = "pop_sitePromote", SitePromoteParams => SiteChange;
         /// Makes an earlier version of a site the current one.
+        #[doc(hidden)]
         site_rollback = "pop_siteRollback", SiteRollbackParams => SiteChange;
+        /// Removes a file from all versions and previews of a site. After an interruption, the same call does the rest.
+        site_rm_file = "pop_siteRmFile", SiteFileParams => SiteFileRemoval;
     }
     extended {
         /// Adds files and directories as a separate root and replicates it. The open transaction does not change.
@@ -413,6 +417,8 @@ contract! {
         get_with = get "pop_get", GetParams, OutputOptions => GetResult;
         /// Makes a directory the current version of a site.
         site_deploy_with = site_deploy "pop_siteDeploy", SiteDeployParams, SiteDeployOptions => SiteChange;
+        /// Makes an earlier version of a site the current one.
+        site_rollback_with = site_rollback "pop_siteRollback", SiteRollbackParams, SiteRollbackOptions => SiteChange;
     }
     grown {
         /// Lists the accounts with other nodes, with their debts and static routes.
@@ -423,6 +429,8 @@ contract! {
         cluster_with = cluster "pop_cluster", NoParams => Extended<ClusterStatus, ClusterDetails>, identity, Extended::from;
         /// Lists the sites with their current versions and certificates.
         site_list_with = site_list "pop_siteList", NoParams => Vec<Extended<SiteEntry, SiteDetails>>, identity, extend_all;
+        /// Lists the versions of a site, the newest first, and who can read each.
+        site_history_with = site_history "pop_siteHistory", SiteParams => Vec<Extended<SiteEntry, SiteDetails>>, identity, extend_all;
         /// Lists the webhooks, and whether they are paused or disabled.
         webhook_list_with = webhook_list "pop_webhookList", NoParams => Vec<Extended<WebhookEntry, WebhookDetails>>, identity, extend_all;
     }

@@ -120,6 +120,16 @@ pub struct SiteDeployOptions {
     pub netlify_toml: Option<String>,
 }
 
+/// Further options of a rollback.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct SiteRollbackOptions {
+    /// Whether the site keeps its password or its signed URLs if the earlier version was public. By default, the site becomes
+    /// public, and the result has a warning.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_access: Option<bool>,
+}
+
 /// Options for the nodes that get copies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "GivenCopyOptions")]

@@ -55,11 +55,15 @@ pub mod socket;
 mod target;
 mod text;
 mod ticket;
+mod warnings;
 
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::ticket::join::JoinTicket;
+    pub use crate::warnings::{
+        NO_GATEWAY, delivery_warnings, unconfirmed_purge_warning, unconfirmed_warning, wildcard_warning,
+    };
 }
 
 pub use cid_path::{CidPath, CidText, ParseCidError};
@@ -69,7 +73,8 @@ pub use contract::Api;
 pub use diagnosis::{CheckStatus, Diagnosis, Finding};
 pub use error::{Error, ErrorCode};
 pub use extended::{
-    AccountDetails, CopyOptions, Extended, OutputOptions, RouteOptions, SiteDeployOptions, WebhookDetails,
+    AccountDetails, CopyOptions, Extended, OutputOptions, RouteOptions, SiteDeployOptions,
+    SiteRollbackOptions, WebhookDetails,
 };
 pub use openrpc::openrpc;
 pub use params::*;

@@ -1,4 +1,4 @@
-//! The changes of a site: deploy, rollback and removal.
+//! The changes of a site: deploy and removal.
 
 use std::path::PathBuf;
 
@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 
 use crate::archive::{self, Archive, BodyReader};
 use crate::file_tree::FileTree;
-use crate::history::{Bundle, MAX_VERSIONS, Version, folder, removals, unknown_site};
+use crate::history::{Bundle, MAX_VERSIONS, Version, folder, removals, site_of, unknown_site};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
 use crate::prepare::Preparation;
 use crate::room::{Room, RoomSink};
@@ -110,6 +110,13 @@ impl Sites {
                 "earlier versions stay public by their CIDs until `pop site rm {site} VERSION`"
             ));
         }
+        if let Some(parent) = site_of(&site).filter(|_| !is_private)
+            && self.load(parent).current().is_some_and(|current| current.bundle.key.is_some())
+        {
+            files.warnings.push(format!(
+                "{site} is public, because it is a site of its own; a deploy to {parent} with --preview is protected"
+            ));
+        }
         let earlier = [kept, self.load(&site).kept()].concat();
         let packed = self.pack(lock, files.root, earlier, cancel, &progress).await?;
         let (bundle, warnings) =
@@ -151,6 +158,39 @@ impl Sites {
         }
     }
 
+    /// Commits and pins a bundle of the locked site with the files that `write` makes of those of the stored bundle `old`.
+    /// It has the key and the password of `terms`.
+    pub(crate) async fn derive(
+        &self,
+        lock: NameLock,
+        old: Bundle,
+        terms: Bundle,
+        write: impl Fn(&Store, &mut Staging, &Cancel) -> Result<ImportedRoot> + Send + 'static,
+        progress: &Reporter,
+    ) -> Result<PackedBundle> {
+        let cancel = Cancel::default();
+        let _cancel = cancel.cancel_on_drop();
+        let (mut room, cancelled) = (Room::new(self, lock.name()), cancel.clone());
+        let commit = move |store: &Store| {
+            let _old_guard = store.protect(&old.cid.0);
+            let committed = room.retry(|| {
+                commit_new(store, |staging| {
+                    let root = write(store, staging, &cancelled)?;
+                    let files = Ref { keys: ref_entries(&root.cid, staging), ..Ref::new(root.cid) };
+                    Ok((files, (root, store.protect(&root.cid))))
+                })
+            });
+            let evicted = room.settle();
+            Ok((committed?, evicted))
+        };
+        let ((root, _files_guard), evicted) = self.with_store(commit).await?;
+        let mut packed = self.pack(lock, root, vec![old], cancel, progress).await?;
+        packed.bundle = Bundle { key: terms.key, password: terms.password, ..packed.bundle };
+        packed.evicted.extend(evicted);
+        self.pin(packed.lock.name(), packed.bundle).await?;
+        Ok(packed)
+    }
+
     /// Commits the bundle of the locked site for stored files. One of the `earlier` bundles can lend its variants.
     pub(crate) async fn pack(
         &self,
@@ -173,86 +213,6 @@ impl Sites {
             Ok(PackedBundle { bundle, _guard, evicted, lock })
         };
         self.with_store(pack).await
-    }
-
-    /// Adds a version with the files of an earlier one. If the future is dropped, the site has either version.
-    ///
-    /// # Errors
-    /// The version does not exist or is no longer stored, or the store or the backing store fails.
-    pub async fn rollback(
-        &self,
-        site: &str,
-        number: Option<u64>,
-        no_fallback: bool,
-        progress: Reporter,
-    ) -> Result<SiteChange> {
-        self.restore(site, number, no_fallback, true, progress).await
-    }
-
-    /// Like [`Self::rollback`], for a caller that must not change who can read the site.
-    ///
-    /// # Errors
-    /// As [`Self::rollback`], or the site is private and that version has other terms.
-    pub async fn rollback_on_same_terms(
-        &self,
-        site: &str,
-        number: Option<u64>,
-        no_fallback: bool,
-    ) -> Result<SiteChange> {
-        self.restore(site, number, no_fallback, false, Reporter::mute()).await
-    }
-
-    async fn restore(
-        &self,
-        site: &str,
-        number: Option<u64>,
-        no_fallback: bool,
-        may_open: bool,
-        progress: Reporter,
-    ) -> Result<SiteChange> {
-        let site = parse_name(site)?;
-        let lock = self.lock(&site).await;
-        let history = self.load(&site);
-        let Version { number, mut bundle, rollback_to, .. } = history.rollback_target(&site, number)?;
-        let current = history.current().ok_or_else(|| unknown_site(&site))?;
-        let opens = current.bundle.key.is_some() && bundle.key.is_none();
-        if opens && !may_open {
-            let message =
-                format!("version {number} would make {site} public; only `pop site rollback` can do that");
-            return Err(ApiError::new(ErrorCode::Refused, message));
-        }
-        // A password that was replaced does not come back.
-        if current.bundle.key.is_some() && !opens {
-            bundle.password = current.bundle.password;
-        }
-        let mut warnings = self.pin_with_room(&site, bundle).await.map_err(|error| match error.0.code {
-            ErrorCode::NotFound => {
-                ApiError::new(ErrorCode::NotFound, format!("version {number} of {site} is no longer stored"))
-                    .with_hint(
-                        "a site keeps its last five versions while there is room; deploy the files again",
-                    )
-            }
-            _ => error,
-        })?;
-        if history.next(bundle, no_fallback, 0).is_none() {
-            warnings.push(format!(
-                "nothing has changed, because {site} already serves the files of version {number}"
-            ));
-        }
-        if opens {
-            warnings.push(format!(
-                "version {number} needs no signed URLs and no password, so {site} is public again"
-            ));
-        }
-        let leak = self.leak(&site, bundle.root.0).await;
-        warnings.extend(leak.map(|leak| format!("version {number} is public, but {leak}")));
-        let rollback_to = rollback_to.or(Some(number));
-        self.switch(
-            lock,
-            Switch { bundle, no_fallback, rollback_to, expires: current.expires, warnings },
-            &progress,
-        )
-        .await
     }
 
     /// Removes an alias, or a site with all its versions, aliases and previews. If the future is dropped, it may still be removed.
@@ -347,8 +307,8 @@ impl Sites {
                     }
                 }
                 if let Some(key) = key {
-                    files.root =
-                        seal(staging, files.root, key, &mut RoomSink { room: &mut room, staging }, &cancel)?;
+                    let sink = &mut RoomSink { room: &mut room, staging };
+                    files.root = seal(staging, files.root.cid, files.root.size, key, sink, &cancel)?;
                 }
                 let root = files.root.cid;
                 Ok((
@@ -373,24 +333,7 @@ impl Sites {
     ) -> Result<SiteChange> {
         let Switch { bundle, no_fallback, rollback_to, expires, mut warnings } = switch;
         let (site, parts) = (lock.name().to_owned(), &self.0.parts);
-        let upload = async {
-            let Some(backed) = self.writable_backing_store() else { return Ok(()) };
-            progress.note("upload", "copying to the backing store");
-            match backed.upload(bundle.cid.0, &parts.retriever).await {
-                Ok(_) => {}
-                // The deploy of that version has uploaded it, and a rollback is urgent.
-                Err(error) if rollback_to.is_some() => {
-                    warnings.push(format!("the backing store has not confirmed the files: {error}"));
-                }
-                Err(error) => {
-                    let message = "the backing store has not stored the files, so the site is unchanged";
-                    return Err(ApiError::new(ErrorCode::TimedOut, message).with_hint(error.to_string()));
-                }
-            }
-            Ok(())
-        };
-        let (fetched, ()) =
-            tokio::try_join!(async { Ok(self.announce(&site, bundle, progress).await) }, upload)?;
+        let fetched = self.distribute(&site, bundle, rollback_to.is_some(), &mut warnings, progress).await?;
         let history = self.load(&site);
         // The same files give a preview a new lifetime.
         let renewed = history.current().filter(|current| current.expires != expires);
@@ -401,7 +344,13 @@ impl Sites {
         if let Some(next) = next {
             let old = history.current().map(|current| current.bundle);
             warnings.extend(self.remove_open_previews(&site, old, bundle).await?);
-            self.append(lock, next).await?;
+            if old.is_some_and(|old| old.key.is_some()) && bundle.key.is_none() {
+                warnings.push(format!(
+                    "version {} needs no signed URLs and no password, so {site} is public again",
+                    rollback_to.unwrap_or(next.number)
+                ));
+            }
+            drop(self.append(lock, next).await?);
         }
         let version = next.or(history.current()).ok_or_else(|| unknown_site(&site))?;
         let Confirmations { mut confirmed, mut missing } = parts.records.replicated().await;
@@ -424,8 +373,39 @@ impl Sites {
         Ok(SiteChange { current, changed: next.is_some(), confirmed, missing, warnings })
     }
 
-    /// Appends a version to a history. That continues if the future is dropped, and the lock is held until it is done.
-    pub(crate) async fn append(&self, lock: NameLock, version: Version) -> Result<()> {
+    /// Copies a pinned bundle to the members and the backing store, and returns the outcome for each member. For an urgent
+    /// change, a failure of the backing store is only a warning.
+    pub(crate) async fn distribute(
+        &self,
+        site: &str,
+        bundle: Bundle,
+        is_urgent: bool,
+        warnings: &mut Vec<String>,
+        progress: &Reporter,
+    ) -> Result<Vec<(String, Result<(), String>)>> {
+        let upload = async {
+            let Some(backed) = self.writable_backing_store() else { return Ok(()) };
+            progress.note("upload", "copying to the backing store");
+            match backed.upload(bundle.cid.0, &self.0.parts.retriever).await {
+                Ok(_) => {}
+                Err(error) if is_urgent => {
+                    warnings.push(format!("the backing store has not confirmed the files: {error}"));
+                }
+                Err(error) => {
+                    let message = "the backing store has not stored the files, so the site is unchanged";
+                    return Err(ApiError::new(ErrorCode::TimedOut, message).with_hint(error.to_string()));
+                }
+            }
+            Ok(())
+        };
+        let (fetched, ()) =
+            tokio::try_join!(async { Ok(self.announce(site, bundle, progress).await) }, upload)?;
+        Ok(fetched)
+    }
+
+    /// Appends a version to a history, and returns the lock. That continues if the future is dropped, and the lock is held
+    /// until it is done.
+    pub(crate) async fn append(&self, lock: NameLock, version: Version) -> Result<NameLock> {
         let sites = self.clone();
         let append = self.0.tasks.spawn(async move {
             let (site, records) = (lock.name(), &sites.0.parts.records);
@@ -436,7 +416,7 @@ impl Sites {
             if let Err(error) = records.trim(&folder(site), MAX_VERSIONS).await {
                 tracing::warn!(site, %error, "cannot shorten the history of a site");
             }
-            Ok(())
+            Ok(lock)
         });
         append.await.map_err(|_| PoolClosed)?
     }

@@ -7,14 +7,14 @@ use std::time::{Duration, UNIX_EPOCH};
 use pop_api_error::{ApiError, Result};
 use pop_gateway::hosts::{FallbackRoot, SiteVersion};
 use pop_records::{Record, Records, Stamp};
-use pop_rpc::{CidText, ErrorCode};
+use pop_rpc::{CidText, ErrorCode, SiteAccess};
 use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
 /// The folder of the records of all sites.
 pub(crate) const FOLDER: &str = "site/";
-/// The folder of the records that remove earlier versions. A value is the root of the files, in JSON.
+/// The folder of the records that remove earlier versions. A value is a [`Removal`] in JSON.
 pub(crate) const REMOVALS: &str = "site-removal/";
 /// The folder of the records of aliases.
 pub(crate) const ALIASES: &str = "site-alias/";
@@ -61,6 +61,25 @@ pub(crate) struct Version {
     pub(crate) expires: Option<u64>,
 }
 
+/// The value of a record that applies to the versions before it. A release skips the forms that it does not know.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Removal {
+    /// The versions with this root are removed.
+    Root(CidText),
+    /// The versions with the root `replaced` get other files. The removal of that root follows, for older members.
+    Replacement { replaced: CidText, by: Box<Bundle> },
+    /// The cached roots that no history lists are deleted if they have a leaked file.
+    File(LeakedFile),
+}
+
+/// A public file that the owner has removed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct LeakedFile {
+    pub(crate) path: String,
+    pub(crate) cid: CidText,
+}
+
 /// The versions of a site at one moment.
 #[derive(Debug, Default)]
 pub(crate) struct History {
@@ -70,6 +89,18 @@ pub(crate) struct History {
     pub(crate) stamp: Option<Stamp>,
     /// The numbers of the earlier versions that the owner has removed.
     removed: BTreeSet<u64>,
+    /// The bundles that earlier versions had before the owner removed a file.
+    replaced: Vec<Bundle>,
+}
+
+impl Bundle {
+    pub(crate) const fn access(&self) -> SiteAccess {
+        match (self.key, self.password) {
+            (None, _) => SiteAccess::Public,
+            (Some(_), Some(_)) => SiteAccess::Password,
+            (Some(_), None) => SiteAccess::Signed,
+        }
+    }
 }
 
 impl Version {
@@ -96,25 +127,41 @@ impl History {
     /// Reads a history from the records of its versions and of their removals.
     pub(crate) fn from_records(site: &str, versions: &[Arc<Record>], removals: &[Arc<Record>]) -> Self {
         let read = |record: &Arc<Record>| Some((serde_json::from_slice(&record.value).ok()?, record.stamp));
-        let removals: Vec<(CidText, Stamp)> = removals.iter().filter_map(read).collect();
+        let removals: Vec<(Removal, Stamp)> = removals.iter().filter_map(read).collect();
         let mut history = Self::default();
+        let mut stamps = Vec::new();
         for record in versions {
             history.stamp = Some(record.stamp);
             match serde_json::from_slice::<Version>(&record.value) {
-                Ok(version) => {
-                    history.push(version);
-                    if removals.iter().any(|(root, at)| *root == version.bundle.root && *at > record.stamp) {
-                        history.removed.extend(history.current().map(|version| version.number));
-                    }
-                }
+                Ok(version) => stamps.insert(history.push(version), record.stamp),
                 Err(error) => tracing::warn!(site, %error, "cannot read a version of a site"),
             }
         }
-        // Another member can have returned to the files without knowing of their removal.
-        if let Some(current) = history.current() {
-            history.removed.remove(&current.number);
+        // The current version stays: another member can have returned to the files without knowing of their removal.
+        stamps.pop();
+        for (at, stamp) in stamps.into_iter().enumerate() {
+            history
+                .apply(at, removals.iter().filter(|(_, later)| *later > stamp).map(|(removal, _)| removal));
         }
         history
+    }
+
+    /// Applies removals, the oldest first, to the version at an index.
+    fn apply<'a>(&mut self, at: usize, removals: impl Iterator<Item = &'a Removal>) {
+        let Version { number, bundle, .. } = &mut self.versions[at];
+        for removal in removals {
+            match removal {
+                Removal::Root(root) if *root == bundle.root => {
+                    self.removed.insert(*number);
+                    return;
+                }
+                Removal::Replacement { replaced, by } if *replaced == bundle.root => {
+                    self.replaced.push(*bundle);
+                    *bundle = Bundle { password: bundle.password, ..**by };
+                }
+                Removal::Root(_) | Removal::Replacement { .. } | Removal::File(_) => {}
+            }
+        }
     }
 
     /// Returns the versions that the owner has not removed, the oldest first.
@@ -122,11 +169,11 @@ impl History {
         self.versions.iter().filter(|version| !self.removed.contains(&version.number))
     }
 
-    /// Returns the bundles of removed versions whose files no other version has.
+    /// Returns the removed and the replaced bundles whose files no other version has.
     pub(crate) fn removed(&self) -> Vec<Bundle> {
         let removed = self.versions.iter().filter(|version| self.removed.contains(&version.number));
         let is_unused = |bundle: &Bundle| self.listed().all(|other| other.bundle.root != bundle.root);
-        removed.map(|version| version.bundle).filter(is_unused).collect()
+        removed.map(|version| version.bundle).chain(self.replaced.iter().copied()).filter(is_unused).collect()
     }
 
     pub(crate) fn current(&self) -> Option<Version> {
@@ -186,9 +233,16 @@ impl History {
         })
     }
 
-    /// Appends a version. Members that deploy at the same time choose the same number, so the later one gets the next.
-    fn push(&mut self, version: Version) {
-        self.versions.push(Version { number: version.number.max(self.next_number()), ..version });
+    /// Adds a version, and returns its index. Members that deploy at the same time choose the same number, so the later one
+    /// gets the next. But a member that has missed a protected version does not make the site public.
+    fn push(&mut self, version: Version) -> usize {
+        let is_open = version.bundle.key.is_none() && version.number < self.next_number();
+        let protected = self.versions.pop_if(|current| is_open && current.bundle.key.is_some());
+        let at = self.versions.len();
+        for version in [version].into_iter().chain(protected) {
+            self.versions.push(Version { number: version.number.max(self.next_number()), ..version });
+        }
+        at
     }
 
     pub(crate) fn next_number(&self) -> u64 {
@@ -294,7 +348,50 @@ mod tests {
     fn simultaneous_deploys_get_different_numbers() {
         let mut history = deployed([1]);
         let both = [2, 3].map(|files| history.next(bundle(files), false, 0).unwrap());
-        both.into_iter().for_each(|version| history.push(version));
+        both.into_iter().for_each(|version| _ = history.push(version));
         assert_eq!(history.versions.iter().map(|version| version.number).collect::<Vec<_>>(), [1, 2, 3]);
+    }
+
+    #[test]
+    fn a_member_that_has_missed_a_password_does_not_make_the_site_public() {
+        let (mut history, mut unaware) = (deployed([1]), deployed([1]));
+        let protected = Bundle { key: Some(BodyKey::random()), ..bundle(2) };
+        history.push(history.next(protected, false, 0).unwrap());
+        for files in [3, 4] {
+            let version = unaware.next(bundle(files), false, 0).unwrap();
+            unaware.push(version);
+            history.push(version);
+        }
+        let versions: Vec<_> =
+            history.versions.iter().map(|version| (version.number, version.bundle)).collect();
+        assert_eq!(versions, [(1, bundle(1)), (2, bundle(3)), (3, bundle(4)), (4, protected)]);
+        history.push(history.next(bundle(5), false, 0).unwrap());
+        assert_eq!(history.current().unwrap().bundle, bundle(5), "a member that knows it can end it");
+    }
+
+    #[test]
+    fn a_replaced_version_outlasts_the_removal_of_its_old_root_only() {
+        let replacement =
+            |old, new| Removal::Replacement { replaced: bundle(old).root, by: bundle(new).into() };
+        let root = |files| Removal::Root(bundle(files).root);
+        for (removals, kept, withdrawn) in [
+            (vec![replacement(1, 7), root(1)], vec![2, 7], vec![1]),
+            (vec![replacement(1, 7), root(1), replacement(7, 8)], vec![2, 8], vec![1, 7]),
+            (vec![replacement(1, 7), root(1), root(7)], vec![2], vec![7, 1]),
+            (vec![root(1), replacement(1, 7)], vec![2], vec![1]),
+        ] {
+            let mut history = deployed([1, 2]);
+            let stored: Vec<Removal> =
+                serde_json::from_str(&serde_json::to_string(&removals).unwrap()).unwrap();
+            history.apply(0, stored.iter());
+            assert_eq!(history.kept(), Vec::from_iter(kept.into_iter().map(bundle)), "{removals:?}");
+            assert_eq!(history.removed(), Vec::from_iter(withdrawn.into_iter().map(bundle)), "{removals:?}");
+        }
+    }
+
+    #[test]
+    fn the_removal_of_a_root_has_the_form_that_releases_read() {
+        let root = bundle(1).root;
+        assert_eq!(serde_json::to_string(&Removal::Root(root)).unwrap(), format!("\"{root}\""));
     }
 }

@@ -14,26 +14,32 @@ mod archive;
 mod bundle;
 mod conflicts;
 mod deploy;
+mod file_removal;
 mod file_tree;
 mod findings;
 mod history;
 mod host_files;
+mod leftovers;
 mod netlify;
 mod pins;
 mod prepare;
 mod previews;
 mod removal;
+mod rollback;
 mod room;
 mod rule_files;
 mod sealing;
 mod sites;
 mod symlinks;
 mod variants;
+mod version_files;
 
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::sites::site_counters;
+    pub use crate::file_removal::remove_file;
+    pub use crate::rollback::rollback_keeping_access;
+    pub use crate::sites::{site_access, site_counters, site_history};
 }
 
 pub use self::adoption::ForeignSite;

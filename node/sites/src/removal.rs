@@ -9,9 +9,10 @@ use pop_rpc::{ErrorCode, SiteChange};
 use pop_store::Store;
 use pop_task::unix_seconds;
 
-use crate::history::{Bundle, MAX_VERSIONS, REMOVALS, Version, removals, unknown_site};
+use crate::history::{Bundle, REMOVALS, Removal, Version, folder, removals, unknown_site};
 use crate::pins::OWNER_PIN;
 use crate::sites::{Sites, parse_name, record_error};
+use crate::version_files::{LackingFiles, version_name};
 
 impl Sites {
     /// Removes an earlier version, and all others with the same files, from the history and the stores of all members.
@@ -30,29 +31,85 @@ impl Sites {
             return Err(ApiError::new(ErrorCode::Refused, message)
                 .with_hint(format!("deploy other files first, or run `pop site rollback {site}`")));
         }
-        let value = serde_json::to_vec(&bundle.root).expect("a CID is a string");
-        records.append(&removals(&site), value).await.map_err(record_error)?;
-        records.trim(&removals(&site), MAX_VERSIONS).await.map_err(record_error)?;
+        // A version that cannot be read can still be removed.
+        let lacking = self.lacking_files(bundle, current.bundle).await;
+        self.record_removal(&site, &Removal::Root(bundle.root)).await?;
         let next = history.next(current.bundle, true, unix_seconds());
         let next = next.filter(|_| current.fallback == Some(bundle.root));
         let next = next.map(|next| Version { rollback_to: current.rollback_to, ..next });
         match next {
-            Some(next) => self.append(lock, next).await?,
+            Some(next) => drop(self.append(lock, next).await?),
             None => drop(lock),
         }
         self.release(&site).await?;
+        let others = self.all_versions(&site);
+        let is_in_preview = others.iter().any(|(_, other)| other.bundle.root == bundle.root);
         let remaining = move |store: &Store| {
             let mut warnings = Vec::new();
-            for cid in [bundle.root, bundle.cid] {
+            for cid in (!is_in_preview).then_some(bundle.root).into_iter().chain([bundle.cid]) {
                 let warning = |_| format!("{cid} stays public, because you or another site have pinned it");
                 warnings.extend(store.ref_meta(&cid.0)?.map(warning));
             }
             Ok(warnings)
         };
-        let warnings = self.with_store(remaining).await?;
+        let mut warnings = self.with_store(remaining).await?;
+        let copies = self.describe_copies(others, bundle, lacking.as_ref()).await;
+        if lacking.is_none() {
+            warnings.push(format!(
+                "this node cannot read version {number}, so other versions may have its files"
+            ));
+        }
+        if lacking.is_none() || !copies.is_empty() {
+            warnings.extend(copies);
+            warnings.push(format!(
+                "`pop site rm {site} --file PATH` removes a file from all versions and previews"
+            ));
+        }
         let Confirmations { confirmed, missing } = records.replicated().await;
         let current = self.describe(vec![(next.unwrap_or(current), site)]).await?.remove(0);
         Ok(SiteChange { current, changed: next.is_some(), confirmed, missing, warnings })
+    }
+
+    /// Returns the files of `bundle` that `current` lacks, or `None` if either cannot be read.
+    async fn lacking_files(&self, bundle: Bundle, current: Bundle) -> Option<LackingFiles> {
+        Some(self.files_of(bundle).await.ok()??.lacking_in(&self.files_of(current).await.ok()??))
+    }
+
+    /// Returns a warning for each of `versions` that has one of the `lacking` files of the `removed` bundle.
+    async fn describe_copies(
+        &self,
+        versions: Vec<(String, Version)>,
+        removed: Bundle,
+        lacking: Option<&LackingFiles>,
+    ) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (host, version) in versions {
+            let files = self.files_of(version.bundle).await.ok().flatten();
+            let found = files.zip(lacking).and_then(|(files, lacking)| files.describe_lacking(lacking));
+            let name = version_name(&host, &version);
+            if version.bundle.root == removed.root {
+                let among = found.filter(|_| removed.key.is_none()).map(|found| format!(", with {found}"));
+                warnings.push(format!(
+                    "{name} still has all files of the removed version{}",
+                    among.unwrap_or_default()
+                ));
+            } else {
+                warnings.extend(
+                    found.map(|found| format!("{name} still has what the current version lacks: {found}")),
+                );
+            }
+        }
+        warnings
+    }
+
+    /// Records a removal for the versions that a site has now. The removals that are older than all of them are deleted.
+    pub(crate) async fn record_removal(&self, site: &str, removal: &Removal) -> Result<()> {
+        let (records, removals) = (&self.0.parts.records, removals(site));
+        let value = serde_json::to_vec(removal).expect("a removal has plain values");
+        records.append(&removals, value).await.map_err(record_error)?;
+        let oldest = records.list(&folder(site)).first().map(|record| record.stamp);
+        let needed = records.list(&removals).iter().filter(|record| Some(record.stamp) > oldest).count();
+        records.trim(&removals, needed).await.map_err(record_error)
     }
 
     /// Checks the pins of each site of which a member removes a version. Never ends. Cancel safe.
@@ -65,6 +122,11 @@ impl Sites {
                 if let Some((site, _)) = record.key.strip_prefix(REMOVALS).and_then(|key| key.split_once('/'))
                 {
                     self.update_pins(site);
+                    if let Ok(Removal::File(file)) = serde_json::from_slice(&record.value)
+                        && let Err(error) = self.sweep_once(record.key.clone(), file).await
+                    {
+                        tracing::warn!(site, %error, "cannot delete the cached roots with a removed file");
+                    }
                 }
             }
             // Cannot fail, because the records own the sender.

@@ -40,21 +40,22 @@ impl Read for SealingReader<'_> {
     }
 }
 
-/// Writes the encrypted form of the files below `root`, and returns its root. Blocks the thread.
+/// Writes the encrypted form of the files below `root`, whose total size is `size`, and returns its root. Blocks the thread.
 pub(crate) fn seal(
     blocks: &dyn BlockSource,
-    root: ImportedRoot,
+    root: Cid,
+    size: ByteCount,
     key: BodyKey,
     sink: &mut dyn BlockSink,
     cancel: &Cancel,
 ) -> Result<ImportedRoot> {
     let mut entries = Vec::new();
-    for (path, file) in FileTree::read(blocks, root.cid)?.listing.files {
+    for (path, file) in FileTree::read(blocks, root)?.listing.files {
         let (name, key) = key.for_file(&path);
         let mut reader = SealingReader { blocks, cancel, file: file.cid, key, offset: 0, piece: Buf::new() };
         let sealed = add_file(&mut reader, &ChunkingOptions::default(), sink, &mut |_| {})?;
         entries.push(Entry { name, cid: sealed.cid, tsize: sealed.tsize });
     }
     let (block, tsize) = write_directory(entries, &Profile::default(), sink)?;
-    Ok(ImportedRoot { cid: *block.cid(), size: root.size, tsize })
+    Ok(ImportedRoot { cid: *block.cid(), size, tsize })
 }

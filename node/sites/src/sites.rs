@@ -15,7 +15,7 @@ use pop_gateway::hosts::{self, FallbackRoot, HostNames, ServedSite, SiteVersion}
 use pop_gateway::internal::{HostCounters, SiteTerms, served_site};
 use pop_records::{RecordError, Records, Stamp};
 use pop_retrieval::Retriever;
-use pop_rpc::{ErrorCode, SiteEntry};
+use pop_rpc::{ErrorCode, Extended, SiteAccess, SiteDetails, SiteEntry};
 use pop_store::Store;
 use pop_task::{NameLocks, Pool, unix_seconds};
 use pop_trade::MemberLinks;
@@ -252,13 +252,7 @@ impl Sites {
     /// # Errors
     /// The site does not exist, or the store fails.
     pub async fn history(&self, site: &str) -> Result<Vec<SiteEntry>> {
-        let site = parse_name(site)?;
-        self.0.parts.records.caught_up().await;
-        let versions: Vec<_> = self.load(&site).listed().copied().collect();
-        if versions.is_empty() {
-            return Err(unknown_site(&site));
-        }
-        self.describe(versions.into_iter().rev().map(|version| (version, site.clone())).collect()).await
+        Ok(site_history(self, site).await?.into_iter().map(|entry| entry.params).collect())
     }
 
     /// Fails if a site needs a root, so that it cannot be removed or made private.
@@ -353,7 +347,31 @@ pub fn parse_name(text: &str) -> Result<String> {
     hosts::parse_name(text).map_err(|error| ApiError::of(ErrorCode::Usage, &error))
 }
 
-/// Converts the error of a write to the records.
+/// Returns the versions of a site, the newest first, and who can read each. Cancel safe.
+///
+/// # Errors
+/// The site does not exist, or the store fails.
+pub async fn site_history(sites: &Sites, site: &str) -> Result<Vec<Extended<SiteEntry, SiteDetails>>> {
+    let site = parse_name(site)?;
+    sites.0.parts.records.caught_up().await;
+    let versions: Vec<_> = sites.load(&site).listed().rev().copied().collect();
+    if versions.is_empty() {
+        return Err(unknown_site(&site));
+    }
+    let entries = sites.describe(versions.iter().map(|version| (*version, site.clone())).collect()).await?;
+    let with_access = |(params, version): (SiteEntry, Version)| {
+        let mut options = SiteDetails::default();
+        options.access = Some(version.bundle.access());
+        Extended { params, options }
+    };
+    Ok(entries.into_iter().zip(versions).map(with_access).collect())
+}
+
+/// Returns who can read a site or a preview, if there is one with this name.
+pub fn site_access(sites: &Sites, site: &str) -> Option<SiteAccess> {
+    Some(sites.load(site).current()?.bundle.access())
+}
+
 /// Returns the counters of each site and preview.
 pub fn site_counters(sites: &Sites) -> BTreeMap<String, Arc<HostCounters>> {
     let names: Vec<_> = sites.0.roots.borrow().keys().cloned().collect();
@@ -362,6 +380,7 @@ pub fn site_counters(sites: &Sites) -> BTreeMap<String, Arc<HostCounters>> {
     names.into_iter().filter_map(of).map(|(counters, site)| (site, counters)).collect()
 }
 
+/// Converts the error of a write to the records.
 pub(crate) fn record_error(error: RecordError) -> ApiError {
     ApiError::of(ErrorCode::Storage, &error)
 }

@@ -5,9 +5,11 @@ use pop_config::Zone;
 use pop_content::secrets::SecretPaths;
 use pop_rpc::{
     ErrorCode, Extended, Reporter, SiteAlias, SiteAliasParams, SiteChange, SiteDeployOptions,
-    SiteDeployParams, SiteEntry, SitePromoteParams, SiteRollbackParams,
+    SiteDeployParams, SiteDetails, SiteEntry, SiteFileParams, SiteFileRemoval, SiteParams, SitePromoteParams,
+    SiteRollbackOptions, SiteRollbackParams,
 };
 use pop_sites::DeploySource;
+use pop_sites::internal::{rollback_keeping_access, site_history};
 
 use crate::node::NodeState;
 
@@ -97,11 +99,16 @@ pub(super) async fn deploy(
 /// Makes an earlier version of a site the current one.
 pub(super) async fn rollback(
     node: &NodeState,
-    params: SiteRollbackParams,
+    Extended { params, options }: Extended<SiteRollbackParams, SiteRollbackOptions>,
     progress: Reporter,
 ) -> Result<SiteChange> {
-    let mut change = node.sites.rollback(&params.site, params.version, params.no_fallback, progress).await?;
-    let hidden = node.free_site_name(&params.site).err();
+    let SiteRollbackParams { site, version, no_fallback } = params;
+    let mut change = if options.keep_access == Some(true) {
+        rollback_keeping_access(&node.sites, &site, version, no_fallback, progress).await?
+    } else {
+        node.sites.rollback(&site, version, no_fallback, progress).await?
+    };
+    let hidden = node.free_site_name(&site).err();
     change
         .warnings
         .extend(hidden.map(|why| format!("this node does not serve the site, because {}", why.0.message)));
@@ -130,6 +137,26 @@ pub(super) async fn alias(node: &NodeState, params: SiteAliasParams) -> Result<S
 /// Removes an earlier version of a site.
 pub(super) async fn remove_version(node: &NodeState, site: &str, version: u64) -> Result<SiteChange> {
     Ok(node.with_site_url(node.sites.remove_version(site, version).await?))
+}
+
+/// Removes a file from all versions and previews of a site.
+pub(super) async fn remove_file(
+    node: &NodeState,
+    params: SiteFileParams,
+    progress: Reporter,
+) -> Result<SiteFileRemoval> {
+    pop_sites::internal::remove_file(&node.sites, &params.site, &params.file, progress).await
+}
+
+/// Lists the versions of a site, and who can read each.
+pub(super) async fn history(
+    node: &NodeState,
+    params: SiteParams,
+) -> Result<Vec<Extended<SiteEntry, SiteDetails>>> {
+    let entries = site_history(&node.sites, &params.site).await?.into_iter();
+    Ok(entries
+        .map(|Extended { params, options }| Extended { params: with_url(node, params), options })
+        .collect())
 }
 
 /// Takes over the named sites of other nodes in the backing store, or all of them.

@@ -83,7 +83,7 @@ async fn run(node: &NodeState, command: SiteCommand, body: DeployBody) -> Result
             node.deploy_site(&site, source, no_fallback, options, Reporter::mute()).await?
         }
         (SiteAction::History, ..) => {
-            return Ok(json!(node.site_history(SiteParams { site: host }).await.map_err(ApiError)?));
+            return Ok(json!(node.site_history_with(SiteParams { site: host }).await.map_err(ApiError)?));
         }
         (SiteAction::Rollback, ..) => node.sites.rollback_on_same_terms(&site, version, no_fallback).await?,
         (SiteAction::Promote, Some(preview), _) => {

@@ -1,6 +1,7 @@
 //! Sites: deploys with the command and over HTTP, their versions and their pins.
 
 mod durability;
+mod leaks;
 mod names;
 mod other_hosts;
 mod versions;

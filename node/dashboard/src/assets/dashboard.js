@@ -28,7 +28,8 @@ function element(id) {
  */
 async function send(url, options, secret = localStorage.getItem(TOKEN)) {
   const response = await fetch(url, { ...options, headers: { Authorization: `Bearer ${secret}` } });
-  return { ok: response.ok, status: response.status, text: await response.text() };
+  const hasWarnings = response.headers.has("pop-warnings");
+  return { ok: response.ok, status: response.status, hasWarnings, text: await response.text() };
 }
 
 /** @param {string} message */
@@ -158,14 +159,15 @@ async function start() {
 }
 
 /**
- * Shows the outcome of an action. A failure stays until the next action or page.
+ * Shows the outcome of an action. A failure or a warning stays until the next action or page.
  * @param {string} text
+ * @param {"" | "warn" | "bad"} level
  */
-function notify(text, isFailure = false) {
+function notify(text, level = "") {
   clearTimeout(timers.notice);
   element("notice").textContent = text;
-  element("notice").className = isFailure ? "bad" : "";
-  if (text && !isFailure) timers.notice = setTimeout(notify, 6000, "");
+  element("notice").className = level;
+  if (text && !level) timers.notice = setTimeout(notify, 6000, "");
 }
 
 /**
@@ -192,7 +194,8 @@ async function act(button, action = button.dataset.action ?? "") {
   const answer = await send(action, { method: "POST" }).catch(() => null);
   if (action === "logout" && answer?.ok) localStorage.removeItem(TOKEN);
   await refresh();
-  notify(sentence(answer?.text ?? "the node has not answered, so the outcome is unknown"), !answer?.ok);
+  const success = answer?.hasWarnings ? "warn" : "";
+  notify(sentence(answer?.text ?? "the node has not answered, so the outcome is unknown"), answer?.ok ? success : "bad");
 }
 
 /** @param {string} search */

@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 use pop_rpc::{
-    CertificateEntry, Diagnosis, MissCause, PathCount, Result, SiteEntry, TopPaths, WebsiteEntry, Websites,
-    ZoneEntry, ZoneExplanation,
+    CertificateEntry, Diagnosis, Extended, MissCause, PathCount, Result, SiteAccess, SiteDetails, SiteEntry,
+    TopPaths, WebsiteEntry, Websites, ZoneEntry, ZoneExplanation,
 };
 
 use super::certificates::certificate_panel;
@@ -29,7 +29,7 @@ pub(crate) struct WebsitePage {
 /// What only a site or only a zone has.
 pub(crate) enum WebsiteDetails {
     /// Its versions.
-    Site(Result<Vec<SiteEntry>>),
+    Site(Result<Vec<Extended<SiteEntry, SiteDetails>>>),
     /// Its entry, and the answer for the URL that the view asks about.
     Zone(Box<Result<ZoneEntry>>, Option<Box<Result<ZoneExplanation>>>),
 }
@@ -45,7 +45,7 @@ impl WebsitePage {
             (context.view.period.label, &self.websites, entry.name.split('/').next().unwrap_or_default());
         let url = match &self.details {
             WebsiteDetails::Site(versions) => {
-                versions.iter().flatten().find_map(|version| version.url.as_deref())
+                versions.iter().flatten().find_map(|version| version.params.url.as_deref())
             }
             WebsiteDetails::Zone(..) => None,
         };
@@ -177,25 +177,47 @@ fn purge(entry: &WebsiteEntry, context: &PageContext) -> Markup {
     } }
 }
 
-fn version_table(versions: &[SiteEntry], context: &PageContext) -> Markup {
-    let row = |entry: &SiteEntry| {
+fn version_table(versions: &[Extended<SiteEntry, SiteDetails>], context: &PageContext) -> Markup {
+    let current = versions.first().map(|current| &current.params);
+    let access = versions.first().and_then(|current| current.options.access);
+    let row = |Extended { params: entry, options }: &Extended<SiteEntry, SiteDetails>| {
         let SiteEntry { site, version, .. } = entry;
         let action = Action::Rollback { site: site.clone(), version: *version };
-        let question = format!("Serve the files of version {version} on {} again?", text(site));
+        let question = format!(
+            "Serve the files of version {version} on {} again?{}",
+            text(site),
+            access_after_rollback(access, options.access)
+        );
         let cells = vec![
             html! {
                 span.name { "Version " (version) } " "
-                @if versions.first() == Some(entry) { span.tag.good { "current" } " " }
+                @if current == Some(entry) { span.tag.good { "current" } " " }
                 @if let Some(earlier) = entry.rollback_to { span.tag { "rollback to " (earlier) } }
             },
+            websites::access_tag(options.access),
             short_id(&entry.root.to_string()),
             size(entry.size),
             html! { (age(entry.time_s, context.now)) },
-            html! { @if versions.first().is_some_and(|current| current.root != entry.root) {
+            html! { @if current.is_some_and(|current| current.root != entry.root) {
                 (context.button("Roll back", &format!("to version {version}"), &action, Some(question)))
             } },
         ];
         (format!("version-{version}-{}", text(site)), cells)
     };
-    table(&["Version", "Root", "#Size", "#Deployed", ""], versions.iter().map(row).collect(), "no versions")
+    table(
+        &["Version", "Access", "Root", "#Size", "#Deployed", ""],
+        versions.iter().map(row).collect(),
+        "no versions",
+    )
+}
+
+/// Returns the sentence on who can read a site after a rollback from its `current` access to a version with an `earlier` one.
+const fn access_after_rollback(current: Option<SiteAccess>, earlier: Option<SiteAccess>) -> &'static str {
+    match (current, earlier) {
+        (Some(SiteAccess::Password), _) => " The site keeps its password.",
+        (Some(SiteAccess::Signed), _) => " The site still needs signed URLs.",
+        (_, Some(SiteAccess::Password)) => " Visitors then need the password of that version.",
+        (_, Some(SiteAccess::Signed)) => " Visitors then need signed URLs.",
+        _ => "",
+    }
 }

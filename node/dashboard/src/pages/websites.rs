@@ -1,7 +1,7 @@
 //! The panels on sites and zones that several pages have.
 
 use maud::{Markup, html};
-use pop_rpc::{RequestCounts, WebsiteEntry, Websites};
+use pop_rpc::{RequestCounts, SiteAccess, WebsiteEntry, Websites};
 
 use super::parts::{MAX_ROWS, card, figure, more, number, percent, size, table, text};
 use super::{PageContext, chart};
@@ -91,16 +91,22 @@ pub(super) fn link(name: &str, context: &PageContext) -> String {
     View { period, scope, site: Some(name.to_owned()), ..View::parse("") }.link(|_| ())
 }
 
-/// Returns the kind of a website, and its problem.
+/// Returns the kind of a website, who can read it, and its problem.
 pub(super) fn tags(entry: &WebsiteEntry) -> Markup {
     html! {
         span.tag { (text(&entry.kind)) }
+        @if entry.access.is_some() { " " (access_tag(entry.access)) }
         @if let Some(problem) = &entry.problem { " " span.tag.bad { @match problem.as_str() {
             "origin" => "origin fails",
             "site" => "files missing",
             other => { "check " (text(other)) }
         } } }
     }
+}
+
+/// Returns who can read a site or a version.
+pub(super) fn access_tag(access: Option<SiteAccess>) -> Markup {
+    html! { @if let Some(access) = access { span.tag title="Who can read it" { (access.label()) } } }
 }
 
 /// Returns whether the cluster has several places, of which some may not have answered.

@@ -50,6 +50,15 @@ params! {
         ..new()
     }
 
+    /// A file that is removed from all versions and previews of a site.
+    pub struct SiteFileParams {
+        /// The host name of the site.
+        pub site: String,
+        /// The path of the file in the site, like `docs/a.pdf`.
+        pub file: String,
+        ..new()
+    }
+
     /// A further name for a site.
     pub struct SiteAliasParams {
         /// The host name of the site.

@@ -26,7 +26,7 @@ results! {
         ..default()
     }
 
-    /// Further members of a site in the list of sites.
+    /// Further members of a version in the list of sites, or in a history.
     #[derive(Default)]
     pub struct SiteDetails {
         ..default()
@@ -40,6 +40,8 @@ results! {
         pub expires_s: Option<u64>,
         /// Its requests at this node since the start.
         pub counts: Option<crate::RequestCounts>,
+        /// Who can read this version.
+        pub access: Option<crate::SiteAccess>,
     }
 }
 

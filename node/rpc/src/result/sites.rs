@@ -71,4 +71,59 @@ results! {
         pub warnings: Vec<String>,
         ..new()
     }
+
+    /// The result of the removal of a file from a site.
+    #[derive(Default)]
+    pub struct SiteFileRemoval {
+        /// The host name of the site.
+        pub site: String,
+        /// The path of the file.
+        pub file: String,
+        /// The versions of the site and of its previews that stay, without the file.
+        pub rewritten: Vec<SiteVersionName>,
+        /// The earlier versions that were removed as a whole, because this node does not keep their files.
+        pub removed: Vec<SiteVersionName>,
+        /// The other members of the cluster, and the backing store, that have recorded the removal.
+        pub confirmed: Vec<String>,
+        /// Those that have not recorded it yet.
+        pub missing: Vec<String>,
+        /// Where the bytes of the file remain, and what else the owner should know.
+        pub warnings: Vec<String>,
+        ..default()
+    }
+
+    /// The name of a version of a site or of a preview.
+    pub struct SiteVersionName {
+        /// The host name of the site or the preview.
+        pub site: String,
+        /// The number of the version.
+        pub version: u64,
+        ..new()
+    }
+}
+
+results! {
+    /// Who can read a version of a site.
+    #[derive(Copy, Eq)]
+    #[serde(rename_all = "snake_case")]
+    #[non_exhaustive]
+    pub enum SiteAccess {
+        /// All clients.
+        Public,
+        /// Clients that send the password.
+        Password,
+        /// Clients with a signed URL.
+        Signed,
+    }
+}
+
+impl SiteAccess {
+    /// Returns the word for tables, which is also the value in JSON.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Public => "public",
+            Self::Password => "password",
+            Self::Signed => "signed",
+        }
+    }
 }

@@ -56,6 +56,8 @@ results! {
         ..new()
         /// What `pop_doctor` has found for it: `origin`, `site` or `certificate`.
         pub problem: Option<String>,
+        /// For a site, who can read it.
+        pub access: Option<crate::SiteAccess>,
     }
 
     /// The requests at the members of one place.

@@ -1,0 +1,235 @@
+//! Protected sites stay protected, and leaked files can be removed.
+
+use super::durability::{cluster_folder, start_cluster, start_member};
+use super::*;
+use crate::dashboard::Login;
+
+const PREVIEW: &str = "pr-1.preview.www.example";
+/// The header for the user `a` with the password `twelve letters`.
+const LOGIN: &str = "\r\nAuthorization: Basic YTp0d2VsdmUgbGV0dGVycw==";
+const LEAK: &str = "docs/pay.csv";
+
+fn call(node: &Node, line: &str) -> Value {
+    node.call(&line.replace("SITE", SITE).split(' ').collect::<Vec<_>>()).unwrap()
+}
+
+/// Returns one member of each entry of a list.
+fn column(list: &Value, name: &str) -> Value {
+    list.as_array().unwrap().iter().map(|entry| entry[name].clone()).collect()
+}
+
+fn fetch(node: &Node, host: &str, path: &str, headers: &str) -> HttpResponse {
+    request_for(host, node.gateway().unwrap(), &format!("GET {path} HTTP/1.1{headers}"), b"")
+}
+
+fn status(node: &Node, host: &str, path: &str) -> u16 {
+    fetch(node, host, path, "").head.status
+}
+
+/// Returns a text that is long enough to be compressed.
+fn secret() -> String {
+    "name,salary\n".repeat(100)
+}
+
+/// Deploys a version with the leaked file, and returns the path of that file below `/ipfs/`.
+fn deploy_leak(node: &Node, version: u32, options: &str) -> String {
+    build(node, version, &[(LEAK, &secret())]);
+    let deployed = call(node, format!("site deploy SITE dist {options}").trim_end());
+    format!("/ipfs/{}/{LEAK}", deployed["root"].as_str().unwrap())
+}
+
+/// Starts a node whose site has a public version 1, and a version 2 with a password.
+fn start_protected() -> Node {
+    let node = Node::start(&GATEWAY).unwrap();
+    deploy(&node, 1);
+    fs::write(node.file("password"), "twelve letters").unwrap();
+    build(&node, 2, &[]);
+    call(&node, "site deploy SITE dist --password-file password");
+    node
+}
+
+fn assert_protected_first_version(node: &Node) {
+    assert_eq!((status(node, SITE, "/"), fetch(node, SITE, "/", LOGIN).text()), (401, "1".to_owned()));
+    assert_eq!(fetch(node, SITE, "/js/app.1.js", LOGIN).text(), script(1));
+}
+
+#[test]
+fn a_rollback_on_the_dashboard_keeps_the_password_and_shows_its_warnings() {
+    let node = start_protected();
+    let login = Login::new(&call(&node, "dashboard")["url"]);
+    let page = login.send(&format!("GET /view?site={SITE}")).text();
+    assert!(
+        [">password<", ">public<", "keeps its password"].iter().all(|text| page.contains(text)),
+        "{page}"
+    );
+    assert!(login.send("GET /view?page=content").text().contains(">password<"));
+    let answer = login.send(&format!("POST /rollback?site={SITE}&version=1"));
+    assert!(answer.text().contains("Warning: www.example still needs its password"), "{}", answer.text());
+    assert_eq!(answer.head.header("pop-warnings"), Some("1"));
+    assert_protected_first_version(&node);
+    deploy(&node, 4);
+    assert_eq!(status(&node, SITE, "/"), 401, "the next deploy keeps it too");
+
+    let origin = pop_testkit::HttpServer::start(|_| pop_testkit::Reply::status(200)).unwrap();
+    call(&node, &format!("zone add zone.example --origin {}", origin.url()));
+    let answer = login.send("POST /purge-path?zone=zone.example&path=/s/*.png").text();
+    assert!(!answer.contains("purged") && answer.contains("only a final * is a wildcard"), "{answer}");
+}
+
+#[test]
+fn a_script_keeps_the_password_with_an_option_and_is_warned_without_it() {
+    let node = start_protected();
+    call(&node, "site deploy SITE dist --preview pr-1");
+    call(&node, "site rollback SITE --keep-access");
+    assert_protected_first_version(&node);
+    assert_eq!(
+        column(&call(&node, "site history SITE"), "access"),
+        json!(["password", "password", "public"])
+    );
+    let warnings = call(&node, "site rollback SITE 1")["warnings"].to_string();
+    assert!(warnings.contains("is public again") && served(&node) == 1, "{warnings}");
+    assert_eq!(column(&call(&node, "site list"), "access"), json!(["password", "public"]));
+}
+
+#[test]
+fn a_public_site_with_the_name_of_a_protected_preview_gets_a_warning() {
+    let warnings = call(&start_protected(), &format!("site deploy {PREVIEW} dist"))["warnings"].to_string();
+    assert!(warnings.contains("is public, because it is a site of its own"), "{warnings}");
+}
+
+#[test]
+#[ignore = "needs the program script"]
+fn a_rollback_on_a_terminal_makes_a_site_public_only_with_an_option() {
+    let node = start_protected();
+    for (option, access, expected) in [("", "password", 401), ("--public", "public", 200)] {
+        let output = Command::new("script")
+            .args(["-qefc", &format!("exec \"$PROGRAM\" site rollback {SITE} 1 {option}"), "/dev/null"])
+            .env("PROGRAM", node.command(&[]).get_program())
+            .env("POP_REPO", node.repo())
+            .output()
+            .unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(text.contains(&format!("access   {access}")), "{text}");
+        assert_eq!(status(&node, SITE, "/"), expected);
+    }
+}
+
+#[test]
+fn the_removal_of_a_version_names_the_versions_and_previews_with_its_files() {
+    let node = Node::start(&GATEWAY).unwrap();
+    deploy_leak(&node, 1, "");
+    deploy_leak(&node, 2, "--preview pr-1");
+    call(&node, "site promote SITE pr-1");
+    deploy(&node, 3);
+    assert_eq!(
+        call(&node, "site rm SITE 2")["warnings"],
+        json!([
+            format!("version 1 of {SITE} still has what the current version lacks: {LEAK}"),
+            format!(
+                "version 1 of the preview {PREVIEW} still has all files of the removed version, with {LEAK}, js/app.2.js"
+            ),
+            format!("`pop site rm {SITE} --file PATH` removes a file from all versions and previews"),
+        ])
+    );
+}
+
+#[test]
+fn a_removed_file_is_served_by_no_member_under_any_address() {
+    let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+    let first = &members[0];
+    let mut by_cid = vec![deploy_leak(first, 9, "--preview gone")];
+    call(first, "site rm gone.preview.SITE");
+    for (version, options) in [(2, ""), (3, ""), (7, "--preview pr-1"), (8, "--preview pr-1")] {
+        by_cid.push(deploy_leak(first, version, options));
+    }
+    for encoding in ["identity", "br", "gzip"] {
+        let response = fetch(first, SITE, &format!("/{LEAK}"), &format!("\r\nAccept-Encoding: {encoding}"));
+        by_cid.push(format!("/ipfs/{}", response.head.header("etag").unwrap().trim_matches('"')));
+    }
+    // The second response is a prepared one.
+    by_cid.iter().chain(&by_cid).for_each(|path| assert_eq!(status(first, "127.0.0.1", path), 200, "{path}"));
+
+    let removal = call(&members[1], &format!("site rm SITE --file /{LEAK}"));
+    assert_eq!(column(&removal["rewritten"], "version"), json!([3, 2, 2]), "{removal}");
+    assert_eq!(json!([removal["warnings"], removal["missing"]]), json!([[], []]));
+    for member in &members {
+        assert_eq!([SITE, PREVIEW].map(|host| status(member, host, &format!("/{LEAK}"))), [404; 2]);
+        assert_eq!((served(member), fetch(member, PREVIEW, "/", "").text()), (3, "8".to_owned()));
+        for path in &by_cid {
+            wait_for(path, TIMEOUT, || Ok((status(member, "127.0.0.1", path) != 200).then_some(()))).unwrap();
+        }
+    }
+    members[0].kill();
+    members[0].start_daemon().unwrap();
+    call(&members[1], "site rollback SITE 2");
+    assert_eq!((served(&members[1]), status(&members[1], SITE, &format!("/{LEAK}"))), (2, 404));
+    assert!(by_cid.iter().all(|path| status(&members[0], "127.0.0.1", path) != 200));
+    members[1].call(&["site", "rm", SITE, "--file", LEAK]).unwrap_err().assert_code(4);
+}
+
+#[test]
+fn the_removal_of_a_file_ends_the_fallback_and_names_what_keeps_its_bytes() {
+    let folder = cluster_folder();
+    let node =
+        start_member(&folder, "0", &["--backing-store", folder.path().join("store").to_str().unwrap()]);
+    build(&node, 1, &[(LEAK, &secret()), ("docs/pay.csv.gz", "packed"), ("copy.txt", &secret())]);
+    let root = call(&node, "site deploy SITE dist")["root"].as_str().unwrap().to_owned();
+    deploy(&node, 2);
+    assert_eq!(status(&node, SITE, &format!("/{LEAK}")), 200);
+    node.call(&["site", "rm", SITE, "--file", "docs"]).unwrap_err().assert_code(4);
+    let warnings = call(&node, &format!("site rm SITE --file {LEAK}"))["warnings"].to_string();
+    for text in
+        ["version 1 of www.example has the same bytes as copy.txt", "stays public as /ipfs/", "seven days"]
+    {
+        assert!(warnings.contains(text), "{warnings}");
+    }
+    assert_eq!(status(&node, SITE, &format!("/{LEAK}")), 404);
+    assert_ne!(status(&node, "127.0.0.1", &format!("/ipfs/{root}/{LEAK}")), 200);
+    call(&node, "site rollback SITE");
+    assert_eq!(
+        ["/docs/pay.csv", "/docs/pay.csv.gz", "/copy.txt"].map(|path| status(&node, SITE, path)),
+        [404, 404, 200]
+    );
+    let warnings = call(&node, "site rm SITE --file copy.txt")["warnings"].to_string();
+    assert!(!warnings.contains("stays public"), "{warnings}");
+}
+
+#[test]
+fn a_file_is_removed_from_protected_versions_and_older_ones_are_dropped() {
+    let node = start_protected();
+    (3..=8).for_each(|version| _ = deploy_leak(&node, version, ""));
+    let removal = call(&node, &format!("site rm SITE --file {LEAK}"));
+    assert_eq!(column(&removal["rewritten"], "version"), json!([8, 7, 6, 5, 4]), "{removal}");
+    assert_eq!(column(&removal["removed"], "version"), json!([3]), "{removal}");
+    for version in [8, 4] {
+        call(&node, &format!("site rollback SITE {version}"));
+        assert_eq!(
+            (status(&node, SITE, "/"), fetch(&node, SITE, "/", LOGIN).text()),
+            (401, version.to_string())
+        );
+        assert_eq!(fetch(&node, SITE, &format!("/{LEAK}"), LOGIN).head.status, 404);
+    }
+}
+
+#[test]
+fn the_same_command_finishes_a_removal_after_a_crash() {
+    let mut node = Node::start(&GATEWAY).unwrap();
+    let mut by_cid: Vec<_> = (1..=4).map(|version| deploy_leak(&node, version, "")).collect();
+    by_cid.extend((0..8).map(|number| deploy_leak(&node, 10 + number, &format!("--preview pr-{number}"))));
+    let arguments = ["site", "rm", SITE, "--file", LEAK];
+    let mut removal = node.command(&arguments).stderr(std::process::Stdio::null()).spawn().unwrap();
+    while status(&node, SITE, &format!("/{LEAK}")) == 200 && removal.try_wait().unwrap().is_none() {}
+    node.kill();
+    removal.wait().unwrap();
+    node.start_daemon().unwrap();
+    assert_eq!((served(&node), status(&node, SITE, &format!("/{LEAK}"))), (4, 404));
+    // The first run may have been faster than the kill.
+    if let Err(error) = node.call(&arguments) {
+        error.assert_code(4);
+    }
+    for path in &by_cid {
+        wait_for(path, TIMEOUT, || Ok((status(&node, "127.0.0.1", path) != 200).then_some(()))).unwrap();
+    }
+    call(&node, "site rollback SITE");
+    assert_eq!((served(&node), status(&node, SITE, &format!("/{LEAK}"))), (3, 404));
+}

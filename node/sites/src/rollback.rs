@@ -1,0 +1,128 @@
+//! Rollbacks: new versions with the files of earlier ones.
+
+use pop_api_error::{ApiError, Result};
+use pop_rpc::{ErrorCode, Reporter, SiteChange};
+use pop_serving::internal::BodyKey;
+use pop_store::{Staging, Store};
+use pop_task::Cancel;
+
+use crate::deploy::Switch;
+use crate::history::{Bundle, Version, unknown_site};
+use crate::sealing::seal;
+use crate::sites::{Sites, parse_name};
+
+/// What a rollback of a protected site does if the earlier version is public.
+#[derive(Clone, Copy)]
+enum OnPublicVersion {
+    /// The site becomes public.
+    Open,
+    /// The site gets an encrypted copy of the files.
+    Seal,
+    /// The rollback fails.
+    Refuse,
+}
+
+impl Sites {
+    /// Adds a version with the files of an earlier one. If that one is public, the site becomes public. If the future is
+    /// dropped, the site has either version.
+    ///
+    /// # Errors
+    /// The version does not exist or is no longer stored, or the store or the backing store fails.
+    pub async fn rollback(
+        &self,
+        site: &str,
+        number: Option<u64>,
+        no_fallback: bool,
+        progress: Reporter,
+    ) -> Result<SiteChange> {
+        self.restore(site, number, no_fallback, OnPublicVersion::Open, progress).await
+    }
+
+    /// Like [`Self::rollback`], for a caller that must not change who can read the site.
+    ///
+    /// # Errors
+    /// As [`Self::rollback`], or the site is private and that version has other terms.
+    pub async fn rollback_on_same_terms(
+        &self,
+        site: &str,
+        number: Option<u64>,
+        no_fallback: bool,
+    ) -> Result<SiteChange> {
+        self.restore(site, number, no_fallback, OnPublicVersion::Refuse, Reporter::mute()).await
+    }
+
+    async fn restore(
+        &self,
+        site: &str,
+        number: Option<u64>,
+        no_fallback: bool,
+        on_public: OnPublicVersion,
+        progress: Reporter,
+    ) -> Result<SiteChange> {
+        let site = parse_name(site)?;
+        let mut lock = self.lock(&site).await;
+        let history = self.load(&site);
+        let Version { number, mut bundle, rollback_to, .. } = history.rollback_target(&site, number)?;
+        let current = history.current().ok_or_else(|| unknown_site(&site))?;
+        let opens = current.bundle.key.is_some() && bundle.key.is_none();
+        if opens && matches!(on_public, OnPublicVersion::Refuse) {
+            let message =
+                format!("version {number} would make {site} public; only `pop site rollback` can do that");
+            return Err(ApiError::new(ErrorCode::Refused, message));
+        }
+        // A password that was replaced does not come back.
+        if current.bundle.key.is_some() && !opens {
+            bundle.password = current.bundle.password;
+        }
+        let mut warnings = self.pin_with_room(&site, bundle).await.map_err(|error| match error.0.code {
+            ErrorCode::NotFound => {
+                ApiError::new(ErrorCode::NotFound, format!("version {number} of {site} is no longer stored"))
+                    .with_hint(
+                        "a site keeps its last five versions while there is room; deploy the files again",
+                    )
+            }
+            _ => error,
+        })?;
+        if history.next(bundle, no_fallback, 0).is_none() {
+            warnings.push(format!(
+                "nothing has changed, because {site} already serves the files of version {number}"
+            ));
+        }
+        let leak = self.leak(&site, bundle.root.0).await;
+        warnings.extend(leak.map(|leak| format!("version {number} is public, but {leak}")));
+        if opens && matches!(on_public, OnPublicVersion::Seal) {
+            let (key, Bundle { root, size, .. }) = (BodyKey::random(), bundle);
+            let write = move |store: &Store, staging: &mut Staging, cancel: &Cancel| {
+                seal(store, root.0, size, key, staging, cancel)
+            };
+            let terms = Bundle { key: Some(key), ..current.bundle };
+            let sealed = self.derive(lock, bundle, terms, write, &progress).await?;
+            lock = sealed.lock;
+            bundle = sealed.bundle;
+            warnings.extend(sealed.evicted);
+            let protection = if bundle.password.is_some() { "its password" } else { "signed URLs" };
+            warnings.push(format!(
+                "{site} still needs {protection}, although version {number} was public; \
+                 `pop site rollback {site} {number} --public` makes the site public"
+            ));
+        }
+        let rollback_to = rollback_to.or(Some(number));
+        let switch = Switch { bundle, no_fallback, rollback_to, expires: current.expires, warnings };
+        self.switch(lock, switch, &progress).await
+    }
+}
+
+/// Like [`Sites::rollback`], but a site keeps its password or its signed URLs. If the future is dropped, the site has either
+/// version.
+///
+/// # Errors
+/// As [`Sites::rollback`].
+pub async fn rollback_keeping_access(
+    sites: &Sites,
+    site: &str,
+    number: Option<u64>,
+    no_fallback: bool,
+    progress: Reporter,
+) -> Result<SiteChange> {
+    sites.restore(site, number, no_fallback, OnPublicVersion::Seal, progress).await
+}

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use pop_limiter::Overload;
+use pop_platform::internal::SocketPurpose;
 pub(crate) use pop_platform::process::open_file_count;
 use pop_units::ByteCount;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -49,40 +50,35 @@ pub(crate) fn free_disk(dir: &Path) -> io::Result<ByteCount> {
 
 /// The interval at which the use of memory and descriptors is compared with the limits.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The part of the file descriptors that is kept free of new connections, for the store and for outgoing connections:
-/// one in 8.
-const RESERVED_FILES_DIVISOR: u64 = 8;
 
-/// Sets the overload flag while this process uses too much memory or too many file descriptors. Never returns.
+/// Sets the overload flag while this process uses too much memory, and logs when it rejects connections. Never returns.
+///
+/// The flag does not depend on descriptors, because each listener checks them when it accepts a connection.
 pub(crate) async fn watch_resources(overload: &Overload, max_memory: Option<ByteCount>) {
+    let mut was_rejecting = false;
     loop {
         let (memory, files) = (resident_memory(), open_file_count());
-        if overload.set(is_overloaded(memory, max_memory, files, file_limit())) {
-            match overload.check() {
-                Err(_) => tracing::warn!(
-                    ?memory,
-                    ?files,
-                    "rejecting new connections until fewer resources are in use"
-                ),
-                Ok(()) => tracing::info!("accepting new connections again"),
-            }
+        let lacks_memory = is_above(memory, max_memory);
+        overload.set(lacks_memory);
+        let is_rejecting = lacks_memory || lacks_descriptors(files, file_limit());
+        if is_rejecting && !was_rejecting {
+            tracing::warn!(?memory, ?files, "rejecting new connections until fewer resources are in use");
+        } else if was_rejecting && !is_rejecting {
+            tracing::info!("accepting new connections again");
         }
+        was_rejecting = is_rejecting;
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
-/// Returns whether the usage of memory or of file descriptors exceeds its limit. Each argument is a pair of the current
-/// usage and the limit.
-fn is_overloaded(
-    memory: Option<ByteCount>,
-    max_memory: Option<ByteCount>,
-    files: Option<u64>,
-    max_files: Option<u64>,
-) -> bool {
-    let is_over =
-        |used: Option<u64>, limit: Option<u64>| used.zip(limit).is_some_and(|(used, limit)| used > limit);
-    let max_files = max_files.map(|limit| limit.saturating_sub(limit / RESERVED_FILES_DIVISOR));
-    is_over(memory.map(ByteCount::get), max_memory.map(ByteCount::get)) || is_over(files, max_files)
+/// Returns whether the descriptors that clients may have are in use.
+fn lacks_descriptors(files: Option<u64>, limit: Option<u64>) -> bool {
+    is_above(files, limit.map(|limit| SocketPurpose::Client.share_of(limit)))
+}
+
+/// Returns whether a usage and its limit are known, and the usage is higher.
+fn is_above<T: Ord>(used: Option<T>, limit: Option<T>) -> bool {
+    used.zip(limit).is_some_and(|(used, limit)| used > limit)
 }
 
 #[cfg(test)]
@@ -99,10 +95,9 @@ mod tests {
     #[test]
     fn connections_are_rejected_above_the_limit_on_memory_or_files() {
         let mib = |count| Some(ByteCount::MIB.saturating_mul(count));
-        assert!(!is_overloaded(mib(100), mib(200), Some(800), Some(1000)));
-        assert!(is_overloaded(mib(201), mib(200), Some(800), Some(1000)));
-        assert!(is_overloaded(mib(100), mib(200), Some(900), Some(1000)));
-        assert!(!is_overloaded(mib(100), None, Some(900), None));
-        assert!(!is_overloaded(None, mib(1), None, Some(1)));
+        assert!(!is_above(mib(100), mib(200)) && is_above(mib(201), mib(200)));
+        assert!(!is_above(mib(100), None) && !is_above(None, mib(1)));
+        assert!(!lacks_descriptors(Some(800), Some(1000)) && lacks_descriptors(Some(900), Some(1000)));
+        assert!(!lacks_descriptors(Some(900), None) && !lacks_descriptors(None, Some(1)));
     }
 }

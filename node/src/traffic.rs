@@ -2,7 +2,7 @@
 //!
 //! [`Shaper`] delays the streams of peers and the bodies of the gateway. This module tells it which limits apply now,
 //! and stores the traffic of the month, so that it survives a restart. It also lets the servers reject new connections
-//! while too much memory or too many file descriptors are in use.
+//! while too much memory is in use.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

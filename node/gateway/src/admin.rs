@@ -89,7 +89,7 @@ impl AdminServer {
             let response = state.respond(request.method(), request.uri().path(), request.headers());
             std::future::ready(Ok::<_, Infallible>(response))
         });
-        let server = Server::new("admin", MAX_CONNECTIONS, IDLE_TIMEOUT, stop);
+        let server = Server::new("admin", MAX_CONNECTIONS, IDLE_TIMEOUT, stop).for_operator();
         server.with_max_age(CONNECTION_TIMEOUT).with_max_buffer(16 * 1024).serve(listener, service).await;
     }
 }

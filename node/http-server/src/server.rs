@@ -4,6 +4,7 @@ use std::error::Error;
 use std::future::{pending, poll_fn};
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -15,6 +16,7 @@ use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::Service;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use pop_platform::internal::SocketPurpose;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinError, JoinSet};
@@ -35,6 +37,9 @@ pub trait Listener {
 
     /// Polls for the next connection.
     fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<Self::Connection>>;
+
+    /// Returns the socket of a connection, if it has one.
+    fn socket(connection: &Self::Connection) -> Option<BorrowedFd<'_>>;
 }
 
 impl Listener for TcpListener {
@@ -42,6 +47,10 @@ impl Listener for TcpListener {
 
     fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<Self::Connection>> {
         Self::poll_accept(self, context)
+    }
+
+    fn socket((stream, _): &Self::Connection) -> Option<BorrowedFd<'_>> {
+        Some(stream.as_fd())
     }
 }
 
@@ -51,6 +60,7 @@ pub struct Server {
     name: &'static str,
     max_connections: usize,
     is_closing_at_limit: bool,
+    purpose: SocketPurpose,
     max_age: Option<Duration>,
     grace: Duration,
     http: http1::Builder,
@@ -75,6 +85,7 @@ impl Server {
             name,
             max_connections,
             is_closing_at_limit: false,
+            purpose: SocketPurpose::Client,
             max_age: None,
             grace: Duration::ZERO,
             http,
@@ -87,6 +98,12 @@ impl Server {
     #[must_use]
     pub fn closing_at_limit(self) -> Self {
         Self { is_closing_at_limit: true, ..self }
+    }
+
+    /// Accepts connections even while the clients of other servers have all the file descriptors that they may use.
+    #[must_use]
+    pub fn for_operator(self) -> Self {
+        Self { purpose: SocketPurpose::Operator, ..self }
     }
 
     /// Limits the lifetime of a connection, even if its client never reads. It does not apply after an upgrade.
@@ -151,7 +168,9 @@ impl Server {
                 if let Some(time) = paused_until {
                     sleep_until(time).await;
                 }
-                poll_fn(|context| listener.poll_accept(context)).await
+                let connection = poll_fn(|context| listener.poll_accept(context)).await?;
+                L::socket(&connection).map_or(Ok(()), |socket| self.purpose.admit(&socket))?;
+                Ok::<_, io::Error>(connection)
             };
             let accepted = tokio::select! {
                 biased;

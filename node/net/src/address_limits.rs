@@ -15,11 +15,12 @@ use libp2p::swarm::{
 };
 use libp2p::{Multiaddr, PeerId};
 use pop_limiter::{KeyedLimiter, Overload, Permit, client_network};
+use pop_platform::internal::SocketPurpose;
 
 use super::address::ip_address;
 
-/// A network behaviour that rejects inbound connections from IP addresses that have reached a limit, and all inbound
-/// connections while this process is overloaded.
+/// A network behaviour that rejects inbound connections from IP addresses that have reached a limit, all inbound
+/// connections while this process is overloaded, and all connections for which it has no file descriptors to spare.
 pub(super) struct InboundLimits {
     connections: Arc<KeyedLimiter<IpAddr>>,
     handshakes: Arc<KeyedLimiter<IpAddr>>,
@@ -58,6 +59,7 @@ impl NetworkBehaviour for InboundLimits {
         remote: &Multiaddr,
     ) -> Result<(), ConnectionDenied> {
         self.overload.check().map_err(ConnectionDenied::new)?;
+        SocketPurpose::Client.admit_next().map_err(ConnectionDenied::new)?;
         let Some(address) = ip_address(remote).map(client_network) else { return Ok(()) };
         let permits = ConnectionPermits {
             _connection: self.connections.try_acquire(address).map_err(ConnectionDenied::new)?,
@@ -79,6 +81,17 @@ impl NetworkBehaviour for InboundLimits {
             permits.handshake = None;
         }
         Ok(dummy::ConnectionHandler)
+    }
+
+    fn handle_pending_outbound_connection(
+        &mut self,
+        _: ConnectionId,
+        _: Option<PeerId>,
+        _: &[Multiaddr],
+        _: Endpoint,
+    ) -> Result<Vec<Multiaddr>, ConnectionDenied> {
+        SocketPurpose::Outgoing.admit_next().map_err(ConnectionDenied::new)?;
+        Ok(Vec::new())
     }
 
     fn handle_established_outbound_connection(

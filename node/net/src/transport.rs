@@ -1,17 +1,20 @@
 //! The TCP, WebSocket, QUIC and relayed transports, and the security handshakes of all but QUIC.
 
+use std::io;
 use std::pin::Pin;
 use std::time::Duration;
 
 use futures::future::Either;
 use futures::{AsyncRead, AsyncWrite};
 use futures_rustls::TlsStream;
+use libp2p::core::ConnectedPoint;
 use libp2p::core::muxing::StreamMuxerBox;
 use libp2p::core::transport::{Boxed, Transport};
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade, UpgradeInfo, Version};
 use libp2p::identity::Keypair;
 use libp2p::{PeerId, noise, quic, relay, tcp, websocket};
 use pop_http_client::internal::TrustedAuthorities;
+use pop_platform::internal::SocketPurpose;
 
 use super::buffered_socket::BufferedSocket;
 use super::config::{Encryption, NetConfig};
@@ -55,10 +58,18 @@ pub(super) fn build_transport(
     Ok(all.map(|either, _| either.into_inner()).boxed())
 }
 
-/// Returns the transport for TCP.
-fn tcp_transport() -> tcp::tokio::Transport {
+/// Returns the transport for TCP, which closes sockets that have a reserved file descriptor.
+fn tcp_transport()
+-> impl Transport<Output = tcp::tokio::TcpStream, Error = io::Error, Dial: Send, ListenerUpgrade: Send>
++ Send
++ Unpin {
+    let admit = |stream: tcp::tokio::TcpStream, point: ConnectedPoint| {
+        let purpose = if point.is_dialer() { SocketPurpose::Outgoing } else { SocketPurpose::Client };
+        std::future::ready(purpose.admit(&stream.0).map(|()| stream))
+    };
     // Nagle's algorithm would only add latency.
-    tcp::tokio::Transport::new(tcp::Config::default().nodelay(true))
+    let transport = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
+    transport.and_then(admit).map_err(|error| error.into_inner())
 }
 
 /// Returns the transport for WebSocket over `inner`.

@@ -1,9 +1,10 @@
 //! The system calls and the files in `/proc` that only Linux has, with what replaces them on macOS; the features of the
-//! processor; the groups of the system; and the durable replacement of files.
+//! processor; the groups of the system; the reserve of file descriptors; and the durable replacement of files.
 //!
 //! On macOS, [`File::sync_all`] and [`File::sync_data`] use `F_FULLFSYNC`, which unlike `fsync` also empties the cache of
 //! the drive. So durable writes use these methods, and never `fsync` itself.
 
+mod descriptors;
 mod durable_file;
 mod group;
 mod name_services;
@@ -33,6 +34,7 @@ use self::portable as system;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::descriptors::SocketPurpose;
     pub use crate::durable_file::{
         DEFAULT_MODE, PRIVATE_MODE, replace_file, sync_parent, write_edited_file, write_private_file,
     };

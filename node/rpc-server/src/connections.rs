@@ -1,6 +1,7 @@
 //! The connections of the control API: accepting, authenticating, limiting and serving them.
 
 use std::io;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -81,6 +82,13 @@ impl Listener for ControlListener {
             (unix, _) => unix.map_ok(|(stream, _)| ControlStream::Unix(stream)),
         }
     }
+
+    fn socket(connection: &ControlStream) -> Option<BorrowedFd<'_>> {
+        Some(match connection {
+            ControlStream::Unix(stream) => stream.as_fd(),
+            ControlStream::Tcp(stream) => stream.as_fd(),
+        })
+    }
 }
 
 /// The servers of the control API, and the services for their connections.
@@ -119,7 +127,7 @@ impl Connections {
             browser_builder: service_builder(MAX_BROWSER_CONNECTIONS, MAX_REQUEST),
             token,
             is_for_group,
-            server: server("control API", MAX_CONNECTIONS),
+            server: server("control API", MAX_CONNECTIONS).for_operator(),
             browser_server: server("control API for web pages", MAX_BROWSER_CONNECTIONS),
             stop,
             stopping,

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use pop_platform::internal::SocketPurpose;
 use socket2::SockRef;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -87,12 +88,18 @@ pub(super) async fn serve(state: Arc<ServerState>, listener: TcpListener, tls: O
         match listener.accept().await {
             Ok((stream, peer)) => {
                 let is_proxy = state.handler.is_trusted_proxy(peer.ip());
-                match state.client_limits.acquire_connection(peer.ip(), is_proxy) {
+                let limits = &state.client_limits;
+                match limits
+                    .check_socket(&stream)
+                    .and_then(|()| limits.acquire_connection(peer.ip(), is_proxy))
+                {
                     Ok(permit) => {
                         let info = ConnectionInfo { peer, is_tls: tls.is_some() };
                         spawn_connection(&state, stream, info, permit, tls.clone());
                     }
-                    Err(_) if tls.is_some() => drop(stream),
+                    Err(_) if tls.is_some() || SocketPurpose::Rejection.admit(&stream).is_err() => {
+                        drop(stream)
+                    }
                     Err(_) => reject(&state, stream, &rejections),
                 }
             }

@@ -2,10 +2,12 @@
 
 use std::net::IpAddr;
 use std::num::NonZeroU32;
+use std::os::fd::AsFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pop_limiter::{KeyedLimiter, LimitReached, Overload, Permit, RateLimiter, client_network};
+use pop_platform::internal::SocketPurpose;
 
 use crate::metrics::{GatewayMetrics, RejectReason};
 use crate::settings::Limits;
@@ -58,6 +60,15 @@ impl ClientLimits {
             overload: limits.overload.clone(),
             metrics,
         }
+    }
+
+    /// Checks that the socket of a new connection has none of the reserved file descriptors.
+    ///
+    /// # Errors
+    /// It has one.
+    pub(super) fn check_socket(&self, socket: &impl AsFd) -> Result<(), Rejection> {
+        let admitted = SocketPurpose::Client.admit(socket);
+        admitted.map_err(|_| self.count_rejection(RejectReason::Connections, RETRY_AFTER))
     }
 
     /// Acquires a permit for a new connection. Only the total limit applies to connections from trusted proxies, which

@@ -22,6 +22,10 @@ impl Listener for Backlog {
     fn poll_accept(&self, context: &mut Context<'_>) -> Poll<io::Result<DuplexStream>> {
         self.0.lock().unwrap().poll_recv(context).map(Option::unwrap)
     }
+
+    fn socket(_: &DuplexStream) -> Option<std::os::fd::BorrowedFd<'_>> {
+        None
+    }
 }
 
 /// Answers `/N` after N seconds, and panics at other paths.

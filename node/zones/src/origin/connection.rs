@@ -7,10 +7,12 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use http::Uri;
+use hyper_util::client::legacy::connect::dns::{GaiAddrs, GaiResolver};
 use hyper_util::client::legacy::connect::{Connected, Connection, HttpConnector};
 use hyper_util::rt::TokioIo;
 use pop_limiter::internal::is_loopback_host;
 use pop_limiter::{Meter, RemoteEndpoint, ShapedStream, Shaper, is_public_address};
+use pop_platform::internal::SocketPurpose;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
@@ -76,7 +78,9 @@ pub(super) fn is_local(url: &Uri) -> bool {
 
 /// Returns a connector whose connections to other machines obey `shaper`.
 pub(super) fn connector(shaper: Shaper, reach: Reach) -> Connector {
-    let mut tcp = HttpConnector::new();
+    // Descriptors can run out during a lookup, and a socket has one before it is connected.
+    let admit = |found: io::Result<GaiAddrs>| SocketPurpose::Outgoing.admit_next().and(found);
+    let mut tcp = HttpConnector::new_with_resolver(GaiResolver::new().map_result(admit));
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
     tcp.set_connect_timeout(Some(CONNECT_TIMEOUT));
@@ -85,7 +89,9 @@ pub(super) fn connector(shaper: Shaper, reach: Reach) -> Connector {
         let tcp = tcp.clone();
         async move {
             let url = if reach == Reach::Any { url } else { resolve(&url, reach).await? };
+            SocketPurpose::Outgoing.admit_next()?;
             let socket = tcp.oneshot(url).await?.into_inner();
+            SocketPurpose::Outgoing.admit(&socket)?;
             let reach = Reach::needed_for(socket.peer_addr()?.ip());
             let stream = match meter.clone() {
                 Some(meter) => Either::Right(ShapedStream::new(socket.compat(), meter).compat()),

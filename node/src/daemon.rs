@@ -388,7 +388,7 @@ async fn build_node(
     trade.start_popular_fetches(retriever.clone(), &config);
     let parts = NodeParts {
         components: components::all(),
-        cluster_zones: crate::zones::connect(&zones, &roster, &config),
+        cluster_zones: crate::zones::connect(&zones, &roster, &records, &config),
         dns: DnsState::default(),
         status: std::sync::OnceLock::new(),
         retriever,

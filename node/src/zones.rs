@@ -1,6 +1,7 @@
 //! The zones of a node as a component, and their purges through the control API and the gateway.
 
 mod members;
+mod old_members;
 mod removed;
 
 use async_trait::async_trait;
@@ -82,7 +83,16 @@ pub(crate) async fn purge(node: &NodeState, params: ZonePurgeParams) -> Result<Z
         PurgeTarget::Group(group) => PurgeScope::Group(group),
         PurgeTarget::All => PurgeScope::All,
     };
-    node.zones.purge(&params.zone, &scope).await
+    purge_scope(node, &params.zone, &scope).await
+}
+
+/// Removes responses of a zone, and returns the members that have done so too.
+async fn purge_scope(node: &NodeState, zone: &str, scope: &PurgeScope) -> Result<ZonePurge, ApiError> {
+    let mut purge = node.zones.purge(zone, scope).await?;
+    if matches!(scope, PurgeScope::Group(_)) {
+        old_members::correct_group_purge(&node.roster, &mut purge).await;
+    }
+    Ok(purge)
 }
 
 /// Removes responses of a zone for an HTTP client, and returns the JSON of `pop zone purge`.
@@ -91,7 +101,7 @@ pub(crate) async fn purge_for_client(
     zone: &str,
     scope: &PurgeScope,
 ) -> Result<serde_json::Value, HostError> {
-    match node.zones.purge(zone, scope).await {
+    match purge_scope(node, zone, scope).await {
         Ok(purged) => {
             serde_json::to_value(purged).map_err(|error| HostError::Failed { why: error.to_string() })
         }

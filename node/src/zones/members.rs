@@ -11,30 +11,32 @@ use http::{Request, Response};
 use http_body_util::BodyExt;
 use pop_config::Config;
 use pop_gateway::hosts::Body;
+use pop_records::Records;
 use pop_trade::MemberBody;
 use pop_trade::internal::{MemberRelation, Roster, RosterEntry};
 use pop_zones::internal::{Asker, ClusterLinks, ClusterZones, KnownMember};
 use pop_zones::{MemberOrder, Members, Zones};
 
+use super::old_members::{FOLLOW_CALL, FOLLOW_TIMEOUT, ResponseCheck};
 use crate::node::NodeState;
 
 /// The name of the service for the requests of zones.
 const SERVICE: &str = "zones";
 /// The same for those that a holder passes to its origin.
 const HOLDER_SERVICE: &str = "zone-holder";
-/// The name of the call that returns when a member serves the zones in its records.
-const FOLLOW_CALL: &str = "follow-zones";
-/// How long a change of a zone waits for that call.
-const FOLLOW_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause after which records that could not be stored are written again.
 const RETRY: Duration = Duration::from_secs(10);
 
 /// The links to the members, as zones use them.
-struct ZoneLinks(Roster);
+struct ZoneLinks {
+    roster: Roster,
+    check: ResponseCheck,
+}
 
 /// Lets the zones ask the other members.
-pub(crate) fn connect(zones: &Zones, roster: &Roster, config: &Config) -> ClusterZones {
-    let links = Arc::new(ZoneLinks(roster.clone()));
+pub(crate) fn connect(zones: &Zones, roster: &Roster, records: &Records, config: &Config) -> ClusterZones {
+    let check = ResponseCheck::new(roster.clone(), records.clone());
+    let links = Arc::new(ZoneLinks { roster: roster.clone(), check });
     zones.set_members(links.clone());
     ClusterZones::new(zones, roster.own_id().to_string(), config.gateway_listen.is_some(), links)
 }
@@ -79,7 +81,8 @@ pub(super) async fn publish(node: &NodeState) {
 
 impl ZoneLinks {
     fn order_of(&self, key: &[u8; 32], is_wanted: impl Fn(u32) -> bool) -> MemberOrder {
-        let mut order = self.0.links().order(key).into_iter().filter(|member| member.is_none_or(&is_wanted));
+        let mut order =
+            self.roster.links().order(key).into_iter().filter(|member| member.is_none_or(&is_wanted));
         let before = order.by_ref().map_while(|member| member).collect();
         MemberOrder { before, after: order.flatten().collect() }
     }
@@ -87,12 +90,22 @@ impl ZoneLinks {
 
 impl Members for ZoneLinks {
     fn order(&self, key: &[u8; 32]) -> MemberOrder {
-        self.order_of(key, |member| self.0.has_seed(member))
+        self.order_of(key, |member| self.roster.has_seed(member))
     }
 
     fn send(&self, member: u32, request: Request<()>) -> BoxFuture<'static, io::Result<Response<Body>>> {
-        let (links, request) = (self.0.links().clone(), request.map(|()| to_member_body(Body::empty())));
-        async move { Ok(links.send(member, SERVICE, request).await?.map(Body::new)) }.boxed()
+        let links = self.roster.links().clone();
+        let check = self.check.clone();
+        let send = async move {
+            let response =
+                links.send(member, SERVICE, request.map(|()| to_member_body(Body::empty()))).await?;
+            let (head, body) = response.into_parts();
+            if check.may_be_purged(member, &head.headers).await {
+                return Err(io::Error::other("the member does not apply all purges of groups"));
+            }
+            Ok(Response::from_parts(head, Body::new(body)))
+        };
+        send.boxed()
     }
 }
 
@@ -109,7 +122,7 @@ impl ClusterLinks for ZoneLinks {
             asker: to_asker(member.relation),
             is_reachable: member.is_reachable,
         };
-        self.0.members().into_iter().filter(|member| !member.is_own).map(known).collect()
+        self.roster.members().into_iter().filter(|member| !member.is_own).map(known).collect()
     }
 
     fn send_to_holder(
@@ -118,7 +131,7 @@ impl ClusterLinks for ZoneLinks {
         request: Request<Body>,
         is_bulk: bool,
     ) -> BoxFuture<'static, io::Result<Response<Body>>> {
-        let (roster, request) = (self.0.clone(), request.map(to_member_body));
+        let (roster, request) = (self.roster.clone(), request.map(to_member_body));
         async move { Ok(roster.send_streamed(member, HOLDER_SERVICE, request, is_bulk).await?.map(Body::new)) }.boxed()
     }
 }

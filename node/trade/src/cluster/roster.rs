@@ -196,6 +196,13 @@ impl Roster {
         self.links().send_streamed(number, service, request, is_bulk).await
     }
 
+    /// Returns whether a member answers an empty call within `limit`. Cancel safe.
+    pub async fn answers_call(&self, number: u32, service: &'static str, limit: Duration) -> bool {
+        let member = Vec::from_iter(self.cache().peer(number));
+        let answers = self.links().call(member, service, bytes::Bytes::new(), limit).await;
+        answers.iter().any(|(_, answer)| answer.is_ok())
+    }
+
     /// Like [`MemberLinks::serve_calls`], with a handler that learns who calls.
     pub fn serve_calls<F>(
         &self,

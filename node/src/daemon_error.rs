@@ -154,14 +154,21 @@ impl DaemonError {
             Self::Repo(RepoError::InUse { .. }) => {
                 "use the running daemon, stop it with `pop off`, or choose another --repo"
             }
-            Self::Repo(
-                RepoError::NewerFormat { .. } | RepoError::NewerStore(_) | RepoError::UnknownFormat { .. },
-            )
+            Self::Repo(RepoError::NewerFormat { .. } | RepoError::UnknownFormat { .. }) => {
+                "nothing was changed; if no newer pop has ever used the repo, its file `format` is damaged: delete it"
+            }
+            Self::Repo(RepoError::Identity { .. }) => {
+                "restore the file from a backup if you can: with a new peer ID, the node must join its cluster again"
+            }
+            Self::Repo(RepoError::Io { source, .. }) if source.kind() == std::io::ErrorKind::InvalidData => {
+                "restore this file from a backup, or delete it to get a new one"
+            }
+            Self::Repo(RepoError::NewerStore(_))
             | Self::Store(OpenError::NewerRecord { .. })
             | Self::Connector(ConnectorError::Postgres(PostgresError::NewerFormat(_))) => {
                 "nothing was changed"
             }
-            Self::Repo(_) => "check the directory and its permissions",
+            Self::Repo(_) => "check this path, its permissions and the disk",
             Self::Store(OpenError::InUse { .. }) => "stop the other process that uses the store",
             Self::Store(_)
             | Self::Close(_)
@@ -173,11 +180,22 @@ impl DaemonError {
             Self::Money(PaymentSetupError::Keys(keys)) if requires_passphrase(keys) => {
                 "set POP_WALLET_PASSPHRASE or POP_WALLET_PASSPHRASE_FILE"
             }
+            Self::Money(PaymentSetupError::Keys(keys))
+                if matches!(**keys, pop_keys::KeystoreError::Locked(_)) =>
+            {
+                "set the passphrase of the keys in POP_WALLET_PASSPHRASE or POP_WALLET_PASSPHRASE_FILE; nothing was changed. If it is right, restore keystore/ADDRESS.key from a backup, or move it away to start without it"
+            }
             Self::Money(money) if money.is_locked() => {
                 "set the passphrase of the keys in POP_WALLET_PASSPHRASE or POP_WALLET_PASSPHRASE_FILE; nothing was changed"
             }
             Self::Money(PaymentSetupError::Chain { .. }) => {
                 "check --chain and --chain-token-file, and that the chain's node runs"
+            }
+            Self::Money(PaymentSetupError::Keys(_)) => {
+                "check the folder `keystore` of the repo, and the disk"
+            }
+            Self::Money(PaymentSetupError::Repo(_)) => {
+                "restore this file from a backup, or delete it and give the new token to the nodes that use this chain"
             }
             Self::Money(_) => "check the chain settings with `pop config show --origin`",
             Self::Listen { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {
@@ -204,7 +222,9 @@ impl DaemonError {
             Self::IdentitySeed(IdentitySeedError::NoOrdinal { .. }) => {
                 "set --identity-ordinal to a different number for each node"
             }
-            Self::IdentitySeed(_) => "create a seed with `head -c 32 /dev/urandom >FILE`",
+            Self::IdentitySeed(_) => {
+                "copy the seed from another member; for a new cluster, create a seed with `head -c 32 /dev/urandom >FILE`"
+            }
             Self::Settings(_) => "`pop config show --origin` shows where each value comes from",
             Self::TaskEnded(_) | Self::Signals(_) => {
                 "start the node again, and report a bug if it keeps happening"

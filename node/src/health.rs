@@ -44,6 +44,7 @@ impl Component for HealthComponent {
         );
         find(node)
             .into_iter()
+            .chain(crate::key_files::problem(node).await)
             .map(problem)
             .chain([needs_peers])
             .chain(crate::websites::samples(node))

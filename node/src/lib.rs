@@ -19,6 +19,7 @@ mod health;
 mod in_place;
 mod influx;
 mod ipfs;
+mod key_files;
 pub mod log;
 mod monitor;
 mod names;

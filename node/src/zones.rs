@@ -28,7 +28,7 @@ impl Component for ZonesComponent {
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         node.zones.configure(&node.config, node.traffic.shaper().clone(), crate::resources::file_limit());
         node.zones.set_policies(node.config.zone_policy.clone());
-        removed::start(node, tasks);
+        removed::start(node, tasks)?;
         members::serve(node);
         tasks.spawn_endless("zones of the cluster", members::follow(node.clone()));
         let zones = node.zones.clone();

@@ -221,7 +221,10 @@ fn check_format(command: &Command, context: &Context) -> Result<(), Error> {
     match opens_repo.then(|| repo::check_format(&context.repo)) {
         // The command reports a repo that it cannot read.
         None | Some(Ok(()) | Err(RepoError::Io { .. })) => Ok(()),
-        Some(Err(error)) => Err(Error::of(ErrorCode::Storage, &error).with_hint("nothing was changed")),
+        Some(Err(error)) => {
+            let error = pop_node::daemon::DaemonError::from(error);
+            Err(Error::of(ErrorCode::Storage, &error).with_hint(error.hint()))
+        }
     }
 }
 

@@ -60,10 +60,15 @@ impl BackupContent {
         let mut names: Vec<String> = INCLUDED.map(str::to_owned).into();
         while let Some(name) = names.pop() {
             let path = repo.join(&name);
+            let found = match fs::metadata(&path) {
+                // Also a link that leads nowhere, or in a circle.
+                Err(error) if error.kind() == io::ErrorKind::NotFound || path.is_symlink() => continue,
+                found => found?,
+            };
             // A link to a folder is followed only at the top, so that a loop ends.
-            if path.is_dir() && !(name.contains('/') && path.is_symlink()) {
+            if found.is_dir() && !(name.contains('/') && path.is_symlink()) {
                 names.extend(list_names(&path)?.iter().map(|entry| format!("{name}/{entry}")));
-            } else if path.is_file() && !name.starts_with(RESTORED) {
+            } else if found.is_file() && !name.starts_with(RESTORED) {
                 self.files.insert(name, fs::read(&path)?.into());
             }
         }

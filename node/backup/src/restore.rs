@@ -79,7 +79,11 @@ impl Backup {
 impl BackupContent {
     async fn restore(&self, path: &Path, content: Option<&str>) -> Result<Restoration, RestoreError> {
         let state = path.join("state");
-        if path.join("identity.key").exists() || state.exists() {
+        // A file that cannot be examined may exist.
+        let may_exist = |path: &Path| {
+            path.try_exists().unwrap_or_else(|error| error.kind() != std::io::ErrorKind::NotADirectory)
+        };
+        if may_exist(&path.join("identity.key")) || may_exist(&state) {
             return Err(RestoreError::Exists(path.to_owned()));
         }
         let repo =

@@ -66,7 +66,9 @@ impl LockedConfigFile {
     /// # Errors
     /// The file cannot be written.
     pub fn create_if_missing(&self) -> Result<(), WriteError> {
-        if self.path.exists() { Ok(()) } else { self.write(template(&[])?.as_bytes()) }
+        let exists =
+            self.path.try_exists().map_err(|source| WriteError::Io { path: self.path.clone(), source })?;
+        if exists { Ok(()) } else { self.write(template(&[])?.as_bytes()) }
     }
 
     /// Sets the zones and their policies in one step, so that no zone is ever without its rules.

@@ -110,8 +110,9 @@ fn read_seed(path: &Path) -> Result<Zeroizing<[u8; SEED_SIZE]>, IdentitySeedErro
         ErrorKind::FileTooLarge => IdentitySeedError::Invalid(path.to_owned()),
         _ => IdentitySeedError::Unreadable { path: path.to_owned(), source },
     })?;
-    let seed = <[u8; SEED_SIZE]>::try_from(bytes.as_slice());
-    seed.map(Zeroizing::new).map_err(|_| IdentitySeedError::Invalid(path.to_owned()))
+    // A disk that has lost the content returns zeros, and the keys from them are no secret.
+    let seed = <[u8; SEED_SIZE]>::try_from(bytes.as_slice()).ok().filter(|seed| *seed != [0; SEED_SIZE]);
+    seed.map(Zeroizing::new).ok_or_else(|| IdentitySeedError::Invalid(path.to_owned()))
 }
 
 /// Returns the number of a node in its cluster: the one at the end of its host name, as in `pop-0` or
@@ -179,6 +180,14 @@ mod tests {
             assert!(matches!(read_seed(&path), Err(IdentitySeedError::Invalid(_))), "{size} bytes");
         }
         assert!(matches!(read_seed(Path::new("/dev/urandom")), Err(IdentitySeedError::Invalid(_))));
+    }
+
+    #[test]
+    fn a_seed_of_zeros_is_rejected() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("seed");
+        std::fs::write(&path, [0; SEED_SIZE]).unwrap();
+        assert!(matches!(read_seed(&path), Err(IdentitySeedError::Invalid(_))));
     }
 
     #[test]

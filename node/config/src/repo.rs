@@ -220,6 +220,9 @@ impl Repo {
         match fs::read(&path) {
             Ok(bytes) => Keypair::from_protobuf_encoding(&bytes).map_err(|_| RepoError::Identity { path }),
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
+                if self.state().exists() {
+                    tracing::warn!(path = %path.display(), "the identity key is missing; the node gets a new peer ID");
+                }
                 let key = Keypair::generate_ed25519();
                 let bytes =
                     key.to_protobuf_encoding().map_err(|_| RepoError::Identity { path: path.clone() })?;
@@ -304,7 +307,10 @@ impl Repo {
         match token {
             Ok(Some(token)) => Ok(token.to_string()),
             Err(source) if source.kind() != io::ErrorKind::NotFound => Err(RepoError::Io { path, source }),
-            _ => {
+            found => {
+                if found.is_ok() {
+                    tracing::warn!(path = %path.display(), "the file has no token; its clients need the new one");
+                }
                 let token: String = rand::random::<[u8; 32]>().iter().map(|b| format!("{b:02x}")).collect();
                 write_private_file(&path, token.as_bytes())
                     .map_err(|source| RepoError::Io { path, source })?;

@@ -66,7 +66,8 @@ impl PrivateContent {
             store: OnceLock::new(),
             changes: Mutex::default(),
         }));
-        if private.0.path.exists() {
+        let path = &private.0.path;
+        if path.try_exists().map_err(|source| OpenError::Io { path: path.clone(), source })? {
             content::discard_interrupted_stagings(&private.create_store()?);
         }
         Ok(private)

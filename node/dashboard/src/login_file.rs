@@ -18,10 +18,15 @@ pub(crate) struct LoginFile {
 }
 
 impl LoginFile {
-    /// Reads the file. If it is missing or invalid, there are no logins.
+    /// Reads the file. If it is missing, unreadable or invalid, there are no logins.
     pub(crate) fn read(repo: &Path) -> Self {
         let path = repo.join("dashboard.json");
-        let logins = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let logins = std::fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice::<Logins>(&bytes)?));
+        if let Some(error) =
+            logins.as_ref().err().filter(|error| error.kind() != std::io::ErrorKind::NotFound)
+        {
+            tracing::warn!(path = %path.display(), %error, "cannot read the logins; log in again with `pop dashboard`");
+        }
         Self { path, logins: Mutex::new(logins.unwrap_or_default()), writing: Mutex::default() }
     }
 

@@ -21,6 +21,7 @@ use pop_chain::{
 };
 use pop_config::repo::{Repo, RepoError};
 use pop_config::{ChainChoice, Config};
+use pop_keys::internal::{damaged_file, next_step, restore_default};
 use pop_keys::{ChainId, KeyProtection, Keystore, KeystoreError, SecretKey, Zeroizing};
 use pop_payments::{Chain, ChainError};
 use pop_store::{Batch, KeyValueStore};
@@ -217,7 +218,7 @@ impl Money {
         let (genesis, keys) = match Genesis::load(&*store)? {
             Some(genesis) => {
                 let id = ChainId::local(&genesis.hash());
-                (genesis, open_keys(repo, id)?)
+                (genesis, open_keys(repo, id, new_key.as_ref())?)
             }
             None => create_genesis(repo, new_key)?,
         };
@@ -269,8 +270,11 @@ impl Money {
         })?;
         let client = Arc::new(client);
         let chain: Arc<dyn Chain> = client.clone();
-        let keys = open_keys(repo, chain.id().clone())?;
-        if is_known && keys.default_address()?.is_none() {
+        let keys = open_keys(repo, chain.id().clone(), new_key.as_ref())?;
+        // A damaged wallet does not get a new key in place of its own.
+        let is_new =
+            matches!(keys.default_address(), Ok(None)) && keys.list().is_ok_and(|all| all.is_empty());
+        if is_known && is_new {
             keys.insert(new_key.map_or_else(SecretKey::generate, Ok).map_err(KeystoreError::from)?)?;
         }
         let mut policy = WalletPolicy::for_chain(chain.id());
@@ -284,24 +288,43 @@ impl Money {
     }
 }
 
-/// Opens the keystore of a chain. Fails if the default key cannot be decrypted, because the node could not collect its
-/// money.
-fn open_keys(repo: &Repo, chain: ChainId) -> Result<Keystore, PaymentSetupError> {
+/// Opens the keystore of a chain, and rebuilds the files that can be derived. Fails if the passphrase does not decrypt the
+/// default key. If that key is damaged, the keystore has no default address, so the node asks for no money.
+fn open_keys(
+    repo: &Repo,
+    chain: ChainId,
+    derived: Option<&SecretKey>,
+) -> Result<Keystore, PaymentSetupError> {
     let open = |passphrase: Option<&str>| {
         let keys = Keystore::open(&repo.keystore(), chain.clone(), protection(passphrase))?;
-        // This comes before the encryption of plain keys, so that they are not encrypted with a mistyped passphrase.
-        if let Some(default) = keys.default_address()? {
-            keys.secret_key(&default)?;
+        match restore_default(&keys, derived) {
+            Err(error) if damaged_file(&error).is_none() => Err(error),
+            restored => Ok((keys, restored)),
         }
-        Ok::<_, KeystoreError>(keys)
     };
     let passphrase = read_passphrase()?;
-    let keys = match &passphrase {
+    let (keys, restored) = match &passphrase {
         None => open(None)?,
         Some(passphrase) => {
             passphrase.unlock(|text| open(Some(text)), |error| matches!(error, KeystoreError::Locked(_)))?
         }
     };
+    match restored {
+        Ok(rebuilt) => {
+            for path in rebuilt {
+                tracing::warn!(path = %path.display(), "rebuilt a damaged or missing file of the wallet");
+            }
+        }
+        // Nothing has proved the passphrase, so plain keys must not be encrypted with it.
+        Err(error) => {
+            tracing::error!(
+                error = pop_task::error_chain(&error),
+                next_step = next_step(&error),
+                "cannot use the default key of the wallet; only free content is served and fetched"
+            );
+            return Ok(keys);
+        }
+    }
     if passphrase.is_none() {
         tracing::info!("wallet keys are kept in plain files that only their owner can read");
     }

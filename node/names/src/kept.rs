@@ -99,7 +99,10 @@ impl KeptNames {
         ttl: Duration,
     ) -> Result<KeptName, ChangeError> {
         let _changing = self.changing.lock();
-        let keypair = self.load_key(&owner.label, true)?;
+        // A new key in place of a lost one would publish under another name.
+        let has_label = |name: &KeptName| name.owner.as_ref().is_some_and(|own| own.label == owner.label);
+        let is_new = !self.names.read().values().any(has_label);
+        let keypair = self.load_key(&owner.label, is_new)?;
         let last = self.get(keypair.public().to_peer_id());
         let sequence = next_sequence(last.as_ref());
         let fields = RecordFields { value, sequence, expires: SystemTime::now() + LIFETIME, ttl };

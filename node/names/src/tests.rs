@@ -374,6 +374,8 @@ async fn a_damaged_key_is_not_replaced() {
         Err(ChangeError::KeyFile { .. })
     ));
     assert_eq!(std::fs::read(&file).unwrap(), b"damaged");
+    std::fs::remove_file(&file).unwrap();
+    assert!(publisher.publish(owner(None), path(B), MINUTE).await.is_err() && !file.exists());
     let outside = NameOwner { label: "../x".to_owned(), site: None };
     assert!(matches!(publisher.publish(outside, path(B), MINUTE).await, Err(ChangeError::Label(_))));
 }

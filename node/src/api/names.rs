@@ -183,9 +183,10 @@ fn change_error(error: ChangeError) -> ApiError {
         E::TooLarge(..) => (ErrorCode::Refused, "use a shorter path"),
         E::TooMany(_) => (ErrorCode::Refused, "remove one with `pop name remove`"),
         E::NotKept(_) => (ErrorCode::NotFound, "`pop name list` shows the names"),
-        E::KeyFile { .. } => {
-            (ErrorCode::Storage, "check the file and the disk, or restore the key from a backup")
-        }
+        E::KeyFile { .. } => (
+            ErrorCode::Storage,
+            "check the file and the disk, or restore the key from a backup; `pop name remove` gives the name up",
+        ),
         E::State(_) => (ErrorCode::Storage, "check the disk and its free space"),
         E::Stopped(_) => (ErrorCode::Interrupted, "start the node again"),
     };

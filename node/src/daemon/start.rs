@@ -49,6 +49,11 @@ pub(super) fn open_repo(path: &Path, config: &mut Config) -> Result<(Repo, RepoL
     // The lock comes before the check of the ports, so that a second daemon reports the lock and not a port in use.
     let repo = Repo::open(path)?;
     let lock = repo.lock()?;
+    let settings = repo.path().join("config.toml");
+    // This is valid, but it is also what a crash of a file system leaves.
+    if settings.metadata().is_ok_and(|found| found.is_file() && found.len() == 0) {
+        tracing::warn!(path = %settings.display(), "the file is empty; if it had settings, restore it from a backup");
+    }
     repo.remove_api_files();
     config.listen = listen::usable_addresses(&config.listen, config.is_set("listen"), listen::check_unused)?;
     pop_content::output::remove_interrupted_outputs(&repo.tmp());

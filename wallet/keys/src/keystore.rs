@@ -3,6 +3,7 @@
 //! Filecoin messages do not contain their network. If a key were used both on an embedded ledger and on a real chain,
 //! vouchers for test money could be redeemed for real money. Each key file therefore contains the ID of its chain.
 
+pub(crate) mod damage;
 mod file;
 mod passphrase;
 mod stored_secret;
@@ -18,6 +19,9 @@ use crate::{Address, ChainId, KeyTextError, SecretKey, key_text, phrase};
 use file::KeyFile;
 
 pub use passphrase::ReencryptedKeys;
+
+/// The start of the name of the file with the address of a chain's default key.
+const DEFAULT_PREFIX: &str = "default-";
 
 /// Whether secret keys are stored encrypted with a passphrase, or unencrypted.
 #[derive(Clone)]
@@ -122,8 +126,12 @@ impl Keystore {
             return Err(KeystoreError::PlainRefused(chain));
         }
         file::create_private_dir(dir)?;
-        let (protection, decrypted) = (Mutex::new(protection), Mutex::default());
-        Ok(Self(Arc::new(Inner { dir: dir.to_owned(), chain, protection, kdf, decrypted })))
+        Ok(Self::new(dir, chain, protection, kdf))
+    }
+
+    fn new(dir: &Path, chain: ChainId, protection: KeyProtection, kdf: KdfParams) -> Self {
+        let protection = Mutex::new(protection);
+        Self(Arc::new(Inner { dir: dir.to_owned(), chain, protection, kdf, decrypted: Mutex::default() }))
     }
 
     /// Returns the chain that the keys belong to.
@@ -215,8 +223,28 @@ impl Keystore {
     /// Returns the address of the default key, or `None` if the chain has no keys.
     ///
     /// # Errors
-    /// The file with the address cannot be read.
+    /// The file with the address or that with the key is damaged, or cannot be read. So no money is asked for a lost key.
     pub fn default_address(&self) -> Result<Option<Address>, KeystoreError> {
+        let address = self.read_default()?;
+        if let Some(address) = address.filter(|address| !self.lock_decrypted_keys().contains_key(address)) {
+            self.check_default_key(&address)?;
+        }
+        Ok(address)
+    }
+
+    /// Checks the file of the default key, without decrypting it. That key cannot be missing or belong to another chain.
+    fn check_default_key(&self, address: &Address) -> Result<(), KeystoreError> {
+        let path = self.key_path(address);
+        let reason = match file::read_key(&path)? {
+            Some(key_file) if key_file.chain == self.0.chain => return Ok(()),
+            Some(key_file) => format!("it names the chain {}, not {}", key_file.chain, self.0.chain),
+            None => "it is missing".to_owned(),
+        };
+        Err(KeystoreError::Damaged { path, reason })
+    }
+
+    /// Reads the file with the address of the default key. Returns `None` if it does not exist.
+    fn read_default(&self) -> Result<Option<Address>, KeystoreError> {
         let path = self.default_path();
         let Some(text) = file::read_small_file(&path)? else {
             return Ok(None);
@@ -273,8 +301,11 @@ impl Keystore {
             }
         }
         self.lock_decrypted_keys().insert(address, key);
-        if self.default_address()?.is_none() {
-            self.set_default(&address)?;
+        match self.read_default() {
+            Ok(None) => self.set_default(&address)?,
+            // Only the owner replaces a choice.
+            Ok(Some(_)) | Err(KeystoreError::Damaged { .. }) => {}
+            Err(error) => return Err(error),
         }
         Ok(address)
     }
@@ -323,7 +354,7 @@ impl Keystore {
 
     /// Returns the path of the file with the address of the default key.
     fn default_path(&self) -> PathBuf {
-        self.0.dir.join(format!("default-{}", self.0.chain.as_str().replace(':', "-")))
+        self.0.dir.join(format!("{DEFAULT_PREFIX}{}", self.0.chain.as_str().replace(':', "-")))
     }
 
     /// Locks the cache of decrypted keys.

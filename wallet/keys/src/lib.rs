@@ -19,3 +19,9 @@ pub use crate::phrase::PhraseError;
 pub use crate::secret::{PublicKey, SecretKey, Signature, SignatureError, blake2b_256};
 
 pub use zeroize::Zeroizing;
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::keystore::damage::{damaged_file, find_damage, next_step, restore_default};
+}

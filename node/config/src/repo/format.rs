@@ -16,19 +16,31 @@ pub const FORMAT_FILE: &str = "format";
 /// The size up to which the file is read, which leaves space for the fields of later formats.
 const MAX_SIZE: u64 = 64 << 10;
 
-/// Returns the format that the repo at `path` states, if it states one. Blocks the thread.
+/// Returns the format that the repo at `path` states, if it states one. A damaged file states none if the repo cannot have a
+/// later format. Blocks the thread.
 ///
 /// # Errors
 /// The file cannot be read, or is invalid.
 pub fn read_format(path: &Path) -> Result<Option<FormatVersion>, RepoError> {
-    let (path, mut text) = (path.join(FORMAT_FILE), Vec::new());
+    let repo = path;
+    let path = repo.join(FORMAT_FILE);
+    let mut text = Vec::new();
     match File::open(&path).and_then(|file| file.take(MAX_SIZE).read_to_end(&mut text)) {
-        Ok(_) => serde_json::from_slice(&text).map(Some).map_err(|_| RepoError::UnknownFormat { path }),
+        Ok(_) => match serde_json::from_slice(&text) {
+            Ok(found) => Ok(Some(found)),
+            Err(error) if !error.is_data() && has_own_lock(repo) => Ok(None),
+            Err(_) => Err(RepoError::UnknownFormat { path }),
+        },
         Err(error) if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             Ok(None)
         }
         Err(source) => Err(RepoError::Io { path, source }),
     }
+}
+
+/// Returns whether `lock` is a regular file. A later format replaces it by a link before it changes any data.
+fn has_own_lock(repo: &Path) -> bool {
+    repo.join("lock").symlink_metadata().is_ok_and(|found| found.is_file())
 }
 
 /// Checks that no newer program has written the repo at `path`, if there is one. Changes nothing. Blocks the thread.
@@ -57,6 +69,9 @@ pub(super) fn migrate(path: &Path) -> Result<(), RepoError> {
         return found
             .check(FORMAT)
             .map_err(|source| RepoError::NewerFormat { path: path.to_owned(), source });
+    }
+    if path.join(FORMAT_FILE).exists() {
+        tracing::warn!(path = %path.join(FORMAT_FILE).display(), "rebuilding a damaged or outdated file");
     }
     let text = serde_json::to_string(&FormatVersion::new(FORMAT)).expect("the version has plain values");
     // A node must start on a full disk, and a repo without the file is read in the same way.

@@ -3,7 +3,7 @@
 use std::fs::{DirBuilder, File};
 use std::io::{ErrorKind, Read};
 use std::os::unix::fs::DirBuilderExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use pop_platform::internal::{PRIVATE_MODE, replace_file, sync_parent};
 use serde::{Deserialize, Serialize};
@@ -103,15 +103,20 @@ pub(super) fn create_private_dir(dir: &Path) -> Result<(), KeystoreError> {
 
 /// Reads all key files in a directory, in no particular order.
 pub(super) fn read_all(dir: &Path) -> Result<Vec<KeyFile>, KeystoreError> {
+    key_paths(dir)?.iter().filter_map(|path| read_key(path).transpose()).collect()
+}
+
+/// Returns the paths of all key files in a directory, in no particular order.
+pub(super) fn key_paths(dir: &Path) -> Result<Vec<PathBuf>, KeystoreError> {
     let io = |source| KeystoreError::Io { path: dir.to_owned(), source };
-    let mut files = Vec::new();
+    let mut paths = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(io)? {
         let path = entry.map_err(io)?.path();
         if path.extension().is_some_and(|extension| extension == "key") {
-            files.extend(read_key(&path)?);
+            paths.push(path);
         }
     }
-    Ok(files)
+    Ok(paths)
 }
 
 /// Reads a key file. Returns `None` if it does not exist.
@@ -120,8 +125,17 @@ pub(super) fn read_key(path: &Path) -> Result<Option<KeyFile>, KeystoreError> {
     let Some(bytes) = read_small_file(path)? else {
         return Ok(None);
     };
-    let key_file: KeyFile = serde_json::from_slice(&bytes).map_err(|e| damaged(e.to_string()))?;
+    // The message of the parser could quote the secret.
+    let key_file: KeyFile = serde_json::from_slice(&bytes)
+        .map_err(|error| damaged(format!("invalid content in line {}", error.line())))?;
+    let named = path.file_stem().and_then(|name| name.to_str()?.parse::<Address>().ok());
     match (key_file.format, key_file.kind.as_str()) {
+        (FORMAT, "secp256k1") if named.is_some_and(|address| address != key_file.address) => {
+            Err(damaged(format!("it has the key of {}", key_file.address)))
+        }
+        (FORMAT, "secp256k1") if key_file.is_plain() && key_file.decrypt(None).is_err() => {
+            Err(damaged("the key does not match its address".to_owned()))
+        }
         (FORMAT, "secp256k1") => Ok(Some(key_file)),
         (FORMAT, kind) => Err(damaged(format!("kind {kind:?} is unknown"))),
         (format, _) => Err(damaged(format!("format {format} is unknown"))),
@@ -145,6 +159,14 @@ pub(super) fn read_small_file(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>,
 pub(super) fn write_private_file(path: &Path, bytes: &[u8]) -> Result<(), KeystoreError> {
     replace_file(path, bytes, PRIVATE_MODE)
         .map_err(|source| KeystoreError::Io { path: path.to_owned(), source })
+}
+
+/// Renames a damaged key file, if it exists, so that it is kept but not read.
+pub(super) fn set_aside(path: &Path) -> Result<(), KeystoreError> {
+    match std::fs::rename(path, path.with_extension("key.damaged")) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        renamed => renamed.map_err(|source| KeystoreError::Io { path: path.to_owned(), source }),
+    }
 }
 
 /// Deletes a file durably, if it exists.

@@ -51,13 +51,15 @@ impl Keystore {
     }
 
     /// Encrypts the unencrypted keys of this chain, if a passphrase is set, and returns their addresses. Also
-    /// completes an interrupted passphrase change if the current passphrase decrypts all keys.
+    /// completes an interrupted passphrase change if the current passphrase decrypts all keys. Skips files that are damaged or
+    /// cannot be read.
     ///
     /// # Errors
-    /// A file cannot be read or written. Its key is then unchanged.
+    /// The directory cannot be read, or a file cannot be written. Its key is then unchanged.
     pub fn encrypt_plain_keys(&self) -> Result<Vec<Address>, KeystoreError> {
         let Some(passphrase) = self.passphrase() else { return Ok(Vec::new()) };
-        let files = file::read_all(&self.0.dir)?;
+        let paths = file::key_paths(&self.0.dir)?;
+        let files: Vec<_> = paths.iter().filter_map(|path| file::read_key(path).ok().flatten()).collect();
         let (mut plain, mut interrupted) = (Vec::new(), Vec::new());
         for key_file in &files {
             if key_file.is_plain() && key_file.chain == self.0.chain {
@@ -67,8 +69,10 @@ impl Keystore {
             }
         }
         // If the current passphrase does not decrypt all keys, the other one may, so both stay valid.
-        let is_complete =
-            || files.iter().all(|key_file| key_file.is_plain() || self.decrypt(key_file).is_ok());
+        let is_complete = || {
+            files.len() == paths.len()
+                && files.iter().all(|key_file| key_file.is_plain() || self.decrypt(key_file).is_ok())
+        };
         if !interrupted.is_empty() && !is_complete() {
             interrupted.clear();
         }

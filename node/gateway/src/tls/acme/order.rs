@@ -210,12 +210,15 @@ pub(super) async fn load_or_create_account(
     cache: &AcmeCache,
     client: &AuthorityClient,
 ) -> Result<Account, OrderError> {
-    let builder = Account::builder_with_http(Box::new(client.clone()));
+    let builder = || Account::builder_with_http(Box::new(client.clone()));
     if let Some(json) = cache.read_account()? {
         match serde_json::from_slice::<AccountCredentials>(&json) {
-            Ok(credentials) => {
-                return Ok(builder.from_credentials(credentials).await?);
-            }
+            Ok(credentials) => match builder().from_credentials(credentials).await {
+                Err(error @ (instant_acme::Error::KeyRejected | instant_acme::Error::Crypto)) => {
+                    warn!(%error, "the key of the cached account is damaged; creating a new one");
+                }
+                account => return Ok(account?),
+            },
             Err(error) => warn!(%error, "cached account is invalid; creating a new one"),
         }
     }
@@ -223,13 +226,13 @@ pub(super) async fn load_or_create_account(
     let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
     let new = NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
     let external = config.load_external_account()?;
-    let (account, credentials) = match builder.create(&new, config.directory.clone(), external.as_ref()).await
-    {
-        Err(error) if external.is_none() && has_type(&error, "externalAccountRequired") => {
-            return Err(OrderError::ExternalAccount);
-        }
-        created => created?,
-    };
+    let (account, credentials) =
+        match builder().create(&new, config.directory.clone(), external.as_ref()).await {
+            Err(error) if external.is_none() && has_type(&error, "externalAccountRequired") => {
+                return Err(OrderError::ExternalAccount);
+            }
+            created => created?,
+        };
     cache.store_account(&serde_json::to_vec(&credentials)?)?;
     Ok(account)
 }

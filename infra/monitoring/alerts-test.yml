@@ -50,6 +50,8 @@ tests:
       - {series: 'pop_peers{job="pop",instance="a"}', values: "0x30"}
       - {series: 'pop_problem{job="pop",instance="a",kind="origin",name="b"}', values: "1x30"}
       - {series: 'pop_problem{job="pop",instance="a",kind="site",name="b"}', values: "1x30"}
+      - {series: 'pop_problem{job="pop",instance="a",kind="store",name="public"}', values: "1x30"}
+      - {series: 'pop_problem{job="pop",instance="a",kind="wallet"}', values: "1x30"}
       - {series: 'pop_problem{job="pop",instance="a",kind="gateway",name="b"}', values: "1x30"}
       - {series: 'pop_problem{job="pop",instance="a",kind="member",name="b"}', values: "1x30"}
       - {series: 'pop_gateway_requests_total{job="pop",instance="a",status="2xx"}', values: "0+600x30"}
@@ -80,6 +82,8 @@ tests:
           - {labels: '{alertname="PopNoPeers"}', value: 1}
           - {labels: '{alertname="PopOriginFails"}', value: 1}
           - {labels: '{alertname="PopSiteLacksFiles"}', value: 1}
+          - {labels: '{alertname="PopStoreFails"}', value: 1}
+          - {labels: '{alertname="PopWalletKeyLost"}', value: 1}
           - {labels: '{alertname="PopNoGateway"}', value: 1}
           - {labels: '{alertname="PopMemberMissing"}', value: 1}
           - {labels: '{alertname="PopPinnedContentFillsStore"}', value: 1}

@@ -66,6 +66,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} lacks the current version of {{ $labels.name }}"
           description: "Deploy it again, start a member that has it, or free the disk. `pop doctor` has the cause."
+      - alert: PopStoreFails
+        expr: pop_problem{kind="store"}
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The {{ $labels.name }} store of {{ $labels.instance }} cannot read or write"
+          description: "The node is not ready. Check its disk; `pop doctor` has the error."
+      - alert: PopWalletKeyLost
+        expr: pop_problem{kind="wallet"}
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the default key of its wallet"
+          description: "It sells nothing and collects no money. `pop doctor` names the file."
       - alert: PopNoGateway
         expr: pop_problem{kind="gateway"}
         for: 5m

@@ -42,8 +42,10 @@ impl Component for HealthComponent {
             "Whether the job of the node needs other nodes",
             needs_peers(node).into(),
         );
+        let faults = node.store_faults.list().into_iter();
         find(node)
             .into_iter()
+            .chain(faults.map(|fault| Problem { kind: "store", name: fault.store.name().to_owned() }))
             .chain(crate::key_files::problem(node).await)
             .map(problem)
             .chain([needs_peers])

@@ -31,6 +31,8 @@ mod settings_check;
 mod shares;
 pub mod signals;
 mod sites;
+mod store_faults;
+mod store_health;
 mod tasks;
 mod ticket_reach;
 mod traffic;

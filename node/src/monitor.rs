@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::node::NodeState;
+use crate::store_faults::StoreFault;
 use crate::tasks::Tasks;
 use crate::traffic::Traffic;
 use crate::web::Gateway;
@@ -238,6 +239,7 @@ impl NodeStatus for NodeMonitor {
         if self.node.traffic.shaper().is_cap_reached() {
             problems.push("the monthly traffic cap is reached".to_owned());
         }
+        problems.extend(self.node.store_faults.list().iter().map(StoreFault::message));
         problems.extend(check_records(&self.node));
         problems.extend(self.lock_latest().problems.clone());
         problems.extend(self.check_age(MAX_AGE));
@@ -245,7 +247,8 @@ impl NodeStatus for NodeMonitor {
     }
 
     fn fatal_problem(&self) -> Option<String> {
-        self.check_age(MAX_HANG)
+        let fault = self.node.store_faults.fatal(Instant::now());
+        fault.map(|fault| fault.message()).or_else(|| self.check_age(MAX_HANG))
     }
 
     /// Returns the metrics that were collected last.

@@ -30,6 +30,7 @@ use tokio::sync::{Mutex, watch};
 
 pub(crate) use self::component::Component;
 use crate::gateway_urls::GatewayUrls;
+use crate::store_faults::StoreFaults;
 use crate::traffic::Traffic;
 
 /// A handle to the parts of the running daemon, such as its store, network and wallet. Clones share them.
@@ -42,6 +43,7 @@ pub(crate) struct NodeState {
     pub(crate) name_publisher: NamePublisher,
     /// The times at which the members were last seen, in seconds since 1970.
     pub(crate) seen_members: Arc<std::sync::Mutex<std::collections::HashMap<pop_net::PeerId, u64>>>,
+    pub(crate) store_faults: StoreFaults,
 }
 
 /// The parts of a [`NodeState`].
@@ -158,6 +160,7 @@ impl NodeState {
             sites,
             recorder,
             seen_members: Arc::default(),
+            store_faults: StoreFaults::default(),
             name_publisher: NamePublisher::new(names.clone()),
             names,
         }

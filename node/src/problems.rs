@@ -19,7 +19,7 @@ const ERRORS_IN_A_ROW: u64 = 3;
 /// Something that keeps the node from doing its job.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Problem {
-    /// `origin`, `certificate`, `site`, `gateway` or `member`.
+    /// `origin`, `certificate`, `site`, `gateway` or `member`; in metrics also `store` and `wallet`.
     pub(crate) kind: &'static str,
     pub(crate) name: String,
 }

@@ -3,13 +3,20 @@
 use pop_rpc::{CheckStatus, Finding};
 
 use crate::node::NodeState;
+use crate::resources::{MIN_FREE_DISK, free_disk};
 
 /// Returns a finding for each problem.
 pub(super) fn check(node: &NodeState) -> impl Iterator<Item = Finding> {
     let records = &node.records;
     let unsaved = records.storage_failure().map(|why| {
         let message = format!("deploys or purges are only in memory, and a restart would undo them: {why}");
-        ("records", message, "free disk space; if this stays, restart the node and repeat them")
+        let is_full = free_disk(&node.repo).is_ok_and(|free| free < MIN_FREE_DISK);
+        let next_step = if is_full && node.store_faults.list().is_empty() {
+            "free disk space; if this stays, restart the node and repeat them"
+        } else {
+            "check the disk and its file system; the node stores them as soon as it can write again"
+        };
+        ("records", message, next_step)
     });
     let blank = (records.is_caught_up() && records.is_blank()).then(|| {
         let message = "the node has never read its sites from the backing store, so it is not ready";

@@ -200,8 +200,11 @@ fn check_disk(facts: &Facts) -> Finding {
         ),
         Some(free) if free < facts.unused_capacity => warning_finding(
             "disk",
-            format!("{free} are free, but the store may grow by {}", facts.unused_capacity),
-            "lower the limit with `pop config set capacity SIZE`",
+            format!(
+                "{free} are free, but the store may grow by {}, so it will fill the disk before it evicts",
+                facts.unused_capacity
+            ),
+            "to leave space to other programs, run `pop config set capacity SIZE`",
         ),
         Some(free) => ok_finding("disk", format!("{free} are free")),
     }

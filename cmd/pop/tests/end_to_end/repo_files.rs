@@ -1,0 +1,125 @@
+//! Damaged files of a repo outside of its stores: the node rebuilds them, runs without them, or names the one file.
+
+use std::fs;
+use std::path::PathBuf;
+
+use pop_testkit::json::string_field;
+use pop_testkit::{Node, http, wait_for};
+
+use crate::daemon::TIMEOUT;
+use crate::probes::{admin_address, finding};
+
+const FLAGS: [&str; 4] = ["--gateway-listen", "127.0.0.1:0", "--admin-listen", "127.0.0.1:0"];
+
+/// Returns the content empty, cut off, zeroed, and with a flipped bit.
+fn damaged_copies(good: &[u8]) -> [Vec<u8>; 4] {
+    let mut flipped = good.to_vec();
+    flipped[0] ^= 0x80;
+    [Vec::new(), good[..good.len() / 2].to_vec(), vec![0; good.len()], flipped]
+}
+
+fn default_file(node: &Node) -> PathBuf {
+    let mut paths = fs::read_dir(node.repo().join("keystore")).unwrap().map(|entry| entry.unwrap().path());
+    paths.find(|path| path.file_name().unwrap().to_str().unwrap().starts_with("default-")).unwrap()
+}
+
+fn assert_served(node: &Node, root: &str) {
+    let response = http::get(node.gateway().unwrap(), &format!("/ipfs/{root}/file")).unwrap();
+    assert_eq!(response.expect_ok(), b"content");
+}
+
+#[test]
+fn files_that_can_be_derived_or_lost_do_not_prevent_a_start() {
+    let mut node = Node::start(&FLAGS).unwrap();
+    let root = node.publish_bytes("file", b"content").unwrap();
+    let address = node.wallet_address().unwrap();
+    node.stop().unwrap();
+    fs::write(node.repo().join("peers"), "/ip4/127.0.0.1/tcp/1\n").unwrap();
+    fs::write(node.repo().join("dashboard.json"), "{}").unwrap();
+    let rebuilt = [default_file(&node), node.repo().join("format")];
+    let lost = ["dashboard.json", "peers", "lock"].map(|name| node.repo().join(name));
+    let files = rebuilt.iter().chain(&lost).map(|path| (path, fs::read(path).unwrap()));
+    let files = Vec::from_iter(files);
+    for kind in 0..4 {
+        files.iter().for_each(|(path, good)| fs::write(path, &damaged_copies(good)[kind]).unwrap());
+        node.start_daemon().unwrap();
+        assert_served(&node, &root);
+        assert_eq!(node.wallet_address().unwrap(), address);
+        node.stop().unwrap();
+        for (path, good) in &files[..rebuilt.len()] {
+            assert_eq!(&fs::read(path).unwrap(), good, "{}", path.display());
+        }
+    }
+}
+
+#[test]
+fn a_damaged_file_that_is_needed_is_named_and_is_not_changed() {
+    let mut node = Node::start(&[]).unwrap();
+    node.stop().unwrap();
+    for name in ["identity.key", "config.toml"] {
+        let path = node.repo().join(name);
+        let good = fs::read(&path).unwrap();
+        // Settings that are empty or cut off after a line are valid.
+        let skipped = if name == "config.toml" { 2 } else { 0 };
+        for copy in damaged_copies(&good).into_iter().skip(skipped) {
+            fs::write(&path, &copy).unwrap();
+            let error = node.call(&["start", "--listen=/ip4/127.0.0.1/tcp/0"]).unwrap_err();
+            assert!(error.to_string().contains(name), "{error}");
+            assert!(node.call(&["doctor"]).unwrap_err().json.to_string().contains(name));
+            assert_eq!(fs::read(&path).unwrap(), copy);
+        }
+        fs::write(&path, good).unwrap();
+    }
+    fs::write(node.repo().join("removed-zones"), "").unwrap();
+    let error = node.call(&["start", "--listen=/ip4/127.0.0.1/tcp/0"]).unwrap_err();
+    assert!(error.assert_code(8).contains("removed-zones"));
+}
+
+#[test]
+fn a_node_with_a_damaged_wallet_key_serves_free_content_until_the_key_is_imported() {
+    let mut node = Node::start(&FLAGS).unwrap();
+    let root = node.publish_bytes("file", b"content").unwrap();
+    let address = node.wallet_address().unwrap();
+    let key = string_field(&node.call(&["wallet", "export", &address]).unwrap(), "key").unwrap();
+    fs::write(node.file("exported"), key).unwrap();
+    node.stop().unwrap();
+    let path = node.repo().join(format!("keystore/{address}.key"));
+    fs::write(&path, "").unwrap();
+    assert_eq!(finding(&node, "wallet")["status"], "error");
+
+    node.start_daemon().unwrap();
+    assert_served(&node, &root);
+    let found = finding(&node, "wallet");
+    assert!(found["message"].as_str().unwrap().contains(path.to_str().unwrap()), "{found}");
+    assert!(found["next_step"].as_str().unwrap().contains("pop wallet import"), "{found}");
+    let has_problem = || {
+        let metrics = http::get(admin_address(&node), "/metrics")?.text();
+        Ok(metrics.contains("pop_problem{kind=\"wallet\"").then_some(()))
+    };
+    wait_for("the problem", TIMEOUT, has_problem).unwrap();
+    assert_eq!(fs::read(&path).unwrap(), b"");
+
+    fs::rename(&path, node.file("damaged")).unwrap();
+    node.call(&["wallet", "import", "exported"]).unwrap();
+    assert_eq!(node.wallet_address().unwrap(), address);
+    assert_eq!(finding(&node, "wallet")["status"], "ok");
+}
+
+#[test]
+fn a_seller_without_its_key_sells_nothing_and_gets_no_new_key() {
+    let bank = Node::start(&["--chain-listen", "127.0.0.1:0"]).unwrap();
+    let mut seller = Node::join(&bank, &["--price", "0.001 FIL/GiB"]).unwrap();
+    let root = seller.publish_bytes("file", b"content").unwrap();
+    let address = seller.wallet_address().unwrap();
+    seller.call(&["wallet", "new"]).unwrap();
+    seller.stop().unwrap();
+    fs::remove_file(default_file(&seller)).unwrap();
+    seller.start_daemon().unwrap();
+    seller.wait_for_peer(&bank).unwrap();
+    assert_eq!(seller.call(&["wallet", "list"]).unwrap().as_array().unwrap().len(), 2);
+    assert!(finding(&seller, "wallet")["next_step"].as_str().unwrap().contains("pop wallet default"));
+    let get = |timeout| bank.call(&["get", &root, "--keep-only", "--timeout", timeout]);
+    get("2s").unwrap_err();
+    seller.call(&["wallet", "default", &address]).unwrap();
+    get("60s").unwrap();
+}

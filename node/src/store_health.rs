@@ -1,0 +1,125 @@
+//! The component that lets the stores recover from errors of the disk, and reports them while they last.
+
+use std::pin::pin;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use pop_gateway::admin::Sample;
+use pop_rpc::{CheckStatus, Diagnosis, Finding};
+use pop_store::Store;
+use pop_store::internal::{check_health, unreadable_blocks};
+use pop_task::{Pool, error_chain};
+
+use crate::daemon_error::DaemonError;
+use crate::node::{Component, NodeState};
+use crate::resources::{MIN_FREE_DISK, free_disk};
+use crate::store_faults::StoreKind;
+use crate::tasks::Tasks;
+
+/// The pause between two checks of a store.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The time after which a running check counts as a fault. The recovery of a large store takes many seconds.
+const MAX_CHECK: Duration = Duration::from_secs(300);
+
+/// The component for the health of the stores.
+pub(crate) struct StoreHealthComponent;
+
+#[async_trait]
+impl Component for StoreHealthComponent {
+    async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
+        for kind in [StoreKind::Public, StoreKind::Private] {
+            tasks.spawn_endless("store health", watch(node.clone(), kind));
+        }
+        Ok(())
+    }
+
+    async fn metrics(&self, node: &NodeState) -> Vec<Sample> {
+        let help = "Blocks for which the disk has returned an error at the last attempt";
+        vec![Sample::gauge("pop_store_unreadable_blocks", help, count_unreadable(node))]
+    }
+
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
+        let check_disk =
+            format!("check the disk and the file system of {}, and the kernel's log", node.repo.display());
+        let error = |check: &str, message: String, next_step: String| Finding {
+            check: check.to_owned(),
+            status: CheckStatus::Error,
+            message,
+            next_step: Some(next_step),
+        };
+        for fault in node.store_faults.list() {
+            let next_step = format!(
+                "{check_disk}; the node tries again every second, but needs `pop restart` after a new mount"
+            );
+            diagnosis.findings.push(error("store", fault.message(), next_step));
+        }
+        let unreadable = count_unreadable(node);
+        if unreadable > 0 {
+            let message =
+                format!("blocks that cannot be read at present: {unreadable}; they are kept, and read again");
+            let next_step = format!("{check_disk}; if this stays, deploy or add the same files again");
+            diagnosis.findings.push(error("reads", message, next_step));
+        }
+        correct_small_disk(node, diagnosis).await;
+    }
+}
+
+/// Checks a store at a fixed interval. Never returns.
+async fn watch(node: NodeState, kind: StoreKind) {
+    loop {
+        // The private store is created on first use.
+        if let Some(store) = store_of(&node, kind).cloned() {
+            let on_hang = || {
+                let cause = format!("the disk has not answered for {} s", MAX_CHECK.as_secs());
+                node.store_faults.on_failure(kind, &cause, Instant::now());
+            };
+            match check(&node.pool, store, on_hang).await {
+                Ok(()) => node.store_faults.on_success(kind, Instant::now()),
+                Err(cause) => node.store_faults.on_failure(kind, &cause, Instant::now()),
+            }
+        }
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Runs one check, and returns the cause of its failure. Calls `on_hang` if it takes too long, but waits for its end, because a
+/// second one would only block another thread.
+async fn check(pool: &Pool, store: Store, on_hang: impl FnOnce()) -> Result<(), String> {
+    let mut running = pin!(pool.run(move || check_health(&store).map_err(|error| error_chain(&error))));
+    let outcome = match tokio::time::timeout(MAX_CHECK, &mut running).await {
+        Ok(outcome) => outcome,
+        Err(_) => {
+            on_hang();
+            running.await
+        }
+    };
+    // The pool closes only after this task has ended.
+    outcome.unwrap_or_else(|_| Err("its check has crashed".to_owned()))
+}
+
+fn store_of(node: &NodeState, kind: StoreKind) -> Option<&Store> {
+    match kind {
+        StoreKind::Public => Some(&node.store),
+        StoreKind::Private => node.private.store(),
+    }
+}
+
+fn count_unreadable(node: &NodeState) -> u64 {
+    [&node.store].into_iter().chain(node.private.store()).map(unreadable_blocks).sum()
+}
+
+/// Makes the error about a nearly full disk a warning, if the store still makes room for new content there.
+async fn correct_small_disk(node: &NodeState, diagnosis: &mut Diagnosis) {
+    let (store, repo) = (node.store.clone(), node.repo.clone());
+    let measure =
+        move || free_disk(&repo).ok().filter(|free| *free < MIN_FREE_DISK && store.has_disk_space());
+    let Ok(Some(free)) = node.pool.run(measure).await else { return };
+    for finding in diagnosis.findings.iter_mut().filter(|finding| finding.check == "disk") {
+        finding.status = CheckStatus::Warning;
+        finding.message = format!("only {free} are free, so the store evicts before it reaches its capacity");
+        finding.next_step = Some(
+            "to cache more, enlarge the disk; to leave space to other programs, run `pop config set capacity SIZE`"
+                .to_owned(),
+        );
+    }
+}

@@ -63,7 +63,7 @@ install_for_ignored_tests() {
     [ -n "${POP_VECTORS:-}" ] || fail "POP_VECTORS, the folder with the test sets that testdata/README.md lists"
     need_postgres
     need ip=iproute2 nft=nftables miniupnpd=miniupnpd-nftables mkfs.ext4=e2fsprogs mount=mount \
-        node=nodejs npm=npm shellcheck=shellcheck /usr/sbin/dnsmasq=dnsmasq-base
+        node=nodejs npm=npm shellcheck=shellcheck /usr/sbin/dnsmasq=dnsmasq-base strace=strace
     can_emulate_networks || fail "network namespaces and /dev/net/tun, for the tests with NATs"
     can_inject_faults || fail "mounts and faketime, for the table of faults"
     need_go || fail "micromamba, or Go 1.25"

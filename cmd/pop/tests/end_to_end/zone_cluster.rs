@@ -34,7 +34,10 @@ impl ZoneCluster {
             log.lock().unwrap().push(request.path().to_owned());
             let body =
                 if request.path() == "/large" { large.clone() } else { vec![current.load(Ordering::SeqCst)] };
-            Reply { headers: "cache-control: max-age=3600\r\n".to_owned(), ..Reply::ok(body) }
+            Reply {
+                headers: "cache-control: max-age=3600\r\nsurrogate-key: all\r\n".to_owned(),
+                ..Reply::ok(body)
+            }
         });
         let (origin, folder) = (origin.unwrap(), tempfile::tempdir().unwrap());
         let (zone, seed) = (format!("files={};path=/files/", origin.url()), folder.path().join("seed"));
@@ -101,6 +104,18 @@ fn a_seek_through_another_member_is_answered_from_the_owner() {
     let part = cluster.get((owner + 1) % 3, "/large", &format!("Range: bytes={start}-{}\r\n", start + 99));
     assert_eq!((part.head.status, &part.body[..]), (206, &large()[start..start + 100]));
     assert_eq!(cluster.fetches(), 1);
+}
+
+#[test]
+fn current_members_confirm_a_purge_by_surrogate_key_and_go_on_sharing_responses() {
+    let cluster = ZoneCluster::start();
+    let versions = || [0, 1, 2].map(|member| cluster.get(member, "/a", "").expect_ok()[0]);
+    assert_eq!(versions(), [0; 3]);
+    cluster.version.store(1, Ordering::SeqCst);
+    let purged = cluster.members[1].call(&["zone", "purge", "files", "--group", "all"]).unwrap();
+    assert_eq!(purged["confirmed"], json!(["member 0", "member 2"]));
+    assert_eq!(versions(), [1; 3]);
+    assert_eq!(cluster.fetches(), 2);
 }
 
 #[test]

@@ -7,6 +7,7 @@ pub(crate) fn all() -> Vec<Box<dyn Component>> {
     vec![
         Box::new(crate::sites::SitesComponent),
         Box::new(crate::damage::DamageComponent),
+        Box::new(crate::state_copies::StateCopiesComponent::default()),
         Box::new(crate::store_health::StoreHealthComponent),
         Box::new(crate::key_files::KeyFilesComponent),
         Box::new(crate::in_place::InPlaceComponent),

@@ -170,6 +170,13 @@ impl DaemonError {
             }
             Self::Repo(_) => "check this path, its permissions and the disk",
             Self::Store(OpenError::InUse { .. }) => "stop the other process that uses the store",
+            Self::Store(OpenError::Damaged { .. })
+            | Self::Connector(ConnectorError::State(pop_store::KeyValueError::Damaged { .. })) => {
+                "nothing was deleted; `pop repair` says what is lost, and saves the rest"
+            }
+            Self::Store(OpenError::State(_)) => {
+                "check the disk and its free space; if a file stays unreadable, `pop repair` saves the rest"
+            }
             Self::Store(_)
             | Self::Close(_)
             | Self::Traffic(_)

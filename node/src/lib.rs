@@ -26,11 +26,14 @@ mod names;
 mod node;
 mod problems;
 mod publish;
+mod repair;
 mod resources;
 mod settings_check;
 mod shares;
 pub mod signals;
 mod sites;
+mod sled_panics;
+mod state_copies;
 mod store_faults;
 mod store_health;
 mod tasks;
@@ -53,7 +56,9 @@ pub mod internal {
     pub use pop_content::output::check_writable;
 
     pub use crate::in_place::DOWNLOAD_FOLDER;
+    pub use crate::repair::{LostRows, StoreRepair, repair_repo};
     pub use crate::shares::is_spooled;
+    pub use crate::sled_panics::log_sled_panics;
 }
 
 /// Own sources of content.

@@ -120,6 +120,8 @@ enum Command {
     Backup(backup::BackupArgs),
     /// Create the repo of a node from a backup
     Restore(backup::BackupArgs),
+    /// Save what can be saved of a damaged state, while the node is stopped
+    Repair(crate::repair::RepairArgs),
     /// Run the node as a service of this user
     #[command(subcommand)]
     Service(service::ServiceCommand),
@@ -215,7 +217,11 @@ fn check_format(command: &Command, context: &Context) -> Result<(), Error> {
         Command::Service(command) => matches!(command, service::ServiceCommand::Install { .. }),
         command => matches!(
             command,
-            Command::Init(_) | Command::Connector(_) | Command::Config(_) | Command::Restore(_)
+            Command::Init(_)
+                | Command::Connector(_)
+                | Command::Config(_)
+                | Command::Restore(_)
+                | Command::Repair(_)
         ),
     };
     match opens_repo.then(|| repo::check_format(&context.repo)) {
@@ -233,6 +239,7 @@ async fn run_command(command: Command, context: &Context) -> Result<ExitCode, Er
     match command {
         Command::Doctor => return doctor::run(context).await,
         Command::Reconcile { account } => return reconcile::run(account, context).await,
+        Command::Repair(args) => return crate::repair::run(args, context).await,
         Command::Init(args) => init::run(args, context).await?,
         Command::Restart => restart::run(context).await?,
         Command::Reload => crate::reload::run(context).await?,

@@ -10,7 +10,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("to send files", "share get"),
     ("to run a node", "start off dashboard overview doctor config"),
     ("to publish content", "add list ls cat rm site zone"),
-    ("to set up a node", "init restart reload service update backup restore"),
+    ("to set up a node", "init restart reload service update backup restore repair"),
     ("to see what it does", "websites logs history stats events certificate"),
     ("for the network", "ping connect peers transfers relay cluster name"),
     ("for the store", "store pin unpin gc import export"),

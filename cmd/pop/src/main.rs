@@ -35,6 +35,7 @@ mod play_money;
 mod progress;
 mod reconcile;
 mod reload;
+mod repair;
 mod restart;
 mod service;
 mod shared_dir;
@@ -63,6 +64,7 @@ fn main() {
     if cfg!(target_feature = "crt-static") {
         pop_platform::internal::use_built_in_name_services();
     }
+    pop_node::internal::log_sled_panics();
     let code = cli::run();
     // A command has reported its own failure to write.
     let _ = std::io::Write::flush(&mut std::io::stdout());

@@ -38,6 +38,7 @@ mod postgresql;
 mod probes;
 mod released_repos;
 mod reload;
+mod repair;
 mod replication;
 mod repo_files;
 mod secrets;

@@ -1,0 +1,122 @@
+//! The repair of the state of both stores, while the node is stopped.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use pop_dag::Cid;
+use pop_rpc::{Error, ErrorCode};
+use pop_store::internal::{Section, StateRepair, repair_state};
+use serde::Serialize;
+
+use crate::daemon_error::DaemonError;
+use crate::repo::{Repo, RepoError};
+
+/// What a repair has found in one store, and has done.
+#[derive(Debug, Serialize)]
+pub struct StoreRepair {
+    /// The folder of the state.
+    pub state: PathBuf,
+    /// What was wrong, if anything.
+    pub fault: Option<String>,
+    /// The kinds of rows that may be incomplete, the most valuable one first.
+    pub lost: Vec<LostRows>,
+    /// Whether the pins are known from the last stop. Otherwise, a loss of content cannot name its roots.
+    pub pins_known: bool,
+    /// The roots whose pin was lost, and is restored.
+    pub pinned_again: Vec<String>,
+    /// The roots that the owner has removed or unpinned, and that the saved rows would have brought back.
+    pub removed_again: Vec<String>,
+    /// Whether the node can open the state now.
+    pub usable: bool,
+    /// The folder in which the damaged files stay.
+    pub damaged_files: Option<PathBuf>,
+}
+
+/// A kind of rows that a repair cannot prove to be complete.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LostRows {
+    /// Channels, vouchers, ledgers and debts.
+    Payments,
+    /// Roots, pins, and what is private or removed.
+    Content,
+    /// Sites, zones, purges, names and members.
+    Records,
+    /// History, quotas and all other rows.
+    Other,
+}
+
+/// Repairs the state of both stores of a repo. If that loses rows, it is done only with `accept_loss`. Blocks the thread.
+///
+/// # Errors
+/// There is no repo, a node uses it, it belongs to another user, or an I/O error occurs.
+pub fn repair_repo(path: &Path, accept_loss: bool) -> Result<Vec<StoreRepair>, Error> {
+    let stores = [path.to_owned(), path.join("private")];
+    let stores = Vec::from_iter(stores.into_iter().filter(|store| has_store(store)));
+    if stores.is_empty() {
+        return Err(Error::new(ErrorCode::NotFound, format!("{} has no store to repair", path.display()))
+            .with_hint("name the repo with --repo"));
+    }
+    check_owner(path)?;
+    let repo = Repo::open(path).map_err(repo_error)?;
+    let _lock = repo.lock().map_err(repo_error)?;
+    let repair = |store: &PathBuf| {
+        let found = repair_state(store, accept_loss).map_err(|error| {
+            Error::of(ErrorCode::Storage, &error).with_hint(
+                "check the disk and its free space; if it keeps failing, copy the repo to another disk, and repair the copy",
+            )
+        })?;
+        Ok(StoreRepair::new(store, found))
+    };
+    let repairs = stores.iter().map(repair).collect();
+    repo.restrict_state();
+    repairs
+}
+
+impl StoreRepair {
+    fn new(store: &Path, found: StateRepair) -> Self {
+        let names = |roots: Vec<Cid>| roots.iter().map(Cid::to_string).collect();
+        let lost = found.incomplete.into_iter().map(|section| match section {
+            Section::Payments => LostRows::Payments,
+            Section::Content => LostRows::Content,
+            Section::Records => LostRows::Records,
+            Section::Other => LostRows::Other,
+        });
+        let pins_known = found.pins.is_some();
+        let pins = found.pins.unwrap_or_default();
+        Self {
+            state: store.join("state"),
+            fault: found.fault.map(|fault| Error::of(ErrorCode::Storage, &fault).message),
+            lost: lost.collect(),
+            pins_known,
+            pinned_again: names(pins.restored),
+            removed_again: names(pins.removed),
+            usable: found.is_usable,
+            damaged_files: found.damaged_files,
+        }
+    }
+}
+
+fn has_store(path: &Path) -> bool {
+    path.join("state").exists() || path.join("blocks").exists()
+}
+
+/// Refuses to write files as root that the node's own user could not change afterwards.
+fn check_owner(repo: &Path) -> Result<(), Error> {
+    let folders = [repo.join("state"), repo.join("blocks")];
+    let owner = folders.iter().find_map(|folder| folder.metadata().ok()).map_or(0, |found| found.uid());
+    if owner == 0 || !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    Err(Error::new(ErrorCode::Refused, format!("{} belongs to the user with the ID {owner}", repo.display()))
+        .with_hint(format!("run the command as that user, with `sudo -u '#{owner}'` before it")))
+}
+
+fn repo_error(error: RepoError) -> Error {
+    if matches!(error, RepoError::InUse { .. }) {
+        return Error::of(ErrorCode::Storage, &error)
+            .with_hint("a running node repairs its state by itself; if `pop doctor` reports that it cannot, stop it first");
+    }
+    let error = DaemonError::from(error);
+    Error::of(error.code(), &error).with_hint(error.hint())
+}

@@ -91,7 +91,7 @@ fn start_origin() -> (HttpServer, Arc<AtomicU64>) {
         count.fetch_add(1, Ordering::SeqCst);
         let (status, lifetime) = match request.path() {
             "/broken" => (500, ""),
-            "/cart/a" => (200, ""),
+            "/cart/a" | "/app.css" => (200, ""),
             _ => (200, "cache-control: max-age=3600\r\n"),
         };
         Reply {
@@ -245,7 +245,7 @@ fn a_single_web_server_is_healthy_until_its_origin_fails() {
 }
 
 #[test]
-fn the_advice_has_a_rule_only_for_pages_that_are_the_same_with_and_without_cookies() {
+fn the_advice_has_a_rule_only_for_static_files_that_are_the_same_with_and_without_cookies() {
     let origin = HttpServer::start(|request| {
         let user = request.head.header("cookie").filter(|_| request.path().ends_with("/account"));
         Reply { body: format!("page of {}", user.unwrap_or("u=0")).into(), ..Reply::status(200) }
@@ -255,8 +255,9 @@ fn the_advice_has_a_rule_only_for_pages_that_are_the_same_with_and_without_cooki
     for (zone, paths, visitors, expected) in [
         ("a.example", &["/account"][..], 3, "the responses for /account differ"),
         ("b.example", &["/shop/list", "/shop/account"], 3, "the responses for /shop/* differ"),
-        ("c.example", &["/shop/list"], 2, "has not seen that yet"),
-        ("d.example", &["/shop/list"], 3, "pop zone rule add d.example '/shop/*' --ignore-cookies --ttl 1h"),
+        ("c.example", &["/app.css"], 2, "has not seen that yet"),
+        ("d.example", &["/app.css"], 3, "pop zone rule add d.example '/app.css' --ignore-cookies --ttl 1h"),
+        ("e.example", &["/app/about", "/app/terms"], 3, "/app/* may depend on a login"),
     ] {
         node.call(&["zone", "add", zone, "--origin", &origin.url()]).unwrap();
         for (path, cookie) in
@@ -330,8 +331,8 @@ fn a_cut_upload_is_no_fault_of_the_origin_and_all_members_know_its_holder_and_it
         let status = BufReader::new(stream).lines().next().unwrap().unwrap();
         assert_eq!(status, "HTTP/1.1 400 Bad Request");
     }
-    visit(&server, ZONE, &["/cart/a"]);
-    get_with(&server, ZONE, "/cart/a", "");
+    visit(&server, ZONE, &["/app.css"]);
+    get_with(&server, ZONE, "/app.css", "");
     let report = || call(&server, &format!("websites {ZONE} --cluster"));
     assert_eq!(report()["total"]["origin_errors"], 0);
     assert!(report()["top"]["causes"].to_string().contains("On home, which holds the zone"), "{}", report());

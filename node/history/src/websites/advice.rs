@@ -12,6 +12,11 @@ const DIFFERENT: &str = "differ, or some are meant for one visitor, so no rule s
 /// What follows a cause if the responses for its paths were not compared.
 const UNKNOWN: &str = "The node has not seen that yet: it needs the same response for each URL from different visitors, \
                        also from one without cookies";
+/// What follows a cause if the responses were the same, but the path can have pages.
+const MAY_NEED_LOGIN: &str =
+    "may depend on a login that the node has not seen, and a rule would break that login";
+/// The extensions of the files that do not depend on a login. Scripts and images can, as `config.js` and `avatar.png` do.
+const IMPERSONAL: [&str; 7] = ["css", "eot", "ico", "otf", "ttf", "woff", "woff2"];
 /// For each cause: what the misses have in common, what would help, and the options of a rule that does.
 const CAUSES: [(&str, &str, &str); 15] = [
     (
@@ -66,6 +71,7 @@ pub(super) type FindRule<'a> = &'a dyn Fn(&str, &str) -> Option<(String, String)
 ///
 /// A new rule replaces or hides the one that applies, and with it, for example, the bypass for a login. So only a path without a
 /// rule gets a command, and only one. No rule is proposed for a path unless its responses are known to be the same for all.
+/// Equal responses say nothing about visitors who have not logged in yet, so pages and folders get no rule either.
 pub(super) fn explain(
     zone: &str,
     top: &TopLists,
@@ -84,8 +90,9 @@ pub(super) fn explain(
             top.rules.texts().iter().filter_map(|rule| rule.text.strip_prefix(name)?.strip_prefix(' '));
         let comparison = |path: &str| comparisons.get(path).copied().unwrap_or_default();
         // Of equal paths, the first is taken: the most frequent one.
-        let path =
-            paths.filter(|path| is_plain(path)).min_by_key(|path| comparison(path) != Comparison::Same);
+        let path = paths
+            .filter(|path| is_plain(path))
+            .min_by_key(|path| !(comparison(path) == Comparison::Same && is_impersonal(path)));
         let Some(path) = path.filter(|_| !options.is_empty()) else {
             return Some(cause);
         };
@@ -94,6 +101,7 @@ pub(super) fn explain(
             _ if comparison(path) == Comparison::Different => {
                 cause.advice += &format!(". But the responses for {path} {DIFFERENT}");
             }
+            _ if !is_impersonal(path) => cause.advice += &format!(". But {path} {MAY_NEED_LOGIN}"),
             _ if comparison(path) == Comparison::Unknown => cause.advice += &format!(". {UNKNOWN}"),
             Some(_) => {
                 cause.advice +=
@@ -123,6 +131,11 @@ pub(super) fn cacheable_paths(top: &TopLists) -> impl Iterator<Item = &str> {
 fn has_options(rule: &str, options: &str) -> bool {
     let has = |option: &str| rule.split([' ', ',']).any(|word| word.replace('_', "-") == option);
     options.split(' ').filter_map(|word| word.strip_prefix("--")).all(has)
+}
+
+/// Returns whether a path is that of one file of a type that does not depend on a login.
+fn is_impersonal(path: &str) -> bool {
+    path.rsplit_once('.').is_some_and(|(_, extension)| IMPERSONAL.contains(&extension))
 }
 
 /// Returns whether a path means only itself, for a shell and in a rule. Visitors choose it.

@@ -28,7 +28,7 @@ fn miss(website: &Website, cause: &str, path: &str, digests: &[u64]) {
 }
 
 fn find_rule(_: &str, path: &str) -> Option<(String, String)> {
-    let rules = [("/shop/-", "browser_ttl 1h, bypass"), ("/done/-", "ttl 1h")];
+    let rules = [("/shop.css", "browser_ttl 1h, bypass"), ("/done/-", "ttl 1h")];
     rules
         .into_iter()
         .find(|(own, _)| *own == path)
@@ -129,26 +129,28 @@ fn a_thousand_busy_hosts_keep_two_years_in_64_mib() {
 #[test]
 fn advice_names_the_share_and_a_rule_whose_path_is_harmless_in_a_shell() {
     let (folder, zone) = (tempfile::tempdir().unwrap(), website("a.example"));
-    for (cause, path, count) in [("cookie", "/'$(reboot)'/*", 3), ("cookie", "/img/*", 2), ("new", "/", 3)] {
+    for (cause, path, count) in
+        [("cookie", "/'$(reboot)'.css", 3), ("cookie", "/img.css", 2), ("new", "/", 3)]
+    {
         (0..count).for_each(|_| miss(&zone, cause, path, &[7, 7]));
     }
     let history = WebsiteHistory::open(folder.path(), START);
     let causes = result(&history, &zone, HistoryStep::Day, START..START + DAY).top.unwrap().causes;
     assert!(causes[0].advice.starts_with("63 % of the misses have a cookie"), "{causes:?}");
     let commands: Vec<_> = causes.iter().map(|cause| cause.command.as_deref()).collect();
-    assert_eq!(commands, [Some("pop zone rule add a.example '/img/*' --ignore-cookies --ttl 1h"), None]);
+    assert_eq!(commands, [Some("pop zone rule add a.example '/img.css' --ignore-cookies --ttl 1h"), None]);
 }
 
 #[test]
 fn advice_has_no_command_that_would_replace_or_hide_a_rule() {
     for (counted, ends, commands) in [
         (
-            &[("lifetime", "/shop/*")][..],
+            &[("lifetime", "/shop.css")][..],
             "Add `--ttl 1h` to the rule that applies to them, and keep its other options",
             0,
         ),
         (&[("lifetime", "/done/*")], "The zone has such a rule now", 0),
-        (&[("lifetime", "/a/*"), ("cookie", "/a/*")], "a rule can cache them", 1),
+        (&[("lifetime", "/a.css"), ("cookie", "/a.css")], "a rule can cache them", 1),
         (&[("query", "/item")], "can do so too", 0),
     ] {
         let (folder, zone) = (tempfile::tempdir().unwrap(), website("a.example"));
@@ -169,11 +171,15 @@ fn advice_proposes_no_rule_for_responses_that_differ_or_are_unknown_at_any_membe
     for cause in ["cookie", "lifetime", "expired"] {
         for (path, members, expected) in [
             ("/account", &[&[7, 8][..]][..], "the responses for /account differ"),
-            ("/account", &[&[7]], "has not seen that yet"),
+            ("/a.css", &[&[7]], "has not seen that yet"),
             ("/shop/*", &[&[7, 8]], "the responses for /shop/* differ"),
             ("/account", &[&[7, 7], &[7, 8]], "the responses for /account differ"),
-            ("/account", &[&[], &[7, 7]], "has not seen that yet"),
-            ("/account", &[&[7, 7], &[7, 7]], "pop zone rule add"),
+            ("/a.css", &[&[], &[7, 7]], "has not seen that yet"),
+            ("/a.css", &[&[7, 7], &[7, 7]], "pop zone rule add"),
+            ("/", &[&[7, 7]], "/ may depend on a login"),
+            ("/dash", &[&[7, 7]], "/dash may depend on a login"),
+            ("/config.js", &[&[7, 7]], "/config.js may depend on a login"),
+            ("/a.css/*", &[&[7, 7]], "/a.css/* may depend on a login"),
         ] {
             let (mut sum, mut result) = (WebsiteReport::default(), Websites::default());
             for digests in members {

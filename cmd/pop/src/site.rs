@@ -221,7 +221,11 @@ fn show_file_removal(removal: &SiteFileRemoval, output: Output) {
             removal.rewritten.iter().map(|own| format!("removed {} from {}", removal.file, name(own)));
         let removed =
             removal.removed.iter().map(|own| format!("removed {}, whose files are not kept", name(own)));
-        rewritten.chain(removed).collect::<Vec<_>>().join("\n")
+        let lines: Vec<_> = rewritten.chain(removed).collect();
+        if lines.is_empty() {
+            return format!("removed {} from the cached roots of {}", removal.file, removal.site);
+        }
+        lines.join("\n")
     });
     removal.warnings.iter().filter(|_| !output.json).for_each(|warning| print_warning(warning, output));
     warn_of_missing(&removal.missing, output);

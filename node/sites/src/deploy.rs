@@ -24,7 +24,7 @@ use crate::prepare::Preparation;
 use crate::room::{Room, RoomSink};
 use crate::sealing::seal;
 use crate::sites::{Sites, parse_name, record_error};
-use crate::{bundle, symlinks};
+use crate::{bundle, leftovers, symlinks};
 
 /// The length of the shortest password. Nothing slows a client that guesses.
 const MIN_PASSWORD: usize = 12;
@@ -41,6 +41,8 @@ pub enum DeploySource {
 pub(crate) struct Switch {
     pub(crate) bundle: Bundle,
     pub(crate) no_fallback: bool,
+    /// Whether the caller has asked to make a protected site public.
+    pub(crate) may_open: bool,
     pub(crate) rollback_to: Option<u64>,
     /// The end of a preview.
     pub(crate) expires: Option<u64>,
@@ -123,9 +125,10 @@ impl Sites {
             (Bundle { key, password, ..packed.bundle }, [files.warnings, packed.evicted].concat());
         self.pin(&host, bundle).await?;
         let no_fallback = no_fallback || expires.is_some();
+        let may_open = options.signed == Some(false);
         self.switch(
             packed.lock,
-            Switch { bundle, no_fallback, rollback_to: None, expires, warnings },
+            Switch { bundle, no_fallback, may_open, rollback_to: None, expires, warnings },
             &progress,
         )
         .await
@@ -210,6 +213,7 @@ impl Sites {
                 room.retry(|| bundle::pack(store, lock.name(), root, previous.copied(), &cancel, &progress));
             let evicted = room.settle();
             let (bundle, _guard) = packed?;
+            leftovers::mark(store, &root.cid, lock.name())?;
             Ok(PackedBundle { bundle, _guard, evicted, lock })
         };
         self.with_store(pack).await
@@ -331,10 +335,15 @@ impl Sites {
         switch: Switch,
         progress: &Reporter,
     ) -> Result<SiteChange> {
-        let Switch { bundle, no_fallback, rollback_to, expires, mut warnings } = switch;
+        let Switch { bundle, no_fallback, may_open, rollback_to, expires, mut warnings } = switch;
         let (site, parts) = (lock.name().to_owned(), &self.0.parts);
         let fetched = self.distribute(&site, bundle, rollback_to.is_some(), &mut warnings, progress).await?;
         let history = self.load(&site);
+        let opens = bundle.key.is_none() && history.current().is_some_and(|old| old.bundle.key.is_some());
+        if opens && !may_open {
+            let message = format!("another member has just protected {site}; run the command again");
+            return Err(ApiError::new(ErrorCode::Refused, message).with_hint("the site is unchanged"));
+        }
         // The same files give a preview a new lifetime.
         let renewed = history.current().filter(|current| current.expires != expires);
         let renewed =
@@ -344,7 +353,7 @@ impl Sites {
         if let Some(next) = next {
             let old = history.current().map(|current| current.bundle);
             warnings.extend(self.remove_open_previews(&site, old, bundle).await?);
-            if old.is_some_and(|old| old.key.is_some()) && bundle.key.is_none() {
+            if opens {
                 warnings.push(format!(
                     "version {} needs no signed URLs and no password, so {site} is public again",
                     rollback_to.unwrap_or(next.number)

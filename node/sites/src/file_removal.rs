@@ -12,10 +12,12 @@ use pop_records::Confirmations;
 use pop_rpc::{ErrorCode, Reporter, SiteFileRemoval, SiteVersionName};
 use pop_store::{Staging, Store};
 use pop_task::{Cancel, NameLock, unix_seconds};
+use pop_trade::MemberLinks;
 
 use crate::deploy::PackedBundle;
 use crate::file_tree::{FileTree, join};
 use crate::history::{Bundle, History, LeakedFile, Removal, Version, unknown_site};
+use crate::leftovers::{Leftovers, with_compressed};
 use crate::prepare::summarize;
 use crate::sites::{Sites, parse_name};
 use crate::version_files::{Contents, stored_name, version_name};
@@ -41,7 +43,7 @@ struct Plan {
 /// have the file.
 ///
 /// # Errors
-/// The site does not exist, no stored version has the file, or the store fails.
+/// The site does not exist, this node has no root of it with the file, or the store fails.
 pub async fn remove_file(
     sites: &Sites,
     site: &str,
@@ -51,7 +53,7 @@ pub async fn remove_file(
     let mut result = SiteFileRemoval::default();
     result.site = parse_name(site)?;
     result.file = join("", file);
-    let paths = ["", ".br", ".gz"].map(|suffix| format!("{}{suffix}", result.file));
+    let paths = with_compressed(&result.file);
     FileRemoval { sites, paths, progress, result }.run().await
 }
 
@@ -60,7 +62,12 @@ impl FileRemoval<'_> {
         let (sites, site) = (self.sites, self.result.site.clone());
         sites.0.parts.records.caught_up().await;
         sites.load(&site).current().ok_or_else(|| unknown_site(&site))?;
-        let (contents, leaked) = self.find().await?;
+        let found = self.find().await;
+        // Another member can have the root of a preview that has ended, even if this node has no such file.
+        if sites.0.parts.members.as_ref().is_some_and(MemberLinks::has_members) {
+            sites.record_removal(&site, &Removal::Path { path: self.result.file.clone() }).await?;
+        }
+        let (contents, leaked) = found?;
         for file in &leaked {
             sites.record_removal(&site, &Removal::File(file.clone())).await?;
         }
@@ -77,6 +84,8 @@ impl FileRemoval<'_> {
             let warning = sites.with_store(move |store| check_store(&own, store, &file)).await?;
             self.result.warnings.extend(warning);
         }
+        let unmarked = self.leftovers().await?.unmarked;
+        self.result.warnings.extend(describe_unmarked(&unmarked));
         if sites.0.parts.backed.is_some() {
             self.result.warnings.push("the backing store keeps the old versions for seven days".to_owned());
         }
@@ -86,11 +95,19 @@ impl FileRemoval<'_> {
         Ok(self.result)
     }
 
-    /// Returns all forms that the file has in the versions, and the public ones with their paths.
+    /// Searches the roots that no history lists.
+    async fn leftovers(&self) -> Result<Leftovers> {
+        let (sites, site, file) = (self.sites.clone(), self.result.site.clone(), self.result.file.clone());
+        self.sites.with_store(move |store| sites.find_leftovers(store, &site, &file)).await
+    }
+
+    /// Returns all forms that the file has in the versions, and the public ones with their paths, also those of leftovers.
     async fn find(&self) -> Result<(Contents, Vec<LeakedFile>)> {
         let SiteFileRemoval { site, file, .. } = &self.result;
-        let (mut contents, mut leaked) = (Contents::default(), Vec::new());
-        let (mut is_found, mut unknown) = (false, Vec::new());
+        let Leftovers { files: mut leaked, unmarked } = self.leftovers().await?;
+        let mut contents = Contents::default();
+        contents.public.extend(leaked.iter().map(|leaked| leaked.cid.0));
+        let (mut is_found, mut unknown) = (!leaked.is_empty(), Vec::new());
         for (host, version) in self.sites.all_versions(site) {
             let Some(files) = self.sites.files_of(version.bundle).await? else {
                 unknown.push(version_name(&host, &version));
@@ -115,6 +132,9 @@ impl FileRemoval<'_> {
             hint += &format!(
                 "; this node lacks the files of {unknown}, which `pop site rm HOST VERSION` removes"
             );
+        }
+        if let Some(unmarked) = describe_unmarked(&unmarked) {
+            hint += &format!("; {unmarked}");
         }
         let message = format!("no stored version or preview of {site} has the file {file:?}");
         Err(ApiError::new(ErrorCode::NotFound, message).with_hint(hint))
@@ -241,4 +261,12 @@ fn check_store(sites: &Sites, store: &Store, file: &LeakedFile) -> Result<Option
     Ok(Some(format!(
         "{path} stays public as /ipfs/{cid}, because {holders}; remove that content too, or deny the CID"
     )))
+}
+
+/// Names the cached roots that have a file at the path, but are not known to belong to the site.
+fn describe_unmarked(roots: &BTreeSet<Cid>) -> Option<String> {
+    let names = summarize(roots.iter().map(Cid::to_string));
+    (!roots.is_empty()).then(|| {
+        format!("other cached roots have a file at this path, and `pop rm ROOT` deletes one: {names}")
+    })
 }

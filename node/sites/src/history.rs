@@ -71,6 +71,8 @@ pub(crate) enum Removal {
     Replacement { replaced: CidText, by: Box<Bundle> },
     /// The cached roots that no history lists are deleted if they have a leaked file.
     File(LeakedFile),
+    /// Those that were deployed to this site are deleted if they have any file at this path.
+    Path { path: String },
 }
 
 /// A public file that the owner has removed.
@@ -159,7 +161,7 @@ impl History {
                     self.replaced.push(*bundle);
                     *bundle = Bundle { password: bundle.password, ..**by };
                 }
-                Removal::Root(_) | Removal::Replacement { .. } | Removal::File(_) => {}
+                Removal::Root(_) | Removal::Replacement { .. } | Removal::File(_) | Removal::Path { .. } => {}
             }
         }
     }

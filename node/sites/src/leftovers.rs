@@ -4,27 +4,66 @@ use std::collections::BTreeSet;
 
 use pop_api_error::Result;
 use pop_dag::Cid;
-use pop_dag::unixfs::resolve;
+use pop_dag::unixfs::{EntryKind, resolve};
 use pop_store::{Batch, Store};
+use pop_units::ByteCount;
 
-use crate::history::LeakedFile;
+use crate::history::{LeakedFile, Removal, site_of};
 use crate::sites::Sites;
 
 /// The table with the keys of the records whose leftovers this node has deleted. Later content with the file stays.
 const SWEPT: &str = "sites/swept";
 
+/// What the roots outside of all histories have at the path of a leaked file.
+#[derive(Default)]
+pub(crate) struct Leftovers {
+    /// The files in the roots that were deployed to the site or to its previews.
+    pub(crate) files: Vec<LeakedFile>,
+    /// The other cached roots with a file at the path. A release that marks no roots may have deployed them.
+    pub(crate) unmarked: BTreeSet<Cid>,
+}
+
 impl Sites {
-    /// Deletes the leftovers of the file in a record, unless this node has done so. Cancel safe.
-    pub(crate) async fn sweep_once(&self, record_key: String, file: LeakedFile) -> Result<()> {
-        let sites = self.clone();
+    /// Deletes the leftovers that a record of a site names, unless this node has done so. Cancel safe.
+    pub(crate) async fn sweep_once(&self, site: &str, record_key: String, removal: Removal) -> Result<()> {
+        let (sites, site) = (self.clone(), site.to_owned());
         self.with_store(move |store| {
-            if store.state().get(SWEPT, record_key.as_bytes())?.is_none() {
-                sites.sweep(store, &file)?;
-                store.state().apply(Batch::new().put(SWEPT, record_key, []).use_reserve())?;
+            if store.state().get(SWEPT, record_key.as_bytes())?.is_some() {
+                return Ok(());
             }
+            let files = match removal {
+                Removal::File(file) => vec![file],
+                Removal::Path { path } => sites.find_leftovers(store, &site, &path)?.files,
+                Removal::Root(_) | Removal::Replacement { .. } => return Ok(()),
+            };
+            for file in &files {
+                sites.sweep(store, file)?;
+            }
+            store.state().apply(Batch::new().put(SWEPT, record_key, []).use_reserve())?;
             Ok(())
         })
         .await
+    }
+
+    /// Searches the roots that no history lists for a file and its compressed copies. Blocks the thread.
+    pub(crate) fn find_leftovers(&self, store: &Store, site: &str, path: &str) -> Result<Leftovers> {
+        let (listed, paths) = (self.listed_roots(), with_compressed(path));
+        let mut leftovers = Leftovers::default();
+        for found in store.ref_metas()? {
+            if listed.contains(&found.root) {
+                continue;
+            }
+            for path in &paths {
+                let Some(cid) = file_at(store, &found.root, path) else { continue };
+                let file = LeakedFile { path: path.clone(), cid: cid.into() };
+                if store.get_annotation(&found.root, &mark_name(site))?.is_none() {
+                    leftovers.unmarked.extend((!found.pinned).then_some(found.root));
+                } else if !leftovers.files.contains(&file) {
+                    leftovers.files.push(file);
+                }
+            }
+        }
+        Ok(leftovers)
     }
 
     /// Deletes and withholds the leftovers of a file. Returns the roots that still have it at its path, because they are
@@ -34,13 +73,9 @@ impl Sites {
         if !store.has(&file.cid.0)? {
             return Ok(remaining);
         }
-        let mut listed = BTreeSet::new();
-        for site in self.names() {
-            listed.extend(self.load(&site).listed().map(|version| version.bundle.root.0));
-        }
-        let path: Vec<_> = file.path.split('/').map(str::to_owned).collect();
+        let listed = self.listed_roots();
         for found in store.ref_metas()? {
-            if !resolve(&found.root, &path, store).is_ok_and(|entry| entry.cid == file.cid.0) {
+            if file_at(store, &found.root, &file.path) != Some(file.cid.0) {
                 continue;
             }
             if found.pinned || listed.contains(&found.root) {
@@ -52,4 +87,37 @@ impl Sites {
         }
         Ok(remaining)
     }
+
+    /// Returns the roots of the listed versions of all sites and previews.
+    fn listed_roots(&self) -> BTreeSet<Cid> {
+        let mut listed = BTreeSet::new();
+        for site in self.names() {
+            listed.extend(self.load(&site).listed().map(|version| version.bundle.root.0));
+        }
+        listed
+    }
+}
+
+/// Marks a cached root as deployed to a site or a preview, because the root can outlast their records. Blocks the thread.
+pub(crate) fn mark(store: &Store, root: &Cid, host: &str) -> Result<()> {
+    store.set_annotation(root, &mark_name(site_of(host).unwrap_or(host)), Some(&[][..]))?;
+    Ok(())
+}
+
+/// Returns a path, and those of the compressed copies that a site can have for its file.
+pub(crate) fn with_compressed(path: &str) -> [String; 3] {
+    ["", ".br", ".gz"].map(|suffix| format!("{path}{suffix}"))
+}
+
+/// Returns the name of the annotation of the roots that were deployed to a site.
+fn mark_name(site: &str) -> String {
+    format!("deployed to {site}")
+}
+
+/// Returns the file at a path below a root, unless it is empty or cannot be read. Blocks the thread.
+fn file_at(store: &Store, root: &Cid, path: &str) -> Option<Cid> {
+    let names: Vec<_> = path.split('/').map(str::to_owned).collect();
+    let entry = resolve(root, &names, store).ok()?;
+    (matches!(entry.kind, EntryKind::File | EntryKind::Raw) && entry.size != ByteCount::ZERO)
+        .then_some(entry.cid)
 }

@@ -14,7 +14,7 @@ use pop_store::{Batch, Store};
 use pop_trade::MemberLinks;
 use tokio_util::sync::CancellationToken;
 
-use crate::history::{Bundle, folder};
+use crate::history::{Bundle, FOLDER, folder};
 use crate::sites::Sites;
 
 /// The table of the bundles that this node has pinned. A key is the name of the site, a slash and the CID.
@@ -43,14 +43,15 @@ impl Sites {
                 Err(error) => tracing::warn!(%error, "cannot read the pins of sites"),
             }
             loop {
-                crate::conflicts::log_new(records, &mut cursor);
+                let written = self.take_written(&mut cursor);
                 let stamps = self.stamps();
                 if std::mem::replace(&mut aliases, self.aliases()) != aliases {
                     self.publish_roots();
                 }
-                if stamps != known {
+                if stamps != known || !written.is_empty() {
                     self.publish_roots();
-                    let is_changed = |site: &&String| stamps.get(*site) != known.get(*site);
+                    let is_changed =
+                        |site: &&String| written.contains(*site) || stamps.get(*site) != known.get(*site);
                     let sites: BTreeSet<_> = stamps.keys().chain(known.keys()).filter(is_changed).collect();
                     sites.into_iter().for_each(|site| self.update_pins(site));
                     known = stamps;
@@ -65,6 +66,25 @@ impl Sites {
         self.0.tasks.close();
         self.0.tasks.wait().await;
         self.0.archives.close().await;
+    }
+
+    /// Returns the sites that have got a version since `cursor`, advances it, and makes the gateway read them again. The stamp
+    /// of the last record does not show every change: a protected version wins even if it arrives with an older stamp.
+    fn take_written(&self, cursor: &mut u64) -> BTreeSet<String> {
+        let records = &self.0.parts.records;
+        let mut sites = BTreeSet::new();
+        for record in records.changes(cursor) {
+            if let Some((site, _)) = record.key.strip_prefix(FOLDER).and_then(|key| key.split_once('/')) {
+                sites.insert(site.to_owned());
+            }
+        }
+        for site in &sites {
+            if let Some(state) = self.0.states.write().get_mut(site) {
+                state.served = None;
+            }
+            crate::conflicts::log(records, site);
+        }
+        sites
     }
 
     /// Records that the owner has pinned or unpinned a root. A bundle that the owner has pinned outlives its version.

@@ -91,8 +91,14 @@ impl Sites {
         let packed = self.pack(lock, root, vec![preview], cancel, &progress).await?;
         let bundle = Bundle { key: preview.key, password: preview.password, ..packed.bundle };
         self.pin(&site, bundle).await?;
-        let switch =
-            Switch { bundle, no_fallback, rollback_to: None, expires: None, warnings: packed.evicted };
+        let switch = Switch {
+            bundle,
+            no_fallback,
+            may_open: false,
+            rollback_to: None,
+            expires: None,
+            warnings: packed.evicted,
+        };
         self.switch(packed.lock, switch, &progress).await
     }
 

@@ -107,7 +107,8 @@ impl Sites {
             ));
         }
         let rollback_to = rollback_to.or(Some(number));
-        let switch = Switch { bundle, no_fallback, rollback_to, expires: current.expires, warnings };
+        let switch =
+            Switch { bundle, no_fallback, may_open: opens, rollback_to, expires: current.expires, warnings };
         self.switch(lock, switch, &progress).await
     }
 }

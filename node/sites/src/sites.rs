@@ -176,11 +176,12 @@ impl Sites {
     }
 
     fn load_current(&self, site: &str) -> Option<CurrentVersion> {
+        // The lock comes first, so that a history which a record has just outdated is not kept.
+        let mut states = self.0.states.write();
         let history = self.load(site);
         let current = history.current()?;
         let (mut version, Bundle { key, password, .. }, expires) =
             (current.to_served(), current.bundle, current.expires);
-        let mut states = self.0.states.write();
         let state = states.entry(site.to_owned()).or_default();
         // The pages of a member that has switched a moment earlier ask for the new scripts.
         let next = state.announced(&history);

@@ -28,7 +28,7 @@ pub(super) fn start_member(folder: &TempDir, ordinal: &str, flags: &[&str]) -> N
 }
 
 /// Connects a node to the members of a cluster.
-fn connect(node: &Node, members: &[Node]) {
+pub(super) fn connect(node: &Node, members: &[Node]) {
     for member in members {
         node.call(&["connect", &member.address().unwrap()]).unwrap();
     }

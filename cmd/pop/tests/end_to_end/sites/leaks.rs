@@ -1,6 +1,6 @@
 //! Protected sites stay protected, and leaked files can be removed.
 
-use super::durability::{cluster_folder, start_cluster, start_member};
+use super::durability::{cluster_folder, connect, start_cluster, start_member};
 use super::*;
 use crate::dashboard::Login;
 
@@ -232,4 +232,51 @@ fn the_same_command_finishes_a_removal_after_a_crash() {
     }
     call(&node, "site rollback SITE");
     assert_eq!((served(&node), status(&node, SITE, &format!("/{LEAK}"))), (3, 404));
+}
+
+#[test]
+fn a_member_that_has_deployed_without_knowing_of_a_password_asks_for_it_once_it_knows() {
+    let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+    members[1].stop().unwrap();
+    fs::write(members[0].file("password"), "twelve letters").unwrap();
+    build(&members[0], 2, &[]);
+    call(&members[0], "site deploy SITE dist --password-file password");
+    members[0].stop().unwrap();
+    members[1].start_daemon().unwrap();
+    deploy(&members[1], 3);
+    assert_eq!(served(&members[1]), 3);
+    members[0].start_daemon().unwrap();
+    connect(&members[0], &members[1..]);
+    for member in &members {
+        let is_protected = || Ok((status(member, SITE, "/") == 401).then_some(()));
+        wait_for("the password", TIMEOUT, is_protected).unwrap();
+        let is_stored = || Ok((call(member, "site list")[0]["stored"] == true).then_some(()));
+        wait_for("the protected files", TIMEOUT, is_stored).unwrap();
+        assert_eq!(fetch(member, SITE, "/", LOGIN).text(), "2");
+    }
+}
+
+#[test]
+fn a_file_that_only_a_removed_preview_had_is_removed_from_any_member() {
+    let (_folder, members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+    for (version, member) in (2..).zip(&members) {
+        let path = deploy_leak(&members[0], version, "--preview pr-1");
+        call(&members[0], &format!("site rm {PREVIEW}"));
+        assert_eq!(status(&members[0], "127.0.0.1", &path), 200);
+        // Only the member that has deployed the preview can report the file.
+        assert_eq!(member.call(&["site", "rm", SITE, "--file", LEAK]).is_ok(), version == 2);
+        let is_gone = || Ok((status(&members[0], "127.0.0.1", &path) != 200).then_some(()));
+        wait_for(&path, TIMEOUT, is_gone).unwrap();
+    }
+}
+
+#[test]
+fn other_bytes_of_a_removed_preview_at_the_same_path_are_removed_too() {
+    let node = Node::start(&GATEWAY).unwrap();
+    build(&node, 1, &[(LEAK, "a draft")]);
+    call(&node, "site deploy SITE dist");
+    let path = deploy_leak(&node, 2, "--preview pr-1");
+    call(&node, &format!("site rm {PREVIEW}"));
+    assert_eq!(call(&node, &format!("site rm SITE --file {LEAK}"))["warnings"], json!([]));
+    assert_ne!(status(&node, "127.0.0.1", &path), 200);
 }

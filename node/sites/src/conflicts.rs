@@ -17,7 +17,7 @@ pub(crate) fn log(records: &Records, site: &str) {
             "members have deployed without knowing of each other, and a deploy has lost to one with a later clock; \
              if the wrong version is served, deploy again or roll back",
         );
-    } else if written.bundle != served.bundle {
+    } else if written.bundle.key.is_none() && served.bundle.key.is_some() {
         tracing::warn!(
             site, served = served.number, lost = lost.number, lost_root = %lost.bundle.root,
             "a member has deployed public files without knowing that the site is protected, so they are not served; \

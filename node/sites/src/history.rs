@@ -131,7 +131,7 @@ impl History {
         let read = |record: &Arc<Record>| Some((serde_json::from_slice(&record.value).ok()?, record.stamp));
         let removals: Vec<(Removal, Stamp)> = removals.iter().filter_map(read).collect();
         let mut history = Self::default();
-        let mut stamps = Vec::new();
+        let mut stamps: Vec<Stamp> = Vec::new();
         for record in versions {
             history.stamp = Some(record.stamp);
             match serde_json::from_slice::<Version>(&record.value) {
@@ -139,11 +139,26 @@ impl History {
                 Err(error) => tracing::warn!(site, %error, "cannot read a version of a site"),
             }
         }
-        // The current version stays: another member can have returned to the files without knowing of their removal.
-        stamps.pop();
-        for (at, stamp) in stamps.into_iter().enumerate() {
-            history
-                .apply(at, removals.iter().filter(|(_, later)| *later > stamp).map(|(removal, _)| removal));
+        let written = history.versions.clone();
+        for (at, (version, stamp)) in written.iter().zip(&stamps).enumerate() {
+            let is_deploy =
+                |other: &Version| other.rollback_to.is_none() && other.bundle.root == version.bundle.root;
+            let deployed = written[..=at].iter().rposition(is_deploy).map(|deploy| stamps[deploy]);
+            let is_current = at + 1 == written.len();
+            let applies = |(removal, time): &&(Removal, Stamp)| match removal {
+                // A member that has missed a replacement can roll back to the old root. Only a deploy brings it back.
+                Removal::Replacement { .. } if version.rollback_to.is_some() => Some(*time) > deployed,
+                // The current version stays: another member can have returned to it without knowing of its removal.
+                Removal::Root(_) | Removal::Replacement { .. } => !is_current && time > stamp,
+                Removal::File(_) | Removal::Path { .. } => false,
+            };
+            history.apply(at, removals.iter().filter(applies).map(|(removal, _)| removal));
+        }
+        // Such a member can also have kept removed files for open pages.
+        let removed = history.removed();
+        if let Some(current) = history.versions.last_mut() {
+            current.fallback =
+                current.fallback.filter(|root| removed.iter().all(|bundle| bundle.root != *root));
         }
         history
     }

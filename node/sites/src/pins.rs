@@ -14,7 +14,7 @@ use pop_store::{Batch, Store};
 use pop_trade::MemberLinks;
 use tokio_util::sync::CancellationToken;
 
-use crate::history::{Bundle, FOLDER, folder};
+use crate::history::{Bundle, FOLDER, REMOVALS, folder};
 use crate::sites::Sites;
 
 /// The table of the bundles that this node has pinned. A key is the name of the site, a slash and the CID.
@@ -68,21 +68,23 @@ impl Sites {
         self.0.archives.close().await;
     }
 
-    /// Returns the sites that have got a version since `cursor`, advances it, and makes the gateway read them again. The stamp
-    /// of the last record does not show every change: a protected version wins even if it arrives with an older stamp.
+    /// Returns the sites that have got a version or a removal since `cursor`, advances it, and makes the gateway read them
+    /// again. The stamp of the last version does not show every change: a protected version wins even if it arrives with an
+    /// older stamp, and a removal can change the files of a rollback.
     fn take_written(&self, cursor: &mut u64) -> BTreeSet<String> {
         let records = &self.0.parts.records;
-        let mut sites = BTreeSet::new();
-        for record in records.changes(cursor) {
-            if let Some((site, _)) = record.key.strip_prefix(FOLDER).and_then(|key| key.split_once('/')) {
-                sites.insert(site.to_owned());
-            }
-        }
+        let changes = records.changes(cursor);
+        let sites_in = |folder: &str| -> BTreeSet<String> {
+            let keys = changes.iter().filter_map(|record| record.key.strip_prefix(folder));
+            keys.filter_map(|key| Some(key.split_once('/')?.0.to_owned())).collect()
+        };
+        let mut sites = sites_in(FOLDER);
+        sites.iter().for_each(|site| crate::conflicts::log(records, site));
+        sites.extend(sites_in(REMOVALS));
         for site in &sites {
             if let Some(state) = self.0.states.write().get_mut(site) {
                 state.served = None;
             }
-            crate::conflicts::log(records, site);
         }
         sites
     }

@@ -280,3 +280,26 @@ fn other_bytes_of_a_removed_preview_at_the_same_path_are_removed_too() {
     assert_eq!(call(&node, &format!("site rm SITE --file {LEAK}"))["warnings"], json!([]));
     assert_ne!(status(&node, "127.0.0.1", &path), 200);
 }
+
+#[test]
+fn a_rollback_on_a_member_that_has_missed_the_removal_of_a_file_does_not_keep_it() {
+    let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+    let by_cid = deploy_leak(&members[0], 2, "");
+    deploy_leak(&members[0], 3, "");
+    members[1].stop().unwrap();
+    call(&members[0], &format!("site rm SITE --file {LEAK}"));
+    members[0].stop().unwrap();
+    members[1].start_daemon().unwrap();
+    call(&members[1], "site rollback SITE");
+    assert_eq!(status(&members[1], SITE, &format!("/{LEAK}")), 200);
+    members[0].start_daemon().unwrap();
+    connect(&members[0], &members[1..]);
+    for member in &members {
+        let is_gone = || {
+            let has_switched =
+                get(member, "/").text() == "2" && status(member, SITE, &format!("/{LEAK}")) == 404;
+            Ok((has_switched && status(member, "127.0.0.1", &by_cid) != 200).then_some(()))
+        };
+        wait_for("the removal", TIMEOUT, is_gone).unwrap();
+    }
+}

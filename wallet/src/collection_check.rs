@@ -19,8 +19,11 @@ const COLLECTION_GAS: u128 = 50_000_000;
 
 impl Wallet {
     /// Returns why vouchers to `payee` could not be collected at the time `unix_seconds`, according to the last
-    /// [`Self::check_collection`]. An embedded ledger has no obstacles.
+    /// [`Self::check_collection`]. With an embedded ledger, only the disk can be an obstacle.
     pub fn collection_obstacle(&self, payee: &Address, unix_seconds: u64) -> Option<Obstacle> {
+        if !pop_store::internal::accepts_rows(&self.0.state) {
+            return Some(Obstacle::Disk);
+        }
         if self.0.chain.channel_salt().is_some() {
             return None;
         }

@@ -25,6 +25,9 @@ pub enum Obstacle {
     /// The key cannot be used, or the node has refused a call.
     #[error("{0}")]
     Failed(String),
+    /// Vouchers could not be stored.
+    #[error("the disk is full or fails, so vouchers cannot be stored")]
+    Disk,
 }
 
 impl Obstacle {
@@ -38,7 +41,7 @@ impl Obstacle {
             Self::Behind { .. } => "behind",
             Self::ReadOnly => "read_only",
             Self::NoGas(..) => "no_gas",
-            Self::Failed(_) => "failed",
+            Self::Failed(_) | Self::Disk => "failed",
         }
     }
 
@@ -51,6 +54,7 @@ impl Obstacle {
                 "put a token with the permission \"write\" into chain_token_file, and start this node again"
                     .to_owned()
             }
+            Self::Disk => "check the disk and its free space".to_owned(),
             Self::NoGas(address, _) => format!("send 0.2 FIL to {address}"),
             Self::Failed(_) => {
                 "check `pop wallet list`, and that the setting chain names a Filecoin node".to_owned()

@@ -383,7 +383,8 @@ impl Wallet {
         if let Some(row) = new_channel {
             batch = batch.put(&self.0.tables.channels, record_key(channel_id), row);
         }
-        self.0.state.apply(self.add_transfers(&[entry], batch)?)?;
+        // The client may have the content already. A full disk stops new offers, so few vouchers need the reserve.
+        self.0.state.apply(self.add_transfers(&[entry], batch)?.use_reserve())?;
         if is_new {
             let mut records = self.lock_records();
             if let Err(error) = self.write_off_channels(&mut records) {

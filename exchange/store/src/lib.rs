@@ -85,7 +85,7 @@ pub mod internal {
     pub use crate::file_places::{FilePlace, MIN_IN_PLACE};
     pub use crate::objects::StoredObject;
     pub use crate::objects::record::{BodyKind, MAX_BODIES, Object, ObjectBody};
-    pub use crate::state::{Section, StateReport};
+    pub use crate::state::{Section, StateReport, accepts_rows};
     pub use crate::store::health::{
         check_block, check_health, state_report, unreadable_blocks, unreadable_roots,
     };

@@ -60,6 +60,11 @@ impl ReserveFile {
         Ok(())
     }
 
+    /// Returns true if the disk has room for rows without any urgency.
+    pub(crate) fn has_room(&self) -> bool {
+        Segment::free_disk_space(self.path.parent().unwrap_or(&self.path)).is_ok_and(|free| free >= MIN_FREE)
+    }
+
     fn resize(&self, size: u64, wanted: u64) -> io::Result<()> {
         let file = File::options().create(true).truncate(false).write(true).open(&self.path)?;
         if wanted < size {

@@ -29,7 +29,7 @@ mod witness;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 pub use self::batch::Batch;
 pub(crate) use self::batch::VALUE_LIMIT;
@@ -61,6 +61,7 @@ struct KeyValueStoreInner {
     group: GroupSync,
     /// The number of [`ReserveGuard`]s.
     reserve_guards: AtomicUsize,
+    accepts_rows: AtomicBool,
 }
 
 impl Drop for KeyValueStoreInner {
@@ -113,6 +114,7 @@ impl KeyValueStore {
             generation,
             group: GroupSync::default(),
             reserve_guards: AtomicUsize::new(0),
+            accepts_rows: AtomicBool::new(true),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -271,7 +273,7 @@ impl KeyValueStore {
         synced.or_else(|_| copies.check())?;
         if copies.is_checkpoint_overdue.load(Ordering::Relaxed) {
             // The rows are durable, whatever the outcome.
-            let _ = self.maintain();
+            let _ = self.inner.maintenance.run(copies);
         }
         Ok(())
     }
@@ -282,7 +284,10 @@ impl KeyValueStore {
     /// # Errors
     /// The state cannot be written at present.
     pub(crate) fn maintain(&self) -> Result<(), KeyValueError> {
-        self.inner.maintenance.run(&self.inner.copies)
+        let outcome = self.inner.maintenance.run(&self.inner.copies);
+        let accepts_rows = outcome.is_ok() && self.inner.copies.reserve_file.has_room();
+        self.inner.accepts_rows.store(accepts_rows, Ordering::Relaxed);
+        outcome
     }
 
     /// Makes a running [`Self::maintain`] return soon, and later ones at once.
@@ -304,6 +309,11 @@ impl KeyValueStore {
     fn io_error(&self, source: io::Error) -> KeyValueError {
         files::at(&self.inner.copies.dir)(source)
     }
+}
+
+/// Returns false if the last maintenance has found that the state has failed, or that its disk is full. Does not block.
+pub fn accepts_rows(state: &KeyValueStore) -> bool {
+    state.inner.accepts_rows.load(Ordering::Relaxed)
 }
 
 fn list_tables(database: &Database) -> Result<Vec<String>, KeyValueError> {

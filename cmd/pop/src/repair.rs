@@ -82,7 +82,7 @@ const fn describe(kind: LostRows, are_pins_known: bool) -> (&'static str, &'stat
         }
         LostRows::Records => (
             "sites and zones",
-            "incomplete: deploys, purges, names and removals of members may be undone; repeat them",
+            "incomplete: passwords, deploys, purges and removals may be undone; check `pop site list`",
         ),
         LostRows::Other => ("history", "incomplete: history and quotas may be missing"),
     }

@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 /// Returns the `N` bytes that start at index `at`, or zeros if the buffer is too short.
@@ -33,6 +34,13 @@ pub(crate) fn len_u64(bytes: &[u8]) -> u64 {
 /// Syncs a directory, so that created, renamed or removed files in it survive a power failure.
 pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
+}
+
+/// Returns true if an open file was deleted or replaced, so that whatever is written to it is lost when it is closed.
+pub(crate) fn is_deleted(file: &File, path: &Path) -> bool {
+    // Some file systems count no links.
+    let has_other_inode = |inode| !path.metadata().is_ok_and(|named| named.ino() == inode);
+    file.metadata().is_ok_and(|open| open.nlink() == 0 && has_other_inode(open.ino()))
 }
 
 /// Returns a random number that identifies a new generation of files, to detect that files do not belong together.

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
 use parking_lot::Mutex;
 
 use self::sync::SyncProgress;
-use crate::bytes_at::{len_u64, read_into, to_usize};
+use crate::bytes_at::{is_deleted, len_u64, read_into, to_usize};
 use crate::record::{PUT, ScannedRecord};
 
 /// A segment file. Readers share it through an `Arc`, so they can finish after the file is deleted.
@@ -319,6 +319,11 @@ impl Segment {
     pub(crate) fn probe_write(&self) -> io::Result<()> {
         self.write_all(&[&[0; 8], &[], &[]], self.len())?;
         self.file.set_len(self.len())
+    }
+
+    /// Returns true if the file is no longer in the folder `dir`.
+    pub(crate) fn is_deleted(&self, dir: &Path) -> bool {
+        is_deleted(&self.file, &Self::segment_path(dir, self.id))
     }
 
     /// Returns the free space of the file system that is available to this process.

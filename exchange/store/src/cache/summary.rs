@@ -16,7 +16,6 @@ use crate::bytes_at::{array_at, u64_at};
 use crate::entry_file;
 use crate::refs::RefMeta;
 
-const NAME: &str = "refs";
 /// The number of last used refs that are remembered: four times as many as a node announces, as some get evicted.
 const MAX_RECENT: usize = 4096;
 
@@ -38,6 +37,9 @@ pub(crate) struct RefSummary {
 }
 
 impl RefSummary {
+    /// The name of the file in the folder of the index.
+    pub(crate) const FILE: &str = "refs";
+
     /// Adds a ref.
     pub(super) fn add(&mut self, meta: &RefMeta) {
         self.refs = self.refs.saturating_add(1);
@@ -88,7 +90,7 @@ impl RefSummary {
     pub(super) fn save(&self, dir: &Path, stamp: u64, log_entries: u64) -> io::Result<()> {
         let numbers =
             [log_entries, self.refs, self.pinned_refs, self.pinned.get(), self.cached.get(), self.served];
-        entry_file::write_stamped(&dir.join(NAME), stamp, |file| {
+        entry_file::write_stamped(&dir.join(Self::FILE), stamp, |file| {
             file.push(&[&[0], numbers.map(u64::to_le_bytes).as_flattened(), &self.revenue.to_le_bytes()])?;
             self.pinned_ids.iter().try_for_each(|id| file.push(&[&[1], id.as_bytes()]))?;
             self.recent
@@ -100,7 +102,7 @@ impl RefSummary {
     /// Reads what [`Self::save`] has written with this stamp.
     pub(crate) fn load(dir: &Path, stamp: u64) -> Option<(Self, u64)> {
         let (mut summary, mut log_entries) = (Self::default(), None);
-        entry_file::read_stamped(&dir.join(NAME), stamp, |entry| {
+        entry_file::read_stamped(&dir.join(Self::FILE), stamp, |entry| {
             match entry.split_first()? {
                 (0, totals) => {
                     let [entries, refs, pinned_refs, pinned, cached, served] =

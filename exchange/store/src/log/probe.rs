@@ -61,6 +61,17 @@ impl SegmentLog {
         outcome
     }
 
+    /// Returns an error if another program has deleted or replaced the segment that gets new records.
+    pub(crate) fn check_active_exists(&self) -> io::Result<()> {
+        // The log ends the use of a segment before it deletes one itself.
+        match self.active.load_full() {
+            Some(segment) if segment.is_deleted(&self.dir) && self.active() == Some(segment.id) => {
+                Err(io::Error::other("a segment was deleted or replaced while it was in use"))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
     /// Returns an error if the folder was deleted, or its file system is read-only or gone. Does not access the disk.
     pub(crate) fn probe_folder(&self) -> io::Result<()> {
         if self.folder.metadata()?.nlink() == 0 {

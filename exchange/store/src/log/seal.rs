@@ -115,6 +115,7 @@ impl SegmentLog {
             let active = self.active.load_full();
             self.unsealed.sync()?;
             active.map_or(Ok(()), |segment| segment.sync())?;
+            self.check_active_exists()?;
             if self.has_unsynced_name.swap(false, Ordering::SeqCst) {
                 self.folder
                     .sync_all()

@@ -11,7 +11,7 @@ use sled::IVec;
 use super::files::{self, at, damaged};
 use super::journal::EncodedChanges;
 use super::tally::Tally;
-use crate::bytes_at::{random_generation_id, u64_at};
+use crate::bytes_at::{is_deleted, random_generation_id, u64_at};
 use crate::error::KeyValueError;
 
 /// The name of the file with the rows.
@@ -120,6 +120,14 @@ impl Database {
     pub(super) fn sync(&self) -> Result<(), KeyValueError> {
         self.call(|db| db.flush())?;
         self.file.sync_all().map_err(at(&self.path))
+    }
+
+    /// Returns an error if another program has deleted or replaced the file.
+    pub(super) fn check_exists(&self) -> Result<(), KeyValueError> {
+        if is_deleted(&self.file, &self.path) {
+            return Err(damaged(&self.path, "it was deleted or replaced while it was in use"));
+        }
+        Ok(())
     }
 
     fn call<T>(&self, run: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, KeyValueError> {

@@ -21,7 +21,7 @@ use pop_platform::internal::PRIVATE_MODE;
 
 use super::files::{self, at, if_exists, seal, unseal};
 use super::tally::Tally;
-use crate::bytes_at::{array_at, len_u64, sync_dir, to_usize, u32_at};
+use crate::bytes_at::{array_at, is_deleted, len_u64, sync_dir, to_usize, u32_at};
 use crate::error::KeyValueError;
 
 pub(super) const NAME: &str = "journal";
@@ -106,6 +106,11 @@ impl Journal {
         let path = self.path.clone();
         let file = Arc::clone(&self.file);
         move || file.sync_data().map_err(at(&path))
+    }
+
+    /// Returns true if another program has deleted or replaced the file.
+    pub(super) fn is_deleted(&self) -> bool {
+        is_deleted(&self.file, &self.path)
     }
 
     pub(super) const fn written_len(&self) -> u64 {

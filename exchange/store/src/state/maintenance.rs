@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use super::copies::Copies;
 use super::database::{Database, FILE};
 use super::files::damaged;
-use super::journal::{Checkpoint, JournalSummary};
+use super::journal::{Checkpoint, Journal, JournalSummary};
 use super::tally::Tally;
 use crate::error::KeyValueError;
 
@@ -67,6 +67,11 @@ impl Maintenance {
             if !checkpoint.is_some_and(|checkpoint| self.scrub(copies, Some(checkpoint))) {
                 schedule.checkpoint_pause = CHECKPOINT_PAUSE;
             }
+        }
+        // After the checkpoint, which can still read such a database.
+        let database = copies.database.load_full();
+        if let Err(fault) = database.check_exists() {
+            copies.distrust(&database, fault);
         }
         copies.heal()
     }
@@ -156,7 +161,7 @@ pub(super) fn sync_journal(copies: &Copies) {
     }
     files.write();
     files.is_dirty = files.witnesses.current.journal_len == 0;
-    let sync = files.journal.as_ref().map(|journal| journal.syncer());
+    let sync = files.journal.as_ref().map(Journal::syncer);
     drop(files);
     if sync.is_some_and(|sync| sync().is_err()) {
         copies.files.lock().is_journal_doubtful = true;
@@ -165,7 +170,9 @@ pub(super) fn sync_journal(copies: &Copies) {
 
 fn needs_checkpoint(copies: &Copies) -> bool {
     let files = copies.files.lock();
-    files.witnesses.current.journal_len == 0 || files.is_journal_doubtful || files.has_journal_grown(2)
+    let is_lost =
+        files.witnesses.current.journal_len == 0 || files.journal.as_ref().is_some_and(Journal::is_deleted);
+    is_lost || files.is_journal_doubtful || files.has_journal_grown(2)
 }
 
 /// Adds the rows that have changed since a checkpoint began, and makes it the journal. Commits wait meanwhile.

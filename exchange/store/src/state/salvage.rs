@@ -25,6 +25,8 @@ pub(crate) struct Salvage {
     files: StateFiles,
     /// The sections that do not prove to be complete.
     pub(crate) incomplete: Vec<Section>,
+    /// True if the dependent data was last used with exactly the confirmed rows, and not with an older or a damaged state.
+    pub(crate) is_dependent_current: bool,
 }
 
 impl Salvage {
@@ -45,7 +47,9 @@ impl Salvage {
         // No witness may know a later commit.
         let commits = inspection.confirmed.map_or(0, |tally| tally.commits).max(inspection.commits());
         rebuild.tally = rebuild.tally.after(commits);
-        Ok(Self { rebuild, files, incomplete })
+        let is_dependent_current =
+            confirmed.is_some() && confirmed == files.witnesses.outside(files.generation);
+        Ok(Self { rebuild, files, incomplete, is_dependent_current })
     }
 
     /// Returns the saved rows of a table. The caller must stop at the first error.

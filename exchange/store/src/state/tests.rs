@@ -312,3 +312,27 @@ fn the_journal_of_a_state_without_maintenance_stays_bounded() {
     (0..8).for_each(|_| commit_randomly(&state, &mut random, 1000, 10));
     assert!(fs::metadata(dir.path().join("journal")).unwrap().len() < 9 << 20);
 }
+
+#[test]
+fn files_that_are_deleted_while_the_state_is_open_are_written_again() {
+    for names in [&["db"][..], &["journal"], &["db", "journal"]] {
+        let dir = tempfile::tempdir().unwrap();
+        let state = KeyValueStore::open(dir.path()).unwrap();
+        names.iter().for_each(|name| Damage::Deleted.apply(&dir.path().join(name)));
+        state.apply(Batch::new().put("t", "k", "v")).unwrap();
+        state.maintain().unwrap();
+        assert!(names.iter().all(|name| dir.path().join(name).exists()));
+        drop(state);
+        assert_eq!(KeyValueStore::open(dir.path()).unwrap().get("t", b"k").unwrap(), Some(b"v".to_vec()));
+    }
+}
+
+#[test]
+fn a_state_whose_folder_is_gone_fails_its_maintenance_and_accepts_no_rows() {
+    let dir = tempfile::tempdir().unwrap();
+    let state = KeyValueStore::open(dir.path().join("state")).unwrap();
+    state.maintain().unwrap();
+    assert!(accepts_rows(&state));
+    fs::remove_dir_all(dir.path().join("state")).unwrap();
+    assert!(state.maintain().is_err() && !accepts_rows(&state));
+}

@@ -155,9 +155,13 @@ impl Witnesses {
 
     /// Returns the latest tally that was confirmed for the database with this generation.
     pub(super) fn confirmed(&self, generation: Option<u64>) -> Option<Tally> {
-        let own = self.is_known.then_some(self.current);
-        let outside = self.found_outside.filter(|found| Some(found.generation) == generation);
-        own.into_iter().chain(outside).map(|found| found.tally).max_by_key(|tally| tally.commits)
+        let own = self.is_known.then_some(self.current.tally);
+        own.into_iter().chain(self.outside(generation)).max_by_key(|tally| tally.commits)
+    }
+
+    /// Returns the tally that the copy had when it was opened, if it belongs to the database with this generation.
+    pub(super) fn outside(&self, generation: Option<u64>) -> Option<Tally> {
+        self.found_outside.filter(|found| Some(found.generation) == generation).map(|found| found.tally)
     }
 
     /// Opens the database, and records the new snapshot, so that a later start does not take it for that of an earlier release.

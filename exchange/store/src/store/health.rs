@@ -91,6 +91,7 @@ impl StoreInner {
     fn check_file_system(&self) -> Result<(), Error> {
         let probe = || -> io::Result<()> {
             self.log.probe_folder()?;
+            self.log.check_active_exists()?;
             // ext4 tells only those who read or write. An empty write changes nothing, not even a time.
             self._lock.write_at(&[], 0).map(drop)
         };

@@ -1,11 +1,13 @@
 //! The repair of a store whose state has lost rows in both of its copies.
 
 use std::collections::BTreeSet;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use pop_dag::Cid;
 
 use super::open::lock_store;
+use crate::bytes_at::sync_dir;
 use crate::cache::RefSummary;
 use crate::clean::{CleanMarker, INDEX_DIR};
 use crate::error::{KeyValueError, OpenError};
@@ -68,15 +70,26 @@ pub fn repair_state(repo: &Path, accept_loss: bool) -> Result<StateRepair, OpenE
     let incomplete = salvage.incomplete.clone();
     let mut repair = StateRepair { fault, incomplete, pins, ..StateRepair::default() };
     if accept_loss || repair.incomplete.is_empty() {
-        // The saved index counts the refs of the old state.
-        if let Some(blocks) = blocks {
-            CleanMarker::take_from(blocks)
-                .map_err(|source| OpenError::Io { path: blocks.to_owned(), source })?;
-        }
+        blocks.map(delete_index).transpose()?;
         repair.damaged_files = Some(salvage.install()?);
         repair.is_usable = true;
     }
     Ok(repair)
+}
+
+/// Deletes the saved index, which counts the refs of the old state. The pins stay, so an interrupted repair can be repeated.
+fn delete_index(blocks: &Path) -> Result<(), OpenError> {
+    let dir = blocks.join(INDEX_DIR);
+    let delete = || {
+        for entry in fs::read_dir(&dir)? {
+            let path = entry?.path();
+            if path.is_file() && !path.ends_with(RefSummary::FILE) {
+                fs::remove_file(path)?;
+            }
+        }
+        sync_dir(&dir)
+    };
+    if dir.exists() { delete().map_err(|source| OpenError::Io { path: dir.clone(), source }) } else { Ok(()) }
 }
 
 /// Returns the IDs of the pinned refs, if the store was closed normally and has not been opened since.
@@ -87,7 +100,8 @@ fn pins_at_last_stop(blocks: &Path) -> Result<Option<BTreeSet<Vec<u8>>>, OpenErr
     Ok(summary.map(|(summary, _)| summary.pinned_ids.iter().map(|id| id.as_bytes().to_vec()).collect()))
 }
 
-/// Makes exactly the refs with these IDs pinned. The next start finds their sizes, and whether they are complete.
+/// Pins the refs with these IDs, and removes other pinned ones if the list is certain to be current. The next start finds the
+/// sizes of the refs, and whether they are complete.
 fn correct_pins(
     salvage: &mut Salvage,
     mut pinned: BTreeSet<Vec<u8>>,
@@ -101,7 +115,7 @@ fn correct_pins(
         let was_pinned = pinned.remove(&id);
         if was_pinned && !found.pinned {
             lost.push(found);
-        } else if found.pinned && !was_pinned {
+        } else if found.pinned && !was_pinned && salvage.is_dependent_current {
             batch.delete_row(REFS, &id);
             corrections.removed.push(found.root);
         }

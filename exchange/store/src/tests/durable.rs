@@ -140,6 +140,57 @@ fn a_repair_keeps_the_pinned_content_of_a_store_whose_state_is_gone() {
 }
 
 #[test]
+fn a_repair_that_fails_keeps_what_the_next_one_needs_to_restore_the_pins() {
+    let repo = tempfile::tempdir().unwrap();
+    let block = leaf(1, 100);
+    let store = open(repo.path());
+    pin(&store, &block);
+    store.close().unwrap();
+    drop(store);
+    let obstacle = repo.path().join("state/damaged");
+    for name in ["db", "journal"] {
+        fs::remove_file(repo.path().join("state").join(name)).unwrap();
+    }
+    fs::write(&obstacle, "").unwrap();
+    assert!(repair_state(repo.path(), true).is_err());
+    fs::remove_file(obstacle).unwrap();
+    assert_eq!(repair_state(repo.path(), true).unwrap().pins.unwrap().restored, [*block.cid()]);
+    assert!(contains_all(&open(repo.path()), &[&block]));
+}
+
+#[test]
+fn a_repair_removes_no_pin_because_of_a_list_that_is_older_than_the_state() {
+    let repo = tempfile::tempdir().unwrap();
+    let block = leaf(1, 100);
+    open(repo.path()).close().unwrap();
+    let names = ["blocks/CLEAN", "blocks/COMMITS", "blocks/index/refs"];
+    let older = names.map(|name| (repo.path().join(name), fs::read(repo.path().join(name)).unwrap()));
+    let store = open(repo.path());
+    pin(&store, &block);
+    let journal = fs::read(repo.path().join("state/journal")).unwrap();
+    store.state().apply(Batch::new().put("history", "lost", "")).unwrap();
+    drop(store);
+    older.iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
+    fs::write(repo.path().join("state/journal"), journal).unwrap();
+    fs::remove_file(repo.path().join("state/db")).unwrap();
+    assert_eq!(repair_state(repo.path(), true).unwrap().pins, Some(PinCorrections::default()));
+    assert!(contains_all(&open(repo.path()), &[&block]));
+}
+
+#[test]
+fn no_commit_is_confirmed_for_a_segment_that_was_deleted() {
+    let repo = tempfile::tempdir().unwrap();
+    let store = open(repo.path());
+    pin(&store, &leaf(1, 100));
+    fs::remove_file(crate::segment::Segment::segment_path(&repo.path().join("blocks/segs"), 0)).unwrap();
+    let block = leaf(2, 100);
+    let staging = store.stage("tests").unwrap();
+    put(&staging, &[&block]);
+    assert!(staging.commit(Ref::new(*block.cid())).is_err());
+    assert!(crate::internal::check_health(&store).is_err());
+}
+
+#[test]
 fn state_opens_again_after_an_interrupted_first_open() {
     let dir = tempfile::tempdir().unwrap();
     drop(KeyValueStore::open(dir.path()).unwrap());

@@ -119,7 +119,7 @@ pub(crate) fn check_header(path: &str, text: &str) -> Option<Finding> {
 /// Exceptions from the rule against clocks and tasks below the task layer: a file and the allowed call.
 const ALLOWED_CALLS: [(&str, &str); 2] = [
     // Opening a database must wait until sled has released the lock of the previous instance.
-    ("exchange/store/src/state.rs", "thread::sleep"),
+    ("exchange/store/src/state/files.rs", "thread::sleep"),
     // A clock for tests, in a module that only tests of other crates enable.
     ("wallet/interledger/connector/src/testing/clock.rs", "Instant::now"),
 ];

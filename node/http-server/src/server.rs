@@ -49,8 +49,8 @@ impl Listener for TcpListener {
         Self::poll_accept(self, context)
     }
 
-    fn socket((stream, _): &Self::Connection) -> Option<BorrowedFd<'_>> {
-        Some(stream.as_fd())
+    fn socket(connection: &Self::Connection) -> Option<BorrowedFd<'_>> {
+        Some(connection.0.as_fd())
     }
 }
 

@@ -1,9 +1,11 @@
 //! The component that lets the stores recover from errors of the disk, and reports them while they last.
 
+use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
+use pop_config::Config;
 use pop_gateway::admin::Sample;
 use pop_rpc::{CheckStatus, Diagnosis, Finding};
 use pop_store::Store;
@@ -20,6 +22,8 @@ use crate::tasks::Tasks;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The time after which a running check counts as a fault. The recovery of a large store takes many seconds.
 const MAX_CHECK: Duration = Duration::from_secs(300);
+/// The number of files that a start and a stop create, with a margin.
+const MIN_FREE_INODES: u64 = 32;
 
 /// The component for the health of the stores.
 pub(crate) struct StoreHealthComponent;
@@ -61,6 +65,12 @@ impl Component for StoreHealthComponent {
             diagnosis.findings.push(error("reads", message, next_step));
         }
         correct_small_disk(node, diagnosis).await;
+        let repo = node.repo.clone();
+        diagnosis.findings.extend(node.pool.run(move || check_inodes(&repo)).await.unwrap_or_default());
+    }
+
+    fn diagnose_stopped(&self, _: &Config, repo: &Path) -> Vec<Finding> {
+        Vec::from_iter(check_inodes(repo))
     }
 }
 
@@ -121,5 +131,32 @@ async fn correct_small_disk(node: &NodeState, diagnosis: &mut Diagnosis) {
             "to cache more, enlarge the disk; to leave space to other programs, run `pop config set capacity SIZE`"
                 .to_owned(),
         );
+    }
+}
+
+fn check_inodes(repo: &Path) -> Option<Finding> {
+    let found = rustix::fs::statvfs(repo).ok()?;
+    inode_finding(found.f_files, found.f_favail)
+}
+
+/// Returns an error if the file system can create almost no further file. One without a limit has a `total` of zero.
+fn inode_finding(total: u64, free: u64) -> Option<Finding> {
+    (total > 0 && free < MIN_FREE_INODES).then(|| Finding {
+        check: "inodes".to_owned(),
+        status: CheckStatus::Error,
+        message: format!("only {free} of the file system's {total} inodes are free, so new files fail"),
+        next_step: Some("delete small files that you do not need; `df -i` shows the inodes".to_owned()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lack_of_inodes_is_an_error_unless_the_file_system_counts_none() {
+        for (total, free, is_error) in [(150, 0, true), (150, 31, true), (150, 32, false), (0, 0, false)] {
+            assert_eq!(inode_finding(total, free).is_some(), is_error, "{free} of {total}");
+        }
     }
 }

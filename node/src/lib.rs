@@ -54,6 +54,7 @@ pub use self::ticket_reach::is_local_ticket;
 #[doc(hidden)]
 pub mod internal {
     pub use pop_content::output::check_writable;
+    pub use pop_zones::internal::{UnusedRule, lost_bypasses, unused_rules};
 
     pub use crate::in_place::DOWNLOAD_FOLDER;
     pub use crate::repair::{LostRows, StoreRepair, repair_repo};

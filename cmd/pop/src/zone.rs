@@ -230,9 +230,10 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
         let old = config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
         policy.rules.clone_from(&old.rules);
         config.zone_policy.set(&zone.label(), policy.clone()).map_err(|error| usage_error(&error))?;
-        Ok((insert(&mut config.zones, &zone)?, old))
+        let replaced = insert(&mut config.zones, &zone)?;
+        Ok((replaced, old, rule::host_warnings(&zone, config)))
     };
-    let (replaced, old_policy) = change_zones(daemon.as_ref(), context, change).await?;
+    let (replaced, old_policy, rule_warnings) = change_zones(daemon.as_ref(), context, change).await?;
     let members = match daemon.as_ref().filter(|_| policy.cluster) {
         Some(client) => client.cluster_with(NoParams {}).await?.options.roster.unwrap_or_default(),
         None => Vec::new(),
@@ -257,6 +258,7 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
         None => format!("{host}{} is a cache for {}/{state}", zone.path(), zone.origin()),
     });
     option_warnings(&zone, &policy, &old_policy).for_each(|warning| print_warning(warning, context.output));
+    rule_warnings.iter().for_each(|warning| print_warning(warning, context.output));
     if old_policy.summary().split(", ").any(|option| !policy.summary().contains(option)) {
         print_warning(
             &format!("`zone add` sets all options at once; the zone had: {}", old_policy.summary()),

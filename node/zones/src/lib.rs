@@ -44,6 +44,7 @@ mod sweep;
 mod tests;
 mod trace;
 mod tunnel;
+mod unused_rules;
 mod upstream;
 mod writer;
 mod zone;
@@ -53,6 +54,7 @@ mod zones;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::members::{Asker, ClusterLinks, KnownMember};
+    pub use crate::unused_rules::{UnusedRule, lost_bypasses, unused_rules};
     pub use crate::zones::cluster::ClusterZones;
     pub use crate::zones::registries::find_registries;
     pub use crate::zones::{alias_target, find_rule, remote_holders, unmatched_rules, zone_counters};

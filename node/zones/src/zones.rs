@@ -12,8 +12,8 @@ use std::time::Duration;
 use http::{Method, Request, Response, StatusCode, Uri};
 use parking_lot::{Mutex, RwLock};
 use pop_api_error::ApiError;
-use pop_config::internal::{find_zone, is_outside};
-use pop_config::{Config, Toggle, Zone, ZonePolicies, ZoneRule};
+use pop_config::internal::find_zone;
+use pop_config::{Config, Toggle, Zone, ZonePolicies};
 use pop_gateway::hosts::{Body, PurgeScope, ZoneHandler};
 use pop_gateway::internal::HostCounters;
 use pop_limiter::Shaper;
@@ -38,6 +38,7 @@ use crate::purge;
 use crate::request::{LOGIN_PARAMETER, MEMBER_HEADER, alias_of};
 use crate::rules::fields;
 use crate::saved;
+use crate::unused_rules::unused_rules;
 use crate::writer;
 
 /// How long a commit or an entry waits for others that can share its sync or its write.
@@ -384,20 +385,18 @@ pub fn find_rule(zones: &Zones, name: &str, path: &str) -> Option<(String, Strin
     (!rule.path.is_empty()).then(|| (rule.path.clone(), rule.to_string()))
 }
 
-/// Returns a warning for each rule that matches no path of its zone, also in the zones of other members.
+/// Returns a warning for each rule that applies to no request, also in the zones of other members.
 pub fn unmatched_rules(zones: &Zones) -> Vec<Finding> {
+    let handlers = zones.handlers.read().clone();
+    let all: Vec<_> = handlers.iter().map(|handler| handler.zone.config.clone()).collect();
     let mut findings = Vec::new();
-    for zone in zones.handlers.read().iter().map(|handler| &handler.zone) {
-        let (label, base) = (zone.config.label(), zone.config.path());
+    for zone in handlers.iter().map(|handler| &handler.zone) {
         let place = if zone.is_remote { "on the holder of the zone, " } else { "" };
-        let rules = zone.policy.rules.iter().filter(|rule| is_outside(rule, &zone.config));
-        findings.extend(rules.map(|ZoneRule { path, .. }| Finding {
+        findings.extend(unused_rules(&zone.config, &zone.policy, &all).into_iter().map(|unused| Finding {
             check: "rules".to_owned(),
             status: CheckStatus::Warning,
-            message: format!("the rule {path} of the zone {label} never applies, because all paths of the zone begin with {base}"),
-            next_step: Some(format!(
-                "{place}run `pop zone rule rm {label} '{path}'`, add the rule with the whole path, and purge the zone"
-            )),
+            message: unused.message,
+            next_step: Some(format!("{place}{}", unused.next_step)),
         }));
     }
     findings

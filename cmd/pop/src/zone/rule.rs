@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand};
 use pop_config::internal::is_outside;
 use pop_node::config::{Config, Zone, ZonePolicies, ZonePolicy, ZoneRule};
+use pop_node::internal::{UnusedRule, lost_bypasses, unused_rules};
 use pop_rpc::{Error, ErrorCode};
 use pop_units::HumanDuration;
 use serde_json::json;
@@ -116,15 +117,12 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
                 Ok(())
             });
             let changed = changed.await?;
-            let zones = context.load_config()?.zones;
-            let own = find_zone(&zones, &changed.0)?;
-            let is_owner = |zone: &&Zone| zone.name() == own.name() && rule.path.starts_with(zone.path());
-            let owner = zones.iter().filter(is_owner).max_by_key(|zone| zone.path().len());
-            let other = owner.filter(|zone| zone.path().len() > own.path().len()).map(Zone::label);
-            warnings
-                .extend(other.map(|zone| {
-                    format!("this rule never applies, because the zone {zone} serves its paths")
-                }));
+            let config = context.load_config()?;
+            let own = find_zone(&config.zones, &changed.0)?;
+            warnings.extend(unused_warnings(own, &config));
+            let mut added = ZonePolicy::default();
+            added.add_rule(rule);
+            warnings.extend(config.zones.iter().flat_map(|inner| lost_bypasses(own, &added, inner)));
             warnings.iter().for_each(|warning| print_warning(warning, context.output));
             changed
         }
@@ -143,9 +141,7 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
             let config = settings_in_use(context).await?;
             let zone = find_zone(&config.zones, &zone)?;
             let policy = config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
-            for rule in policy.rules.iter().filter(|rule| is_outside(rule, zone)) {
-                let warning =
-                    format!("{}; replace it with '{}'", never_applies(rule, zone), whole_path(rule, zone));
+            for warning in unused_warnings(zone, &config) {
                 print_warning(&warning, context.output);
             }
             (zone.label(), policy)
@@ -158,6 +154,25 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
         }
     });
     Ok(())
+}
+
+/// Returns the warnings for the rules of a host after a zone was added to it, which can take their paths.
+pub(super) fn host_warnings(added: &Zone, config: &Config) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for zone in config.zones.iter().filter(|zone| zone.name() == added.name()) {
+        warnings.extend(unused_warnings(zone, config));
+        if let Some(policy) = config.zone_policy.get(&zone.label()) {
+            warnings.extend(lost_bypasses(zone, policy, added));
+        }
+    }
+    warnings
+}
+
+/// Returns a warning for each rule of a zone that applies to no request.
+fn unused_warnings(zone: &Zone, config: &Config) -> Vec<String> {
+    let Some(policy) = config.zone_policy.get(&zone.label()) else { return Vec::new() };
+    let unused = unused_rules(zone, policy, &config.zones).into_iter();
+    unused.map(|UnusedRule { message, next_step }| format!("{message}; {next_step}")).collect()
 }
 
 fn never_applies(rule: &ZoneRule, zone: &Zone) -> String {

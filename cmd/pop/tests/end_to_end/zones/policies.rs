@@ -205,3 +205,25 @@ fn a_rule_outside_of_its_zone_is_refused_and_one_in_the_file_is_a_warning_on_all
     }
     assert_eq!(home.call(&["zone", "rule", "rm", "a.example", "/cart*"]).unwrap()["rules"], json!([]));
 }
+
+#[test]
+fn the_commands_warn_of_a_rule_whose_paths_another_zone_or_rule_takes() {
+    let (origin, node) = (start_origin("o"), Node::start(&GATEWAY).unwrap());
+    let warnings = |line: &str| {
+        let line = line.replace("ORIGIN", &origin.url());
+        let output = node.command(&line.split(' ').collect::<Vec<_>>()).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    warnings("zone add a.example --origin ORIGIN");
+    assert!(!warnings("zone rule add a.example /shop/cart* --bypass").contains("never applies"));
+    for line in ["zone add a.example --path /shop/ --origin ORIGIN", "zone rule list a.example"] {
+        assert!(warnings(line).contains("because the zone a.example/shop/ serves its paths"), "{line}");
+    }
+    assert!(
+        warnings("zone rule add a.example /* --bypass")
+            .contains("does not apply in the zone a.example/shop/")
+    );
+    warnings("zone rule add a.example/shop/ /shop/* --ttl 1h");
+    assert!(warnings("zone rule add a.example/shop/ /* --bypass").contains("the rule /shop/* comes first"));
+}

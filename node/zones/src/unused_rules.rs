@@ -1,0 +1,172 @@
+//! Finds the rules of a zone that apply to no request, and the bypasses that miss the paths of another zone.
+
+use percent_encoding::percent_decode_str;
+use pop_config::internal::is_outside;
+use pop_config::{Zone, ZonePolicy, ZoneRule};
+use pop_serving::internal::PathPattern;
+
+/// A rule that applies to no request.
+#[derive(Debug)]
+pub struct UnusedRule {
+    /// The rule, its zone and the cause.
+    pub message: String,
+    /// The commands that correct it.
+    pub next_step: String,
+}
+
+/// The reason why a rule applies to no request.
+#[derive(Debug, PartialEq, Eq)]
+enum Cause<'a> {
+    /// It matches no path of its zone.
+    Outside,
+    /// It has `.` or `..` as a segment.
+    DotSegment,
+    /// This zone serves all of its paths.
+    OtherZone(&'a Zone),
+    /// The earlier rule with this path matches all of its paths in the zone.
+    EarlierRule(&'a str),
+}
+
+/// Returns the rules of a zone that apply to no request. `zones` are all zones of the node.
+pub fn unused_rules(zone: &Zone, policy: &ZonePolicy, zones: &[Zone]) -> Vec<UnusedRule> {
+    let rules = policy.rules.iter().enumerate();
+    let unused = rules.filter_map(|(index, rule)| {
+        let cause = find_cause(rule, &policy.rules[..index], zone, zones)?;
+        Some(describe(&cause, &rule.path, zone))
+    });
+    unused.collect()
+}
+
+/// Returns a warning for each bypass of `outer` that matches some paths of `inner`, if that zone serves them instead.
+/// A bypass that matches only such paths is among the [`unused_rules`].
+pub fn lost_bypasses(outer: &Zone, policy: &ZonePolicy, inner: &Zone) -> Vec<String> {
+    let Some(taken) = all_paths(inner).filter(|_| is_inside(inner, outer)) else { return Vec::new() };
+    let is_lost = |rule: &&ZoneRule| {
+        (rule.bypass || !rule.bypass_cookies.is_empty())
+            && PathPattern::parse(&rule.path).is_ok_and(|own| own.overlaps(&taken) && !taken.covers(&own))
+    };
+    let warning = |rule: &ZoneRule| {
+        format!(
+            "the bypass of {} in the zone {} does not apply in the zone {}, which needs its own rule",
+            rule.path,
+            outer.label(),
+            inner.label()
+        )
+    };
+    policy.rules.iter().filter(is_lost).map(warning).collect()
+}
+
+fn find_cause<'a>(
+    rule: &ZoneRule,
+    earlier: &'a [ZoneRule],
+    zone: &Zone,
+    zones: &'a [Zone],
+) -> Option<Cause<'a>> {
+    if is_outside(rule, zone) {
+        return Some(Cause::Outside);
+    }
+    let decoded = percent_decode_str(&rule.path).decode_utf8_lossy();
+    if decoded.split('/').any(|segment| matches!(segment, "." | "..")) {
+        return Some(Cause::DotSegment);
+    }
+    let own = PathPattern::parse(&rule.path).ok()?;
+    let takers = zones
+        .iter()
+        .filter(|other| is_inside(other, zone) && all_paths(other).is_some_and(|taken| taken.covers(&own)));
+    if let Some(other) = takers.max_by_key(|other| other.path().len()) {
+        return Some(Cause::OtherZone(other));
+    }
+    let whole = all_paths(zone)?;
+    let hiding = earlier.iter().find(|first| {
+        PathPattern::parse(&first.path).is_ok_and(|first| first.covers(&own) || first.covers(&whole))
+    });
+    hiding.map(|first| Cause::EarlierRule(&first.path))
+}
+
+fn describe(cause: &Cause<'_>, path: &str, zone: &Zone) -> UnusedRule {
+    let (label, base) = (zone.label(), zone.path());
+    let (why, correction) = match cause {
+        Cause::Outside => (
+            format!("all paths of the zone begin with {base}"),
+            "add the rule with the whole path".to_owned(),
+        ),
+        Cause::DotSegment => (
+            "a path with . or .. as a segment bypasses the cache and all rules".to_owned(),
+            "add the rule without such segments".to_owned(),
+        ),
+        Cause::OtherZone(other) => (
+            format!("the zone {} serves its paths", other.label()),
+            format!("add the rule to {}", other.label()),
+        ),
+        Cause::EarlierRule(first) => (
+            format!("the rule {first} comes first for all of its paths"),
+            format!("move its options to {first}"),
+        ),
+    };
+    UnusedRule {
+        message: format!("the rule {path} of the zone {label} never applies, because {why}"),
+        next_step: format!("run `pop zone rule rm {label} '{path}'`, {correction}, and purge the zone"),
+    }
+}
+
+/// Returns whether a zone serves a part of the paths of another one.
+fn is_inside(inner: &Zone, outer: &Zone) -> bool {
+    inner.name() == outer.name() && inner.path() != outer.path() && inner.path().starts_with(outer.path())
+}
+
+fn all_paths(zone: &Zone) -> Option<PathPattern> {
+    PathPattern::parse(&format!("{}*", zone.path())).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn zone(name: &str, path: &str) -> Zone {
+        Zone::new(name, "http://origin.example", Some(path), false).unwrap()
+    }
+
+    fn bypass(path: &str) -> ZoneRule {
+        let mut rule = ZoneRule::default();
+        rule.path = path.to_owned();
+        rule.bypass = true;
+        rule
+    }
+
+    #[test]
+    fn a_rule_is_unused_only_if_no_request_can_reach_it() {
+        let zones = [zone("a.example", "/"), zone("a.example", "/shop/"), zone("b.example", "/blog/")];
+        let [root, shop, _] = &zones;
+        for (own, earlier, path, expected) in [
+            (shop, "", "/cart*", Some(Cause::Outside)),
+            (shop, "", "/shop", None),
+            (shop, "", "/*", None),
+            (shop, "/shop/a/*", "/*", None),
+            (shop, "/shop/*", "/*", Some(Cause::EarlierRule("/shop/*"))),
+            (shop, "/sh*", "/:any/cart", Some(Cause::EarlierRule("/sh*"))),
+            (root, "/a/*", "/a/b", Some(Cause::EarlierRule("/a/*"))),
+            (root, "/a/*", "/*", None),
+            (root, "", "/a/../b", Some(Cause::DotSegment)),
+            (root, "", "/a/%2e/*", Some(Cause::DotSegment)),
+            (root, "", "/.*", None),
+            (root, "", "/shop/cart*", Some(Cause::OtherZone(shop))),
+            (root, "", "/%73hop/*", Some(Cause::OtherZone(shop))),
+            (root, "", "/shop*", None),
+            (root, "", "/blog/*", None),
+        ] {
+            let earlier: Vec<_> = earlier.split_whitespace().map(bypass).collect();
+            assert_eq!(find_cause(&bypass(path), &earlier, own, &zones), expected, "{path}");
+        }
+    }
+
+    #[test]
+    fn a_bypass_is_lost_for_the_paths_of_an_inner_zone() {
+        let (root, shop) = (zone("a.example", "/"), zone("a.example", "/shop/"));
+        for (path, count) in [("/*", 1), ("/:any/cart", 1), ("/blog/*", 0), ("/shop/cart*", 0)] {
+            let mut policy = ZonePolicy::default();
+            policy.add_rule(bypass(path));
+            assert_eq!(lost_bypasses(&root, &policy, &shop).len(), count, "{path}");
+            assert!(lost_bypasses(&shop, &policy, &root).is_empty(), "{path}");
+        }
+    }
+}

@@ -33,7 +33,8 @@ pub(crate) const MAX_INDEX: ByteCount = ByteCount::new(64 << 20);
 /// The folder of a zone for the files on another host.
 const FILES_FOLDER: &str = "_files/";
 /// The headers of the origin that clients get. Others can have cookies, signed URLs or lifetimes.
-const KEPT: [&str; 13] = [
+const KEPT: [&str; 14] = [
+    "content-encoding",
     "content-length",
     "content-range",
     "content-type",
@@ -273,6 +274,12 @@ impl ContentDigest {
 /// Returns the text of a header.
 pub(crate) fn text(headers: &HeaderMap, name: impl header::AsHeaderName) -> Option<&str> {
     headers.get(name)?.to_str().ok()
+}
+
+/// Returns whether the body of a response has a content coding.
+pub(crate) fn is_encoded(response: &HeaderMap) -> bool {
+    fields::items(response, header::CONTENT_ENCODING)
+        .any(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case(b"identity"))
 }
 
 fn is_hex(text: &str, length: usize) -> bool {

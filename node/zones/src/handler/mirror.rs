@@ -10,7 +10,9 @@ use pop_gateway::hosts::{Body, ZoneContext};
 
 use super::Handler;
 use crate::failure::Failure;
-use crate::mirror::{Class, MAX_INDEX, MISMATCH, Mirror, PREVIOUS, SIZE, TARGET, oci, range, text};
+use crate::mirror::{
+    Class, MAX_INDEX, MISMATCH, Mirror, PREVIOUS, SIZE, TARGET, is_encoded, oci, range, text,
+};
 use crate::request::{CDN_LOOP, ZoneRequest};
 use crate::response::not_modified;
 use crate::rules::range::{ContentRange, WantedRange, content_length};
@@ -157,6 +159,11 @@ impl MirrorVisit<'_> {
         mut response: Response<Body>,
         wanted: WantedRange,
     ) -> Result<Response<Body>, Failure> {
+        // The client counts decoded bytes, and would append encoded ones.
+        if is_encoded(response.headers()) && !self.mirror.kind.has_verifying_clients() {
+            let why = "the origin compresses this file unasked: download it from the start, without a range";
+            return Err(Failure::Denied { status: StatusCode::BAD_GATEWAY, why: why.to_owned() });
+        }
         range::check_condition(&self.head.headers, response.headers())?;
         let mut size = content_length(response.headers());
         // `Content-Range` needs the size, which only the end of this body shows.

@@ -15,7 +15,7 @@ use super::OriginClient;
 use super::exchange::NoResponse;
 use super::follow::{Followed, MirrorRequest};
 use super::verify::verified;
-use crate::mirror::{Class, ContentDigest, MAX_INDEX, MISMATCH, Mirror, TARGET, oci, text};
+use crate::mirror::{Class, ContentDigest, MAX_INDEX, MISMATCH, Mirror, TARGET, is_encoded, oci, text};
 use crate::request::{CDN_LOOP, ZoneRequest};
 use crate::rules::fields;
 use crate::rules::range::{ContentRange, content_length};
@@ -122,6 +122,10 @@ impl MirrorRead<'_> {
             let digest = fields::value(format!("sha256:{}", hex::encode(sha256(&manifest))));
             followed.response.headers_mut().insert(oci::DIGEST, digest);
         }
+        // That length is not the size of the file.
+        if is_encoded(followed.response.headers()) {
+            followed.response.headers_mut().remove(header::CONTENT_LENGTH);
+        }
         let pointer = self.mirror.kind.pointer(self.path, followed.response.headers(), self.known);
         let mut response = with_body(self.filter(followed), Vec::new());
         if response.status().as_u16() >= 400 {
@@ -154,7 +158,7 @@ impl MirrorRead<'_> {
         self.request.method = Method::GET;
         let followed = self.request.send().await?;
         let (page, sent) = (followed.url.clone(), followed.response.headers());
-        let is_packed = sent.get(header::CONTENT_ENCODING).is_some_and(|encoding| encoding != "identity");
+        let is_packed = is_encoded(sent);
         let tag =
             text(sent, header::ETAG).map(|tag| tag.trim_start_matches("W/").trim_matches('"').to_owned());
         let mut response = self.filter(followed);
@@ -206,6 +210,12 @@ impl MirrorRead<'_> {
         headers.remove(header::LINK);
         headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
         let Some(digest) = digest else { return Ok(response) };
+        // The digest is that of the plain file, and the client would keep the bytes that precede the mismatch.
+        if is_encoded(headers) && !self.mirror.kind.has_verifying_clients() {
+            return Err("the origin compresses a file unasked, so its digest cannot be verified"
+                .to_owned()
+                .into());
+        }
         headers.insert(header::ETAG, fields::value(format!("\"{}\"", digest.text)));
         headers.extend(
             self.request.repository.as_ref().map(|_| (oci::DIGEST, fields::value(digest.text.clone()))),
@@ -216,6 +226,8 @@ impl MirrorRead<'_> {
         if !is_whole || self.request.method == Method::HEAD {
             return Ok(response);
         }
+        // Bytes that match the digest are the file itself, such as an archive that a bucket labels as encoded.
+        headers.remove(header::CONTENT_ENCODING);
         let is_empty = content_length(headers) == Some(0);
         let mut response = response.map(|body| verified(self.request.clone(), body, digest.clone()));
         // It has no bytes to hold back.
@@ -231,6 +243,9 @@ impl MirrorRead<'_> {
     fn filter(&self, Followed { mut response, url, .. }: Followed) -> Response<Body> {
         if response.headers().contains_key(header::TRANSFER_ENCODING) {
             response.headers_mut().remove(header::CONTENT_LENGTH);
+        }
+        if !is_encoded(response.headers()) {
+            response.headers_mut().remove(header::CONTENT_ENCODING);
         }
         *response.headers_mut() = self.mirror.filter_headers(self.origin, &url, response.headers());
         if self.request.repository.is_some() && matches!(response.status().as_u16(), 401 | 403) {
@@ -249,7 +264,9 @@ impl MirrorRead<'_> {
     }
 }
 
+/// Replaces the body of a response by one that is not encoded.
 fn with_body(mut response: Response<Body>, body: Vec<u8>) -> Response<Body> {
+    response.headers_mut().remove(header::CONTENT_ENCODING);
     response.headers_mut().insert(header::CONTENT_LENGTH, body.len().into());
     response.map(|_| body.into())
 }

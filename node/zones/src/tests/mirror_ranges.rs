@@ -135,3 +135,21 @@ async fn a_client_that_verifies_nothing_cannot_resume_after_wrong_bytes() {
     assert_eq!(node.get(&path, &format!("{OURS} | range: bytes=2000000-")).await.status, 409);
     assert!(node.get(&path, OURS).await.is(200, &right));
 }
+
+#[tokio::test]
+async fn encoded_bytes_never_pass_for_the_file() {
+    let data = content(100, 0);
+    // The encoding of the whole file unless that fails, and the status of a range.
+    let expected = [(None, 502), (Some("gzip"), 502), (Some(""), 206), (Some("gzip"), 206)];
+    for ((kind, path, headers), (encoding, range_status)) in files(&data).into_iter().zip(expected) {
+        let (origin, node) = start(kind).await;
+        origin.serve(&data, &format!("{headers} | content-encoding: gzip"));
+        for _ in 0..2 {
+            let answer = node.get(&path, OURS).await;
+            let sent = answer.headers.get("content-encoding").map_or("", |name| name.to_str().unwrap());
+            assert_eq!(answer.is(200, &data).then_some(sent), encoding, "{kind} {headers}");
+        }
+        let part = node.get(&path, &format!("{OURS} | range: bytes=5-")).await;
+        assert_eq!(part.status, range_status, "{kind} {headers}");
+    }
+}

@@ -118,9 +118,18 @@ impl Handler {
         {
             response.extensions_mut().insert(LoginChallenge);
         }
+        if result.as_ref().is_ok_and(login::is_challenge) {
+            Box::pin(self.purge_after_challenge()).await;
+        }
         let result = result.map(|response| compared.observe(&self.zone, &trace, response));
         let cause = |trace: &Trace, status| trace.cause(status, target.query().is_some(), has_cookie);
         self.report(result, trace, &rule, target.path(), cause)
+    }
+
+    async fn purge_after_challenge(&self) {
+        if let Err(error) = purge::record_first_challenge(&self.cache.records, &self.zone.config).await {
+            tracing::warn!(error = %error, "cannot purge a zone whose origin logs in connections");
+        }
     }
 
     async fn send(

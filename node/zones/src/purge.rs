@@ -74,6 +74,18 @@ pub(crate) async fn record_all(records: &Records, name: &str) -> Result<(), ApiE
     records.put(&folder(name), Vec::new()).await.map(drop).map_err(storage_error)
 }
 
+/// Purges a whole zone at the first sign that its origin logs in connections. Earlier releases have stored the pages behind
+/// such logins for all clients. A record notes that this is done, until the next purge of the whole zone deletes it.
+pub(crate) async fn record_first_challenge(records: &Records, zone: &Zone) -> Result<(), RecordError> {
+    let folder = folder(zone.name());
+    let done = format!("{folder}challenge");
+    if records.get(&done).is_none() {
+        records.put(&folder, Vec::new()).await?;
+        records.put(&done, Vec::new()).await?;
+    }
+    Ok(())
+}
+
 /// Returns a number that changes with each record.
 pub(crate) fn version(records: &Records) -> u64 {
     // No record comes after this cursor, so the call only moves it to the present.

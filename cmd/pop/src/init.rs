@@ -2,7 +2,7 @@
 //!
 //! It runs the daemon once, without peers, because only the daemon creates wallets and chains.
 
-use std::io::{BufRead, IsTerminal, Write};
+use std::io::IsTerminal;
 use std::path::Path;
 
 use clap::Args;
@@ -18,6 +18,7 @@ use crate::errors::{config_error, daemon_error, write_error};
 use crate::output::{fields, print_warning};
 use crate::paths::command_for;
 use crate::play_money::uses_play_money;
+use crate::questions::{confirm, prompt};
 use crate::{blocking, input, reload, service, start};
 
 /// A question that `pop init` asks about a setting.
@@ -259,36 +260,6 @@ async fn ask(repo: &Path, exists: bool) -> Result<Answers, Error> {
     let (answers, file) = answers.await.map_err(|error| Error::of(ErrorCode::Internal, &error))?;
     let key = if file.is_empty() { None } else { Some(input::read_key(Path::new(&file)).await?) };
     Ok(Answers { key, ..answers })
-}
-
-/// Asks a question whose default answer is no.
-fn confirm(question: &str) -> std::io::Result<bool> {
-    let check =
-        |text: &str| ["y", "n"].contains(&text).then_some(()).ok_or_else(|| "answer y or n".to_owned());
-    Ok(prompt(&format!("{question} y or n"), "n", check)? == "y")
-}
-
-/// Asks the user for a value on the terminal until `check` accepts the answer. An empty answer or the end of the input
-/// selects the default, and "none" an empty value.
-fn prompt(text: &str, default: &str, check: impl Fn(&str) -> Result<(), String>) -> std::io::Result<String> {
-    let mut to = std::io::stderr().lock();
-    loop {
-        write!(to, "{text} [{}] ", if default.is_empty() { "none" } else { default })?;
-        to.flush()?;
-        let mut answer = String::new();
-        if std::io::stdin().lock().read_line(&mut answer)? == 0 {
-            return Ok(default.to_owned());
-        }
-        let answer = match answer.trim() {
-            "" => default,
-            "none" => "",
-            answer => answer,
-        };
-        match check(answer) {
-            Ok(()) => return Ok(answer.to_owned()),
-            Err(why) => writeln!(to, "{why}")?,
-        }
-    }
 }
 
 #[cfg(test)]

@@ -33,6 +33,7 @@ mod peers;
 mod pipe;
 mod play_money;
 mod progress;
+mod questions;
 mod reconcile;
 mod reload;
 mod repair;

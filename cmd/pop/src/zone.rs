@@ -221,6 +221,8 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
     }
     if policy.signed {
         sign::key_file(context).await?;
+    } else {
+        sign::confirm_end(&zone.label(), context).await?;
     }
     let has_gateway = match &daemon {
         Some(client) => !is_empty(&running_setting(client, "gateway_listen").await?.1),

@@ -1,5 +1,6 @@
 //! `zone sign`: makes a URL that a site or a zone with signed URLs answers for a time.
 
+use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use pop_rpc::{Error, ErrorCode};
@@ -50,4 +51,19 @@ pub(crate) async fn key_file(context: &Context) -> Result<PathBuf, Error> {
             "run `(umask 077; openssl rand -hex 32 > ~/signing.key)`, `{command} config set signing_key_file ~/signing.key` and `{command} reload`"
         ))
     })
+}
+
+/// Asks the person at the terminal before a zone that needs signed URLs becomes public. A script is not asked.
+pub(super) async fn confirm_end(label: &str, context: &Context) -> Result<(), Error> {
+    let is_person = !context.output.json && std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+    if !is_person || !context.load_config()?.zone_policy.get(label).is_some_and(|policy| policy.signed) {
+        return Ok(());
+    }
+    let question = format!("{label} needs signed URLs. Make it public?");
+    let answer = crate::blocking::run_blocking(move || crate::questions::confirm(&question)).await;
+    if answer.map_err(|error| Error::of(ErrorCode::Internal, &error))? {
+        return Ok(());
+    }
+    Err(Error::new(ErrorCode::Refused, format!("{label} was not changed"))
+        .with_hint("to keep the signed URLs, repeat the command with --signed"))
 }

@@ -207,7 +207,9 @@ pub(super) fn snapshots(dir: &Path) -> Result<Vec<PathBuf>, KeyValueError> {
 
 /// Returns the position of the newest snapshot, or zero. It changes only when a program opens the database.
 pub(super) fn newest_snapshot(dir: &Path) -> Result<u64, KeyValueError> {
-    let position = |path: PathBuf| u64::from_str_radix(path.extension()?.to_str()?, 16).ok();
+    // Sled also uses one that a crash has left with a further extension.
+    let position =
+        |path: PathBuf| u64::from_str_radix(path.file_name()?.to_str()?.split('.').nth(1)?, 16).ok();
     Ok(snapshots(dir)?.into_iter().filter_map(position).max().unwrap_or(0))
 }
 

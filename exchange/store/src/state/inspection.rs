@@ -147,7 +147,7 @@ impl Inspection {
             _ if self.is_consistent() => false,
             Opener::ThisRelease => false,
             Opener::EarlierRelease => true,
-            Opener::Unknown | Opener::Opening => self.counted.is_ok() && self.stated.is_some(),
+            Opener::Unknown => self.counted.is_ok() && self.stated.is_some(),
         }
     }
 

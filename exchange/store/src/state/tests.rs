@@ -203,6 +203,7 @@ fn a_salvage_without_a_journal_skips_only_the_damaged_page() {
 /// Changes a row as a release does that knows neither the tally nor the journal.
 fn write_as_earlier_release(dir: &Path, value: &[u8]) {
     let database = Database::open(dir).unwrap();
+    marker::Marker::write(dir, database.generation().unwrap().unwrap()).unwrap();
     database.replace(&row_key("records", b"earlier"), Some(value)).unwrap();
     database.sync().unwrap();
 }
@@ -218,6 +219,40 @@ fn the_changes_of_an_earlier_release_are_kept_and_get_into_the_journal() {
         Damage::Deleted.apply(&dir.path().join("db"));
         assert!(all_rows(&KeyValueStore::open(dir.path()).unwrap()) == expected);
     }
+}
+
+#[test]
+fn the_changes_of_an_earlier_release_are_kept_after_a_start_that_was_killed() {
+    type KilledStart = fn(&Path);
+    let before_the_snapshot_is_renamed: KilledStart = |dir| {
+        drop(Database::open(dir).unwrap());
+        let snapshot = database::snapshots(dir).unwrap().pop().unwrap();
+        fs::rename(&snapshot, snapshot.with_added_extension("generating")).unwrap();
+    };
+    let at_once: KilledStart = |_| {};
+    for is_this_release in [false, true] {
+        for killed_start in [at_once, before_the_snapshot_is_renamed] {
+            let dir = tempfile::tempdir().unwrap();
+            fill(dir.path(), &mut StdRng::seed_from_u64(9), &[20, 0], 50);
+            if is_this_release {
+                marker::LastOpening::begin(dir.path()).unwrap();
+            }
+            killed_start(dir.path());
+            write_as_earlier_release(dir.path(), b"1");
+            let state = KeyValueStore::open(dir.path()).unwrap();
+            assert_eq!(state.get("records", b"earlier").unwrap(), Some(b"1".to_vec()));
+        }
+    }
+}
+
+#[test]
+fn a_start_that_was_killed_does_not_pass_damage_for_the_changes_of_an_earlier_release() {
+    let dir = tempfile::tempdir().unwrap();
+    let expected = fill(dir.path(), &mut StdRng::seed_from_u64(10), &[20], 50);
+    marker::LastOpening::begin(dir.path()).unwrap();
+    let (table, key) = expected.keys().next().unwrap();
+    Database::open(dir.path()).unwrap().replace(&row_key(table, key), None).unwrap();
+    assert!(all_rows(&KeyValueStore::open(dir.path()).unwrap()) == expected);
 }
 
 #[test]

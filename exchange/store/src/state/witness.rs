@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use super::database::{self, Database};
 use super::files::{self, at, seal, unseal};
+use super::marker::LastOpening;
 use super::tally::Tally;
 use crate::bytes_at::{len_u64, u64_at};
 use crate::error::KeyValueError;
@@ -26,26 +27,13 @@ pub(super) enum Opener {
     ThisRelease,
     /// One that changes rows without the tally and the journal.
     EarlierRelease,
+    /// There is no valid witness.
     #[default]
     Unknown,
-    /// This release, until it knows the snapshot that sled writes. Only the file has this value.
-    Opening,
 }
 
 impl Opener {
-    const BY_NUMBER: [Self; 4] = [Self::ThisRelease, Self::EarlierRelease, Self::Unknown, Self::Opening];
-
-    /// Returns who has opened the database last, from the `recorded` snapshot and the one that was `found`.
-    const fn given_snapshots(self, recorded: u64, found: u64) -> Self {
-        // A program that opens the database leaves a snapshot, so a missing one says nothing.
-        let was_opened = found != recorded && found != 0;
-        match self {
-            Self::ThisRelease if was_opened => Self::EarlierRelease,
-            Self::Opening if was_opened => Self::Unknown,
-            Self::ThisRelease | Self::Opening => Self::ThisRelease,
-            Self::EarlierRelease | Self::Unknown => self,
-        }
-    }
+    const BY_NUMBER: [Self; 3] = [Self::ThisRelease, Self::EarlierRelease, Self::Unknown];
 }
 
 /// The content of the file.
@@ -64,6 +52,21 @@ pub(super) struct Witness {
 }
 
 impl Witness {
+    /// Returns who has opened the database last, given the position of its newest snapshot.
+    fn find_opener(&self, snapshot: u64, last_opening: LastOpening) -> Opener {
+        let was_opened_by_another = match last_opening {
+            // A program that opens the database leaves a snapshot, so a missing one says nothing.
+            LastOpening::Finished => snapshot != self.snapshot && snapshot != 0,
+            LastOpening::Interrupted => false,
+            LastOpening::Overtaken => true,
+        };
+        if self.opener == Opener::ThisRelease && was_opened_by_another {
+            Opener::EarlierRelease
+        } else {
+            self.opener
+        }
+    }
+
     fn decode(bytes: &[u8]) -> Option<Self> {
         let body = unseal(MAGIC, bytes).filter(|body| body.len() == BODY_LEN)?;
         Some(Self {
@@ -142,7 +145,7 @@ impl Witnesses {
         database::wait_until_closed(dir)?;
         let found = own.read()?.filter(|found| expected.is_none_or(|expected| expected == found.generation));
         let mut current = found.unwrap_or_default();
-        current.opener = current.opener.given_snapshots(current.snapshot, database::newest_snapshot(dir)?);
+        current.opener = current.find_opener(database::newest_snapshot(dir)?, LastOpening::find(dir)?);
         let outside = outside.map(WitnessFile::open).transpose()?;
         let found_outside = outside.as_ref().map(WitnessFile::read).transpose()?.flatten();
         Ok(Self { dir: dir.to_owned(), own, outside, current, found_outside, is_known: found.is_some() })
@@ -166,16 +169,25 @@ impl Witnesses {
 
     /// Opens the database, and records the new snapshot, so that a later start does not take it for that of an earlier release.
     pub(super) fn open_database(&mut self) -> Result<Database, KeyValueError> {
-        if self.current.opener == Opener::ThisRelease {
-            self.own.write(&Witness { opener: Opener::Opening, ..self.current }.encode())?;
+        if self.current.opener == Opener::EarlierRelease {
+            // The next steps remove the signs of that.
+            self.write_durably()?;
         }
+        LastOpening::begin(&self.dir)?;
         let database = Database::open(&self.dir)?;
         database.outdate_snapshot()?;
         self.current.snapshot = database::newest_snapshot(&self.dir)?;
         if self.is_known {
-            self.own.write(&self.current.encode())?;
+            self.write_durably()?;
         }
+        LastOpening::finish(&self.dir)?;
         Ok(database)
+    }
+
+    /// Writes and syncs the witness in the state's own folder.
+    fn write_durably(&self) -> Result<(), KeyValueError> {
+        self.own.write(&self.current.encode())?;
+        self.own.file.sync_data().map_err(at(&self.own.path))
     }
 
     /// Starts to witness a database that was checked, and is durable.
@@ -195,7 +207,7 @@ impl Witnesses {
             ..self.current
         };
         self.write()?;
-        self.own.file.sync_data().map_err(at(&self.own.path))
+        self.write_durably()
     }
 
     pub(super) fn write(&self) -> Result<(), KeyValueError> {
@@ -217,18 +229,21 @@ mod tests {
 
     #[test]
     fn a_snapshot_that_was_not_recorded_shows_another_opener() {
-        use Opener::{EarlierRelease, Opening, ThisRelease, Unknown};
-        for (recorded, found, expected) in [
-            (ThisRelease, 5, ThisRelease),
-            (ThisRelease, 0, ThisRelease),
-            (ThisRelease, 9, EarlierRelease),
-            (ThisRelease, 2, EarlierRelease),
-            (Opening, 5, ThisRelease),
-            (Opening, 9, Unknown),
-            (EarlierRelease, 5, EarlierRelease),
-            (Unknown, 5, Unknown),
+        use LastOpening::{Finished, Interrupted, Overtaken};
+        use Opener::{EarlierRelease, ThisRelease, Unknown};
+        for (opener, snapshot, last_opening, expected) in [
+            (ThisRelease, 5, Finished, ThisRelease),
+            (ThisRelease, 0, Finished, ThisRelease),
+            (ThisRelease, 9, Finished, EarlierRelease),
+            (ThisRelease, 2, Finished, EarlierRelease),
+            (ThisRelease, 9, Interrupted, ThisRelease),
+            (ThisRelease, 5, Overtaken, EarlierRelease),
+            (EarlierRelease, 5, Interrupted, EarlierRelease),
+            (Unknown, 9, Finished, Unknown),
         ] {
-            assert_eq!(recorded.given_snapshots(5, found), expected, "{recorded:?} {found}");
+            let witness = Witness { opener, snapshot: 5, ..Witness::default() };
+            let found = witness.find_opener(snapshot, last_opening);
+            assert_eq!(found, expected, "{opener:?} {snapshot} {last_opening:?}");
         }
     }
 }

@@ -151,24 +151,11 @@ impl DaemonError {
     /// Returns a hint about what the operator can do.
     pub fn hint(&self) -> &'static str {
         match self {
-            Self::Repo(RepoError::InUse { .. }) => {
-                "use the running daemon, stop it with `pop off`, or choose another --repo"
-            }
-            Self::Repo(RepoError::NewerFormat { .. } | RepoError::UnknownFormat { .. }) => {
-                "nothing was changed; if no newer pop has ever used the repo, its file `format` is damaged: delete it"
-            }
-            Self::Repo(RepoError::Identity { .. }) => {
-                "restore the file from a backup if you can: with a new peer ID, the node must join its cluster again"
-            }
-            Self::Repo(RepoError::Io { source, .. }) if source.kind() == std::io::ErrorKind::InvalidData => {
-                "restore this file from a backup, or delete it to get a new one"
-            }
-            Self::Repo(RepoError::NewerStore(_))
-            | Self::Store(OpenError::NewerRecord { .. })
+            Self::Repo(error) => repo_hint(error),
+            Self::Store(OpenError::NewerRecord { .. })
             | Self::Connector(ConnectorError::Postgres(PostgresError::NewerFormat(_))) => {
                 "nothing was changed"
             }
-            Self::Repo(_) => "check this path, its permissions and the disk",
             Self::Store(OpenError::InUse { .. }) => "stop the other process that uses the store",
             Self::Store(OpenError::Damaged { .. })
             | Self::Connector(ConnectorError::State(pop_store::KeyValueError::Damaged { .. })) => {
@@ -184,27 +171,7 @@ impl DaemonError {
             | Self::Interledger(_)
             | Self::Tx(_) => "check the disk and its free space",
             Self::NoRegion => "set at least one, like --regions Global",
-            Self::Money(PaymentSetupError::Keys(keys)) if requires_passphrase(keys) => {
-                "set POP_WALLET_PASSPHRASE or POP_WALLET_PASSPHRASE_FILE"
-            }
-            Self::Money(PaymentSetupError::Keys(keys))
-                if matches!(**keys, pop_keys::KeystoreError::Locked(_)) =>
-            {
-                "set the passphrase of the keys in POP_WALLET_PASSPHRASE or POP_WALLET_PASSPHRASE_FILE; nothing was changed. If it is right, restore keystore/ADDRESS.key from a backup, or move it away to start without it"
-            }
-            Self::Money(money) if money.is_locked() => {
-                "set the passphrase of the keys in POP_WALLET_PASSPHRASE or POP_WALLET_PASSPHRASE_FILE; nothing was changed"
-            }
-            Self::Money(PaymentSetupError::Chain { .. }) => {
-                "check --chain and --chain-token-file, and that the chain's node runs"
-            }
-            Self::Money(PaymentSetupError::Keys(_)) => {
-                "check the folder `keystore` of the repo, and the disk"
-            }
-            Self::Money(PaymentSetupError::Repo(_)) => {
-                "restore this file from a backup, or delete it and give the new token to the nodes that use this chain"
-            }
-            Self::Money(_) => "check the chain settings with `pop config show --origin`",
+            Self::Money(error) => money_hint(error),
             Self::Listen { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {
                 "another program uses this port; choose another one with --listen"
             }
@@ -237,6 +204,47 @@ impl DaemonError {
                 "start the node again, and report a bug if it keeps happening"
             }
         }
+    }
+}
+
+/// Returns what the operator can do about an error of the repo.
+fn repo_hint(error: &RepoError) -> &'static str {
+    match error {
+        RepoError::InUse { .. } => "use the running daemon, stop it with `pop off`, or choose another --repo",
+        RepoError::NewerFormat { .. } | RepoError::UnknownFormat { .. } => {
+            "nothing was changed; if no newer pop has ever used the repo, its file `format` is damaged: delete it"
+        }
+        RepoError::Identity { .. } => {
+            "restore the file from a backup if you can: with a new peer ID, the node must join its cluster again"
+        }
+        RepoError::Io { source, .. } if source.kind() == std::io::ErrorKind::InvalidData => {
+            "restore this file from a backup, or delete it to get a new one"
+        }
+        RepoError::NewerStore(_) => "nothing was changed",
+        _ => "check this path, its permissions and the disk",
+    }
+}
+
+/// Returns what the operator can do about an error of the wallet or its chain.
+fn money_hint(error: &PaymentSetupError) -> &'static str {
+    match error {
+        PaymentSetupError::Keys(keys) if requires_passphrase(keys) => {
+            "set POP_WALLET_PASSPHRASE or POP_WALLET_PASSPHRASE_FILE"
+        }
+        PaymentSetupError::Keys(keys) if matches!(**keys, pop_keys::KeystoreError::Locked(_)) => {
+            "set the passphrase of the keys in POP_WALLET_PASSPHRASE or POP_WALLET_PASSPHRASE_FILE; nothing was changed. If it is right, restore keystore/ADDRESS.key from a backup, or move it away to start without it"
+        }
+        _ if error.is_locked() => {
+            "set the passphrase of the keys in POP_WALLET_PASSPHRASE or POP_WALLET_PASSPHRASE_FILE; nothing was changed"
+        }
+        PaymentSetupError::Chain { .. } => {
+            "check --chain and --chain-token-file, and that the chain's node runs"
+        }
+        PaymentSetupError::Keys(_) => "check the folder `keystore` of the repo, and the disk",
+        PaymentSetupError::Repo(_) => {
+            "restore this file from a backup, or delete it and give the new token to the nodes that use this chain"
+        }
+        _ => "check the chain settings with `pop config show --origin`",
     }
 }
 

@@ -130,7 +130,7 @@ async fn a_client_that_verifies_nothing_cannot_resume_after_wrong_bytes() {
     let ((origin, node), right) = (start("huggingface").await, content(3 * MIB, 0));
     let [(_, path, headers), ..] = files(&right);
     let file = origin.serve(&content(3 * MIB, 1), &headers);
-    assert!(!node.get(&path, OURS).await.body.is_some_and(|body| body.len() == right.len()));
+    assert!(node.get(&path, OURS).await.body.is_none_or(|body| body.len() != right.len()));
     file.lock().data = right.clone();
     assert_eq!(node.get(&path, &format!("{OURS} | range: bytes=2000000-")).await.status, 409);
     assert!(node.get(&path, OURS).await.is(200, &right));

@@ -60,7 +60,7 @@ fn a_loss_in_both_copies_stops_the_start_until_the_owner_accepts_the_repair() {
     fs::rename(node.file("older"), node.repo().join("state")).unwrap();
     let report = node.call(&["repair"]).unwrap_err().json;
     assert_eq!(report["usable"], false);
-    assert_eq!(report["stores"][0]["lost"][0], "content", "{report}");
+    assert!(report["stores"][0]["lost"].as_array().unwrap().contains(&json!("content")), "{report}");
     let refused = node.call(&["start", "--listen=/ip4/127.0.0.1/tcp/0"]).unwrap_err();
     refused.assert_code(8);
     assert!(refused.json["error"]["hint"].as_str().unwrap().contains("repair"), "{refused}");

@@ -10,7 +10,7 @@ pub fn log_sled_panics() {
     std::panic::set_hook(Box::new(move |panic| match panic.location() {
         Some(location) if location.file().contains("sled-0.34.7/") => {
             let cause: String = panic.payload_as_str().unwrap_or_default().chars().take(MAX_CAUSE).collect();
-            tracing::warn!(%cause, "the database of the state has failed");
+            tracing::warn!(%cause, "a database of the store has failed");
         }
         Some(_) | None => default(panic),
     }));

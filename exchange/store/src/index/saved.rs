@@ -113,7 +113,10 @@ impl Index {
 /// Calls a function of sled and converts its panics to errors.
 fn catch_panics<T>(call: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
     let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(call));
-    Ok(outcome.map_err(|_| io::Error::other("the database panicked"))??)
+    Ok(outcome.map_err(|panic| {
+        let cause = panic.downcast_ref::<String>().map_or("no cause is known", String::as_str);
+        io::Error::other(format!("sled has failed: {cause}"))
+    })??)
 }
 
 fn open_database(dir: &Path) -> sled::Result<sled::Db> {

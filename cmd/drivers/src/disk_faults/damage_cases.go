@@ -259,7 +259,7 @@ func (d damage) isNamedIn(message string) bool {
 	}
 	// A name like "format" is also a word.
 	if !strings.ContainsAny(d.files[0], "./") {
-		return strings.Contains(message, "repo/"+d.files[0])
+		return strings.Contains(message, "repo/"+d.files[0]) || strings.Contains(message, "file `"+d.files[0]+"`")
 	}
 	return strings.Contains(message, d.files[0])
 }

@@ -4,6 +4,28 @@ use pop_units::ByteCount;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The kind of reason why a zone gets no usable response from its origin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum OriginCause {
+    /// The origin sends no response: its name is unknown, or the connection is refused, times out or is cut.
+    Unreachable,
+    /// No authority that this node trusts has issued the certificate of the origin.
+    UntrustedCertificate,
+    /// The file in `request_headers_file` cannot be used.
+    SecretFile,
+    /// The node has no credentials for the bucket, or the bucket refuses them.
+    BucketAccess,
+    /// The origin of a mirror answers with an error, a limit or wrong content.
+    MirrorOrigin,
+    /// No member that holds the zone is connected.
+    NoHolder,
+    /// Any other cause, also one that only a newer daemon knows.
+    #[serde(other)]
+    Other,
+}
+
 results! {
     /// A zone, with the counters of this node since its start.
     #[derive(Default)]
@@ -61,6 +83,9 @@ results! {
         /// Why the last request to the origin got no response.
         #[serde(default)]
         pub origin_error: Option<String>,
+        /// The kind of that error. Absent without one, and in the answer of an older daemon.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub origin_cause: Option<OriginCause>,
         /// The number of the last requests to the origin that have all failed.
         #[serde(default)]
         pub origin_errors_in_a_row: u64,
@@ -119,5 +144,17 @@ results! {
         pub variant: Vec<String>,
         /// The names in `Cache-Groups`.
         pub groups: Vec<String>,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_of_a_newer_daemon_is_read_as_other() {
+        let read = |json| serde_json::from_str::<OriginCause>(json).unwrap();
+        assert_eq!(read("\"no_holder\""), OriginCause::NoHolder);
+        assert_eq!(read("\"from_the_future\""), OriginCause::Other);
     }
 }

@@ -21,6 +21,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::entries::Entries;
 use crate::entry::Entry;
+use crate::fair_limiter::FairLimiter;
 use crate::flights::Flights;
 use crate::key::Key;
 use crate::limits::Limits;
@@ -28,7 +29,6 @@ use crate::parts::StagedLeaves;
 use crate::purge;
 use crate::rules::fields;
 use crate::saved;
-use crate::shares::Shares;
 use crate::upstream::Upstream;
 use crate::zone::ActiveZone;
 
@@ -63,8 +63,8 @@ pub(crate) struct Cache {
     pub(crate) upstream: Upstream,
     /// The name of this node in `CDN-Loop`.
     pub(crate) name: HeaderValue,
-    pub(crate) fills: Shares,
-    pub(crate) tunnels: Shares,
+    pub(crate) fills: FairLimiter,
+    pub(crate) tunnels: FairLimiter,
     pub(crate) compression_mib: Semaphore,
     /// Whether `stale-while-revalidate` and `stale-if-error` apply in spite of `s-maxage`.
     pub(crate) is_stale_with_s_maxage: AtomicBool,
@@ -122,8 +122,8 @@ impl Cache {
             flights: Flights::new(),
             upstream: Upstream::new(limits),
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
-            fills: Shares::new(MAX_FILLS),
-            tunnels: Shares::new(MAX_TUNNELS),
+            fills: FairLimiter::new(MAX_FILLS),
+            tunnels: FairLimiter::new(MAX_TUNNELS),
             compression_mib: Semaphore::new(COMPRESSION_MIB),
             settings: AtomicU64::new(0),
             first_version: purge::version(&records),

@@ -13,7 +13,7 @@ use pop_units::ByteCount;
 use tokio::time::{Instant, timeout_at};
 
 use crate::failure::Failure;
-use crate::shares::SharePermit;
+use crate::fair_limiter::FairPermit;
 use crate::zone::ActiveZone;
 
 /// A body that is being received.
@@ -30,20 +30,20 @@ pub(crate) struct Download {
     /// The key with which the bytes are encrypted, and the offset of the next one that `body` returns.
     cipher: Option<(BodyKey, u64)>,
     silence: Duration,
-    sender: Sender,
+    sender: BodySender,
 }
 
 /// The origin or the member that sends a body.
-pub(crate) struct Sender {
+pub(crate) struct BodySender {
     pub(crate) zone: Arc<ActiveZone>,
     /// `None` for the origin.
     pub(crate) member: Option<u32>,
     /// The permit of the request, which a relayed body outlives.
-    pub(crate) _permit: Option<Arc<SharePermit>>,
+    pub(crate) _permit: Option<Arc<FairPermit>>,
 }
 
 impl Download {
-    pub(crate) fn new(body: Body, expected: Option<u64>, silence: Duration, sender: Sender) -> Self {
+    pub(crate) fn new(body: Body, expected: Option<u64>, silence: Duration, sender: BodySender) -> Self {
         Self {
             body,
             expected,
@@ -152,7 +152,7 @@ impl Download {
     }
 }
 
-impl Sender {
+impl BodySender {
     /// Counts the failure of a body, and returns it. After that of a member, another source is worth a try, as after a cut.
     fn on_failure(&self, failure: Failure) -> Failure {
         let Some(member) = self.member else {

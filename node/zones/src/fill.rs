@@ -14,12 +14,12 @@ use crate::cache::{Cache, Commit, CommitContent};
 use crate::download::Download;
 use crate::entry::Entry;
 use crate::failure::Failure;
+use crate::fair_limiter::FairPermit;
 use crate::parts::{Claim, PartSource, SentLeaf, StagedLeaves, Step};
 use crate::request::ZoneRequest;
 use crate::resume;
 use crate::rules::freshness::{ExchangeTimes, Freshness, Refusal};
 use crate::rules::range::{ContentRange, LEAF, WantedRange, content_length, round_up};
-use crate::shares::SharePermit;
 use crate::upstream::Reply;
 
 /// How long a fill of a declared length goes on without readers. One of an undeclared length gets the time of a silence.
@@ -31,7 +31,7 @@ pub(crate) struct Filler {
     request: Arc<ZoneRequest>,
     entry: Arc<Entry>,
     claim: Claim,
-    _permit: SharePermit,
+    _permit: FairPermit,
     is_copy: bool,
     /// The offset of the first of `leaves`.
     start: u64,
@@ -45,7 +45,7 @@ impl Filler {
         request: &Arc<ZoneRequest>,
         entry: &Arc<Entry>,
         claim: Claim,
-        permit: SharePermit,
+        permit: FairPermit,
     ) -> Self {
         let (cache, request, entry) = (Arc::clone(cache), Arc::clone(request), Arc::clone(entry));
         let start = claim.range().start;

@@ -14,6 +14,7 @@ mod entry;
 mod explain;
 mod failover;
 mod failure;
+mod fair_limiter;
 mod fetch;
 mod fill;
 mod flights;
@@ -38,7 +39,6 @@ mod resume;
 mod reuse;
 mod rules;
 mod saved;
-mod shares;
 mod sweep;
 #[cfg(test)]
 mod tests;
@@ -54,7 +54,7 @@ mod zones;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::members::{Asker, ClusterLinks, KnownMember};
-    pub use crate::unused_rules::{UnusedRule, lost_bypasses, unused_rules};
+    pub use crate::unused_rules::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
     pub use crate::zones::cluster::ClusterZones;
     pub use crate::zones::registries::find_registries;
     pub use crate::zones::{alias_target, find_rule, remote_holders, unmatched_rules, zone_counters};

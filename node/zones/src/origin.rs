@@ -29,13 +29,13 @@ pub(crate) use self::exchange::RequestBody;
 use self::exchange::exchange;
 use self::pool::{ConnectionPool, LoginConnections};
 use crate::failure::Failure;
+use crate::fair_limiter::FairLimiter;
 use crate::key::short_hash;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::compression::COMPRESSED_HEADER;
 use crate::rules::fields::{self, FORWARDED_HOST};
 use crate::rules::location::{self, Visit};
 use crate::rules::terms::TERMS_HEADER;
-use crate::shares::Shares;
 use crate::zone::{ActiveZone, OriginHost};
 
 /// How long the connections of a pool get new requests. A new pool looks up the addresses of the origins again.
@@ -53,7 +53,7 @@ pub(crate) struct OriginClient {
     tls: OnceCell<ClientConfig>,
     pools: Mutex<Pools>,
     logins: Arc<LoginConnections>,
-    requests: Shares,
+    requests: FairLimiter,
     buckets: Buckets,
     tokens: follow::Tokens,
     mismatches: verify::Mismatches,
@@ -69,7 +69,7 @@ struct Pools {
 }
 
 impl OriginClient {
-    pub(crate) fn new(requests: Shares) -> Self {
+    pub(crate) fn new(requests: FairLimiter) -> Self {
         Self {
             tls: OnceCell::new(),
             pools: Mutex::new(Pools::new()),
@@ -308,7 +308,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_pool_of_connections_is_replaced_at_its_maximum_age() {
-        let origins = OriginClient::new(Shares::new(64));
+        let origins = OriginClient::new(FairLimiter::new(64));
         let first = origins.client(None, Reach::Any).await.unwrap();
         assert!(Arc::ptr_eq(&first, &origins.client(None, Reach::Any).await.unwrap()));
         tokio::time::pause();

@@ -10,13 +10,13 @@ use pop_gateway::hosts::{StoredFiles, ZoneContext};
 use pop_gateway::internal::WebSocketRequest;
 
 use crate::failure::Failure;
+use crate::fair_limiter::FairPermit;
 use crate::key::Key;
 use crate::login::{self, Login};
 use crate::policy::PathRule;
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::RequestTraits;
 use crate::rules::{bucket, fields, validation, vary};
-use crate::shares::SharePermit;
 use crate::zone::{ActiveZone, OriginHost};
 
 /// The header between members. In a request it has the ID of the zone, and in a response how that was made.
@@ -94,7 +94,7 @@ pub(crate) struct ZoneRequest {
     /// Whether its response will probably not be stored, so that the owner of its key is of no use.
     pub(crate) skips_owner: AtomicBool,
     /// Its place in the zone's share, from its first wait for the origin until its fetches and its response have ended.
-    pub(crate) permit: OnceLock<Arc<SharePermit>>,
+    pub(crate) permit: OnceLock<Arc<FairPermit>>,
 }
 
 impl ZoneRequest {

@@ -1,5 +1,7 @@
 //! Finds the rules of a zone that apply to no request, and the bypasses that miss the paths of another zone.
 
+use std::collections::HashMap;
+
 use percent_encoding::percent_decode_str;
 use pop_config::internal::is_outside;
 use pop_config::{Zone, ZonePolicy, ZoneRule};
@@ -27,8 +29,30 @@ enum Cause<'a> {
     EarlierRule(&'a str),
 }
 
+/// All zones of a node by their names and paths, so that a rule is compared only with the zones along its own path.
+#[derive(Debug)]
+pub struct ZonesByPath<'a>(HashMap<(&'a str, &'a str), &'a Zone>);
+
+impl<'a> ZonesByPath<'a> {
+    /// Creates the index.
+    pub fn new(zones: &'a [Zone]) -> Self {
+        Self(zones.iter().map(|zone| ((zone.name(), zone.path()), zone)).collect())
+    }
+
+    /// Returns the zones of this name whose paths are the first segments of a decoded path.
+    fn along(&self, name: &str, path: &str) -> Vec<&'a Zone> {
+        let mut found = Vec::new();
+        let mut prefix = "/".to_owned();
+        for segment in path.split('/').filter(|segment| !segment.is_empty()) {
+            prefix.extend([segment, "/"]);
+            found.extend(self.0.get(&(name, prefix.as_str())).copied());
+        }
+        found
+    }
+}
+
 /// Returns the rules of a zone that apply to no request. `zones` are all zones of the node.
-pub fn unused_rules(zone: &Zone, policy: &ZonePolicy, zones: &[Zone]) -> Vec<UnusedRule> {
+pub fn unused_rules(zone: &Zone, policy: &ZonePolicy, zones: &ZonesByPath<'_>) -> Vec<UnusedRule> {
     let rules = policy.rules.iter().enumerate();
     let unused = rules.filter_map(|(index, rule)| {
         let cause = find_cause(rule, &policy.rules[..index], zone, zones)?;
@@ -60,7 +84,7 @@ fn find_cause<'a>(
     rule: &ZoneRule,
     earlier: &'a [ZoneRule],
     zone: &Zone,
-    zones: &'a [Zone],
+    zones: &ZonesByPath<'a>,
 ) -> Option<Cause<'a>> {
     if is_outside(rule, zone) {
         return Some(Cause::Outside);
@@ -71,7 +95,8 @@ fn find_cause<'a>(
     }
     let own = PathPattern::parse(&rule.path).ok()?;
     let takers = zones
-        .iter()
+        .along(zone.name(), &decoded)
+        .into_iter()
         .filter(|other| is_inside(other, zone) && all_paths(other).is_some_and(|taken| taken.covers(&own)));
     if let Some(other) = takers.max_by_key(|other| other.path().len()) {
         return Some(Cause::OtherZone(other));
@@ -84,7 +109,8 @@ fn find_cause<'a>(
 }
 
 fn describe(cause: &Cause<'_>, path: &str, zone: &Zone) -> UnusedRule {
-    let (label, base) = (zone.label(), zone.path());
+    let label = zone.label();
+    let base = zone.path();
     let (why, correction) = match cause {
         Cause::Outside => (
             format!("all paths of the zone begin with {base}"),
@@ -137,6 +163,7 @@ mod tests {
     fn a_rule_is_unused_only_if_no_request_can_reach_it() {
         let zones = [zone("a.example", "/"), zone("a.example", "/shop/"), zone("b.example", "/blog/")];
         let [root, shop, _] = &zones;
+        let index = ZonesByPath::new(&zones);
         for (own, earlier, path, expected) in [
             (shop, "", "/cart*", Some(Cause::Outside)),
             (shop, "", "/shop", None),
@@ -151,17 +178,20 @@ mod tests {
             (root, "", "/.*", None),
             (root, "", "/shop/cart*", Some(Cause::OtherZone(shop))),
             (root, "", "/%73hop/*", Some(Cause::OtherZone(shop))),
+            (root, "", "//shop//:item/cart", Some(Cause::OtherZone(shop))),
+            (root, "", "/shop%2Fcart", None),
             (root, "", "/shop*", None),
             (root, "", "/blog/*", None),
         ] {
             let earlier: Vec<_> = earlier.split_whitespace().map(bypass).collect();
-            assert_eq!(find_cause(&bypass(path), &earlier, own, &zones), expected, "{path}");
+            assert_eq!(find_cause(&bypass(path), &earlier, own, &index), expected, "{path}");
         }
     }
 
     #[test]
     fn a_bypass_is_lost_for_the_paths_of_an_inner_zone() {
-        let (root, shop) = (zone("a.example", "/"), zone("a.example", "/shop/"));
+        let root = zone("a.example", "/");
+        let shop = zone("a.example", "/shop/");
         for (path, count) in [("/*", 1), ("/:any/cart", 1), ("/blog/*", 0), ("/shop/cart*", 0)] {
             let mut policy = ZonePolicy::default();
             policy.add_rule(bypass(path));

@@ -12,8 +12,9 @@ use pop_gateway::hosts::Body;
 use pop_gateway::internal::OriginSocket;
 use tokio::time::{sleep, timeout};
 
-use crate::download::{Download, Sender};
+use crate::download::{BodySender, Download};
 use crate::failure::Failure;
+use crate::fair_limiter::FairLimiter;
 use crate::holders::{Holders, NOT_CONNECTED, PASS_HEADER};
 use crate::key::Key;
 use crate::limits::Limits;
@@ -24,7 +25,6 @@ use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::{Refusal, RequestTraits};
 use crate::rules::range::content_length;
 use crate::rules::terms::is_event_stream;
-use crate::shares::Shares;
 use crate::zone::ActiveZone;
 
 /// The value of [`MEMBER_HEADER`] in a response that the member has stored.
@@ -53,7 +53,7 @@ pub(crate) struct Upstream {
     pub(crate) members: RwLock<Option<Arc<dyn Members>>>,
     pub(crate) holders: Holders,
     /// The requests that wait for a response from here, or read one.
-    pub(crate) requests: Shares,
+    pub(crate) requests: FairLimiter,
     pub(crate) origin: Arc<OriginClient>,
     limits: Limits,
 }
@@ -99,7 +99,7 @@ impl Attempt<'_> {
 
 impl Upstream {
     pub(crate) fn new(limits: Limits) -> Self {
-        let requests = Shares::new(MAX_REQUESTS);
+        let requests = FairLimiter::new(MAX_REQUESTS);
         Self {
             members: RwLock::default(),
             holders: Holders::default(),
@@ -401,7 +401,7 @@ impl Upstream {
         let is_empty = method == Method::HEAD || matches!(head.status.as_u16(), 204 | 304);
         let expected = if is_empty { Some(0) } else { content_length(&head.headers) };
         let sender =
-            Sender { zone: Arc::clone(&request.zone), member, _permit: request.permit.get().cloned() };
+            BodySender { zone: Arc::clone(&request.zone), member, _permit: request.permit.get().cloned() };
         let is_from_member = member.is_some();
         // A member reports a silent origin itself.
         let silence =

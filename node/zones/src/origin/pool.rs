@@ -20,9 +20,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tower::{BoxError, ServiceExt};
 
 use super::connection::Connector;
+use crate::fair_limiter::FairLimiter;
 use crate::login::{self, Login, LoginId};
 use crate::rules::fields;
-use crate::shares::Shares;
 
 /// How long an unused connection is kept.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -44,7 +44,7 @@ pub(super) struct ConnectionPool {
 pub(super) struct LoginConnections {
     /// At half of the limit for requests, the one that was used longest ago is closed, and its client logs in again.
     kept: Mutex<HashMap<LoginId, KeptConnection>>,
-    requests: Shares,
+    requests: FairLimiter,
 }
 
 /// A connection that waits for the next request of its login. Dropping it closes the connection after its response.
@@ -141,7 +141,7 @@ impl ConnectionPool {
 }
 
 impl LoginConnections {
-    pub(super) fn new(requests: Shares) -> Self {
+    pub(super) fn new(requests: FairLimiter) -> Self {
         Self { kept: Mutex::default(), requests }
     }
 

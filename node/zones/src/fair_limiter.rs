@@ -11,7 +11,7 @@ const GUARANTEED_DIVISOR: usize = 64;
 /// A limiter with a share for each zone: two thirds of what the other zones leave. A fixed share would let a few zones
 /// with the same silent origin take all permits.
 #[derive(Clone, Debug)]
-pub(crate) struct Shares(Arc<Mutex<HeldPermits>>);
+pub(crate) struct FairLimiter(Arc<Mutex<HeldPermits>>);
 
 #[derive(Debug, Default)]
 struct HeldPermits {
@@ -22,12 +22,12 @@ struct HeldPermits {
 
 /// A permit of a zone. Dropping it releases it.
 #[derive(Debug)]
-pub(crate) struct SharePermit {
-    shares: Shares,
+pub(crate) struct FairPermit {
+    limiter: FairLimiter,
     zone: u64,
 }
 
-impl Shares {
+impl FairLimiter {
     pub(crate) fn new(limit: usize) -> Self {
         Self(Arc::new(Mutex::new(HeldPermits { limit, ..HeldPermits::default() })))
     }
@@ -41,7 +41,7 @@ impl Shares {
     }
 
     /// Returns a permit for the zone with this ID, unless it has its share.
-    pub(crate) fn try_acquire(&self, zone: u64) -> Option<SharePermit> {
+    pub(crate) fn try_acquire(&self, zone: u64) -> Option<FairPermit> {
         let held = &mut *self.0.lock();
         let share = held.limit.saturating_sub(held.total).saturating_mul(2);
         let own = held.by_zone.entry(zone).or_default();
@@ -50,13 +50,13 @@ impl Shares {
         }
         *own += 1;
         held.total += 1;
-        Some(SharePermit { shares: self.clone(), zone })
+        Some(FairPermit { limiter: self.clone(), zone })
     }
 }
 
-impl Drop for SharePermit {
+impl Drop for FairPermit {
     fn drop(&mut self) {
-        let held = &mut *self.shares.0.lock();
+        let held = &mut *self.limiter.0.lock();
         held.total -= 1;
         if let Some(own) = held.by_zone.remove(&self.zone).filter(|own| *own > 1) {
             held.by_zone.insert(self.zone, own - 1);
@@ -70,12 +70,12 @@ mod tests {
 
     #[test]
     fn each_zone_gets_two_thirds_of_the_rest_and_never_nothing() {
-        let shares = Shares::new(1536);
-        let take_all = |zone| Vec::from_iter(std::iter::from_fn(|| shares.try_acquire(zone)));
+        let limiter = FairLimiter::new(1536);
+        let take_all = |zone| Vec::from_iter(std::iter::from_fn(|| limiter.try_acquire(zone)));
         let held: Vec<_> = (0..7).map(take_all).collect();
         assert_eq!(Vec::from_iter(held.iter().map(Vec::len)), [1024, 342, 114, 38, 25, 25, 25]);
         drop(held);
         assert_eq!(take_all(6).len(), 1024);
-        assert!(shares.0.lock().by_zone.is_empty());
+        assert!(limiter.0.lock().by_zone.is_empty());
     }
 }

@@ -12,13 +12,13 @@ mod tests;
 
 use aws_lc_rs::digest::{Algorithm, SHA256, SHA512};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
-use percent_encoding::percent_decode_str;
 use pop_config::{MirrorKind, Zone, ZonePolicy};
 use pop_units::ByteCount;
 use url::Url;
 
 use crate::key::without_query;
 use crate::rules::fields;
+use crate::rules::segments::{self, Ambiguity};
 
 /// The header of a pointer with the path of its content in the zone.
 pub(crate) const TARGET: HeaderName = HeaderName::from_static("pop-target");
@@ -181,8 +181,7 @@ impl Mirror {
     /// Returns what a path with its query names. A path that an origin could resolve to another one names nothing.
     pub(crate) fn classify(&self, target: &str) -> Option<Resource> {
         let path = self.path(target);
-        let decoded = percent_decode_str(path).decode_utf8_lossy();
-        let has_dots = decoded.split(['/', '\\', ';']).any(|segment| matches!(segment, "." | ".."));
+        let has_dots = segments::ambiguity(path) >= Ambiguity::Current;
         let query = target.split_once('?').unwrap_or_default().1;
         self.kind.classify(path, query).filter(|_| !has_dots && !path.contains('\\') && !path.contains("//"))
     }

@@ -8,8 +8,9 @@ use pop_config::{ZonePolicy, ZoneRule};
 use pop_serving::internal::{PathPattern, RulePath, decode_path};
 use pop_units::HumanDuration;
 
-use crate::key::short_hash;
+use crate::key::{short_hash, without_query};
 use crate::rules::directives::Directives;
+use crate::rules::segments::{self, Ambiguity};
 use crate::rules::terms::{TERMS_HEADER, Terms};
 use crate::rules::{compression, credentials, fields, vary};
 
@@ -58,11 +59,11 @@ impl PathRules {
         if self.rules.is_empty() {
             return &self.other;
         }
-        let Ok(path) = decode_path(crate::key::without_query(target)) else { return &self.ambiguous };
-        if path.segments.iter().any(|name| name.split(['/', '\\', ';']).any(|part| part == "..")) {
+        let path = without_query(target);
+        if decode_path(path).is_err() || segments::ambiguity(path) == Ambiguity::Parent {
             return &self.ambiguous;
         }
-        let path = RulePath::new(crate::key::without_query(target));
+        let path = RulePath::new(path);
         self.rules.iter().find(|(pattern, _)| pattern.matches(&path)).map_or(&self.other, |(_, rule)| rule)
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod fields;
 pub(crate) mod freshness;
 pub(crate) mod location;
 pub(crate) mod range;
+pub(crate) mod segments;
 pub(crate) mod terms;
 #[cfg(test)]
 mod tests;

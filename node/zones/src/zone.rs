@@ -7,7 +7,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use http::{HeaderMap, Method, Uri};
 use parking_lot::Mutex;
-use percent_encoding::percent_decode_str;
 use pop_config::internal::{matches_wildcard, read_request_headers, without_origins};
 use pop_config::{Zone, ZonePolicy};
 use pop_dag::hash::sha256;
@@ -20,6 +19,7 @@ use crate::health::OriginHealth;
 use crate::key::{Key, short_hash, without_query};
 use crate::mirror::Mirror;
 use crate::policy::{PathRule, PathRules};
+use crate::rules::segments::{self, Ambiguity};
 use crate::rules::{bucket, location};
 
 /// How long a member that has failed is not asked for the responses of a zone.
@@ -154,16 +154,7 @@ impl ActiveZone {
         if path.starts_with(own) || !self.policy.signed {
             return path.starts_with(own);
         }
-        let decoded = percent_decode_str(path).decode_utf8_lossy().to_ascii_lowercase();
-        let mut resolved = Vec::new();
-        for segment in decoded.split(['/', '\\']).filter_map(|segment| segment.split(';').next()) {
-            match segment {
-                "" | "." => {}
-                ".." => _ = resolved.pop(),
-                name => resolved.push(name),
-            }
-        }
-        format!("/{}/", resolved.join("/")).starts_with(&own.to_ascii_lowercase())
+        segments::resolve(path).starts_with(&own.to_ascii_lowercase())
     }
 
     /// Returns a client's host if it has responses of its own, because the origin learns it. Returns an empty text for the
@@ -294,11 +285,10 @@ impl ActiveZone {
         if self.policy.s3 {
             return bucket::object_url(origin, rest).ok_or(Failure::Path);
         }
-        if !location::split_origin(origin).path.is_empty() {
-            let path: Vec<u8> = percent_decode_str(without_query(rest)).collect();
-            if path.split(|byte| b"/\\;".contains(byte)).any(|segment| segment == b"..") {
-                return Err(Failure::Path);
-            }
+        if !location::split_origin(origin).path.is_empty()
+            && segments::ambiguity(without_query(rest)) == Ambiguity::Parent
+        {
+            return Err(Failure::Path);
         }
         format!("{origin}/{rest}").parse().map_err(|_| Failure::Path)
     }

@@ -4,6 +4,8 @@
 use http::Uri;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
+use super::segments::{self, Ambiguity};
+
 /// The characters that are escaped in a key, as its signature requires.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~').remove(b'/');
 
@@ -20,11 +22,12 @@ pub(crate) fn object_url(origin: &str, rest: &str) -> Option<Uri> {
     if key.last().is_none_or(|last| *last == b'/') {
         key.extend(b"index.html");
     }
+    let path = percent_encode(&key, ESCAPED).to_string();
     // Some servers resolve these, to another bucket or to a listing.
-    if key.split(|byte| b"/\\".contains(byte)).any(|segment| matches!(segment, b"" | b"." | b"..")) {
+    if segments::ambiguity(&path) != Ambiguity::None {
         return None;
     }
-    format!("{origin}/{}", percent_encode(&key, ESCAPED)).parse().ok()
+    format!("{origin}/{path}").parse().ok()
 }
 
 #[cfg(test)]
@@ -38,6 +41,7 @@ mod tests {
             ("?list-type=2", Some("index.html")),
             ("docs%2F", Some("docs/index.html")),
             ("%2e%2e/other/a", None),
+            ("..;x/other/a", None),
             (".", None),
             ("/a", None),
         ] {

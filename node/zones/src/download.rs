@@ -109,7 +109,7 @@ impl Download {
             }
             let received = self.receive().await.map_err(|failure| self.sender.on_failure(failure))?;
             if (received.is_none() || self.expected == Some(0)) && self.sender.member.is_none() {
-                self.sender.zone.cuts_in_a_row.store(0, Ordering::Relaxed);
+                self.sender.zone.state.cuts_in_a_row.store(0, Ordering::Relaxed);
             }
             let Some(data) = received else { break };
             self.unread = data;
@@ -157,7 +157,7 @@ impl BodySender {
     fn on_failure(&self, failure: Failure) -> Failure {
         let Some(member) = self.member else {
             self.zone.counters.count_origin(|counts| counts.origin_errors += 1);
-            self.zone.cuts_in_a_row.fetch_add(1, Ordering::Relaxed);
+            self.zone.state.cuts_in_a_row.fetch_add(1, Ordering::Relaxed);
             return failure;
         };
         self.zone.pause_member(member);

@@ -25,7 +25,7 @@ pub(crate) async fn explain(
     target: &str,
 ) -> Result<ZoneExplanation, PoolClosed> {
     let mut explanation = explain_here(cache, zone, alias, target).await?;
-    let holders = if zone.is_remote { cache.upstream.holders.reachable(zone) } else { Vec::new() };
+    let holders = if zone.is_remote() { cache.upstream.holders.reachable(zone) } else { Vec::new() };
     let Some(owner) =
         cache.upstream.route(zone, &zone.key(alias, target)).before.into_iter().chain(holders).next()
     else {
@@ -78,11 +78,11 @@ async fn explain_here(
     let rule = &zone.rules.find(target).config;
     explanation.rule = (!rule.path.is_empty()).then(|| format!("{} {rule}", rule.path));
     explanation.reason = explanation.stored.is_empty().then(|| {
-        match (cache.flights.explain(&key), &*zone.last_error.lock()) {
+        match (cache.flights.explain(&key), &*zone.state.last_error.lock()) {
             _ if rule.bypass && rule.path.is_empty() => "the path has `..` or an invalid escape".to_owned(),
             _ if rule.bypass => "the rule sends all requests past the cache".to_owned(),
             (Some(refusal), _) => refusal,
-            (None, Some(error)) => format!("the last request to the origin has failed: {error}"),
+            (None, Some(error)) => format!("the last request to the origin has failed: {}", error.message),
             (None, None) => "not requested recently, or purged or evicted since".to_owned(),
         }
     });

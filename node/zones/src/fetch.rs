@@ -84,7 +84,7 @@ impl Fetch {
         }
         let mut reply = self.send(self.stale.as_deref()).await?;
         self.cache.flights.forget(&self.request.key, RefusalScope::Single);
-        if let Some(member) = reply.stale_from.filter(|_| self.request.zone.may_check_member()) {
+        if let Some(member) = reply.stale_from.filter(|_| self.request.zone.state.may_check_member()) {
             let (cache, request) = (Arc::clone(&self.cache), Arc::clone(&self.request));
             self.cache.spawn(async move { cache.upstream.check_member(&request, member).await });
         }
@@ -107,7 +107,7 @@ impl Fetch {
             None => {
                 // What is not stored may be personal, and its compressed size would reveal parts of it.
                 let status = if status == StatusCode::PARTIAL_CONTENT { StatusCode::OK } else { status };
-                if self.request.zone.policy.compress
+                if self.request.zone.behaviour.compresses
                     && !is_from_member
                     && self.admit(status, &reply.headers, &reply).is_ok()
                 {
@@ -147,7 +147,7 @@ impl Fetch {
 
     /// Replaces a validated entry by one with these headers.
     fn refresh(&self, stale: &Entry, mut headers: HeaderMap, reply: &Reply) -> FetchOutcome {
-        if self.request.zone.policy.compress && stale.selector.names.contains(&header::ACCEPT_ENCODING) {
+        if self.request.zone.behaviour.compresses && stale.selector.names.contains(&header::ACCEPT_ENCODING) {
             compression::add_vary(&mut headers);
         }
         let headers = &headers;
@@ -192,11 +192,11 @@ impl Fetch {
             Ok(freshness) => freshness,
             Err(refusal) => return Ok(self.pass(reply, refusal)),
         };
-        let (is_whole, zone) = (sent == (0..size.unwrap_or(u64::MAX)), &self.request.zone);
-        // A digest verifies only a whole body, so a mirror never combines parts.
+        let is_whole = sent == (0..size.unwrap_or(u64::MAX));
+        let behaviour = self.request.zone.behaviour;
         let validator =
-            validation::strong_validator(&headers).filter(|_| status == 200 && zone.mirror.is_none());
-        let key = zone.policy.signed.then(BodyKey::random);
+            validation::strong_validator(&headers).filter(|_| status == 200 && behaviour.combines_parts);
+        let key = behaviour.encrypts_all_bodies.then(BodyKey::random);
         if is_whole
             && size <= Some(SMALL)
             && let Some(data) = self.read_small(&mut reply).await?
@@ -223,8 +223,7 @@ impl Fetch {
         let Some(permit) = self.cache.fills.try_acquire(self.request.zone.id) else {
             return Ok(FetchOutcome::Passed(Box::new(reply)));
         };
-        // Anyone who knows the CID of a ref can read it.
-        let key = key.or_else(|| (zone.policy.app && !zone.config.is_shared()).then(BodyKey::random));
+        let key = key.or_else(|| behaviour.encrypts_large_bodies.then(BodyKey::random));
         let (parts, conditions) = (Parts::new(size, validator, key, None), &self.request.conditions);
         let asked_for_range = !self.is_background
             && WantedRange::parse(conditions).is_some()
@@ -249,7 +248,7 @@ impl Fetch {
     /// Returns a small body as a part of an object. One that other nodes may get must be a ref.
     fn saved_with_entry(&self, data: &Bytes) -> Option<ObjectBody> {
         let zone = &self.request.zone;
-        let kind = if zone.policy.app || zone.policy.signed { BodyKind::Hidden } else { BodyKind::Public };
+        let kind = if zone.behaviour.hides_small_bodies { BodyKind::Hidden } else { BodyKind::Public };
         (!data.is_empty() && !zone.config.is_shared()).then(|| ObjectBody {
             digest: sha256(data),
             kind,
@@ -288,7 +287,7 @@ impl Fetch {
     fn insert(&self, entry: &Arc<Entry>, has_body: bool) {
         self.cache.flights.set_refusal(&entry.key, None);
         if entry.freshness.has_cancelled_window(self.request.traits) {
-            self.request.zone.stale_warning.call_once(|| {
+            self.request.zone.state.stale_warning.call_once(|| {
                 tracing::warn!(
                     zone = self.request.zone.config.name(),
                     "s-maxage cancels stale-while-revalidate and stale-if-error; set stale_with_s_maxage to on to obey them"
@@ -303,7 +302,7 @@ impl Fetch {
 
     fn pass(&self, reply: Reply, refusal: Refusal) -> FetchOutcome {
         if refusal == Refusal::TooLarge {
-            self.request.zone.too_large.fetch_add(1, Ordering::Relaxed);
+            self.request.zone.tally.too_large.fetch_add(1, Ordering::Relaxed);
         }
         // These statuses say nothing about the stored response, or about the next one.
         if !matches!(reply.status.as_u16(), 304 | 412 | 416) {

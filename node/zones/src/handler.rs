@@ -58,7 +58,7 @@ impl Handler {
         let pass = async {
             let mut request = ZoneRequest::from_member(Arc::clone(&self.zone), head, &self.cache.name)?;
             request.is_bypass = true;
-            if !is_web_socket || self.zone.policy.s3 {
+            if !is_web_socket || !self.zone.source.has_web_sockets() {
                 return self.pass(request, body).await;
             }
             ask_for_web_socket(&mut request.headers);
@@ -78,7 +78,7 @@ impl Handler {
     /// Opens a WebSocket at the origin, through a holder if this node is none.
     async fn open_web_socket(&self, request: &ZoneRequest) -> Result<Response<Body>, Failure> {
         let upstream = &self.cache.upstream;
-        if !self.zone.is_remote {
+        if !self.zone.is_remote() {
             return upstream.open_web_socket(request).await;
         }
         upstream.admit(request)?;
@@ -165,7 +165,7 @@ impl Handler {
             }
             Err(failure) => {
                 let is_rejected = matches!(failure, Failure::Busy | Failure::Silent | Failure::TrafficCap);
-                self.zone.rejected.fetch_add(is_rejected.into(), Ordering::Relaxed);
+                self.zone.tally.rejected.fetch_add(is_rejected.into(), Ordering::Relaxed);
                 let Some(reason) = trace.forward else { return failure.to_response() };
                 (failure.to_response(), Trace { forward: Some(reason), ..Trace::default() })
             }
@@ -213,9 +213,9 @@ impl Handler {
                 (self.cache.entries.invalidate(&self.zone.key(&alias, &target), now), target)
             };
             let targets: Vec<_> = targets.into_iter().map(drop_here).collect();
-            // The holder tells the others. The users of an application do not wait for the farthest place.
-            let is_awaited = !(self.zone.policy.cluster && self.zone.policy.app);
+            // The holder tells the others.
             if !reply.is_from_member {
+                let awaits_members = self.zone.behaviour.awaits_invalidation;
                 // A task finishes this even if the client leaves.
                 let (done, finished) = tokio::sync::oneshot::channel::<()>();
                 Arc::clone(&self.cache).spawn(async move {
@@ -223,7 +223,7 @@ impl Handler {
                     futures::future::join_all(targets.into_iter().map(invalidate)).await;
                     drop(done);
                 });
-                OptionFuture::from(is_awaited.then_some(finished)).await;
+                OptionFuture::from(awaits_members.then_some(finished)).await;
             }
         }
         Ok(reply.into_response())
@@ -244,7 +244,7 @@ impl Handler {
 
 impl ZoneHandler for Handler {
     fn forwards_web_sockets(&self) -> bool {
-        self.zone.mirror.is_none()
+        self.zone.source.as_mirror().is_none()
     }
 
     fn needs_signature(&self) -> bool {
@@ -267,7 +267,7 @@ impl ZoneHandler for Handler {
             .is_none()
             .then(|| (head.method.clone(), head.uri.clone()));
         Box::pin(async move {
-            let response = if let Some(mirror) = &self.zone.mirror {
+            let response = if let Some(mirror) = self.zone.source.as_mirror() {
                 Box::pin(mirror::respond(&self, mirror, &head, &context)).await
             } else {
                 match ZoneRequest::from_client(Arc::clone(&self.zone), head, context, &self.cache.name) {

@@ -20,8 +20,6 @@ use crate::zone::ActiveZone;
 pub(crate) const PASS_HEADER: HeaderName = HeaderName::from_static("pop-pass");
 /// Its value for a WebSocket.
 pub(crate) const WEB_SOCKET: &str = "websocket";
-/// The end of the error of a zone whose holders cannot be asked.
-pub(crate) const NOT_CONNECTED: &str = "is not connected";
 /// The number of holders that are tried for a request that can be repeated.
 const MAX_TRIED: usize = 3;
 
@@ -54,7 +52,7 @@ impl Holders {
         let mut members = if zone.holders.is_empty() { Vec::new() } else { self.members() };
         members.retain(|member| member.is_reachable && zone.holders.contains(&member.id));
         members.sort_by_key(|member| {
-            (zone.is_member_paused(member.number), !member.asker.is_near, member.id.clone())
+            (zone.state.is_member_paused(member.number), !member.asker.is_near, member.id.clone())
         });
         members.into_iter().map(|member| member.number).take(MAX_TRIED).collect()
     }

@@ -1,10 +1,13 @@
 //! Zones: a shared HTTP cache (RFC 9111) in front of origins, whose responses are objects of the store, with refs for
 //! large or shared bodies.
 //!
+//! A `zone` has its settings, what is compiled from them (`source`, `behaviour`, `policy`), and a `state` that outlasts a reload.
+//!
 //! A request passes through `handler`, the `policy` for its path and `lookup`, which applies the `rules` to the `entries`. On a miss, one `fetch`
 //! asks the `upstream`: the member that owns the key, or the origin, which for a zone of the cluster is behind its `holders`. A `fill` adds the body to the `parts` of the entry,
 //! each client's `reader` follows it, and the `writer` commits the parts in groups.
 
+mod behaviour;
 mod cache;
 mod comparison;
 mod compress;
@@ -39,6 +42,8 @@ mod resume;
 mod reuse;
 mod rules;
 mod saved;
+mod source;
+mod state;
 mod sweep;
 #[cfg(test)]
 mod tests;

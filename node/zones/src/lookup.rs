@@ -147,8 +147,7 @@ impl<'a> Lookup<'a> {
         let mut response = self.hit(entry).await?;
         if self.trace.forward.is_none()
             && !self.trace.is_stale
-            // The gateway would send it to clients of any network.
-            && self.request.zone.mirror.is_none()
+            && self.request.zone.behaviour.offers_hits
             && entry.has_answered.swap(true, Ordering::Relaxed)
             && let Some(reusable) = reuse::offer(self.cache, self.request, entry, clock)
         {
@@ -178,7 +177,7 @@ impl<'a> Lookup<'a> {
             {
                 return Box::pin(self.pass()).await;
             }
-            if !is_covered && has_any && !self.request.zone.has_origin_timed_out() {
+            if !is_covered && has_any && !self.request.zone.state.has_origin_timed_out() {
                 let fills = Box::pin(fill_gaps(self.cache, self.request, entry, range.clone()));
                 timeout(self.cache.limits.hang * SLOW_FACTOR, fills).await.unwrap_or(Ok(()))?;
             }
@@ -191,10 +190,12 @@ impl<'a> Lookup<'a> {
     /// `None` if the request must look again.
     async fn miss(&mut self, found: &Found, may_wait: bool) -> Result<Option<Response<Body>>, Failure> {
         self.trace = Trace { forward: Some(found.reason), ..Trace::default() };
-        let (cache, zone) = (self.cache, &self.request.zone);
-        let is_silent = zone.is_origin_silent();
+        let cache = self.cache;
+        let zone = &self.request.zone;
+        let is_silent = zone.state.is_origin_silent();
         let stale = found.entry.as_ref().and_then(|_| self.replacement(&Failure::TimedOut));
-        if stale.is_some() && (zone.has_origin_timed_out() || cache.flights.has_timed_out(&self.request.key))
+        if stale.is_some()
+            && (zone.state.has_origin_timed_out() || cache.flights.has_timed_out(&self.request.key))
         {
             self.fetch_in_background(found);
             return Err(Failure::Silent);
@@ -203,10 +204,9 @@ impl<'a> Lookup<'a> {
         // The fetch goes on as a probe.
         let stays_silent = async {
             sleep(cache.limits.hang).await;
-            zone.is_origin_silent()
+            zone.state.is_origin_silent()
         };
-        // The clients of a mirror give up long before its timeout.
-        let is_urgent = zone.mirror.is_some() && stale.is_some();
+        let is_urgent = zone.behaviour.has_fixed_stale_wait && stale.is_some();
         tokio::select! {
             biased;
             result = self.collapse(found, may_wait, stale) => result,
@@ -245,7 +245,7 @@ impl<'a> Lookup<'a> {
             Err(waiter) => waiter,
         };
         let deadline = stale.map(|stale| {
-            let is_asked_for = self.request.zone.mirror.is_none()
+            let is_asked_for = !self.request.zone.behaviour.has_fixed_stale_wait
                 && stale.freshness.replaces(traits, Some(StatusCode::GATEWAY_TIMEOUT), found.at);
             waiter.began + self.cache.limits.hang * if is_asked_for { 1 } else { SLOW_FACTOR }
         });

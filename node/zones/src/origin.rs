@@ -13,12 +13,13 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use http::{HeaderMap, Method, Request, Response, Uri, header};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, header};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use parking_lot::{Mutex, RwLock};
 use pop_gateway::hosts::Body;
 use pop_http_client::internal::TrustedAuthorities;
 use pop_limiter::Shaper;
+use pop_rpc::OriginCause;
 use rustls::ClientConfig;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::Instant;
@@ -36,6 +37,8 @@ use crate::rules::compression::COMPRESSED_HEADER;
 use crate::rules::fields::{self, FORWARDED_HOST};
 use crate::rules::location::{self, Visit};
 use crate::rules::terms::TERMS_HEADER;
+use crate::source::Source;
+use crate::state::OriginError;
 use crate::zone::{ActiveZone, OriginHost};
 
 /// How long the connections of a pool get new requests. A new pool looks up the addresses of the origins again.
@@ -107,7 +110,7 @@ impl OriginClient {
         let has_tls = zone.origins.iter().any(|origin| origin.starts_with("https"));
         let client = self.client(tls_name.filter(|_| has_tls), Reach::of(zone)).await?;
         let own_headers = zone.request_headers().await.map_err(|error| {
-            report(zone, error);
+            report(zone, OriginCause::SecretFile, error);
             Failure::Unreachable
         })?;
         let mut head = Cow::Borrowed(head);
@@ -115,17 +118,17 @@ impl OriginClient {
             head.to_mut().headers_mut().extend(own_headers);
         }
         let (started, is_read) = (Instant::now().into_std(), body.is_none());
-        if !zone.health.lock().admit(started) {
+        if !zone.state.health.lock().admit(started) {
             return Err(Failure::Silent);
         }
         let result = try_origins(&client, self, request, &head, body, silence).await;
         let (now, path) = (Instant::now().into_std(), short_hash(request.target.path().as_bytes()));
         match &result {
-            Err(Failure::TimedOut) if is_read => zone.health.lock().on_timeout(path, started, now),
+            Err(Failure::TimedOut) if is_read => zone.state.health.lock().on_timeout(path, started, now),
             Err(Failure::Path) => {}
             // The client may have stalled in its own body.
             Err(_) if !is_read => {}
-            Ok(_) | Err(_) => zone.health.lock().on_answer(now),
+            Ok(_) | Err(_) => zone.state.health.lock().on_answer(now),
         }
         result
     }
@@ -163,48 +166,53 @@ async fn try_origins(
     body: Option<Body>,
     silence: Duration,
 ) -> Result<Response<Body>, Failure> {
-    let (zone, is_read) = (&request.zone, body.is_none());
+    let zone = &request.zone;
+    let is_read = body.is_none();
     let body = RequestBody::new(body.unwrap_or_default());
-    let order = zone.failover.lock().order(is_read, Instant::now().into_std());
+    let order = zone.state.failover.lock().order(is_read, Instant::now().into_std());
     let mut failure = Failure::Unreachable;
     for (index, origin) in order.into_iter().filter_map(|index| Some((index, zone.origins.get(index)?))) {
         let mut head = for_origin(zone, head, zone.url_at(origin, request.target.as_str())?);
-        let result = if zone.policy.s3 {
-            let read_object = async {
-                origins.buckets.sign(&mut head).await?;
-                let response = exchange(client, || head.clone(), &body, is_read, silence).await?;
-                bucket::filter(response, head.method() != Method::OPTIONS).await
-            };
-            Box::pin(read_object).await
-        } else if let Some(mirror) = &zone.mirror {
-            Box::pin(mirror::read(origins, request, mirror, origin, &head, silence)).await
-        } else {
-            exchange(client, || head.clone(), &body, is_read, silence).await
+        let result = match &zone.source {
+            Source::Http => exchange(client, || head.clone(), &body, is_read, silence).await,
+            Source::Bucket => {
+                let read_object = async {
+                    origins.buckets.sign(&mut head).await?;
+                    let response = exchange(client, || head.clone(), &body, is_read, silence).await?;
+                    bucket::filter(response, head.method() != Method::OPTIONS).await
+                };
+                Box::pin(read_object).await
+            }
+            Source::Mirror(mirror) => {
+                Box::pin(mirror::read(origins, request, mirror, origin, &head, silence)).await
+            }
         };
         if let Some(failure) = result.as_ref().err().and_then(|error| body.client_failure(&error.failure)) {
             zone.counters.count_origin(|counts| counts.origin_requests += 1);
             return Err(failure);
         }
-        let status = result.as_ref().map_or(502, |response| response.status().as_u16());
-        let is_limited = status == 429 && zone.mirror.is_some();
-        let has_failed = status >= 500 || is_limited;
+        let status = result.as_ref().map_or(StatusCode::BAD_GATEWAY, Response::status);
+        let is_limited = zone.source.is_limited_by(status);
+        let has_failed = status.as_u16() >= 500 || is_limited;
         zone.count_origin_request(has_failed, body.active().elapsed());
-        let mut failover = zone.failover.lock();
+        let mut failover = zone.state.failover.lock();
         match result {
             Ok(response) => {
                 failover.record(index, true, Instant::now().into_std());
                 if is_limited {
-                    report(zone, "the origin limits the rate of requests (429)".to_owned());
+                    report(
+                        zone,
+                        OriginCause::MirrorOrigin,
+                        "the origin limits the rate of requests (429)".to_owned(),
+                    );
                 } else {
-                    zone.last_error.lock().take_if(|_| !failover.has_failed_before(index));
+                    zone.state.last_error.lock().take_if(|_| !failover.has_failed_before(index));
                 }
                 return Ok(adapt(request, origin, response));
             }
             Err(error) => {
-                report(
-                    zone,
-                    if zone.origins.len() > 1 { format!("{origin}: {}", error.cause) } else { error.cause },
-                );
+                let place = if zone.origins.len() > 1 { format!("{origin}: ") } else { String::new() };
+                report(zone, error.cause, format!("{place}{}", error.message));
                 failure = error.failure;
                 // Otherwise, the fault may be that of the client's body.
                 if error.is_unsent || body.is_complete() {
@@ -222,7 +230,7 @@ async fn try_origins(
 /// Returns a copy of a request for a URL at an origin, with the `Host` that the zone chooses.
 fn for_origin(zone: &ActiveZone, head: &Request<()>, url: Uri) -> Request<()> {
     let mut head = head.clone();
-    if zone.policy.s3 {
+    if matches!(zone.source, Source::Bucket) {
         // SeaweedFS would take the signature for one of this host.
         head.headers_mut().remove(FORWARDED_HOST);
     }
@@ -276,9 +284,14 @@ fn clean(mut headers: HeaderMap) -> HeaderMap {
 }
 
 /// Keeps the reason why a request got no response. Only a new one is a warning, so that an outage does not fill the log.
-pub(crate) fn report(zone: &ActiveZone, error: String) {
-    if zone.last_error.lock().replace(error.clone()).as_ref() != Some(&error) {
-        tracing::warn!(zone = zone.config.name(), error, "cannot get a response from the origin");
+pub(crate) fn report(zone: &ActiveZone, cause: OriginCause, message: String) {
+    let error = OriginError { cause, message };
+    if zone.state.last_error.lock().replace(error.clone()).as_ref() != Some(&error) {
+        tracing::warn!(
+            zone = zone.config.name(),
+            error = error.message,
+            "cannot get a response from the origin"
+        );
     }
 }
 

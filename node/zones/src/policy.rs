@@ -83,7 +83,7 @@ impl PathRule {
             shares_private: config.share_private_responses,
             has_own_vary: !vary.is_empty(),
             varies_by_host: host.is_some(),
-            is_mirror: policy.kind.is_some(),
+            outlasts_outages: policy.kind.is_some(),
             covers_credentials: false,
         };
         let flags = [("s3", policy.s3), ("compress", policy.compress), ("signed", policy.signed)];

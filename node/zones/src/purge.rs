@@ -101,8 +101,8 @@ pub(crate) fn is_purged(records: &Records, zone: &Zone, entry: &Entry) -> bool {
         return false;
     }
     let times = entry.freshness.times;
-    // After the clock was set back, the age of a response from the future is unknown. A mirror needs it during an outage.
-    let is_purged = (times.received > SystemTime::now() && !entry.freshness.is_mirror)
+    // After the clock was set back, the age of a response from the future is unknown. It stays only if an outage needs it.
+    let is_purged = (times.received > SystemTime::now() && !entry.freshness.outlasts_outages)
         || (records.last_purge() >= Some(times.requested) && has_record(records, zone, entry));
     if !is_purged {
         entry.unpurged_at.store(version, Ordering::Relaxed);

@@ -16,7 +16,7 @@ use crate::login::{self, Login};
 use crate::policy::PathRule;
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::RequestTraits;
-use crate::rules::{bucket, fields, validation, vary};
+use crate::rules::{fields, validation, vary};
 use crate::zone::{ActiveZone, OriginHost};
 
 /// The header between members. In a request it has the ID of the zone, and in a response how that was made.
@@ -106,10 +106,11 @@ impl ZoneRequest {
         node: &HeaderValue,
     ) -> Result<Self, Failure> {
         let (is_read, headers) = (matches!(head.method, Method::GET | Method::HEAD), &mut head.headers);
-        let is_web_socket = head.extensions.get::<WebSocketRequest>().is_some() && !zone.policy.s3;
+        let is_web_socket =
+            head.extensions.get::<WebSocketRequest>().is_some() && zone.source.has_web_sockets();
         check_method(&zone, &head.method)?;
         fields::remove_hop_by_hop(headers, |name| match name {
-            _ if zone.policy.s3 && !bucket::is_forwarded(name) => true,
+            _ if zone.source.drops_header(name) => true,
             // The body of a read is not forwarded, because it is not part of the key.
             "content-length" => is_read,
             "cache-control" | "pragma" => is_read && !context.is_trusted,
@@ -119,7 +120,7 @@ impl ZoneRequest {
             _ => is_replaced(name),
         });
         // A part of a compressed body is of no use to a client, and such a body has no strong validator.
-        if zone.policy.compress
+        if zone.behaviour.compresses
             && [header::RANGE, header::IF_MATCH].iter().any(|name| headers.contains_key(name))
         {
             headers.remove(header::ACCEPT_ENCODING);
@@ -172,13 +173,13 @@ impl ZoneRequest {
         node: &HeaderValue,
     ) -> Result<Self, Failure> {
         // The member may be stolen, and the origin may serve other hosts too.
-        if zone.mirror.is_some() {
+        if zone.source.as_mirror().is_some() {
             check_method(&zone, &head.method)?;
-        } else if zone.policy.cluster {
+        } else if zone.is_for_cluster() {
             check_method(&zone, &head.method)?;
             let is_unwanted = |name: &str| match name.replace('_', "-").as_str() {
                 "x-forwarded-for" | "x-forwarded-host" | "x-forwarded-proto" => name.contains('_'),
-                plain if zone.policy.s3 && plain != CDN_LOOP && !bucket::is_forwarded(name) => true,
+                plain if plain != CDN_LOOP && zone.source.drops_header(name) => true,
                 "content-length" => matches!(head.method, Method::GET | Method::HEAD),
                 plain => is_replaced(plain) && !name.contains("-method"),
             };

@@ -1,6 +1,7 @@
 //! Tests of the whole cache with a real store, an origin on loopback that each test scripts, and members in one process.
 
 mod applications;
+mod causes;
 mod cluster;
 mod collapsing;
 mod damage;
@@ -14,6 +15,7 @@ mod origins;
 mod policies;
 mod purges;
 mod relaying;
+mod reloads;
 mod requests;
 mod reuse;
 mod small_bodies;

@@ -10,12 +10,13 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::OriginSocket;
+use pop_rpc::OriginCause;
 use tokio::time::{sleep, timeout};
 
 use crate::download::{BodySender, Download};
 use crate::failure::Failure;
 use crate::fair_limiter::FairLimiter;
-use crate::holders::{Holders, NOT_CONNECTED, PASS_HEADER};
+use crate::holders::{Holders, PASS_HEADER};
 use crate::key::Key;
 use crate::limits::Limits;
 use crate::members::{MemberOrder, Members};
@@ -25,7 +26,7 @@ use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::{Refusal, RequestTraits};
 use crate::rules::range::content_length;
 use crate::rules::terms::is_event_stream;
-use crate::zone::ActiveZone;
+use crate::zone::{ActiveZone, Role};
 
 /// The value of [`MEMBER_HEADER`] in a response that the member has stored.
 pub(crate) const STORED: &str = "stored";
@@ -125,7 +126,7 @@ impl Upstream {
 
     /// Returns the order of the other members of this place that serve a zone, for a key.
     pub(crate) fn order(&self, zone: &ActiveZone, key: &Key) -> MemberOrder {
-        if zone.policy.cluster {
+        if zone.is_for_cluster() {
             return self.holders.0.read().as_ref().map(|links| links.order(key)).unwrap_or_default();
         }
         self.members.read().as_ref().map(|members| members.order(key)).unwrap_or_default()
@@ -133,11 +134,11 @@ impl Upstream {
 
     /// Returns the members that are asked for a request before and after the origin or its holders.
     pub(crate) fn route(&self, zone: &ActiveZone, key: &Key) -> MemberOrder {
-        match (zone.policy.cluster, zone.is_remote) {
-            (false, _) => self.order(zone, key),
-            (true, true) => MemberOrder { before: self.order(zone, key).before, after: Vec::new() },
+        match zone.role {
+            Role::Alone => self.order(zone, key),
+            Role::Remote => MemberOrder { before: self.order(zone, key).before, after: Vec::new() },
             // The owner would ask this node, and wait for the same fetch.
-            (true, false) => MemberOrder { before: Vec::new(), after: self.holders.reachable(zone) },
+            Role::Holder => MemberOrder { before: Vec::new(), after: self.holders.reachable(zone) },
         }
     }
 
@@ -152,10 +153,11 @@ impl Upstream {
         let (zone, is_verbatim) = (&request.zone, extra == request.conditions);
         let head = head(request, method, extra);
         let is_direct =
-            request.is_from_member() || (zone.is_remote && request.skips_owner.load(Ordering::Relaxed));
+            request.is_from_member() || (zone.is_remote() && request.skips_owner.load(Ordering::Relaxed));
         let MemberOrder { before, after } =
             if is_direct { MemberOrder::default() } else { self.route(zone, &request.key) };
-        let usable = |members: Vec<u32>| members.into_iter().filter(|member| !zone.is_member_paused(*member));
+        let usable =
+            |members: Vec<u32>| members.into_iter().filter(|member| !zone.state.is_member_paused(*member));
         let mut attempt = Attempt { request, head, failed: Vec::new(), shorter: None };
         let mut tried = 0;
         for member in usable(before).take(MAX_TRIED) {
@@ -165,7 +167,7 @@ impl Upstream {
             }
         }
         let silence = attempt.shorter.unwrap_or(self.silence(zone));
-        if zone.is_remote {
+        if zone.is_remote() {
             match self.ask_holders(request, &attempt.head, &RequestBody::new(Body::empty()), silence).await {
                 Ok((holder, response)) => {
                     let reply = self.member_reply(request, attempt.head.method(), response, holder);
@@ -224,14 +226,15 @@ impl Upstream {
         body: &RequestBody,
         silence: Duration,
     ) -> Result<(u32, Response<Body>), Option<Failure>> {
-        let (zone, mut failure) = (&request.zone, None);
+        let zone = &request.zone;
+        let mut failure = None;
         let count = if matches!(*head.method(), Method::GET | Method::HEAD) { usize::MAX } else { 1 };
         for holder in self.holders.reachable(zone).into_iter().take(count) {
             let sent =
                 self.holders.send(holder, zone, head.clone(), body, silence + self.limits.member).await;
             failure = Some(match sent {
                 Ok(response) if response.headers().get(MEMBER_HEADER).is_some_and(|kind| kind != FAILED) => {
-                    *zone.last_error.lock() = None;
+                    *zone.state.last_error.lock() = None;
                     return Ok((holder, response));
                 }
                 Ok(response) if response.status() == StatusCode::GATEWAY_TIMEOUT => Failure::TimedOut,
@@ -244,8 +247,12 @@ impl Upstream {
         }
         if zone.origins.is_empty() {
             let names = self.holders.names(zone).join(", ");
-            let why = if failure.is_some() { "cannot get a response from the origin" } else { NOT_CONNECTED };
-            report(zone, format!("its holder {names} {why}"));
+            if failure.is_some() {
+                let message = format!("its holder {names} cannot get a response from the origin");
+                report(zone, OriginCause::Unreachable, message);
+            } else {
+                report(zone, OriginCause::NoHolder, format!("its holder {names} is not connected"));
+            }
             zone.counters.count_origin(|counts| counts.origin_errors += 1);
         }
         Err(failure)
@@ -285,7 +292,7 @@ impl Upstream {
         let (head, silence) =
             (head(request, request.method.clone(), request.conditions.clone()), self.silence(&request.zone));
         let mut body = (!matches!(request.method, Method::GET | Method::HEAD)).then_some(body);
-        if request.zone.is_remote {
+        if request.zone.is_remote() {
             let shared = RequestBody::new(body.as_mut().map(std::mem::take).unwrap_or_default());
             match self.pass_to_holder(request, &shared).await {
                 Ok((holder, response)) => {
@@ -330,7 +337,7 @@ impl Upstream {
         let (MemberOrder { before, after }, mut far) =
             (self.order(zone, &zone.key(alias, target)), self.holders.members());
         far.retain(|member| {
-            member.is_reachable && !member.asker.is_near && (zone.policy.cluster || member.asker.has_seed)
+            member.is_reachable && !member.asker.is_near && (zone.is_for_cluster() || member.asker.has_seed)
         });
         let (members, mut is_unknown) =
             ([before, after, far.iter().map(|member| member.number).collect()].concat(), true);

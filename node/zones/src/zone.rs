@@ -1,44 +1,37 @@
 //! A configured zone: its keys, and the mapping between its URLs and those of its origin.
 
-use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Once};
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime};
 
 use http::{HeaderMap, Method, Uri};
-use parking_lot::Mutex;
 use pop_config::internal::{matches_wildcard, read_request_headers, without_origins};
 use pop_config::{Zone, ZonePolicy};
 use pop_dag::hash::sha256;
 use pop_gateway::internal::{HostCounters, SecretFile};
 use pop_rpc::ZoneEntry;
 
-use crate::failover::Failover;
+use crate::behaviour::Behaviour;
 use crate::failure::Failure;
-use crate::health::OriginHealth;
-use crate::key::{Key, short_hash, without_query};
-use crate::mirror::Mirror;
+use crate::key::{Key, short_hash};
 use crate::policy::{PathRule, PathRules};
-use crate::rules::segments::{self, Ambiguity};
-use crate::rules::{bucket, location};
-
-/// How long a member that has failed is not asked for the responses of a zone.
-const MEMBER_PAUSE: Duration = Duration::from_secs(10);
+use crate::rules::segments;
+use crate::source::Source;
+use crate::state::{ZoneState, ZoneTally};
 
 /// How long the origins of a zone with a policy may be silent, unless it says so.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The same for a mirror. containerd waits 30 seconds for an answer.
 const MIRROR_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// A zone that this node serves.
+/// A zone that this node serves: its settings, what is compiled from them, and its state.
 #[derive(Debug)]
 pub(crate) struct ActiveZone {
     pub(crate) config: Zone,
     pub(crate) policy: ZonePolicy,
     /// The aliases of the zone for the rest of its host, which apply to this one too.
     pub(crate) inherited: Vec<String>,
-    /// Whether only other members have it in their settings.
-    pub(crate) is_remote: bool,
+    pub(crate) role: Role,
     /// The peer IDs of the other members that hold it for the cluster.
     pub(crate) holders: Vec<String>,
     /// A hash of `config`. A zone with another first origin has other entries, but one with another policy does not. For a
@@ -48,35 +41,28 @@ pub(crate) struct ActiveZone {
     pub(crate) added: SystemTime,
     /// The URLs of the origins in their order, without slashes at their ends.
     pub(crate) origins: Vec<String>,
-    pub(crate) failover: Mutex<Failover>,
+    pub(crate) source: Source,
+    pub(crate) behaviour: Behaviour,
     pub(crate) host: OriginHost,
     /// How long an origin may be silent, if the zone has a policy.
     pub(crate) timeout: Option<Duration>,
     pub(crate) rules: PathRules,
-    pub(crate) mirror: Option<Mirror>,
     request_headers: HeaderMap,
     secret_headers: SecretFile<HeaderMap>,
-    /// The counters, which a zone of the same name takes over.
     pub(crate) counters: Arc<HostCounters>,
-    /// The number of requests that got 503, which it takes over too.
-    pub(crate) rejected: Arc<AtomicU64>,
-    /// The number of the last requests to the origin that have all failed.
-    pub(crate) errors_in_a_row: AtomicU64,
-    /// The same for the last bodies, whose heads were good.
-    pub(crate) cuts_in_a_row: AtomicU64,
-    /// The number of responses that were too large for the store.
-    pub(crate) too_large: AtomicU64,
-    /// The number of pulls whose `HEAD` has fetched the manifest, and whose `GET` therefore is a hit that has saved nothing.
-    pub(crate) begun_pulls: AtomicU64,
-    /// Why the last request to the origin got no response.
-    pub(crate) last_error: Mutex<Option<String>>,
-    pub(crate) health: Mutex<OriginHealth>,
-    /// The members that have failed, and when.
-    paused: Mutex<HashMap<u32, Instant>>,
-    /// When this node last checked whether it reaches an origin that a member does not.
-    checked: Mutex<Option<Instant>>,
-    /// The warning that `s-maxage` cancels other directives.
-    pub(crate) stale_warning: Once,
+    pub(crate) tally: Arc<ZoneTally>,
+    pub(crate) state: Arc<ZoneState>,
+}
+
+/// What this node is to a zone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    /// It has the zone in its settings, and does not publish it.
+    Alone,
+    /// It has the zone in its settings, and reaches the origin for the whole cluster.
+    Holder,
+    /// Only other members have the zone in their settings.
+    Remote,
 }
 
 /// The name that origins get in `Host` and for TLS.
@@ -103,15 +89,17 @@ impl ActiveZone {
         } else {
             (config.to_string(), policy.clone())
         };
+        let source = Source::new(&config, &policy);
         Self {
-            is_remote: false,
+            role: if policy.cluster { Role::Holder } else { Role::Alone },
             holders: Vec::new(),
-            failover: Mutex::new(Failover::new(origins.len())),
+            state: Arc::new(ZoneState::new(origins.len())),
             origins,
             host: if policy.keeps_host() { OriginHost::Visitor } else { fixed },
             timeout,
             rules: PathRules::new(&common),
-            mirror: Mirror::new(&config, &policy),
+            behaviour: Behaviour::new(&config, &policy, &source),
+            source,
             id: short_hash(identity.as_bytes()),
             request_headers: policy.headers_for_origin(),
             secret_headers: SecretFile::new(read_request_headers),
@@ -120,17 +108,35 @@ impl ActiveZone {
             policy,
             config,
             counters: Arc::default(),
-            rejected: Arc::default(),
-            errors_in_a_row: AtomicU64::new(0),
-            cuts_in_a_row: AtomicU64::new(0),
-            too_large: AtomicU64::new(0),
-            begun_pulls: AtomicU64::default(),
-            last_error: Mutex::default(),
-            health: Mutex::default(),
-            paused: Mutex::default(),
-            checked: Mutex::default(),
-            stale_warning: Once::new(),
+            tally: Arc::default(),
         }
+    }
+
+    /// Continues the counters of the zone that this one replaces, and its state if the origins are the same. Otherwise, each
+    /// reload would forget a dead origin.
+    pub(crate) fn take_over(&mut self, old: &Self) {
+        self.counters = Arc::clone(&old.counters);
+        self.tally = Arc::clone(&old.tally);
+        if self.has_origins_of(old) {
+            self.state = Arc::clone(&old.state);
+        }
+    }
+
+    /// Returns whether another zone asks the same servers in the same way.
+    fn has_origins_of(&self, other: &Self) -> bool {
+        self.origins == other.origins
+            && self.host == other.host
+            && self.is_remote() == other.is_remote()
+            && (!self.is_remote() || self.holders == other.holders)
+            && std::mem::discriminant(&self.source) == std::mem::discriminant(&other.source)
+    }
+
+    pub(crate) const fn is_remote(&self) -> bool {
+        matches!(self.role, Role::Remote)
+    }
+
+    pub(crate) const fn is_for_cluster(&self) -> bool {
+        matches!(self.role, Role::Holder | Role::Remote)
     }
 
     /// Returns the name and the aliases, or nothing if the zone applies to every host.
@@ -175,14 +181,9 @@ impl ActiveZone {
 
     /// Returns whether a method may reach the origin with the credentials that the zone adds. `TRACE` would echo them.
     pub(crate) fn allows(&self, method: &Method) -> bool {
-        if self.mirror.is_some() {
-            return matches!(*method, Method::GET | Method::HEAD);
-        }
-        if self.policy.s3 {
-            return matches!(*method, Method::GET | Method::HEAD | Method::OPTIONS);
-        }
         let has_headers = !self.request_headers.is_empty() || self.policy.request_headers_file.is_some();
-        !has_headers || !["TRACE", "TRACK"].iter().any(|name| method.as_str().eq_ignore_ascii_case(name))
+        let is_echoed = ["TRACE", "TRACK"].iter().any(|name| method.as_str().eq_ignore_ascii_case(name));
+        self.source.allows(method) && !(has_headers && is_echoed)
     }
 
     /// Counts a request to the origin, whose response began or failed after `time`.
@@ -193,60 +194,47 @@ impl ActiveZone {
             counts.origin_time_us += u64::try_from(time.as_micros()).unwrap_or(0);
         });
         if has_failed {
-            self.errors_in_a_row.fetch_add(1, Ordering::Relaxed);
+            self.state.errors_in_a_row.fetch_add(1, Ordering::Relaxed);
         } else {
-            self.errors_in_a_row.store(0, Ordering::Relaxed);
+            self.state.errors_in_a_row.store(0, Ordering::Relaxed);
         }
-    }
-
-    pub(crate) fn is_origin_silent(&self) -> bool {
-        self.health.lock().is_silent(Instant::now())
-    }
-
-    pub(crate) fn has_origin_timed_out(&self) -> bool {
-        self.health.lock().has_timed_out(Instant::now())
     }
 
     /// Lets the requests of this zone avoid a member for a while.
     pub(crate) fn pause_member(&self, member: u32) {
         tracing::debug!(zone = self.config.name(), member, "member cannot serve the zone");
-        self.paused.lock().insert(member, Instant::now());
-    }
-
-    pub(crate) fn is_member_paused(&self, member: u32) -> bool {
-        self.paused.lock().get(&member).is_some_and(|since| since.elapsed() < MEMBER_PAUSE)
-    }
-
-    /// Returns true once in the time of a pause.
-    pub(crate) fn may_check_member(&self) -> bool {
-        let mut checked = self.checked.lock();
-        checked.take_if(|since| since.elapsed() >= MEMBER_PAUSE);
-        let is_due = checked.is_none();
-        checked.get_or_insert_with(Instant::now);
-        is_due
+        self.state.pause_member(member);
     }
 
     /// Returns the setting with the counters.
     pub(crate) fn describe(&self) -> ZoneEntry {
-        let (mut entry, zone, counts) = (ZoneEntry::default(), &self.config, self.counters.total());
-        (entry.requests, entry.hits, entry.saved) = (counts.requests, counts.hits, counts.saved);
-        (entry.origin_requests, entry.origin_errors) = (counts.origin_requests, counts.origin_errors);
-        entry.origin_time_s = Duration::from_micros(counts.origin_time_us).as_secs_f64();
-        entry.saved_pulls = self.mirror.as_ref().map(|_| counts.saved_pulls);
-        entry.too_large = self.mirror.as_ref().map(|_| self.too_large.load(Ordering::Relaxed));
-        entry.rejected = self.rejected.load(Ordering::Relaxed);
-        entry.origin_errors_in_a_row =
-            self.errors_in_a_row.load(Ordering::Relaxed).max(self.cuts_in_a_row.load(Ordering::Relaxed));
-        entry.rules = self.policy.rules.iter().map(|rule| format!("{} {rule}", rule.path)).collect();
-        (entry.zone, entry.origin) = (zone.name().to_owned(), zone.origin().to_owned());
-        (entry.path, entry.share) = (zone.path().to_owned(), zone.is_shared());
+        let mut entry = ZoneEntry::default();
+        entry.zone = self.config.name().to_owned();
+        entry.path = self.config.path().to_owned();
+        entry.share = self.config.is_shared();
+        entry.origin = self.origins.first().cloned().unwrap_or_default();
         entry.fallback_origins = self.origins.iter().skip(1).cloned().collect();
-        if self.origins.is_empty() {
-            entry.origin.clear();
-        }
         entry.options = self.policy.summary();
-        entry.origin_silent = self.is_origin_silent();
-        entry.origin_error.clone_from(&self.last_error.lock());
+        entry.rules = self.policy.rules.iter().map(|rule| format!("{} {rule}", rule.path)).collect();
+
+        let counts = self.counters.total();
+        entry.requests = counts.requests;
+        entry.hits = counts.hits;
+        entry.saved = counts.saved;
+        entry.origin_requests = counts.origin_requests;
+        entry.origin_errors = counts.origin_errors;
+        entry.origin_time_s = Duration::from_micros(counts.origin_time_us).as_secs_f64();
+        entry.rejected = self.tally.rejected.load(Ordering::Relaxed);
+        if self.source.as_mirror().is_some() {
+            entry.saved_pulls = Some(counts.saved_pulls);
+            entry.too_large = Some(self.tally.too_large.load(Ordering::Relaxed));
+        }
+
+        entry.origin_errors_in_a_row = self.state.failures_in_a_row();
+        entry.origin_silent = self.state.is_origin_silent();
+        let error = self.state.last_error.lock().clone();
+        entry.origin_cause = error.as_ref().map(|error| error.cause);
+        entry.origin_error = error.map(|error| error.message);
         entry
     }
 
@@ -257,7 +245,7 @@ impl ActiveZone {
 
     /// The same if the rule for the target is known.
     pub(crate) fn key_with(&self, rule: &PathRule, alias: &str, target: &str) -> Key {
-        let by_digest = self.mirror.as_ref().and_then(|mirror| mirror.classify(target)?.key());
+        let by_digest = self.source.shared_key(target);
         let target = by_digest.as_deref().unwrap_or(target);
         sha256(&[&(self.id ^ rule.fingerprint).to_be_bytes(), alias.as_bytes(), target.as_bytes()].concat())
     }
@@ -278,19 +266,7 @@ impl ActiveZone {
     /// # Errors
     /// The origin could resolve the path to one outside of the zone.
     pub(crate) fn url_at(&self, origin: &str, target: &str) -> Result<Uri, Failure> {
-        let rest = target.strip_prefix(self.config.path()).ok_or(Failure::Path)?;
-        if let Some(mirror) = &self.mirror {
-            return mirror.url_at(origin, target).and_then(|url| url.parse().ok()).ok_or(Failure::Path);
-        }
-        if self.policy.s3 {
-            return bucket::object_url(origin, rest).ok_or(Failure::Path);
-        }
-        if !location::split_origin(origin).path.is_empty()
-            && segments::ambiguity(without_query(rest)) == Ambiguity::Parent
-        {
-            return Err(Failure::Path);
-        }
-        format!("{origin}/{rest}").parse().map_err(|_| Failure::Path)
+        self.source.url_at(origin, self.config.path(), target).ok_or(Failure::Path)
     }
 
     /// The same for the first origin.

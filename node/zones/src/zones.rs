@@ -18,7 +18,9 @@ use pop_gateway::hosts::{Body, PurgeScope, ZoneHandler};
 use pop_gateway::internal::HostCounters;
 use pop_limiter::Shaper;
 use pop_records::{Confirmations, Records};
-use pop_rpc::{CheckStatus, ErrorCode, Finding, RequestCounts, ZoneEntry, ZoneExplanation, ZonePurge};
+use pop_rpc::{
+    CheckStatus, ErrorCode, Finding, OriginCause, RequestCounts, ZoneEntry, ZoneExplanation, ZonePurge,
+};
 use pop_serving::internal::without_signature;
 use pop_store::{KeyValueError, Store};
 use pop_task::Pool;
@@ -28,7 +30,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 use crate::cache::{Cache, Commit, MAX_COMMITS};
 use crate::explain;
 use crate::handler::Handler;
-use crate::holders::NOT_CONNECTED;
 use crate::key::without_query;
 use crate::limits::Limits;
 use crate::login::Login;
@@ -108,8 +109,9 @@ impl Zones {
     pub async fn replace_zones(&self, zones: &[Zone]) {
         let old = self.handlers.read().clone();
         self.set_zones(zones);
-        for old in
-            old.iter().filter(|old| !old.zone.is_remote && self.find(|zone| zone.id == old.zone.id).is_none())
+        for old in old
+            .iter()
+            .filter(|old| !old.zone.is_remote() && self.find(|zone| zone.id == old.zone.id).is_none())
         {
             let zone = &old.zone.config;
             let is_alone = zones.iter().all(|new| new.name() != zone.name() || new.path() == zone.path());
@@ -270,12 +272,17 @@ impl Zones {
         let mut counts = HashMap::<_, usize>::new();
         handlers.iter().for_each(|handler| *counts.entry(handler.zone.config.name()).or_default() += 1);
         let describe = |handler: &Arc<Handler>| {
-            let (mut entry, zone) = (handler.zone.describe(), &handler.zone.config);
-            if handler.zone.is_remote {
+            let mut entry = handler.zone.describe();
+            let zone = &handler.zone.config;
+            if handler.zone.is_remote() {
                 let holders = &self.cache.upstream.holders;
                 entry.holders = holders.names(&handler.zone);
-                let is_back = || !holders.reachable(&handler.zone).is_empty();
-                entry.origin_error.take_if(|error| error.ends_with(NOT_CONNECTED) && is_back());
+                if entry.origin_cause == Some(OriginCause::NoHolder)
+                    && !holders.reachable(&handler.zone).is_empty()
+                {
+                    entry.origin_error = None;
+                    entry.origin_cause = None;
+                }
             }
             entry.label = if counts[zone.name()] > 1 { zone.label() } else { zone.name().to_owned() };
             entry
@@ -340,8 +347,8 @@ impl Zones {
         let asker = request.extensions().get().copied().unwrap_or(Asker { has_seed: true, is_near: true });
         self.find(|zone| {
             zone.id_for(request.method(), request.uri().path()) == id
-                && (zone.policy.cluster || asker.has_seed)
-                && (!zone.is_remote || asker.is_near || request.method() == Method::DELETE)
+                && (zone.is_for_cluster() || asker.has_seed)
+                && (!zone.is_remote() || asker.is_near || request.method() == Method::DELETE)
         })
     }
 
@@ -373,7 +380,7 @@ impl std::fmt::Debug for Zones {
 /// Returns the name of each zone with its path, whether it is for the cluster, and its counters.
 pub fn zone_counters(zones: &Zones) -> Vec<(String, bool, Arc<HostCounters>)> {
     let of = |zone: &crate::zone::ActiveZone| {
-        (zone.config.label(), zone.policy.cluster, Arc::clone(&zone.counters))
+        (zone.config.label(), zone.is_for_cluster(), Arc::clone(&zone.counters))
     };
     zones.handlers.read().iter().map(|handler| of(&handler.zone)).collect()
 }
@@ -391,7 +398,7 @@ pub fn unmatched_rules(zones: &Zones) -> Vec<Finding> {
     let all: Vec<_> = handlers.iter().map(|handler| handler.zone.config.clone()).collect();
     let mut findings = Vec::new();
     for zone in handlers.iter().map(|handler| &handler.zone) {
-        let place = if zone.is_remote { "on the holder of the zone, " } else { "" };
+        let place = if zone.is_remote() { "on the holder of the zone, " } else { "" };
         findings.extend(unused_rules(&zone.config, &zone.policy, &all).into_iter().map(|unused| Finding {
             check: "rules".to_owned(),
             status: CheckStatus::Warning,
@@ -409,7 +416,7 @@ pub fn alias_target(zones: &Zones, alias: &str) -> Option<String> {
 
 /// Returns the names of the holders of the zone with this name, unless this node is one.
 pub fn remote_holders(zones: &Zones, name: &str) -> Option<Vec<String>> {
-    let handler = zones.find(|zone| zone.is_remote && zone.config.label() == name)?;
+    let handler = zones.find(|zone| zone.is_remote() && zone.config.label() == name)?;
     Some(zones.cache.upstream.holders.names(&handler.zone))
 }
 

@@ -6,11 +6,11 @@ use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use pop_backing_store::internal::S3Signer;
 use pop_gateway::hosts::Body;
+use pop_rpc::OriginCause;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 use super::exchange::NoResponse;
-use crate::failure::Failure;
 
 /// How long a request waits for temporary credentials, and for the body of an error.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -79,8 +79,8 @@ pub(super) async fn filter(response: Response<Body>, is_read: bool) -> Result<Re
     Ok(Response::from_parts(head, Body::empty()))
 }
 
-fn unusable(cause: String) -> NoResponse {
-    NoResponse { failure: Failure::Unreachable, cause, is_unsent: true }
+fn unusable(message: String) -> NoResponse {
+    NoResponse { is_unsent: true, ..NoResponse::new(OriginCause::BucketAccess, message) }
 }
 
 #[cfg(test)]
@@ -102,7 +102,7 @@ mod tests {
                     assert_eq!((Ok(response.status().as_u16()), response.headers().len()), (expected, 0));
                     assert!(response.into_body().collect().await.unwrap().to_bytes().is_empty());
                 }
-                Err(error) => assert_eq!(Err(error.cause.as_str()), expected),
+                Err(error) => assert_eq!(Err(error.message.as_str()), expected),
             }
         }
     }

@@ -49,7 +49,7 @@ pub(super) enum Reach {
 impl Reach {
     /// Returns the addresses that the origins of a zone may have.
     pub(super) const fn of(zone: &ActiveZone) -> Self {
-        if zone.is_remote { Self::Public } else { Self::Any }
+        if zone.is_remote() { Self::Public } else { Self::Any }
     }
 
     /// Returns the first variant that includes an address.

@@ -1,5 +1,6 @@
 //! One request to one origin, with its deadline.
 
+use std::error::Error;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,6 +12,8 @@ use http::{Request, Response, StatusCode, header};
 use hyper::body::{Body as HttpBody, Frame};
 use parking_lot::Mutex;
 use pop_gateway::hosts::Body;
+use pop_rpc::OriginCause;
+use rustls::CertificateError;
 use tokio::time::{Instant, timeout_at};
 
 use super::pool::{ConnectionPool, SendError};
@@ -39,16 +42,22 @@ enum BodyState {
 /// The reason why an origin has sent no response.
 pub(super) struct NoResponse {
     pub(super) failure: Failure,
-    /// The cause, for the operator.
-    pub(super) cause: String,
+    pub(super) cause: OriginCause,
+    /// The details, for the operator.
+    pub(super) message: String,
     /// Whether the origin cannot have got any of the request.
     pub(super) is_unsent: bool,
 }
 
-impl From<String> for NoResponse {
-    /// Returns the error for a response that is of no use.
-    fn from(cause: String) -> Self {
-        Self { failure: Failure::Unreachable, cause, is_unsent: false }
+impl NoResponse {
+    /// Returns the error for a request that the origin may have got.
+    pub(super) fn new(cause: OriginCause, message: impl Into<String>) -> Self {
+        Self { failure: Failure::Unreachable, cause, message: message.into(), is_unsent: false }
+    }
+
+    /// Returns the error for a response that is of no use to a mirror.
+    pub(super) fn of_mirror(message: impl Into<String>) -> Self {
+        Self::new(OriginCause::MirrorOrigin, message)
     }
 }
 
@@ -130,21 +139,29 @@ pub(super) async fn exchange(
         !status.is_informational()
             || (status == StatusCode::SWITCHING_PROTOCOLS && head().headers().contains_key(header::UPGRADE))
     };
-    let sent = |failure, cause| Err(NoResponse { failure, cause, is_unsent: false });
     loop {
         let since = body.active();
         return match timeout_at(since + silence, &mut response).await {
             Ok(Ok(response)) if is_final(response.status()) => Ok(response.map(Body::new)),
             Ok(Ok(response)) => {
-                sent(Failure::Unreachable, format!("unexpected status {}", response.status()))
+                Err(NoResponse::new(OriginCause::Other, format!("unexpected status {}", response.status())))
             }
             Ok(Err(error)) => Err(NoResponse {
                 failure: to_failure(&error),
-                cause: pop_task::error_chain(error.reason()),
+                cause: if is_untrusted(error.reason()) {
+                    OriginCause::UntrustedCertificate
+                } else {
+                    OriginCause::Unreachable
+                },
+                message: pop_task::error_chain(error.reason()),
                 is_unsent: error.is_connect(),
             }),
             Err(_) if body.active() == since => {
-                sent(Failure::TimedOut, format!("no response within {} s", silence.as_secs()))
+                let message = format!("no response within {} s", silence.as_secs());
+                Err(NoResponse {
+                    failure: Failure::TimedOut,
+                    ..NoResponse::new(OriginCause::Unreachable, message)
+                })
             }
             Err(_) => continue,
         };
@@ -157,5 +174,30 @@ fn to_failure(error: &SendError) -> Failure {
         Some(io::ErrorKind::TimedOut) => Failure::TimedOut,
         Some(io::ErrorKind::QuotaExceeded) => Failure::TrafficCap,
         _ => Failure::Unreachable,
+    }
+}
+
+/// Returns whether TLS has failed because no trusted authority has issued the certificate.
+fn is_untrusted(error: &(dyn Error + 'static)) -> bool {
+    // The `source` of an I/O error skips the error that it wraps.
+    if let Some(wrapped) = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        return is_untrusted(wrapped);
+    }
+    let tls = error.downcast_ref::<rustls::Error>();
+    matches!(tls, Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)))
+        || error.source().is_some_and(is_untrusted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_issuer_is_recognised_by_its_type_and_not_by_its_words() {
+        // The connector wraps the error of the handshake in a second one.
+        let handshake = |error| io::Error::other(io::Error::other(rustls::Error::InvalidCertificate(error)));
+        assert!(is_untrusted(&handshake(CertificateError::UnknownIssuer)));
+        assert!(!is_untrusted(&handshake(CertificateError::Expired)));
+        assert!(!is_untrusted(&io::Error::other("UnknownIssuer")));
     }
 }

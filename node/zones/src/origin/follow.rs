@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use pop_gateway::hosts::Body;
+use pop_rpc::OriginCause;
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 use url::Url;
@@ -71,7 +72,7 @@ impl MirrorRequest {
         }
         if is_refused(&followed) {
             let (host, status) = (followed.url.host_str().unwrap_or_default(), followed.response.status());
-            return Err(format!("the origin leads to {host}, which answers {status}").into());
+            return Err(NoResponse::of_mirror(format!("the origin leads to {host}, which answers {status}")));
         }
         Ok(followed)
     }
@@ -80,8 +81,13 @@ impl MirrorRequest {
     pub(super) async fn read_body(&self, body: Body, limit: usize) -> Result<Bytes, NoResponse> {
         match timeout(self.silence, Limited::new(body, limit).collect()).await {
             Ok(Ok(body)) => Ok(body.to_bytes()),
-            Ok(Err(error)) => Err(format!("the origin sent no complete list or token: {error}").into()),
-            Err(_) => Err(format!("no complete response within {} s", self.silence.as_secs()).into()),
+            Ok(Err(error)) => {
+                Err(NoResponse::of_mirror(format!("the origin sent no complete list or token: {error}")))
+            }
+            Err(_) => {
+                let message = format!("no complete response within {} s", self.silence.as_secs());
+                Err(NoResponse::new(OriginCause::Unreachable, message))
+            }
         }
     }
 
@@ -106,7 +112,8 @@ impl MirrorRequest {
             return Ok(answer);
         }
         let body = self.read_body(answer.response.into_body(), MAX_TOKEN_SIZE).await?;
-        let (token, lifetime) = parse_token(&body).ok_or("the origin sent an invalid token".to_owned())?;
+        let (token, lifetime) =
+            parse_token(&body).ok_or_else(|| NoResponse::of_mirror("the origin sent an invalid token"))?;
         // A registry can redirect to another one, and only that may get its token.
         if refused.url.origin() != key.0 {
             return Self { url: refused.url, ..self.clone() }.follow(refused.reach, Some(token)).await;
@@ -124,8 +131,12 @@ impl MirrorRequest {
         let mut described = HeaderMap::new();
         for is_redirected in (0..=MAX_REDIRECTS).map(|count| count > 0) {
             *head.uri_mut() =
-                url.as_str().parse().map_err(|_| "the origin sent an invalid URL".to_owned())?;
-            let client = self.origins.client(None, reach).await.map_err(|failure| failure.to_string())?;
+                url.as_str().parse().map_err(|_| NoResponse::of_mirror("the origin sent an invalid URL"))?;
+            let client = self
+                .origins
+                .client(None, reach)
+                .await
+                .map_err(|failure| NoResponse::new(OriginCause::Other, failure.to_string()))?;
             let sent =
                 exchange(&client, || head.clone(), &RequestBody::new(Body::empty()), true, self.silence)
                     .await;
@@ -139,7 +150,8 @@ impl MirrorRequest {
                 return Ok(Followed { response, url, reach, is_redirected });
             }
             let next = text(headers, header::LOCATION).and_then(|location| url.join(location).ok());
-            let next = next.ok_or("the origin sent a redirect without a valid URL".to_owned())?;
+            let next =
+                next.ok_or_else(|| NoResponse::of_mirror("the origin sent a redirect without a valid URL"))?;
             check_step(&url, &next)?;
             if next.origin() != url.origin() {
                 head.headers_mut().remove(header::AUTHORIZATION);
@@ -148,21 +160,24 @@ impl MirrorRequest {
             described.extend(own.map(|(name, value)| (name.clone(), value.clone())));
             url = next;
         }
-        Err(format!("the origin redirects more than {MAX_REDIRECTS} times").into())
+        Err(NoResponse::of_mirror(format!("the origin redirects more than {MAX_REDIRECTS} times")))
     }
 }
 
 /// Checks that a server may send the mirror to a URL. Its address is checked when it is resolved.
-fn check_step(from: &Url, to: &Url) -> Result<(), String> {
+fn check_step(from: &Url, to: &Url) -> Result<(), NoResponse> {
     if to.scheme() == "https" || to.scheme() == from.scheme() {
         return Ok(());
     }
-    Err(format!("the origin leads from {} to {}", from.scheme(), to.scheme()))
+    Err(NoResponse::of_mirror(format!("the origin leads from {} to {}", from.scheme(), to.scheme())))
 }
 
 fn at_host(url: &Url, error: NoResponse) -> NoResponse {
-    let cause = format!("the origin leads to {}: {}", url.host_str().unwrap_or_default(), error.cause);
-    NoResponse { cause, ..error }
+    let message = format!("the origin leads to {}: {}", url.host_str().unwrap_or_default(), error.message);
+    // The operator of this node can add an authority, but cannot repair a server that the origin has chosen.
+    let is_untrusted = error.cause == OriginCause::UntrustedCertificate;
+    let cause = if is_untrusted { error.cause } else { OriginCause::MirrorOrigin };
+    NoResponse { cause, message, ..error }
 }
 
 /// Returns the value for `Authorization`, and its lifetime.

@@ -8,6 +8,7 @@ use flate2::read::MultiGzDecoder;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, header};
 use pop_dag::hash::sha256;
 use pop_gateway::hosts::Body;
+use pop_rpc::OriginCause;
 use pop_units::ByteCount;
 use serde::de::IgnoredAny;
 
@@ -54,7 +55,7 @@ pub(super) async fn read(
 ) -> Result<Response<Body>, NoResponse> {
     let (zone, target) = (&request.zone, request.target.as_str());
     let found = mirror.classify(target).zip(head.uri().to_string().parse().ok());
-    let (resource, url) = found.ok_or("invalid path".to_owned())?;
+    let (resource, url) = found.ok_or_else(|| NoResponse::new(OriginCause::Other, "invalid path"))?;
     let is_file = matches!(resource.class, Class::File(_));
     let is_forwarded = |name: &header::HeaderName| {
         name == CDN_LOOP
@@ -92,7 +93,7 @@ pub(super) async fn read(
         && response.status().is_success()
         && !mirror.kind.allows_html(&resource.class, response.headers())
     {
-        return Err("the origin sent a web page instead of a list or a file".to_owned().into());
+        return Err(NoResponse::of_mirror("the origin sent a web page instead of a list or a file"));
     }
     let lifetime = if request.is_bypass {
         HeaderValue::from_static("no-store")
@@ -118,7 +119,7 @@ impl MirrorRead<'_> {
             let manifest =
                 self.request.read_body(std::mem::take(followed.response.body_mut()), MAX_MANIFEST).await?;
             serde_json::from_slice::<IgnoredAny>(&manifest)
-                .map_err(|_| "the origin sent a manifest that is not JSON".to_owned())?;
+                .map_err(|_| NoResponse::of_mirror("the origin sent a manifest that is not JSON"))?;
             let digest = fields::value(format!("sha256:{}", hex::encode(sha256(&manifest))));
             followed.response.headers_mut().insert(oci::DIGEST, digest);
         }
@@ -143,9 +144,9 @@ impl MirrorRead<'_> {
         let content = text(headers, TARGET).map(|path| format!("{}{path}", self.request.zone.config.path()));
         let content = content.and_then(|target| self.mirror.classify(&target));
         if !content.is_some_and(|content| matches!(content.class, Class::File(_))) {
-            return Err("the origin names no valid digest or commit, so it may be of another kind"
-                .to_owned()
-                .into());
+            return Err(NoResponse::of_mirror(
+                "the origin names no valid digest or commit, so it may be of another kind",
+            ));
         }
         *response.status_mut() = self.status_for(response.headers());
         Ok(response)
@@ -167,13 +168,14 @@ impl MirrorRead<'_> {
             return Ok(if is_packed { with_body(response, Vec::new()) } else { response });
         }
         let permit = tokio::time::timeout(self.request.silence, self.request.origins.edits.acquire()).await;
-        let _permit = permit.map_err(|_| "too many indexes arrive at once".to_owned())?;
+        let _permit =
+            permit.map_err(|_| NoResponse::new(OriginCause::Other, "too many indexes arrive at once"))?;
         let body = self.request.read_body(std::mem::take(response.body_mut()), MAX_INDEX.as_usize()).await?;
         let (zone, origin, path) =
             (Arc::clone(&self.request.zone), self.origin.to_owned(), self.path.to_owned());
         let edit = move || {
-            let (mirror, body) =
-                (zone.mirror.as_ref()?, if is_packed { unpack(&body)? } else { body.into() });
+            let mirror = zone.source.as_mirror()?;
+            let body: Vec<u8> = if is_packed { unpack(&body)? } else { body.into() };
             let is_redacted = mirror.kind.is_redacted(&body);
             let edited = mirror
                 .kind
@@ -186,8 +188,11 @@ impl MirrorRead<'_> {
             Some(EditedIndex { body, tag, is_redacted })
         };
         let edited = tokio::task::spawn_blocking(edit).await.ok().flatten();
-        let EditedIndex { body, tag, is_redacted } =
-            edited.ok_or(format!("the origin sent an index that is damaged, or larger than {MAX_INDEX}"))?;
+        let EditedIndex { body, tag, is_redacted } = edited.ok_or_else(|| {
+            NoResponse::of_mirror(format!(
+                "the origin sent an index that is damaged, or larger than {MAX_INDEX}"
+            ))
+        })?;
         response.headers_mut().insert(header::ETAG, fields::value(tag));
         if is_redacted {
             response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -205,16 +210,16 @@ impl MirrorRead<'_> {
             (StatusCode::OK, _) => true,
             (StatusCode::PARTIAL_CONTENT, Some(part)) => part.range == (0..part.size),
             _ if status.as_u16() >= 400 => return Ok(response),
-            _ => return Err(format!("the origin answers {status} for a file").into()),
+            _ => return Err(NoResponse::of_mirror(format!("the origin answers {status} for a file"))),
         };
         headers.remove(header::LINK);
         headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
         let Some(digest) = digest else { return Ok(response) };
         // The digest is that of the plain file, and the client would keep the bytes that precede the mismatch.
         if is_encoded(headers) && !self.mirror.kind.has_verifying_clients() {
-            return Err("the origin compresses a file unasked, so its digest cannot be verified"
-                .to_owned()
-                .into());
+            return Err(NoResponse::of_mirror(
+                "the origin compresses a file unasked, so its digest cannot be verified",
+            ));
         }
         headers.insert(header::ETAG, fields::value(format!("\"{}\"", digest.text)));
         headers.extend(

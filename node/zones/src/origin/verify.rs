@@ -8,6 +8,7 @@ use futures::stream;
 use http::header;
 use http_body_util::BodyExt;
 use pop_gateway::hosts::Body;
+use pop_rpc::OriginCause;
 use pop_units::ByteCount;
 
 use super::follow::MirrorRequest;
@@ -60,7 +61,11 @@ impl Verifier {
         }
         if hasher.finish().as_ref() != self.digest.bytes {
             self.request.origins.mismatches.insert(self.digest.bytes.clone(), ());
-            report(&self.request.zone, format!("the origin sent wrong bytes for {}", self.digest.text));
+            report(
+                &self.request.zone,
+                OriginCause::MirrorOrigin,
+                format!("the origin sent wrong bytes for {}", self.digest.text),
+            );
             return Err(Failure::WrongDigest);
         }
         Ok(Some(std::mem::take(&mut self.held)))

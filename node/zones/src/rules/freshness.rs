@@ -104,7 +104,8 @@ pub(crate) struct Freshness {
     is_for_all: bool,
     /// Whether these times count only with [`RequestTraits::is_stale_with_s_maxage`].
     has_s_maxage: bool,
-    pub(crate) is_mirror: bool,
+    /// See [`Terms::outlasts_outages`].
+    pub(crate) outlasts_outages: bool,
     /// Whether a rule of the zone allows stale responses, which then also replace 429.
     has_stale_rule: bool,
 }
@@ -189,7 +190,7 @@ impl Freshness {
             if_error: window(stale_if_error),
             if_unreachable: window(directives.stale_if_error.or(unasked).or(stale_if_error)),
             is_public: is_strict || directives.public,
-            is_mirror: terms.is_mirror,
+            outlasts_outages: terms.outlasts_outages,
             has_stale_rule: terms.stale_if_error.is_some(),
             has_s_maxage: directives.s_maxage.is_some(),
         };
@@ -274,7 +275,7 @@ impl Freshness {
             None => self.is_within(self.window(self.if_unreachable, request), now),
             Some(500 | 502..=504) => self.is_within(self.window(self.if_error, request), now),
             Some(429) if self.has_stale_rule => self.is_within(self.window(self.if_error, request), now),
-            Some(429 | 500..) => self.is_mirror,
+            Some(429 | 500..) => self.outlasts_outages,
             Some(_) => false,
         }
     }

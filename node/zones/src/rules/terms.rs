@@ -28,8 +28,9 @@ pub(crate) struct Terms {
     pub(crate) has_own_vary: bool,
     /// Whether the origin learns the port of the client's URL.
     pub(crate) varies_by_host: bool,
-    /// Whether a stale response also replaces 429 and all server errors.
-    pub(crate) is_mirror: bool,
+    /// Whether a stale response also replaces 429 and all server errors, and stays after the clock was set back. The header
+    /// calls this `mirror`.
+    pub(crate) outlasts_outages: bool,
     /// Whether the request to an application had no credential that `Vary` does not name. Earlier releases never say so.
     pub(crate) covers_credentials: bool,
 }
@@ -50,7 +51,7 @@ impl Terms {
                 b"private" => terms.shares_private = true,
                 b"vary" => terms.has_own_vary = true,
                 b"host" => terms.varies_by_host = true,
-                b"mirror" => terms.is_mirror = true,
+                b"mirror" => terms.outlasts_outages = true,
                 b"covered" => terms.covers_credentials = true,
                 _ => {}
             }
@@ -67,7 +68,7 @@ impl Terms {
             ("private", self.shares_private),
             ("vary", self.has_own_vary),
             ("host", self.varies_by_host),
-            ("mirror", self.is_mirror),
+            ("mirror", self.outlasts_outages),
             ("covered", self.covers_credentials),
         ];
         let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned());

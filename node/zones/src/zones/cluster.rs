@@ -14,6 +14,7 @@ use crate::holders::PASS_HEADER;
 use crate::members::ClusterLinks;
 use crate::published::{self, FOLDER, Publication};
 use crate::purge;
+use crate::zone::Role;
 
 /// A handle to the zones of a node as a member of a cluster. Clones share them.
 #[derive(Clone)]
@@ -66,9 +67,7 @@ impl ClusterZones {
         known.retain(|key, _| key.ends_with(&self.own));
         let (handlers, mut has_changed) = (self.zones.handlers.read().clone(), false);
         let failed = |error| ApiError::of(ErrorCode::Storage, &error);
-        for zone in
-            handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.policy.cluster && !zone.is_remote)
-        {
+        for zone in handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.role == Role::Holder) {
             let (key, publication) =
                 (published::key(&zone.config, &self.own), Publication::new(&zone.config, &zone.policy));
             let (old, value) = (known.remove(&key), serde_json::to_vec(&publication).unwrap_or_default());
@@ -92,8 +91,10 @@ impl ClusterZones {
     /// Returns the names and aliases of the active zones that are for the cluster, or of the others.
     pub fn hosts(&self, is_for_cluster: bool) -> BTreeSet<String> {
         let handlers = self.zones.handlers.read();
-        let zones =
-            handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.policy.cluster == is_for_cluster);
+        let zones = handlers
+            .iter()
+            .map(|handler| &handler.zone)
+            .filter(|zone| zone.is_for_cluster() == is_for_cluster);
         zones.flat_map(|zone| zone.hosts()).map(str::to_owned).collect()
     }
 
@@ -104,11 +105,7 @@ impl ClusterZones {
 
     /// Answers a request that a member has sent with [`ClusterLinks::send_to_holder`]. If the future is dropped, a fetch goes on.
     pub async fn respond_as_holder(&self, mut request: Request<Body>) -> Response<Body> {
-        match self
-            .zones
-            .find_for_member(&mut request)
-            .filter(|found| found.zone.policy.cluster && !found.zone.is_remote)
-        {
+        match self.zones.find_for_member(&mut request).filter(|found| found.zone.role == Role::Holder) {
             Some(handler) if request.headers().contains_key(PASS_HEADER) => {
                 handler.pass_for_member(request).await
             }

@@ -12,14 +12,14 @@ use crate::entry::Entry;
 use crate::handler::Handler;
 use crate::key::short_hash;
 use crate::published::HeldZone;
-use crate::zone::ActiveZone;
+use crate::zone::{ActiveZone, Role};
 
 impl Zones {
     /// Makes a new table from these zones of this node, or from its current ones, and from those of other members.
     pub(super) fn activate(&self, own: Option<&[Zone]>) {
         let mut handlers = self.handlers.write();
         let current =
-            handlers.iter().filter(|known| !known.zone.is_remote).map(|known| known.zone.config.clone());
+            handlers.iter().filter(|known| !known.zone.is_remote()).map(|known| known.zone.config.clone());
         let own = own.map_or_else(|| current.collect(), <[Zone]>::to_vec);
         let (policies, held) = (self.policies.read().clone(), self.held.read().clone());
         let remote: Vec<_> =
@@ -36,20 +36,23 @@ impl Zones {
         let handler = |zone: &Zone| {
             let known = handlers.iter().find(|known| known.zone.config.label() == zone.label());
             let mut active = ActiveZone::new(zone.clone(), all_policies.get(&zone.label()));
-            if let Some(known) = known {
-                (active.counters, active.rejected) =
-                    (Arc::clone(&known.zone.counters), Arc::clone(&known.zone.rejected));
-            }
             active.added =
                 known.filter(|known| known.zone.id == active.id).map_or(now, |known| known.zone.added);
-            active.is_remote = !own.contains(zone);
+            if !own.contains(zone) {
+                active.role = Role::Remote;
+            }
             active.inherited =
                 inherited_aliases(zone, if active.policy.cluster { &all } else { &own }, &all_policies);
             if let Some(held) =
                 held.iter().find(|held| active.policy.cluster && held.zone.label() == zone.label())
             {
                 active.holders.clone_from(&held.holders);
-                active.origins.retain(|_| !active.is_remote || held.has_origin());
+                if active.is_remote() && !held.has_origin() {
+                    active.origins.clear();
+                }
+            }
+            if let Some(known) = known {
+                active.take_over(&known.zone);
             }
             Arc::new(Handler { cache: Arc::clone(&self.cache), zone: Arc::new(active) })
         };

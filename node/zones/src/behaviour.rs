@@ -1,0 +1,44 @@
+//! What the cache does differently for a zone. It asks these values, and knows neither the options nor the kind of origin.
+
+use pop_config::{Zone, ZonePolicy};
+
+use crate::source::Source;
+
+/// The consequences of the policy of a zone for all its paths.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Behaviour {
+    /// Whether ranges from several responses make up one body. A digest verifies only a whole body.
+    pub(crate) combines_parts: bool,
+    /// Whether the gateway may repeat a hit by itself. It would send that of a mirror to clients of any network.
+    pub(crate) offers_hits: bool,
+    /// Whether all clients wait the same few seconds for a validation before they get the stale response, also the one that
+    /// has caused it. The clients of a mirror give up long before its timeout.
+    pub(crate) has_fixed_stale_wait: bool,
+    /// Whether text is compressed before it is stored.
+    pub(crate) compresses: bool,
+    /// Whether small bodies cannot be read by their CIDs.
+    pub(crate) hides_small_bodies: bool,
+    /// Whether all bodies are stored encrypted.
+    pub(crate) encrypts_all_bodies: bool,
+    /// Whether large bodies are. They become refs, which a client can read if it knows their CIDs.
+    pub(crate) encrypts_large_bodies: bool,
+    /// Whether the response to a change waits until all members have dropped its URLs. The users of an application do not
+    /// wait for the farthest place.
+    pub(crate) awaits_invalidation: bool,
+}
+
+impl Behaviour {
+    pub(crate) fn new(zone: &Zone, policy: &ZonePolicy, source: &Source) -> Self {
+        let is_mirror = source.as_mirror().is_some();
+        Self {
+            combines_parts: !is_mirror,
+            offers_hits: !is_mirror,
+            has_fixed_stale_wait: is_mirror,
+            compresses: policy.compress,
+            hides_small_bodies: policy.app || policy.signed,
+            encrypts_all_bodies: policy.signed,
+            encrypts_large_bodies: policy.app && !zone.is_shared(),
+            awaits_invalidation: !(policy.cluster && policy.app),
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! What a zone learns while it runs. A change of the settings keeps it.
+
+use std::collections::HashMap;
+use std::sync::Once;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use pop_rpc::OriginCause;
+
+use crate::failover::Failover;
+use crate::health::OriginHealth;
+
+/// How long a member that has failed is not asked for the responses of a zone.
+const MEMBER_PAUSE: Duration = Duration::from_secs(10);
+
+/// What the last requests have shown about the origins of a zone, and about the members that ask them.
+#[derive(Debug)]
+pub(crate) struct ZoneState {
+    pub(crate) failover: Mutex<Failover>,
+    pub(crate) health: Mutex<OriginHealth>,
+    /// The number of the last requests to the origin that have all failed.
+    pub(crate) errors_in_a_row: AtomicU64,
+    /// The same for the last bodies, whose heads were good.
+    pub(crate) cuts_in_a_row: AtomicU64,
+    /// Why the last request to the origin got no response.
+    pub(crate) last_error: Mutex<Option<OriginError>>,
+    /// The warning that `s-maxage` cancels other directives.
+    pub(crate) stale_warning: Once,
+    /// The members that have failed, and when.
+    paused: Mutex<HashMap<u32, Instant>>,
+    /// When this node last checked whether it reaches an origin that a member does not.
+    checked: Mutex<Option<Instant>>,
+}
+
+/// The reason why a zone got no usable response, for the operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct OriginError {
+    pub(crate) cause: OriginCause,
+    pub(crate) message: String,
+}
+
+/// The counts since the start that only zones have. Those that sites have too are `HostCounters`.
+#[derive(Debug, Default)]
+pub(crate) struct ZoneTally {
+    /// The number of requests that got 503.
+    pub(crate) rejected: AtomicU64,
+    /// The number of responses that were too large for the store.
+    pub(crate) too_large: AtomicU64,
+    /// The number of pulls whose `HEAD` has fetched the manifest, and whose `GET` therefore is a hit that has saved nothing.
+    pub(crate) begun_pulls: AtomicU64,
+}
+
+impl ZoneState {
+    /// Creates the state for this number of origins.
+    pub(crate) fn new(origins: usize) -> Self {
+        Self {
+            failover: Mutex::new(Failover::new(origins)),
+            health: Mutex::default(),
+            errors_in_a_row: AtomicU64::new(0),
+            cuts_in_a_row: AtomicU64::new(0),
+            last_error: Mutex::default(),
+            stale_warning: Once::new(),
+            paused: Mutex::default(),
+            checked: Mutex::default(),
+        }
+    }
+
+    /// Returns the number of the last requests whose heads or bodies have all failed.
+    pub(crate) fn failures_in_a_row(&self) -> u64 {
+        self.errors_in_a_row.load(Ordering::Relaxed).max(self.cuts_in_a_row.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn is_origin_silent(&self) -> bool {
+        self.health.lock().is_silent(Instant::now())
+    }
+
+    pub(crate) fn has_origin_timed_out(&self) -> bool {
+        self.health.lock().has_timed_out(Instant::now())
+    }
+
+    pub(crate) fn pause_member(&self, member: u32) {
+        self.paused.lock().insert(member, Instant::now());
+    }
+
+    pub(crate) fn is_member_paused(&self, member: u32) -> bool {
+        self.paused.lock().get(&member).is_some_and(|since| since.elapsed() < MEMBER_PAUSE)
+    }
+
+    /// Returns true once in the time of a pause.
+    pub(crate) fn may_check_member(&self) -> bool {
+        let mut checked = self.checked.lock();
+        checked.take_if(|since| since.elapsed() >= MEMBER_PAUSE);
+        let is_due = checked.is_none();
+        checked.get_or_insert_with(Instant::now);
+        is_due
+    }
+}

@@ -65,11 +65,22 @@ pub(super) async fn correct_group_purge(roster: &Roster, purge: &mut ZonePurge) 
     keep_confirmed(purge, &answers);
 }
 
-/// Keeps those members among the confirmed ones that have answered the call.
+/// Keeps those members among the confirmed ones that have answered the call, and names those that lack it.
 fn keep_confirmed(purge: &mut ZonePurge, answers: &[(String, io::Result<Bytes>)]) {
     let applies = |holder: &String| {
         holder == BACKING_STORE || answers.iter().any(|(name, answer)| name == holder && answer.is_ok())
     };
+    // A member without the call resets the stream. One that is silent or gone says nothing about its version.
+    let rejects = |answer: &io::Result<Bytes>| {
+        answer.as_ref().is_err_and(|error| {
+            !matches!(error.kind(), io::ErrorKind::TimedOut | io::ErrorKind::NotConnected)
+        })
+    };
+    let is_outdated =
+        |holder: &String| answers.iter().any(|(name, answer)| name == holder && rejects(answer));
+    let outdated: Vec<String> =
+        purge.confirmed.iter().filter(|holder| is_outdated(holder)).cloned().collect();
+    purge.outdated = (!outdated.is_empty()).then_some(outdated);
     purge.missing.extend(purge.confirmed.iter().filter(|holder| !applies(holder)).cloned());
     purge.missing.sort();
     purge.confirmed.retain(applies);
@@ -82,14 +93,17 @@ mod tests {
     #[test]
     fn a_member_without_the_call_has_not_confirmed_a_purge_of_a_group() {
         let mut purge = ZonePurge::default();
-        purge.confirmed = [BACKING_STORE, "member 1", "member 2", "member 4"].map(str::to_owned).into();
+        purge.confirmed =
+            [BACKING_STORE, "member 1", "member 2", "member 4", "member 5"].map(str::to_owned).into();
         purge.missing = vec!["member 3".to_owned()];
         let answers = [
             ("member 1".to_owned(), Ok(Bytes::new())),
-            ("member 2".to_owned(), Err(io::ErrorKind::Unsupported.into())),
+            ("member 2".to_owned(), Err(io::Error::other("the stream was reset"))),
+            ("member 5".to_owned(), Err(io::ErrorKind::TimedOut.into())),
         ];
         keep_confirmed(&mut purge, &answers);
         assert_eq!(purge.confirmed, [BACKING_STORE, "member 1"]);
-        assert_eq!(purge.missing, ["member 2", "member 3", "member 4"]);
+        assert_eq!(purge.missing, ["member 2", "member 3", "member 4", "member 5"]);
+        assert_eq!(purge.outdated.unwrap(), ["member 2"]);
     }
 }

@@ -102,8 +102,11 @@ results! {
         pub zone: String,
         /// The other members of the cluster that have applied the purge.
         pub confirmed: Vec<String>,
-        /// The members that have not. They apply it when they connect again.
+        /// The members that have not. They apply it when they connect again, unless they are outdated.
         pub missing: Vec<String>,
+        /// Those of the missing members that are connected, but need an upgrade to apply it. Absent if there are none.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        pub outdated: Option<Vec<String>>,
     }
 
     /// What the cache of this node does with a request for a URL.

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod content;
+mod gc_hint;
 mod income;
 mod logs;
 mod ls;

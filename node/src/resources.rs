@@ -48,6 +48,11 @@ pub(crate) fn free_disk(dir: &Path) -> io::Result<ByteCount> {
     Ok(ByteCount::new(found.f_bavail.saturating_mul(found.f_frsize)))
 }
 
+/// Returns whether the disk of a directory has less than [`MIN_FREE_DISK`] free.
+pub(crate) fn is_disk_full(dir: &Path) -> bool {
+    free_disk(dir).is_ok_and(|free| free < MIN_FREE_DISK)
+}
+
 /// The interval at which the use of memory and descriptors is compared with the limits.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

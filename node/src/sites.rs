@@ -6,7 +6,7 @@ use pop_sites::Sites;
 
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, NodeParts, NodeState};
-use crate::resources::{MIN_FREE_DISK, free_disk};
+use crate::resources::is_disk_full;
 use crate::tasks::Tasks;
 
 /// The component for sites.
@@ -35,7 +35,7 @@ impl Component for SitesComponent {
 
     /// Returns a problem if the node lacks the current version of a site, and has no disk space to fetch it.
     async fn readiness_problem(&self, node: &NodeState) -> Option<String> {
-        let is_full = free_disk(&node.repo).is_ok_and(|free| free < MIN_FREE_DISK);
+        let is_full = is_disk_full(&node.repo);
         if !is_full || !node.records.is_caught_up() {
             return None;
         }

@@ -21,8 +21,10 @@ use pop_task::Cancel;
 use pop_trade::{DispatchOptions, Recipients};
 use pop_units::ByteCount;
 
+use super::gc_hint::with_gc_hint;
 use super::peers::parse_peer;
 use crate::node::NodeState;
+use crate::resources::is_disk_full;
 
 /// Runs blocking work with the store of public content in the thread pool.
 pub(super) async fn run_on_store<T: Send + 'static>(
@@ -139,7 +141,9 @@ pub(super) async fn gc(node: &NodeState, params: GcParams, progress: Reporter) -
     }
     let cancel = Cancel::default();
     let _guard = cancel.cancel_on_drop();
-    let (private, zones) = (node.private.clone(), node.zones.clone());
+    let private = node.private.clone();
+    let zones = node.zones.clone();
+    let repo = node.repo.clone();
     run_on_store(node, move |public| {
         let stores = || [Some(public), private.store()].into_iter().flatten();
         let verify = || {
@@ -156,7 +160,9 @@ pub(super) async fn gc(node: &NodeState, params: GcParams, progress: Reporter) -
         // Space is freed even if damaged blocks were found. The error about them takes precedence.
         let freed = stores().map(|store| removing::reclaim_space(store, params.dry_run));
         let freed = freed.reduce(|sum, freed| Ok(sum?.saturating_add(freed?)));
-        Ok(FreedSpace { verified: verified.transpose()?, freed: freed.unwrap_or(Ok(ByteCount::ZERO))? })
+        let freed =
+            freed.unwrap_or(Ok(ByteCount::ZERO)).map_err(|error| with_gc_hint(error, is_disk_full(&repo)));
+        Ok(FreedSpace { verified: verified.transpose()?, freed: freed? })
     })
     .await
 }

@@ -3,14 +3,14 @@
 use pop_rpc::{CheckStatus, Finding};
 
 use crate::node::NodeState;
-use crate::resources::{MIN_FREE_DISK, free_disk};
+use crate::resources::is_disk_full;
 
 /// Returns a finding for each problem.
 pub(super) fn check(node: &NodeState) -> impl Iterator<Item = Finding> {
     let records = &node.records;
     let unsaved = records.storage_failure().map(|why| {
         let message = format!("deploys or purges are only in memory, and a restart would undo them: {why}");
-        let is_full = free_disk(&node.repo).is_ok_and(|free| free < MIN_FREE_DISK);
+        let is_full = is_disk_full(&node.repo);
         let next_step = if is_full && node.store_faults.list().is_empty() {
             "free disk space; if this stays, restart the node and repeat them"
         } else {

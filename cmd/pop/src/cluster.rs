@@ -7,7 +7,7 @@ use pop_rpc::{
 };
 
 use crate::client::{self, finish};
-use crate::content::format_age;
+use crate::content::format_span;
 use crate::context::Context;
 use crate::output::{Output, percent, print_warning, table, unix_seconds};
 
@@ -112,8 +112,9 @@ fn text(Extended { params: status, options }: &Extended<ClusterStatus, ClusterDe
     };
     let absence = |state: &str, peer: &str| {
         let seen = roster.iter().find(|named| named.peer_id == peer).and_then(|named| named.last_seen_s);
-        let seen = seen.map(|seen| {
-            format!(", last seen {}", format_age(seen, unix_seconds()).replace("now", "just now"))
+        let seen = seen.map(|seen| match format_span(unix_seconds().saturating_sub(seen)) {
+            Some(span) => format!(", last seen {span} ago"),
+            None => ", last seen just now".to_owned(),
         });
         format!("{state}{}", seen.unwrap_or_default())
     };

@@ -25,7 +25,7 @@ use pop_rpc::{CommitParams, DispatchParams, Error, GcParams, KeyParams, NoParams
 
 pub(crate) use args::ContentCommand;
 pub(crate) use names::RootNames;
-pub(crate) use text::{format_age, format_count, format_speed, format_spent};
+pub(crate) use text::{format_age, format_count, format_span, format_speed, format_spent};
 
 use crate::client::{connect, finish};
 use crate::context::Context;

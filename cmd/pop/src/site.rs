@@ -15,7 +15,7 @@ use pop_rpc::{
 use self::deploy::DeployArgs;
 use crate::certificate::{note_after_deploy, table_with_certificates};
 use crate::client::{connect, finish};
-use crate::content::format_age;
+use crate::content::{format_age, format_span};
 use crate::context::Context;
 use crate::output::{Output, fields, print_warning, unix_seconds};
 
@@ -174,9 +174,9 @@ fn notes(entry: &Extended<SiteEntry, SiteDetails>) -> Vec<String> {
     let mut notes: Vec<_> =
         details.aliases.iter().flatten().map(|alias| format!("{alias} redirects to {host}")).collect();
     if let (Some(site), Some(expires)) = (&details.preview_of, details.expires_s) {
-        let (name, left) =
-            (host.split('.').next().unwrap_or(host), format_age(unix_seconds(), expires.saturating_add(30)));
-        let left = left.strip_suffix(" ago").unwrap_or("less than a minute");
+        let name = host.split('.').next().unwrap_or(host);
+        let left = format_span(expires.saturating_add(30).saturating_sub(unix_seconds()));
+        let left = left.as_deref().unwrap_or("less than a minute");
         notes.push(format!("{host} expires in {left}; `pop site promote {site} {name}` makes it current"));
     }
     notes

@@ -232,11 +232,16 @@ fn format_names(entries: &[StoredEntry]) -> String {
 
 /// Formats the time that has passed since `then`. Both times are in seconds since 1970.
 pub(crate) fn format_age(then: u64, now: u64) -> String {
-    match now.saturating_sub(then) {
-        0..60 => "now".to_owned(),
-        seconds @ 60..3_600 => format!("{} min ago", seconds / 60),
-        seconds @ 3_600..86_400 => format!("{} h ago", seconds / 3_600),
-        seconds => format!("{} d ago", seconds / 86_400),
+    format_span(now.saturating_sub(then)).map_or_else(|| "now".to_owned(), |span| format!("{span} ago"))
+}
+
+/// Formats a number of seconds in whole minutes, hours or days. Returns `None` for less than a minute.
+pub(crate) fn format_span(seconds: u64) -> Option<String> {
+    match seconds {
+        0..60 => None,
+        60..3_600 => Some(format!("{} min", seconds / 60)),
+        3_600..86_400 => Some(format!("{} h", seconds / 3_600)),
+        _ => Some(format!("{} d", seconds / 86_400)),
     }
 }
 

@@ -274,9 +274,7 @@ impl Retrieval<'_> {
             match event {
                 _ if self.session.failure(*index).is_some() => {}
                 ProviderEvent::Connected => self.session.on_connected(*index, Instant::now()),
-                ProviderEvent::Unreachable(error) => {
-                    self.session.fail(*index, Failure::Unreachable(error.to_string()))
-                }
+                ProviderEvent::Unreachable(error) => self.session.fail(*index, Failure::unreachable(error)),
                 ProviderEvent::Invalid(error) => self.session.fail(*index, Failure::Invalid(*error)),
                 ProviderEvent::Answer(answer) => blocks.extend(self.on_answer(*index, answer).await?),
             }

@@ -213,8 +213,11 @@ impl ProviderSearch {
             None | Some(Failure::Lacks) if has_ended && self.errors.is_empty() => {
                 SourceFailure::not_found(message)
             }
-            Some(Failure::Silent | Failure::Unreachable(_)) if self.is_open && !has_blocks => {
-                let hint = next_step(&message);
+            Some(Failure::Silent | Failure::Unreachable { .. }) if self.is_open && !has_blocks => {
+                let has_relayed = providers.iter().any(|(_, failure)| {
+                    matches!(failure, Failure::Unreachable { is_only_relayed: true, .. })
+                });
+                let hint = next_step(&message, has_relayed);
                 SourceFailure::new(
                     FailureKind::Busy(REPEAT_PAUSE),
                     ApiError::new(ErrorCode::TimedOut, message).with_hint(hint),
@@ -232,11 +235,11 @@ impl ProviderSearch {
     }
 }
 
-/// Returns the hint for providers that cannot be reached. Transports report their `reasons` only as text.
-fn next_step(reasons: &str) -> &'static str {
+/// Returns the hint for providers that cannot be reached. The TLS library reports its `reasons` only as text.
+fn next_step(reasons: &str, has_relayed: bool) -> &'static str {
     if reasons.contains("InvalidCertValidity") {
         "check the clock of this machine"
-    } else if reasons.contains("hole punching") {
+    } else if has_relayed {
         "start a node with --ipfs fetch, and forward its port in your router"
     } else {
         "its providers may be offline; try again later, or ask an index too, with the setting index or POP_INDEX=URL"
@@ -247,7 +250,7 @@ impl KnownPeer {
     /// Returns whether its addresses have failed, or seem to.
     fn is_lost(&self, session: &Session, now: Instant) -> bool {
         self.index.is_some_and(|index| {
-            matches!(session.failure(index), Some(Failure::Unreachable(_)))
+            matches!(session.failure(index), Some(Failure::Unreachable { .. }))
                 || session.dial_time(index, now) >= Some(STALL)
         })
     }
@@ -275,8 +278,8 @@ impl KnownPeer {
             Failure::Silent if self.index.is_none() => "could not be tried in time",
             Failure::Silent => "did not answer",
             Failure::WrongBlock | Failure::Invalid(_) => "sent invalid data",
-            Failure::Unreachable(_) if self.peer.addresses.is_empty() => "had no usable address",
-            Failure::Unreachable(_) => "could not be reached",
+            Failure::Unreachable { .. } if self.peer.addresses.is_empty() => "had no usable address",
+            Failure::Unreachable { .. } => "could not be reached",
         }
     }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, Instant};
 
 use pop_dag::{Cid, Multihash, is_leaf};
+use pop_net::DialError;
 use pop_units::ByteCount;
 
 use crate::message::{MessageError, Presence, Want, WantKind};
@@ -41,8 +42,23 @@ pub(crate) enum Failure {
     WrongBlock,
     #[error("sent {0}")]
     Invalid(MessageError),
-    #[error("cannot be reached: {0}")]
-    Unreachable(String),
+    #[error("cannot be reached: {reason}")]
+    Unreachable {
+        reason: String,
+        /// Whether it answers only through its relay.
+        is_only_relayed: bool,
+    },
+}
+
+impl Failure {
+    /// Returns the failure of a provider to which no stream can be opened.
+    pub(crate) fn unreachable(error: &std::io::Error) -> Self {
+        let cause = error.get_ref().and_then(|source| source.downcast_ref::<DialError>());
+        Self::Unreachable {
+            reason: error.to_string(),
+            is_only_relayed: matches!(cause, Some(DialError::OnlyRelayed)),
+        }
+    }
 }
 
 /// The reason why a peer is asked, the best first.

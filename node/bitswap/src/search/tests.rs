@@ -1,8 +1,15 @@
 //! Tests of the decisions of a search.
 
+use std::io;
+
 use pop_dag::{Block, Codec};
+use pop_net::DialError;
 
 use super::*;
+
+fn unreachable(reason: &str) -> Failure {
+    Failure::unreachable(&io::Error::other(reason.to_owned()))
+}
 
 fn cid(number: u8) -> Cid {
     *Block::of(Codec::Raw, vec![number].into()).cid()
@@ -91,7 +98,7 @@ fn a_failure_counts_the_providers_by_their_reasons() {
     (0..9).for_each(|number| run.0.add(peer(number, 1), Evidence::Named, number.into()));
     run.dial();
     (0..2).for_each(|index| run.1.fail(index, Failure::Lacks));
-    (2..8).for_each(|index| run.1.fail(index, Failure::Unreachable("refused".to_owned())));
+    (2..8).for_each(|index| run.1.fail(index, unreachable("refused")));
     let message = run.0.failure(&run.1, false, false).to_string();
     assert!(message.starts_with("found 9 providers in IPFS; the IPFS peer"), "{message}");
     assert!(
@@ -103,10 +110,10 @@ fn a_failure_counts_the_providers_by_their_reasons() {
 
 #[test]
 fn the_hint_follows_the_reason() {
-    let unreachable = |reason: &str| Failure::Unreachable(reason.to_owned());
     for (failure, has_blocks, expected) in [
         (unreachable("invalid peer certificate: Other(OtherError(InvalidCertValidity))"), false, "clock"),
-        (unreachable("it is behind a NAT, and hole punching has failed"), false, "forward"),
+        (Failure::unreachable(&io::Error::other(DialError::OnlyRelayed)), false, "forward"),
+        (unreachable("the peer calls itself hole punching"), false, "POP_INDEX"),
         (unreachable("refused"), false, "POP_INDEX"),
         (Failure::Lacks, false, "check the CID"),
         (Failure::Lacks, true, "single paths"),

@@ -254,7 +254,7 @@ impl Api for NodeState {
 
     /// Checks the node and its machine, and how other nodes can reach it.
     async fn doctor(&self, _: NoParams) -> Result<Diagnosis> {
-        Ok(crate::doctor::check_running(self).await)
+        Ok(crate::checks::check_running(self).await)
     }
 
     /// Returns an encrypted backup of the keys, payments and settings.

@@ -4,6 +4,7 @@
 
 mod api;
 mod certificates;
+mod checks;
 mod cluster;
 mod components;
 pub mod connector;
@@ -12,7 +13,6 @@ pub mod daemon;
 mod daemon_error;
 mod damage;
 mod dns_discovery;
-pub mod doctor;
 mod embedded;
 mod gateway_urls;
 mod health;
@@ -54,12 +54,17 @@ pub use self::ticket_reach::is_local_ticket;
 #[doc(hidden)]
 pub mod internal {
     pub use pop_content::output::check_writable;
-    pub use pop_zones::internal::{UnusedRule, lost_bypasses, unused_rules};
+    pub use pop_zones::internal::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
 
     pub use crate::in_place::DOWNLOAD_FOLDER;
     pub use crate::repair::{LostRows, StoreRepair, repair_repo};
     pub use crate::shares::is_spooled;
     pub use crate::sled_panics::log_sled_panics;
+}
+
+/// `pop doctor`: checks whether the node works and how other nodes can reach it.
+pub mod doctor {
+    pub use crate::checks::{ChainFacts, Facts, KeyFacts, NodeFacts, Reach, check_stopped, diagnose};
 }
 
 /// Own sources of content.

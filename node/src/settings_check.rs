@@ -9,7 +9,8 @@ use crate::node::NodeState;
 
 /// Checks the settings that a restart would use, and the sites and zones. Cancel safe.
 pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
-    let (config, repo) = (node.settings.borrow().clone(), node.repo.clone());
+    let config = node.settings.borrow().clone();
+    let repo = node.repo.clone();
     let check = move || {
         let next = config.reload(&repo, |_, _| false).map(|change| change.next);
         next.unwrap_or(config).settings_without_effect(&repo)
@@ -57,7 +58,8 @@ fn check_secret_files(config: &Config, signed: Option<&str>) -> Vec<Finding> {
 
 /// Checks that the gateway serves all sites and zones, and that the rules of zones can apply.
 pub(crate) fn check_hosts(node: &NodeState) -> Vec<Finding> {
-    let (sites, config) = (node.sites.host_names().borrow().clone(), node.settings.borrow().clone());
+    let sites = node.sites.host_names().borrow().clone();
+    let config = node.settings.borrow().clone();
     let zones = &config.zones;
     let hosts = zones.iter().filter(|zone| zone.path() == "/");
     let hosts = hosts.flat_map(|zone| config.zone_policy.hosts(zone).map(|host| (zone.name(), host)));

@@ -1,11 +1,12 @@
 //! Checks for missing, conflicting and invalid settings.
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use pop_units::ConfiguredPrice;
 
-use super::{ChainChoice, Config, ConfigEntry, FetchChoice, IpfsMode, SwitchChoice};
+use super::{ChainChoice, Config, FetchChoice, IpfsMode, SETTINGS, SwitchChoice, Zone};
 use crate::repo::SystemGroup;
 
 /// An error for invalid or conflicting settings, or for a configured file that cannot be read.
@@ -115,20 +116,21 @@ impl Config {
             (&["limit_hours", "peer_share"], has_rate, "up_limit or down_limit"),
             (&["price_rate_path", "price_rate_max_age"], self.price_rate_url.is_some(), "price_rate_url"),
         ];
-        let entries = self.entries().into_iter().zip(Self::default().entries());
-        let changed = entries.filter(|(entry, default)| entry.value != default.value);
-        let changed =
-            changed.filter(|(entry, _)| entry.key != "gateway_deny_file" || self.ipfs != IpfsMode::Share);
+        let defaults = Self::default();
         let is_published =
-            |zone: &crate::Zone| self.zone_policy.get(&zone.label()).is_some_and(|policy| policy.cluster);
-        let changed =
-            changed.filter(|(entry, _)| entry.key != "zones" || !self.zones.iter().all(is_published));
-        let warning = |ConfigEntry { key, origin, .. }| {
+            |zone: &Zone| self.zone_policy.get(&zone.label()).is_some_and(|policy| policy.cluster);
+        let is_used_elsewhere = |key: &str| match key {
+            "gateway_deny_file" => self.ipfs == IpfsMode::Share,
+            "zones" => self.zones.iter().all(is_published),
+            _ => false,
+        };
+        let warning = |key: &'static str| {
             let is_part = |prefixes: &[&str]| prefixes.iter().any(|prefix| key.starts_with(prefix));
             let (.., needs) = features.iter().find(|(prefixes, is_on, _)| !is_on && is_part(prefixes))?;
-            Some((key, format!("{key} ({origin}) has no effect without {needs}")))
+            let is_idle = !self.has_same_value(&defaults, key) && !is_used_elsewhere(key);
+            is_idle.then(|| (key, format!("{key} ({}) has no effect without {needs}", self.origin(key))))
         };
-        changed.map(|(entry, _)| entry).filter_map(warning).collect()
+        SETTINGS.iter().map(|setting| setting.key).filter_map(warning).collect()
     }
 
     /// Checks that all settings are set on which others depend.
@@ -336,16 +338,7 @@ impl Config {
                 return Err(ConfigCheckError::Wrong { key, why });
             }
         }
-        for (index, zone) in self.zones.iter().enumerate() {
-            let is_same_place =
-                |other: &&super::Zone| (other.host(), other.path()) == (zone.host(), zone.path());
-            if let Some(other) =
-                self.zones[..index].iter().find(|other| other.label() == zone.label() || is_same_place(other))
-            {
-                let why = format!("{other} and {zone} have the same name or serve the same path: remove one");
-                return Err(ConfigCheckError::Wrong { key: "zones", why });
-            }
-        }
+        check_distinct(&self.zones).map_err(|why| ConfigCheckError::Wrong { key: "zones", why })?;
         let policies = self.zone_policy.check_zones(&self.zones);
         policies.map_err(|why| ConfigCheckError::Wrong { key: "zone_policy", why })?;
         if let Some(origin) = self.rpc_origins.iter().find(|origin| !is_origin(origin)) {
@@ -403,6 +396,21 @@ impl Config {
         }
         Ok(())
     }
+}
+
+/// Checks that no two zones have the same label, or the same host and path.
+fn check_distinct(zones: &[Zone]) -> Result<(), String> {
+    let mut labels = HashMap::new();
+    let mut places = HashMap::new();
+    for (index, zone) in zones.iter().enumerate() {
+        let same_label = labels.insert(zone.label(), index);
+        let same_place = places.insert((zone.host(), zone.path()), index);
+        if let Some(first) = same_label.into_iter().chain(same_place).min() {
+            let other = &zones[first];
+            return Err(format!("{other} and {zone} have the same name or serve the same path: remove one"));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a string is a valid host name.

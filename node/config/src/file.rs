@@ -1,5 +1,6 @@
 //! Creates `config.toml` with a description of every setting, and edits it without losing comments.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -248,16 +249,9 @@ fn split_elements(text: &str) -> impl Iterator<Item = &str> {
 
 /// Converts the value of a setting to TOML: a string, or an array of strings for a list.
 fn to_toml(row: &SettingInfo, text: &str) -> toml_edit::Value {
-    match row.is_list {
-        true => {
-            let mut parts = Vec::new();
-            for part in split_elements(text) {
-                if !parts.contains(&part) {
-                    parts.push(part);
-                }
-            }
-            parts.into_iter().collect::<Array>().into()
-        }
-        false => text.into(),
+    if !row.is_list {
+        return text.into();
     }
+    let mut known = HashSet::new();
+    split_elements(text).filter(|part| known.insert(*part)).collect::<Array>().into()
 }

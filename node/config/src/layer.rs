@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use toml_edit::Value;
+use toml_edit::{Item, Value};
 
 use super::setting::Setting;
 use super::units::add_missing_unit;
 use super::zone_policy::tables;
-use super::{ConfigError, Origin, SETTINGS, SettingInfo, document};
+use super::{ConfigError, Origin, SETTINGS, SettingInfo, ZonePolicies, document};
 
 /// A setting's value as a string, with its source.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +64,8 @@ pub(super) struct Layers {
 struct LayeredValue {
     /// `None` if the TOML value is neither a string, a number nor a list of them.
     text: Option<String>,
+    /// The policies of zones, if the file has them as tables. As a text, they would be parsed and checked twice.
+    tables: Option<ZonePolicies>,
     origin: Origin,
     /// The line in the file, if that is the source.
     line: Option<usize>,
@@ -84,20 +86,10 @@ impl Layers {
             for (key, item) in document.iter() {
                 let row = find_setting(key, "config.toml")?;
                 let line = item.span().map(|span| document::line_at(document.raw(), span.start));
-                let text = if key == tables::KEY && item.is_table_like() {
-                    Some(tables::read(item).map_err(|(error, offset)| {
-                        let line = offset.map(|offset| document::line_at(document.raw(), offset));
-                        let place = LayeredValue { text: None, origin: Origin::File, line }.place();
-                        ConfigError::BadValue {
-                            key: row.key,
-                            origin: Origin::File,
-                            why: format!("{error}{place}"),
-                        }
-                    })?)
-                } else {
-                    item.as_value().and_then(value_text)
-                };
-                layers.values.insert(row.key, LayeredValue { text, origin: Origin::File, line });
+                let has_tables = key == tables::KEY && item.is_table_like();
+                let tables = has_tables.then(|| read_tables(item, document.raw())).transpose()?;
+                let text = item.as_value().and_then(value_text);
+                layers.values.insert(row.key, LayeredValue { text, tables, origin: Origin::File, line });
             }
         }
         for row in SETTINGS {
@@ -115,11 +107,15 @@ impl Layers {
 
     /// Sets the value of a setting, replacing that of an earlier source.
     fn set(&mut self, row: &SettingInfo, origin: Origin, text: Option<String>) {
-        self.values.insert(row.key, LayeredValue { text, origin, line: None });
+        self.values.insert(row.key, LayeredValue { text, tables: None, origin, line: None });
     }
 
     /// Parses the value of a setting.
     pub(super) fn parse<T: Setting>(&self, key: &'static str) -> Result<T, ConfigError> {
+        let tables = self.values.get(key).and_then(|layered| layered.tables.as_ref());
+        if let Some(value) = tables.and_then(T::from_tables) {
+            return Ok(value);
+        }
         let (text, _) = add_missing_unit(key, self.text(key)?);
         T::parse(&crate::entry_points::expand(key, &text)).map_err(|why| self.bad_value(key, why))
     }
@@ -160,8 +156,20 @@ impl Layers {
 impl LayeredValue {
     /// Returns the end of a message that names the line of the value, or an empty string if it is not in the file.
     fn place(&self) -> String {
-        self.line.map(|line| format!(" (config.toml, line {line})")).unwrap_or_default()
+        describe_line(self.line)
     }
+}
+
+fn describe_line(line: Option<usize>) -> String {
+    line.map(|line| format!(" (config.toml, line {line})")).unwrap_or_default()
+}
+
+/// Reads the policies of zones. `file` is the text of the file, in which an error names the line.
+fn read_tables(item: &Item, file: &str) -> Result<ZonePolicies, ConfigError> {
+    tables::read(item).map_err(|(error, offset)| {
+        let place = describe_line(offset.map(|offset| document::line_at(file, offset)));
+        ConfigError::BadValue { key: tables::KEY, origin: Origin::File, why: format!("{error}{place}") }
+    })
 }
 
 /// Returns a warning for each `POP_*` variable that differs from a setting in one letter or in its case.

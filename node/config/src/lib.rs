@@ -117,7 +117,16 @@ macro_rules! settings {
             /// Sets a setting to the value and the source that it has in `other`.
             pub(crate) fn copy_setting(&mut self, other: &Self, key: &'static str) {
                 $( if key == stringify!($name) { self.$name.clone_from(&other.$name); } )*
-                self.origins.insert(key, other.origins.get(key).copied().unwrap_or(Origin::Default));
+                self.origins.insert(key, other.origin(key));
+            }
+
+            /// Returns whether a setting has the same text in `other`. Equal values are not formatted, because that takes
+            /// long for thousands of zones.
+            pub(crate) fn has_same_value(&self, other: &Self, key: &str) -> bool {
+                $( if key == stringify!($name) {
+                    return self.$name == other.$name || self.$name.to_text() == other.$name.to_text();
+                } )*
+                true
             }
 
             /// Resolves all relative paths against `folder`.
@@ -131,7 +140,7 @@ macro_rules! settings {
                     key: stringify!($name),
                     value: self.$name.to_text(),
                     is_list: <$type as Setting>::IS_LIST,
-                    origin: self.origins.get(stringify!($name)).copied().unwrap_or(Origin::Default),
+                    origin: self.origin(stringify!($name)),
                 }, )*]
             }
         }
@@ -441,7 +450,12 @@ impl Config {
     /// Returns whether the configuration file, the environment or a flag sets `key`. Otherwise, the setting has its
     /// default value.
     pub fn is_set(&self, key: &str) -> bool {
-        self.origins.get(key).is_some_and(|origin| *origin != Origin::Default)
+        self.origin(key) != Origin::Default
+    }
+
+    /// Returns the source of the value of a setting.
+    pub(crate) fn origin(&self, key: &str) -> Origin {
+        self.origins.get(key).copied().unwrap_or(Origin::Default)
     }
 
     /// Returns the configured limit on open files and sockets; `None` for as many as the system allows.
@@ -466,6 +480,11 @@ pub mod internal {
     pub use crate::zone::{find_zone, matches_wildcard};
     pub use crate::zone_policy::request_headers::read_request_headers;
     pub use crate::zone_policy::{is_outside, published_options, without_origins};
+
+    /// Returns the source of the value of a setting. Unlike [`Config::entries`](super::Config::entries), it formats no value.
+    pub fn origin_of(config: &super::Config, key: &str) -> super::Origin {
+        config.origin(key)
+    }
 
     /// Returns whether a running node applies a change of this setting without a restart.
     pub fn is_live(key: &str) -> bool {

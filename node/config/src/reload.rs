@@ -5,7 +5,7 @@ use std::path::Path;
 use pop_rpc::{CheckStatus, Finding};
 
 use super::layer::Layers;
-use super::{Config, ConfigEntry, ConfigError, Origin, document};
+use super::{Config, ConfigEntry, ConfigError, Origin, SETTINGS, document};
 
 /// The differences between the settings of a running node and those that its next start would use.
 #[derive(Clone, Debug)]
@@ -32,18 +32,19 @@ impl Config {
         repo: &Path,
         is_live: impl Fn(&str, &Self) -> bool,
     ) -> Result<SettingsChange, ConfigError> {
-        let (mut next, mut running) = (Self::load(repo, &[])?, self.clone());
-        let (mut applied, mut needs_restart) = (Vec::new(), Vec::new());
-        for (old, new) in self.entries().into_iter().zip(next.entries()) {
-            let is_changed = old.value != new.value;
-            if old.origin == Origin::Flag || (old.origin == Origin::Default && new.origin == Origin::Default)
-            {
-                next.copy_setting(self, old.key);
-            } else if is_changed && !is_live(old.key, &next) {
-                needs_restart.push(old.key);
+        let mut next = Self::load(repo, &[])?;
+        let mut running = self.clone();
+        let mut applied = Vec::new();
+        let mut needs_restart = Vec::new();
+        for key in SETTINGS.iter().map(|setting| setting.key) {
+            let is_changed = !self.has_same_value(&next, key);
+            if self.origin(key) == Origin::Flag || !(self.is_set(key) || next.is_set(key)) {
+                next.copy_setting(self, key);
+            } else if is_changed && !is_live(key, &next) {
+                needs_restart.push(key);
             } else {
-                running.copy_setting(&next, old.key);
-                applied.extend(is_changed.then_some(old.key));
+                running.copy_setting(&next, key);
+                applied.extend(is_changed.then_some(key));
             }
         }
         Ok(SettingsChange { next, running, applied, needs_restart })

@@ -1,5 +1,6 @@
 //! The types of settings, and how their values are parsed and formatted.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::net::SocketAddr;
 use std::num::{NonZeroU16, NonZeroUsize};
@@ -28,6 +29,10 @@ pub(super) trait Setting: Sized {
     const IS_PATH: bool = false;
     /// Parses the value of a setting, or returns an error message.
     fn parse(text: &str) -> Result<Self, String>;
+    /// Returns the value for the tables of `config.toml`, if this is the type that they are read into.
+    fn from_tables(_tables: &super::ZonePolicies) -> Option<Self> {
+        None
+    }
     /// Formats the value of the setting as a string that [`Setting::parse`] accepts.
     fn to_text(&self) -> String;
     /// Returns a warning if the unit of a valid value is ambiguous.
@@ -81,6 +86,10 @@ impl Setting for super::ZonePolicies {
         Self::from_str(text).map_err(|error| error.to_string())
     }
 
+    fn from_tables(tables: &Self) -> Option<Self> {
+        Some(tables.clone())
+    }
+
     fn to_text(&self) -> String {
         self.to_string()
     }
@@ -101,9 +110,11 @@ impl<T: Element> Setting for Vec<T> {
     /// Parses a list separated by commas, spaces or line breaks. Duplicates are dropped.
     fn parse(text: &str) -> Result<Self, String> {
         let mut list = Self::new();
+        let mut texts = HashSet::new();
         for part in text.split(|c: char| c == ',' || pop_text::is_blank(c)).filter(|part| !part.is_empty()) {
-            let part = part.parse().map_err(|error| format!("{part:?}: {error}"))?;
-            if !list.contains(&part) {
+            let part = part.parse::<T>().map_err(|error| format!("{part:?}: {error}"))?;
+            // A new text is a new element, so a list of thousands of zones is not searched for each of them.
+            if texts.insert(part.to_string()) || !list.contains(&part) {
                 list.push(part);
             }
         }

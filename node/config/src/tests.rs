@@ -409,3 +409,33 @@ fn settings_and_variables_without_effect_cause_a_warning() {
     ];
     assert_eq!(config.warnings, misspelt);
 }
+
+#[test]
+fn a_conflict_between_zones_names_the_first_one_that_is_in_the_way() {
+    for (zones, expected) in [
+        ("a.b=http://o c.b=http://o a.b=http://o;path=/x/ x=http://o;path=/x/", None),
+        ("a.b=http://o A.b.=http://o/", None),
+        ("a.b=http://o c.b=http://o a.b=http://p", Some("a.b=http://o and a.b=http://p have")),
+        ("x=http://o;path=/x/ x=http://o;path=/y/", Some("x=http://o;path=/x/ and x=http://o;path=/y/ have")),
+        (
+            "x=http://o;path=/x/ y=http://o;path=/y/ y=http://o;path=/x/",
+            Some("x=http://o;path=/x/ and y=http://o;path=/x/ have"),
+        ),
+    ] {
+        let checked = read("", &[], &[("zones", zones)]).unwrap().check_consistency();
+        let rest = " the same name or serve the same path: remove one";
+        let expected = expected.map(|start| format!("zones: {start}{rest}"));
+        assert_eq!(checked.err().map(|error| error.to_string()), expected);
+    }
+}
+
+#[test]
+fn a_variable_overrides_the_tables_of_policies() {
+    let file = "[zone_policy.\"a.b\"]\ncompress = true\n";
+    for (environment, expected) in [
+        (&[][..], r#"{"a.b":{"compress":true}}"#),
+        (&[("POP_ZONE_POLICY", r#"{"c.b":{"app":true}}"#)][..], r#"{"c.b":{"app":true}}"#),
+    ] {
+        assert_eq!(read(file, environment, &[]).unwrap().zone_policy.to_string(), expected);
+    }
+}

@@ -10,7 +10,7 @@ pub(crate) mod tables;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -119,8 +119,9 @@ impl ZonePolicies {
 
     /// Checks that each policy belongs to one of the zones, so that a misspelt name does not leave a zone without its rules.
     pub(crate) fn check_zones(&self, zones: &[Zone]) -> Result<(), String> {
+        let by_label: HashMap<String, &Zone> = zones.iter().map(|zone| (zone.label(), zone)).collect();
         for (name, policy) in &self.0 {
-            let Some(zone) = zones.iter().find(|zone| zone.label() == *name) else {
+            let Some(&zone) = by_label.get(name) else {
                 let labels =
                     zones.iter().filter(|zone| zone.name() == name).map(Zone::label).collect::<Vec<_>>();
                 let next = if labels.is_empty() {
@@ -145,7 +146,7 @@ impl ZonePolicies {
                 return Err(format!("the zone {name} needs signed URLs, so it cannot share its bodies"));
             }
         }
-        let mut places = BTreeSet::new();
+        let mut places = HashSet::new();
         for zone in zones {
             if let Some(host) = self.hosts(zone).find(|host| !places.insert((*host, zone.path()))) {
                 return Err(format!(
@@ -337,8 +338,13 @@ impl std::error::Error for ZonePolicyError {}
 
 /// Returns the policy that the other members apply to a zone for the cluster: without what leads to its origins.
 pub fn without_origins(policy: &ZonePolicy) -> ZonePolicy {
-    let (fallback_origins, request_headers, request_headers_file) = Default::default();
-    ZonePolicy { fallback_origins, request_headers, request_headers_file, cluster: true, ..policy.clone() }
+    ZonePolicy {
+        fallback_origins: Vec::new(),
+        request_headers: Vec::new(),
+        request_headers_file: None,
+        cluster: true,
+        ..policy.clone()
+    }
 }
 
 /// Returns the options of [`without_origins`] that do not have their default values.
@@ -358,9 +364,13 @@ fn into_table(value: Value) -> Result<Map<String, Value>, ZonePolicyError> {
     }
 }
 
-/// Reads a table whose keys are all optional. Each is first read alone, so that an error names it.
+/// Reads a table whose keys are all optional. After an error, each is read alone, so that the error names it.
 fn read_table<T: DeserializeOwned>(table: Value) -> Result<T, ZonePolicyError> {
     let table = into_table(table)?;
+    let error = match serde_json::from_value(table.clone().into()) {
+        Ok(read) => return Ok(read),
+        Err(error) => error,
+    };
     for (key, value) in &table {
         let alone = Map::from_iter([(key.clone(), value.clone())]);
         if let Err(error) = serde_json::from_value::<T>(alone.into()) {
@@ -369,7 +379,7 @@ fn read_table<T: DeserializeOwned>(table: Value) -> Result<T, ZonePolicyError> {
             return Err(mistake(key, format!("{error}{advice}")));
         }
     }
-    serde_json::from_value(table.into()).map_err(ZonePolicyError::new)
+    Err(ZonePolicyError::new(error))
 }
 
 /// Formats options for a user.
@@ -384,15 +394,22 @@ fn describe(options: Map<String, Value>) -> String {
 
 /// Returns the keys of a struct or map, and of all that it contains, which do not have their default values.
 fn changed_keys(table: &impl Serialize) -> Map<String, Value> {
-    let changed = |value: Value| match value {
-        Value::Null | Value::Bool(false) => None,
-        Value::Array(items) if items.is_empty() => None,
-        Value::Array(items) if items.iter().all(Value::is_object) => {
-            Some(items.iter().map(|item| Value::Object(changed_keys(item))).collect())
+    let mut table = into_table(serde_json::to_value(table).unwrap_or_default()).unwrap_or_default();
+    remove_defaults(&mut table);
+    table
+}
+
+fn remove_defaults(table: &mut Map<String, Value>) {
+    table.retain(|_, value| match value {
+        Value::Null | Value::Bool(false) => false,
+        Value::Array(items) => {
+            items.iter_mut().filter_map(Value::as_object_mut).for_each(remove_defaults);
+            !items.is_empty()
         }
-        Value::Object(inner) => Some(changed_keys(&inner).into()),
-        value => Some(value),
-    };
-    let table = into_table(serde_json::to_value(table).unwrap_or_default()).unwrap_or_default();
-    table.into_iter().filter_map(|(key, value)| Some((key, changed(value)?))).collect()
+        Value::Object(inner) => {
+            remove_defaults(inner);
+            true
+        }
+        Value::Bool(true) | Value::Number(_) | Value::String(_) => true,
+    });
 }

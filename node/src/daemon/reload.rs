@@ -1,6 +1,7 @@
 //! Applies changes of the configuration file to the running node.
 
-use pop_config::{Config, Origin, SettingsChange};
+use pop_config::internal::origin_of;
+use pop_config::{Config, Origin, SETTINGS, SettingsChange};
 use pop_net::PeerSettings;
 use pop_retrieval::Retriever;
 use pop_retrieval::upstream::UpstreamClient;
@@ -16,7 +17,8 @@ pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
     let node = node.clone();
     let task = tokio::spawn(async move {
         let _reloading = node.reloading.lock().await;
-        let (reader, before) = (node.clone(), node.settings.borrow().clone());
+        let reader = node.clone();
+        let before = node.settings.borrow().clone();
         let change = node.pool.run(move || read_change(&reader, &before)).await;
         let change = change.map_err(|error| Error::of(ErrorCode::Interrupted, &error))??;
         if !change.applied.is_empty() {
@@ -25,14 +27,10 @@ pub(crate) async fn reload(node: &NodeState) -> Result<ReloadResult, Error> {
         }
         let mut result = ReloadResult::default();
         let is_fixed = |origin| matches!(origin, Origin::Flag | Origin::Environment);
-        result.overridden.extend(
-            change
-                .running
-                .entries()
-                .iter()
-                .filter(|entry| is_fixed(entry.origin))
-                .map(|entry| entry.key.to_owned()),
-        );
+        let keys = SETTINGS.iter().map(|setting| setting.key);
+        result
+            .overridden
+            .extend(keys.filter(|key| is_fixed(origin_of(&change.running, key))).map(str::to_owned));
         result.applied.extend(change.applied.into_iter().map(str::to_owned));
         result.needs_restart.extend(change.needs_restart.into_iter().map(str::to_owned));
         Ok(result)

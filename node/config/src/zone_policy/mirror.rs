@@ -47,7 +47,10 @@ pub(super) fn check(policy: &ZonePolicy) -> Result<(), ZonePolicyError> {
             return Err(mistake("files", "only a mirror of the kind pypi has a host for files"));
         }
     }
-    let is_foreign = |key: &&String| policy.kind.is_some() && !OPTIONS.contains(&key.as_str());
+    if policy.kind.is_none() {
+        return Ok(());
+    }
+    let is_foreign = |key: &&String| !OPTIONS.contains(&key.as_str());
     changed_keys(policy).keys().find(is_foreign).map_or(Ok(()), |key| {
         Err(mistake(key, "a mirror stores only public content, by the rules of its kind; remove this option"))
     })

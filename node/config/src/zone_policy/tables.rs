@@ -9,9 +9,9 @@ use super::{ZonePolicies, ZonePolicyError, ZoneRule, changed_keys};
 pub(crate) const KEY: &str = "zone_policy";
 const RULES: &str = "rules";
 
-/// Returns the text of the setting for its tables. An error comes with the offset of the mistake in the file.
-pub(crate) fn read(tables: &Item) -> Result<String, (ZonePolicyError, Option<usize>)> {
-    ZonePolicies::from_json(to_json(tables)).map(|policies| policies.to_string()).map_err(|error| {
+/// Returns the policies in the tables of the setting. An error comes with the offset of the mistake in the file.
+pub(crate) fn read(tables: &Item) -> Result<ZonePolicies, (ZonePolicyError, Option<usize>)> {
+    ZonePolicies::from_json(to_json(tables)).map_err(|error| {
         let zone = error.zone.as_ref().and_then(|zone| tables.get(zone));
         let rule = error.rule.and_then(|index| zone?.get(RULES)?.get(index));
         let value = error.key.as_ref().and_then(|key| rule.or(zone)?.get(key));

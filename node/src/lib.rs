@@ -26,8 +26,10 @@ mod names;
 mod node;
 mod problems;
 mod publish;
+mod released;
 mod repair;
 mod resources;
+mod role;
 mod settings_check;
 mod shares;
 pub mod signals;
@@ -64,7 +66,8 @@ pub mod internal {
 
 /// `pop doctor`: checks whether the node works and how other nodes can reach it.
 pub mod doctor {
-    pub use crate::checks::{ChainFacts, Facts, KeyFacts, NodeFacts, Reach, check_stopped, diagnose};
+    pub use crate::checks::{ChainFacts, Facts, KeyFacts, NodeFacts, Reach, check_stopped};
+    pub use crate::released::diagnose;
 }
 
 /// Own sources of content.

@@ -13,7 +13,8 @@ use pop_config::internal::{self, read_request_headers};
 use pop_node::config::{Config, LockedConfigFile, MirrorKind, Origin, Zone, ZonePolicies, ZonePolicy};
 use pop_rpc::internal::{unconfirmed_purge_warning, wildcard_warning};
 use pop_rpc::{
-    Client, Error, ErrorCode, NamedMember, NoParams, PurgeTarget, ZoneExplainParams, ZonePurgeParams,
+    Client, ConfigValue, EffectiveConfig, Error, ErrorCode, NamedMember, NoParams, PurgeTarget,
+    ZoneExplainParams, ZonePurgeParams,
 };
 use pop_units::HumanDuration;
 use serde_json::{Value, json};
@@ -168,6 +169,13 @@ pub(crate) struct PurgeArgs {
     all: bool,
 }
 
+/// The daemon of the repo, with the settings that it had when the command began.
+struct RunningDaemon {
+    client: Client,
+    /// They contain all zones, so a command asks for them only once.
+    settings: EffectiveConfig,
+}
+
 /// Runs a subcommand of `pop zone`.
 pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), Error> {
     let output = context.output;
@@ -209,7 +217,8 @@ pub(crate) async fn run(command: ZoneCommand, context: &Context) -> Result<(), E
 /// Adds a zone, or replaces the one with its name and path, whose rules stay.
 async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<(), Error> {
     let daemon = find_daemon(context).await?;
-    if let Some(client) = daemon.as_ref().filter(|_| zone.path() == "/" && !policy.is_registry())
+    let client = daemon.as_ref().map(|daemon| &daemon.client);
+    if let Some(client) = client.filter(|_| zone.path() == "/" && !policy.is_registry())
         && let sites = client.site_list(NoParams {}).await?
         && let Some(site) =
             sites.iter().find(|site| site.site == zone.name() || policy.aliases.contains(&site.site))
@@ -225,7 +234,7 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
         sign::confirm_end(&zone.label(), context).await?;
     }
     let has_gateway = match &daemon {
-        Some(client) => !is_empty(&running_setting(client, "gateway_listen").await?.1),
+        Some(daemon) => !is_empty(&find_setting(&daemon.settings, "gateway_listen")?.value),
         None => context.load_config()?.gateway_listen.is_some(),
     };
     let change = |config: &mut Config| {
@@ -236,14 +245,14 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
         Ok((replaced, old, rule::host_warnings(&zone, config)))
     };
     let (replaced, old_policy, rule_warnings) = change_zones(daemon.as_ref(), context, change).await?;
-    let members = match daemon.as_ref().filter(|_| policy.cluster) {
+    let members = match client.filter(|_| policy.cluster) {
         Some(client) => client.cluster_with(NoParams {}).await?.options.roster.unwrap_or_default(),
         None => Vec::new(),
     };
     let has_gateway =
         has_gateway || (policy.cluster && (daemon.is_none() || members.iter().any(|member| member.gateway)));
     let is_served = has_gateway && daemon.is_some();
-    let clients = mirror::describe(&zone, policy.kind, daemon.as_ref(), context).await?;
+    let clients = mirror::describe(&zone, policy.kind, client, context).await?;
     let shown = json!({
         "zone": zone.name(), "origin": zone.origin(), "path": zone.path(), "share": zone.is_shared(), "served": is_served,
         "replaced": replaced.as_ref().map(ToString::to_string), "policy": policy, "client_setting": clients,
@@ -299,8 +308,8 @@ fn member_warnings(members: &[NamedMember]) -> impl Iterator<Item = String> {
 /// Removes the zone with this name.
 async fn remove(name: &str, context: &Context) -> Result<(), Error> {
     let daemon = find_daemon(context).await?;
-    if let Some(client) = &daemon
-        && let zones = client.zone_list(NoParams {}).await?
+    if let Some(daemon) = &daemon
+        && let zones = daemon.client.zone_list(NoParams {}).await?
         && let Some(held) =
             zones.iter().find(|zone| !zone.holders.is_empty() && zone.label.eq_ignore_ascii_case(name))
     {
@@ -336,18 +345,21 @@ async fn remove(name: &str, context: &Context) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns a client for the daemon if one runs. Fails if its zones do not come from `config.toml`.
-async fn find_daemon(context: &Context) -> Result<Option<Client>, Error> {
+/// Returns the daemon if one runs. Fails if its zones do not come from `config.toml`.
+async fn find_daemon(context: &Context) -> Result<Option<RunningDaemon>, Error> {
     let client = match connect(&context.repo).await {
         Err(error) if error.code == ErrorCode::NoDaemon => return Ok(None),
         connected => connected?,
     };
-    let settings = client.config_show(NoParams {}).await?.0;
-    settings.get("zones").ok_or_else(too_old)?;
+    let settings = client.config_show(NoParams {}).await?;
+    find_setting(&settings, "zones")?;
     for (key, sources) in
         [("zones", "--zones or POP_ZONES"), ("zone_policy", "--zone-policy or POP_ZONE_POLICY")]
     {
-        if settings.get(key).is_some_and(|setting| matches!(setting.origin.as_str(), "flag" | "environment"))
+        if settings
+            .0
+            .get(key)
+            .is_some_and(|setting| matches!(setting.origin.as_str(), "flag" | "environment"))
         {
             let error =
                 Error::new(ErrorCode::Refused, format!("the zones of this node are set by {sources}"));
@@ -355,13 +367,12 @@ async fn find_daemon(context: &Context) -> Result<Option<Client>, Error> {
                 .with_hint("change the zones where the node is started; with Helm, in the value `zones`"));
         }
     }
-    Ok(Some(client))
+    Ok(Some(RunningDaemon { client, settings }))
 }
 
-/// Returns the source and the value of a setting of the daemon.
-async fn running_setting(client: &Client, key: &str) -> Result<(String, Value), Error> {
-    let setting = client.config_show(NoParams {}).await?.0.remove(key);
-    setting.map(|setting| (setting.origin, setting.value)).ok_or_else(too_old)
+/// Returns one of the settings of the daemon.
+fn find_setting<'a>(settings: &'a EffectiveConfig, key: &str) -> Result<&'a ConfigValue, Error> {
+    settings.0.get(key).ok_or_else(too_old)
 }
 
 fn too_old() -> Error {
@@ -387,20 +398,15 @@ fn is_empty(value: &Value) -> bool {
 
 /// Changes the zones in the file while no other command can, and applies them to the daemon.
 async fn change_zones<T>(
-    daemon: Option<&Client>,
+    daemon: Option<&RunningDaemon>,
     context: &Context,
     change: impl FnOnce(&mut Config) -> Result<T, Error>,
 ) -> Result<T, Error> {
-    let knows_policies = match daemon {
-        Some(client) => client.config_show(NoParams {}).await?.0.contains_key("zone_policy"),
-        None => true,
-    };
+    let knows_policies = daemon.is_none_or(|daemon| daemon.settings.0.contains_key("zone_policy"));
     let file = LockedConfigFile::lock(&config::config_path(context)?);
     let file = file.map_err(|error| write_error(&error))?;
     let loaded = context.load_config()?;
-    let is_overridden = |key: &&str| {
-        loaded.entries().iter().any(|entry| entry.key == *key && entry.origin == Origin::Environment)
-    };
+    let is_overridden = |key: &&str| internal::origin_of(&loaded, key) == Origin::Environment;
     if let Some(key) = ["zones", "zone_policy"].into_iter().find(is_overridden) {
         let message = format!("the variable POP_{} overrides the zones of config.toml", key.to_uppercase());
         let error = Error::new(ErrorCode::Refused, message);
@@ -421,8 +427,8 @@ async fn change_zones<T>(
     }
     file.set_zones(&config.zones, &config.zone_policy).map_err(|error| write_error(&error))?;
     drop(file);
-    if let Some(client) = daemon {
-        client.reload(NoParams {}).await?;
+    if let Some(daemon) = daemon {
+        daemon.client.reload(NoParams {}).await?;
     }
     Ok(result)
 }
@@ -430,8 +436,8 @@ async fn change_zones<T>(
 /// Adds a zone to a list. Returns the zone with the same name and path that it replaces.
 fn insert(zones: &mut Vec<Zone>, zone: &Zone) -> Result<Option<Zone>, Error> {
     let name = zone.name();
-    let replaced =
-        zones.iter().position(|other| other.label() == zone.label()).map(|index| zones.remove(index));
+    let label = zone.label();
+    let replaced = zones.iter().position(|other| other.label() == label).map(|index| zones.remove(index));
     if let Some(other) = replaced.as_ref().filter(|other| other.path() != zone.path()) {
         let message =
             format!("the zone {name} already serves {}, and a zone has only one path", other.path());

@@ -39,7 +39,7 @@ use crate::purge;
 use crate::request::{LOGIN_PARAMETER, MEMBER_HEADER, alias_of};
 use crate::rules::fields;
 use crate::saved;
-use crate::unused_rules::unused_rules;
+use crate::unused_rules::{ZonesByPath, unused_rules};
 use crate::writer;
 
 /// How long a commit or an entry waits for others that can share its sync or its write.
@@ -396,6 +396,7 @@ pub fn find_rule(zones: &Zones, name: &str, path: &str) -> Option<(String, Strin
 pub fn unmatched_rules(zones: &Zones) -> Vec<Finding> {
     let handlers = zones.handlers.read().clone();
     let all: Vec<_> = handlers.iter().map(|handler| handler.zone.config.clone()).collect();
+    let all = ZonesByPath::new(&all);
     let mut findings = Vec::new();
     for zone in handlers.iter().map(|handler| &handler.zone) {
         let place = if zone.is_remote() { "on the holder of the zone, " } else { "" };

@@ -14,12 +14,13 @@ pub(super) async fn describe(
     context: &Context,
 ) -> Result<Option<String>, Error> {
     let Some(kind) = kind else { return Ok(None) };
-    let mut address = context.load_config()?.gateway_listen.map(|address| format!("NODE:{}", address.port()));
-    if let Some(client) = daemon
+    let address = if let Some(client) = daemon
         && let Pong::Own { gateway, gateway_network, .. } = client.ping(PingParams::default()).await?
     {
-        address = gateway_network.or(gateway).map(|url| url.replace("http://", ""));
-    }
+        gateway_network.or(gateway).map(|url| url.replace("http://", ""))
+    } else {
+        context.load_config()?.gateway_listen.map(|address| format!("NODE:{}", address.port()))
+    };
     Ok(Some(format!(
         "{}\nOnly the networks in gateway_fetch_for are served; add one with `{} config add gateway_fetch_for NETWORK`.",
         client_setting(zone, kind, address.as_deref().unwrap_or("NODE:PORT")),

@@ -3,12 +3,12 @@
 use clap::{Args, Subcommand};
 use pop_config::internal::is_outside;
 use pop_node::config::{Config, Zone, ZonePolicies, ZonePolicy, ZoneRule};
-use pop_node::internal::{UnusedRule, lost_bypasses, unused_rules};
-use pop_rpc::{Error, ErrorCode};
+use pop_node::internal::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
+use pop_rpc::{Error, ErrorCode, NoParams};
 use pop_units::HumanDuration;
 use serde_json::json;
 
-use super::{change_zones, find_daemon, find_zone, running_setting, usage_error};
+use super::{change_zones, find_daemon, find_setting, find_zone, usage_error};
 use crate::client::connect;
 use crate::context::Context;
 use crate::output::{print_warning, table};
@@ -119,7 +119,7 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
             let changed = changed.await?;
             let config = context.load_config()?;
             let own = find_zone(&config.zones, &changed.0)?;
-            warnings.extend(unused_warnings(own, &config));
+            warnings.extend(unused_warnings(own, &config, &ZonesByPath::new(&config.zones)));
             let mut added = ZonePolicy::default();
             added.add_rule(rule);
             warnings.extend(config.zones.iter().flat_map(|inner| lost_bypasses(own, &added, inner)));
@@ -141,7 +141,7 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
             let config = settings_in_use(context).await?;
             let zone = find_zone(&config.zones, &zone)?;
             let policy = config.zone_policy.get(&zone.label()).cloned().unwrap_or_default();
-            for warning in unused_warnings(zone, &config) {
+            for warning in unused_warnings(zone, &config, &ZonesByPath::new(&config.zones)) {
                 print_warning(&warning, context.output);
             }
             (zone.label(), policy)
@@ -159,8 +159,9 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
 /// Returns the warnings for the rules of a host after a zone was added to it, which can take their paths.
 pub(super) fn host_warnings(added: &Zone, config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
+    let zones = ZonesByPath::new(&config.zones);
     for zone in config.zones.iter().filter(|zone| zone.name() == added.name()) {
-        warnings.extend(unused_warnings(zone, config));
+        warnings.extend(unused_warnings(zone, config, &zones));
         if let Some(policy) = config.zone_policy.get(&zone.label()) {
             warnings.extend(lost_bypasses(zone, policy, added));
         }
@@ -169,9 +170,9 @@ pub(super) fn host_warnings(added: &Zone, config: &Config) -> Vec<String> {
 }
 
 /// Returns a warning for each rule of a zone that applies to no request.
-fn unused_warnings(zone: &Zone, config: &Config) -> Vec<String> {
+fn unused_warnings(zone: &Zone, config: &Config, zones: &ZonesByPath<'_>) -> Vec<String> {
     let Some(policy) = config.zone_policy.get(&zone.label()) else { return Vec::new() };
-    let unused = unused_rules(zone, policy, &config.zones).into_iter();
+    let unused = unused_rules(zone, policy, zones).into_iter();
     unused.map(|UnusedRule { message, next_step }| format!("{message}; {next_step}")).collect()
 }
 
@@ -214,10 +215,11 @@ async fn settings_in_use(context: &Context) -> Result<Config, Error> {
         connected => connected?,
     };
     let mut config = Config::default();
-    let zones = running_setting(&client, "zones").await?.1;
+    let settings = client.config_show(NoParams {}).await?;
+    let zones = &find_setting(&settings, "zones")?.value;
     config.zones =
         zones.as_array().into_iter().flatten().filter_map(|zone| zone.as_str()?.parse().ok()).collect();
-    let policies = running_setting(&client, "zone_policy").await?.1;
+    let policies = &find_setting(&settings, "zone_policy")?.value;
     let policies = policies.as_str().unwrap_or_default().parse::<ZonePolicies>();
     config.zone_policy = policies.map_err(|error| usage_error(&error))?;
     Ok(config)

@@ -3,13 +3,13 @@
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
-use pop_rpc::{Error, ErrorCode};
+use pop_rpc::{Error, ErrorCode, NoParams};
 use pop_serving::internal::SigningKeys;
 use pop_units::HumanDuration;
 use serde_json::json;
 use url::{Position, Url};
 
-use super::running_setting;
+use super::find_setting;
 use crate::client::connect;
 use crate::context::Context;
 use crate::output::unix_seconds;
@@ -43,7 +43,10 @@ pub(super) async fn run(text: &str, lifetime: HumanDuration, context: &Context) 
 pub(crate) async fn key_file(context: &Context) -> Result<PathBuf, Error> {
     let path = match connect(&context.repo).await {
         Err(error) if error.code == ErrorCode::NoDaemon => context.load_config()?.signing_key_file,
-        client => running_setting(&client?, "signing_key_file").await?.1.as_str().map(PathBuf::from),
+        client => {
+            let settings = client?.config_show(NoParams {}).await?;
+            find_setting(&settings, "signing_key_file")?.value.as_str().map(PathBuf::from)
+        }
     };
     path.filter(|path| !path.as_os_str().is_empty()).ok_or_else(|| {
         let command = command_for(&context.repo);

@@ -2,26 +2,28 @@
 
 mod comparisons;
 mod frequent;
+mod miss_cause;
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use http::{HeaderValue, Response, StatusCode};
+use http::StatusCode;
 use pop_rpc::RequestCounts;
 use pop_units::ByteCount;
 
 use self::comparisons::Comparisons;
 pub use self::comparisons::{Comparison, Visit};
 pub use self::frequent::{Frequent, FrequentText};
+pub use self::miss_cause::MissCause;
 
-/// What the cache has done for a response.
+/// How the figures count a response. The server finds it as an extension, which `CacheStatus::apply` sets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CacheResult {
     /// The request needed no fetch of its own.
     Hit,
     /// It needed one.
     Miss,
-    /// Another member has answered it. A zone adds this or the next variant to its response as an extension.
+    /// Another member has answered it.
     MemberMiss,
     /// Another member has answered it without a fetch.
     MemberHit,
@@ -29,10 +31,6 @@ pub enum CacheResult {
     #[default]
     None,
 }
-
-/// An extension of a zone's request: the caller counts the response.
-#[derive(Clone, Copy, Debug)]
-pub struct CountedByServer;
 
 /// The most frequent texts of a site or a zone.
 #[derive(Clone, Debug, Default)]
@@ -63,17 +61,6 @@ struct Tally {
 }
 
 impl CacheResult {
-    /// Reads the result from `Cache-Status`. Only its last member is that of this cache; an origin may have sent others.
-    pub fn of<B>(response: &Response<B>) -> Self {
-        let Some(status) = own_cache_status(response) else { return Self::None };
-        let own = status.as_bytes().rsplit(|byte| *byte == b',').next().unwrap_or_default();
-        let mut parameters = own.split(|byte| *byte == b';').skip(1).map(<[u8]>::trim_ascii);
-        if parameters.any(|name| name == b"hit" || name == b"collapsed") {
-            return Self::Hit;
-        }
-        response.extensions().get().copied().unwrap_or(Self::Miss)
-    }
-
     /// Returns the result for this node: `hit`, `miss` or `none`.
     pub(crate) const fn label(self) -> &'static str {
         match self {
@@ -136,9 +123,10 @@ impl HostCounters {
     }
 
     /// Counts the cause of a miss, and the path of a rule for it.
-    pub fn count_cause(&self, cause: &str, path: &str) {
-        let (rule, top) = (format!("{cause} {path}"), &mut self.lock().top);
-        top.causes.add(cause, 1);
+    pub fn count_cause(&self, cause: MissCause, path: &str) {
+        let rule = format!("{} {path}", cause.name());
+        let top = &mut self.lock().top;
+        top.causes.add(cause.name(), 1);
         top.rules.add(&rule, 1);
     }
 
@@ -190,32 +178,5 @@ impl HostCounters {
 
     fn lock(&self) -> MutexGuard<'_, Tally> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Returns the line of `Cache-Status` that this cache has added.
-pub(crate) fn own_cache_status<B>(response: &Response<B>) -> Option<&HeaderValue> {
-    response.headers().get_all(const { http::HeaderName::from_static("cache-status") }).iter().next_back()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_last_member_of_cache_status_counts() {
-        for (lines, expected) in [
-            (&["pop; hit"][..], CacheResult::Hit),
-            (&["pop; fwd=uri-miss; stored; collapsed"], CacheResult::Hit),
-            (&["other; hit", "pop; fwd=uri-miss; stored"], CacheResult::Miss),
-            (&["other; fwd=miss", "pop; hit; detail=stale"], CacheResult::Hit),
-            (&["other;hit, mine;fwd=stale"], CacheResult::Miss),
-            (&[], CacheResult::None),
-        ] {
-            let response = lines
-                .iter()
-                .fold(Response::builder(), |response, line| response.header("cache-status", *line));
-            assert_eq!(CacheResult::of(&response.body(()).unwrap()), expected, "{lines:?}");
-        }
     }
 }

@@ -10,7 +10,7 @@ use http::uri::PathAndQuery;
 use http::{HeaderValue, Method, Response, StatusCode, header};
 use hyper::body::{Body as HttpBody, Frame, SizeHint};
 use pop_gateway::hosts::Body;
-use pop_gateway::internal::{HostCounters, Visit};
+use pop_gateway::internal::{HostCounters, MissCause, Visit};
 
 use crate::request::ZoneRequest;
 use crate::rules::range::content_length;
@@ -62,15 +62,17 @@ impl ComparedRequest {
         trace: &Trace,
         response: Response<Body>,
     ) -> Response<Body> {
-        if trace.is_hit() || trace.is_member_hit {
+        if trace.has_spared_origin() {
             return response;
         }
         let ([host, visitor @ ..], [.., cookie]) = (&self.headers, &self.headers);
         let (status, has_cookie) = (response.status(), cookie.is_some());
         let path = rule_path(zone.config.path(), self.target.path());
         let cause = trace.cause(status, self.target.query().is_some(), has_cookie);
-        let is_personal = matches!(cause, "set-cookie" | "private" | "authorization" | "bypass")
-            || (cause == "method" && has_cookie)
+        let is_personal = matches!(
+            cause,
+            MissCause::SetCookie | MissCause::Private | MissCause::Authorization | MissCause::Bypass
+        ) || (cause == MissCause::Method && has_cookie)
             || matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
             || response.headers().contains_key(header::SET_COOKIE)
             || varies_by_cookie(&response);
@@ -80,7 +82,7 @@ impl ComparedRequest {
         }
         let is_whole = self.method == Method::GET
             && !matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED);
-        if !is_whole || !matches!(cause, "cookie" | "lifetime" | "expired") {
+        if !is_whole || !matches!(cause, MissCause::Cookie | MissCause::Lifetime | MissCause::Expired) {
             return response;
         }
         let url = (host, self.target.as_str(), response.headers().get(header::CONTENT_ENCODING));

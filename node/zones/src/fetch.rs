@@ -7,6 +7,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use http::{HeaderMap, Method, StatusCode, header};
 use pop_dag::hash::sha256;
+use pop_gateway::internal::Sender;
 use pop_serving::internal::BodyKey;
 use pop_store::internal::{BodyKind, ObjectBody};
 use pop_units::ByteCount;
@@ -43,8 +44,7 @@ pub(crate) struct Fetched {
     pub(crate) outcome: FetchOutcome,
     /// The status that the origin or the member has sent.
     pub(crate) status: StatusCode,
-    pub(crate) is_from_member: bool,
-    pub(crate) is_member_hit: bool,
+    pub(crate) sender: Sender,
 }
 
 /// What answers the request that caused a fetch.
@@ -101,14 +101,14 @@ impl Fetch {
                 }
             }
         }
-        let Reply { status, is_from_member, is_member_hit, .. } = reply;
+        let Reply { status, sender, .. } = reply;
         let outcome = match validated {
             Some(outcome) => outcome,
             None => {
                 // What is not stored may be personal, and its compressed size would reveal parts of it.
                 let status = if status == StatusCode::PARTIAL_CONTENT { StatusCode::OK } else { status };
                 if self.request.zone.behaviour.compresses
-                    && !is_from_member
+                    && sender == Sender::Origin
                     && self.admit(status, &reply.headers, &reply).is_ok()
                 {
                     Box::pin(compress(&self.cache, &self.request, &mut reply)).await?;
@@ -116,7 +116,7 @@ impl Fetch {
                 self.store(reply).await?
             }
         };
-        Ok(Fetched { outcome, status, is_from_member, is_member_hit })
+        Ok(Fetched { outcome, status, sender })
     }
 
     /// Sends the request with the conditions of an entry, and with a range whose response can be stored.
@@ -209,7 +209,7 @@ impl Fetch {
                 reply.body.unread(data);
                 return Ok(self.pass(reply, Refusal::Withheld));
             }
-            return self.store_small(entry, stored, reply.is_from_member).await;
+            return self.store_small(entry, stored, reply.is_from_member()).await;
         }
         if size.is_none() && (refused == Some(Refusal::TooLarge) || self.cache.max_body(false) < LEAF) {
             return Ok(self.pass(reply, Refusal::TooLarge));
@@ -242,7 +242,7 @@ impl Fetch {
     async fn read_small(&self, reply: &mut Reply) -> Result<Option<Bytes>, Failure> {
         let read = reply.body.read_whole(SMALL, Instant::now() + self.cache.limits.hold_back).await;
         // After the failure of a member, the request starts again without it.
-        read.map_err(|failure| if reply.is_from_member { Failure::Gone } else { failure })
+        read.map_err(|failure| if reply.is_from_member() { Failure::Gone } else { failure })
     }
 
     /// Returns a small body as a part of an object. One that other nodes may get must be a ref.

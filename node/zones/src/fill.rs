@@ -98,8 +98,9 @@ impl Filler {
             Some(reply) => reply,
             None => request_range(&self.cache, &self.request, &self.entry, self.claim.range()).await?,
         };
-        let (mut body, size) = (reply.body, self.entry.parts.state.lock().size);
-        self.is_copy = reply.is_from_member;
+        self.is_copy = reply.is_from_member();
+        let mut body = reply.body;
+        let size = self.entry.parts.state.lock().size;
         let has_slices = self.has_slices();
         let orphan_time = if size.is_some() { ORPHAN_TIME } else { self.cache.limits.silence };
         let (mut position, mut last_read) = (self.start, Instant::now());

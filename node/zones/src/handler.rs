@@ -6,9 +6,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::{BoxFuture, OptionFuture};
-use http::{HeaderName, HeaderValue, Request, Response, StatusCode, header};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use pop_gateway::hosts::{Body, ZoneContext, ZoneHandler};
-use pop_gateway::internal::{CacheResult, CountedByServer, HostCounters, LoginChallenge, OriginSocket};
+use pop_gateway::internal::{
+    CacheResult, CountedByServer, ForwardReason, HostCounters, LoginChallenge, MissCause, OriginSocket,
+};
 use pop_units::ByteCount;
 
 use crate::cache::Cache;
@@ -20,14 +22,13 @@ use crate::origin::RequestBody;
 use crate::policy::PathRule;
 use crate::request::{MEMBER_HEADER, ZoneRequest, ask_for_web_socket};
 use crate::rules::range::content_length;
-use crate::trace::{Trace, rule_path};
+use crate::trace::{Staleness, Trace, rule_path};
 use crate::upstream::{FAILED, HIT, PASSED, STALE, STORED};
 use crate::zone::ActiveZone;
 use crate::{login, purge, tunnel};
 
 /// The bytes of a WebSocket to a holder that are buffered in each direction.
 const PIPE_BUFFER: usize = 16 << 10;
-const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 
 /// A zone with the cache that serves it.
 pub(crate) struct Handler {
@@ -141,11 +142,11 @@ impl Handler {
             return self.read(request).await;
         }
         let reason = match request.method.as_str() {
-            "GET" | "HEAD" if request.is_bypass => "bypass",
-            "GET" | "HEAD" => "request",
-            _ => "method",
+            "GET" | "HEAD" if request.is_bypass => ForwardReason::Bypass,
+            "GET" | "HEAD" => ForwardReason::Request,
+            _ => ForwardReason::Method,
         };
-        let trace = Trace { forward: Some(reason), ..Trace::default() };
+        let trace = Trace::forwarded(reason);
         (Box::pin(Arc::clone(self).pass(request, body)).await, trace)
     }
 
@@ -156,31 +157,24 @@ impl Handler {
         trace: Trace,
         rule: &PathRule,
         path: &str,
-        cause: impl FnOnce(&Trace, StatusCode) -> &'static str,
+        cause: impl FnOnce(&Trace, StatusCode) -> MissCause,
     ) -> Response<Body> {
         let (mut response, trace) = match result {
             Ok(mut response) => {
-                rule.for_client(response.status(), response.headers_mut(), trace.is_stored);
+                rule.for_client(response.status(), response.headers_mut(), trace.is_stored());
                 (response, trace)
             }
             Err(failure) => {
                 let is_rejected = matches!(failure, Failure::Busy | Failure::Silent | Failure::TrafficCap);
                 self.zone.tally.rejected.fetch_add(is_rejected.into(), Ordering::Relaxed);
                 let Some(reason) = trace.forward else { return failure.to_response() };
-                (failure.to_response(), Trace { forward: Some(reason), ..Trace::default() })
+                (failure.to_response(), Trace::forwarded(reason))
             }
         };
-        response.headers_mut().append(CACHE_STATUS, trace.cache_status());
-        if !trace.is_hit() && !trace.is_member_hit {
+        trace.cache_status().apply(&mut response);
+        if !trace.has_spared_origin() {
             let cause = cause(&trace, response.status());
             self.zone.counters.count_cause(cause, &rule_path(self.zone.config.path(), path));
-        }
-        if trace.is_from_member {
-            response.extensions_mut().insert(if trace.is_member_hit {
-                CacheResult::MemberHit
-            } else {
-                CacheResult::MemberMiss
-            });
         }
         response
     }
@@ -214,7 +208,7 @@ impl Handler {
             };
             let targets: Vec<_> = targets.into_iter().map(drop_here).collect();
             // The holder tells the others.
-            if !reply.is_from_member {
+            if !reply.is_from_member() {
                 let awaits_members = self.zone.behaviour.awaits_invalidation;
                 // A task finishes this even if the client leaves.
                 let (done, finished) = tokio::sync::oneshot::channel::<()>();
@@ -277,9 +271,9 @@ impl ZoneHandler for Handler {
             };
             // Another server than the gateway does not report what it has sent.
             if let Some((method, uri)) = uncounted {
-                let (result, status) = (CacheResult::of(&response), response.status());
+                let result = response.extensions().get::<CacheResult>().copied().unwrap_or_default();
                 let size = content_length(response.headers()).filter(|_| method != http::Method::HEAD);
-                self.zone.counters.count_response(status, result, uri.path());
+                self.zone.counters.count_response(response.status(), result, uri.path());
                 self.zone.counters.count_body(result, ByteCount::new(size.unwrap_or(0)));
             }
             response
@@ -290,8 +284,8 @@ impl ZoneHandler for Handler {
 /// Returns the response for a member, which says how it was made.
 fn to_member_response(result: Result<Response<Body>, Failure>, trace: Trace) -> Response<Body> {
     let (mut response, kind) = match result {
-        Ok(response) if trace.has_origin_failed => (response, STALE),
-        Ok(response) => (response, if trace.is_stored { STORED } else { PASSED }),
+        Ok(response) if trace.staleness == Staleness::OriginFailed => (response, STALE),
+        Ok(response) => (response, if trace.is_stored() { STORED } else { PASSED }),
         Err(failure @ (Failure::Busy | Failure::TrafficCap)) => return failure.to_response(),
         Err(failure @ (Failure::Loop | Failure::Path | Failure::Denied { .. })) => {
             (failure.to_response(), PASSED)
@@ -299,7 +293,7 @@ fn to_member_response(result: Result<Response<Body>, Failure>, trace: Trace) -> 
         Err(failure) => (failure.to_response(), FAILED),
     };
     response.headers_mut().insert(MEMBER_HEADER, HeaderValue::from_static(kind));
-    if (kind == STORED || kind == STALE) && (trace.is_hit() || trace.is_member_hit) {
+    if (kind == STORED || kind == STALE) && trace.has_spared_origin() {
         response.headers_mut().append(MEMBER_HEADER, HeaderValue::from_static(HIT));
     }
     response

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 
 use http::{Method, Response, StatusCode};
 use pop_gateway::hosts::Body;
+use pop_gateway::internal::{ForwardReason, Sender};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::cache::Cache;
@@ -18,7 +19,7 @@ use crate::request::ZoneRequest;
 use crate::response::{self, Planned};
 use crate::reuse;
 use crate::rules::freshness::{Refusal, Reuse};
-use crate::trace::Trace;
+use crate::trace::{Staleness, Storage, Supplier, Trace};
 
 /// The number of fetches that a request waits for: one that shows the `Vary`, one that fails, and one for its variant.
 const MAX_WAITS: u8 = 3;
@@ -45,7 +46,7 @@ struct Found {
     /// The entry for the request.
     entry: Option<Arc<Entry>>,
     /// The reason for a fetch.
-    reason: &'static str,
+    reason: ForwardReason,
     flight: FlightKey,
     /// A time before the entry was looked up.
     at: SystemTime,
@@ -75,11 +76,11 @@ impl<'a> Lookup<'a> {
                 Some((entry, Reuse::Fresh)) => self.fresh_hit(entry, clock).await.map(Some),
                 Some((entry, Reuse::WhileRevalidating)) => {
                     self.fetch_in_background(&found);
-                    self.trace.is_stale = true;
+                    self.trace.staleness = Staleness::Stale;
                     self.hit(entry).await.map(Some)
                 }
                 Some((_, Reuse::Demanded)) => {
-                    Box::pin(self.miss(&Found { reason: "request", ..found }, false)).await
+                    Box::pin(self.miss(&Found { reason: ForwardReason::Request, ..found }, false)).await
                 }
                 Some((_, Reuse::Stale)) | None => Box::pin(self.miss(&found, true)).await,
             };
@@ -104,7 +105,7 @@ impl<'a> Lookup<'a> {
             && cache.is_usable(&request.zone, &entry);
         let planned = is_hit.then(|| Planned::new(request, &entry, now))?;
         let response = planned.open(cache, request, &entry, true).await.ok()?;
-        self.trace.is_stored = true;
+        self.trace.storage = Storage::Stored;
         Some(response)
     }
 
@@ -116,10 +117,10 @@ impl<'a> Lookup<'a> {
         let matching = variants.iter().find(|entry| entry.matches(request));
         let entry = matching.filter(|entry| self.may_use(entry)).cloned();
         let reason = match (&entry, matching, newest) {
-            (Some(_), ..) => "stale",
-            (None, Some(_), _) => "request",
-            (None, None, Some(_)) => "vary-miss",
-            (None, None, None) => "uri-miss",
+            (Some(_), ..) => ForwardReason::Stale,
+            (None, Some(_), _) => ForwardReason::Request,
+            (None, None, Some(_)) => ForwardReason::VaryMiss,
+            (None, None, None) => ForwardReason::UriMiss,
         };
         let variant = match (matching, newest) {
             (Some(entry), _) => entry.selector.digest,
@@ -146,7 +147,7 @@ impl<'a> Lookup<'a> {
     async fn fresh_hit(&mut self, entry: &Arc<Entry>, clock: u64) -> Result<Response<Body>, Failure> {
         let mut response = self.hit(entry).await?;
         if self.trace.forward.is_none()
-            && !self.trace.is_stale
+            && self.trace.staleness == Staleness::Fresh
             && self.request.zone.behaviour.offers_hits
             && entry.has_answered.swap(true, Ordering::Relaxed)
             && let Some(reusable) = reuse::offer(self.cache, self.request, entry, clock)
@@ -167,9 +168,13 @@ impl<'a> Lookup<'a> {
             }
             (state.covers(range), state.is_far(range.start), state.ignores_ranges, state.has_any(range))
         };
-        self.trace = Trace { is_stored: true, is_collapsed: self.waits > 0, ..self.trace };
-        if !is_covered || (is_far && !ignores_ranges) {
-            (self.trace.forward, self.trace.is_collapsed) = (Some("partial"), false);
+        let is_partial = !is_covered || (is_far && !ignores_ranges);
+        self.trace.storage = Storage::Stored;
+        if self.waits > 0 {
+            self.trace.supplier = if is_partial { Supplier::default() } else { Supplier::OtherFetch };
+        }
+        if is_partial {
+            self.trace.forward = Some(ForwardReason::Partial);
             // Without a validator, the range cannot be combined with the arriving body.
             if (is_far && entry.parts.validator.is_none())
                 || self.request.has_signed_range()
@@ -182,14 +187,14 @@ impl<'a> Lookup<'a> {
                 timeout(self.cache.limits.hang * SLOW_FACTOR, fills).await.unwrap_or(Ok(()))?;
             }
         }
-        let is_saving = self.trace.forward != Some("partial");
+        let is_saving = self.trace.forward != Some(ForwardReason::Partial);
         planned.open(self.cache, self.request, entry, is_saving).await
     }
 
     /// Answers a request that needs the origin, but does not wait long for one that is known to be silent. Returns
     /// `None` if the request must look again.
     async fn miss(&mut self, found: &Found, may_wait: bool) -> Result<Option<Response<Body>>, Failure> {
-        self.trace = Trace { forward: Some(found.reason), ..Trace::default() };
+        self.trace = Trace::forwarded(found.reason);
         let cache = self.cache;
         let zone = &self.request.zone;
         let is_silent = zone.state.is_origin_silent();
@@ -269,17 +274,14 @@ impl<'a> Lookup<'a> {
     }
 
     async fn fetch(&mut self, found: &Found, flight: Option<Flight>) -> Result<Response<Body>, Failure> {
-        let Fetched { outcome, status, is_from_member, is_member_hit } =
-            self.new_fetch(found, false).spawn(flight).await?;
-        let is_stored = matches!(outcome, FetchOutcome::Stored(_));
-        let refusal = if let FetchOutcome::Passed(reply) = &outcome { reply.refusal } else { None };
-        self.trace = Trace {
-            forward_status: Some(status),
-            is_stored,
-            is_from_member,
-            is_member_hit,
-            refusal,
-            ..self.trace
+        let Fetched { outcome, status, sender } = self.new_fetch(found, false).spawn(flight).await?;
+        let is_from_member = sender != Sender::Origin;
+        self.trace.forward_status = Some(status);
+        self.trace.supplier = Supplier::OwnFetch(sender);
+        self.trace.storage = match &outcome {
+            FetchOutcome::Stored(_) => Storage::Stored,
+            FetchOutcome::Passed(reply) => reply.refusal.map_or(Storage::Passed, Storage::Refused),
+            FetchOutcome::Personal(_) | FetchOutcome::LonePart(_) => Storage::Passed,
         };
         let reply = match outcome {
             // A member of an earlier release ignores preconditions.
@@ -289,7 +291,7 @@ impl<'a> Lookup<'a> {
             // It also stores the response to another client's credential. What a member stores counts as anonymous.
             FetchOutcome::Passed(reply)
                 if is_from_member
-                    && refusal == Some(Refusal::OnlySMaxage)
+                    && reply.refusal == Some(Refusal::OnlySMaxage)
                     && !reply.traits.has_credential =>
             {
                 return self.pass_members().await;
@@ -329,19 +331,18 @@ impl<'a> Lookup<'a> {
     async fn pass(&mut self) -> Result<Response<Body>, Failure> {
         let (method, conditions) = (self.request.method.clone(), self.request.conditions.clone());
         let reply = self.cache.upstream.read(self.request, method, conditions).await?;
-        self.trace = Trace {
-            forward_status: Some(reply.status),
-            is_stored: false,
-            is_from_member: reply.is_from_member,
-            is_member_hit: reply.is_member_hit,
-            ..self.trace
-        };
+        self.trace.forward_status = Some(reply.status);
+        self.trace.supplier = Supplier::OwnFetch(reply.sender);
+        // A refusal of the fetch before this request stays the cause of the miss.
+        if self.trace.is_stored() {
+            self.trace.storage = Storage::Passed;
+        }
         Ok(reply.into_response())
     }
 
     /// Forwards the request past the caches of all members.
     async fn pass_members(&mut self) -> Result<Response<Body>, Failure> {
-        self.trace = Trace { forward: Some("request"), ..Trace::default() };
+        self.trace = Trace::forwarded(ForwardReason::Request);
         Ok(self.cache.upstream.pass(self.request, Body::empty()).await?.into_response())
     }
 
@@ -352,8 +353,8 @@ impl<'a> Lookup<'a> {
             .open(self.cache, self.request, &entry, true)
             .await
             .ok()?;
-        let has_origin_failed = *failure != Failure::Busy;
-        self.trace = Trace { is_stored: true, is_stale: true, has_origin_failed, ..Trace::default() };
+        let staleness = if *failure == Failure::Busy { Staleness::Stale } else { Staleness::OriginFailed };
+        self.trace = Trace { storage: Storage::Stored, staleness, ..Trace::default() };
         Some(response)
     }
 

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
-use pop_gateway::internal::OriginSocket;
+use pop_gateway::internal::{OriginSocket, Sender};
 use pop_rpc::OriginCause;
 use tokio::time::{sleep, timeout};
 
@@ -65,9 +65,7 @@ pub(crate) struct Reply {
     pub(crate) headers: HeaderMap,
     pub(crate) body: Download,
     pub(crate) received: SystemTime,
-    pub(crate) is_from_member: bool,
-    /// Whether that member needed no fetch from the origin.
-    pub(crate) is_member_hit: bool,
+    pub(crate) sender: Sender,
     /// Why it is not stored.
     pub(crate) refusal: Option<Refusal>,
     /// The member that has sent a stale response, because its origin has failed.
@@ -266,12 +264,12 @@ impl Upstream {
         mut response: Response<Body>,
         member: u32,
     ) -> Reply {
-        let is_member_hit = response.headers().get_all(MEMBER_HEADER).iter().any(|value| value == HIT);
+        let is_hit = response.headers().get_all(MEMBER_HEADER).iter().any(|value| value == HIT);
         let kind = response.headers_mut().remove(MEMBER_HEADER).unwrap_or(HeaderValue::from_static(PASSED));
         let traits = if kind == PASSED { request.traits } else { request.traits.for_all_clients() };
         Reply {
             traits,
-            is_member_hit,
+            sender: if is_hit { Sender::MemberCache } else { Sender::Member },
             stale_from: (kind == STALE).then_some(member),
             ..self.reply(request, method, response, Some(member))
         }
@@ -407,7 +405,7 @@ impl Upstream {
         let (head, body) = response.into_parts();
         let is_empty = method == Method::HEAD || matches!(head.status.as_u16(), 204 | 304);
         let expected = if is_empty { Some(0) } else { content_length(&head.headers) };
-        let sender =
+        let body_sender =
             BodySender { zone: Arc::clone(&request.zone), member, _permit: request.permit.get().cloned() };
         let is_from_member = member.is_some();
         // A member reports a silent origin itself.
@@ -417,10 +415,9 @@ impl Upstream {
         Reply {
             status: head.status,
             headers: head.headers,
-            body: Download::new(body, expected, silence, sender),
+            body: Download::new(body, expected, silence, body_sender),
             received: SystemTime::now(),
-            is_from_member,
-            is_member_hit: false,
+            sender: if is_from_member { Sender::Member } else { Sender::Origin },
             refusal: None,
             stale_from: None,
             is_verbatim: true,
@@ -430,10 +427,15 @@ impl Upstream {
 }
 
 impl Reply {
+    pub(crate) fn is_from_member(&self) -> bool {
+        self.sender != Sender::Origin
+    }
+
     /// Returns the response for a client.
     pub(crate) fn into_response(self) -> Response<Body> {
         let mut response = Response::new(self.body.into_body());
-        (*response.status_mut(), *response.headers_mut()) = (self.status, self.headers);
+        *response.status_mut() = self.status;
+        *response.headers_mut() = self.headers;
         response
     }
 }

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use pop_gateway::internal::{Comparison, FrequentText, TopLists};
-use pop_rpc::MissCause;
+use pop_gateway::internal::{Comparison, FrequentText, MissCause, TopLists};
 
 /// The length of the longest path in a command. A longer one may have been cut.
 const MAX_PATH: usize = 80;
@@ -17,52 +16,6 @@ const MAY_NEED_LOGIN: &str =
     "may depend on a login that the node has not seen, and a rule would break that login";
 /// The extensions of the files that do not depend on a login. Scripts and images can, as `config.js` and `avatar.png` do.
 const IMPERSONAL: [&str; 7] = ["css", "eot", "ico", "otf", "ttf", "woff", "woff2"];
-/// For each cause: what the misses have in common, what would help, and the options of a rule that does.
-const CAUSES: [(&str, &str, &str); 15] = [
-    (
-        "cookie",
-        "have a cookie, and a response without a lifetime. If all visitors get the same response, a rule can cache them",
-        "--ignore-cookies --ttl 1h",
-    ),
-    (
-        "lifetime",
-        "have a response without a lifetime. If all visitors get the same response, a rule can cache them",
-        "--ttl 1h",
-    ),
-    (
-        "expired",
-        "are for a response that had expired. If it changes less often than the origin says, a rule can keep it longer",
-        "--force-ttl 1h",
-    ),
-    (
-        "query",
-        "are the first request with their query. If the origin ignores a parameter, a rule with `--ignore-param` can do so too",
-        "",
-    ),
-    (
-        "set-cookie",
-        "have a response with `Set-Cookie`. Let the origin set cookies only where it needs them",
-        "",
-    ),
-    (
-        "private",
-        "have a response that the origin does not mark as public. For shared content, let it send `Cache-Control: public, max-age=3600`",
-        "",
-    ),
-    (
-        "authorization",
-        "have `Authorization`. For shared content, let the origin send `Cache-Control: public`",
-        "",
-    ),
-    ("vary", "are for another variant of a stored response. Let the origin name fewer headers in `Vary`", ""),
-    ("space", "have a response for which the store has no space. Raise `capacity`, or free the disk", ""),
-    ("new", "are the first request for a URL, or the first since its purge or eviction", ""),
-    ("moving", "check whether a tag, a branch or an index has changed, as a mirror must", ""),
-    ("error", "end in an error", ""),
-    ("bypass", "go past the cache by a rule, or open a WebSocket", ""),
-    ("method", "have a method like POST, which always goes to the origin", ""),
-    ("other", "have other causes. `pop zone explain URL` names the cause for a URL", ""),
-];
 
 /// Returns the path and the options of the rule that applies to a zone and a path, if one does.
 pub(super) type FindRule<'a> = &'a dyn Fn(&str, &str) -> Option<(String, String)>;
@@ -77,15 +30,20 @@ pub(super) fn explain(
     top: &TopLists,
     comparisons: &BTreeMap<String, Comparison>,
     find_rule: FindRule<'_>,
-) -> Vec<MissCause> {
-    let (all, mut proposed) =
-        (top.causes.texts().iter().map(|cause| u128::from(cause.count)).sum::<u128>(), Vec::new());
+) -> Vec<pop_rpc::MissCause> {
+    let all = top.causes.texts().iter().map(|cause| u128::from(cause.count)).sum::<u128>();
+    let mut proposed = Vec::new();
     let explain = |counted: &FrequentText| {
-        let (name, advice, options) = CAUSES.into_iter().find(|(name, ..)| *name == counted.text)?;
+        let kind = MissCause::parse(&counted.text)?;
+        let name = kind.name();
+        let advice = describe(kind);
         let percent = (u128::from(counted.count) * 200 + all).checked_div(all * 2)?;
         let percent = if percent == 0 { "under 1".to_owned() } else { percent.to_string() };
-        let mut cause =
-            MissCause::new(name.to_owned(), counted.count, format!("{percent} % of the misses {advice}"));
+        let mut cause = pop_rpc::MissCause::new(
+            name.to_owned(),
+            counted.count,
+            format!("{percent} % of the misses {advice}"),
+        );
         let paths =
             top.rules.texts().iter().filter_map(|rule| rule.text.strip_prefix(name)?.strip_prefix(' '));
         let comparison = |path: &str| comparisons.get(path).copied().unwrap_or_default();
@@ -93,7 +51,7 @@ pub(super) fn explain(
         let path = paths
             .filter(|path| is_plain(path))
             .min_by_key(|path| !(comparison(path) == Comparison::Same && is_impersonal(path)));
-        let Some(path) = path.filter(|_| !options.is_empty()) else {
+        let Some((path, options)) = path.zip(rule_options(kind)) else {
             return Some(cause);
         };
         match find_rule(zone, &path.replace('*', "-")) {
@@ -121,10 +79,69 @@ pub(super) fn explain(
 
 /// Returns the paths of the misses that a rule could cache.
 pub(super) fn cacheable_paths(top: &TopLists) -> impl Iterator<Item = &str> {
-    let has_rule =
-        |cause: &str| CAUSES.iter().any(|(name, _, options)| *name == cause && !options.is_empty());
+    let has_rule = |name: &str| MissCause::parse(name).and_then(rule_options).is_some();
     let rules = top.rules.texts().iter().filter_map(|rule| rule.text.split_once(' '));
     rules.filter(move |(cause, _)| has_rule(cause)).map(|(_, path)| path)
+}
+
+/// Returns what the misses with a cause have in common, and what would help.
+const fn describe(cause: MissCause) -> &'static str {
+    match cause {
+        MissCause::Cookie => {
+            "have a cookie, and a response without a lifetime. If all visitors get the same response, a rule can cache them"
+        }
+        MissCause::Lifetime => {
+            "have a response without a lifetime. If all visitors get the same response, a rule can cache them"
+        }
+        MissCause::Expired => {
+            "are for a response that had expired. If it changes less often than the origin says, a rule can keep it longer"
+        }
+        MissCause::Query => {
+            "are the first request with their query. If the origin ignores a parameter, a rule with `--ignore-param` can do so too"
+        }
+        MissCause::SetCookie => {
+            "have a response with `Set-Cookie`. Let the origin set cookies only where it needs them"
+        }
+        MissCause::Private => {
+            "have a response that the origin does not mark as public. For shared content, let it send `Cache-Control: public, max-age=3600`"
+        }
+        MissCause::Authorization => {
+            "have `Authorization`. For shared content, let the origin send `Cache-Control: public`"
+        }
+        MissCause::Vary => {
+            "are for another variant of a stored response. Let the origin name fewer headers in `Vary`"
+        }
+        MissCause::Space => {
+            "have a response for which the store has no space. Raise `capacity`, or free the disk"
+        }
+        MissCause::New => "are the first request for a URL, or the first since its purge or eviction",
+        MissCause::Moving => "check whether a tag, a branch or an index has changed, as a mirror must",
+        MissCause::Error => "end in an error",
+        MissCause::Bypass => "go past the cache by a rule, or open a WebSocket",
+        MissCause::Method => "have a method like POST, which always goes to the origin",
+        MissCause::Other => "have other causes. `pop zone explain URL` names the cause for a URL",
+    }
+}
+
+/// Returns the options of a rule that can cache the misses with a cause.
+const fn rule_options(cause: MissCause) -> Option<&'static str> {
+    match cause {
+        MissCause::Cookie => Some("--ignore-cookies --ttl 1h"),
+        MissCause::Lifetime => Some("--ttl 1h"),
+        MissCause::Expired => Some("--force-ttl 1h"),
+        MissCause::Query
+        | MissCause::SetCookie
+        | MissCause::Private
+        | MissCause::Authorization
+        | MissCause::Vary
+        | MissCause::Space
+        | MissCause::New
+        | MissCause::Moving
+        | MissCause::Error
+        | MissCause::Bypass
+        | MissCause::Method
+        | MissCause::Other => None,
+    }
 }
 
 /// Returns whether the description of a rule has the keys for all these options.

@@ -1,6 +1,6 @@
 use std::os::unix::fs::MetadataExt;
 
-use pop_gateway::internal::{CacheResult, Visit};
+use pop_gateway::internal::{CacheResult, MissCause, Visit};
 use pop_rpc::{HistoryStep, Websites};
 
 use super::*;
@@ -19,7 +19,7 @@ fn request(history: &mut WebsiteHistory, website: &Website, path: &str, time: u6
 
 /// Counts a miss for two visitors, of whom the second has a cookie, and who get responses with these digests.
 fn miss(website: &Website, cause: &str, path: &str, digests: &[u64]) {
-    website.counters.count_cause(cause, path);
+    website.counters.count_cause(MissCause::parse(cause).unwrap(), path);
     for (visitor, digest) in (0..).zip(digests) {
         let visit = Visit { url: 0, visitor, has_cookie: visitor > 0 };
         website.counters.begin_comparison(path, visit);

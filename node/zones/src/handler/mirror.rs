@@ -7,6 +7,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use pop_gateway::hosts::{Body, ZoneContext};
+use pop_gateway::internal::MissCause;
 
 use super::Handler;
 use crate::failure::Failure;
@@ -17,7 +18,7 @@ use crate::request::{CDN_LOOP, ZoneRequest};
 use crate::response::not_modified;
 use crate::rules::range::{ContentRange, WantedRange, content_length};
 use crate::rules::validation;
-use crate::trace::Trace;
+use crate::trace::{Staleness, Trace};
 
 /// The headers of all responses. Anyone can publish a page at an origin, and the host may also be that of a site.
 const PROTECTIONS: [(HeaderName, &str); 2] =
@@ -62,7 +63,7 @@ pub(super) async fn respond(
     let failure = result.as_ref().err().map(ToString::to_string);
     let mut response = handler.report(result, visit.trace, zone.rules.find(path), path, |trace, status| {
         match trace.cause(status, false, false) {
-            "expired" | "vary" => "moving",
+            MissCause::Expired | MissCause::Vary => MissCause::Moving,
             cause => cause,
         }
     });
@@ -209,7 +210,7 @@ impl MirrorVisit<'_> {
     /// Reads an index that may be redacted. Earlier releases have stored such indexes, here or at a member, for ever.
     async fn read_redactable(&mut self, target: &str) -> Result<Response<Body>, Failure> {
         let mut response = self.read_and_inspect(target).await?;
-        if self.is_redacted && (self.trace.is_stored || self.trace.is_member_hit) {
+        if self.is_redacted && (self.trace.is_stored() || self.trace.has_spared_origin()) {
             let Handler { cache, zone } = &**self.handler;
             cache.upstream.invalidate(zone, "", target).await;
             cache.entries.invalidate(&zone.key("", target), cache.records.now());
@@ -249,7 +250,10 @@ impl MirrorVisit<'_> {
         if has_failed(&pointer) {
             let trace = self.trace;
             match self.read_at_known_revision(path).await {
-                Some(known) => (pointer, self.trace.is_stale) = (Ok(known), true),
+                Some(known) => {
+                    pointer = Ok(known);
+                    self.trace.staleness = Staleness::OriginFailed;
+                }
                 None => self.trace = trace,
             }
         }
@@ -263,15 +267,18 @@ impl MirrorVisit<'_> {
             pointer.headers_mut().insert(header::CONTENT_LENGTH, size);
             return Ok(pointer);
         }
-        let (mut headers, is_stale) = (pointer.into_parts().0.headers, self.trace.is_stale);
+        let mut headers = pointer.into_parts().0.headers;
+        let pointer_staleness = self.trace.staleness;
         let mut result = self.read_file(&target, Method::GET).await;
         // A registry that limits pulls still tells that a tag has moved.
         if let Some(previous) = previous.filter(|_| has_failed(&result)) {
             headers.remove(header::ETAG);
             result = self.read_file(&previous, Method::GET).await;
-            self.trace.is_stale = true;
+            self.trace.staleness = Staleness::OriginFailed;
         }
-        self.trace.is_stale |= is_stale;
+        if pointer_staleness != Staleness::Fresh {
+            self.trace.staleness = pointer_staleness;
+        }
         let mut response = result?;
         if response.status().as_u16() < 400 {
             headers.remove(header::CONTENT_LENGTH);
@@ -300,7 +307,7 @@ impl MirrorVisit<'_> {
             drop(response);
             return Box::pin(self.resume_after_mismatch(target)).await;
         }
-        let is_hit = self.trace.is_hit() || self.trace.is_member_hit;
+        let is_hit = self.trace.has_spared_origin();
         if response.status() == StatusCode::OK
             && self.mirror.kind.is_pull(self.mirror.path(target), response.headers())
         {

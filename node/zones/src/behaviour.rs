@@ -14,6 +14,8 @@ pub(crate) struct Behaviour {
     /// Whether all clients wait the same few seconds for a validation before they get the stale response, also the one that
     /// has caused it. The clients of a mirror give up long before its timeout.
     pub(crate) has_fixed_stale_wait: bool,
+    /// Whether an origin can log in a connection, as with NTLM.
+    pub(crate) has_logins: bool,
     /// Whether text is compressed before it is stored.
     pub(crate) compresses: bool,
     /// Whether small bodies cannot be read by their CIDs.
@@ -34,6 +36,7 @@ impl Behaviour {
             combines_parts: !is_mirror,
             offers_hits: !is_mirror,
             has_fixed_stale_wait: is_mirror,
+            has_logins: matches!(source, Source::Http),
             compresses: policy.compress,
             hides_small_bodies: policy.app || policy.signed,
             encrypts_all_bodies: policy.signed,

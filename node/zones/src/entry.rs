@@ -13,6 +13,7 @@ use pop_store::internal::ObjectBody;
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
 
+use crate::behaviour::Behaviour;
 use crate::key::Key;
 use crate::parts::{PartSource, Parts};
 use crate::request::ZoneRequest;
@@ -39,6 +40,9 @@ pub(crate) struct Entry {
     head: Bytes,
     pub(crate) freshness: Freshness,
     pub(crate) parts: Arc<Parts>,
+    /// Whether the release that has stored it keeps a connection with a login from other clients. Earlier ones may have
+    /// stored the page of a user.
+    pub(crate) is_login_safe: bool,
     /// The estimated memory, which does not change.
     pub(crate) memory: usize,
     /// The last state of the records in which no purge applied to this entry.
@@ -70,6 +74,9 @@ pub(crate) struct SavedEntry {
     /// The index of a small body among those of the object.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     body: Option<usize>,
+    /// Earlier releases ignore it, and leave it out when they save the entry again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_login_safe: bool,
 }
 
 impl Entry {
@@ -97,6 +104,7 @@ impl Entry {
             unpurged_at: AtomicU64::new(u64::MAX),
             changed_at: AtomicU64::new(0),
             has_answered: AtomicBool::new(true),
+            is_login_safe: true,
             status,
             head,
             freshness,
@@ -120,6 +128,7 @@ impl Entry {
             alias,
             body_key,
             body,
+            is_login_safe,
         } = saved;
         let (status, headers) = (StatusCode::from_u16(status).ok()?, parse_head(&head));
         let validator = validation::strong_validator(&headers).filter(|_| is_resumable);
@@ -135,6 +144,7 @@ impl Entry {
             unpurged_at: AtomicU64::new(u64::MAX),
             changed_at: AtomicU64::new(0),
             has_answered: AtomicBool::new(false),
+            is_login_safe,
             key,
             zone,
             alias,
@@ -166,6 +176,7 @@ impl Entry {
             status: self.status.as_u16(),
             head: self.head.clone(),
             times: self.freshness.times,
+            is_login_safe: self.is_login_safe,
             is_resumable: self.parts.validator.is_some() && !state.ignores_ranges,
         })
     }
@@ -177,6 +188,11 @@ impl Entry {
     /// Returns whether the entry is the variant for a request.
     pub(crate) fn matches(&self, request: &ZoneRequest) -> bool {
         self.is_https == request.is_https && self.selector.matches(&request.headers)
+    }
+
+    /// Returns whether the entry may be the page of a user, until the origin has validated it.
+    pub(crate) const fn is_suspect(&self, behaviour: Behaviour) -> bool {
+        behaviour.has_logins && !self.is_login_safe
     }
 
     /// Returns whether too little of the body is left to answer requests.

@@ -74,7 +74,7 @@ async fn explain_here(
     if zone.origins.is_empty() {
         explanation.origin_url = format!("behind member {}", cache.upstream.holders.names(zone).join(", "));
     }
-    explanation.stored = cache.variants(zone, &key).iter().map(|entry| describe(entry)).collect();
+    explanation.stored = cache.variants(zone, &key).iter().map(|entry| describe(zone, entry)).collect();
     let rule = &zone.rules.find(target).config;
     explanation.rule = (!rule.path.is_empty()).then(|| format!("{} {rule}", rule.path));
     explanation.reason = explanation.stored.is_empty().then(|| {
@@ -89,7 +89,7 @@ async fn explain_here(
     Ok(explanation)
 }
 
-fn describe(entry: &Entry) -> StoredResponse {
+fn describe(zone: &ActiveZone, entry: &Entry) -> StoredResponse {
     let (mut response, state) = (StoredResponse::default(), entry.parts.state.lock());
     let (age, stored) = (
         entry.freshness.age(SystemTime::now()),
@@ -98,8 +98,10 @@ fn describe(entry: &Entry) -> StoredResponse {
     response.status = entry.status.as_u16();
     (response.size, response.stored_size) =
         (ByteCount::new(state.size.unwrap_or(stored)), ByteCount::new(stored));
-    (response.age_s, response.fresh_for_s) =
-        (age.as_secs(), entry.freshness.lifetime.saturating_sub(age).as_secs());
+    response.age_s = age.as_secs();
+    if !entry.is_suspect(zone.behaviour) {
+        response.fresh_for_s = entry.freshness.lifetime.saturating_sub(age).as_secs();
+    }
     let scheme = format!("scheme: {}", if entry.is_https { "https" } else { "http" });
     let encoding = entry.headers().remove(http::header::CONTENT_ENCODING);
     let encoding = encoding.and_then(|name| Some(format!("content-encoding: {}", name.to_str().ok()?)));

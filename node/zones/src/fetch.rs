@@ -82,6 +82,12 @@ impl Fetch {
                 .await
                 .map_err(|_| Failure::Busy)?;
         }
+        let is_suspect =
+            self.stale.as_ref().is_some_and(|stale| stale.is_suspect(self.request.zone.behaviour));
+        if is_suspect {
+            // A member of an earlier release would confirm the entry from its own copy.
+            self.request.needs_origin.store(true, Ordering::Relaxed);
+        }
         let mut reply = self.send(self.stale.as_deref()).await?;
         self.cache.flights.forget(&self.request.key, RefusalScope::Single);
         if let Some(member) = reply.stale_from.filter(|_| self.request.zone.state.may_check_member()) {
@@ -90,7 +96,9 @@ impl Fetch {
         }
         let mut validated = None;
         if let Some(stale) = &self.stale {
-            if stale.freshness.replaces(self.request.traits, Some(reply.status), reply.received) {
+            if !is_suspect
+                && stale.freshness.replaces(self.request.traits, Some(reply.status), reply.received)
+            {
                 return Err(Failure::Status(reply.status));
             }
             if reply.status == StatusCode::NOT_MODIFIED {

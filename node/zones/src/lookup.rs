@@ -68,10 +68,7 @@ impl<'a> Lookup<'a> {
             let _loaded = self.cache.load(self.request.key).await;
             let clock = self.cache.entries.clock();
             let found = self.find();
-            let reuse = found
-                .entry
-                .as_ref()
-                .map(|entry| (entry, entry.freshness.reuse(self.request.traits, found.at)));
+            let reuse = found.entry.as_ref().map(|entry| (entry, self.reuse(entry, found.at)));
             let result = match reuse {
                 Some((entry, Reuse::Fresh)) => self.fresh_hit(entry, clock).await.map(Some),
                 Some((entry, Reuse::WhileRevalidating)) => {
@@ -101,7 +98,7 @@ impl<'a> Lookup<'a> {
         let now = SystemTime::now();
         let is_hit = entry.parts.small.is_some()
             && self.may_use(&entry)
-            && entry.freshness.reuse(request.traits, now) == Reuse::Fresh
+            && self.reuse(&entry, now) == Reuse::Fresh
             && cache.is_usable(&request.zone, &entry);
         let planned = is_hit.then(|| Planned::new(request, &entry, now))?;
         let response = planned.open(cache, request, &entry, true).await.ok()?;
@@ -135,6 +132,18 @@ impl<'a> Lookup<'a> {
             at,
             requested,
         }
+    }
+
+    /// Decides how an entry can answer the request. One that may be the page of a user is validated first.
+    fn reuse(&self, entry: &Entry, now: SystemTime) -> Reuse {
+        match entry.freshness.reuse(self.request.traits, now) {
+            Reuse::Fresh | Reuse::WhileRevalidating if self.is_suspect(entry) => Reuse::Stale,
+            reuse => reuse,
+        }
+    }
+
+    fn is_suspect(&self, entry: &Entry) -> bool {
+        entry.is_suspect(self.request.zone.behaviour)
     }
 
     /// Returns whether the credentials and the preconditions of the request allow an entry.
@@ -249,7 +258,8 @@ impl<'a> Lookup<'a> {
             Ok(flight) => return self.fetch(found, Some(flight)).await.map(Some),
             Err(waiter) => waiter,
         };
-        let deadline = stale.map(|stale| {
+        // A slow validation is no reason to serve a suspect entry, so the request waits for its end.
+        let deadline = stale.filter(|stale| !self.is_suspect(stale)).map(|stale| {
             let is_asked_for = !self.request.zone.behaviour.has_fixed_stale_wait
                 && stale.freshness.replaces(traits, Some(StatusCode::GATEWAY_TIMEOUT), found.at);
             waiter.began + self.cache.limits.hang * if is_asked_for { 1 } else { SLOW_FACTOR }
@@ -372,10 +382,15 @@ impl<'a> Lookup<'a> {
             | Failure::TrafficCap => None,
             Failure::Gone | Failure::Loop | Failure::Path | Failure::Denied { .. } => return None,
         };
-        let (request, now) = (self.request, SystemTime::now());
+        let request = self.request;
+        let now = SystemTime::now();
+        // A member would store its copy of a suspect entry as a validated one.
+        let allows_suspect = matches!(failure, Failure::Unreachable | Failure::TimedOut | Failure::Silent)
+            && !request.is_from_member();
         self.cache.variants(&request.zone, &request.key).into_iter().find(|entry| {
             let is_allowed = entry.matches(request)
                 && self.may_use(entry)
+                && (allows_suspect || !self.is_suspect(entry))
                 && entry.freshness.replaces(request.traits, status, now);
             let range = Planned::new(request, entry, now).range;
             is_allowed && entry.parts.state.lock().has(&range)

@@ -93,6 +93,8 @@ pub(crate) struct ZoneRequest {
     pub(crate) files: Option<Arc<dyn StoredFiles>>,
     /// Whether its response will probably not be stored, so that the owner of its key is of no use.
     pub(crate) skips_owner: AtomicBool,
+    /// Whether it validates a suspect entry, which only the origin or its holders can do.
+    pub(crate) needs_origin: AtomicBool,
     /// Its place in the zone's share, from its first wait for the origin until its fetches and its response have ended.
     pub(crate) permit: OnceLock<Arc<FairPermit>>,
 }
@@ -227,6 +229,7 @@ impl ZoneRequest {
             traits: RequestTraits::of(&headers),
             files: None,
             skips_owner: AtomicBool::new(false),
+            needs_origin: AtomicBool::new(false),
             permit: OnceLock::new(),
             is_bypass: false,
             login: None,

@@ -5,6 +5,7 @@ mod causes;
 mod cluster;
 mod collapsing;
 mod damage;
+mod earlier_entries;
 mod isolation;
 mod large_files;
 mod logins;

@@ -150,8 +150,9 @@ impl Upstream {
         self.admit(request)?;
         let (zone, is_verbatim) = (&request.zone, extra == request.conditions);
         let head = head(request, method, extra);
-        let is_direct =
-            request.is_from_member() || (zone.is_remote() && request.skips_owner.load(Ordering::Relaxed));
+        let is_direct = request.is_from_member()
+            || request.needs_origin.load(Ordering::Relaxed)
+            || (zone.is_remote() && request.skips_owner.load(Ordering::Relaxed));
         let MemberOrder { before, after } =
             if is_direct { MemberOrder::default() } else { self.route(zone, &request.key) };
         let usable =

@@ -1,0 +1,87 @@
+//! Entries of releases that have shared a connection with a login among clients, and so may be pages of users.
+
+use super::applications::EarlierOwner;
+use super::cluster::cluster;
+use super::*;
+
+const TAGGED: &str = "cache-control: public, max-age=3600, stale-if-error=3600 | etag: \"1\"";
+
+/// Stores `/x` as an earlier release has done.
+async fn fill_as_earlier(node: &Node, origin: &Origin, headers: &str) {
+    node.fill(origin, "/x", headers, "alice").await;
+    let entries = &node.zones.cache.entries;
+    for entry in entries.in_memory() {
+        let mut bodies = Vec::new();
+        let mut saved = entry.save(&mut bodies).unwrap();
+        saved.is_login_safe = false;
+        entries.insert(&Entry::restore(entry.key, saved, &bodies).unwrap());
+        entries.remove(&entry);
+    }
+}
+
+#[tokio::test]
+async fn an_earlier_entry_is_validated_once_also_across_restarts() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    fill_as_earlier(&node, &origin, TAGGED).await;
+    let node = node.restart(&origin).await;
+    let request = node.begin("/x", "");
+    assert!(origin.answer(304, "", "").await.contains("if-none-match: \"1\""));
+    assert_eq!(finish(request).await.cache_status(), "pop; fwd=stale; fwd-status=304; stored");
+    let node = node.restart(&origin).await;
+    assert_eq!(node.get("/x", "").await.cache_status(), "pop; hit");
+}
+
+#[tokio::test]
+async fn an_earlier_entry_is_not_served_in_place_of_any_response() {
+    let revalidating = "cache-control: max-age=10, stale-while-revalidate=3600 | age: 20";
+    for (headers, status) in [(TAGGED, 401), (TAGGED, 200), (TAGGED, 503), (revalidating, 401)] {
+        let origin = Origin::new().await;
+        let node = Node::new(&origin);
+        fill_as_earlier(&node, &origin, headers).await;
+        let request = node.begin("/x", "");
+        origin.answer(status, "", "nobody").await;
+        let answer = finish(request).await;
+        assert!(answer.is(status, b"nobody"), "{headers}: {answer:?}");
+    }
+}
+
+#[tokio::test]
+async fn without_a_response_an_earlier_entry_is_served_to_clients_but_not_to_members() {
+    let origin = Origin::new().await;
+    let (nodes, _) = cluster(&origin, limits());
+    fill_as_earlier(&nodes[0], &origin, TAGGED).await;
+    let listener = Arc::clone(&origin.0);
+    tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+    assert_eq!(nodes[0].get("/x", "").await.text(), "alice");
+    assert_eq!(nodes[1].get("/x", "").await.status, 502);
+}
+
+#[tokio::test]
+async fn a_member_of_an_earlier_release_cannot_validate_an_earlier_entry() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    fill_as_earlier(&node, &origin, TAGGED).await;
+    let headers = vec![("cache-control", "max-age=3600")];
+    node.zones.set_members(Arc::new(EarlierOwner { headers, body: Mutex::new(Some("alice".to_owned())) }));
+    assert_eq!(node.fill(&origin, "/x", FRESH, "nobody").await.text(), "nobody");
+}
+
+#[tokio::test]
+async fn a_reader_that_does_not_know_the_mark_reads_a_new_entry() {
+    /// Like the `SavedEntry` of earlier releases, it ignores other fields.
+    #[derive(serde::Deserialize)]
+    struct EarlierEntry {
+        target: String,
+        refs: Vec<(Range<u64>, pop_dag::Cid)>,
+    }
+
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    node.fill(&origin, "/x", FRESH, "new").await;
+    let entries = node.zones.cache.entries.in_memory();
+    let object = crate::saved::to_object(entries[0].key, &entries).unwrap();
+    let read: Vec<EarlierEntry> = serde_ipld_dagcbor::from_slice(&object.head).unwrap();
+    assert_eq!(read[0].target, "/x");
+    assert!(read[0].refs.is_empty());
+}

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use pop_config::{ZonePolicy, ZoneRule};
-use pop_serving::internal::{PathPattern, RulePath, decode_path};
+use pop_serving::internal::{PathPattern, RulePath, cookies, decode_path};
 use pop_units::HumanDuration;
 
 use crate::key::{short_hash, without_query};
@@ -101,10 +101,8 @@ impl PathRule {
     /// Returns whether a request with these headers goes past the cache.
     pub(crate) fn bypasses(&self, request: &HeaderMap) -> bool {
         let patterns = &self.config.bypass_cookies;
-        let has_cookie = |line: &HeaderValue| {
-            line.as_bytes().split(|byte| *byte == b';').any(|cookie| is_named(cookie.trim_ascii(), patterns))
-        };
-        self.config.bypass || (!patterns.is_empty() && request.get_all(header::COOKIE).iter().any(has_cookie))
+        self.config.bypass
+            || (!patterns.is_empty() && cookies(request).any(|cookie| is_named(cookie.name, patterns)))
     }
 
     /// Returns a target without the parameters that the rule ignores, or `None` if it stays as it is.
@@ -165,7 +163,7 @@ fn change(headers: &mut HeaderMap, changes: &[HeaderChange]) {
     }
 }
 
-/// Returns whether one of the patterns matches the name in `name=value`.
+/// Returns whether one of the patterns matches a name, which `=value` may follow.
 fn is_named(pair: &[u8], patterns: &[String]) -> bool {
     let name = pair.split(|byte| *byte == b'=').next().unwrap_or_default().trim_ascii_end();
     patterns.iter().any(|pattern| match pattern.strip_suffix('*') {

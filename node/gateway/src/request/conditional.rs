@@ -3,6 +3,7 @@
 //! Entity tags contain CIDs, so equal tags mean equal bytes. Content has no modification date.
 
 use http::{HeaderMap, HeaderName, header};
+use pop_serving::internal::if_range_holds;
 
 /// The result of evaluating the preconditions of a request: `If-Match` and `If-None-Match`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,11 +32,8 @@ pub(crate) fn check(headers: &HeaderMap, tag: &str) -> PreconditionResult {
 
 /// Returns whether `Range` applies: `If-Range` is absent or matches this representation.
 pub(crate) fn allows_range(headers: &HeaderMap, tag: &str) -> bool {
-    match headers.get(header::IF_RANGE) {
-        None => true,
-        // `If-Range` may be a date, which never matches because it has no quotes.
-        Some(received) => received.to_str().is_ok_and(|received| matches_strongly(received.trim(), tag)),
-    }
+    // `If-Range` may be a date, which never matches because it has no quotes.
+    if_range_holds(headers, |known| str::from_utf8(known).is_ok_and(|known| matches_strongly(known, tag)))
 }
 
 /// Returns whether any entity tag in a header matches; `*` always does.

@@ -3,6 +3,7 @@
 use http::{HeaderMap, StatusCode, header};
 
 use super::{check_encoding, split_url};
+use crate::header_fields::cookies;
 use crate::path_pattern::{PathPattern, Placeholders, RulePath, expand};
 use crate::redirects::{SCHEMES, is_condition};
 
@@ -165,12 +166,11 @@ impl SiteRedirect {
     /// Returns whether the headers of a request meet the conditions. Only the visitor's first language counts.
     pub(super) fn accepts(&self, headers: &HeaderMap) -> bool {
         let cookie = |name: &str| {
-            let lines = headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok());
-            let mut pairs =
-                lines.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='));
-            pairs.find(|(sent, value)| *sent == name && !value.is_empty()).map(|(_, value)| value)
+            let sent = cookies(headers).find(|sent| sent.name == name.as_bytes() && !sent.value.is_empty());
+            sent.map(|sent| sent.value)
         };
-        let list = cookie("nf_lang").or_else(|| headers.get(header::ACCEPT_LANGUAGE)?.to_str().ok());
+        let chosen = cookie("nf_lang").and_then(|value| str::from_utf8(value).ok());
+        let list = chosen.or_else(|| headers.get(header::ACCEPT_LANGUAGE)?.to_str().ok());
         let first = list.and_then(|list| list.split([',', ';']).next()).unwrap_or_default();
         let language = format!("{}-", first.trim().to_ascii_lowercase());
         let is_spoken =

@@ -3,10 +3,10 @@
 use futures::{TryStreamExt, stream};
 use http::{HeaderMap, Response, StatusCode, header};
 use pop_gateway::hosts::Body;
+use pop_serving::internal::if_range_holds;
 use pop_units::ByteCount;
 
 use crate::failure::Failure;
-use crate::rules::fields;
 use crate::rules::range::{ContentRange, WantedRange, select_range};
 
 /// Returns the range of a request, unless it has none.
@@ -25,9 +25,7 @@ pub(crate) fn parse(request: &HeaderMap) -> Result<Option<WantedRange>, Failure>
 /// Checks the `If-Range` of a request. A mirror sends no `Last-Modified`, and equal tags mean equal bytes even if they are weak.
 pub(crate) fn check_condition(request: &HeaderMap, response: &HeaderMap) -> Result<(), Failure> {
     let current = response.get(header::ETAG);
-    if !request.contains_key(header::IF_RANGE)
-        || (current.is_some() && fields::single(request, header::IF_RANGE) == current)
-    {
+    if if_range_holds(request, |known| current.is_some_and(|tag| tag.as_bytes() == known)) {
         return Ok(());
     }
     let why = "the file is not the one that `If-Range` names: download it from the start".to_owned();

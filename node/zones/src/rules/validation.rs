@@ -1,6 +1,7 @@
 //! Validators: conditions for the origin (§4.3.1), those of clients (§4.3.2), and updates by 304 (§3.2, §4.3.4).
 
 use http::{HeaderMap, HeaderValue, header};
+use pop_serving::internal::if_range_holds;
 
 use super::{compression, fields};
 
@@ -70,9 +71,10 @@ pub(crate) fn strong_validator(response: &HeaderMap) -> Option<&HeaderValue> {
 
 /// Returns whether the range of a request applies to a response (RFC 9110 §13.1.5).
 pub(crate) fn is_range_current(request: &HeaderMap, response: &HeaderMap) -> bool {
-    let is_current =
-        |known| strong_validator(response) == Some(known) || strong_date(response) == Some(known);
-    request.get(header::IF_RANGE).is_none_or(is_current)
+    if_range_holds(request, |known| {
+        let validators = [strong_validator(response), strong_date(response)];
+        validators.into_iter().flatten().any(|validator| validator.as_bytes() == known)
+    })
 }
 
 fn strong_date(response: &HeaderMap) -> Option<&HeaderValue> {

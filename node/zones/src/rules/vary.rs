@@ -2,6 +2,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use pop_dag::hash::{Digest, sha256};
+use pop_serving::internal::coding_weight;
 
 use super::fields::{self, FORWARDED_HOST};
 use super::terms::Terms;
@@ -71,14 +72,8 @@ pub(crate) fn names(response: &HeaderMap) -> impl Iterator<Item = HeaderName> {
 
 /// Reduces `Accept-Encoding` to brotli and gzip, so that all clients share a few variants.
 pub(crate) fn reduce_encodings(request: &mut HeaderMap) {
-    let accepts = |coding: &[u8]| {
-        fields::items(request, header::ACCEPT_ENCODING).any(|item| {
-            let mut words = item.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
-            let is_positive = |weight: &[u8]| weight.iter().any(|byte| matches!(byte, b'1'..=b'9'));
-            words.next().is_some_and(|name| name.eq_ignore_ascii_case(coding)) && words.all(is_positive)
-        })
-    };
-    let reduced = match (accepts(b"br"), accepts(b"gzip")) {
+    let accepts = |coding: &str| coding_weight(request, coding).is_some_and(|weight| weight > 0.0);
+    let reduced = match (accepts("br"), accepts("gzip")) {
         (true, true) => "br, gzip",
         (true, false) => "br",
         (false, true) => "gzip",

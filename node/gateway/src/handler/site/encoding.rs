@@ -1,11 +1,11 @@
 //! The choice of a compressed copy of a file (RFC 9110, section 12.5.3). Nothing is compressed while it is sent.
 
 use http::{HeaderMap, header};
+use pop_serving::internal::coding_weight;
 
 use super::files::{self, SiteFile, SiteFiles};
 use crate::compression::Encoding;
 use crate::content::media_type;
-use crate::headers;
 
 /// Returns whether a file may have compressed copies. Audio and video have none, so their responses need no `Vary`.
 pub(super) fn may_be_compressed(name: &str) -> bool {
@@ -26,7 +26,7 @@ pub(super) async fn find_copy(
         return None;
     }
     let variants = files.version.variants.filter(|_| file.root == files.version.root);
-    for encoding in accepted_encodings(&headers::joined(request, "accept-encoding")) {
+    for encoding in accepted_encodings(request) {
         for root in variants.into_iter().chain([file.root]) {
             match files.find(root, files::with_ending(&file.path, encoding.ending())).await {
                 Ok(Some(copy)) => return Some((encoding, copy)),
@@ -40,15 +40,8 @@ pub(super) async fn find_copy(
 }
 
 /// Returns the compressions that `Accept-Encoding` allows, the best first.
-fn accepted_encodings(list: &str) -> Vec<Encoding> {
-    let listed = |wanted: &str| {
-        list.split(',').find_map(|member| {
-            let (name, parameter) = member.split_once(';').unwrap_or((member, "q=1"));
-            let quality =
-                || parameter.trim().strip_prefix(['q', 'Q'])?.strip_prefix('=')?.parse::<f32>().ok();
-            name.trim().eq_ignore_ascii_case(wanted).then(|| quality().unwrap_or_default())
-        })
-    };
+fn accepted_encodings(request: &HeaderMap) -> Vec<Encoding> {
+    let listed = |coding: &str| coding_weight(request, coding);
     let quality =
         |encoding: &Encoding| encoding.name().and_then(listed).or_else(|| listed("*")).unwrap_or_default();
     let mut accepted = vec![Encoding::Brotli, Encoding::Gzip];
@@ -72,7 +65,9 @@ mod tests {
             ("br; q=0, *", &[Gzip]),
             ("gzip;q=x, br;q=NaN", &[]),
         ] {
-            assert_eq!(accepted_encodings(list), expected, "{list}");
+            let mut request = HeaderMap::new();
+            request.insert(header::ACCEPT_ENCODING, list.parse().unwrap());
+            assert_eq!(accepted_encodings(&request), expected, "{list}");
         }
     }
 }

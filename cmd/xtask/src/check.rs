@@ -11,7 +11,7 @@ use crate::layers::{self, DependencyUse, Package, TASK_LAYER};
 use crate::links::{self, Documents};
 use crate::modules::Workspace;
 use crate::released::{Releases, growth};
-use crate::{arguments, circles, manifest, source};
+use crate::{arguments, circles, manifest, source, tuples};
 
 /// Crates in lower layers that may read clocks and start tasks: one polls an external service, one has the accept loop of
 /// its server, and one runs processes for tests.
@@ -52,7 +52,8 @@ pub(crate) fn run() -> Result<bool> {
     findings.extend(check_manifests(&checkout)?);
     findings.extend(check_sources(&checkout, &packages)?);
     findings.extend(check_documents(&checkout)?);
-    let (workspace, releases) = (Workspace::read(&metadata)?, Releases::read(&checkout)?);
+    let workspace = Workspace::read(&metadata)?;
+    let releases = Releases::read(&checkout)?;
     findings.extend(circles::check(&workspace));
     findings.extend(arguments::check(&workspace, &releases));
     findings.extend(releases.check(&workspace));
@@ -99,7 +100,7 @@ fn check_sources(checkout: &Checkout, packages: &[Package]) -> Result<Vec<Findin
     }
     let tests: Vec<String> =
         sources.iter().flat_map(|(path, text)| source::test_modules(path, text)).collect();
-    let mut findings = Vec::new();
+    let mut findings = Vec::from_iter(tuples::check(sources.iter().map(|(_, text)| text.as_str())));
     for (path, text) in &sources {
         findings.extend(source::check_names(path, text));
         findings.extend(source::check_vector_tests(path, text));

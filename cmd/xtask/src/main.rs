@@ -12,11 +12,12 @@ mod manifest;
 mod modules;
 mod released;
 mod source;
+mod tuples;
 
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-usage: cargo xtask check           check dependencies, imports, arguments, sizes, tasks, names, links and releases
+usage: cargo xtask check           check dependencies, imports, arguments, tuples, sizes, tasks, names, links and releases
        cargo xtask record RELEASE  record the public Rust interface in testdata/released/RELEASE
 
 Benchmarks, attacks and crash tests are in `cargo drivers`.";

@@ -13,6 +13,7 @@ mod ledger;
 mod money;
 mod network;
 mod roots;
+mod routes;
 mod routing;
 mod share;
 mod store;
@@ -54,6 +55,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["money", flags @ ..] => money::run(flags),
         ["network", flags @ ..] => network::run(flags),
         ["roots", flags @ ..] => roots::run(flags),
+        ["routes", flags @ ..] => routes::run(flags),
         ["routing", flags @ ..] => routing::run(flags),
         ["share", flags @ ..] => share::run(flags),
         ["store", flags @ ..] => store::run(flags),
@@ -64,7 +66,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         _ => {
             bail!(
                 "bench needs one of: cache, cluster, evict, gateway, hash, ilp, import, ipfs, ledger, money, network, \
-                 roots, routing, share, store, transfer, zone"
+                 roots, routes, routing, share, store, transfer, zone"
             )
         }
     }

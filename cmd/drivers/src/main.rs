@@ -88,6 +88,8 @@ usage: cargo drivers COMMAND
       [--size 1GiB] [--repeat 5] [--only stream,block,idle] [--pop PATH] [--dir DIR] [--json]
   bench roots       measure the memory, the start and the hits of a node with very many small roots; needs wrk
       [--roots 1000000] [--repeat 5] [--seconds 3] [--keep DIR] [--pop PATH] [--dir DIR] [--json]
+  bench routes      compare hits, hits among many zones, and `zone add` with an earlier program; needs wrk
+      --previous PATH [--repeat 5] [--seconds 3] [--only hits,zones,zone-add] [--pop PATH] [--dir DIR] [--json]
   bench routing     measure the time from a query to the first offer among 8 and 32 nodes
       [--repeat 5] [--json]
   bench share       send a file between two network namespaces, beside sendme; measure the disk, and the memory for a zip;

@@ -4,7 +4,7 @@
 mod applications;
 mod hits;
 mod large_file;
-mod origin;
+pub(super) mod origin;
 mod scale;
 mod statistics;
 mod varnish;

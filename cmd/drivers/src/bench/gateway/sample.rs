@@ -5,7 +5,7 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use crate::table::{self, MeasurementRow, RowLimit, to_f64};
 
@@ -106,10 +106,26 @@ pub(crate) fn cpu_seconds(pids: &[u32]) -> Result<f64> {
     Ok(to_f64(ticks) / TICKS_PER_SECOND)
 }
 
+/// Returns the CPU time of the child processes that have ended, and for which this process has waited.
+pub(crate) fn children_cpu_seconds() -> Result<f64> {
+    let text = std::fs::read_to_string("/proc/self/stat")?;
+    let ticks = parse_children_ticks(&text).context("invalid /proc/self/stat")?;
+    Ok(to_f64(ticks) / TICKS_PER_SECOND)
+}
+
+fn parse_children_ticks(text: &str) -> Option<u64> {
+    let fields = stat_fields(text)?;
+    fields.get(13..15)?.iter().map(|ticks| ticks.parse::<u64>().ok()).sum()
+}
+
+/// Returns the fields of `/proc/PID/stat` after the name, which can contain spaces and brackets.
+fn stat_fields(text: &str) -> Option<Vec<&str>> {
+    Some(text.rsplit_once(") ")?.1.split(' ').collect())
+}
+
 /// Returns the parent and the CPU time in ticks from the text of `/proc/PID/stat`.
 fn parse_stat(text: &str) -> Option<(u32, u64)> {
-    // The name before these fields can contain spaces and brackets.
-    let fields: Vec<&str> = text.rsplit_once(") ")?.1.split(' ').collect();
+    let fields = stat_fields(text)?;
     let ticks = |index: usize| fields.get(index)?.parse::<u64>().ok();
     Some((fields.get(1)?.parse().ok()?, ticks(11)? + ticks(12)?))
 }
@@ -122,6 +138,7 @@ mod tests {
     fn cpu_time_is_the_sum_of_user_and_system_time() {
         let text = "7 (a) b (c) S 3 7 7 0 -1 4194304 90 0 0 0 120 35 1000 2000 20 0 1 0 5";
         assert_eq!(parse_stat(text), Some((3, 155)));
+        assert_eq!(parse_children_ticks(text), Some(3000));
         assert_eq!(parse_stat("7 (a) S 3"), None);
     }
 

@@ -24,15 +24,15 @@ const RATE: f64 = 19.7e6;
 const PIECE: u64 = 64 << 10;
 
 /// The server, which runs until the process ends.
-pub(super) struct Origin {
-    pub(super) address: SocketAddr,
+pub(crate) struct Origin {
+    pub(crate) address: SocketAddr,
     sent: AtomicU64,
     filler: Vec<u8>,
     hasher: RandomState,
 }
 
 impl Origin {
-    pub(super) fn start() -> Result<Arc<Self>> {
+    pub(crate) fn start() -> Result<Arc<Self>> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let (address, filler) = (listener.local_addr()?, random_bytes(usize::try_from(PIECE)?, 1));
         let origin = Arc::new(Self { address, sent: AtomicU64::new(0), filler, hasher: RandomState::new() });
@@ -48,12 +48,12 @@ impl Origin {
     }
 
     /// Returns the number of body bytes sent so far.
-    pub(super) fn sent(&self) -> u64 {
+    pub(crate) fn sent(&self) -> u64 {
         self.sent.load(Ordering::Relaxed)
     }
 
     /// Returns all bytes of `path`.
-    pub(super) fn body(&self, path: &str, size: u64) -> Result<Vec<u8>> {
+    pub(crate) fn body(&self, path: &str, size: u64) -> Result<Vec<u8>> {
         let (mut body, mut offset) = (Vec::new(), 0);
         while offset < size {
             offset = self.append(path, offset, size, &mut body)?;

@@ -1,6 +1,15 @@
 //! Questions to the person at the terminal. They block the thread.
 
-use std::io::{BufRead, Write};
+use std::io::{BufRead, IsTerminal, Write};
+
+use crate::output::Output;
+
+/// Returns whether a person runs the command, so that nothing becomes public without a question or an option.
+///
+/// One terminal is enough: a person who sends the errors to `tee`, or runs the command through `xargs`, is still there.
+pub(crate) fn is_person_at_terminal(output: Output) -> bool {
+    !output.json && (std::io::stdin().is_terminal() || std::io::stderr().is_terminal())
+}
 
 /// Asks a question whose default answer is no.
 pub(crate) fn confirm(question: &str) -> std::io::Result<bool> {

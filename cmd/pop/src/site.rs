@@ -2,8 +2,6 @@
 
 mod deploy;
 
-use std::io::{self, IsTerminal};
-
 use clap::{Args, Subcommand};
 use pop_rpc::internal::{NO_GATEWAY, delivery_warnings, unconfirmed_warning};
 use pop_rpc::{
@@ -90,7 +88,7 @@ impl RollbackArgs {
     /// Sends the rollback to the daemon, and waits for it.
     async fn roll_back(self, client: &Client, output: Output) -> Result<SiteChange, Error> {
         let Self { site, version, no_fallback, keep_access, public } = self;
-        let is_person = !output.json && (io::stdin().is_terminal() || io::stderr().is_terminal());
+        let is_person = crate::questions::is_person_at_terminal(output);
         let mut options = SiteRollbackOptions::default();
         options.keep_access = (keep_access || (is_person && !public)).then_some(true);
         let params = SiteRollbackParams { site, version, no_fallback };

@@ -1,6 +1,5 @@
 //! `zone sign`: makes a URL that a site or a zone with signed URLs answers for a time.
 
-use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use pop_rpc::{Error, ErrorCode, NoParams};
@@ -58,7 +57,7 @@ pub(crate) async fn key_file(context: &Context) -> Result<PathBuf, Error> {
 
 /// Asks the person at the terminal before a zone that needs signed URLs becomes public. A script is not asked.
 pub(super) async fn confirm_end(label: &str, context: &Context) -> Result<(), Error> {
-    let is_person = !context.output.json && std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
+    let is_person = crate::questions::is_person_at_terminal(context.output);
     if !is_person || !context.load_config()?.zone_policy.get(label).is_some_and(|policy| policy.signed) {
         return Ok(());
     }

@@ -122,9 +122,18 @@ fn a_signed_zone_becomes_public_on_a_terminal_only_after_a_yes() {
     node.call(&["config", "set", "signing_key_file", node.file("signing.key").to_str().unwrap()]).unwrap();
     let add = "zone add files.example --origin http://127.0.0.1:1";
     node.call(&Vec::from_iter(add.split(' ').chain(["--signed"]))).unwrap();
-    for (answer, code, is_refused) in [("n", 6, true), ("y", 0, false)] {
+    let cases = [
+        ("n", "", 6, true),
+        ("n", "2>/dev/null", 6, true),
+        ("y", "</dev/null", 6, true),
+        ("y", "", 0, false),
+    ];
+    for (answer, redirection, code, is_refused) in cases {
         let output = Command::new("sh")
-            .args(["-c", &format!("echo {answer} | script -qefc 'exec \"$PROGRAM\" {add}' /dev/null")])
+            .args([
+                "-c",
+                &format!("echo {answer} | script -qefc 'exec \"$PROGRAM\" {add} {redirection}' /dev/null"),
+            ])
             .env("PROGRAM", node.command(&[]).get_program())
             .env("POP_REPO", node.repo())
             .output()

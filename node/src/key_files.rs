@@ -1,4 +1,4 @@
-//! Damaged files with keys, as problems and as findings of `pop doctor`.
+//! Damaged or lost files with keys or private content, as problems and as findings of `pop doctor`.
 //!
 //! A node runs without its default key, because free content needs none. It then makes no priced offers.
 
@@ -7,10 +7,11 @@ use std::path::Path;
 
 use async_trait::async_trait;
 use pop_config::Config;
-use pop_config::repo::RepoError;
+use pop_config::repo::{RepoError, write_private_file};
+use pop_content::internal::find_private_loss;
 use pop_keys::KeystoreError;
 use pop_keys::internal::{find_damage, next_step};
-use pop_net::Keypair;
+use pop_net::{Keypair, PeerId};
 use pop_rpc::{CheckStatus, Diagnosis, Finding};
 use pop_task::error_chain;
 
@@ -21,19 +22,31 @@ use crate::tasks::Tasks;
 
 /// The check of `pop doctor`, and the kind of the problem.
 const CHECK: &str = "wallet";
+/// The file with the peer ID that the seed gave at first. Any bytes are a valid seed, so only this shows a flipped bit.
+const SEED_ID: &str = "seed.id";
 
 /// The component for the identity key and the files of the keystore.
 pub(crate) struct KeyFilesComponent;
 
 #[async_trait]
 impl Component for KeyFilesComponent {
-    async fn start(&self, _node: &NodeState, _tasks: &mut Tasks) -> Result<(), DaemonError> {
+    async fn start(&self, node: &NodeState, _tasks: &mut Tasks) -> Result<(), DaemonError> {
+        let owned = node.clone();
+        let check = move || {
+            record_seed_id(&owned);
+            find_losses(&owned)
+        };
+        // Fails only if the node is stopping.
+        for finding in node.pool.run(check).await.unwrap_or_default() {
+            tracing::warn!(next = finding.next_step, "{}", finding.message);
+        }
         Ok(())
     }
 
     /// Replaces the finding about the wallet, which would take a damaged key for none.
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
-        let (folder, chain) = (node.repo.join("keystore"), node.money.chain.id().clone());
+        let folder = node.repo.join("keystore");
+        let chain = node.money.chain.id().clone();
         // Fails only if the node is stopping.
         let errors = node.pool.run(move || find_damage(&folder, Some(&chain))).await.unwrap_or_default();
         if !errors.is_empty() {
@@ -43,6 +56,8 @@ impl Component for KeyFilesComponent {
         let owned = node.clone();
         let identity = node.pool.run(move || check_identity(&owned.config, &owned.repo)).await;
         diagnosis.findings.extend(identity.ok().flatten());
+        let owned = node.clone();
+        diagnosis.findings.extend(node.pool.run(move || find_losses(&owned)).await.unwrap_or_default());
     }
 
     fn diagnose_stopped(&self, config: &Config, repo: &Path) -> Vec<Finding> {
@@ -50,7 +65,8 @@ impl Component for KeyFilesComponent {
         if matches!(folder.try_exists(), Ok(false)) {
             return Vec::new();
         }
-        find_damage(&folder, None).iter().map(to_finding).chain(check_identity(config, repo)).collect()
+        let others = check_identity(config, repo).into_iter().chain(check_private(repo));
+        find_damage(&folder, None).iter().map(to_finding).chain(others).collect()
     }
 }
 
@@ -58,7 +74,7 @@ impl Component for KeyFilesComponent {
 pub(crate) async fn problem(node: &NodeState) -> Option<Problem> {
     let wallet = node.money.wallet.clone();
     let is_lost = node.pool.run(move || wallet.default_address().is_err()).await.ok()?;
-    (is_lost && node.money.unknown_chain.is_none()).then(|| Problem { kind: CHECK, name: String::new() })
+    (is_lost && node.money.unknown_chain.is_none()).then(Problem::lost_key)
 }
 
 /// Returns a finding if the identity key would prevent the next start. Blocks the thread.
@@ -78,6 +94,53 @@ fn check_identity(config: &Config, repo: &Path) -> Option<Finding> {
         status: CheckStatus::Error,
         message: error_chain(&error),
         next_step: Some(error.hint().to_owned()),
+    })
+}
+
+/// Returns the findings about what the node had at an earlier start, and runs without. Blocks the thread.
+fn find_losses(node: &NodeState) -> Vec<Finding> {
+    check_seed(node).into_iter().chain(check_private(&node.repo)).collect()
+}
+
+/// Records the peer ID of a node with a seed, unless an earlier start has done so. Blocks the thread.
+fn record_seed_id(node: &NodeState) {
+    let path = node.repo.join(SEED_ID);
+    if node.config.identity_seed_file.is_some()
+        && matches!(path.try_exists(), Ok(false))
+        && let Err(error) = write_private_file(&path, node.net.local_peer_id().to_string().as_bytes())
+    {
+        tracing::warn!(path = %path.display(), %error, "cannot record the peer ID");
+    }
+}
+
+/// Returns a warning if the node has another peer ID than its seed gave it at first. Blocks the thread.
+fn check_seed(node: &NodeState) -> Option<Finding> {
+    let path = node.repo.join(SEED_ID);
+    let recorded = std::fs::read_to_string(&path).ok()?.parse::<PeerId>().ok()?;
+    let current = node.net.local_peer_id();
+    (recorded != current).then(|| Finding {
+        check: "identity".to_owned(),
+        status: CheckStatus::Warning,
+        message: format!("the peer ID was {recorded} and is {current}, so the seed or the ordinal has changed"),
+        next_step: Some(format!(
+            "check identity_ordinal, and compare identity_seed_file with that of another member; if the change is intended, delete {}",
+            path.display()
+        )),
+    })
+}
+
+/// Returns an error if the folder with the private content was lost. Blocks the thread.
+fn check_private(repo: &Path) -> Option<Finding> {
+    let folder = repo.join("private");
+    let proof = find_private_loss(&folder)?;
+    Some(Finding {
+        check: "private".to_owned(),
+        status: CheckStatus::Error,
+        message: format!("the folder {} was lost, with its private content and tickets", folder.display()),
+        next_step: Some(format!(
+            "put a copy of the folder back while the node is stopped, or share the content again; then delete {}",
+            proof.display()
+        )),
     })
 }
 

@@ -18,12 +18,15 @@ use super::{BackupContent, RestoreError};
 const INCLUDED: [&str; 8] =
     ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 14] = [
+const EXCLUDED: [&str; 17] = [
     "ipfs-announced",
     "ipfs-servers",
     "blocks",
     "state",
     "private",
+    "private.created",
+    "private.lost",
+    "seed.id",
     "tmp",
     "run",
     "lock",

@@ -30,6 +30,13 @@ use pop_dag::{BlockSource, Buf, Cid, SourceError};
 use pop_store::{Staging, Store};
 use pop_task::Cancel;
 
+#[doc(hidden)]
+pub mod internal {
+    //! Items for the other crates of pop, which can change in any release.
+
+    pub use crate::private::marker::find_private_loss;
+}
+
 /// Returns a random name for a staging area or a temporary file.
 fn random_name() -> String {
     rand::random::<[u8; 8]>().iter().map(|b| format!("{b:02x}")).collect()

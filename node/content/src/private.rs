@@ -5,6 +5,8 @@
 //! [`PrivateContent::store_for_peer`]. Other sources may still have a root that was public, so everything that fetches content
 //! without a request of the owner asks [`PrivateContent::is_withheld`] first.
 
+pub(crate) mod marker;
+
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
@@ -67,6 +69,7 @@ impl PrivateContent {
             changes: Mutex::default(),
         }));
         let path = &private.0.path;
+        marker::record_loss(path);
         if path.try_exists().map_err(|source| OpenError::Io { path: path.clone(), source })? {
             content::discard_interrupted_stagings(&private.create_store()?);
         }
@@ -91,6 +94,7 @@ impl PrivateContent {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0.path).map_err(io)?;
         let options = self.0.options.lock().unwrap_or_else(PoisonError::into_inner);
         let store = Store::open(&self.0.path, options.clone())?;
+        marker::record_store(&self.0.path);
         Ok(self.0.store.get_or_init(|| store).clone())
     }
 

@@ -123,3 +123,36 @@ fn a_seller_without_its_key_sells_nothing_and_gets_no_new_key() {
     seller.call(&["wallet", "default", &address]).unwrap();
     get("60s").unwrap();
 }
+
+#[test]
+fn a_deleted_folder_of_private_content_is_reported_until_the_owner_accepts_it() {
+    let mut node = Node::start(&[]).unwrap();
+    fs::write(node.file("secret"), "secret").unwrap();
+    node.call(&["share", "secret", "--private"]).unwrap();
+    node.stop().unwrap();
+    assert!(finding(&node, "private").is_null());
+    fs::remove_dir_all(node.repo().join("private")).unwrap();
+    assert_eq!(finding(&node, "private")["status"], "error");
+
+    node.start_daemon().unwrap();
+    assert!(node.log().contains("was lost, with its private content"), "{}", node.log());
+    node.call(&["share", "secret", "--private"]).unwrap();
+    let found = finding(&node, "private");
+    assert!(found["next_step"].as_str().unwrap().ends_with("private.lost"), "{found}");
+    fs::remove_file(node.repo().join("private.lost")).unwrap();
+    assert!(finding(&node, "private").is_null());
+}
+
+#[test]
+fn a_flipped_bit_in_the_seed_is_reported_until_the_seed_is_restored() {
+    let mut node = Node::new(&["--identity-seed-file", "seed", "--identity-ordinal", "0"]).unwrap();
+    for (first_byte, is_reported) in [(7, false), (6, true), (7, false)] {
+        let mut seed = [7_u8; 32];
+        seed[0] = first_byte;
+        fs::write(node.file("seed"), seed).unwrap();
+        node.start_daemon().unwrap();
+        let found = finding(&node, "identity");
+        assert_eq!(found.to_string().contains("the seed or the ordinal has changed"), is_reported, "{found}");
+        node.stop().unwrap();
+    }
+}

@@ -3,6 +3,7 @@
 //! Private content is not uploaded, and a root that becomes private is removed. Pinned roots of which blocks are missing
 //! are not uploaded either.
 
+pub(crate) mod advice;
 pub mod content_backup;
 mod foreign_records;
 mod read_only;
@@ -26,7 +27,7 @@ use pop_dag::Cid;
 use pop_limiter::Shaper;
 use pop_net::PeerId;
 use pop_retrieval::{Attempt, ContentSource, FailureKind, SourceFailure, SourceKind};
-use pop_rpc::{BackingStoreStatus, CheckStatus, ErrorCode, Finding};
+use pop_rpc::{BackingStoreStatus, ErrorCode};
 use pop_store::Store;
 use pop_task::Pool;
 
@@ -59,6 +60,8 @@ struct BackedState {
     /// Whether the next comparison must list the roots, because a check has found a problem.
     is_listing_stale: AtomicBool,
     status: Mutex<BackingStoreStatus>,
+    /// Whether the last error was that the bucket is in another region.
+    is_region_wrong: AtomicBool,
 }
 
 /// The error for a backing store that has lost objects of this number of roots.
@@ -96,6 +99,7 @@ impl BackedContent {
             listing: Mutex::default(),
             is_listing_stale: AtomicBool::new(false),
             status: Mutex::new(empty_status(url)),
+            is_region_wrong: AtomicBool::new(false),
         }))))
     }
 
@@ -119,7 +123,7 @@ impl BackedContent {
         {
             Ok(()) => BackingStoreStatus { pinned: pinned.max(status.pinned), ..status },
             Err(error) => {
-                BackingStoreStatus { pinned, uploaded: 0, error: Some(error.to_string()), ..status }
+                BackingStoreStatus { pinned, uploaded: 0, error: Some(self.note_error(&error)), ..status }
             }
         }
     }
@@ -143,31 +147,20 @@ impl BackedContent {
             Ok(Ok(damaged)) if !damaged.is_empty() => {
                 let lost = u64::try_from(damaged.len()).unwrap_or(u64::MAX);
                 status.uploaded = status.uploaded.saturating_sub(lost);
+                self.0.is_region_wrong.store(false, Ordering::Relaxed);
                 status.error = Some(LostObjects(backing_store.url().clone(), damaged.len()).to_string());
             }
-            Ok(Err(error)) => status.error = Some(error.to_string()),
+            Ok(Err(error)) => status.error = Some(self.note_error(&error)),
             Ok(Ok(_)) | Err(_) => return status,
         }
         self.0.is_listing_stale.store(true, Ordering::Relaxed);
         status
     }
 
-    /// Replaces the general advice in the finding of `pop doctor` about the backing store, if the cause is known.
-    pub fn correct_finding(&self, findings: &mut [Finding]) {
-        let Some(finding) = findings.iter_mut().find(|finding| finding.check == "backing") else { return };
-        let BackingStoreStatus { url, restoring, .. } = self.status();
-        if finding.message.contains("AWS_REGION") {
-            finding.next_step = Some("set that region, and start the node again".to_owned());
-        } else if self.is_read_only() && finding.status == CheckStatus::Ok && restoring == 0 {
-            finding.status = CheckStatus::Warning;
-            finding.message =
-                format!("{url} is a backup and is only read, so new content is only on this node");
-            finding.next_step = Some(
-                "set `backing_store` to another place or to \"\", or write to the backup with `pop config set \
-                 backing_store_backup \"\"`; then run `pop restart`"
-                    .to_owned(),
-            );
-        }
+    /// Returns the text of an error for the status, and remembers its cause.
+    fn note_error(&self, error: &Error) -> String {
+        self.0.is_region_wrong.store(is_wrong_region(error), Ordering::Relaxed);
+        error.to_string()
     }
 
     /// Returns the numbers of requests to the backing store and of transferred bytes since the start.
@@ -224,6 +217,12 @@ impl ContentSource for BackedContent {
         attempt.set_complete(fetched.map_err(source_error)?.target);
         Ok(())
     }
+}
+
+/// Returns whether a request has failed because the bucket is in another region. All other settings are checked before the
+/// first request.
+const fn is_wrong_region(error: &Error) -> bool {
+    matches!(error, Error::Setup { .. })
 }
 
 /// Converts the error of a fetch from the backing store.

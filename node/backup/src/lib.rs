@@ -6,7 +6,14 @@
 pub mod backing_store;
 mod files;
 mod newer_sites;
+mod released;
 mod restore;
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::backing_store::advice::BackingFacts;
+}
 
 use std::collections::{BTreeMap, HashSet};
 use std::io;

@@ -18,7 +18,7 @@ use pop_units::ByteCount;
 use tokio_util::sync::CancellationToken;
 
 use super::sync_plan::{PinnedRoot, SyncInput, SyncStep, plan, to_v1};
-use super::{BackedContent, LostObjects, read_only, records};
+use super::{BackedContent, LostObjects, is_wrong_region, read_only, records};
 
 /// How long the restore of a root goes on without a new block.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(300);
@@ -391,6 +391,8 @@ impl BackedContent {
         if matches!(error, SyncError::Stopped(_)) {
             return;
         }
+        let is_region_wrong = matches!(error, SyncError::BackingStore(cause) if is_wrong_region(cause));
+        self.0.is_region_wrong.store(is_region_wrong, Ordering::Relaxed);
         let text = error_chain(error).to_string();
         let mut status = self.status_mut();
         if status.error.as_ref() != Some(&text) {

@@ -75,9 +75,8 @@ pub(crate) async fn record_all(records: &Records, name: &str) -> Result<(), ApiE
 }
 
 /// Purges a whole zone at the first sign that its origin logs in connections. Earlier releases have stored the pages behind
-/// such logins for all clients. Such entries are validated before their first use, but not
-/// the copies from a member that still runs such a release. A record notes that this is done,
-/// until the next purge of the whole zone deletes it.
+/// such logins for all clients. Such entries are validated before their first use, but not the copies from a member that still
+/// runs such a release. A record notes that this is done, until the next purge of the whole zone deletes it.
 pub(crate) async fn record_first_challenge(records: &Records, zone: &Zone) -> Result<(), RecordError> {
     let folder = folder(zone.name());
     let done = format!("{folder}challenge");

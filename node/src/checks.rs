@@ -1,28 +1,35 @@
-//! `pop doctor`: checks whether the node works and how other nodes can reach it.
+//! The checks of `pop doctor`: whether the node works, and how other nodes can reach it.
 //!
-//! [`Facts`] are collected from the running node, or from the repo if none runs. [`diagnose`] only evaluates them, so
-//! that every fault can be tested.
+//! [`Facts`] are collected from the running node, or from the repo if none runs. [`evaluate`] only judges them, so that
+//! every fault can be tested. It gets all that changes a finding, so no finding is corrected afterwards.
 
 mod records;
 mod rules;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use multiaddr::Protocol;
+use pop_backup::internal::BackingFacts;
 use pop_config::repo::{RepoError, check_format};
 use pop_config::{ChainChoice, Config};
+use pop_keys::internal::find_damage;
 use pop_money::price::CurrentPrice;
 use pop_net::{Multiaddr, Reachability};
-use pop_rpc::{BackingStoreStatus, Diagnosis, Error, ErrorCode};
+use pop_rpc::{BackingStoreStatus, Diagnosis, Error, ErrorCode, Finding};
 use pop_task::unix_seconds;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
+use pop_wallet::Obstacle;
 
 use crate::daemon;
 use crate::node::NodeState;
+use crate::problems;
 use crate::resources;
+use crate::role::Role;
 
-pub use self::rules::diagnose;
+pub(crate) use self::rules::evaluate;
 
 /// The facts about a node and its machine from which problems are diagnosed.
 #[derive(Clone, Debug)]
@@ -101,8 +108,22 @@ pub struct KeyFacts {
     pub is_backed_up: bool,
 }
 
+/// The facts about a running node for which the released [`Facts`] have no field.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ExtraFacts {
+    /// Whether the store still makes room for new content, although its disk is nearly full.
+    evicts_for_disk: bool,
+    /// Whether a file of the keystore is damaged. The check of these files then stands for that of the wallet.
+    has_damaged_keys: bool,
+    /// Whether the Filecoin node is behind or read-only. The check of collections then stands for that of the chain.
+    has_chain_fault: bool,
+    backing: BackingFacts,
+}
+
 /// Files and sockets that a node needs besides connections.
 const OTHER_FILES: u64 = 256;
+/// How long the checks may take while a store fails. Several of them wait 5 s for other machines.
+const FAULT_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Facts {
     /// Collects what can be known without a running node.
@@ -138,7 +159,7 @@ pub fn check_stopped(repo: &Path) -> Diagnosis {
     let config = loaded.unwrap_or_default();
     let mut facts = Facts::new(repo, &config);
     facts.settings_error = error.map(|error| error.message);
-    let mut diagnosis = diagnose(&facts);
+    let mut diagnosis = evaluate(&facts, Role::default(), ExtraFacts::default());
     diagnosis.findings.extend(crate::certificates::check_files(&config));
     diagnosis.findings.extend(rules::check_ledger(&config));
     for component in crate::components::all() {
@@ -147,10 +168,76 @@ pub fn check_stopped(repo: &Path) -> Diagnosis {
     diagnosis
 }
 
-/// Checks a running node.
+/// Checks a running node. Cancel safe.
 pub(crate) async fn check_running(node: &NodeState) -> Diagnosis {
+    let mut checks = Box::pin(check_all(node));
+    loop {
+        if let Ok(diagnosis) = tokio::time::timeout(FAULT_TIMEOUT, &mut checks).await {
+            return diagnosis;
+        }
+        // The checks wait for the disk, so a disk that hangs would never be reported.
+        let findings: Vec<_> =
+            problems::of_stores(node).iter().filter_map(problems::Problem::finding).collect();
+        if !findings.is_empty() {
+            return Diagnosis { reach: "The other checks wait for the disk.".to_owned(), findings };
+        }
+    }
+}
+
+async fn check_all(node: &NodeState) -> Diagnosis {
     let config = node.settings.borrow().clone();
-    let mut facts = Facts::new(&node.repo, &config);
+    let facts = collect_facts(node, &config).await;
+    let mut extra = collect_extra_facts(node, &facts).await;
+    let mut collection = None;
+    // This also lets sales continue at once when the operator has removed the obstacle.
+    if node.money.chain.id().is_filecoin()
+        && let Ok(obstacle) = node.wallet.check_collection().await
+    {
+        extra.has_chain_fault = rules::is_chain_fault(obstacle.as_ref());
+        collection = check_collection(node, obstacle).await;
+    }
+    let mut diagnosis = evaluate(&facts, Role::of(node), extra);
+    diagnosis.findings.extend(crate::settings_check::check_hosts(node));
+    diagnosis.findings.extend(crate::settings_check::check_secrets(node).await);
+    diagnosis.findings.extend(rules::check_ledger(&config));
+    diagnosis.findings.extend(records::check(node));
+    for component in &node.components {
+        component.diagnose(node, &mut diagnosis).await;
+    }
+    diagnosis.findings.extend(collection);
+    diagnosis.findings.extend(crate::certificates::findings(crate::certificates::list(node)));
+    for finding in &mut diagnosis.findings {
+        for text in finding.next_step.iter_mut().chain([&mut finding.message]) {
+            *text = node.money.chain.id().with_address_prefix(text);
+        }
+    }
+    diagnosis
+}
+
+async fn check_collection(node: &NodeState, obstacle: Option<Obstacle>) -> Option<Finding> {
+    let is_owed = node.trade.interledger().is_some_and(|interledger| interledger.has_accounts())
+        || node.wallet.has_uncollected_vouchers().await.unwrap_or(false);
+    rules::check_collection(obstacle, node.price.is_free(), is_owed)
+}
+
+async fn collect_extra_facts(node: &NodeState, facts: &Facts) -> ExtraFacts {
+    let backing = node.backed.as_ref().map(BackingFacts::of).unwrap_or_default();
+    let is_disk_full = facts.free_disk.is_some_and(|free| free < resources::MIN_FREE_DISK);
+    let store = node.store.clone();
+    let keystore = node.repo.join("keystore");
+    let chain = node.money.chain.id().clone();
+    let collect = move || ExtraFacts {
+        evicts_for_disk: is_disk_full && store.has_disk_space(),
+        has_damaged_keys: !find_damage(&keystore, Some(&chain)).is_empty(),
+        has_chain_fault: false,
+        backing,
+    };
+    // Fails only if the node is stopping.
+    node.pool.run(collect).await.unwrap_or_default()
+}
+
+async fn collect_facts(node: &NodeState, config: &Config) -> Facts {
+    let mut facts = Facts::new(&node.repo, config);
     facts.price = node.price.in_fil(Instant::now());
     let store = node.store.clone();
     if let Ok(used) = node.pool.run(move || store.used()).await {
@@ -189,30 +276,7 @@ pub(crate) async fn check_running(node: &NodeState) -> Diagnosis {
         chain: ChainFacts { url, error },
         key,
     });
-    let mut diagnosis = diagnose(&facts);
-    diagnosis.findings.extend(crate::settings_check::check_hosts(node));
-    diagnosis.findings.extend(crate::settings_check::check_secrets(node).await);
-    diagnosis.findings.extend(rules::check_ledger(&config));
-    diagnosis.findings.extend(records::check(node));
-    node.backed.iter().for_each(|backed| backed.correct_finding(&mut diagnosis.findings));
-    for component in &node.components {
-        component.diagnose(node, &mut diagnosis).await;
-    }
-    // This also lets sales continue at once when the operator has removed the obstacle.
-    if node.money.chain.id().is_filecoin()
-        && let Ok(obstacle) = node.wallet.check_collection().await
-    {
-        let is_owed = node.trade.interledger().is_some_and(|interledger| interledger.has_accounts())
-            || node.wallet.has_uncollected_vouchers().await.unwrap_or(false);
-        rules::add_collection(&mut diagnosis, obstacle, node.price.is_free(), is_owed);
-    }
-    diagnosis.findings.extend(crate::certificates::findings(crate::certificates::list(node)));
-    for finding in &mut diagnosis.findings {
-        for text in finding.next_step.iter_mut().chain([&mut finding.message]) {
-            *text = node.money.chain.id().with_address_prefix(text);
-        }
-    }
-    diagnosis
+    facts
 }
 
 impl Reach {
@@ -244,29 +308,5 @@ fn direct_tcp_port(address: &Multiaddr) -> Option<u16> {
     match (parts.next()?, parts.next()?, parts.next()) {
         (Protocol::Ip4(_) | Protocol::Ip6(_), Protocol::Tcp(port), None) => Some(port),
         _ => None,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn reach_follows_from_tests_and_addresses() {
-        let addresses =
-            |list: &[&str]| list.iter().map(|text| text.parse().unwrap()).collect::<Vec<Multiaddr>>();
-        let local = addresses(&["/ip4/127.0.0.1/tcp/1"]);
-        let network = addresses(&["/ip4/127.0.0.1/tcp/1", "/ip4/192.168.0.2/tcp/41504"]);
-        let relayed = addresses(&["/ip4/192.0.2.1/tcp/1/p2p-circuit", "/ip4/192.168.0.2/tcp/41504"]);
-        for (reachability, addresses, expected) in [
-            (Reachability::Public, &network, Reach::Public),
-            (Reachability::Unknown, &network, Reach::Untested),
-            (Reachability::Private, &network, Reach::Network),
-            (Reachability::Private, &relayed, Reach::Relayed),
-            (Reachability::Unknown, &local, Reach::Machine),
-        ] {
-            assert_eq!(Reach::from_addresses(reachability, addresses), expected);
-        }
-        assert_eq!(relayed.iter().find_map(direct_tcp_port), Some(41504));
     }
 }

@@ -11,10 +11,11 @@ use pop_gateway::admin::Sample;
 use pop_net::dialable_addresses;
 use pop_records::RecordError;
 use pop_rpc::{CheckStatus, Diagnosis, Finding};
-use pop_trade::internal::{MemberProfile, RosterEntry, to_member_name};
+use pop_trade::internal::{MemberProfile, to_member_name};
 
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, NodeState};
+use crate::problems::{self, Problem};
 use crate::tasks::Tasks;
 
 /// How often the record of this node is compared with its addresses.
@@ -38,62 +39,31 @@ impl Component for ClusterComponent {
     }
 
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
-        let members = node.roster.members();
-        // A home connects to its members, and they serve its visitors.
-        let is_server = |member: &RosterEntry| {
-            !member.is_own && !member.relation.has_seed && member.profile.domain.is_some()
+        let warning = |check: &str, message: String, next_step: &str| Finding {
+            check: check.to_owned(),
+            status: CheckStatus::Warning,
+            message,
+            next_step: Some(next_step.to_owned()),
         };
-        if members.iter().any(is_server) && node.config.gateway_listen.is_none() {
-            advise_home(diagnosis);
-        }
-        if members.iter().any(|member| !member.is_own) {
-            let next = "check the network connection, and that the other members of the cluster run";
-            let peers = diagnosis.findings.iter_mut().filter(|finding| finding.check == "peers");
-            peers.filter_map(|finding| finding.next_step.as_mut()).for_each(|step| next.clone_into(step));
-        }
-        let mut warn = |check: &str, (message, next): (String, &str)| {
-            let (check, next_step) = (check.to_owned(), Some(next.to_owned()));
-            diagnosis.findings.push(Finding { check, status: CheckStatus::Warning, message, next_step });
-        };
+        let findings = &mut diagnosis.findings;
         if node.roster.is_removed() {
             let next = "its sites and zones stay as they were; to join a cluster again, use a new repo";
-            warn("cluster", ("this node was removed from its cluster".to_owned(), next));
+            findings.push(warning("cluster", "this node was removed from its cluster".to_owned(), next));
             return;
         }
         if let Some(path) = node.config.geo_file.clone()
             && let Ok(Err(why)) = node.pool.run(move || pop_dns::internal::check_geo_file(&path)).await
         {
-            warn(
-                "dns",
-                (format!("geo_file: {why}"), "replace the file; without locations, visitors get all places"),
-            );
+            let next = "replace the file; without locations, visitors get all places";
+            findings.push(warning("dns", format!("geo_file: {why}"), next));
         }
         // At its cap, this node is the cause, and another finding says so.
-        let is_capped = node.traffic.shaper().is_cap_reached();
-        for member in crate::problems::missing_members(node).into_iter().filter(|_| !is_capped) {
-            let name = &member.profile.name;
-            let next = if member.relation.has_seed {
-                "check that it runs; if the cluster was made smaller, this warning ends after a day"
-                    .to_owned()
-            } else {
-                format!(
-                    "run `pop doctor` there; only if it is gone for good, run `pop cluster remove {name}`"
-                )
-            };
-            warn("cluster", (format!("the member {name} is not connected"), &next));
+        if !node.traffic.shaper().is_cap_reached() {
+            findings.extend(problems::of_members(node).iter().filter_map(Problem::finding));
         }
         let delegation = dns::check_delegation(node).await;
-        dns::problems(node).into_iter().chain(delegation).for_each(|problem| warn("dns", problem));
-    }
-}
-
-/// Replaces the advice that does not apply to a node which only connects to the servers of its cluster.
-fn advise_home(diagnosis: &mut Diagnosis) {
-    for finding in &mut diagnosis.findings {
-        let Some(next) = &finding.next_step else { continue };
-        if finding.check == "ports" && next.starts_with("forward ") {
-            (finding.status, finding.next_step) = (CheckStatus::Ok, None);
-            "the node has no open port, and needs none for its cluster".clone_into(&mut finding.message);
+        for (message, next) in dns::problems(node).into_iter().chain(delegation) {
+            findings.push(warning("dns", message, next));
         }
     }
 }

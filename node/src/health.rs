@@ -1,18 +1,17 @@
-//! The component that makes events and metrics of the problems of a node, and fits `pop doctor` to its job.
+//! The component that makes events and metrics of the problems of a node.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use pop_config::FetchChoice;
 use pop_gateway::admin::Sample;
 use pop_net::PeerId;
-use pop_rpc::{CheckStatus, Diagnosis};
 use pop_store::Batch;
 
 use crate::daemon_error::DaemonError;
-use crate::node::{Component, NodeState, list_websites};
-use crate::problems::{ONLY_THIS_MACHINE, Problem, find, note_connected, note_seen};
+use crate::node::{Component, NodeState};
+use crate::problems::{Problem, ProblemCause, find, note_connected, note_seen};
+use crate::role::Role;
 use crate::tasks::Tasks;
 
 /// The time between two checks. A problem is an event when two checks in a row find it.
@@ -32,20 +31,18 @@ impl Component for HealthComponent {
     }
 
     async fn metrics(&self, node: &NodeState) -> Vec<Sample> {
-        let problem = |Problem { kind, name }| {
+        let problem = |problem: Problem| {
             Sample::gauge("pop_problem", "A problem for which `pop doctor` has the next step", 1)
-                .with_label("kind", kind)
-                .with_label("name", &name)
+                .with_label("kind", problem.label())
+                .with_label("name", &problem.subject)
         };
         let needs_peers = Sample::gauge(
             "pop_needs_peers",
             "Whether the job of the node needs other nodes",
-            needs_peers(node).into(),
+            Role::of(node).needs_peers().into(),
         );
-        let faults = node.store_faults.list().into_iter();
         find(node)
             .into_iter()
-            .chain(faults.map(|fault| Problem { kind: "store", name: fault.store.name().to_owned() }))
             .chain(crate::key_files::problem(node).await)
             .map(problem)
             .chain([needs_peers])
@@ -53,43 +50,9 @@ impl Component for HealthComponent {
             .collect()
     }
 
-    /// Withdraws the findings about other nodes that do not concern a web server.
-    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
-        let is_alone = !needs_peers(node);
-        let uses_only_ipfs =
-            !expects_peers(node) && node.dht.as_ref().is_some_and(|dht| dht.status().servers > 0);
-        for finding in diagnosis.findings.iter_mut().filter(|finding| finding.status != CheckStatus::Ok) {
-            let message = match finding.check.as_str() {
-                "peers" if is_alone => "no other node is connected, and a web server needs none",
-                "peers" if uses_only_ipfs => "no other pop node is connected, and IPFS needs none",
-                "ports" if is_alone => "a web server needs no open port for other nodes",
-                "ports" if is_web_server(node) && finding.message == ONLY_THIS_MACHINE => ONLY_THIS_MACHINE,
-                _ => continue,
-            };
-            (finding.status, finding.message, finding.next_step) =
-                (CheckStatus::Ok, message.to_owned(), None);
-        }
-    }
-
     async fn close(&self, node: &NodeState) {
         store_seen(node).await;
     }
-}
-
-/// Returns whether the node has sites or zones, or a gateway that asks no other nodes.
-fn is_web_server(node: &NodeState) -> bool {
-    (node.config.gateway_listen.is_some() && node.config.gateway_fetch == FetchChoice::Off)
-        || !list_websites(&node.sites, &node.zones).is_empty()
-}
-
-/// Returns false for a node that only serves its own sites and zones.
-fn needs_peers(node: &NodeState) -> bool {
-    !is_web_server(node) || expects_peers(node)
-}
-
-/// Returns whether the settings name or imply other nodes.
-fn expects_peers(node: &NodeState) -> bool {
-    !node.config.bootstrap.is_empty() || !node.price.is_free() || node.roster.members().len() > 1
 }
 
 /// Logs each new problem, and notes when the members are seen. Never returns.
@@ -103,16 +66,23 @@ async fn watch(node: NodeState) {
             Some((PeerId::from_bytes(&peer).ok()?, u64::from_be_bytes(time.try_into().ok()?)))
         }),
     );
-    let (mut earlier, mut logged) = (BTreeSet::new(), BTreeSet::new());
+    let mut earlier: BTreeSet<(&str, String)> = BTreeSet::new();
+    let mut logged: BTreeSet<(&str, String)> = BTreeSet::new();
     loop {
         note_connected(&node);
         let current = find(&node);
-        let lasting: BTreeSet<_> = current.intersection(&earlier).cloned().collect();
-        lasting.difference(&logged).for_each(Problem::log);
-        if lasting.difference(&logged).any(|problem| problem.kind == "member") {
+        let lasting: Vec<&Problem> =
+            current.iter().filter(|problem| earlier.contains(&problem.key())).collect();
+        let mut has_lost_member = false;
+        for problem in lasting.iter().filter(|problem| !logged.contains(&problem.key())) {
+            problem.log();
+            has_lost_member |= matches!(problem.cause, ProblemCause::MissingMember { .. });
+        }
+        logged = lasting.into_iter().map(Problem::key).collect();
+        earlier = current.iter().map(Problem::key).collect();
+        if has_lost_member {
             store_seen(&node).await;
         }
-        (earlier, logged) = (current, lasting);
         tokio::time::sleep(INTERVAL).await;
     }
 }

@@ -17,7 +17,7 @@ use pop_gateway::admin::Sample;
 use pop_gateway::{DenyList, ListError, ServeError};
 use pop_net::{BITSWAP, IpfsPeer};
 use pop_retrieval::upstream::UpstreamClient;
-use pop_rpc::{CheckStatus, Diagnosis, ErrorCode, Finding};
+use pop_rpc::{Diagnosis, ErrorCode, Finding};
 use pop_trade::{InboundProtocol, Parts, Router, StreamLimits};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -142,17 +142,10 @@ impl Component for IpfsComponent {
             .collect()
     }
 
-    /// Adds the checks for IPFS, unless it is off. Such a node is of use without other nodes, so their lack is only a warning.
+    /// Adds the checks for IPFS, unless it is off.
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
         let Some(dht) = self.dht.get() else { return };
         let finding = check(node, dht).await;
-        for lonely in diagnosis
-            .findings
-            .iter_mut()
-            .filter(|other| other.check == "peers" && other.status == CheckStatus::Error)
-        {
-            lonely.status = CheckStatus::Warning;
-        }
         diagnosis.findings.push(finding);
         diagnosis.findings.extend(dht.findings());
     }

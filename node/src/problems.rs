@@ -1,76 +1,201 @@
-//! The problems of the node's job that are cheap to find. `pop doctor` has their next steps.
+//! The problems of the node's job that are cheap to find. Each is a metric, an event, a tag of its site or zone, and a finding of
+//! `pop doctor`.
 
-use std::collections::BTreeSet;
+mod origin;
+
+use std::path::{Path, PathBuf};
 
 use pop_net::PeerId;
-use pop_rpc::ZoneEntry;
+use pop_rpc::{CheckStatus, Finding, ZoneEntry};
 use pop_task::unix_seconds;
 use pop_trade::internal::RosterEntry;
 
 use crate::node::NodeState;
+use crate::store_faults::StoreFault;
 
-/// The finding for a node that listens only on loopback.
-pub(crate) const ONLY_THIS_MACHINE: &str = "the node listens only on this machine";
 /// How long a member with the seed of this node counts as missing. The cluster may have been made smaller.
 const SEED_MEMBER_ABSENCE_S: u64 = 86_400;
-/// The number of errors in a row from which an origin that answers counts as failing.
-const ERRORS_IN_A_ROW: u64 = 3;
 
 /// Something that keeps the node from doing its job.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug)]
 pub(crate) struct Problem {
-    /// `origin`, `certificate`, `site`, `gateway` or `member`; in metrics also `store` and `wallet`.
-    pub(crate) kind: &'static str,
-    pub(crate) name: String,
+    pub(crate) cause: ProblemCause,
+    /// The name of the zone, host, site, member or store. It is empty if the problem concerns the whole node.
+    pub(crate) subject: String,
+}
+
+/// What is wrong, with the facts that the finding needs.
+#[derive(Clone, Debug)]
+pub(crate) enum ProblemCause {
+    /// A certificate is missing, invalid or expires soon.
+    Certificate,
+    /// The node has sites or zones, but no gateway.
+    NoGateway,
+    /// A member of the cluster should be connected, but is not.
+    MissingMember { has_seed: bool },
+    /// The last request to the origin of a zone got no response, or the last few got errors.
+    Origin(Box<ZoneEntry>),
+    /// The node cannot get the current version of a site.
+    MissingSite,
+    /// A store cannot read or write.
+    Store { fault: StoreFault, repo: PathBuf },
+    /// The node cannot use its default key.
+    LostKey,
 }
 
 impl Problem {
-    /// Returns whether it is one of the site or zone with this name and host.
-    pub(crate) fn concerns(&self, name: &str, host: &str) -> bool {
-        self.kind != "member" && (self.name == name || (self.kind == "certificate" && self.name == host))
+    /// Returns the problem of the origin of a zone, if it has one.
+    pub(crate) fn of_origin(zone: &ZoneEntry) -> Option<Self> {
+        if !origin::is_failing(zone) {
+            return None;
+        }
+        let mut subject = zone.zone.clone();
+        if zone.path != "/" && zone.zone.contains('.') {
+            subject.push_str(&zone.path);
+        }
+        Some(Self { cause: ProblemCause::Origin(Box::new(zone.clone())), subject })
     }
 
+    /// Returns the problem of a node that cannot use its default key.
+    pub(crate) const fn lost_key() -> Self {
+        Self { cause: ProblemCause::LostKey, subject: String::new() }
+    }
+
+    /// Returns the name of the cause in metrics and in JSON.
+    pub(crate) const fn label(&self) -> &'static str {
+        match self.cause {
+            ProblemCause::Certificate => "certificate",
+            ProblemCause::NoGateway => "gateway",
+            ProblemCause::MissingMember { .. } => "member",
+            ProblemCause::Origin(_) => "origin",
+            ProblemCause::MissingSite => "site",
+            ProblemCause::Store { .. } => "store",
+            ProblemCause::LostKey => "wallet",
+        }
+    }
+
+    /// Returns what stays the same while the problem lasts.
+    pub(crate) fn key(&self) -> (&'static str, String) {
+        (self.label(), self.subject.clone())
+    }
+
+    /// Returns whether it is one of the site or zone with this name and host.
+    pub(crate) fn concerns(&self, name: &str, host: &str) -> bool {
+        match self.cause {
+            ProblemCause::Certificate => self.subject == name || self.subject == host,
+            ProblemCause::Origin(_) | ProblemCause::MissingSite => self.subject == name,
+            ProblemCause::NoGateway
+            | ProblemCause::MissingMember { .. }
+            | ProblemCause::Store { .. }
+            | ProblemCause::LostKey => false,
+        }
+    }
+
+    /// Logs the beginning of the problem, which makes it an event.
     pub(crate) fn log(&self) {
-        let name = self.name.as_str();
-        match self.kind {
-            "origin" => tracing::warn!(zone = name, "the origin is failing"),
-            "certificate" => {
-                tracing::warn!(domains = name, "the certificate is missing, invalid or expires soon")
+        let name = self.subject.as_str();
+        match self.cause {
+            ProblemCause::Certificate => {
+                tracing::warn!(domains = name, "the certificate is missing, invalid or expires soon");
             }
-            "site" => tracing::warn!(site = name, "the node lacks the files of a site"),
-            "member" => tracing::warn!(member = name, "a member of the cluster is not connected"),
-            _ => tracing::warn!("this node has no gateway, so it does not serve its sites and zones"),
+            ProblemCause::NoGateway => {
+                tracing::warn!("this node has no gateway, so it does not serve its sites and zones");
+            }
+            ProblemCause::MissingMember { .. } => {
+                tracing::warn!(member = name, "a member of the cluster is not connected");
+            }
+            ProblemCause::Origin(_) => tracing::warn!(zone = name, "the origin is failing"),
+            ProblemCause::MissingSite => tracing::warn!(site = name, "the node lacks the files of a site"),
+            // These are logged where they occur, with their errors.
+            ProblemCause::Store { .. } | ProblemCause::LostKey => {}
+        }
+    }
+
+    /// Returns the finding of `pop doctor` with the next step. Returns `None` if the check of the certificates, settings, sites or
+    /// keys writes it, because it has the details.
+    pub(crate) fn finding(&self) -> Option<Finding> {
+        let name = &self.subject;
+        match &self.cause {
+            ProblemCause::MissingMember { has_seed } => Some(Finding {
+                check: "cluster".to_owned(),
+                status: CheckStatus::Warning,
+                message: format!("the member {name} is not connected"),
+                next_step: Some(if *has_seed {
+                    "check that it runs; if the cluster was made smaller, this warning ends after a day"
+                        .to_owned()
+                } else {
+                    format!(
+                        "run `pop doctor` there; only if it is gone for good, run `pop cluster remove {name}`"
+                    )
+                }),
+            }),
+            ProblemCause::Origin(zone) => origin::finding(zone),
+            ProblemCause::Store { fault, repo } => Some(Finding {
+                check: "store".to_owned(),
+                status: CheckStatus::Error,
+                message: fault.message(),
+                next_step: Some(format!(
+                    "{}; the node tries again every second, but needs `pop restart` after a new mount",
+                    check_disk_step(repo)
+                )),
+            }),
+            ProblemCause::Certificate
+            | ProblemCause::NoGateway
+            | ProblemCause::MissingSite
+            | ProblemCause::LostKey => None,
         }
     }
 }
 
-/// Returns the current problems.
-pub(crate) fn find(node: &NodeState) -> BTreeSet<Problem> {
-    let of = |kind| move |name| Problem { kind, name };
-    let name = |zone: ZoneEntry| {
-        if zone.path != "/" && zone.zone.contains('.') { zone.zone + &zone.path } else { zone.zone }
-    };
-    let origins = node.zones.stats().into_iter().filter(is_failing).map(name);
-    let certificates =
-        crate::certificates::list(node).into_iter().filter(|entry| entry.problem(unix_seconds()).is_some());
-    let lacks_gateway = node.config.gateway_listen.is_none()
-        && crate::settings_check::check_hosts(node).iter().any(|finding| finding.check == "gateway");
-    let problems =
-        origins.map(of("origin")).chain(certificates.map(|entry| entry.name).map(of("certificate")));
+/// Returns the current problems, each once, in the order of their keys. That of the default key is not among them, because its
+/// check reads the disk.
+pub(crate) fn find(node: &NodeState) -> Vec<Problem> {
+    let mut problems = of_stores(node);
+    problems.extend(of_members(node));
+    problems.extend(node.zones.stats().iter().filter_map(Problem::of_origin));
+    for entry in crate::certificates::list(node) {
+        if entry.problem(unix_seconds()).is_some() {
+            problems.push(Problem { cause: ProblemCause::Certificate, subject: entry.name });
+        }
+    }
+    for subject in node.sites.failing() {
+        problems.push(Problem { cause: ProblemCause::MissingSite, subject });
+    }
+    if node.config.gateway_listen.is_none()
+        && crate::settings_check::check_hosts(node).iter().any(|finding| finding.check == "gateway")
+    {
+        problems.push(Problem { cause: ProblemCause::NoGateway, subject: String::new() });
+    }
+    problems.sort_by_cached_key(Problem::key);
+    problems.dedup_by_key(|problem| problem.key());
     problems
-        .chain(node.sites.failing().into_iter().map(of("site")))
-        .chain(lacks_gateway.then(String::new).map(of("gateway")))
-        .chain(missing_members(node).into_iter().map(|member| member.profile.name).map(of("member")))
-        .collect()
 }
 
-/// Returns whether the last request to the origin of a zone got no response, or the last few got errors.
-pub(crate) const fn is_failing(zone: &ZoneEntry) -> bool {
-    zone.origin_error.is_some() || zone.origin_errors_in_a_row >= ERRORS_IN_A_ROW
+/// Returns the problems of the stores. Does not wait for the disk.
+pub(crate) fn of_stores(node: &NodeState) -> Vec<Problem> {
+    let problem = |fault: StoreFault| Problem {
+        subject: fault.store.name().to_owned(),
+        cause: ProblemCause::Store { fault, repo: node.repo.clone() },
+    };
+    node.store_faults.list().into_iter().map(problem).collect()
+}
+
+/// Returns a problem for each missing member.
+pub(crate) fn of_members(node: &NodeState) -> Vec<Problem> {
+    let problem = |member: RosterEntry| Problem {
+        cause: ProblemCause::MissingMember { has_seed: member.relation.has_seed },
+        subject: member.profile.name,
+    };
+    missing_members(node).into_iter().map(problem).collect()
+}
+
+/// Returns the first step after an error of the disk.
+pub(crate) fn check_disk_step(repo: &Path) -> String {
+    format!("check the disk and the file system of {}, and the kernel's log", repo.display())
 }
 
 /// Returns the members that should be connected, but are not.
-pub(crate) fn missing_members(node: &NodeState) -> Vec<RosterEntry> {
+fn missing_members(node: &NodeState) -> Vec<RosterEntry> {
     let mut members = node.roster.members();
     let has_address = members.iter().any(|member| member.is_own && !member.profile.addresses.is_empty());
     let is_expected = |member: &RosterEntry| {

@@ -14,7 +14,7 @@ use pop_task::{Pool, error_chain};
 
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, NodeState};
-use crate::resources::{MIN_FREE_DISK, free_disk};
+use crate::problems::{self, Problem};
 use crate::store_faults::StoreKind;
 use crate::tasks::Tasks;
 
@@ -43,28 +43,21 @@ impl Component for StoreHealthComponent {
     }
 
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
-        let check_disk =
-            format!("check the disk and the file system of {}, and the kernel's log", node.repo.display());
-        let error = |check: &str, message: String, next_step: String| Finding {
-            check: check.to_owned(),
-            status: CheckStatus::Error,
-            message,
-            next_step: Some(next_step),
-        };
-        for fault in node.store_faults.list() {
-            let next_step = format!(
-                "{check_disk}; the node tries again every second, but needs `pop restart` after a new mount"
-            );
-            diagnosis.findings.push(error("store", fault.message(), next_step));
-        }
+        diagnosis.findings.extend(problems::of_stores(node).iter().filter_map(Problem::finding));
         let unreadable = count_unreadable(node);
         if unreadable > 0 {
-            let message =
-                format!("blocks that cannot be read at present: {unreadable}; they are kept, and read again");
-            let next_step = format!("{check_disk}; if this stays, deploy or add the same files again");
-            diagnosis.findings.push(error("reads", message, next_step));
+            diagnosis.findings.push(Finding {
+                check: "reads".to_owned(),
+                status: CheckStatus::Error,
+                message: format!(
+                    "blocks that cannot be read at present: {unreadable}; they are kept, and read again"
+                ),
+                next_step: Some(format!(
+                    "{}; if this stays, deploy or add the same files again",
+                    problems::check_disk_step(&node.repo)
+                )),
+            });
         }
-        correct_small_disk(node, diagnosis).await;
         let repo = node.repo.clone();
         diagnosis.findings.extend(node.pool.run(move || check_inodes(&repo)).await.unwrap_or_default());
     }
@@ -116,22 +109,6 @@ fn store_of(node: &NodeState, kind: StoreKind) -> Option<&Store> {
 
 fn count_unreadable(node: &NodeState) -> u64 {
     [&node.store].into_iter().chain(node.private.store()).map(unreadable_blocks).sum()
-}
-
-/// Makes the error about a nearly full disk a warning, if the store still makes room for new content there.
-async fn correct_small_disk(node: &NodeState, diagnosis: &mut Diagnosis) {
-    let (store, repo) = (node.store.clone(), node.repo.clone());
-    let measure =
-        move || free_disk(&repo).ok().filter(|free| *free < MIN_FREE_DISK && store.has_disk_space());
-    let Ok(Some(free)) = node.pool.run(measure).await else { return };
-    for finding in diagnosis.findings.iter_mut().filter(|finding| finding.check == "disk") {
-        finding.status = CheckStatus::Warning;
-        finding.message = format!("only {free} are free, so the store evicts before it reaches its capacity");
-        finding.next_step = Some(
-            "to cache more, enlarge the disk; to leave space to other programs, run `pop config set capacity SIZE`"
-                .to_owned(),
-        );
-    }
 }
 
 fn check_inodes(repo: &Path) -> Option<Finding> {

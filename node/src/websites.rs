@@ -106,7 +106,7 @@ fn problems_of(node: &NodeState, websites: &[Website]) -> BTreeMap<String, Strin
     let problems = crate::problems::find(node);
     let of = |Website { name, .. }: &Website| {
         let host = name.split('/').next().unwrap_or_default();
-        Some((name.clone(), problems.iter().find(|problem| problem.concerns(name, host))?.kind.to_owned()))
+        Some((name.clone(), problems.iter().find(|problem| problem.concerns(name, host))?.label().to_owned()))
     };
     websites.iter().filter_map(of).collect()
 }

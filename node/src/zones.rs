@@ -17,6 +17,7 @@ use pop_rpc::{
 pub(crate) use self::members::{connect, to_member_body};
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, NodeState};
+use crate::problems::Problem;
 use crate::tasks::Tasks;
 
 /// The component for zones.
@@ -120,48 +121,34 @@ pub(crate) async fn purge_for_client(
     }
 }
 
-/// Returns a finding of `pop doctor` for each zone whose last request to the origin got no response, or that has rejected requests.
+/// Returns a finding of `pop doctor` for each zone whose origin is failing, or that has reached a limit.
 fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
-    zones.iter().filter_map(|zone| {
-        let (name, state) = (&zone.label, if zone.origin_silent { "is silent" } else { "has failed" });
-        let (message, next_step) = match &zone.origin_error {
-            // The check of the secret files names this.
-            Some(error) if error.starts_with("cannot use ") => return None,
-            Some(error) if error.contains("the bucket answers") || error.contains("no credentials for S3") => (
-                format!("the zone {name} cannot read its bucket: {error}"),
-                "check the AWS credentials and the region of the node, its clock, and the name of the bucket".to_owned(),
-            ),
-            Some(error) if error.contains("UnknownIssuer") => (
-                format!("the zone {name} does not trust the certificate of its origin: {error}"),
-                "add its authority to the certificates of the system, and restart the node".to_owned(),
-            ),
-            Some(error) if error.starts_with("the origin ") => (
-                format!("the mirror {name} serves only what it has: {error}"),
-                format!("if that continues, check {} with a client, or ask its operator", zone.origin),
-            ),
-            Some(error) if zone.origin.is_empty() => (
-                format!("the zone {name} has no origin: {error}"),
-                format!("run \"pop doctor\" on {}", zone.holders.join(" or ")),
-            ),
-            Some(error) => (
-                format!("the origin of the zone {name} {state}: {error}"),
-                format!("check that {} runs, and that this machine reaches it", if zone.fallback_origins.is_empty() { format!("the origin ({})", zone.origin) } else { "this origin".to_owned() }),
-            ),
-            None if crate::problems::is_failing(zone) => (
-                format!("the origin of the zone {name} has answered the last {} requests with an error", zone.origin_errors_in_a_row),
-                format!("read the log of the origin ({}); `pop websites {name}` shows the paths", zone.origin),
-            ),
-            None if zone.rejected > 0 => (
-                format!("the zone {name} has answered {} requests with 503 since the start", zone.rejected),
-                "if that continues, check the speed of the origin, gateway_requests, max_open_files and monthly_cap".to_owned(),
-            ),
-            None if zone.too_large > Some(0) => (
-                format!("the mirror {name} has relayed files that are too large for its store"),
-                "set capacity to twice the size of the largest file, plus what is pinned; a restart ends this warning".to_owned(),
-            ),
-            None => return None,
-        };
-        Some(Finding { check: "origin".to_owned(), status: CheckStatus::Warning, message, next_step: Some(next_step) })
+    zones.iter().filter_map(|zone| match Problem::of_origin(zone) {
+        Some(problem) => problem.finding(),
+        None => check_limits(zone),
+    })
+}
+
+/// Returns a warning if a zone has rejected requests, or has relayed files without storing them.
+fn check_limits(zone: &ZoneEntry) -> Option<Finding> {
+    let name = &zone.label;
+    let warning = |message: String, next_step: &str| Finding {
+        check: "origin".to_owned(),
+        status: CheckStatus::Warning,
+        message,
+        next_step: Some(next_step.to_owned()),
+    };
+    if zone.rejected > 0 {
+        return Some(warning(
+            format!("the zone {name} has answered {} requests with 503 since the start", zone.rejected),
+            "if that continues, check the speed of the origin, gateway_requests, max_open_files and monthly_cap",
+        ));
+    }
+    (zone.too_large > Some(0)).then(|| {
+        warning(
+            format!("the mirror {name} has relayed files that are too large for its store"),
+            "set capacity to twice the size of the largest file, plus what is pinned; a restart ends this warning",
+        )
     })
 }
 
@@ -226,22 +213,6 @@ mod tests {
                 3,
                 Some("refused"),
                 Some(("the origin of the zone a.example has failed: refused", "http://origin.example")),
-            ),
-            (
-                0,
-                Some("UnknownIssuer"),
-                Some((
-                    "the zone a.example does not trust the certificate of its origin: UnknownIssuer",
-                    "add its authority",
-                )),
-            ),
-            (
-                0,
-                Some("the origin answers 503"),
-                Some((
-                    "the mirror a.example serves only what it has: the origin answers 503",
-                    "http://origin.example",
-                )),
             ),
         ] {
             let mut zone = ZoneEntry::default();

@@ -1,13 +1,14 @@
 //! The checks of `pop doctor`, each with its message and the next step.
 
+use pop_backup::internal::BackingFacts;
 use pop_config::Config;
 use pop_rpc::{BackingStoreStatus, CheckStatus, Diagnosis, Finding};
 use pop_units::{AttoFil, PricePerByte};
 use pop_wallet::Obstacle;
 
-use super::{Facts, KeyFacts, NodeFacts, Reach};
-use crate::problems::ONLY_THIS_MACHINE;
+use super::{ExtraFacts, Facts, KeyFacts, NodeFacts, Reach};
 use crate::resources::MIN_FREE_DISK;
+use crate::role::{IpfsUse, Role};
 
 /// The first second of 2026. Clocks that show an earlier time are not set.
 const EARLIEST: u64 = 1_767_225_600;
@@ -19,15 +20,16 @@ const USUAL_MAX_PRICE: PricePerByte = PricePerByte::per_gib(AttoFil::new(10_000_
 const NO_NODE: &str = "No node runs, so others cannot reach it.";
 
 /// Checks the facts about a node, and returns the result of each check.
-pub fn diagnose(facts: &Facts) -> Diagnosis {
+pub(crate) fn evaluate(facts: &Facts, role: Role, extra: ExtraFacts) -> Diagnosis {
     let mut findings = vec![check_settings(facts), check_running(facts)];
     if let Some(node) = &facts.node {
-        findings.extend([check_reachability(node), check_peers(node), check_traffic(node)]);
+        findings.extend([check_reachability(node, role), check_peers(node, role), check_traffic(node)]);
     }
-    findings.extend([check_clock(facts), check_disk(facts), check_files(facts)]);
+    findings.extend([check_clock(facts), check_disk(facts, extra.evicts_for_disk), check_files(facts)]);
     if let Some(node) = &facts.node {
-        findings.extend(node.backing_store.as_ref().map(check_backing_store));
-        findings.extend([check_chain(node), check_wallet(node)]);
+        findings.extend(node.backing_store.as_ref().map(|status| check_backing_store(status, extra.backing)));
+        findings.extend((!extra.has_chain_fault).then(|| check_chain(node)));
+        findings.extend((!extra.has_damaged_keys).then(|| check_wallet(node)));
     }
     findings.push(check_price(facts));
     let reach = facts.node.as_ref().map_or(NO_NODE, |node| node.reach.description());
@@ -99,10 +101,18 @@ fn check_running(facts: &Facts) -> Finding {
 }
 
 /// Checks whether other nodes can connect to this node.
-fn check_reachability(node: &NodeFacts) -> Finding {
+fn check_reachability(node: &NodeFacts, role: Role) -> Finding {
+    const ONLY_THIS_MACHINE: &str = "the node listens only on this machine";
     let port = node.port.map_or_else(|| "its port".to_owned(), |port| format!("port {port}"));
     match node.reach {
         Reach::Public => ok_finding("ports", "nodes on the internet can connect directly"),
+        Reach::Relayed | Reach::Network if role.is_home => {
+            ok_finding("ports", "the node has no open port, and needs none for its cluster")
+        }
+        Reach::Relayed | Reach::Network | Reach::Machine if !role.needs_peers() => {
+            ok_finding("ports", "a web server needs no open port for other nodes")
+        }
+        Reach::Machine if role.is_web_server => ok_finding("ports", ONLY_THIS_MACHINE),
         Reach::Relayed => warning_finding(
             "ports",
             "connections from the internet begin at a relay, which is slower",
@@ -123,9 +133,21 @@ fn check_reachability(node: &NodeFacts) -> Finding {
 }
 
 /// Checks whether the node is connected to other nodes.
-fn check_peers(node: &NodeFacts) -> Finding {
+fn check_peers(node: &NodeFacts, role: Role) -> Finding {
+    const NO_PEERS: &str = "no other node is connected";
+    let next_step = if role.is_member {
+        "check the network connection, and that the other members of the cluster run"
+    } else {
+        "connect to one with `pop connect ADDR`"
+    };
     match node.peers {
-        0 => error_finding("peers", "no other node is connected", "connect to one with `pop connect ADDR`"),
+        0 if !role.needs_peers() => ok_finding("peers", format!("{NO_PEERS}, and a web server needs none")),
+        0 if role.ipfs == IpfsUse::Connected && !role.expects_peers => {
+            ok_finding("peers", "no other pop node is connected, and IPFS needs none")
+        }
+        // A node that fetches from IPFS is of use without other pop nodes.
+        0 if role.ipfs != IpfsUse::Off => warning_finding("peers", NO_PEERS, next_step),
+        0 => error_finding("peers", NO_PEERS, next_step),
         1 => ok_finding("peers", "1 node is connected"),
         count => ok_finding("peers", format!("{count} nodes are connected")),
     }
@@ -144,7 +166,7 @@ fn check_traffic(node: &NodeFacts) -> Finding {
 }
 
 /// Checks whether all pinned roots are in the backing store.
-fn check_backing_store(status: &BackingStoreStatus) -> Finding {
+fn check_backing_store(status: &BackingStoreStatus, facts: BackingFacts) -> Finding {
     let BackingStoreStatus { url, pinned, uploaded, incomplete, restoring, error: failure } = status;
     let name = "backing";
     if let Some(failure) = failure {
@@ -152,7 +174,7 @@ fn check_backing_store(status: &BackingStoreStatus) -> Finding {
         return error_finding(
             name,
             format!("{missing} of {pinned} pinned roots are only on this node: {failure}"),
-            "check the bucket or folder, its free space, and the credentials of this node",
+            facts.next_step(),
         );
     }
     if *restoring > 0 {
@@ -164,6 +186,9 @@ fn check_backing_store(status: &BackingStoreStatus) -> Finding {
             format!("{incomplete} of {pinned} pinned roots are not in {url}, because blocks are missing"),
             "fetch the blocks with `pop get --keep-only ROOT`; `pop list` shows the roots",
         );
+    }
+    if let Some(warning) = facts.read_only_warning(url) {
+        return warning;
     }
     match pinned.saturating_sub(*uploaded) {
         0 => ok_finding(name, format!("all {pinned} pinned roots are in {url}")),
@@ -186,12 +211,17 @@ fn check_clock(facts: &Facts) -> Finding {
 }
 
 /// Checks whether there is enough free disk space.
-fn check_disk(facts: &Facts) -> Finding {
+fn check_disk(facts: &Facts, evicts_for_disk: bool) -> Finding {
     match facts.free_disk {
         None => error_finding(
             "disk",
             format!("{} cannot be read", facts.repo.display()),
             "check that the directory exists and its permissions",
+        ),
+        Some(free) if evicts_for_disk => warning_finding(
+            "disk",
+            format!("only {free} are free, so the store evicts before it reaches its capacity"),
+            "to cache more, enlarge the disk; to leave space to other programs, run `pop config set capacity SIZE`",
         ),
         Some(free) if free < MIN_FREE_DISK => error_finding(
             "disk",
@@ -250,20 +280,17 @@ pub(super) fn check_ledger(config: &Config) -> Option<Finding> {
     config.has_unpayable_price().then(finding)
 }
 
-/// Adds what the Filecoin node and the wallet lack for collecting money. A fault of the node also prevents purchases.
+/// Returns whether the Filecoin node is the obstacle, and not the wallet.
+pub(super) const fn is_chain_fault(obstacle: Option<&Obstacle>) -> bool {
+    matches!(obstacle, Some(Obstacle::Behind { .. } | Obstacle::ReadOnly))
+}
+
+/// Checks what the Filecoin node and the wallet lack for collecting money. A fault of the node also prevents purchases.
 /// `is_owed` means that the node has vouchers to collect, or accounts whose debts are paid with vouchers.
-pub(super) fn add_collection(
-    diagnosis: &mut Diagnosis,
-    obstacle: Option<Obstacle>,
-    is_free: bool,
-    is_owed: bool,
-) {
-    let is_chain_fault = matches!(obstacle, Some(Obstacle::Behind { .. } | Obstacle::ReadOnly));
-    if is_chain_fault {
-        diagnosis.findings.retain(|finding| finding.check != "chain");
-    }
+pub(super) fn check_collection(obstacle: Option<Obstacle>, is_free: bool, is_owed: bool) -> Option<Finding> {
+    let is_chain_fault = is_chain_fault(obstacle.as_ref());
     let check = if is_chain_fault { "chain" } else { "selling" };
-    diagnosis.findings.extend(match (obstacle, is_free) {
+    match (obstacle, is_free) {
         (None, false) => Some(ok_finding(check, "the money of sales can be collected")),
         (Some(obstacle), false) => {
             Some(error_finding(check, format!("nothing is sold, because {obstacle}"), obstacle.next_step()))
@@ -278,7 +305,7 @@ pub(super) fn add_collection(
             obstacle.next_step(),
         )),
         (Some(_) | None, true) => None,
-    });
+    }
 }
 
 /// Checks whether the wallet has money and a backup.

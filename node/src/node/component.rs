@@ -39,7 +39,8 @@ pub(crate) trait Component: Send + Sync {
         None
     }
 
-    /// Adds the findings of `pop doctor` for a running node.
+    /// Adds the findings of `pop doctor` for a running node. It leaves those of others alone: what changes a general check belongs
+    /// in its facts, or in the role of the node.
     async fn diagnose(&self, _node: &NodeState, _diagnosis: &mut Diagnosis) {}
 
     /// Returns the findings of `pop doctor` if no node runs.

@@ -1,0 +1,112 @@
+//! The failure of the origin of a zone, and the next step for each of its causes.
+
+use pop_rpc::{CheckStatus, Finding, OriginCause, ZoneEntry};
+
+/// The number of errors in a row from which an origin that answers counts as failing.
+const ERRORS_IN_A_ROW: u64 = 3;
+
+/// Returns whether the last request to the origin of a zone got no response, or the last few got errors.
+pub(super) const fn is_failing(zone: &ZoneEntry) -> bool {
+    zone.origin_error.is_some() || zone.origin_errors_in_a_row >= ERRORS_IN_A_ROW
+}
+
+/// Returns the finding for a zone whose origin is failing.
+pub(super) fn finding(zone: &ZoneEntry) -> Option<Finding> {
+    let name = &zone.label;
+    let origin = &zone.origin;
+    let Some(error) = &zone.origin_error else {
+        let count = zone.origin_errors_in_a_row;
+        return Some(warning(
+            format!("the origin of the zone {name} has answered the last {count} requests with an error"),
+            format!("read the log of the origin ({origin}); `pop websites {name}` shows the paths"),
+        ));
+    };
+    Some(match zone.origin_cause {
+        // The check of the secret files names this.
+        Some(OriginCause::SecretFile) => return None,
+        Some(OriginCause::BucketAccess) => warning(
+            format!("the zone {name} cannot read its bucket: {error}"),
+            "check the AWS credentials and the region of the node, its clock, and the name of the bucket"
+                .to_owned(),
+        ),
+        Some(OriginCause::UntrustedCertificate) => warning(
+            format!("the zone {name} does not trust the certificate of its origin: {error}"),
+            "add its authority to the certificates of the system, and restart the node".to_owned(),
+        ),
+        Some(OriginCause::MirrorOrigin) => warning(
+            format!("the mirror {name} serves only what it has: {error}"),
+            format!("if that continues, check {origin} with a client, or ask its operator"),
+        ),
+        // Only the holders of a zone know its origin, so every other cause must be looked for there.
+        cause if cause == Some(OriginCause::NoHolder) || origin.is_empty() => warning(
+            format!("the zone {name} has no origin: {error}"),
+            format!("run \"pop doctor\" on {}", zone.holders.join(" or ")),
+        ),
+        _ => {
+            let state = if zone.origin_silent { "is silent" } else { "has failed" };
+            // With several origins, the error names the one that has failed.
+            let failed = if zone.fallback_origins.is_empty() {
+                format!("the origin ({origin})")
+            } else {
+                "this origin".to_owned()
+            };
+            warning(
+                format!("the origin of the zone {name} {state}: {error}"),
+                format!("check that {failed} runs, and that this machine reaches it"),
+            )
+        }
+    })
+}
+
+fn warning(message: String, next_step: String) -> Finding {
+    Finding { check: "origin".to_owned(), status: CheckStatus::Warning, message, next_step: Some(next_step) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advice_follows_the_cause_and_not_the_words_of_the_error() {
+        // With a second origin, the error begins with the one that has failed.
+        const ERROR: &str = "http://origin.example: the origin answers 503";
+        for (cause, expected) in [
+            (
+                OriginCause::MirrorOrigin,
+                Some(("the mirror a.example serves only what it has", "ask its operator")),
+            ),
+            (
+                OriginCause::Unreachable,
+                Some(("the origin of the zone a.example has failed", "this origin runs")),
+            ),
+            (OriginCause::Other, Some(("the origin of the zone a.example has failed", "this origin runs"))),
+            (
+                OriginCause::BucketAccess,
+                Some(("the zone a.example cannot read its bucket", "AWS credentials")),
+            ),
+            (
+                OriginCause::UntrustedCertificate,
+                Some((
+                    "the zone a.example does not trust the certificate of its origin",
+                    "add its authority",
+                )),
+            ),
+            (OriginCause::NoHolder, Some(("the zone a.example has no origin", "on home"))),
+            (OriginCause::SecretFile, None),
+        ] {
+            let mut zone = ZoneEntry::default();
+            zone.label = "a.example".to_owned();
+            zone.origin = "http://origin.example".to_owned();
+            zone.fallback_origins = vec!["http://second.example".to_owned()];
+            zone.holders = vec!["home".to_owned()];
+            zone.origin_error = Some(ERROR.to_owned());
+            zone.origin_cause = Some(cause);
+            let found = finding(&zone);
+            assert_eq!(found.is_some(), expected.is_some(), "{cause:?}");
+            if let Some((found, (message, step))) = found.zip(expected) {
+                assert_eq!(found.message, format!("{message}: {ERROR}"));
+                assert!(found.next_step.as_ref().unwrap().contains(step), "{found:?}");
+            }
+        }
+    }
+}

@@ -18,9 +18,11 @@ pub(crate) enum StoreKind {
 #[derive(Clone, Debug)]
 pub(crate) struct StoreFault {
     pub(crate) store: StoreKind,
-    /// The first of the checks that have failed in a row.
+    /// When the fault was noticed.
     since: Instant,
-    /// The error of the last one.
+    /// The first of the checks that have failed in a row. `None` while a write only hangs, which a restart would not end.
+    failing_since: Option<Instant>,
+    /// The last error.
     cause: String,
 }
 
@@ -44,11 +46,31 @@ impl StoreFault {
 }
 
 impl StoreFaults {
-    /// Records that a check has failed, and logs the beginning of a fault.
+    /// Records that a check has failed.
     pub(crate) fn on_failure(&self, store: StoreKind, cause: &str, now: Instant) {
+        self.record(store, cause, now, Some(now));
+    }
+
+    /// Records that a write does not return.
+    pub(crate) fn on_hang(&self, store: StoreKind, cause: &str, now: Instant) {
+        self.record(store, cause, now, None);
+    }
+
+    /// Records that such a write has returned. A fault that a check has found stays.
+    pub(crate) fn on_hang_ended(&self, store: StoreKind, now: Instant) {
+        let is_only_hang = self.lock().get(&store).is_some_and(|fault| fault.failing_since.is_none());
+        if is_only_hang {
+            self.on_success(store, now);
+        }
+    }
+
+    /// Begins or updates a fault, and logs its beginning.
+    fn record(&self, store: StoreKind, cause: &str, now: Instant, failed_at: Option<Instant>) {
         let mut faults = self.lock();
         let earlier = faults.get(&store).map(|fault| fault.since);
-        faults.insert(store, StoreFault { store, since: earlier.unwrap_or(now), cause: cause.to_owned() });
+        let failing_since = faults.get(&store).and_then(|fault| fault.failing_since).or(failed_at);
+        let since = earlier.unwrap_or(now);
+        faults.insert(store, StoreFault { store, since, failing_since, cause: cause.to_owned() });
         drop(faults);
         if earlier.is_none() {
             tracing::error!(
@@ -74,7 +96,8 @@ impl StoreFaults {
 
     /// Returns a fault that has lasted so long that the node must be restarted.
     pub(crate) fn fatal(&self, now: Instant) -> Option<StoreFault> {
-        self.list().into_iter().find(|fault| now.saturating_duration_since(fault.since) >= MAX_FAULT)
+        let is_long_ago = |since: Instant| now.saturating_duration_since(since) >= MAX_FAULT;
+        self.list().into_iter().find(|fault| fault.failing_since.is_some_and(is_long_ago))
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<StoreKind, StoreFault>> {
@@ -107,5 +130,19 @@ mod tests {
             assert_eq!(faults.list().first().map(|fault| &*fault.cause), cause);
             assert_eq!(faults.fatal(now).is_some(), is_fatal, "{seconds}");
         }
+    }
+
+    #[test]
+    fn a_hang_is_not_fatal_and_its_end_hides_no_failure() {
+        let faults = StoreFaults::default();
+        let start = Instant::now();
+        let later = start + MAX_FAULT;
+        faults.on_hang(StoreKind::Public, "hangs", start);
+        assert_eq!(faults.list().len(), 1);
+        assert!(faults.fatal(later).is_none());
+        faults.on_failure(StoreKind::Public, "fails", later);
+        faults.on_hang_ended(StoreKind::Public, later);
+        assert!(faults.fatal(later).is_none());
+        assert!(faults.fatal(later + MAX_FAULT).is_some());
     }
 }

@@ -1,5 +1,7 @@
 //! The component that lets the stores recover from errors of the disk, and reports them while they last.
 
+mod write_probe;
+
 use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, Instant};
@@ -12,6 +14,7 @@ use pop_store::Store;
 use pop_store::internal::{check_health, unreadable_blocks};
 use pop_task::{Pool, error_chain};
 
+use self::write_probe::{WriteProbe, watch_writes};
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, NodeState};
 use crate::problems::{self, Problem};
@@ -69,6 +72,7 @@ impl Component for StoreHealthComponent {
 
 /// Checks a store at a fixed interval. Never returns.
 async fn watch(node: NodeState, kind: StoreKind) {
+    let probe = WriteProbe::new(&node.repo, kind);
     loop {
         // The private store is created on first use.
         if let Some(store) = store_of(&node, kind).cloned() {
@@ -76,7 +80,13 @@ async fn watch(node: NodeState, kind: StoreKind) {
                 let cause = format!("the disk has not answered for {} s", MAX_CHECK.as_secs());
                 node.store_faults.on_failure(kind, &cause, Instant::now());
             };
-            match check(&node.pool, store, on_hang).await {
+            // A check can take minutes on a sound disk, so only a small write beside it shows that the disk hangs.
+            let outcome = tokio::select! {
+                biased;
+                outcome = check(&node.pool, store, on_hang) => outcome,
+                never = watch_writes(&node.store_faults, kind, || probe.write()) => match never {},
+            };
+            match outcome {
                 Ok(()) => node.store_faults.on_success(kind, Instant::now()),
                 Err(cause) => node.store_faults.on_failure(kind, &cause, Instant::now()),
             }

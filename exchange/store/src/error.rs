@@ -273,3 +273,11 @@ impl KeyValueError {
         }
     }
 }
+
+/// Returns a copy of an I/O error with the same code or kind, for a further caller.
+pub(crate) fn copy_io_error(error: &io::Error) -> io::Error {
+    match error.raw_os_error() {
+        Some(code) => io::Error::from_raw_os_error(code),
+        None => io::Error::new(error.kind(), error.to_string()),
+    }
+}

@@ -72,10 +72,7 @@ impl GroupSync {
 }
 
 fn copy_result(outcome: &io::Result<()>) -> io::Result<()> {
-    outcome.as_ref().copied().map_err(|error| match error.raw_os_error() {
-        Some(code) => io::Error::from_raw_os_error(code),
-        None => io::Error::new(error.kind(), error.to_string()),
-    })
+    outcome.as_ref().copied().map_err(crate::error::copy_io_error)
 }
 
 #[cfg(test)]

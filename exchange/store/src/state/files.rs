@@ -28,10 +28,7 @@ pub(super) fn damaged(path: &Path, what: &str) -> KeyValueError {
 /// Returns a copy of an error, for a further caller.
 pub(super) fn duplicate(error: &KeyValueError) -> KeyValueError {
     match error {
-        KeyValueError::Io { path, source } => at(path)(match source.raw_os_error() {
-            Some(code) => io::Error::from_raw_os_error(code),
-            None => io::Error::new(source.kind(), source.to_string()),
-        }),
+        KeyValueError::Io { path, source } => at(path)(crate::error::copy_io_error(source)),
         KeyValueError::Damaged { path, what } => damaged(path, what),
         KeyValueError::InUse { path } => KeyValueError::InUse { path: path.clone() },
         KeyValueError::Row { table, what } => KeyValueError::Row { table, what: what.clone() },

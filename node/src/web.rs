@@ -1,6 +1,6 @@
 //! The node's side of the HTTP gateway: startup, shutdown, and the content that it serves.
 //!
-//! `pop-gateway` implements HTTP and accesses the node only through the trait [`Content`]. The implementation in
+//! `pop-gateway` implements HTTP and accesses the node only through the trait [`Content`] and the [`routes`]. The implementation in
 //! [`content`] provides stored blocks, retrievals of missing blocks, prices and uploads, but no access to the control
 //! API.
 
@@ -8,9 +8,9 @@ mod cluster_host;
 mod content;
 mod names;
 mod response_guards;
+mod routes;
 pub(crate) mod settings;
 mod sites;
-mod unknown_host;
 mod uploads;
 mod usage;
 
@@ -30,6 +30,7 @@ use tracing::Instrument;
 
 pub(crate) use self::cluster_host::MemberServices;
 use self::content::NodeContent;
+use self::routes::Routes;
 use self::uploads::UploadService;
 use crate::gateway_urls;
 use crate::gateway_urls::{GatewayUrls, ListenerAddresses};
@@ -83,7 +84,8 @@ impl Gateway {
         let node_content = Arc::new(NodeContent::new(node.clone(), announced_addresses(node).await));
         let content: Arc<dyn Content> = node_content.clone();
         let acme = settings::acme_options(&node.config);
-        let mut bound = GatewayServer::bind_with_acme(settings.clone(), &acme, content).await?;
+        let mut bound =
+            pop_gateway::internal::bind(settings.clone(), &acme, content, Arc::new(Routes::new(node)))?;
         bound.set_log_hosts(node.config.access_log_hosts == pop_config::Toggle::On);
         let unknown = |source| ServeError::Listen { address: listen, source };
         let listeners = ListenerAddresses {
@@ -106,8 +108,10 @@ impl Gateway {
             crate::certificates::delay_first_orders(node, certificates, tasks);
         }
         let tls = bound.shared_tls()?;
-        let (ended, uploads) = (CancellationToken::new(), node_content.uploads.clone());
-        let (retrievals, figures) = (Arc::clone(&node_content.retrievals), bound.metrics());
+        let ended = CancellationToken::new();
+        let uploads = node_content.uploads.clone();
+        let retrievals = Arc::clone(&node_content.retrievals);
+        let figures = bound.metrics();
         node.recorder.set_gateway(figures.clone());
         let run = run(bound, node_content, tasks.calls.clone(), ended.clone().drop_guard());
         let task = tasks.spawn("gateway", run.instrument(tracing::info_span!("gateway")));

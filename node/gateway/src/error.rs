@@ -73,6 +73,11 @@ impl HttpError {
         Self::bad_request(message).with_caching(ErrorCaching::Never)
     }
 
+    /// Creates the error for an unsupported method (405), with the value for `Allow`.
+    pub(crate) fn method_not_allowed(allowed: HeaderValue) -> Self {
+        Self::new(StatusCode::METHOD_NOT_ALLOWED, "method not allowed").with_header(header::ALLOW, allowed)
+    }
+
     /// Adds a hint to the error, which tells the user what to do.
     pub(crate) fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = hint.into();

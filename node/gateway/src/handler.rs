@@ -1,14 +1,14 @@
-//! The request handler: routes by method and path, and turns errors into responses.
+//! The way of every request: its visitor, its route, the filters, and then a prepared response or the target.
 //!
 //! The gateway serves only content and, if enabled, accepts uploads. The control API has its own listener in another
 //! crate and cannot be reached through the gateway.
 
 mod content;
-mod hosted;
+mod forward;
 mod names;
+mod own_paths;
 mod prepared;
 mod routing_api;
-mod signed;
 mod site;
 
 use std::net::IpAddr;
@@ -19,29 +19,22 @@ use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body::Body as _;
 
-use self::hosted::HostRoute;
-use self::names::NameRequest;
 use self::prepared::PlainRequest;
-use self::routing_api::RoutingRequest;
 use crate::counters::HostCounters;
-use crate::error::HttpError;
-use crate::extensions::{HealthCheck, Upgrade};
-use crate::headers;
-use crate::pages;
-use crate::request::content_request::UrlOrigin;
+use crate::extensions::HealthCheck;
 use crate::request::host_command::HostCommand;
-use crate::request::{self, ParsedRequest};
+use crate::request::is_web_socket;
+use crate::request::visitor::Visitor;
+use crate::route::{Route, Target};
 use crate::state::GatewayState;
 use crate::tls::Challenges;
-use crate::upload;
 
 /// The path for health checks from outside, on every host.
 const READY_PATH: &str = "/.pop/ready";
 
-/// Handles an HTTP request. Returns the response with the headers that all responses have; errors are converted to
-/// responses. Sites and zones have their own headers.
+/// Handles an HTTP request. Errors are converted to responses.
 pub(crate) async fn handle(state: Arc<GatewayState>, request: Request<Body>, peer: IpAddr) -> Response<Body> {
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
     if let Some(challenges) = &state.challenges
         && let Some(token) = Challenges::requested_token(&head)
         && let Some(response) = Box::pin(challenges.respond(token, &head)).await
@@ -52,42 +45,69 @@ pub(crate) async fn handle(state: Arc<GatewayState>, request: Request<Body>, pee
         let response = readiness(state.content.hosts().is_none_or(|hosts| hosts.is_ready()));
         return if head.method == Method::HEAD { remove_body(response) } else { response };
     }
-    let plain = PlainRequest::new(&state, &head, &body, peer);
-    if let Some(plain) = &plain
-        && let Some(response) = plain.respond(&head).await
-    {
-        return response;
-    }
-    let host_route = HostRoute::find(&state, &head, peer);
-    let hosted = host_route.as_ref().map(HostRoute::hosted);
-    let preconditions = plain.as_ref().and_then(|plain| plain.preconditions(&head, hosted));
-    // Boxed, so that the future of a prepared response stays small.
-    let mut response = match host_route {
-        Some(route) => Box::pin(route.respond(Arc::clone(&state), head, body)).await,
-        None => Box::pin(respond(&state, head, body, peer)).await,
+    let visitor = find_visitor(&state, &head, peer);
+    let hosted = find_route(&state, &visitor, &head);
+    let route = hosted.as_ref().unwrap_or(&state.own_route);
+    let mut response = match route.filters.on_request(&state.filters, &visitor, &mut head).await {
+        Ok(()) => respond(&state, route, &visitor, head, body).await,
+        Err(error) if route.is_gateway() => own_paths::finish(&state, &head, route.refusal(error, &head)),
+        Err(error) => route.refusal(error, &head),
     };
-    if let Some((plain, preconditions)) = plain.zip(preconditions) {
-        plain.insert(preconditions, &mut response);
+    route.filters.on_response(&mut response);
+    if let Some(counters) = &route.counters {
+        response.extensions_mut().insert(Arc::clone(counters));
     }
     response
 }
 
 /// Returns the counters of the site or zone that a request is for.
 pub(crate) fn find_counters(state: &GatewayState, head: &Parts, peer: IpAddr) -> Option<Arc<HostCounters>> {
-    HostRoute::find(state, head, peer)?.counters()
+    find_route(state, &find_visitor(state, head, peer), head)?.counters.clone()
 }
 
-/// Responds to a request that is not for a site or a zone.
-async fn respond(state: &Arc<GatewayState>, head: Parts, body: Body, peer: IpAddr) -> Response<Body> {
-    let has_uploads = state.settings.uploads.is_some();
-    let is_head = head.method == Method::HEAD;
-    let mut response = match route(state, &head, body, peer).await {
-        Ok(response) => response,
-        Err(error) => error.into_response_for(&head.headers),
+fn find_visitor(state: &GatewayState, head: &Parts, peer: IpAddr) -> Visitor {
+    Visitor::of_request(&state.settings, head, peer, |client| state.content.is_trusted_by_zones(client))
+}
+
+/// Returns the route of a request; `None` for the gateway's own paths, which also reject an invalid host.
+fn find_route(state: &GatewayState, visitor: &Visitor, head: &Parts) -> Option<Arc<Route>> {
+    if head.method == Method::CONNECT || HostCommand::from_request(head).is_some() || visitor.host().is_err()
+    {
+        return None;
+    }
+    let route = state.router.route(visitor.host_name(), head.uri.path())?;
+    // A site has no WebSockets, and its name may be the one under which other nodes reach this one.
+    let is_peer = matches!(route.target, Target::Site(_)) && is_web_socket(head, visitor).unwrap_or(false);
+    (!is_peer).then_some(route)
+}
+
+/// Answers a request that the filters have passed, with a prepared response if there is one.
+async fn respond(
+    state: &Arc<GatewayState>,
+    route: &Arc<Route>,
+    visitor: &Visitor,
+    head: Parts,
+    body: Body,
+) -> Response<Body> {
+    let plain = PlainRequest::new(state, route, visitor, &head, &body);
+    if let Some(plain) = &plain
+        && let Some(response) = plain.respond(&head).await
+    {
+        return response;
+    }
+    let preconditions = plain.as_ref().map(PlainRequest::preconditions);
+    // Boxed, so that the future of a prepared response stays small.
+    let mut response = match &route.target {
+        Target::Site(site) => Box::pin(site::respond(state, site, visitor, head)).await,
+        Target::Handler(handler) => {
+            Box::pin(forward::respond(Arc::clone(state), Arc::clone(handler), visitor.clone(), head, body))
+                .await
+        }
+        Target::Refusal(error) => error.clone().into_response_for(&head.headers),
+        Target::Gateway => Box::pin(own_paths::respond(state, visitor, head, body)).await,
     };
-    headers::add_common_headers(response.headers_mut(), has_uploads);
-    if is_head || response.status() == StatusCode::NOT_MODIFIED {
-        return remove_body(response);
+    if let Some((plain, preconditions)) = plain.zip(preconditions) {
+        plain.insert(preconditions, &mut response);
     }
     response
 }
@@ -111,95 +131,6 @@ fn remove_body(mut response: Response<Body>) -> Response<Body> {
         response.headers_mut().entry(header::CONTENT_LENGTH).or_insert(HeaderValue::from(size));
     }
     response.map(|_| Body::empty())
-}
-
-/// Handles a request with the function for its method and path.
-async fn route(
-    state: &Arc<GatewayState>,
-    head: &Parts,
-    body: Body,
-    peer: IpAddr,
-) -> Result<Response<Body>, HttpError> {
-    let has_uploads = state.settings.uploads.is_some();
-    request::check_length(&head.uri)?;
-    if let Some(https_redirect) = &state.https_redirect {
-        https_redirect.check(&state.settings, head, peer)?;
-    }
-    if let Some(command) = HostCommand::from_request(head) {
-        return command.respond(state, head, body, peer).await;
-    }
-    if let Some(request) = RoutingRequest::find(state, head, peer) {
-        return Box::pin(request.respond(body)).await;
-    }
-    match head.method {
-        Method::GET if request::is_web_socket(&state.settings, head, peer)? => {
-            return web_socket_response(head.clone());
-        }
-        Method::GET | Method::HEAD => {}
-        Method::OPTIONS => {
-            let mut response = Response::new(Body::empty());
-            *response.status_mut() = StatusCode::NO_CONTENT;
-            response.headers_mut().insert(header::ALLOW, headers::allowed_methods(has_uploads));
-            return Ok(response);
-        }
-        Method::CONNECT if request::is_tunnel(&state.settings, head) => return Ok(tunnel_response()),
-        Method::POST if has_uploads && head.uri.path() == "/" => {
-            return upload::respond(state, head, body, peer).await;
-        }
-        _ => return Err(method_not_allowed_error(has_uploads)),
-    }
-    if !body.is_end_stream() {
-        return Err(HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, "a GET request cannot have a body"));
-    }
-    if let Some(request) = NameRequest::find(state, head, peer)? {
-        // Boxed, so that the future of a request by CID stays small.
-        return Box::pin(request.respond(state, head, peer)).await;
-    }
-    match request::parse(&state.settings, head, peer)? {
-        ParsedRequest::StartPage(origin) => Ok(start_page_response(state, &origin)),
-        ParsedRequest::Content(content_request, format_choice) => {
-            let uri = content_request.target.uri();
-            let response = content::respond(state, &content_request, &format_choice).await;
-            let mut response = response.map_err(|error| error.with_ipfs_uri(uri.clone()))?;
-            response.headers_mut().extend(uri.map(|uri| (headers::IPFS_URI, uri)));
-            Ok(response)
-        }
-    }
-}
-
-/// Returns the response that opens a `CONNECT` tunnel to this gateway.
-fn tunnel_response() -> Response<Body> {
-    let mut response = Response::new(Body::empty());
-    response.extensions_mut().insert(Upgrade::Tunnel);
-    response
-}
-
-/// Returns the response that completes the handshake of a WebSocket.
-///
-/// # Errors
-/// The handshake is invalid.
-fn web_socket_response(head: Parts) -> Result<Response<Body>, HttpError> {
-    let accepted = soketto::handshake::http::Server::new().receive_request(&Request::from_parts(head, ()));
-    let response = accepted.map_err(|_| HttpError::bad_header("invalid WebSocket handshake"))?;
-    let mut response = response.map(|()| Body::empty());
-    response.extensions_mut().insert(Upgrade::WebSocket);
-    Ok(response)
-}
-
-/// Returns the error for an unsupported method (405).
-fn method_not_allowed_error(has_uploads: bool) -> HttpError {
-    HttpError::new(StatusCode::METHOD_NOT_ALLOWED, "method not allowed")
-        .with_header(header::ALLOW, headers::allowed_methods(has_uploads))
-}
-
-/// Returns the response for `/`: the start page of the gateway.
-fn start_page_response(state: &GatewayState, origin: &UrlOrigin) -> Response<Body> {
-    let mut response =
-        pages::page_response(StatusCode::OK, pages::start_page::start_page(origin, &state.settings));
-    let headers = response.headers_mut();
-    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-    headers::add_isolation_headers(headers);
-    response
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@
 //! wallet directly: the node provides them through the [`Content`] trait. No part of a URL is used as a file system
 //! path, and the control API is not reachable through the gateway.
 //!
-//! A request passes through `server` (connection, limits, log), `request` (method, host, path, format), `handler`,
-//! `reader` (the blocks it needs, stored or still being retrieved) and one module of `response`. The response head is
+//! A request passes through `server` (connection, limits, log), the `filters` of its `route`, `handler`, `reader` (the blocks
+//! it needs, stored or still being retrieved) and one module of `response`. The response head is
 //! sent only after the path, the root and the first needed block are verified; a later failure resets the connection,
 //! so that a client never mistakes a truncated response for a complete one.
 //!
@@ -75,6 +75,7 @@
 
 pub mod admin;
 mod admission;
+mod cache_status;
 mod compression;
 #[cfg(test)]
 mod conformance;
@@ -83,10 +84,10 @@ mod counters;
 mod error;
 mod extensions;
 mod file_spans;
+mod filters;
 mod handler;
 mod headers;
 pub mod hosts;
-mod https_redirect;
 mod link;
 mod memory;
 mod metrics;
@@ -94,8 +95,10 @@ pub mod names;
 mod pages;
 mod prepared;
 mod reader;
+mod released;
 mod request;
 mod response;
+mod route;
 mod secret_file;
 mod server;
 pub mod settings;
@@ -126,18 +129,26 @@ pub use crate::upload_sink::{
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::cache_status::{CacheStatus, Forward, ForwardReason, Sender};
     pub use crate::compression::Encoding;
     pub use crate::counters::{
-        CacheResult, Comparison, CountedByServer, Frequent, FrequentText, HostCounters, TopLists, Visit,
+        CacheResult, Comparison, Frequent, FrequentText, HostCounters, MissCause, TopLists, Visit,
     };
     pub use crate::extensions::{
         ClientConnection, LINK_PATH, LoginChallenge, OriginSocket, WebSocketRequest,
     };
+    pub use crate::filters::FilterSettings;
     pub use crate::hosts::service::{SiteTerms, served_site};
     pub use crate::link::forward::{ForwardedLink, ForwardedLinks, relay_link};
     pub use crate::link::{Link, LinkEvent};
+    pub use crate::released::to_zone_handler;
     pub use crate::request::range::RangeSpec;
+    pub use crate::request::visitor::Visitor;
+    pub use crate::route::handler::{FileSource, HandlerContext, HostHandler, OfferedEntry, ReuseOffer};
+    pub use crate::route::host_table::{Claim, ClaimSource, HostTable, Owner};
+    pub use crate::route::{Route, Router};
     pub use crate::secret_file::SecretFile;
+    pub use crate::server::bind;
     pub use crate::tail::Tail;
     pub use crate::tls::sharing::{CertificatePeers, CertificateSharing};
     pub use crate::tls::status::{certificate_sharing, hold_orders};

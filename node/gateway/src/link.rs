@@ -8,6 +8,7 @@ mod page;
 
 use std::convert::Infallible;
 use std::io::{self, BufWriter, Write};
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -23,13 +24,17 @@ use pop_dag::unixfs::{self, EntryKind, ResolveError, Resolved};
 use pop_http_server::internal::{Server, is_same_token};
 use pop_limiter::{Meter, RemoteEndpoint, Shaper};
 use pop_rpc::CidPath;
+use pop_serving::internal::if_range_holds;
 use pop_units::ByteCount;
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
+use crate::filters::{FilterSettings, FilterState, Filters};
+use crate::request::host;
 use crate::request::range::{RequestedRange, content_range, parse_range_header, unsatisfiable_error};
+use crate::request::visitor::Visitor;
 use crate::response::disposition::DispositionType;
 
 /// The number of connections. Each download has a thread and about 2 MiB.
@@ -50,6 +55,7 @@ pub struct Link {
     blocks: Arc<dyn BlockSource + Send + Sync>,
     target: CidPath,
     secret: String,
+    filters: Filters,
     events: mpsc::Sender<LinkEvent>,
     /// If the content is one file, the parts that were sent since it was last sent as a whole.
     sent: Mutex<SentRanges>,
@@ -92,35 +98,59 @@ impl Link {
         secret: String,
         events: mpsc::Sender<LinkEvent>,
     ) -> Self {
-        Self { blocks, target, secret, events, sent: Mutex::default() }
+        let filters = Filters::new(&FilterSettings::for_link());
+        Self { blocks, target, secret, filters, events, sent: Mutex::default() }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn with_filters(self, settings: &FilterSettings) -> Self {
+        Self { filters: Filters::new(settings), ..self }
     }
 
     /// Serves the link until `stop`, and then finishes the running downloads. Dropping the future ends them.
     pub async fn serve(self, listener: TcpListener, shaper: Shaper, stop: CancellationToken) {
         let server = Server::new("link", MAX_CONNECTIONS, HEAD_TIMEOUT, stop).with_grace(STALL_TIMEOUT);
         let link = Arc::new(self);
-        let start = |(stream, client): (_, std::net::SocketAddr)| {
+        let start = |(stream, client): (_, SocketAddr)| {
             let meter =
                 (!client.ip().is_loopback()).then(|| shaper.meter(RemoteEndpoint::Client(client.ip())));
-            let (link, shaper) = (Arc::clone(&link), shaper.clone());
+            let link = Arc::clone(&link);
+            let shaper = shaper.clone();
             let respond = move |request: Request<_>| {
-                Arc::clone(&link).respond(
-                    request.into_parts().0,
-                    meter.clone(),
-                    meter.is_some() && shaper.is_cap_reached(),
-                )
+                let is_capped = meter.is_some() && shaper.is_cap_reached();
+                let head = request.into_parts().0;
+                let visitor = Visitor::direct(host::parse(&head, false, false), client.ip());
+                let link = Arc::clone(&link);
+                let meter = meter.clone();
+                async move {
+                    Ok::<_, Infallible>(
+                        link.handle(&FilterState::default(), &visitor, head, meter, is_capped).await,
+                    )
+                }
             };
             Some(server.serve_connection(stream, service_fn(respond)))
         };
         server.accept(listener, start).await;
     }
 
-    async fn respond(
+    /// Passes a request and its response through the filters.
+    pub(crate) async fn handle(
         self: Arc<Self>,
-        head: Parts,
+        state: &FilterState,
+        visitor: &Visitor,
+        mut head: Parts,
         meter: Option<Meter>,
         is_capped: bool,
-    ) -> Result<Response<Body>, Infallible> {
+    ) -> Response<Body> {
+        let mut response = match self.filters.on_request(state, visitor, &mut head).await {
+            Ok(()) => Arc::clone(&self).respond(head, meter, is_capped).await,
+            Err(error) => error.into_response_for(&head.headers),
+        };
+        self.filters.on_response(&mut response);
+        response
+    }
+
+    async fn respond(self: Arc<Self>, head: Parts, meter: Option<Meter>, is_capped: bool) -> Response<Body> {
         let (sender, response) = oneshot::channel();
         // The thread ends when the body is dropped.
         tokio::task::spawn_blocking(move || match self.prepare(&head) {
@@ -132,7 +162,7 @@ impl Link {
             }
             prepared => drop(sender.send(prepared.map_or_else(page::refusal, |(response, _)| response))),
         });
-        Ok(page::protect(response.await.unwrap_or_else(|_| page::refusal(StatusCode::GONE))))
+        response.await.unwrap_or_else(|_| page::refusal(StatusCode::GONE))
     }
 
     /// Returns the response for a request, and what its body is unless it has one. Blocks the thread.
@@ -274,11 +304,12 @@ fn to_body(mut pieces: mpsc::Receiver<Bytes>) -> Body {
 
 /// Returns the head for a file, and sets its range unless the request has an impossible one.
 fn file_head(head: &Parts, download: &mut LinkDownload) -> Response<Body> {
-    let (size, tag) = (download.content.size.get(), format!("\"{}\"", download.content.cid));
+    let size = download.content.size.get();
+    let tag = format!("\"{}\"", download.content.cid);
     let kind = mime_guess::from_path(&download.name).first_raw().unwrap_or("application/octet-stream");
     let mut response = attachment(&download.name, kind);
     let range = match parse_range_header(&head.headers, size) {
-        _ if head.headers.get(header::IF_RANGE).is_some_and(|known| *known != tag) => 0..size,
+        _ if !if_range_holds(&head.headers, |known| known == tag.as_bytes()) => 0..size,
         RequestedRange::Full => 0..size,
         RequestedRange::Partial(range) => {
             *response.status_mut() = StatusCode::PARTIAL_CONTENT;

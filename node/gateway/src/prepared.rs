@@ -11,11 +11,11 @@ use quick_cache::sync::{Cache, DefaultLifecycle};
 use quick_cache::{DefaultHashBuilder, OptionsBuilder, Weighter};
 
 use self::key::RequestKey;
-use crate::counters::HostCounters;
+use crate::counters::CacheResult;
 use crate::extensions::{SentFile, ServedRoot};
-use crate::hosts::{Hosted, ReusableEntry};
 use crate::memory::MemoryBudget;
-use crate::request::host::RequestHost;
+use crate::route::Route;
+use crate::route::handler::OfferedEntry;
 
 /// The memory limit for the table, with the bodies in it.
 const MEMORY: ByteCount = ByteCount::new(32 << 20);
@@ -38,15 +38,12 @@ pub(crate) struct PreparedResponses {
 
 /// The state of the gateway from before a request was handled in full.
 pub(crate) struct Preconditions {
-    /// The host as the client has written it, and in lower case.
-    pub(crate) host: RequestHost,
-    pub(crate) host_name: String,
-    pub(crate) hosted: Option<Hosted>,
+    pub(crate) route: Arc<Route>,
     pub(crate) removal_count: u64,
     pub(crate) list_version: u64,
 }
 
-/// A response with status 200, or with status 206 and any range.
+/// A response with status 200, or with status 206 and any range, without the changes of filters.
 pub(crate) struct PreparedResponse {
     pub(crate) preconditions: Preconditions,
     pub(crate) status: StatusCode,
@@ -55,8 +52,8 @@ pub(crate) struct PreparedResponse {
     /// The whole file if it is small, from the first use of the entry on.
     pub(crate) data: OnceLock<Buf>,
     pub(crate) served_root: Option<ServedRoot>,
-    pub(crate) counters: Option<Arc<HostCounters>>,
-    pub(crate) zone_entry: Option<Arc<dyn ReusableEntry>>,
+    pub(crate) result: CacheResult,
+    pub(crate) zone_entry: Option<Arc<dyn OfferedEntry>>,
 }
 
 /// A [`Weighter`] that weighs entries by their memory usage.
@@ -71,9 +68,13 @@ impl PreparedResponses {
             .weight_capacity(MEMORY.get())
             .estimated_items_capacity(MEMORY.as_usize() >> 13);
         let options = options.build().expect("both capacities are set");
-        let (hasher, lifecycle) = (DefaultHashBuilder::default(), DefaultLifecycle::default());
         Self {
-            table: Cache::with_options(options, EntryWeight, hasher, lifecycle),
+            table: Cache::with_options(
+                options,
+                EntryWeight,
+                DefaultHashBuilder::default(),
+                DefaultLifecycle::default(),
+            ),
             bodies: MemoryBudget::new(BODY_MEMORY),
         }
     }

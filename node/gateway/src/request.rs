@@ -13,8 +13,7 @@ pub(crate) mod query;
 pub(crate) mod range;
 pub(crate) mod redirect;
 pub(crate) mod target;
-
-use std::net::IpAddr;
+pub(crate) mod visitor;
 
 use http::request::Parts;
 use http::{HeaderMap, StatusCode};
@@ -28,6 +27,7 @@ use crate::settings::{GatewaySettings, ServedFormats};
 use self::accept::FormatChoice;
 use self::host::{HostKind, RequestHost};
 use self::target::PathTarget;
+use self::visitor::Visitor;
 
 /// The maximum length of path and query in bytes, a common limit of browsers and proxies.
 const MAX_URL_LENGTH: usize = 8 << 10;
@@ -50,19 +50,19 @@ pub(crate) enum ParsedRequest {
 pub(crate) fn parse(
     settings: &GatewaySettings,
     head: &Parts,
-    peer: IpAddr,
+    visitor: &Visitor,
 ) -> Result<ParsedRequest, HttpError> {
     // Only CONNECT has a URL without a path (RFC 9112, section 3.2.3).
     if head.uri.authority().is_some() && head.uri.scheme().is_none() {
         return Err(HttpError::bad_request("the URL has no path").with_hint("use /ipfs/CID"));
     }
-    let host = host::of_request(settings, head, peer)?;
+    let host = visitor.host()?;
     let raw = head.uri.query();
     let query = query::parse_query(raw);
     if let Some(uri) = &query.uri {
         return Err(redirect::from_uri_parameter(uri)?);
     }
-    let host_kind = host::host_kind(&settings.hosts, &host);
+    let host_kind = host::host_kind(&settings.hosts, host);
     let path = decode_path(head.uri.path())?;
     check_service_worker(&head.headers, &host_kind, &path)?;
     let target = match target::resolve(&host_kind, path, head.uri.path(), raw)? {
@@ -71,7 +71,7 @@ pub(crate) fn parse(
             return Ok(ParsedRequest::StartPage(host.gateway_origin(&settings.hosts, UrlStyle::Path)));
         }
     };
-    let choice = negotiate_format(settings, head, &host, &target, &query);
+    let choice = negotiate_format(settings, head, host, &target, &query);
     let choice = choice.map_err(|error| error.with_ipfs_uri(target.uri()))?;
     let request = ContentRequest {
         method: head.method.clone(),
@@ -80,9 +80,9 @@ pub(crate) fn parse(
         target,
         query,
         format: choice.format.clone(),
-        client: host::client_address(settings, &head.headers, peer),
-        is_local: client::is_local(settings, &head.headers, peer),
-        may_fetch: client::may_retrieve(settings, head, peer, &host),
+        client: visitor.client,
+        is_local: visitor.is_local(),
+        may_fetch: visitor.may_retrieve(settings, &head.headers),
         spans: head.extensions.get().cloned(),
     };
     Ok(ParsedRequest::Content(Box::new(request), choice))
@@ -102,15 +102,11 @@ pub(crate) fn is_tunnel(settings: &GatewaySettings, head: &Parts) -> bool {
 ///
 /// # Errors
 /// The host is invalid.
-pub(crate) fn is_web_socket(
-    settings: &GatewaySettings,
-    head: &Parts,
-    peer: IpAddr,
-) -> Result<bool, HttpError> {
+pub(crate) fn is_web_socket(head: &Parts, visitor: &Visitor) -> Result<bool, HttpError> {
     if head.extensions.get::<Upgrade>() != Some(&Upgrade::WebSocket) || head.uri.path() != "/" {
         return Ok(false);
     }
-    Ok(host::of_request(settings, head, peer)?.is_https)
+    Ok(visitor.host()?.is_https)
 }
 
 /// Determines the response format from the `format` parameter, the `Accept` header and the host.

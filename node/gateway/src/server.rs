@@ -41,11 +41,12 @@ use crate::admission::tokens::UploadTokens;
 use crate::content::{Content, UpgradedStream};
 use crate::counters::HostCounters;
 use crate::error::HttpError;
+use crate::filters::https::HttpsRedirect;
 use crate::handler;
 use crate::headers;
-use crate::https_redirect::HttpsRedirect;
 use crate::metrics::GatewayMetrics;
 use crate::request::host;
+use crate::route::Router;
 use crate::server::access_log::AccessLogger;
 use crate::server::client_limits::ClientLimits;
 use crate::server::metered_stream::request_record::RequestLog;
@@ -122,46 +123,40 @@ pub fn check_with_acme(settings: &GatewaySettings, acme: &AcmeOptions) -> Result
     Ok(())
 }
 
-impl GatewayServer {
-    /// Binds the configured addresses and opens the access log.
-    ///
-    /// # Errors
-    /// An address cannot be bound, or a file specified in the settings cannot be opened or is invalid.
-    pub async fn bind(settings: GatewaySettings, content: Arc<dyn Content>) -> Result<Self, ServeError> {
-        Self::bind_with_acme(settings, &AcmeOptions::default(), content).await
-    }
-
-    /// Binds the addresses like [`Self::bind`], with further settings for automatic certificates.
-    ///
-    /// # Errors
-    /// See [`Self::bind`].
-    pub async fn bind_with_acme(
-        settings: GatewaySettings,
-        acme: &AcmeOptions,
-        content: Arc<dyn Content>,
-    ) -> Result<Self, ServeError> {
-        let mut gateway = GatewayState::new(settings, content);
-        gateway.lists.load()?;
-        let http = accept::listen(gateway.settings.listen)?;
-        let https = match &gateway.settings.tls {
-            Some(tls) => {
-                let (acceptor, mut renewal) = Acceptor::with_acme(&tls.source, acme)?;
-                if let Some(names) = gateway.content.host_names() {
-                    renewal.follow_hosts(names);
-                }
-                gateway.challenges = acceptor.challenges();
-                gateway.https_redirect = tls.redirect.map(|port| HttpsRedirect::new(acceptor.clone(), port));
-                Some(TlsListener { listener: accept::listen(tls.listen)?, acceptor, renewal })
+/// Binds the configured addresses for a gateway with these routes, and opens the access log. Needs a runtime.
+///
+/// # Errors
+/// An address cannot be bound, or a file specified in the settings cannot be opened or is invalid.
+pub fn bind(
+    settings: GatewaySettings,
+    acme: &AcmeOptions,
+    content: Arc<dyn Content>,
+    router: Arc<dyn Router>,
+) -> Result<GatewayServer, ServeError> {
+    let mut gateway = GatewayState::with_router(settings, content, router);
+    gateway.lists.load()?;
+    let http = accept::listen(gateway.settings.listen)?;
+    let https = match &gateway.settings.tls {
+        Some(tls) => {
+            let (acceptor, mut renewal) = Acceptor::with_acme(&tls.source, acme)?;
+            if let Some(names) = gateway.content.host_names() {
+                renewal.follow_hosts(names);
             }
-            None => None,
-        };
-        let gateway = Arc::new(gateway);
-        let log = gateway.settings.access_log.as_ref();
-        let log = log.map(|log| AccessLogger::open(log, gateway.metrics.clone()));
-        let log = log.transpose().map_err(ServeError::Log)?;
-        Ok(Self { gateway, http, https, log })
-    }
+            gateway.challenges = acceptor.challenges();
+            gateway.filters.https_redirect =
+                tls.redirect.map(|port| HttpsRedirect::new(acceptor.clone(), port));
+            Some(TlsListener { listener: accept::listen(tls.listen)?, acceptor, renewal })
+        }
+        None => None,
+    };
+    let gateway = Arc::new(gateway);
+    let log = gateway.settings.access_log.as_ref();
+    let log = log.map(|log| AccessLogger::open(log, gateway.metrics.clone()));
+    let log = log.transpose().map_err(ServeError::Log)?;
+    Ok(GatewayServer { gateway, http, https, log })
+}
 
+impl GatewayServer {
     /// Returns the address of the HTTP listener.
     ///
     /// # Errors

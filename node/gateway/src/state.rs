@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use pop_serving::internal::{ContentLists, SigningKeys};
+use pop_serving::internal::ContentLists;
 
 use crate::admission::UploadLimiter;
 use crate::content::Content;
@@ -10,11 +10,12 @@ use crate::content::cache::ContentCache;
 use crate::content::read_pool::ReadPool;
 use crate::content::site_cache::SiteCache;
 use crate::content::traversal::TraversalLimits;
-use crate::https_redirect::HttpsRedirect;
+use crate::filters::FilterState;
+use crate::filters::signature::SigningKeySource;
 use crate::memory::send_budget::SendBudget;
 use crate::metrics::GatewayMetrics;
 use crate::prepared::PreparedResponses;
-use crate::secret_file::SecretFile;
+use crate::route::{Route, Router};
 use crate::settings::GatewaySettings;
 use crate::tls::Challenges;
 
@@ -22,8 +23,10 @@ use crate::tls::Challenges;
 pub(crate) struct GatewayState {
     pub(crate) settings: GatewaySettings,
     pub(crate) content: Arc<dyn Content>,
-    /// Redirects from HTTP to HTTPS; `None` if they are disabled.
-    pub(crate) https_redirect: Option<HttpsRedirect>,
+    pub(crate) router: Arc<dyn Router>,
+    /// The route of the requests for which the router has none.
+    pub(crate) own_route: Arc<Route>,
+    pub(crate) filters: FilterState,
     /// The open ACME challenges; `None` without automatic certificates.
     pub(crate) challenges: Option<Arc<Challenges>>,
     /// The threads that read blocks.
@@ -37,7 +40,6 @@ pub(crate) struct GatewayState {
     /// Caches for blocks, paths, file nodes and media types.
     pub(crate) cache: ContentCache,
     pub(crate) sites: SiteCache,
-    pub(crate) signing_keys: SecretFile<SigningKeys>,
     pub(crate) prepared: PreparedResponses,
     pub(crate) metrics: GatewayMetrics,
     /// The memory limit for data that is waiting to be sent.
@@ -45,7 +47,13 @@ pub(crate) struct GatewayState {
 }
 
 impl GatewayState {
-    pub(crate) fn new(settings: GatewaySettings, content: Arc<dyn Content>) -> Self {
+    pub(crate) fn with_router(
+        settings: GatewaySettings,
+        content: Arc<dyn Content>,
+        router: Arc<dyn Router>,
+    ) -> Self {
+        let node = Arc::clone(&content);
+        let signing_keys = SigningKeySource::new(move || node.hosts()?.signing_key_file());
         Self {
             read_pool: ReadPool::start(),
             traversals: TraversalLimits::new(),
@@ -53,10 +61,11 @@ impl GatewayState {
             lists: ContentLists::new(settings.lists.deny.clone(), settings.lists.allow.clone()),
             cache: ContentCache::new(),
             sites: SiteCache::new(),
-            signing_keys: SecretFile::new(SigningKeys::read),
             prepared: PreparedResponses::new(),
             budget: SendBudget::new(settings.limits.send_memory),
-            https_redirect: None,
+            router,
+            own_route: Arc::new(Route::to_gateway()),
+            filters: FilterState { https_redirect: None, signing_keys: Some(signing_keys) },
             challenges: None,
             metrics: GatewayMetrics::new(),
             settings,

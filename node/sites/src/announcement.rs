@@ -74,8 +74,10 @@ impl Sites {
         {
             let mut states = self.0.states.write();
             let state = states.entry(site.clone()).or_default();
-            (state.announced, state.served) = (announced, None);
+            state.announced = announced;
+            state.served = None;
         }
+        self.0.served_changed.send_replace(());
         // This task releases the bundle if the deploy is abandoned.
         self.update_pins(&site);
         for pause in MEMBER_RETRIES {

@@ -86,6 +86,9 @@ impl Sites {
                 state.served = None;
             }
         }
+        if !sites.is_empty() {
+            self.0.served_changed.send_replace(());
+        }
         sites
     }
 

@@ -60,6 +60,8 @@ pub(crate) struct SharedSites {
     pub(crate) states: RwLock<HashMap<String, SiteState>>,
     roots: watch::Sender<BTreeMap<String, Cid>>,
     host_names: watch::Sender<BTreeSet<String>>,
+    /// Marked after the version in `states` was dropped for a site, which the table of routes must then read again.
+    pub(crate) served_changed: watch::Sender<()>,
     pub(crate) archives: Pool,
     pub(crate) temp_dir: OnceLock<PathBuf>,
     pub(crate) updates: Semaphore,
@@ -87,8 +89,8 @@ pub(crate) struct SiteState {
 pub(crate) struct CurrentVersion {
     /// The stamp of its record.
     stamp: Stamp,
-    expires: Option<u64>,
-    site: ServedSite,
+    pub(crate) expires: Option<u64>,
+    pub(crate) site: ServedSite,
 }
 
 /// A bundle that another member is about to make current.
@@ -116,6 +118,7 @@ impl Sites {
             states: RwLock::default(),
             roots: watch::Sender::default(),
             host_names: watch::Sender::default(),
+            served_changed: watch::Sender::default(),
             archives: Pool::with_limit(MAX_ARCHIVES),
             temp_dir: OnceLock::new(),
             updates: Semaphore::new(MAX_UPDATES),
@@ -160,19 +163,25 @@ impl Sites {
 
     /// Like [`Self::served`], with the key of the files and the other terms.
     pub fn served_with_key(&self, host: &str) -> Option<ServedSite> {
+        Some(self.current_under(host)?.site)
+    }
+
+    /// Returns the current version of the site that has this name or alias.
+    pub(crate) fn current_under(&self, host: &str) -> Option<CurrentVersion> {
         self.current_version(host).or_else(|| {
-            let site = self.alias_target(host)?;
-            Some(self.current_version(&site)?.into_alias(site))
+            let name = self.alias_target(host)?;
+            let current = self.current_version(&name)?;
+            Some(CurrentVersion { site: current.site.into_alias(name), ..current })
         })
     }
 
     /// Returns the current version of a site, unless it is a preview that has expired.
-    fn current_version(&self, site: &str) -> Option<ServedSite> {
+    fn current_version(&self, site: &str) -> Option<CurrentVersion> {
         // The record decides, so a member serves a version from the moment at which it confirms it.
         let stamp = self.0.parts.records.last(&folder(site))?.stamp;
         let cached = self.0.states.read().get(site).and_then(|state| state.served.clone());
         let current = cached.filter(|current| current.stamp == stamp).or_else(|| self.load_current(site))?;
-        current.expires.is_none_or(|expires| unix_seconds() < expires).then_some(current.site)
+        current.expires.is_none_or(|expires| unix_seconds() < expires).then_some(current)
     }
 
     fn load_current(&self, site: &str) -> Option<CurrentVersion> {
@@ -180,8 +189,9 @@ impl Sites {
         let mut states = self.0.states.write();
         let history = self.load(site);
         let current = history.current()?;
-        let (mut version, Bundle { key, password, .. }, expires) =
-            (current.to_served(), current.bundle, current.expires);
+        let mut version = current.to_served();
+        let Bundle { key, password, .. } = current.bundle;
+        let expires = current.expires;
         let state = states.entry(site.to_owned()).or_default();
         // The pages of a member that has switched a moment earlier ask for the new scripts.
         let next = state.announced(&history);

@@ -11,8 +11,8 @@ use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode, Uri};
 use multiaddr::{Multiaddr, Protocol};
 use pop_api_error::{ApiError, Result};
-use pop_gateway::hosts::{Body, ZoneContext, ZoneHandler};
-use pop_gateway::internal::{LINK_PATH, relay_link};
+use pop_gateway::hosts::Body;
+use pop_gateway::internal::{FilterSettings, HandlerContext, HostHandler, LINK_PATH, Route, relay_link};
 use pop_limiter::TrafficCapReached;
 use pop_net::PeerId;
 use pop_rpc::{ErrorCode, Reporter, ShareForwardParams};
@@ -47,12 +47,14 @@ pub(super) async fn listen(
         Some(Protocol::Ip6(ip)) if !ip.is_unicast_link_local() => Some(ip.into()),
         _ => None,
     };
-    let (listeners, routed) = (node.net.listeners().await?, crate::gateway_urls::local_ip());
+    let listeners = node.net.listeners().await?;
+    let routed = crate::gateway_urls::local_ip();
     let mut own: Vec<_> = listeners.iter().filter_map(ip_of).chain([Ipv4Addr::LOCALHOST.into()]).collect();
     own.sort_by_key(|ip| (Some(*ip) != routed, ip.is_loopback(), ip.is_ipv6(), *ip));
     own.dedup();
     // The default route may lead into a VPN, which the receiver is not in.
-    let (best, any) = (own[0], IpAddr::from(Ipv4Addr::UNSPECIFIED));
+    let best = own[0];
+    let any = IpAddr::from(Ipv4Addr::UNSPECIFIED);
     let is_everywhere = best.is_ipv4() && node.config.listen.iter().filter_map(ip_of).any(|ip| ip == any);
     own.retain(|ip| *ip == best || (is_everywhere && ip.is_ipv4() && !ip.is_loopback()));
     let failed = |error| {
@@ -66,7 +68,8 @@ pub(super) async fn listen(
 
 /// Answers the other members. Never returns. Their services outlive the node, so they must not keep it.
 pub(super) async fn serve_members(node: NodeState) {
-    let (members, links) = (node.roster.links().clone(), node.links.clone());
+    let members = node.roster.links().clone();
+    let links = node.links.clone();
     members.serve(SERVICE, move |request| {
         let response = links.send(request.map(drop));
         async { Ok(response.await?.map(to_member_body)) }
@@ -103,17 +106,16 @@ pub(crate) async fn forward(
     std::future::pending().await
 }
 
-/// Returns the handler for the path of a forwarded link.
-pub(crate) fn find(node: &NodeState, path: &str) -> Option<Arc<dyn ZoneHandler>> {
-    path.strip_prefix(LINK_PATH)?;
-    Some(Arc::new(LinkForwarder(node.clone())))
+/// Returns the route for the paths of forwarded links.
+pub(crate) fn route(node: &NodeState) -> Route {
+    Route::to_handler(Arc::new(LinkForwarder(node.clone())), FilterSettings::for_link(), None)
 }
 
-impl ZoneHandler for LinkForwarder {
+impl HostHandler for LinkForwarder {
     fn respond(
         self: Arc<Self>,
         request: Request<Body>,
-        _: ZoneContext,
+        _: HandlerContext,
     ) -> BoxFuture<'static, Response<Body>> {
         Box::pin(relay_link(request.map(drop), move |wanted, request| async move {
             let node = &self.0;
@@ -142,7 +144,7 @@ impl ZoneHandler for LinkForwarder {
 fn own_url(node: &NodeState) -> Option<String> {
     let url = node.gateway.get()?.https.clone()?;
     let Some(port) = url.strip_prefix(LOCALHOST) else { return Some(url) };
-    // Only a certificate from files has the name then.
+    // The settings name no public host, so a link would point to localhost. A certificate from files may have a public name.
     let certificate =
         crate::certificates::list(node).into_iter().find(|entry| !entry.name.starts_with('*'))?;
     Some(format!("https://{}{port}", certificate.name))

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use pop_config::SellChoice;
 use pop_dag::{BlockSource, Buf, Cid, SourceError};
-use pop_gateway::hosts::{HostError, HostNames, Hosted, PurgeScope};
+use pop_gateway::hosts::{HostError, HostNames, PurgeScope};
 use pop_gateway::{
     Content, ContentGuard, ContentOffer, PriceUnknown, Retrieval, RetrievalError, RetrievalRequest,
     SharedBlocks, UpgradedStream, Upload, UploadError, UploadOptions,
@@ -223,20 +223,6 @@ impl Content for NodeContent {
     /// Handles a WebSocket as a connection from another node.
     fn accept_web_socket(&self, socket: UpgradedStream, client: SocketAddr) {
         self.node.net.accept_web_socket(socket.compat(), client);
-    }
-
-    /// Returns the zone for a request, or else the site with this host name.
-    fn hosted(&self, host: &str, path: &str) -> Option<Hosted> {
-        let link = crate::shares::links::find(&self.node, path);
-        let zone = link.or_else(|| self.node.zones.lookup(host, path)).map(Hosted::Zone);
-        zone.or_else(|| self.node.sites.served(host).map(Hosted::Site))
-            .or_else(|| super::unknown_host::handler(&self.node, host, path))
-            .or_else(|| {
-                let zone = self.node.zones.lookup_wildcard(host, path)?;
-                (!super::unknown_host::is_gateway_host(&self.node, host)).then_some(Hosted::Zone(zone))
-            })
-            .or_else(|| super::unknown_host::missing_preview(&self.node, host))
-            .or_else(|| pop_zones::internal::find_registries(&self.node.zones, host, path).map(Hosted::Zone))
     }
 
     /// Returns the services for sites and signed URLs.

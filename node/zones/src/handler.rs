@@ -7,11 +7,10 @@ use std::sync::atomic::Ordering;
 
 use futures::future::{BoxFuture, OptionFuture};
 use http::{HeaderValue, Request, Response, StatusCode, header};
-use pop_gateway::hosts::{Body, ZoneContext, ZoneHandler};
+use pop_gateway::hosts::Body;
 use pop_gateway::internal::{
-    CacheResult, CountedByServer, ForwardReason, HostCounters, LoginChallenge, MissCause, OriginSocket,
+    CacheResult, ForwardReason, HandlerContext, HostHandler, LoginChallenge, MissCause, OriginSocket,
 };
-use pop_units::ByteCount;
 
 use crate::cache::Cache;
 use crate::comparison::ComparedRequest;
@@ -21,7 +20,6 @@ use crate::lookup::Lookup;
 use crate::origin::RequestBody;
 use crate::policy::PathRule;
 use crate::request::{MEMBER_HEADER, ZoneRequest, ask_for_web_socket};
-use crate::rules::range::content_length;
 use crate::trace::{Staleness, Trace, rule_path};
 use crate::upstream::{FAILED, HIT, PASSED, STALE, STORED};
 use crate::zone::ActiveZone;
@@ -236,47 +234,29 @@ impl Handler {
     }
 }
 
-impl ZoneHandler for Handler {
+impl HostHandler for Handler {
     fn forwards_web_sockets(&self) -> bool {
         self.zone.source.as_mirror().is_none()
     }
 
-    fn needs_signature(&self) -> bool {
-        self.zone.policy.signed
-    }
-
-    fn counters(&self) -> Option<Arc<dyn std::any::Any + Send + Sync>> {
-        Some(Arc::<HostCounters>::clone(&self.zone.counters))
+    fn refusal(&self, _: &str, status: StatusCode, message: &str) -> Option<Response<Body>> {
+        self.zone.source.as_mirror().map(|_| mirror::refusal(status, message))
     }
 
     fn respond(
         self: Arc<Self>,
         request: Request<Body>,
-        context: ZoneContext,
+        context: HandlerContext,
     ) -> BoxFuture<'static, Response<Body>> {
         let (head, body) = request.into_parts();
-        let uncounted = head
-            .extensions
-            .get::<CountedByServer>()
-            .is_none()
-            .then(|| (head.method.clone(), head.uri.clone()));
         Box::pin(async move {
-            let response = if let Some(mirror) = self.zone.source.as_mirror() {
-                Box::pin(mirror::respond(&self, mirror, &head, &context)).await
-            } else {
-                match ZoneRequest::from_client(Arc::clone(&self.zone), head, context, &self.cache.name) {
-                    Ok(request) => self.respond_to_client(request, body).await,
-                    Err(failure) => failure.to_response(),
-                }
-            };
-            // Another server than the gateway does not report what it has sent.
-            if let Some((method, uri)) = uncounted {
-                let result = response.extensions().get::<CacheResult>().copied().unwrap_or_default();
-                let size = content_length(response.headers()).filter(|_| method != http::Method::HEAD);
-                self.zone.counters.count_response(response.status(), result, uri.path());
-                self.zone.counters.count_body(result, ByteCount::new(size.unwrap_or(0)));
+            if let Some(mirror) = self.zone.source.as_mirror() {
+                return Box::pin(mirror::respond(&self, mirror, &head, &context)).await;
             }
-            response
+            match ZoneRequest::from_client(Arc::clone(&self.zone), head, context, &self.cache.name) {
+                Ok(request) => self.respond_to_client(request, body).await,
+                Err(failure) => failure.to_response(),
+            }
         })
     }
 }

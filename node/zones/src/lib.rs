@@ -9,6 +9,7 @@
 
 mod behaviour;
 mod cache;
+mod claim;
 mod comparison;
 mod compress;
 mod download;
@@ -36,6 +37,7 @@ mod policy;
 mod published;
 mod purge;
 mod reader;
+mod released;
 mod request;
 mod response;
 mod resume;
@@ -58,11 +60,14 @@ mod zones;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::claim::ZoneClaim;
     pub use crate::members::{Asker, ClusterLinks, KnownMember};
     pub use crate::unused_rules::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
     pub use crate::zones::cluster::ClusterZones;
-    pub use crate::zones::registries::find_registries;
-    pub use crate::zones::{alias_target, find_rule, remote_holders, unmatched_rules, zone_counters};
+    pub use crate::zones::registries::{is_for_registry, registries_route};
+    pub use crate::zones::{
+        alias_target, find_rule, remote_holders, unmatched_rules, zone_claims, zone_counters,
+    };
 }
 
 pub use pop_config::{Zone, ZonePolicies};

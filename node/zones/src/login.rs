@@ -10,8 +10,7 @@ use std::net::IpAddr;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, Response, StatusCode, header};
 use parking_lot::Mutex;
-use pop_gateway::hosts::ZoneContext;
-use pop_gateway::internal::ClientConnection;
+use pop_gateway::internal::{ClientConnection, Visitor};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::rules::fields;
@@ -54,14 +53,14 @@ struct LoginScope {
 
 impl Login {
     /// Returns the login that a request begins or continues. Without one, it has no connection to the origin of its own.
-    pub(crate) fn of_client(zone: u64, head: &Parts, context: &ZoneContext) -> Option<Self> {
+    pub(crate) fn of_client(zone: u64, head: &Parts, visitor: &Visitor) -> Option<Self> {
         let connection = head.extensions.get::<ClientConnection>()?;
         let is_beginning = has_credential(&head.headers);
         if is_beginning {
             connection.enable_logins::<ConnectionLogins>();
         }
         let mut logins = connection.logins::<ConnectionLogins>()?.0.lock();
-        let scope = LoginScope { zone, host: context.host.clone(), client: context.client };
+        let scope = LoginScope { zone, host: visitor.host_name().to_owned(), client: visitor.client };
         if let Some(open) = logins.iter().find(|open| open.scope == scope) {
             return Some(open.login.clone());
         }

@@ -6,8 +6,7 @@ use std::sync::{Arc, OnceLock};
 use http::request::Parts;
 use http::uri::{Authority, PathAndQuery};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
-use pop_gateway::hosts::{StoredFiles, ZoneContext};
-use pop_gateway::internal::WebSocketRequest;
+use pop_gateway::internal::{FileSource, HandlerContext, WebSocketRequest};
 
 use crate::failure::Failure;
 use crate::fair_limiter::FairPermit;
@@ -90,7 +89,7 @@ pub(crate) struct ZoneRequest {
     pub(crate) conditions: HeaderMap,
     pub(crate) traits: RequestTraits,
     /// The gateway's access to stored files; `None` for the request of a member.
-    pub(crate) files: Option<Arc<dyn StoredFiles>>,
+    pub(crate) files: Option<Arc<dyn FileSource>>,
     /// Whether its response will probably not be stored, so that the owner of its key is of no use.
     pub(crate) skips_owner: AtomicBool,
     /// Whether it validates a suspect entry, which only the origin or its holders can do.
@@ -104,7 +103,7 @@ impl ZoneRequest {
     pub(crate) fn from_client(
         zone: Arc<ActiveZone>,
         mut head: Parts,
-        context: ZoneContext,
+        HandlerContext { visitor, files }: HandlerContext,
         node: &HeaderValue,
     ) -> Result<Self, Failure> {
         let (is_read, headers) = (matches!(head.method, Method::GET | Method::HEAD), &mut head.headers);
@@ -115,7 +114,7 @@ impl ZoneRequest {
             _ if zone.source.drops_header(name) => true,
             // The body of a read is not forwarded, because it is not part of the key.
             "content-length" => is_read,
-            "cache-control" | "pragma" => is_read && !context.is_trusted,
+            "cache-control" | "pragma" => is_read && !visitor.is_trusted,
             _ if name.contains("-method") && !is_read => false,
             // Many servers read an underscore as a hyphen.
             _ if name.contains('_') => is_replaced(&name.replace('_', "-")),
@@ -136,20 +135,21 @@ impl ZoneRequest {
         {
             headers.insert(header::COOKIE, cookies);
         }
-        headers.insert(FORWARDED_FOR, fields::value(context.client.to_string()));
+        headers.insert(FORWARDED_FOR, fields::value(visitor.client.to_string()));
         headers.insert(
             FORWARDED_PROTO,
-            HeaderValue::from_static(if context.is_https { "https" } else { "http" }),
+            HeaderValue::from_static(if visitor.is_https() { "https" } else { "http" }),
         );
         if let Some(name) = zone.config.host() {
-            let host = Some(zone.alias(&context.host)).filter(|alias| !alias.is_empty()).unwrap_or(name);
-            let usual = if context.is_https { 443 } else { 80 };
-            let port = context.port.filter(|port| *port != usual && zone.host != OriginHost::Own);
+            let host =
+                Some(zone.alias(visitor.host_name())).filter(|alias| !alias.is_empty()).unwrap_or(name);
+            let usual = if visitor.is_https() { 443 } else { 80 };
+            let port = visitor.port().filter(|port| *port != usual && zone.host != OriginHost::Own);
             let host = port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
             headers.insert(FORWARDED_HOST, fields::value(host));
         }
         let rule = Arc::clone(zone.rules.find(head.uri.path()));
-        let login = Login::of_client(zone.id, &head, &context);
+        let login = Login::of_client(zone.id, &head, &visitor);
         let headers = &mut head.headers;
         let is_bypass =
             is_web_socket || login.is_some() || login::has_credential(headers) || rule.bypasses(headers);
@@ -165,7 +165,7 @@ impl ZoneRequest {
                 head.uri = target.parse().map_err(|_| Failure::Path)?;
             }
         }
-        Ok(Self { files: Some(context.files), is_bypass, login, ..Self::new(zone, rule, head, node)? })
+        Ok(Self { files: Some(files), is_bypass, login, ..Self::new(zone, rule, head, node)? })
     }
 
     /// Prepares the request of a member, which has prepared the headers of its client.

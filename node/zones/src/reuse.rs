@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
 use http::{HeaderMap, StatusCode};
 use pop_dag::Cid;
-use pop_gateway::hosts::{KEYED_HEADERS, ReusableEntry, ReusableResponse};
+use pop_gateway::hosts::KEYED_HEADERS;
+use pop_gateway::internal::{OfferedEntry, ReuseOffer};
 use pop_units::ByteCount;
 
 use crate::cache::Cache;
@@ -39,7 +39,7 @@ pub(crate) fn offer(
     request: &ZoneRequest,
     entry: &Arc<Entry>,
     clock: u64,
-) -> Option<ReusableResponse> {
+) -> Option<ReuseOffer> {
     let is_keyed = entry
         .selector
         .names
@@ -58,12 +58,15 @@ pub(crate) fn offer(
         clock,
         used_at: AtomicU64::new(u64::MAX),
     };
-    Some(ReusableResponse { root, size, entry: Arc::new(hit) })
+    let body = entry.parts.small.as_ref().map(|body| body.data.clone());
+    Some(ReuseOffer { root, size, body, entry: Arc::new(hit) })
 }
 
-impl ReusableEntry for StoredHit {
+impl OfferedEntry for StoredHit {
     fn age_if_current(&self) -> Option<Duration> {
-        let (Self { cache, zone, .. }, entry, now) = (self, &self.entry.upgrade()?, SystemTime::now());
+        let Self { cache, zone, .. } = self;
+        let entry = &self.entry.upgrade()?;
+        let now = SystemTime::now();
         if entry.freshness.reuse(RequestTraits::default(), now) != Reuse::Fresh
             || entry.changed_at.load(Ordering::Acquire) > self.clock
             || purge::is_purged(&cache.records, &zone.config, entry)
@@ -81,14 +84,7 @@ impl ReusableEntry for StoredHit {
         Some(if self.rule.browser_ttl(entry.status).is_some() { Duration::ZERO } else { age })
     }
 
-    fn body(&self) -> Option<Bytes> {
-        Some(self.entry.upgrade()?.parts.small.as_ref()?.data.clone())
-    }
-
     fn applies_to(&self, request: &HeaderMap) -> bool {
         !self.rule.bypasses(request)
     }
-
-    /// Does nothing, because the server counts all responses.
-    fn record_hit(&self, _: ByteCount) {}
 }

@@ -287,9 +287,12 @@ impl Node {
             files: Arc::new(StoreFiles(self.store.clone())),
         };
         let handler = self.zones.lookup(&context.host, request.uri().path());
-        let handler = handler
-            .or(crate::internal::find_registries(&self.zones, &context.host, request.uri().path()))
-            .unwrap();
+        let handler = handler.unwrap_or_else(|| {
+            use crate::zones::registries::{Registries, is_for_registry, registries_filters};
+            assert!(is_for_registry(&context.host, request.uri().path()), "no zone for {line}");
+            let registries = Arc::new(Registries(self.zones.clone()));
+            pop_gateway::internal::to_zone_handler(registries, registries_filters(), None)
+        });
         tokio::spawn(soon(handler.respond(request, context)))
     }
 

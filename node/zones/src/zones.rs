@@ -1,5 +1,6 @@
 //! The handle to the zones of a node, and their background task.
 
+mod activation;
 pub(crate) mod cluster;
 pub(crate) mod registries;
 mod table;
@@ -14,7 +15,7 @@ use parking_lot::{Mutex, RwLock};
 use pop_api_error::ApiError;
 use pop_config::internal::find_zone;
 use pop_config::{Config, Toggle, Zone, ZonePolicies};
-use pop_gateway::hosts::{Body, PurgeScope, ZoneHandler};
+use pop_gateway::hosts::{Body, PurgeScope};
 use pop_gateway::internal::HostCounters;
 use pop_limiter::Shaper;
 use pop_records::{Confirmations, Records};
@@ -27,7 +28,10 @@ use pop_task::Pool;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
+use self::table::ZoneTable;
 use crate::cache::{Cache, Commit, MAX_COMMITS};
+use crate::claim::ZoneClaim;
+use crate::entry::Entry;
 use crate::explain;
 use crate::handler::Handler;
 use crate::key::without_query;
@@ -41,6 +45,7 @@ use crate::rules::fields;
 use crate::saved;
 use crate::unused_rules::{ZonesByPath, unused_rules};
 use crate::writer;
+use crate::zone::ActiveZone;
 
 /// How long a commit or an entry waits for others that can share its sync or its write.
 const GROUP_DELAY: Duration = Duration::from_millis(20);
@@ -51,14 +56,13 @@ const FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Zones {
     pub(crate) cache: Arc<Cache>,
-    /// In the order in which they apply.
-    handlers: Arc<RwLock<Vec<Arc<Handler>>>>,
+    pub(crate) table: Arc<RwLock<ZoneTable>>,
     policies: Arc<RwLock<ZonePolicies>>,
     /// The zones of other members, as of the last look at the records.
     held: Arc<RwLock<Vec<HeldZone>>>,
     /// The sums of the zones that were removed since the start.
     removed_counts: Arc<Mutex<RequestCounts>>,
-    /// Marked after each change of `handlers`.
+    /// Marked after each change of `table`.
     changed: watch::Sender<()>,
     /// Locked by the one task that writes.
     commits: Arc<tokio::sync::Mutex<mpsc::Receiver<Commit>>>,
@@ -84,7 +88,7 @@ impl Zones {
         let cache = Arc::new(Cache::open(store, pool, records, limits, sender)?);
         Ok(Self {
             cache,
-            handlers: Arc::default(),
+            table: Arc::new(RwLock::new(ZoneTable::new(Vec::new()))),
             policies: Arc::default(),
             held: Arc::default(),
             removed_counts: Arc::default(),
@@ -107,11 +111,10 @@ impl Zones {
     /// a fetch in progress brings their responses back if the old setting returns. If the future is dropped, purges may
     /// be missing.
     pub async fn replace_zones(&self, zones: &[Zone]) {
-        let old = self.handlers.read().clone();
+        let old = self.table.read().handlers.clone();
         self.set_zones(zones);
-        for old in old
-            .iter()
-            .filter(|old| !old.zone.is_remote() && self.find(|zone| zone.id == old.zone.id).is_none())
+        for old in
+            old.iter().filter(|old| !old.zone.is_remote() && self.table.read().find_id(old.zone.id).is_none())
         {
             let zone = &old.zone.config;
             let is_alone = zones.iter().all(|new| new.name() != zone.name() || new.path() == zone.path());
@@ -147,17 +150,6 @@ impl Zones {
     /// Makes this node share the cache with the members of its cluster.
     pub fn set_members(&self, members: Arc<dyn Members>) {
         *self.cache.upstream.members.write() = Some(members);
-    }
-
-    /// Returns the zone for a host in lower case and a path: the one of this host, or else the one for every host with
-    /// the longest path.
-    pub fn lookup(&self, host: &str, path: &str) -> Option<Arc<dyn ZoneHandler>> {
-        Some(self.find_url(host, path)?)
-    }
-
-    /// Returns the zone with the longest wildcard for a host, which applies only if nothing has exactly this name.
-    pub fn lookup_wildcard(&self, host: &str, path: &str) -> Option<Arc<dyn ZoneHandler>> {
-        Some(self.find_wildcard(host, path)?)
     }
 
     /// Answers a request that a member has sent with [`Members::send`]. It is passed to no other member than a holder. If the
@@ -198,7 +190,8 @@ impl Zones {
         let by_alias =
             by_alias.filter(|_| self.find(|zone| zone.config.name().eq_ignore_ascii_case(name)).is_none());
         let name = by_alias.as_ref().map_or(name, |handler| handler.zone.config.name());
-        let zones: Vec<_> = self.handlers.read().iter().map(|handler| handler.zone.config.clone()).collect();
+        let zones: Vec<_> =
+            self.table.read().handlers.iter().map(|handler| handler.zone.config.clone()).collect();
         // A name stands for all zones of its host, which share their purges.
         let named: Vec<_> = zones
             .iter()
@@ -243,7 +236,6 @@ impl Zones {
         let host = uri.host().unwrap_or_default().trim_end_matches('.').to_ascii_lowercase();
         let handler = self
             .find_url(&host, uri.path())
-            .or_else(|| self.find_wildcard(&host, uri.path()))
             .or_else(|| registries::select(self, &host, &mut uri).map(|(handler, _)| handler))
             .ok_or_else(|| no_zone(format!("no zone of this node applies to {url:?}")))?;
         let target =
@@ -258,8 +250,9 @@ impl Zones {
     pub fn find_bodies(&self, roots: Vec<pop_dag::Cid>) -> Vec<pop_rpc::ZoneBody> {
         let find = |root: pop_dag::Cid| {
             let entries = saved::from_object(&self.cache.entries.objects.find_body(&root)?);
-            let (entry, handler) =
-                entries.first().and_then(|entry| Some((entry, self.find(|zone| zone.id == entry.zone)?)))?;
+            let (entry, handler) = entries
+                .first()
+                .and_then(|entry| Some((entry, self.table.read().find_id(entry.zone).cloned()?)))?;
             let (zone, path) = (handler.zone.config.name(), without_query(&entry.target));
             Some(pop_rpc::ZoneBody::new(root.into(), zone.into(), path.into()))
         };
@@ -268,7 +261,8 @@ impl Zones {
 
     /// Returns the zones with their counters. Requests of members count only for the origin.
     pub fn stats(&self) -> Vec<ZoneEntry> {
-        let handlers = self.handlers.read();
+        let table = self.table.read();
+        let handlers = &table.handlers;
         let mut counts = HashMap::<_, usize>::new();
         handlers.iter().for_each(|handler| *counts.entry(handler.zone.config.name()).or_default() += 1);
         let describe = |handler: &Arc<Handler>| {
@@ -292,7 +286,8 @@ impl Zones {
 
     /// Returns the sums of all zones since the start, also of those that were removed.
     pub fn total_counts(&self) -> RequestCounts {
-        let handlers = self.handlers.read();
+        let table = self.table.read();
+        let handlers = &table.handlers;
         let mut total = *self.removed_counts.lock();
         handlers.iter().for_each(|handler| total.add_counts(&handler.zone.counters.total()));
         total
@@ -336,6 +331,19 @@ impl Zones {
         self.write(std::iter::from_fn(|| commits.try_recv().ok()).collect(), true).await;
     }
 
+    /// Returns the zone of an entry, unless that is removed, or has other terms for its path.
+    pub(crate) fn find_entry(&self, entry: &Entry) -> Option<Arc<Handler>> {
+        self.table.read().find_entry(entry).cloned()
+    }
+
+    fn find_url(&self, host: &str, path: &str) -> Option<Arc<Handler>> {
+        self.table.read().find_url(host, path)
+    }
+
+    fn find(&self, is_wanted: impl Fn(&ActiveZone) -> bool) -> Option<Arc<Handler>> {
+        self.table.read().handlers.iter().find(|handler| is_wanted(&handler.zone)).cloned()
+    }
+
     /// Returns the zone that a member asks for, if it may. Only those of this place can make this node ask a holder.
     fn find_for_member<B>(&self, request: &mut Request<B>) -> Option<Arc<Handler>> {
         let value = request.headers_mut().remove(MEMBER_HEADER)?;
@@ -353,7 +361,7 @@ impl Zones {
     }
 
     async fn write(&self, commits: Vec<Commit>, is_flush: bool) {
-        let has_zones = !self.handlers.read().is_empty();
+        let has_zones = !self.table.read().handlers.is_empty();
         let (zones, cache) = (self.clone(), Arc::clone(&self.cache));
         let write = move || {
             writer::commit(&cache, commits);
@@ -377,12 +385,15 @@ impl std::fmt::Debug for Zones {
     }
 }
 
+/// Returns the claims of the active zones for the node's table of routes.
+pub fn zone_claims(zones: &Zones) -> Vec<ZoneClaim> {
+    zones.table.read().claims.clone()
+}
+
 /// Returns the name of each zone with its path, whether it is for the cluster, and its counters.
 pub fn zone_counters(zones: &Zones) -> Vec<(String, bool, Arc<HostCounters>)> {
-    let of = |zone: &crate::zone::ActiveZone| {
-        (zone.config.label(), zone.is_for_cluster(), Arc::clone(&zone.counters))
-    };
-    zones.handlers.read().iter().map(|handler| of(&handler.zone)).collect()
+    let of = |zone: &ActiveZone| (zone.config.label(), zone.is_for_cluster(), Arc::clone(&zone.counters));
+    zones.table.read().handlers.iter().map(|handler| of(&handler.zone)).collect()
 }
 
 /// Returns the path and the options of the rule that applies to a path of the zone with this name, if one does.
@@ -394,7 +405,7 @@ pub fn find_rule(zones: &Zones, name: &str, path: &str) -> Option<(String, Strin
 
 /// Returns a warning for each rule that applies to no request, also in the zones of other members.
 pub fn unmatched_rules(zones: &Zones) -> Vec<Finding> {
-    let handlers = zones.handlers.read().clone();
+    let handlers = zones.table.read().handlers.clone();
     let all: Vec<_> = handlers.iter().map(|handler| handler.zone.config.clone()).collect();
     let all = ZonesByPath::new(&all);
     let mut findings = Vec::new();

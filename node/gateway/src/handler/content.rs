@@ -7,6 +7,7 @@ use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use pop_serving::RetrievalRequest;
 
+use crate::cache_status::CacheStatus;
 use crate::content::PriceUnknown;
 use crate::content::resolved_path::{ContentKind, ResolvedPath};
 use crate::error::{ErrorCaching, HttpError};
@@ -80,8 +81,7 @@ async fn respond_in_format(
     let resolve_time = resolved_at.saturating_duration_since(started).as_secs_f64() * 1e3;
     insert_header(response.headers_mut(), "server-timing", &format!("resolve;dur={resolve_time:.1}"));
     let is_fetched = is_fetched || reader.has_started_retrieval();
-    let cache_status = if is_fetched { "pop; fwd=uri-miss; stored" } else { "pop; hit" };
-    insert_header(response.headers_mut(), "cache-status", cache_status);
+    CacheStatus::of_content(is_fetched).apply(&mut response);
     if is_fetched || request.target.name.is_some() {
         response.extensions_mut().remove::<SentFile>();
     }

@@ -2,7 +2,6 @@
 //!
 //! A name changes what its URLs mean, so no response may be cached for longer than its TTL.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,7 +17,8 @@ use crate::names::{NameRecord, NameService};
 use crate::request::conditional::{self, PreconditionResult};
 use crate::request::content_request::{ContentRequest, NameMount, QueryParameters, RequestTarget, UrlStyle};
 use crate::request::host::{self, HostKind, RequestHost};
-use crate::request::{self, accept, client, query, redirect};
+use crate::request::visitor::Visitor;
+use crate::request::{self, accept, query, redirect};
 use crate::response::disposition::DispositionType;
 use crate::response::redirects;
 use crate::settings::ServedFormats;
@@ -58,10 +58,10 @@ impl<'a> NameRequest<'a> {
     pub(super) fn find(
         state: &'a GatewayState,
         head: &Parts,
-        peer: IpAddr,
+        visitor: &Visitor,
     ) -> Result<Option<Self>, HttpError> {
         let Some(service) = state.content.names() else { return Ok(None) };
-        let host = host::of_request(&state.settings, head, peer)?;
+        let host = visitor.host()?.clone();
         let decode = || decode_path(head.uri.path());
         let (written, position, path) = match host::host_kind(&state.settings.hosts, &host) {
             HostKind::IpnsSubdomain { name } => (from_label(&name), NamePosition::Subdomain, decode()?),
@@ -87,12 +87,13 @@ impl<'a> NameRequest<'a> {
         self,
         state: &Arc<GatewayState>,
         head: &Parts,
-        peer: IpAddr,
+        visitor: &Visitor,
     ) -> Result<Response<Body>, HttpError> {
-        let (settings, query) = (&state.settings, query::parse_query(head.uri.query()));
+        let settings = &state.settings;
+        let query = query::parse_query(head.uri.query());
         state.lists.check_name(&self.name)?;
         self.check_canonical(state, query.raw.as_deref())?;
-        let may_fetch = client::may_retrieve(settings, head, peer, &self.host);
+        let may_fetch = visitor.may_retrieve(settings, &head.headers);
         if accept::wants_ipns_record(&query, &head.headers) {
             return self.respond_with_record(state, &head.headers, &query, may_fetch).await;
         }
@@ -122,8 +123,8 @@ impl<'a> NameRequest<'a> {
             target,
             query,
             format: choice.format.clone(),
-            client: host::client_address(settings, &head.headers, peer),
-            is_local: client::is_local(settings, &head.headers, peer),
+            client: visitor.client,
+            is_local: visitor.is_local(),
             may_fetch,
             spans: head.extensions.get().cloned(),
         };

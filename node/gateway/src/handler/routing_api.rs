@@ -15,6 +15,7 @@ use crate::error::{ErrorCaching, HttpError};
 use crate::headers;
 use crate::names::{NameService, OwnProvider};
 use crate::request::host::{self, HostKind, RequestHost};
+use crate::request::visitor::Visitor;
 use crate::state::GatewayState;
 use crate::upload;
 
@@ -37,17 +38,17 @@ pub(super) struct RoutingRequest<'a> {
 
 impl<'a> RoutingRequest<'a> {
     /// Returns the request if it is for the API, and the API is enabled. On the origin of content, its paths are content.
-    pub(super) fn find(state: &'a GatewayState, head: &'a Parts, peer: IpAddr) -> Option<Self> {
+    pub(super) fn find(state: &'a GatewayState, head: &'a Parts, visitor: &Visitor) -> Option<Self> {
         let rest = head.uri.path().strip_prefix("/routing/v1/").filter(|_| head.method != Method::OPTIONS)?;
         let service = state.content.names().filter(|service| service.is_router())?;
-        let host = host::of_request(&state.settings, head, peer).ok()?;
+        let host = visitor.host().ok()?.clone();
         let is_gateway = host::host_kind(&state.settings.hosts, &host) == HostKind::Gateway;
         (is_gateway && !service.is_dnslink_host(&host.name)).then_some(Self {
             state,
             service,
             head,
             host,
-            peer,
+            peer: visitor.peer,
             rest,
         })
     }

@@ -2,11 +2,11 @@
 //!
 //! A deploy changes what a URL means, so caches must revalidate every response unless `_headers` says otherwise.
 
+mod decrypt;
 mod encoding;
 mod files;
 mod select;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -16,13 +16,17 @@ use pop_serving::internal::{HeaderChanges, RuleOutcome, RulePath, RuleRequest, d
 
 use self::files::{SiteFile, SiteFiles};
 use self::select::{Selection, Variation};
+use crate::cache_status::CacheStatus;
 use crate::content::media_type::{self, Charset};
+use crate::counters::CacheResult;
 use crate::error::{ErrorCaching, HttpError};
 use crate::extensions::SentFile;
+use crate::filters::private_caching::CDN_CACHE_HEADERS;
 use crate::headers;
 use crate::hosts::ServedSite;
 use crate::request::content_request::{ContentRequest, Format, QueryParameters, UrlStyle};
-use crate::request::host::{self, RequestHost};
+use crate::request::host::RequestHost;
+use crate::request::visitor::Visitor;
 use crate::request::{self, redirect};
 use crate::response::file::{self, FileOverrides};
 use crate::response::redirects;
@@ -37,17 +41,21 @@ const RETRY_AFTER: u64 = 5;
 pub(super) async fn respond(
     state: &Arc<GatewayState>,
     site: &ServedSite,
-    host: RequestHost,
+    visitor: &Visitor,
     head: Parts,
-    peer: IpAddr,
 ) -> Response<Body> {
+    let host = RequestHost {
+        is_https: visitor.is_https(),
+        name: visitor.host_name().to_owned(),
+        port: visitor.port(),
+    };
     let path = match request::check_length(&head.uri).and_then(|()| Ok(decode_path(head.uri.path())?)) {
         Ok(path) => path,
         Err(error) => return error.into_response_for(&head.headers),
     };
     let encoded_path = encode_path(path.segments.iter().map(String::as_str), path.has_trailing_slash);
     let mut request = ContentRequest {
-        client: host::client_address(&state.settings, &head.headers, peer),
+        client: visitor.client,
         target: files::target(site.version.root, path.segments, path.has_trailing_slash),
         query: QueryParameters { raw: head.uri.query().map(str::to_owned), ..QueryParameters::default() },
         origin: host.gateway_origin(&[], UrlStyle::Path),
@@ -73,8 +81,8 @@ pub(super) async fn respond(
     };
     let outcome = rules.redirects.find(&url, site.terms.alias_of.is_some());
     let header_rules = site.version.headers.as_ref().map_or(&rules.headers, |own| &own.0);
-    let (mut changes, mut variation) =
-        (header_rules.changes(&host.name, &encoded_path), Variation::default());
+    let mut changes = header_rules.changes(&host.name, &encoded_path);
+    let mut variation = Variation::default();
     let answer = if let Some(name) = &site.terms.alias_of {
         variation.by_conditions = outcome.varies;
         Err(redirect_from_alias(&outcome, &request, &RequestHost { name: name.clone(), ..host }, &head.uri))
@@ -88,13 +96,21 @@ pub(super) async fn respond(
         response
     });
     // Redirects and missing files are the site's own answers too.
-    if response.status().is_redirection() || matches!(response.status().as_u16(), 204 | 404 | 410) {
-        response.headers_mut().entry("cache-status").or_insert(HeaderValue::from_static("pop; hit"));
+    let is_own_answer =
+        response.status().is_redirection() || matches!(response.status().as_u16(), 204 | 404 | 410);
+    if is_own_answer && response.extensions().get::<CacheResult>().is_none() {
+        // The rules have run, so a header that they have set stays as it is.
+        if response.headers().contains_key("cache-status") {
+            response.extensions_mut().insert(CacheStatus::Hit.result());
+        } else {
+            CacheStatus::Hit.apply(&mut response);
+        }
     }
     if variation.by_conditions {
         ["Accept-Language", "Cookie"].iter().for_each(|name| headers::add_vary(response.headers_mut(), name));
     }
-    if variation.by_conditions || variation.by_fallback {
+    // A prepared response has the stored bytes of its file, which are encrypted if the site has a key.
+    if variation.by_conditions || variation.by_fallback || site.terms.key.is_some() {
         response.extensions_mut().remove::<SentFile>();
     }
     if request.is_head() { super::remove_body(response) } else { response }
@@ -137,7 +153,9 @@ async fn respond_to_method(
             // The other redirects would turn the request into a GET, and lose its body.
             let action = rules.action.as_ref().filter(|action| matches!(action.status.as_u16(), 307 | 308));
             let redirect = action.map(|action| select::redirect_for(action, request));
-            return Err(redirect.unwrap_or_else(|| super::method_not_allowed_error(false)));
+            return Err(
+                redirect.unwrap_or_else(|| HttpError::method_not_allowed(headers::allowed_methods(false)))
+            );
         }
     }
     let Selection { file, status, is_substitute } = select::select(files, request, rules, variation).await?;
@@ -186,14 +204,13 @@ async fn respond_with_file(
     };
     let mut response = file::respond(request, &resolved, reader.clone(), overrides).await?;
     if let Some(key) = file.key {
-        response = super::signed::decrypt(response, key);
+        response = decrypt::decrypt(response, key);
     }
     reader.set_head_complete();
     if reader.has_started_retrieval() || files.has_failed() {
         response.extensions_mut().remove::<SentFile>();
     }
-    let status = if reader.has_started_retrieval() { "pop; fwd=uri-miss; stored" } else { "pop; hit" };
-    response.headers_mut().insert("cache-status", HeaderValue::from_static(status));
+    CacheStatus::of_content(reader.has_started_retrieval()).apply(&mut response);
     response.headers_mut().insert(header::CACHE_CONTROL, REVALIDATE);
     if is_svgz {
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("gzip"));
@@ -231,7 +248,7 @@ fn applies_to_substitute(name: &str, values: &[String]) -> bool {
             values.iter().any(|value| value.contains("no-store") || value.contains("no-cache"))
         }
         "content-type" | "content-encoding" | "content-disposition" | "expires" => false,
-        name => !super::signed::CDN_CACHE_HEADERS.contains(&name),
+        name => !CDN_CACHE_HEADERS.contains(&name),
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod deny_list;
 mod errors;
+mod filters;
 mod formats;
 mod headers;
 mod host_commands;

@@ -62,6 +62,7 @@ impl ForwardedLinks {
 }
 
 /// Answers a browser at a server. `send` gets the member in the path, and the request for the rest of it. Cancel safe.
+/// The route needs the filters of a link.
 pub async fn relay_link<F: Future<Output = Result<Response<Body>, StatusCode>>>(
     request: Request<()>,
     send: impl FnOnce(String, Request<()>) -> F,
@@ -84,7 +85,7 @@ pub async fn relay_link<F: Future<Output = Result<Response<Body>, StatusCode>>>(
         *response.headers_mut() = select(&head.headers, &RESPONSE_HEADERS);
         Ok(response)
     };
-    page::protect(relay.await.unwrap_or_else(page::refusal))
+    relay.await.unwrap_or_else(page::refusal)
 }
 
 fn copy_request(request: &Request<()>, uri: Uri) -> Request<()> {

@@ -19,14 +19,6 @@ h1{font-size:1.4rem}ul{padding:0}small,li span{opacity:.75}\
 li{display:flex;gap:1rem;align-items:center;border-top:1px solid #8884}\
 li>:first-child{flex:1;padding:.75rem 0;text-decoration:none}li span{white-space:nowrap}\
 .all{display:block;padding:.8rem;border-radius:.5rem;background:#1a5fb4;color:#fff;text-align:center;text-decoration:none}";
-/// The headers of all responses. They keep the secret out of caches, search engines and `Referer`.
-const PROTECTIONS: [(&str, &str); 5] = [
-    ("cache-control", "no-store"),
-    ("content-security-policy", "sandbox allow-downloads; default-src 'none'; style-src 'unsafe-inline'"),
-    ("referrer-policy", "no-referrer"),
-    ("x-content-type-options", "nosniff"),
-    ("x-robots-tag", "noindex"),
-];
 
 /// Returns the page for a folder, or for the only file. Blocks the thread.
 pub(super) fn render(
@@ -100,13 +92,6 @@ pub(super) fn refusal(status: StatusCode) -> Response<Body> {
     };
     let mut response = document("Not available", &html! { p { (text) } });
     *response.status_mut() = status;
-    response
-}
-
-pub(super) fn protect(mut response: Response<Body>) -> Response<Body> {
-    for (name, value) in PROTECTIONS {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
-    }
     response
 }
 

@@ -1,14 +1,10 @@
 //! The key of a prepared response: everything in a request on which the response depends, as the client has sent it.
 
-use std::net::IpAddr;
-
 use http::request::Parts;
 use http::{Method, Version};
 
-use crate::extensions::RequestTransport;
 use crate::hosts::KEYED_HEADERS;
-use crate::request::host;
-use crate::settings::GatewaySettings;
+use crate::request::visitor::Visitor;
 
 /// The maximum length of a key in bytes. Requests with longer URLs or headers are handled in full each time.
 const MAX_LENGTH: usize = 2048;
@@ -19,7 +15,7 @@ pub(crate) struct RequestKey(Vec<u8>);
 
 impl RequestKey {
     /// Returns the key of a request without a body; `None` if it is not a plain `GET`.
-    pub(crate) fn of(settings: &GatewaySettings, head: &Parts, peer: IpAddr) -> Option<Self> {
+    pub(crate) fn of(visitor: &Visitor, head: &Parts) -> Option<Self> {
         if head.method != Method::GET {
             return None;
         }
@@ -27,21 +23,24 @@ impl RequestKey {
         let flags = [
             head.version == Version::HTTP_11,
             head.version == Version::HTTP_2,
-            head.extensions.get::<RequestTransport>().is_some_and(|transport| transport.is_tls),
-            host::is_trusted_proxy(settings, peer),
+            visitor.is_tls,
+            visitor.is_from_proxy,
         ];
         key.extend(flags.map(u8::from));
         // No part can contain a line feed.
         let mut add = |name: &str, value: &[u8]| {
             [name.as_bytes(), b":", value, b"\n"].into_iter().for_each(|part| key.extend_from_slice(part));
         };
+        // A filter can replace the URL by one without the host.
+        add("", visitor.host_name().as_bytes());
         add(
             head.uri.scheme_str().unwrap_or(""),
             head.uri.authority().map_or("", |at| at.as_str()).as_bytes(),
         );
         add("", head.uri.path_and_query()?.as_str().as_bytes());
         for (name, value) in &head.headers {
-            let (name, value) = (name.as_str(), value.as_bytes());
+            let name = name.as_str();
+            let value = value.as_bytes();
             match name {
                 "host" | "x-forwarded-host" | "x-forwarded-proto" | "cdn-loop" => add(name, value),
                 // A range of a site's file is never compressed.

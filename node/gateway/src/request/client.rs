@@ -6,51 +6,21 @@
 
 use std::net::IpAddr;
 
-use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
-use super::host::{self, RequestHost};
-use crate::settings::GatewaySettings;
-
 /// The headers that proxies add.
-const PROXY_HEADERS: &[&str] =
-    &["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
-
-/// Returns whether missing content may be retrieved for this request, which may cost money.
-pub(crate) fn may_retrieve(
-    settings: &GatewaySettings,
-    head: &Parts,
-    peer: IpAddr,
-    host: &RequestHost,
-) -> bool {
-    let headers = &head.headers;
-    let client = host::client_address(settings, headers, peer);
-    let authority = || match host.port {
-        Some(port) => format!("{}:{port}", host.name),
-        None => host.name.clone(),
-    };
-    settings.fetch_for.iter().any(|net| net.contains(&client))
-        && is_address_known(settings, headers, peer)
-        && !is_cross_site(headers)
-        && !(headers.contains_key(header::ORIGIN) && is_cross_origin(headers, &authority()))
-        && (!client.is_loopback() || prevents_dns_rebinding(&settings.hosts, &host.name))
-}
-
-/// Returns whether the request comes from a program on this machine.
-pub(crate) fn is_local(settings: &GatewaySettings, headers: &HeaderMap, peer: IpAddr) -> bool {
-    host::client_address(settings, headers, peer).is_loopback() && is_address_known(settings, headers, peer)
-}
-
-/// Returns whether the client's address is known. Behind a proxy that does not report it, the request can come from any
-/// client.
-pub(crate) fn is_address_known(settings: &GatewaySettings, headers: &HeaderMap, peer: IpAddr) -> bool {
-    !came_through_proxy(headers)
-        || (host::is_trusted_proxy(settings, peer) && host::has_forwarded_client(headers))
-}
+static PROXY_HEADERS: [HeaderName; 6] = [
+    header::FORWARDED,
+    header::VIA,
+    HeaderName::from_static("x-forwarded-for"),
+    HeaderName::from_static("x-forwarded-host"),
+    HeaderName::from_static("x-forwarded-proto"),
+    HeaderName::from_static("x-real-ip"),
+];
 
 /// Returns whether a proxy has forwarded the request, according to its headers.
 pub(crate) fn came_through_proxy(headers: &HeaderMap) -> bool {
-    PROXY_HEADERS.iter().any(|name| headers.contains_key(*name))
+    headers.keys().any(|name| PROXY_HEADERS.contains(name))
 }
 
 /// Returns whether a browser reports that a page of another origin initiated the request, for example through a link or
@@ -81,7 +51,7 @@ fn matches_authority(origin: &HeaderValue, authority: &str) -> bool {
 }
 
 /// Returns whether a host name cannot result from DNS rebinding, because it is an IP address or a name of this gateway.
-fn prevents_dns_rebinding(hosts: &[String], host: &str) -> bool {
+pub(super) fn prevents_dns_rebinding(hosts: &[String], host: &str) -> bool {
     let mut own = hosts.iter().map(String::as_str).chain(["localhost"]);
     parse_address(host).is_some() || own.any(|own| is_same_or_subdomain(host, own))
 }
@@ -95,6 +65,6 @@ fn is_same_or_subdomain(host: &str, parent: &str) -> bool {
 }
 
 /// Parses a host that is an IP address, with or without brackets.
-fn parse_address(host: &str) -> Option<IpAddr> {
+pub(crate) fn parse_address(host: &str) -> Option<IpAddr> {
     host.trim_start_matches('[').trim_end_matches(']').parse().ok()
 }

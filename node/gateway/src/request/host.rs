@@ -8,7 +8,6 @@ use pop_dag::{Base, Cid};
 use pop_serving::internal::{MAX_LABEL, encode_path};
 
 use crate::error::HttpError;
-use crate::extensions::RequestTransport;
 use crate::request::content_request::{RequestTarget, UrlOrigin, UrlStyle};
 use crate::request::redirect;
 use crate::settings::GatewaySettings;
@@ -69,19 +68,6 @@ pub(crate) fn parse(head: &Parts, is_tls: bool, is_proxy: bool) -> Result<Reques
         None => is_tls,
     };
     Ok(RequestHost { is_https, name, port })
-}
-
-/// Parses the host of a request from `peer`.
-///
-/// # Errors
-/// See [`parse`].
-pub(crate) fn of_request(
-    settings: &GatewaySettings,
-    head: &Parts,
-    peer: IpAddr,
-) -> Result<RequestHost, HttpError> {
-    let is_tls = head.extensions.get::<RequestTransport>().is_some_and(|transport| transport.is_tls);
-    parse(head, is_tls, is_trusted_proxy(settings, peer))
 }
 
 /// Returns the error for an invalid `Host` header.

@@ -11,8 +11,9 @@ use pop_dag::Cid;
 use super::file;
 use crate::error::HttpError;
 use crate::file_spans::FileSpans;
-use crate::hosts::{StoredFileError, StoredFiles, StoredRange};
+use crate::hosts::{StoredFileError, StoredRange};
 use crate::reader::ContentReader;
+use crate::route::handler::FileSource;
 use crate::state::GatewayState;
 
 /// The stored files for one request of a zone.
@@ -21,7 +22,7 @@ pub(crate) struct ZoneFiles {
     pub(crate) spans: Option<Arc<FileSpans>>,
 }
 
-impl StoredFiles for ZoneFiles {
+impl FileSource for ZoneFiles {
     fn read(self: Arc<Self>, parts: Vec<StoredRange>) -> BoxFuture<'static, Result<Body, StoredFileError>> {
         read_parts(Arc::clone(&self.state), parts, None).boxed()
     }

@@ -3,7 +3,6 @@
 //! Each needs a token that was granted for this name, also on loopback. A deploy has the limits of an upload.
 
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -21,6 +20,7 @@ use crate::admission::{UploadLimiter, UploadPermit};
 use crate::error::HttpError;
 use crate::hosts::{self, DeployBody, DeployOptions, HostError, PurgeScope, SiteAction, SiteCommand};
 use crate::request::host_command::HostCommand;
+use crate::request::visitor::Visitor;
 use crate::request::{client, host};
 use crate::state::GatewayState;
 
@@ -31,19 +31,18 @@ impl HostCommand<'_> {
         state: &Arc<GatewayState>,
         head: &Parts,
         body: Body,
-        peer: IpAddr,
+        visitor: &Visitor,
     ) -> Result<Response<Body>, HttpError> {
         let admission = state.uploads.as_ref().ok_or_else(no_tokens_error)?;
         let mut body = super::limit_body(state, admission, head, body);
         let mut result = self.run(state, admission, head, &mut body).await;
         body.discard_rest(admission);
-        if let (Ok(result), true) = (
-            &mut result,
-            client::came_through_proxy(&head.headers) && host::is_trusted_proxy(&state.settings, peer),
-        ) {
-            host::of_request(&state.settings, head, peer)
-                .iter()
-                .for_each(|proxy| use_proxy_in_urls(result, proxy));
+        if visitor.is_from_proxy
+            && client::came_through_proxy(&head.headers)
+            && let Ok(result) = &mut result
+            && let Ok(proxy) = visitor.host()
+        {
+            use_proxy_in_urls(result, proxy);
         }
         let mut response = Response::new(Body::from(format!("{}\n", result?)));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));

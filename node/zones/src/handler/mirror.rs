@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
-use pop_gateway::hosts::{Body, ZoneContext};
-use pop_gateway::internal::MissCause;
+use pop_gateway::hosts::Body;
+use pop_gateway::internal::{HandlerContext, MissCause};
 
 use super::Handler;
 use crate::failure::Failure;
@@ -33,7 +33,7 @@ struct MirrorVisit<'a> {
     handler: &'a Arc<Handler>,
     mirror: &'a Mirror,
     head: &'a Parts,
-    context: &'a ZoneContext,
+    context: &'a HandlerContext,
     /// The client's credentials, once the origin has refused to answer without. Requests with them go past the cache.
     login: Option<HeaderValue>,
     /// Whether the origin has left something out of the last index, because the request had no login.
@@ -47,7 +47,7 @@ pub(super) async fn respond(
     handler: &Arc<Handler>,
     mirror: &Mirror,
     head: &Parts,
-    context: &ZoneContext,
+    context: &HandlerContext,
 ) -> Response<Body> {
     let mut visit = MirrorVisit {
         handler,
@@ -59,7 +59,8 @@ pub(super) async fn respond(
         trace: Trace::default(),
     };
     let result = visit.answer().await;
-    let (zone, path) = (&handler.zone, head.uri.path());
+    let zone = &handler.zone;
+    let path = head.uri.path();
     let failure = result.as_ref().err().map(ToString::to_string);
     let mut response = handler.report(result, visit.trace, zone.rules.find(path), path, |trace, status| {
         match trace.cause(status, false, false) {
@@ -71,26 +72,31 @@ pub(super) async fn respond(
     for name in [TARGET, PREVIOUS, SIZE, MISMATCH] {
         headers.remove(name);
     }
-    headers.extend(PROTECTIONS.map(|(name, value)| (name, HeaderValue::from_static(value))));
+    protect(headers);
     if zone.policy.is_registry() {
         return to_registry_response(response, path, failure.as_deref());
     }
     // The client of a hub cannot resolve a relative link.
-    let scheme = if context.is_https { "https" } else { "http" };
-    let port = context.port.map(|port| format!(":{port}")).unwrap_or_default();
-    edit_links(headers, |target| format!("{scheme}://{}{port}{target}", context.host));
+    let visitor = &context.visitor;
+    let scheme = if visitor.is_https() { "https" } else { "http" };
+    let port = visitor.port().map(|port| format!(":{port}")).unwrap_or_default();
+    edit_links(headers, |target| format!("{scheme}://{}{port}{target}", visitor.host_name()));
     response
 }
 
-/// Checks that a mirror answers this client and method. An open mirror would spend the rate limits of its operator.
-pub(crate) fn admit(method: &Method, context: &ZoneContext) -> Result<(), Failure> {
-    if !context.is_trusted {
-        let why = format!(
-            "this mirror does not serve {}: add its network to gateway_fetch_for, and a proxy to gateway_proxies",
-            context.client
-        );
-        return Err(Failure::Denied { status: StatusCode::FORBIDDEN, why });
-    }
+/// Returns the refusal of a filter as plain text, which the clients of mirrors show whatever they accept.
+pub(crate) fn refusal(status: StatusCode, message: &str) -> Response<Body> {
+    let mut response = Failure::Denied { status, why: message.to_owned() }.to_response();
+    protect(response.headers_mut());
+    response
+}
+
+fn protect(headers: &mut HeaderMap) {
+    headers.extend(PROTECTIONS.map(|(name, value)| (name, HeaderValue::from_static(value))));
+}
+
+/// Checks that a mirror answers this method.
+pub(crate) fn check_method(method: &Method) -> Result<(), Failure> {
     if !matches!(*method, Method::GET | Method::HEAD) {
         let why = "a mirror is read-only: send this request to its origin".to_owned();
         return Err(Failure::Denied { status: StatusCode::METHOD_NOT_ALLOWED, why });
@@ -139,7 +145,7 @@ impl MirrorVisit<'_> {
     /// Asks without the client's login and, after a refusal, with it.
     async fn answer(&mut self) -> Result<Response<Body>, Failure> {
         let Parts { method, headers, .. } = self.head;
-        admit(method, self.context)?;
+        check_method(method)?;
         let wanted = if method == Method::GET { range::parse(headers)? } else { None };
         let mut response = self.resolve().await?;
         if (self.is_redacted || self.mirror.kind.needs_login(response.status(), response.headers()))

@@ -65,7 +65,8 @@ impl ClusterZones {
         let mut known: BTreeMap<_, _> =
             records.list(FOLDER).into_iter().map(|record| (record.key.clone(), record)).collect();
         known.retain(|key, _| key.ends_with(&self.own));
-        let (handlers, mut has_changed) = (self.zones.handlers.read().clone(), false);
+        let handlers = self.zones.table.read().handlers.clone();
+        let mut has_changed = false;
         let failed = |error| ApiError::of(ErrorCode::Storage, &error);
         for zone in handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.role == Role::Holder) {
             let (key, publication) =
@@ -90,8 +91,9 @@ impl ClusterZones {
 
     /// Returns the names and aliases of the active zones that are for the cluster, or of the others.
     pub fn hosts(&self, is_for_cluster: bool) -> BTreeSet<String> {
-        let handlers = self.zones.handlers.read();
-        let zones = handlers
+        let table = self.zones.table.read();
+        let zones = table
+            .handlers
             .iter()
             .map(|handler| &handler.zone)
             .filter(|zone| zone.is_for_cluster() == is_for_cluster);

@@ -5,17 +5,19 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 use percent_encoding::percent_decode_str;
-use pop_gateway::hosts::{Body, PurgeScope, ZoneContext, ZoneHandler};
+use pop_gateway::hosts::{Body, PurgeScope};
+use pop_gateway::internal::{FilterSettings, HandlerContext, HostHandler, Route};
 
 use super::Zones;
 use crate::failure::Failure;
 use crate::handler::Handler;
-use crate::handler::mirror::{admit, edit_links, to_registry_response};
+use crate::handler::mirror::{check_method, edit_links, refusal, to_registry_response};
 
 /// The only registry for which Docker's daemon uses a mirror. It does not name it.
 const DOCKER_HUB: &str = "docker.io";
 
-struct Registries(Zones);
+/// The handler that passes a request to the mirror of the registry that it names.
+pub(crate) struct Registries(pub(crate) Zones);
 
 /// How a client has named a registry.
 pub(super) enum Naming {
@@ -26,20 +28,26 @@ pub(super) enum Naming {
     None,
 }
 
-/// Returns the handler for a request if the node mirrors a registry. Subdomains for content keep all their paths.
-pub fn find_registries(zones: &Zones, host: &str, path: &str) -> Option<Arc<dyn ZoneHandler>> {
-    let is_registry_path = path == "/v2" || path.starts_with("/v2/");
-    if !is_registry_path || host.contains(".ipfs.") || host.contains(".ipns.") {
-        return None;
-    }
+/// Returns the route for all mirrors of registries, if the node has any.
+pub fn registries_route(zones: &Zones) -> Option<Arc<Route>> {
     zones.find(|zone| zone.policy.is_registry())?;
-    Some(Arc::new(Registries(zones.clone())))
+    Some(Arc::new(Route::to_handler(Arc::new(Registries(zones.clone())), registries_filters(), None)))
+}
+
+/// Returns whether a request that has no site or zone takes that route. Subdomains for content keep all their paths.
+pub fn is_for_registry(host: &str, path: &str) -> bool {
+    (path == "/v2" || path.starts_with("/v2/")) && !host.contains(".ipfs.") && !host.contains(".ipns.")
+}
+
+/// Returns the filters of that route. They stand for those of each mirror, whose policy cannot ask for others.
+pub(crate) fn registries_filters() -> FilterSettings {
+    FilterSettings { only_trusted_networks: true, ..FilterSettings::default() }
 }
 
 /// Returns the mirror for a request, and removes its name from the URI.
 pub(super) fn select(zones: &Zones, host: &str, uri: &mut Uri) -> Option<(Arc<Handler>, Naming)> {
-    let handlers = zones.handlers.read();
-    let all: Vec<_> = handlers.iter().filter(|handler| handler.zone.policy.is_registry()).collect();
+    let table = zones.table.read();
+    let all: Vec<_> = table.handlers.iter().filter(|handler| handler.zone.policy.is_registry()).collect();
     let named = |name: &str| all.iter().find(|handler| handler.zone.config.name().eq_ignore_ascii_case(name));
     let parameters = uri.query().into_iter().flat_map(|query| query.split('&'));
     let (names, others): (Vec<_>, Vec<_>) = parameters.partition(|parameter| parameter.starts_with("ns="));
@@ -75,18 +83,22 @@ pub(super) fn without_name(scope: &PurgeScope, name: &str) -> PurgeScope {
     }
 }
 
-impl ZoneHandler for Registries {
+impl HostHandler for Registries {
+    fn refusal(&self, path: &str, status: StatusCode, message: &str) -> Option<Response<Body>> {
+        Some(to_registry_response(refusal(status, message), path, Some(message)))
+    }
+
     fn respond(
         self: Arc<Self>,
         mut request: Request<Body>,
-        context: ZoneContext,
+        context: HandlerContext,
     ) -> BoxFuture<'static, Response<Body>> {
         Box::pin(async move {
             let is_probe = matches!(request.uri().path(), "/v2" | "/v2/");
             let Some((handler, naming)) =
-                select(&self.0, &context.host, request.uri_mut()).filter(|_| !is_probe)
+                select(&self.0, context.visitor.host_name(), request.uri_mut()).filter(|_| !is_probe)
             else {
-                return respond_without_zone(admit(request.method(), &context), is_probe);
+                return respond_without_zone(check_method(request.method()), is_probe);
             };
             let zone = Arc::clone(&handler.zone);
             let mut response = handler.respond(request, context).await;

@@ -108,7 +108,9 @@ fn deploy(content: &ChangingContent, root: Cid, fallbacks: Vec<FallbackRoot>) {
 
 async fn is_prepared(state: &Arc<GatewayState>, path: &str, headers: &[(&str, &str)]) -> bool {
     let (head, body) = request("GET", path, headers).into_parts();
-    match PlainRequest::new(state, &head, &body, LOCAL) {
+    let visitor = find_visitor(state, &head, LOCAL);
+    let route = find_route(state, &visitor, &head).unwrap_or_else(|| Arc::clone(&state.own_route));
+    match PlainRequest::new(state, &route, &visitor, &head, &body) {
         Some(plain) => plain.respond(&head).await.is_some(),
         None => false,
     }

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::extensions::RequestTransport;
+use crate::extensions::Upgrade;
 
 #[tokio::test]
 async fn other_methods_get_a_405() {

@@ -326,3 +326,13 @@ async fn the_deny_list_covers_files_and_their_copies() {
         assert!(answer.starts_with(expected), "{path}: {answer}");
     }
 }
+
+#[tokio::test]
+async fn a_rule_for_cache_status_does_not_change_the_figures() {
+    let state = site(&["a.txt=hello", "_headers=/*\n  Cache-Status: edge; fwd=miss"]);
+    for path in ["/a.txt", "/a.txt", "/a.txt", "/missing"] {
+        let response = send(&state, "GET", path, &[("host", "www.example")]).await;
+        assert_eq!(response.extensions().get(), Some(&crate::counters::CacheResult::Hit), "{path}");
+        assert_eq!(header_text(response.headers(), "cache-status"), "edge; fwd=miss", "{path}");
+    }
+}

@@ -3,8 +3,9 @@
 use std::num::NonZeroU16;
 
 use super::*;
-use crate::hosts::{StoredFileError, StoredFiles, StoredRange, ZoneContext};
-use crate::https_redirect::HttpsRedirect;
+use crate::filters::https::HttpsRedirect;
+use crate::hosts::{StoredFileError, StoredRange, ZoneContext};
+use crate::route::handler::FileSource;
 use crate::settings::CertificateSource;
 use crate::testing::hosting;
 use crate::tls::Acceptor;
@@ -90,8 +91,9 @@ async fn plain_requests_are_redirected_with_their_method() {
     std::fs::write(&chain, &certificate.chain).unwrap();
     std::fs::write(&key, &certificate.key).unwrap();
     let (acceptor, _) = Acceptor::new(&CertificateSource::Files { chain, key }).unwrap();
-    let https_redirect = Some(HttpsRedirect::new(acceptor, NonZeroU16::new(443).unwrap()));
-    let state = Arc::new(GatewayState { https_redirect, ..describing_gateway() });
+    let mut state = describing_gateway();
+    state.filters.https_redirect = Some(HttpsRedirect::new(acceptor, NonZeroU16::new(443).unwrap()));
+    let state = Arc::new(state);
     for (method, path, status, location) in [
         ("GET", "/a?b", "301", "https://www.example/a?b"),
         ("DELETE", "/a", "308", "https://www.example/a"),

@@ -12,7 +12,8 @@ use http::{HeaderValue, Response, StatusCode, header};
 use pop_dag::Cid;
 use pop_units::ByteCount;
 
-use crate::counters::{CacheResult, HostCounters, own_cache_status};
+use crate::cache_status::own_cache_status;
+use crate::counters::{CacheResult, HostCounters};
 use crate::extensions::LINK_PATH;
 use crate::extensions::{HealthCheck, ServedRoot};
 use crate::metrics::{AbortReason, GatewayMetrics};
@@ -118,7 +119,7 @@ impl RequestRecord {
         let elapsed = self.began.elapsed();
         self.status = Some(response.status());
         self.served_root = response.extensions().get::<ServedRoot>().map(|root| root.0);
-        self.result = CacheResult::of(response);
+        self.result = response.extensions().get().copied().unwrap_or_default();
         self.counters = response.extensions_mut().remove();
         self.is_health_check =
             self.counters.is_none() && response.extensions().get::<HealthCheck>().is_some();

@@ -208,7 +208,7 @@ fn only_public_authorities_cannot_certify_reserved_names() {
 
 #[tokio::test]
 async fn only_open_http_challenges_are_answered_before_the_redirect() {
-    use crate::https_redirect::HttpsRedirect;
+    use crate::filters::https::HttpsRedirect;
     use crate::testing;
 
     let folder = tempfile::tempdir().unwrap();
@@ -219,7 +219,7 @@ async fn only_open_http_challenges_are_answered_before_the_redirect() {
     let content = testing::gateway(pop_dag::MemoryBlocks::new()).content.clone();
     let mut state = crate::state::GatewayState::new(testing::settings(), content);
     state.challenges = acceptor.challenges();
-    state.https_redirect = Some(HttpsRedirect::new(acceptor, std::num::NonZeroU16::MAX));
+    state.filters.https_redirect = Some(HttpsRedirect::new(acceptor, std::num::NonZeroU16::MAX));
     let state = Arc::new(state);
     let get = async |token: &str| {
         let request =

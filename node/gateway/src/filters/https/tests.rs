@@ -8,7 +8,8 @@ use http::{HeaderMap, Request};
 use pop_dag::MemoryBlocks;
 
 use super::*;
-use crate::settings::{CertificateSource, UploadSettings};
+use crate::extensions::RequestTransport;
+use crate::settings::{CertificateSource, GatewaySettings, UploadSettings};
 use crate::state::GatewayState;
 use crate::testing::{gateway, request, settings};
 use crate::tls::tests::{NAME, test_certificate};
@@ -33,7 +34,7 @@ fn gateway_with_redirects(port: u16) -> Arc<GatewayState> {
         GatewaySettings { uploads, ..settings() },
         gateway(MemoryBlocks::new()).content.clone(),
     );
-    state.https_redirect = Some(HttpsRedirect::new(acceptor, NonZeroU16::new(port).unwrap()));
+    state.filters.https_redirect = Some(HttpsRedirect::new(acceptor, NonZeroU16::new(port).unwrap()));
     Arc::new(state)
 }
 

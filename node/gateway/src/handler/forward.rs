@@ -1,0 +1,55 @@
+//! The way of a request to the handler of its route. None of the gateway's own paths and headers apply to it.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use http::request::Parts;
+use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
+
+use crate::error::HttpError;
+use crate::extensions::{LoginChallenge, NoTimeLimit, OriginSocket, Upgrade, WebSocketRequest};
+use crate::headers;
+use crate::request::visitor::Visitor;
+use crate::response::stored::ZoneFiles;
+use crate::route::handler::{HandlerContext, HostHandler};
+use crate::state::GatewayState;
+
+/// Passes a request to a handler, without another upgrade than a WebSocket, and without a second name for its host.
+pub(super) async fn respond(
+    state: Arc<GatewayState>,
+    handler: Arc<dyn HostHandler>,
+    visitor: Visitor,
+    mut head: Parts,
+    body: Body,
+) -> Response<Body> {
+    let is_forwarded = head.extensions.get() == Some(&Upgrade::WebSocket) && handler.forwards_web_sockets();
+    if is_forwarded {
+        head.extensions.insert(WebSocketRequest);
+    } else if headers::has_directive(&head.headers, &header::UPGRADE, "websocket") {
+        // The client may already have sent frames, which must not be read as requests.
+        let error = HttpError::new(StatusCode::NOT_IMPLEMENTED, "this server does not forward WebSockets");
+        return error.with_header(header::CONNECTION, HeaderValue::from_static("close")).into_response();
+    }
+    // Other upgrades are only offers. Java's client, for example, offers h2c with each request.
+    head.headers.remove(header::UPGRADE);
+    if let Some(Ok(authority)) =
+        head.uri.authority().map(|authority| HeaderValue::from_str(authority.as_str()))
+    {
+        head.headers.insert(header::HOST, authority);
+        head.uri = head.uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
+    }
+    let files = Arc::new(ZoneFiles { state, spans: head.extensions.get().cloned() });
+    let mut response =
+        handler.respond(Request::from_parts(head, body), HandlerContext { visitor, files }).await;
+    if is_forwarded && response.extensions().get::<OriginSocket>().is_some() {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
+        response.headers_mut().insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+        response.extensions_mut().insert(Upgrade::WebSocket);
+    } else if is_forwarded && response.extensions().get::<LoginChallenge>().is_none() {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    } else if response.status().is_informational() {
+        return HttpError::new(StatusCode::BAD_GATEWAY, "the origin sent no final response").into_response();
+    }
+    response.extensions_mut().insert(NoTimeLimit);
+    response
+}

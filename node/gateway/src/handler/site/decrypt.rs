@@ -1,0 +1,24 @@
+//! The decryption of the files of a protected site.
+
+use axum::body::Body;
+use futures::TryStreamExt;
+use http::{Response, header};
+use http_body::Body as _;
+use pop_serving::internal::BodyKey;
+
+/// Decrypts the body of a response with a file, or with one range of it.
+pub(super) fn decrypt(response: Response<Body>, key: BodyKey) -> Response<Body> {
+    if response.body().is_end_stream() {
+        return response;
+    }
+    let range = response.headers().get(header::CONTENT_RANGE).and_then(|range| range.to_str().ok());
+    let start = range.and_then(|range| range.strip_prefix("bytes ")?.split('-').next()?.parse().ok());
+    let mut offset: u64 = start.unwrap_or(0);
+    response.map(|body| {
+        Body::from_stream(body.into_data_stream().map_ok(move |data| {
+            let plain = key.apply(offset, &data);
+            offset = offset.saturating_add(pop_units::ByteCount::of(&data).get());
+            plain
+        }))
+    })
+}

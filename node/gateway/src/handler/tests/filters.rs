@@ -1,0 +1,291 @@
+//! Every filter against every target, also for responses that are prepared.
+
+use std::num::NonZeroU16;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use pop_serving::internal::{PasswordHash, SigningKeys};
+
+use super::*;
+use crate::extensions::RequestTransport;
+use crate::filters::https::HttpsRedirect;
+use crate::filters::signature::SigningKeySource;
+use crate::filters::{FilterSettings, FilterState};
+use crate::hosts::service::{SiteTerms, served_site};
+use crate::hosts::{Hosted, SiteVersion};
+use crate::link::Link;
+use crate::released::to_zone_handler;
+use crate::route::Router;
+use crate::route::handler::{HandlerContext, HostHandler, OfferedEntry, ReuseOffer};
+use crate::settings::CertificateSource;
+use crate::testing::hosting::HostingContent;
+use crate::tls::Acceptor;
+
+const HOST: &str = "www.example";
+const PATH: &str = "/secret/a.txt";
+/// `user:right` and `user:wrong` in Base64.
+const RIGHT_LOGIN: &str = "Basic dXNlcjpyaWdodA==";
+const WRONG_LOGIN: &str = "Basic dXNlcjp3cm9uZw==";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Site,
+    Zone,
+    /// A zone that a program has taken from `pop-zones`, and serves with a `Content` of its own.
+    ReleasedZone,
+    Link,
+    Refusal,
+    Gateway,
+}
+
+/// The one way in which a request falls short of what all filters want.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Flaw {
+    None,
+    TwoHosts,
+    PlainHttp,
+    OtherNetwork,
+    NoPassword,
+    WrongPassword,
+    NoSignature,
+    ExpiredSignature,
+}
+
+/// A filter with its settings, the flaws that it refuses, and a header that it gives all responses.
+struct Case {
+    settings: FilterSettings,
+    refuses: &'static [(Flaw, u16)],
+    header: Option<(&'static str, &'static str)>,
+}
+
+/// A zone that offers its one response for reuse, and counts its requests.
+struct OfferingZone {
+    root: Cid,
+    requests: AtomicU64,
+}
+
+struct OneRoute(Arc<Route>);
+
+/// A gateway with one target behind the filters of a case.
+struct Fixture {
+    state: Arc<GatewayState>,
+    link: Option<Arc<Link>>,
+    zone: Arc<OfferingZone>,
+    settings: FilterSettings,
+    path: String,
+    keys: SigningKeys,
+    _folder: tempfile::TempDir,
+}
+
+impl HostHandler for OfferingZone {
+    fn respond(
+        self: Arc<Self>,
+        request: Request<Body>,
+        _: HandlerContext,
+    ) -> BoxFuture<'static, Response<Body>> {
+        assert_eq!(request.uri().query(), None, "the zone sees no signature");
+        assert!(!request.headers().contains_key("authorization"), "the zone sees no password");
+        self.requests.fetch_add(1, Ordering::SeqCst);
+        let offer = ReuseOffer { root: self.root, size: ByteCount::new(5), body: None, entry: self };
+        let response = Response::builder().header("cache-control", "public, max-age=60").extension(offer);
+        std::future::ready(response.body(Body::from("hello")).unwrap()).boxed()
+    }
+}
+
+impl OfferedEntry for OfferingZone {
+    fn applies_to(&self, _: &HeaderMap) -> bool {
+        true
+    }
+
+    fn age_if_current(&self) -> Option<Duration> {
+        Some(Duration::ZERO)
+    }
+}
+
+impl Router for OneRoute {
+    fn route(&self, _: &str, _: &str) -> Option<Arc<Route>> {
+        Some(Arc::clone(&self.0))
+    }
+}
+
+impl Fixture {
+    fn new(kind: Kind, filters: &FilterSettings) -> Self {
+        let mut blocks = MemoryBlocks::new();
+        let file = dag::raw(b"hello", &mut blocks);
+        let folder = dag::dir(&[("a.txt", file)], &mut blocks);
+        let root = dag::dir(&[("secret", folder)], &mut blocks);
+        let zone = Arc::new(OfferingZone { root: file, requests: AtomicU64::new(0) });
+        let released = to_zone_handler(zone.clone(), filters.clone(), None);
+        let content = HostingContent::new(blocks, Some(Hosted::Zone(released)));
+        let link = (kind == Kind::Link).then(|| {
+            let blocks = crate::Content::blocks(&*content);
+            let events = tokio::sync::mpsc::channel(16).0;
+            Arc::new(
+                Link::new(blocks, folder.to_string().parse().unwrap(), "secret".into(), events)
+                    .with_filters(filters),
+            )
+        });
+        let version = Arc::new(SiteVersion { root, variants: None, fallbacks: Vec::new(), headers: None });
+        let target = match kind {
+            Kind::Site => Target::Site(served_site(version, SiteTerms::default())),
+            Kind::Zone => Target::Handler(zone.clone()),
+            Kind::Refusal => Target::Refusal(crate::error::HttpError::new(StatusCode::GONE, "hello")),
+            Kind::Gateway | Kind::ReleasedZone | Kind::Link => Target::Gateway,
+        };
+        let mut state = GatewayState::new(settings(), content);
+        if kind != Kind::ReleasedZone {
+            state.router = Arc::new(OneRoute(Arc::new(Route::new(target, filters.clone(), None))));
+        }
+        let secrets = tempfile::tempdir().unwrap();
+        state.filters = filter_state(secrets.path());
+        Self {
+            state: Arc::new(state),
+            link,
+            zone,
+            settings: filters.clone(),
+            path: if kind == Kind::Gateway { format!("/ipfs/{root}{PATH}") } else { PATH.to_owned() },
+            keys: SigningKeys::read(&secrets.path().join("signing")).unwrap(),
+            _folder: secrets,
+        }
+    }
+
+    fn request(&self, flaw: Flaw) -> Request<Body> {
+        let target = match flaw {
+            Flaw::ExpiredSignature => self.keys.sign(HOST, &self.path, 1),
+            _ if flaw == Flaw::NoSignature || !self.settings.needs_signature => self.path.clone(),
+            _ => self.keys.sign(HOST, &self.path, u32::MAX.into()),
+        };
+        let mut headers = vec![("host", if flaw == Flaw::TwoHosts { "other.example" } else { HOST })];
+        if self.settings.password.is_some() && flaw != Flaw::NoPassword {
+            headers
+                .push(("authorization", if flaw == Flaw::WrongPassword { WRONG_LOGIN } else { RIGHT_LOGIN }));
+        }
+        let mut request = request("GET", &format!("https://{HOST}{target}"), &headers);
+        *request.version_mut() = http::Version::HTTP_2;
+        request.extensions_mut().insert(RequestTransport { is_tls: flaw != Flaw::PlainHttp });
+        request
+    }
+
+    /// Returns the head of the response, and whether its body has the content.
+    async fn send(&self, flaw: Flaw) -> (http::response::Parts, bool) {
+        let peer = IpAddr::from(if flaw == Flaw::OtherNetwork { [192, 0, 2, 1] } else { [10, 0, 0, 1] });
+        let request = self.request(flaw);
+        let response = if let Some(link) = &self.link {
+            let head = request.into_parts().0;
+            let visitor = find_visitor(&self.state, &head, peer);
+            Arc::clone(link).handle(&self.state.filters, &visitor, head, None, false).await
+        } else {
+            handle(Arc::clone(&self.state), request, peer).await
+        };
+        let (head, body) = response.into_parts();
+        let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+        (head, body.starts_with(b"hello"))
+    }
+}
+
+/// Returns redirects to HTTPS for the host, and keys for signatures, whose file is `signing` in this folder.
+fn filter_state(folder: &std::path::Path) -> FilterState {
+    let certificate = crate::tls::tests::test_certificate(|params| {
+        params.subject_alt_names.push(rcgen::SanType::DnsName(HOST.try_into().unwrap()));
+    });
+    let [chain, key, signing] = ["chain", "key", "signing"].map(|name| folder.join(name));
+    std::fs::write(&chain, &certificate.chain).unwrap();
+    std::fs::write(&key, &certificate.key).unwrap();
+    std::fs::write(&signing, "0123456789abcdef".repeat(4)).unwrap();
+    let (acceptor, _) = Acceptor::new(&CertificateSource::Files { chain, key }).unwrap();
+    FilterState {
+        https_redirect: Some(HttpsRedirect::new(acceptor, NonZeroU16::new(443).unwrap())),
+        signing_keys: Some(SigningKeySource::new(move || Some(signing.clone()))),
+    }
+}
+
+/// Returns a case for each filter.
+fn cases() -> [Case; 6] {
+    // A new setting does not compile here until it has a case.
+    let open = || FilterSettings {
+        only_trusted_networks: false,
+        password: None,
+        needs_signature: false,
+        has_secret_url: false,
+        is_unlisted: false,
+    };
+    [
+        Case { settings: open(), refuses: &[(Flaw::TwoHosts, 400), (Flaw::PlainHttp, 301)], header: None },
+        Case {
+            settings: FilterSettings { only_trusted_networks: true, ..open() },
+            refuses: &[(Flaw::OtherNetwork, 403)],
+            header: None,
+        },
+        Case {
+            settings: FilterSettings { password: Some(PasswordHash::new("right")), ..open() },
+            refuses: &[(Flaw::NoPassword, 401), (Flaw::WrongPassword, 401)],
+            header: Some(("cache-control", "private")),
+        },
+        Case {
+            settings: FilterSettings { needs_signature: true, ..open() },
+            refuses: &[(Flaw::NoSignature, 403), (Flaw::ExpiredSignature, 403), (Flaw::PlainHttp, 301)],
+            header: Some(("cache-control", "private")),
+        },
+        Case {
+            settings: FilterSettings { has_secret_url: true, ..open() },
+            refuses: &[],
+            header: Some(("cache-control", "no-store")),
+        },
+        Case {
+            settings: FilterSettings { is_unlisted: true, ..open() },
+            refuses: &[],
+            header: Some(("x-robots-tag", "noindex")),
+        },
+    ]
+}
+
+#[tokio::test]
+async fn every_filter_applies_to_every_target_before_and_after_its_response_is_prepared() {
+    for case in cases() {
+        for kind in [Kind::Site, Kind::Zone, Kind::ReleasedZone, Kind::Link, Kind::Refusal, Kind::Gateway] {
+            let fixture = Fixture::new(kind, &case.settings);
+            let served = if kind == Kind::Refusal { 410 } else { 200 };
+            let warming = [(Flaw::None, served); 3];
+            for (flaw, status) in [case.refuses, &warming, case.refuses, &warming].concat() {
+                let (head, has_content) = fixture.send(flaw).await;
+                let context = format!("{kind:?} {flaw:?} {:?}: {head:?}", case.settings);
+                assert_eq!(head.status, status, "{context}");
+                assert_eq!(has_content, flaw == Flaw::None, "{context}");
+                if let Some((name, start)) = case.header {
+                    assert!(header_text(&head.headers, name).starts_with(start), "{context}");
+                }
+            }
+            // The gateway cannot run the filters inside of a released zone, so it must not prepare what they guard.
+            let is_guarded_inside = case.settings.only_trusted_networks || case.settings.password.is_some();
+            let (prepared, zone_requests) = match kind {
+                Kind::ReleasedZone if is_guarded_inside => (0, 6),
+                Kind::Zone | Kind::ReleasedZone => (1, 1),
+                Kind::Site | Kind::Gateway => (1, 0),
+                Kind::Link | Kind::Refusal => (0, 0),
+            };
+            assert_eq!(fixture.state.prepared.table.len(), prepared, "{kind:?} {:?}", case.settings);
+            assert_eq!(
+                fixture.zone.requests.load(Ordering::SeqCst),
+                zone_requests,
+                "{kind:?} {:?}",
+                case.settings
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_prepared_response_is_stored_without_the_changes_of_filters() {
+    let fixture = Fixture::new(Kind::Zone, &FilterSettings::for_link());
+    assert_eq!(header_text(&fixture.send(Flaw::None).await.0.headers, "cache-control"), "no-store");
+    let open = Route::to_handler(fixture.zone.clone(), FilterSettings::default(), None);
+    let mut state = Arc::into_inner(fixture.state).unwrap();
+    state.router = Arc::new(OneRoute(Arc::new(open)));
+    let fixture = Fixture { state: Arc::new(state), ..fixture };
+    let (head, _) = fixture.send(Flaw::None).await;
+    assert_eq!(fixture.zone.requests.load(Ordering::SeqCst), 1);
+    assert_eq!(header_text(&head.headers, "cache-control"), "public, max-age=60");
+    assert!(!head.headers.contains_key("x-robots-tag"));
+}

@@ -1,0 +1,114 @@
+//! The visitor behind a request: the host that it asks for, its address, and how far it is trusted.
+
+use std::net::IpAddr;
+
+use http::request::Parts;
+use http::{HeaderMap, header};
+
+use super::client;
+use super::host::{self, RequestHost};
+use crate::error::HttpError;
+use crate::extensions::RequestTransport;
+use crate::settings::GatewaySettings;
+
+/// What the gateway knows about the sender of a request. It is found once, before the route.
+#[derive(Clone, Debug)]
+pub struct Visitor {
+    /// The host as the client has written it. Only the gateway's own paths get a request with an invalid one.
+    host: Result<RequestHost, HttpError>,
+    /// The name of the host in lower case, if the client has written it differently.
+    lower_name: Option<String>,
+    /// The remote address of the connection.
+    pub(crate) peer: IpAddr,
+    /// Whether the connection uses TLS.
+    pub(crate) is_tls: bool,
+    /// Whether `client` is the real sender, and not a proxy that does not report it.
+    is_address_known: bool,
+    /// The client's address: that of the peer, or the one reported by trusted proxies.
+    pub client: IpAddr,
+    /// Whether the client's address is known, and in the networks that zones trust.
+    pub is_trusted: bool,
+    /// Whether the peer is a trusted proxy. If not, `Forwarded` and `X-Forwarded-` headers may be forged.
+    pub is_from_proxy: bool,
+}
+
+impl Visitor {
+    /// Returns the visitor of a request to the gateway. `is_in_trusted_network` judges the client's address.
+    pub(crate) fn of_request(
+        settings: &GatewaySettings,
+        head: &Parts,
+        peer: IpAddr,
+        is_in_trusted_network: impl FnOnce(IpAddr) -> bool,
+    ) -> Self {
+        let is_tls = head.extensions.get::<RequestTransport>().is_some_and(|transport| transport.is_tls);
+        let is_from_proxy = host::is_trusted_proxy(settings, peer);
+        let client = host::client_address(settings, &head.headers, peer);
+        let is_address_known = !client::came_through_proxy(&head.headers)
+            || (is_from_proxy && host::has_forwarded_client(&head.headers));
+        Self {
+            is_tls,
+            is_address_known,
+            client,
+            is_trusted: is_address_known && is_in_trusted_network(client),
+            is_from_proxy,
+            ..Self::direct(host::parse(head, is_tls, is_from_proxy), peer)
+        }
+    }
+
+    /// Returns an untrusted visitor that has connected without TLS and without a proxy.
+    pub(crate) fn direct(host: Result<RequestHost, HttpError>, peer: IpAddr) -> Self {
+        let name = host.as_ref().map_or("", |host| &host.name);
+        Self {
+            lower_name: name.bytes().any(|byte| byte.is_ascii_uppercase()).then(|| name.to_ascii_lowercase()),
+            host,
+            peer,
+            is_tls: false,
+            is_address_known: true,
+            client: peer.to_canonical(),
+            is_trusted: false,
+            is_from_proxy: false,
+        }
+    }
+
+    /// Returns the host as the client has written it.
+    ///
+    /// # Errors
+    /// The host is invalid, repeated, or missing in an HTTP/1.1 request.
+    pub(crate) fn host(&self) -> Result<&RequestHost, HttpError> {
+        self.host.as_ref().map_err(HttpError::clone)
+    }
+
+    /// Returns the name of the host: in lower case, without port and trailing dot. It is empty if the host is invalid.
+    pub fn host_name(&self) -> &str {
+        self.lower_name.as_deref().unwrap_or_else(|| self.host.as_ref().map_or("", |host| &host.name))
+    }
+
+    /// Returns the port in the client's URL, if it has one.
+    pub fn port(&self) -> Option<u16> {
+        self.host.as_ref().ok()?.port
+    }
+
+    /// Returns whether the client's URL begins with `https`.
+    pub fn is_https(&self) -> bool {
+        self.host.as_ref().is_ok_and(|host| host.is_https)
+    }
+
+    /// Returns whether the request comes from a program on this machine.
+    pub(crate) const fn is_local(&self) -> bool {
+        self.client.is_loopback() && self.is_address_known
+    }
+
+    /// Returns whether missing content may be retrieved for a request with these headers, which may cost money.
+    pub(crate) fn may_retrieve(&self, settings: &GatewaySettings, headers: &HeaderMap) -> bool {
+        let Ok(host) = &self.host else { return false };
+        let authority = || match host.port {
+            Some(port) => format!("{}:{port}", host.name),
+            None => host.name.clone(),
+        };
+        settings.fetch_for.iter().any(|net| net.contains(&self.client))
+            && self.is_address_known
+            && !client::is_cross_site(headers)
+            && !(headers.contains_key(header::ORIGIN) && client::is_cross_origin(headers, &authority()))
+            && (!self.client.is_loopback() || client::prevents_dns_rebinding(&settings.hosts, &host.name))
+    }
+}

@@ -1,0 +1,118 @@
+//! The route of a request: the filters that it passes, and the target that answers it.
+
+pub(crate) mod handler;
+pub(crate) mod host_table;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use http::request::Parts;
+use http::{Response, StatusCode};
+
+use self::handler::HostHandler;
+use crate::counters::HostCounters;
+use crate::error::HttpError;
+use crate::filters::{FilterSettings, Filters};
+use crate::hosts::ServedSite;
+
+/// The `Retry-After` value of a host that the node cannot serve yet, in seconds.
+const RETRY_AFTER: u64 = 10;
+
+/// The node's table of routes.
+pub trait Router: Send + Sync + 'static {
+    /// Returns the route for a host in lower case and a path as the client has sent it, or `None` if the gateway's own paths
+    /// apply. Called once for each request, so it must not wait for I/O.
+    fn route(&self, host: &str, path: &str) -> Option<Arc<Route>>;
+}
+
+/// The filters and the target for a host and a path. A change of a site or a zone makes a new one.
+pub struct Route {
+    pub(crate) target: Target,
+    /// The address of the version or the handler behind the target. The route keeps that alive, so no other one can get it.
+    pub(crate) target_address: usize,
+    pub(crate) settings: FilterSettings,
+    pub(crate) filters: Filters,
+    /// The counters of the site or zone.
+    pub(crate) counters: Option<Arc<HostCounters>>,
+}
+
+/// What answers the requests that the filters have passed.
+pub(crate) enum Target {
+    /// A version of a site, or an alias of one.
+    Site(ServedSite),
+    /// A zone, the mirrors of registries, or a forwarded link.
+    Handler(Arc<dyn HostHandler>),
+    /// Nothing but this error.
+    Refusal(HttpError),
+    /// The gateway's own paths.
+    Gateway,
+}
+
+impl Route {
+    /// Returns the route of a site, whose filters follow from its terms.
+    pub fn to_site(site: ServedSite) -> Self {
+        let settings = FilterSettings {
+            password: site.terms.password,
+            needs_signature: site.needs_signature(),
+            is_unlisted: site.terms.is_preview,
+            ..FilterSettings::default()
+        };
+        let counters = site.terms.counters.clone();
+        Self::new(Target::Site(site), settings, counters)
+    }
+
+    /// Returns the route to a handler.
+    pub fn to_handler(
+        handler: Arc<dyn HostHandler>,
+        settings: FilterSettings,
+        counters: Option<Arc<HostCounters>>,
+    ) -> Self {
+        Self::new(Target::Handler(handler), settings, counters)
+    }
+
+    /// Returns a route that answers each request with an error.
+    pub fn to_refusal(status: StatusCode, message: &str) -> Self {
+        let error = HttpError::new(status, message);
+        let error = if status.is_server_error() { error.with_retry_after(RETRY_AFTER) } else { error };
+        Self::new(Target::Refusal(error), FilterSettings::default(), None)
+    }
+
+    /// Returns the route to the gateway's own paths.
+    pub(crate) fn to_gateway() -> Self {
+        Self {
+            filters: Filters::for_gateway(),
+            ..Self::new(Target::Gateway, FilterSettings::default(), None)
+        }
+    }
+
+    pub(crate) fn new(target: Target, settings: FilterSettings, counters: Option<Arc<HostCounters>>) -> Self {
+        let target_address = match &target {
+            Target::Site(site) => Arc::as_ptr(&site.version).addr(),
+            Target::Handler(handler) => Arc::as_ptr(handler).addr(),
+            Target::Refusal(_) => usize::MAX,
+            Target::Gateway => 0,
+        };
+        Self { target, target_address, filters: Filters::new(&settings), settings, counters }
+    }
+
+    /// Returns whether a response that was prepared on another route is also that of this route's target.
+    pub(crate) const fn has_target_of(&self, other: &Self) -> bool {
+        self.target_address == other.target_address
+    }
+
+    pub(crate) const fn is_gateway(&self) -> bool {
+        matches!(self.target, Target::Gateway)
+    }
+
+    /// Returns the response for a request that a filter has refused, in the form that the clients of the target understand.
+    pub(crate) fn refusal(&self, error: HttpError, head: &Parts) -> Response<Body> {
+        if let Target::Handler(handler) = &self.target
+            && error.status.is_client_error()
+            && let Some(mut response) = handler.refusal(head.uri.path(), error.status, &error.message)
+        {
+            response.headers_mut().extend(error.headers.clone());
+            return response;
+        }
+        error.into_response_for(&head.headers)
+    }
+}

@@ -1,0 +1,95 @@
+//! The interface between the gateway and a target that the node answers itself, such as a zone.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use futures::future::BoxFuture;
+use http::{HeaderMap, Request, Response, StatusCode};
+use pop_dag::{Buf, Cid};
+use pop_units::ByteCount;
+
+use crate::hosts::{StoredFileError, StoredRange};
+use crate::request::visitor::Visitor;
+
+/// A handler for the requests that the filters of its route have passed.
+pub trait HostHandler: Send + Sync + 'static {
+    /// Returns the response to a request. The future is dropped if the client disconnects.
+    ///
+    /// The request is never `CONNECT`, and the handler must take its host from the visitor. Only a client that stops reading is
+    /// timed out, so the handler needs its own deadlines, also for reading the request's body.
+    fn respond(
+        self: Arc<Self>,
+        request: Request<Body>,
+        context: HandlerContext,
+    ) -> BoxFuture<'static, Response<Body>>;
+
+    /// Returns whether the handler also gets requests for WebSockets.
+    fn forwards_web_sockets(&self) -> bool {
+        false
+    }
+
+    /// Returns the refusal of a filter in the handler's own form, if its clients need that to show the message.
+    fn refusal(&self, _path: &str, _status: StatusCode, _message: &str) -> Option<Response<Body>> {
+        None
+    }
+}
+
+/// The visitor of a request, and the handler's access to stored files.
+#[derive(Clone)]
+pub struct HandlerContext {
+    /// The sender of the request.
+    pub visitor: Visitor,
+    /// The source of bodies for cache hits.
+    pub files: Arc<dyn FileSource>,
+}
+
+/// A source of response bodies from stored files, with the gateway's caches, deny list, eviction guard and memory limit.
+pub trait FileSource: Send + Sync + 'static {
+    /// Returns a body with the bytes of `parts`, one after the other, once its first bytes are read. Nothing is retrieved.
+    /// Each part is protected from eviction while it is sent; if a later one is missing, the body fails. Cancel safe.
+    ///
+    /// # Errors
+    /// The first bytes cannot be read, or a root is on the deny list.
+    fn read(self: Arc<Self>, parts: Vec<StoredRange>) -> BoxFuture<'static, Result<Body, StoredFileError>>;
+
+    /// Like [`Self::read`], for a body whose frames go to the client unread, so that `sendfile` can send them.
+    fn read_for_client(
+        self: Arc<Self>,
+        parts: Vec<StoredRange>,
+    ) -> BoxFuture<'static, Result<Body, StoredFileError>>;
+
+    /// Checks a body that is not a stored file.
+    ///
+    /// # Errors
+    /// It is on the deny list.
+    fn check(&self, root: &Cid) -> Result<(), StoredFileError>;
+}
+
+/// An extension of a handler's response, which allows the gateway to send it again without calling the handler.
+///
+/// The gateway does so for a `GET` with the same URL and [`KEYED_HEADERS`](crate::hosts::KEYED_HEADERS) that the filters have
+/// passed, and that has no conditions, `Authorization` and cache directives. A response with status 206 is used for any range.
+#[derive(Clone)]
+pub struct ReuseOffer {
+    /// The CID of the whole body.
+    pub root: Cid,
+    /// The size of this body.
+    pub size: ByteCount,
+    /// The body, unless it is a stored UnixFS file.
+    pub body: Option<Buf>,
+    /// The entry of the handler's cache.
+    pub entry: Arc<dyn OfferedEntry>,
+}
+
+/// The entry of a cache behind a [`ReuseOffer`]. Its methods must not block.
+pub trait OfferedEntry: Send + Sync + 'static {
+    /// Returns whether the handler would answer a request with these headers from its cache. Called before each use.
+    fn applies_to(&self, request: &HeaderMap) -> bool;
+
+    /// Returns the value for `Age` if the handler would still send this response. Called before each use.
+    fn age_if_current(&self) -> Option<Duration>;
+
+    /// Reports a use with the size of its body, for a handler whose route has no counters.
+    fn on_use(&self, _size: ByteCount) {}
+}

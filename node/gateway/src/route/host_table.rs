@@ -1,0 +1,199 @@
+//! The table of hosts, and the rule that decides who owns a host name and a path.
+
+use std::collections::HashMap;
+
+use crate::request::client::parse_address;
+use crate::request::host::is_gateway_host;
+
+/// The length of the longest DNS name, in bytes.
+const MAX_NAME: usize = 253;
+
+/// A site or a zone that wants the paths below a prefix.
+pub trait Claim {
+    /// Returns where it comes from.
+    fn source(&self) -> ClaimSource;
+
+    /// Returns the prefix, which begins and ends with a slash.
+    fn path(&self) -> &str;
+
+    /// Returns whether it also wants paths that only resolve to its prefix, such as `/a/../private/` for `/private/`.
+    fn has_other_spellings(&self) -> bool;
+
+    /// Returns whether it wants a path at this moment.
+    fn covers(&self, path: &str) -> bool;
+}
+
+/// Where a claim comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClaimSource {
+    /// A zone in the settings of this node.
+    Settings,
+    /// The same, published for the cluster. Such zones can divide a host among several members.
+    PublishedSettings,
+    /// The record of a zone that another member holds.
+    MemberZone,
+    /// The record of a site, or of an alias of one.
+    Site,
+}
+
+/// The claim that gets a request.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Owner<'a, C> {
+    /// One for exactly this name, or for every host.
+    Exact(&'a C),
+    /// One for a wildcard, which gives way to any site of this name.
+    Wildcard(&'a C),
+}
+
+/// The claims of a node by host name. The time of a lookup does not depend on their number.
+pub struct HostTable<C> {
+    /// The names under which the gateway serves its own paths.
+    gateway_hosts: Vec<String>,
+    named: HashMap<String, HostClaims<C>>,
+    /// By the domain after `*.`.
+    wildcards: HashMap<String, HostClaims<C>>,
+    every_host: HostClaims<C>,
+}
+
+/// The claims on one name.
+struct HostClaims<C> {
+    own: PathClaims<C>,
+    members: PathClaims<C>,
+    site: Option<C>,
+}
+
+/// Claims of the same rank, among which the longest prefix wins.
+struct PathClaims<C> {
+    by_path: HashMap<String, C>,
+    /// The length of the longest prefix, which bounds the work for a long path.
+    longest: usize,
+    /// The prefixes of the claims with other spellings, which no hash can find.
+    with_spellings: Vec<String>,
+}
+
+impl<C: Claim> HostTable<C> {
+    /// Creates an empty table for a gateway with these names of its own.
+    pub fn new(gateway_hosts: Vec<String>) -> Self {
+        Self {
+            gateway_hosts,
+            named: HashMap::new(),
+            wildcards: HashMap::new(),
+            every_host: HostClaims::new(),
+        }
+    }
+
+    /// Adds a claim on a name in lower case, on `*.DOMAIN`, or with `None` on every host. Of equal claims, the first stays.
+    pub fn insert(&mut self, name: Option<&str>, claim: C) {
+        let claims = match name.map(|name| (name, name.strip_prefix("*."))) {
+            Some((_, Some(domain))) => {
+                self.wildcards.entry(domain.to_owned()).or_insert_with(HostClaims::new)
+            }
+            Some((name, None)) => self.named.entry(name.to_owned()).or_insert_with(HostClaims::new),
+            None => &mut self.every_host,
+        };
+        match claim.source() {
+            ClaimSource::Settings | ClaimSource::PublishedSettings => claims.own.insert(claim),
+            ClaimSource::MemberZone => claims.members.insert(claim),
+            ClaimSource::Site => _ = claims.site.get_or_insert(claim),
+        }
+    }
+
+    /// Returns who owns a host in lower case and a path, or `None` if the gateway does. The first of these wins:
+    ///
+    /// 1. The node's own settings: a zone of this name, then one for every host.
+    /// 2. The records of members: a zone of this name, unless that is one of the gateway's, then a site. No member gets every host.
+    /// 3. The longest wildcard, unless the host is an address or one of the gateway's names.
+    pub fn owner(&self, host: &str, path: &str) -> Option<Owner<'_, C>> {
+        let named = self.named.get(host);
+        let own =
+            named.and_then(|named| named.by_settings(path)).or_else(|| self.every_host.by_settings(path));
+        let exact = own
+            .or_else(|| named?.members.find(path).filter(|_| !self.is_gateway_name(host)))
+            .or_else(|| named?.site.as_ref().filter(|site| site.covers(path)));
+        exact
+            .map(Owner::Exact)
+            .or_else(|| self.wildcard(host, path).filter(|_| !self.is_for_gateway(host)).map(Owner::Wildcard))
+    }
+
+    /// Returns the claim of the longest wildcard for a host and a path.
+    pub fn wildcard(&self, host: &str, path: &str) -> Option<&C> {
+        if self.wildcards.is_empty() || !is_host_name(host) {
+            return None;
+        }
+        host.match_indices('.').find_map(|(dot, _)| {
+            let claims = self.wildcards.get(host.get(dot + 1..)?)?;
+            claims.by_settings(path).or_else(|| claims.members.find(path))
+        })
+    }
+
+    /// Returns whether a zone that this node has not published would get a part of what a member claims. `name` can be a wildcard.
+    pub fn is_reserved(&self, name: &str, path: &str) -> bool {
+        let claim = match name.strip_prefix("*.") {
+            Some(domain) => self.wildcards.get(domain).and_then(|claims| claims.own.find(path)),
+            None => self.owner(name, path).map(|(Owner::Exact(claim) | Owner::Wildcard(claim))| claim),
+        };
+        claim.is_some_and(|claim| claim.source() == ClaimSource::Settings)
+    }
+
+    /// Returns whether a host is one of the gateway's names, or a subdomain of one for content.
+    pub fn is_gateway_name(&self, host: &str) -> bool {
+        is_gateway_host(&self.gateway_hosts, host)
+    }
+
+    /// Returns whether a host is that, or an address.
+    pub fn is_for_gateway(&self, host: &str) -> bool {
+        parse_address(host).is_some() || self.is_gateway_name(host)
+    }
+}
+
+impl<C: Claim> HostClaims<C> {
+    fn new() -> Self {
+        Self { own: PathClaims::new(), members: PathClaims::new(), site: None }
+    }
+
+    /// Returns the node's own zone for a path. If that is published, a member's zone for a longer prefix replaces it.
+    fn by_settings(&self, path: &str) -> Option<&C> {
+        let own = self.own.find(path)?;
+        if own.source() != ClaimSource::PublishedSettings {
+            return Some(own);
+        }
+        self.members.find(path).filter(|member| member.path().len() > own.path().len()).or(Some(own))
+    }
+}
+
+impl<C: Claim> PathClaims<C> {
+    fn new() -> Self {
+        Self { by_path: HashMap::new(), longest: 0, with_spellings: Vec::new() }
+    }
+
+    fn insert(&mut self, claim: C) {
+        if self.by_path.contains_key(claim.path()) {
+            return;
+        }
+        self.longest = self.longest.max(claim.path().len());
+        if claim.has_other_spellings() {
+            self.with_spellings.push(claim.path().to_owned());
+        }
+        self.by_path.insert(claim.path().to_owned(), claim);
+    }
+
+    fn find(&self, path: &str) -> Option<&C> {
+        let start = path.as_bytes().get(..self.longest).unwrap_or(path.as_bytes());
+        let slashes = start.iter().enumerate().rev().filter(|(_, byte)| **byte == b'/');
+        let plain = slashes.filter_map(|(slash, _)| self.by_path.get(path.get(..=slash)?)).next();
+        let known = plain.map_or(0, |claim| claim.path().len());
+        let longer = self.with_spellings.iter().filter(|prefix| prefix.len() > known);
+        let spelled = longer.filter_map(|prefix| self.by_path.get(prefix)).filter(|claim| claim.covers(path));
+        spelled.max_by_key(|claim| claim.path().len()).or(plain)
+    }
+}
+
+/// Returns whether a host could be a DNS name. A wildcard gets no other, because its zone tells the host to the origin.
+fn is_host_name(host: &str) -> bool {
+    let is_word =
+        |label: &str| label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
+    host.len() <= MAX_NAME && host.split('.').all(|label| !label.is_empty() && is_word(label))
+}
+
+#[cfg(test)]
+mod tests;

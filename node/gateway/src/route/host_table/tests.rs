@@ -1,0 +1,117 @@
+use super::ClaimSource::{MemberZone, PublishedSettings, Settings, Site};
+use super::*;
+
+/// A claim that also takes its prefix in upper case if that begins with `/signed`. A site named `expired` takes nothing.
+struct Named {
+    label: String,
+    source: ClaimSource,
+    path: &'static str,
+}
+
+impl Claim for Named {
+    fn source(&self) -> ClaimSource {
+        self.source
+    }
+
+    fn path(&self) -> &str {
+        self.path
+    }
+
+    fn has_other_spellings(&self) -> bool {
+        self.path.starts_with("/signed")
+    }
+
+    fn covers(&self, path: &str) -> bool {
+        path.to_ascii_lowercase().starts_with(self.path) && !self.label.contains("expired")
+    }
+}
+
+fn table() -> HostTable<Named> {
+    let mut table = HostTable::new(vec!["GW.example".to_owned()]);
+    for (source, name, path) in [
+        (Site, "own.example", "/"),
+        (MemberZone, "own.example", "/a/b/c/"),
+        (Settings, "own.example", "/a/"),
+        (Settings, "own.example", "/a/b/"),
+        (Settings, "own.example", "/signed/"),
+        (PublishedSettings, "shared.example", "/"),
+        (PublishedSettings, "shared.example", "/a/b/"),
+        (MemberZone, "shared.example", "/a/"),
+        (Settings, "", "/debian/"),
+        (MemberZone, "", "/pypi/"),
+        (MemberZone, "192.0.2.1", "/"),
+        (MemberZone, "gw.example", "/"),
+        (Site, "home.example", "/"),
+        (MemberZone, "home.example", "/app/"),
+        (Site, "expired.example", "/"),
+        (Settings, "*.example", "/"),
+        (MemberZone, "*.b.example", "/x/"),
+        (MemberZone, "*.org", "/"),
+        (Settings, "*.1", "/"),
+    ] {
+        let label = format!("{source:?} {name}{path}");
+        table.insert(Some(name).filter(|name| !name.is_empty()), Named { label, source, path });
+    }
+    table
+}
+
+#[test]
+fn own_settings_come_before_records_and_exact_names_before_wildcards() {
+    let table = table();
+    let long = format!("/a/{}", "/".repeat(60_000));
+    for (host, path, expected) in [
+        ("own.example", "/", "Site own.example/"),
+        ("own.example", "/a", "Site own.example/"),
+        ("own.example", "/a/", "Settings own.example/a/"),
+        ("own.example", "/a/bé/", "Settings own.example/a/"),
+        ("own.example", "/a/b/c/d", "Settings own.example/a/b/"),
+        ("own.example", &long, "Settings own.example/a/"),
+        ("own.example", "/A/", "Site own.example/"),
+        ("own.example", "/SIGNED/x", "Settings own.example/signed/"),
+        ("shared.example", "/x", "PublishedSettings shared.example/"),
+        ("shared.example", "/a/x", "MemberZone shared.example/a/"),
+        ("shared.example", "/a/b/x", "PublishedSettings shared.example/a/b/"),
+        ("shared.example", "/debian/x", "PublishedSettings shared.example/"),
+        ("192.0.2.1", "/debian/x", "Settings /debian/"),
+        ("192.0.2.1", "/pypi/x", "MemberZone 192.0.2.1/"),
+        ("gw.example", "/", "gateway"),
+        ("bafkqaaa.ipfs.gw.example", "/", "gateway"),
+        ("gw.example", "/debian/", "Settings /debian/"),
+        ("home.example", "/app/", "MemberZone home.example/app/"),
+        ("home.example", "/pypi/", "Site home.example/"),
+        ("home.example", "/other", "Site home.example/"),
+        ("expired.example", "/", "wildcard Settings *.example/"),
+        ("a.b.example", "/x/y", "wildcard MemberZone *.b.example/x/"),
+        ("a.b.example", "/y", "wildcard Settings *.example/"),
+        ("example", "/", "gateway"),
+        (".example", "/", "gateway"),
+        ("a..example", "/", "gateway"),
+        ("*.example", "/", "gateway"),
+        ("127.0.0.1", "/", "gateway"),
+        ("", "/debian/", "Settings /debian/"),
+        ("shared.example", "*", "gateway"),
+    ] {
+        let found = match table.owner(host, path) {
+            Some(Owner::Exact(claim)) => claim.label.clone(),
+            Some(Owner::Wildcard(claim)) => format!("wildcard {}", claim.label),
+            None => "gateway".to_owned(),
+        };
+        assert_eq!(found, expected, "{host} {path:.20}");
+    }
+}
+
+#[test]
+fn only_unpublished_zones_reserve_their_names() {
+    let table = table();
+    for (name, path, is_reserved) in [
+        ("own.example", "/a/b/c/", true),
+        ("other.org", "/debian/main/", true),
+        ("new.example", "/", true),
+        ("*.example", "/a/", true),
+        ("shared.example", "/a/", false),
+        ("other.org", "/", false),
+        ("*.org", "/", false),
+    ] {
+        assert_eq!(table.is_reserved(name, path), is_reserved, "{name}{path}");
+    }
+}

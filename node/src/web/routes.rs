@@ -1,0 +1,163 @@
+//! The node's table of routes. It is replaced as a whole when a site or a zone has changed.
+
+use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+
+use http::StatusCode;
+use pop_gateway::internal::{Claim, ClaimSource, HostTable, LINK_PATH, Owner, Route, Router};
+use pop_sites::internal::{SiteRoute, served_names, site_route, subscribe_served};
+use pop_zones::internal::{ZoneClaim, registries_route, zone_claims};
+use tokio::sync::watch;
+
+use crate::node::NodeState;
+
+/// The routes of all sites, zones and links.
+pub(super) struct Routes {
+    node: NodeState,
+    table: RwLock<Table>,
+    link: Arc<Route>,
+    /// The answer while the node does not know its sites. Any other could be wrong, and be cached by a browser.
+    loading: Arc<Route>,
+    missing_preview: Arc<Route>,
+}
+
+/// The sites and zones at one moment.
+struct Table {
+    hosts: HostTable<HostClaim>,
+    /// The route for all mirrors of registries, if there is any.
+    registries: Option<Arc<Route>>,
+    /// A receiver for each source, from before that was read. A change is marked before it is confirmed, so the request after
+    /// a deploy cannot find the old table.
+    changes: [watch::Receiver<()>; 3],
+}
+
+enum HostClaim {
+    Zone(ZoneClaim),
+    Site(SiteClaim),
+}
+
+/// The name of a site or an alias. Its history is read at its first request, so that a new table is cheap.
+struct SiteClaim {
+    sites: pop_sites::Sites,
+    name: String,
+    route: OnceLock<Option<SiteRoute>>,
+}
+
+impl Routes {
+    pub(super) fn new(node: &NodeState) -> Self {
+        let refusal = |status, message| Arc::new(Route::to_refusal(status, message));
+        Self {
+            node: node.clone(),
+            table: RwLock::new(Table::read(node)),
+            link: Arc::new(crate::shares::links::route(node)),
+            loading: refusal(StatusCode::SERVICE_UNAVAILABLE, "this server has not loaded its sites yet"),
+            missing_preview: refusal(StatusCode::NOT_FOUND, "this preview does not exist, or has expired"),
+        }
+    }
+
+    fn find(&self, table: &Table, host: &str, path: &str) -> Option<Arc<Route>> {
+        let wildcard = match table.hosts.owner(host, path) {
+            Some(Owner::Exact(claim)) => return claim.route(),
+            Some(Owner::Wildcard(claim)) => Some(claim),
+            None => None,
+        };
+        let may_be_site = !table.hosts.is_for_gateway(host);
+        let is_content_path = ["/ipfs/", "/ipns/"].iter().any(|prefix| path.starts_with(prefix));
+        if may_be_site && !is_content_path && self.node.records.is_blank() {
+            return Some(Arc::clone(&self.loading));
+        }
+        if let Some(claim) = wildcard {
+            return claim.route();
+        }
+        if may_be_site && self.node.sites.is_preview_name(host) {
+            return Some(Arc::clone(&self.missing_preview));
+        }
+        table.registries.as_ref().filter(|_| pop_zones::internal::is_for_registry(host, path)).cloned()
+    }
+}
+
+impl Router for Routes {
+    fn route(&self, host: &str, path: &str) -> Option<Arc<Route>> {
+        if path.starts_with(LINK_PATH) {
+            return Some(Arc::clone(&self.link));
+        }
+        let table = self.table.read().unwrap_or_else(PoisonError::into_inner);
+        if table.is_current() {
+            return self.find(&table, host, path);
+        }
+        drop(table);
+        let mut table = self.table.write().unwrap_or_else(PoisonError::into_inner);
+        if !table.is_current() {
+            *table = Table::read(&self.node);
+        }
+        self.find(&table, host, path)
+    }
+}
+
+impl Table {
+    fn read(node: &NodeState) -> Self {
+        let changes =
+            [node.cluster_zones.subscribe(), node.records.subscribe_lasting(), subscribe_served(&node.sites)];
+        let mut hosts = HostTable::new(node.config.gateway_hosts.clone());
+        for claim in zone_claims(&node.zones) {
+            for name in claim.names() {
+                hosts.insert(name, HostClaim::Zone(claim.clone()));
+            }
+        }
+        for name in served_names(&node.sites) {
+            let claim = SiteClaim { sites: node.sites.clone(), name: name.clone(), route: OnceLock::new() };
+            hosts.insert(Some(&name), HostClaim::Site(claim));
+        }
+        Self { hosts, registries: registries_route(&node.zones), changes }
+    }
+
+    fn is_current(&self) -> bool {
+        // The node has the senders, so no channel is closed.
+        !self.changes.iter().any(|changes| changes.has_changed().unwrap_or(false))
+    }
+}
+
+impl HostClaim {
+    fn route(&self) -> Option<Arc<Route>> {
+        match self {
+            Self::Zone(zone) => Some(Arc::clone(zone.route())),
+            Self::Site(site) => Some(Arc::clone(&site.load()?.route)),
+        }
+    }
+}
+
+impl SiteClaim {
+    /// Returns the route of the current version, if the site has one.
+    fn load(&self) -> Option<&SiteRoute> {
+        self.route.get_or_init(|| site_route(&self.sites, &self.name)).as_ref()
+    }
+}
+
+impl Claim for HostClaim {
+    fn source(&self) -> ClaimSource {
+        match self {
+            Self::Zone(zone) => zone.source(),
+            Self::Site(_) => ClaimSource::Site,
+        }
+    }
+
+    fn path(&self) -> &str {
+        match self {
+            Self::Zone(zone) => zone.path(),
+            Self::Site(_) => "/",
+        }
+    }
+
+    fn has_other_spellings(&self) -> bool {
+        match self {
+            Self::Zone(zone) => zone.has_other_spellings(),
+            Self::Site(_) => false,
+        }
+    }
+
+    fn covers(&self, path: &str) -> bool {
+        match self {
+            Self::Zone(zone) => zone.covers(path),
+            Self::Site(site) => site.load().is_some_and(|route| !route.has_expired()),
+        }
+    }
+}

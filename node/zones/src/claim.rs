@@ -1,0 +1,79 @@
+//! A zone as the table of hosts sees it: its names, its paths, and its route with the filters.
+
+use std::sync::{Arc, OnceLock};
+
+use pop_gateway::hosts::ZoneHandler;
+use pop_gateway::internal::{Claim, ClaimSource, FilterSettings, Route};
+
+use crate::handler::Handler;
+use crate::zone::{ActiveZone, Role};
+
+/// The claim of an active zone on its hosts. Clones share it.
+#[derive(Clone)]
+pub struct ZoneClaim(Arc<ClaimedZone>);
+
+struct ClaimedZone {
+    handler: Arc<Handler>,
+    route: Arc<Route>,
+    /// The form for other programs. A gateway keeps its prepared responses only while it gets the same one.
+    released: OnceLock<Arc<dyn ZoneHandler>>,
+}
+
+impl ZoneClaim {
+    pub(crate) fn new(handler: Arc<Handler>) -> Self {
+        let settings = filter_settings(&handler.zone);
+        let counters = Arc::clone(&handler.zone.counters);
+        let route = Arc::new(Route::to_handler(Arc::<Handler>::clone(&handler), settings, Some(counters)));
+        Self(Arc::new(ClaimedZone { handler, route, released: OnceLock::new() }))
+    }
+
+    /// Returns the name and the aliases of the zone, or one `None` if it applies to every host.
+    pub fn names(&self) -> impl Iterator<Item = Option<&str>> {
+        let zone = &self.0.handler.zone;
+        zone.hosts().map(Some).chain(zone.config.host().is_none().then_some(None))
+    }
+
+    /// Returns the route to the zone.
+    pub fn route(&self) -> &Arc<Route> {
+        &self.0.route
+    }
+
+    pub(crate) fn handler(&self) -> &Arc<Handler> {
+        &self.0.handler
+    }
+
+    pub(crate) fn released(&self) -> &OnceLock<Arc<dyn ZoneHandler>> {
+        &self.0.released
+    }
+}
+
+impl Claim for ZoneClaim {
+    fn source(&self) -> ClaimSource {
+        match self.0.handler.zone.role {
+            Role::Alone => ClaimSource::Settings,
+            Role::Holder => ClaimSource::PublishedSettings,
+            Role::Remote => ClaimSource::MemberZone,
+        }
+    }
+
+    fn path(&self) -> &str {
+        self.0.handler.zone.config.path()
+    }
+
+    fn has_other_spellings(&self) -> bool {
+        self.0.handler.zone.policy.signed
+    }
+
+    fn covers(&self, path: &str) -> bool {
+        self.0.handler.zone.covers(path)
+    }
+}
+
+/// Returns the filters that the policy of a zone asks for.
+pub(crate) fn filter_settings(zone: &ActiveZone) -> FilterSettings {
+    FilterSettings {
+        only_trusted_networks: zone.source.as_mirror().is_some(),
+        needs_signature: zone.policy.signed,
+        ..FilterSettings::default()
+    }
+}

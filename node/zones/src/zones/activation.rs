@@ -1,0 +1,155 @@
+//! The change from one table of zones to the next. Its time grows in proportion to the number of zones.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::SystemTime;
+
+use pop_config::{Zone, ZonePolicies};
+use pop_gateway::internal::{Claim, ClaimSource, HostTable};
+
+use super::Zones;
+use super::table::ZoneTable;
+use crate::handler::Handler;
+use crate::key::short_hash;
+use crate::published::HeldZone;
+use crate::zone::{ActiveZone, Role};
+
+/// A zone of this node's settings, before it is active.
+struct OwnClaim<'a> {
+    path: &'a str,
+    source: ClaimSource,
+}
+
+/// The hosts of a set of zones, by the name and the path of each.
+struct Aliases<'a> {
+    by_zone: HashMap<(&'a str, &'a str), Vec<&'a str>>,
+    /// The hosts with the paths for which they have a zone.
+    taken: HashSet<(&'a str, &'a str)>,
+}
+
+impl Zones {
+    /// Makes a new table from these zones of this node, or from its current ones, and from those of other members.
+    pub(super) fn activate(&self, own: Option<&[Zone]>) {
+        let mut table = self.table.write();
+        let current = table.handlers.iter().map(|known| &known.zone).filter(|zone| !zone.is_remote());
+        let own = own.map_or_else(|| current.map(|zone| zone.config.clone()).collect(), <[Zone]>::to_vec);
+        let mut policies = self.policies.read().clone();
+        let held = self.held.read().clone();
+        let mut all = own.clone();
+        for HeldZone { zone, policy, .. } in without_reserved(&held, &own, &policies) {
+            all.extend(policies.set(&zone.label(), policy.clone()).is_ok().then(|| zone.clone()));
+        }
+        let is_first = self.cache.settings.swap(settings_hash(&all, &policies), Ordering::Relaxed) == 0;
+        let now = if is_first { SystemTime::UNIX_EPOCH } else { self.cache.records.now() };
+
+        let mut old: HashMap<_, _> =
+            table.handlers.iter().map(|known| (known.zone.config.label(), &known.zone)).collect();
+        let held: HashMap<_, _> = held.iter().map(|held| (held.zone.label(), held)).collect();
+        let own_aliases = Aliases::new(&own, &policies);
+        let all_aliases = Aliases::new(&all, &policies);
+        let mut handlers = Vec::with_capacity(all.len());
+        for (index, zone) in all.iter().enumerate() {
+            let label = zone.label();
+            let mut active = ActiveZone::new(zone.clone(), policies.get(&label));
+            if index >= own.len() {
+                active.role = Role::Remote;
+            }
+            active.inherited =
+                if active.policy.cluster { &all_aliases } else { &own_aliases }.inherited_by(zone);
+            if let Some(held) = held.get(&label).filter(|_| active.policy.cluster) {
+                active.holders.clone_from(&held.holders);
+                if active.is_remote() && !held.has_origin() {
+                    active.origins.clear();
+                }
+            }
+            let known = old.remove(&label);
+            active.added = known.filter(|known| known.id == active.id).map_or(now, |known| known.added);
+            if let Some(known) = known {
+                active.take_over(known);
+            }
+            handlers.push(Arc::new(Handler { cache: Arc::clone(&self.cache), zone: Arc::new(active) }));
+        }
+        for removed in old.into_values() {
+            self.removed_counts.lock().add_counts(&removed.counters.total());
+        }
+        *table = ZoneTable::new(handlers);
+        drop(table);
+
+        for entry in self.cache.entries.in_memory().iter().filter(|entry| self.find_entry(entry).is_none()) {
+            self.cache.entries.remove(entry);
+        }
+        self.changed.send_replace(());
+    }
+}
+
+impl Claim for OwnClaim<'_> {
+    fn source(&self) -> ClaimSource {
+        self.source
+    }
+
+    fn path(&self) -> &str {
+        self.path
+    }
+
+    fn has_other_spellings(&self) -> bool {
+        false
+    }
+
+    fn covers(&self, path: &str) -> bool {
+        path.starts_with(self.path)
+    }
+}
+
+impl<'a> Aliases<'a> {
+    fn new(zones: &'a [Zone], policies: &'a ZonePolicies) -> Self {
+        let mut aliases = Self { by_zone: HashMap::new(), taken: HashSet::new() };
+        for zone in zones {
+            let hosts: Vec<_> = policies.hosts(zone).collect();
+            aliases.taken.extend(hosts.iter().map(|host| (*host, zone.path())));
+            aliases.by_zone.insert((zone.name(), zone.path()), hosts);
+        }
+        aliases
+    }
+
+    /// Returns the aliases of the zones that a zone has taken its path from, unless they have a zone for that path themselves.
+    fn inherited_by(&self, zone: &'a Zone) -> Vec<String> {
+        let path = zone.path();
+        let prefixes = path.match_indices('/').filter_map(|(slash, _)| path.get(..=slash));
+        let hosts = prefixes.filter_map(|prefix| self.by_zone.get(&(zone.name(), prefix))).flatten();
+        hosts.filter(|host| !self.taken.contains(&(**host, path))).map(|host| (*host).to_owned()).collect()
+    }
+}
+
+/// Returns the zones of other members that this node neither holds itself, nor keeps from a name by its own settings.
+fn without_reserved<'a>(held: &'a [HeldZone], own: &[Zone], policies: &ZonePolicies) -> Vec<&'a HeldZone> {
+    if held.is_empty() {
+        return Vec::new();
+    }
+    let mut labels = HashSet::new();
+    let mut table = HostTable::new(Vec::new());
+    for zone in own {
+        let label = zone.label();
+        let policy = policies.get(&label);
+        let is_published = policy.is_some_and(|policy| policy.cluster);
+        let source = if is_published { ClaimSource::PublishedSettings } else { ClaimSource::Settings };
+        let is_for_every_host = zone.host().is_none() && !policy.is_some_and(|policy| policy.is_registry());
+        for name in policies.hosts(zone).map(Some).chain(is_for_every_host.then_some(None)) {
+            table.insert(name, OwnClaim { path: zone.path(), source });
+        }
+        labels.insert(label);
+    }
+    let is_reserved = |held: &HeldZone| {
+        let mut names = [held.zone.name()].into_iter().chain(held.policy.aliases.iter().map(String::as_str));
+        names.any(|name| table.is_reserved(name, held.zone.path()))
+    };
+    held.iter().filter(|held| !labels.contains(&held.zone.label()) && !is_reserved(held)).collect()
+}
+
+/// Returns the hash by which the sweep notices that the zones or their policies have changed.
+fn settings_hash(zones: &[Zone], policies: &ZonePolicies) -> u64 {
+    let describe = |zone: &Zone| format!("{zone:?} {:?}", policies.get(&zone.label()));
+    let mut texts: Vec<_> = zones.iter().map(describe).collect();
+    texts.sort();
+    short_hash(texts.concat().as_bytes())
+}

@@ -22,8 +22,9 @@ use serde_json::value::RawValue;
 use tokio::net::unix::UCred;
 use tokio::net::{TcpStream, UnixStream};
 
+use crate::cause::SentEvent;
 use crate::socket::{read_api_file, socket_paths};
-use crate::{Error, ErrorCode, Event, Progress};
+use crate::{Error, ErrorCode, Event, Explained, Progress};
 
 /// The timeout of calls. The library requires one, so it is set to a year.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -190,7 +191,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}
 pub type Call<'a, R> = Pin<Box<dyn Future<Output = Result<R, Error>> + Send + 'a>>;
 
 /// The event stream of a long-running method, with an unparsed result.
-type Events = Subscription<Event<Box<RawValue>>>;
+type Events = Subscription<SentEvent<Box<RawValue>>>;
 
 /// The event stream of a long-running method.
 #[derive(Debug)]
@@ -207,9 +208,9 @@ impl<R> Watch<R> {
     /// Fails if the connection is closed before the method has finished.
     pub async fn next(&mut self) -> Result<Event<R>, Error> {
         match next_event(&mut self.events).await? {
-            Event::Progress(report) => Ok(Event::Progress(report)),
-            Event::Done(result) => (self.parse)(&result).map(Event::Done),
-            Event::Failed(error) => Ok(Event::Failed(error)),
+            SentEvent::Progress(report) => Ok(Event::Progress(report.event)),
+            SentEvent::Done(result) => (self.parse)(&result).map(Event::Done),
+            SentEvent::Failed(error) => Ok(Event::Failed(error.event)),
         }
     }
 
@@ -217,19 +218,31 @@ impl<R> Watch<R> {
     ///
     /// # Errors
     /// Fails if the daemon returns an error or the connection is closed.
-    pub async fn finish(mut self, mut progress: impl FnMut(Progress)) -> Result<R, Error> {
+    pub async fn finish(self, mut progress: impl FnMut(Progress)) -> Result<R, Error> {
+        self.finish_explained(|report| progress(report.event)).await.map_err(|error| error.event)
+    }
+
+    /// Like [`Self::finish`], with the causes of notes and of the error. Dropping the future cancels the method.
+    ///
+    /// # Errors
+    /// Fails if the daemon returns an error or the connection is closed.
+    pub async fn finish_explained(
+        mut self,
+        mut progress: impl FnMut(Explained<Progress>),
+    ) -> Result<R, Explained<Error>> {
+        let plain = |error: Error| Explained::new(error, None);
         loop {
-            match self.next().await? {
-                Event::Progress(report) => progress(report),
-                Event::Done(result) => return Ok(result),
-                Event::Failed(error) => return Err(error),
+            match next_event(&mut self.events).await.map_err(plain)? {
+                SentEvent::Progress(report) => progress(report),
+                SentEvent::Done(result) => return (self.parse)(&result).map_err(plain),
+                SentEvent::Failed(error) => return Err(error),
             }
         }
     }
 }
 
 /// Waits for the next event of a long-running method.
-fn next_event(events: &mut Events) -> Call<'_, Event<Box<RawValue>>> {
+fn next_event(events: &mut Events) -> Call<'_, SentEvent<Box<RawValue>>> {
     Box::pin(async move {
         match events.next().await {
             Some(event) => event.map_err(|error| Error::of(ErrorCode::Internal, &error)),

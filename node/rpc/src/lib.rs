@@ -34,6 +34,7 @@
 #[macro_use]
 mod declare;
 
+mod cause;
 mod cid_path;
 mod client;
 mod contract;
@@ -66,6 +67,7 @@ pub mod internal {
     };
 }
 
+pub use cause::{EventCause, Explained};
 pub use cid_path::{CidPath, CidText, ParseCidError};
 pub use client::{Call, Client, Watch};
 #[cfg(feature = "server")]

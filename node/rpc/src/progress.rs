@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 
-use crate::{Error, Transfer};
+use crate::{Error, EventCause, Explained, Transfer};
 
 /// A report about the progress of a long-running API method.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -63,7 +63,9 @@ pub struct Reporter {
 /// The queue of progress reports that have not been received yet.
 #[derive(Debug, Default)]
 struct ReportQueue {
-    waiting: Mutex<VecDeque<Progress>>,
+    waiting: Mutex<VecDeque<Explained<Progress>>>,
+    /// The cause of the error with which the method is about to end.
+    failure: Mutex<Option<EventCause>>,
     arrived: Notify,
 }
 
@@ -116,11 +118,44 @@ impl Reporter {
         }
     }
 
+    /// Like [`Reporter::note`], with a cause by which clients can tell the message from others.
+    pub fn note_with_cause(&self, stage: &str, note: impl Into<String>, cause: EventCause) {
+        self.push_note(stage, note.into(), cause, None);
+    }
+
+    /// Like [`Reporter::note_with_cause`], with the name of what the cause concerns.
+    pub fn note_with_subject(
+        &self,
+        stage: &str,
+        note: impl Into<String>,
+        cause: EventCause,
+        subject: String,
+    ) {
+        self.push_note(stage, note.into(), cause, Some(subject));
+    }
+
+    /// Names the cause of the error that the method returns next.
+    pub fn set_failure_cause(&self, cause: Option<EventCause>) {
+        if let Some(queue) = &self.queue {
+            *queue.failure.lock().unwrap_or_else(PoisonError::into_inner) = cause;
+        }
+    }
+
+    /// Returns the cause that [`Reporter::set_failure_cause`] has named.
+    pub fn failure_cause(&self) -> Option<EventCause> {
+        *self.queue.as_ref()?.failure.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Waits for the next report, forever for a [`Reporter::mute`] reporter. Cancel safe.
     pub async fn next(&self) -> Progress {
+        self.next_explained().await.event
+    }
+
+    /// Like [`Reporter::next`], with the cause of a note. Cancel safe.
+    pub(crate) async fn next_explained(&self) -> Explained<Progress> {
         let Some(queue) = &self.queue else { return std::future::pending().await };
         loop {
-            if let Some(report) = self.try_next() {
+            if let Some(report) = self.try_next_explained() {
                 return report;
             }
             queue.arrived.notified().await;
@@ -129,17 +164,33 @@ impl Reporter {
 
     /// Returns the next progress report if one is queued.
     pub fn try_next(&self) -> Option<Progress> {
+        self.try_next_explained().map(|report| report.event)
+    }
+
+    /// Like [`Reporter::try_next`], with the cause of a note.
+    pub fn try_next_explained(&self) -> Option<Explained<Progress>> {
         let queue = self.queue.as_ref()?;
         queue.waiting.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
     }
 
-    /// Adds a progress report to the queue, or replaces the last one if it is outdated or the queue is full.
+    fn push_note(&self, stage: &str, note: String, cause: EventCause, subject: Option<String>) {
+        let event = Progress { stage: stage.to_owned(), note: Some(note), ..Progress::default() };
+        self.push_explained(Explained { event, cause: Some(cause), subject });
+    }
+
     fn push(&self, report: Progress) {
+        self.push_explained(Explained::new(report, None));
+    }
+
+    /// Adds a progress report to the queue, or replaces the last one if it is outdated or the queue is full.
+    fn push_explained(&self, report: Explained<Progress>) {
         let Some(queue) = &self.queue else { return };
         let mut waiting = queue.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         let supersedes = waiting.back().is_some_and(|last| {
             waiting.len() >= MAX_QUEUED
-                || (last.note.is_none() && report.note.is_none() && last.stage == report.stage)
+                || (last.event.note.is_none()
+                    && report.event.note.is_none()
+                    && last.event.stage == report.event.stage)
         });
         if supersedes {
             waiting.pop_back();
@@ -168,6 +219,17 @@ mod tests {
         assert_eq!(seen.len(), 5);
         assert_eq!(seen[0].done, 2);
         assert_eq!(seen[2].note.as_deref(), Some("b"));
+    }
+
+    #[test]
+    fn causes_reach_the_reader_of_the_queue() {
+        let reporter = Reporter::with_queue();
+        reporter.note_with_subject("write", "text", EventCause::Replaced, "/a".to_owned());
+        reporter.notes_only().set_failure_cause(Some(EventCause::Storage));
+        let note = reporter.try_next_explained().unwrap();
+        assert_eq!(note.cause, Some(EventCause::Replaced));
+        assert_eq!(note.subject.as_deref(), Some("/a"));
+        assert_eq!(reporter.failure_cause(), Some(EventCause::Storage));
     }
 
     #[test]

@@ -9,9 +9,10 @@ use jsonrpsee::{Methods, PendingSubscriptionSink, RpcModule, SubscriptionSink};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use crate::cause::SentEvent;
 use crate::contract::{METHODS, WATCHABLE};
 use crate::dispatch::{JsonApi, RunningMethod, parse_params};
-use crate::{Api, Error, ErrorCode, Event, Reporter, Result};
+use crate::{Api, Error, ErrorCode, Explained, Reporter, Result};
 
 /// The methods that web pages can call. None of them accesses files, exports keys, moves money or stops the daemon.
 const PAGE_METHODS: &[&str] = &[
@@ -122,7 +123,7 @@ async fn watch(api: &dyn JsonApi, allowed: &[&str], params: Option<&str>, pendin
     let Ok(sink) = pending.accept().await else { return };
     let report = async {
         loop {
-            if !send(&sink, &Event::Progress(reporter.next().await)).await {
+            if !send(&sink, &SentEvent::Progress(reporter.next_explained().await)).await {
                 // The subscription was closed, so the `select!` below cancels the method.
                 std::future::pending::<()>().await;
             }
@@ -136,20 +137,20 @@ async fn watch(api: &dyn JsonApi, allowed: &[&str], params: Option<&str>, pendin
         result = running => result,
         () = report => return,
     };
-    while let Some(report) = reporter.try_next() {
-        if !send(&sink, &Event::Progress(report)).await {
+    while let Some(report) = reporter.try_next_explained() {
+        if !send(&sink, &SentEvent::Progress(report)).await {
             return;
         }
     }
     let last = match result {
-        Ok(result) => Event::Done(result),
-        Err(error) => Event::Failed(error),
+        Ok(result) => SentEvent::Done(result),
+        Err(error) => SentEvent::Failed(Explained::new(error, reporter.failure_cause())),
     };
     send(&sink, &last).await;
 }
 
 /// Sends an event of a long-running method to the subscriber. Returns false if the subscription was closed.
-async fn send(sink: &SubscriptionSink, event: &Event<Box<RawValue>>) -> bool {
+async fn send(sink: &SubscriptionSink, event: &SentEvent<Box<RawValue>>) -> bool {
     match serde_json::value::to_raw_value(event) {
         Ok(message) => sink.send(message).await.is_ok(),
         Err(_) => false,

@@ -1,0 +1,85 @@
+//! The causes of notes and errors of long-running methods.
+//!
+//! `Progress` and `Error` cannot get a field. So the cause is a further member of their JSON objects, which released clients ignore.
+
+use serde::{Deserialize, Serialize};
+
+use crate::Error;
+
+/// The reason for a note or an error of a long-running method.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum EventCause {
+    /// The node cannot connect to a peer.
+    Unreachable,
+    /// A provider or this node has refused the deal.
+    Refused,
+    /// The store of this node is full, or cannot write.
+    Storage,
+    /// The node pays a provider.
+    Payment,
+    /// The output has replaced a file. The subject is its path.
+    Replaced,
+    /// Any other cause, also one that only a later version knows.
+    #[serde(other)]
+    Other,
+}
+
+/// A progress report or an error with its cause.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Explained<T> {
+    /// The report or the error.
+    #[serde(flatten)]
+    pub event: T,
+    /// The cause, if the daemon names one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<EventCause>,
+    /// What the cause concerns, such as a path.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+}
+
+impl<T> Explained<T> {
+    /// Adds a cause to a report or an error.
+    pub const fn new(event: T, cause: Option<EventCause>) -> Self {
+        Self { event, cause, subject: None }
+    }
+}
+
+/// An [`Event`](crate::Event) as it is sent: with its cause.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum SentEvent<T> {
+    Progress(Explained<crate::Progress>),
+    Done(T),
+    Failed(Explained<Error>),
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ErrorCode, Event, Progress};
+
+    #[test]
+    fn a_released_client_ignores_the_cause() {
+        let error = Error::new(ErrorCode::TimedOut, "no answer");
+        let failed = SentEvent::<u8>::Failed(Explained::new(error.clone(), Some(EventCause::Unreachable)));
+        let json = serde_json::to_string(&failed).unwrap();
+        assert_eq!(json, r#"{"failed":{"code":"timed_out","message":"no answer","cause":"unreachable"}}"#);
+        assert_eq!(serde_json::from_str::<Event<u8>>(&json).unwrap(), Event::Failed(error));
+        let note = SentEvent::<u8>::Progress(Explained::new(Progress::default(), Some(EventCause::Payment)));
+        let json = serde_json::to_string(&note).unwrap();
+        assert_eq!(serde_json::from_str::<Event<u8>>(&json).unwrap(), Event::Progress(Progress::default()));
+    }
+
+    #[test]
+    fn errors_of_earlier_and_later_daemons_are_read() {
+        for (member, cause) in [("", None), (r#","cause":"eclipse""#, Some(EventCause::Other))] {
+            let json = format!(r#"{{"code":"storage","message":"full"{member}}}"#);
+            let expected = Explained::new(Error::new(ErrorCode::Storage, "full"), cause);
+            assert_eq!(serde_json::from_str::<Explained<Error>>(&json).unwrap(), expected);
+        }
+    }
+}

@@ -14,7 +14,7 @@ use pop_dag::unixfs::{
 };
 use pop_dag::walk::{ByteRange, Walk};
 use pop_dag::{BlockSource, Cid, DagScope, Scope, is_leaf};
-use pop_rpc::{CidPath, ErrorCode, Reporter};
+use pop_rpc::{CidPath, ErrorCode, EventCause, Reporter};
 use pop_store::Store;
 use pop_store::internal::InPlace;
 use pop_task::unix_seconds;
@@ -195,10 +195,10 @@ fn find_existing(store: &dyn BlockSource, root: Cid, destination: &Path) -> Vec<
 fn report_replaced(mut files: Vec<(PathBuf, u64)>, progress: &Reporter) {
     files.retain(|(path, inode)| path.symlink_metadata().is_ok_and(|now| now.ino() != *inode));
     files.sort();
-    files
-        .iter()
-        .take(MAX_NAMED)
-        .for_each(|(path, _)| progress.note("write", format!("replaced {}", path.display())));
+    for (path, _) in files.iter().take(MAX_NAMED) {
+        let path = path.display().to_string();
+        progress.note_with_subject("write", format!("replaced {path}"), EventCause::Replaced, path);
+    }
     if files.len() > MAX_NAMED {
         progress.note("write", format!("replaced {} more files", files.len() - MAX_NAMED));
     }
@@ -287,5 +287,16 @@ mod tests {
         let notes: String =
             std::iter::from_fn(|| progress.try_next()).filter_map(|report| report.note).collect();
         assert!(notes.contains("outside") && notes.contains("../../etc/passwd"), "{notes}");
+    }
+
+    #[test]
+    fn the_note_about_a_replaced_file_has_its_path_as_subject() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let earlier_inode = file.path().metadata().unwrap().ino() + 1;
+        let progress = Reporter::with_queue();
+        report_replaced(vec![(file.path().to_owned(), earlier_inode)], &progress);
+        let note = progress.try_next_explained().unwrap();
+        assert_eq!(note.cause, Some(EventCause::Replaced));
+        assert_eq!(note.subject.as_deref(), file.path().to_str());
     }
 }

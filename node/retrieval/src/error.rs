@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use pop_api_error::ApiError;
-use pop_rpc::ErrorCode;
+use pop_rpc::{ErrorCode, EventCause};
 use pop_serving::RetrievalError;
 use pop_task::PoolClosed;
 use pop_upstream::UpstreamError;
@@ -18,6 +18,10 @@ pub struct SourceFailure {
     api: ApiError,
     /// The error for HTTP requests, if it does not follow from the other one.
     http: Option<Box<RetrievalError>>,
+    /// The cause for clients of the control API, if the source names one.
+    cause: Option<EventCause>,
+    /// The reason for an HTTP response with status 404, if it is shorter than the message.
+    tried: Option<String>,
 }
 
 /// What a failure of a source means for the retrieval.
@@ -56,13 +60,34 @@ impl SourceFailure {
 
     /// Creates an error with this code, message and hint for callers of the control API.
     pub fn new(kind: FailureKind, error: impl Into<ApiError>) -> Self {
-        Self { kind, api: error.into(), http: None }
+        Self { kind, api: error.into(), http: None, cause: None, tried: None }
     }
 
     /// Sets the error for HTTP requests.
     #[must_use]
     pub fn with_http(self, error: RetrievalError) -> Self {
         Self { http: Some(Box::new(error)), ..self }
+    }
+
+    /// Sets the cause for clients of the control API.
+    #[must_use]
+    pub fn with_cause(self, cause: EventCause) -> Self {
+        Self { cause: Some(cause), ..self }
+    }
+
+    /// Sets the reason for an HTTP response with status 404, which says by itself that the content was not found.
+    #[must_use]
+    pub fn with_tried(self, tried: String) -> Self {
+        Self { tried: Some(tried), ..self }
+    }
+
+    /// Returns the cause for clients of the control API, if the source names one.
+    pub const fn event_cause(&self) -> Option<EventCause> {
+        self.cause
+    }
+
+    fn tried(&self) -> &str {
+        self.tried.as_deref().unwrap_or(&self.api.0.message)
     }
 
     /// Returns whether this error says nothing, because the source did not apply.
@@ -83,10 +108,15 @@ impl SourceFailure {
         }
         errors.sort_by_key(|error| error.kind == FailureKind::NotFound);
         let message = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+        let tried = errors.iter().map(Self::tried).collect::<Vec<_>>().join("; ");
+        let unreachable =
+            errors.iter().filter_map(Self::event_cause).find(|cause| *cause == EventCause::Unreachable);
         let Some(mut first) = errors.into_iter().next() else {
             return Self::not_found("no source has the content");
         };
         first.api.0.message = message;
+        first.tried = Some(tried);
+        first.cause = unreachable.or(first.cause);
         first
     }
 }
@@ -102,7 +132,7 @@ impl From<SourceFailure> for RetrievalError {
         let why = error.api.0.message;
         match (error.http, error.api.0.code) {
             (Some(http), _) => *http,
-            (None, ErrorCode::NotFound) => Self::NotFound { tried: why.replace("not found: ", "") },
+            (None, ErrorCode::NotFound) => Self::NotFound { tried: error.tried.unwrap_or(why) },
             (None, ErrorCode::TimedOut) => Self::TimedOut { tried: why },
             (None, ErrorCode::Storage) => Self::StoreFull { why },
             (None, ErrorCode::Interrupted) => Self::Stopped,
@@ -113,7 +143,7 @@ impl From<SourceFailure> for RetrievalError {
 
 impl From<pop_store::Error> for SourceFailure {
     fn from(error: pop_store::Error) -> Self {
-        Self::new(FailureKind::Final, error)
+        Self::new(FailureKind::Final, error).with_cause(EventCause::Storage)
     }
 }
 
@@ -148,6 +178,18 @@ impl From<UpstreamError> for SourceFailure {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_cause_and_the_reasons_for_http_survive_the_combination() {
+        let peers = SourceFailure::not_found("not found: 2 peers").with_tried("2 peers".to_owned());
+        let combined = SourceFailure::combine(vec![SourceFailure::not_found("a"), peers]);
+        assert_eq!(combined.to_string(), "a; not found: 2 peers");
+        let http = RetrievalError::from(combined);
+        assert!(matches!(&http, RetrievalError::NotFound { tried } if tried == "a; 2 peers"), "{http:?}");
+        let unreachable = SourceFailure::unavailable("b").with_cause(EventCause::Unreachable);
+        let combined = SourceFailure::combine(vec![SourceFailure::unavailable("a"), unreachable]);
+        assert_eq!(combined.event_cause(), Some(EventCause::Unreachable));
+    }
 
     #[test]
     fn content_is_not_found_only_if_all_sources_say_so() {

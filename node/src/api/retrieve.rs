@@ -236,7 +236,10 @@ pub(super) async fn retrieve(
     }
     let key = job.request.private.as_ref().and_then(|private| private.key);
     let is_search = matches!(job.choice, SourceChoice::All) && job.request.peers.is_empty();
-    let retrieved = node.retriever.retrieve(job).await.map_err(ApiError::from);
+    let retrieved = node.retriever.retrieve(job).await.map_err(|failure| {
+        progress.set_failure_cause(failure.event_cause());
+        ApiError::from(failure)
+    });
     let got = to_api_result(
         params,
         retrieved.map_err(|error| if is_search { crate::ipfs::add_hint(node, error) } else { error })?,

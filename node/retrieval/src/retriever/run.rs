@@ -8,6 +8,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use pop_dag::Cid;
+use pop_rpc::EventCause;
 use pop_task::NameLock;
 use pop_units::{ByteCount, HumanDuration};
 use pop_wire::cluster::RetrievalTerms;
@@ -338,13 +339,15 @@ impl Run<'_> {
         if self.plan.on_failure(index, error.kind, has_stored, now()) {
             return Ok(());
         }
-        let (slot, text) = (&mut self.slots[index], error.to_string());
+        let slot = &mut self.slots[index];
+        let text = error.to_string();
+        let cause = error.event_cause().unwrap_or(EventCause::Other);
         let is_new = !error.is_empty() && slot.error.as_ref().is_none_or(|last| last.to_string() != text);
         slot.error = Some(error);
         if is_new {
             tracing::debug!(root = %self.job.request.root, error = text, "a source did not deliver");
             if self.plan.has_ready_source() {
-                self.job.progress.note("route", text);
+                self.job.progress.note_with_cause("route", text, cause);
             }
         }
         Ok(())

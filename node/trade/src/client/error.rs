@@ -5,10 +5,10 @@ use std::fmt;
 use pop_api_error::{ApiError, CHAIN_DOWN};
 use pop_exchange::deal::TransferError;
 use pop_net::PeerId;
-use pop_rpc::ErrorCode;
+use pop_rpc::{ErrorCode, EventCause};
 
 use super::quote::Quote;
-use crate::payments::PaymentError;
+use crate::payments::{DealError, PaymentError};
 
 /// The reason why a retrieval failed.
 #[derive(Debug, thiserror::Error)]
@@ -89,6 +89,55 @@ pub enum FetchError {
     Stopped,
 }
 
+impl FetchError {
+    /// Returns the cause for clients of the control API.
+    pub(super) fn event_cause(&self) -> Option<EventCause> {
+        Some(match self {
+            Self::Refused { .. } => EventCause::Refused,
+            Self::Broken { fault, .. } => transfer_cause(fault),
+            Self::Store(_) => EventCause::Storage,
+            Self::Payments(_) | Self::Forwarding { .. } => EventCause::Payment,
+            // This released variant does not tell a failed connection from a missing answer.
+            Self::NoAnswer(_) => return None,
+            Self::NotFound { .. }
+            | Self::Isolated(_)
+            | Self::NoPath(_)
+            | Self::TimedOut(_)
+            | Self::Unreachable { .. }
+            | Self::TooOld { .. }
+            | Self::BadData { .. }
+            | Self::Stopped => EventCause::Other,
+        })
+    }
+}
+
+/// Returns the cause of a failed deal for clients of the control API.
+pub(super) const fn deal_cause(error: &DealError) -> EventCause {
+    match error {
+        DealError::Peer(fault) => transfer_cause(fault),
+        DealError::Store(_) => EventCause::Storage,
+        DealError::Unreachable(_) => EventCause::Unreachable,
+        DealError::TooExpensive { .. }
+        | DealError::Fee { .. }
+        | DealError::OutdatedRecords { .. }
+        | DealError::ChannelEnded(_)
+        | DealError::Forwarding { .. }
+        | DealError::NoWayToPay { .. }
+        | DealError::Payments(_) => EventCause::Payment,
+        DealError::TooLarge { .. } | DealError::Stopped => EventCause::Other,
+    }
+}
+
+const fn transfer_cause(error: &TransferError) -> EventCause {
+    if matches!(error, TransferError::Refused { .. }) {
+        EventCause::Refused
+    } else if matches!(error, TransferError::Budget { .. }) {
+        EventCause::Payment
+    } else {
+        EventCause::Other
+    }
+}
+
 /// The reason why the queries of this node do not reach any peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsolationReason {
@@ -138,7 +187,7 @@ impl From<pop_net::NetStopped> for FetchError {
 }
 
 /// Returns `1 peer was` or `N peers were`.
-fn peer_count_text(count: usize) -> String {
+pub(super) fn peer_count_text(count: usize) -> String {
     if count == 1 { "1 peer was".to_owned() } else { format!("{count} peers were") }
 }
 
@@ -179,5 +228,26 @@ impl From<FetchError> for ApiError {
             FetchError::Store(store) => store.into(),
             FetchError::Stopped => Self::of(ErrorCode::Interrupted, &error),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use pop_units::AttoFil;
+
+    use super::*;
+
+    #[test]
+    fn causes_follow_the_types_of_errors_and_not_their_words() {
+        for (error, cause) in [
+            (DealError::Unreachable("refused: pay".to_owned()), EventCause::Unreachable),
+            (DealError::Store(pop_store::Error::Closed), EventCause::Storage),
+            (DealError::Peer(TransferError::Budget { budget: AttoFil::ZERO }), EventCause::Payment),
+            (DealError::Peer(TransferError::Closed), EventCause::Other),
+        ] {
+            assert_eq!(deal_cause(&error), cause, "{error}");
+        }
+        let refused = FetchError::Refused { why: String::new(), quote: None };
+        assert_eq!(refused.event_cause(), Some(EventCause::Refused));
     }
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use pop_dag::{Cid, Scope};
 use pop_exchange::offer::{NextOffer, OfferQueue, OfferRejection, OfferStrategy, ProviderHistory};
 use pop_net::{Multiaddr, PeerId, PublishError};
-use pop_rpc::Reporter;
+use pop_rpc::{EventCause, Reporter};
 use pop_task::error_chain;
 use pop_units::PricePerByte;
 use pop_wire::offer::{Offer, SignedOffer};
@@ -249,8 +249,8 @@ impl OfferSearch {
             OfferReply::Pending => self.pending = self.pending.saturating_add(1),
             OfferReply::Done => self.pending = self.pending.saturating_sub(1),
             OfferReply::Unreachable(provider, why) => {
-                self.progress
-                    .note("route", format!("{provider} has the content, but cannot be reached: {why}"));
+                let note = format!("{provider} has the content, but cannot be reached: {why}");
+                self.progress.note_with_cause("route", note, EventCause::Unreachable);
                 self.unreachable = Some((provider, why));
             }
             // Provider records outlive their nodes, so those prove nothing about the content.
@@ -305,7 +305,11 @@ impl OfferSearch {
         }
         if self.ids.len() == 1 {
             let isolation = self.isolation_reason().await?;
-            self.progress.note("route", format!("{isolation}; waiting for a peer"));
+            self.progress.note_with_cause(
+                "route",
+                format!("{isolation}; waiting for a peer"),
+                EventCause::Other,
+            );
         }
         self.isolated_rounds = self.isolated_rounds.saturating_add(1);
         Ok(())

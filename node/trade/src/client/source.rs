@@ -11,12 +11,12 @@ use pop_api_error::ApiError;
 use pop_exchange::deal::TransferError;
 use pop_net::{DialError, Multiaddr};
 use pop_retrieval::{Attempt, ContentSource, FailureKind, FetchRequest, SourceFailure, SourceKind};
-use pop_rpc::ErrorCode;
+use pop_rpc::{ErrorCode, EventCause};
 use pop_serving::{ContentOffer, RetrievalError};
 use pop_task::error_chain;
 use pop_wire::transfer::RefusalCode;
 
-use super::error::FetchError;
+use super::error::{FetchError, peer_count_text};
 use super::quote::Quote;
 use super::{ClientState, retrieval};
 use crate::payments::PaymentError;
@@ -108,10 +108,9 @@ impl PeerSource {
         };
         let names: Vec<_> = names.iter().map(|name| name.to_string().replace("/p2p/", "")).collect();
         let error = ApiError::new(ErrorCode::TimedOut, format!("cannot reach {}: {why}", names.join(" or ")));
-        Err(SourceFailure::new(
-            FailureKind::Unavailable,
-            error.with_hint("the node of a ticket or of --peer must run, and be reachable from this machine"),
-        ))
+        let hint = "the node of a ticket or of --peer must run, and be reachable from this machine";
+        Err(SourceFailure::new(FailureKind::Unavailable, error.with_hint(hint))
+            .with_cause(EventCause::Unreachable))
     }
 }
 
@@ -154,7 +153,15 @@ impl From<FetchError> for SourceFailure {
             }
             FetchError::Store(_) | FetchError::Stopped => (FailureKind::Final, None),
         };
-        http.into_iter().fold(Self::new(kind, error), Self::with_http)
+        let cause = error.event_cause();
+        let tried = if let FetchError::NotFound { asked } = &error {
+            Some(format!("{} asked", peer_count_text(*asked)))
+        } else {
+            None
+        };
+        let failure = http.into_iter().fold(Self::new(kind, error), Self::with_http);
+        let failure = cause.into_iter().fold(failure, Self::with_cause);
+        tried.into_iter().fold(failure, Self::with_tried)
     }
 }
 

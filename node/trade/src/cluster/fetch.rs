@@ -74,7 +74,7 @@ pub(super) async fn fetch_from(
             }
             Err(DealError::Peer(TransferError::Refused { code: RefusalCode::NotFound, why })) => {
                 let error = ApiError::new(ErrorCode::NotFound, format!("not found: {why}"));
-                return Err(SourceFailure::new(FailureKind::Final, error));
+                return Err(SourceFailure::new(FailureKind::Final, error).with_tried(why.to_string()));
             }
             // The next source would find no space either.
             Err(DealError::Store(error)) if error.is_full() => return Err(error.into()),

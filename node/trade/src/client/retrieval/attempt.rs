@@ -7,7 +7,7 @@ use pop_dag::Cid;
 use pop_exchange::deal::client::DealTerms;
 use pop_exchange::deal::{Client, MissingBlocks, TransferError};
 use pop_net::{PeerId, Stream};
-use pop_rpc::Progress;
+use pop_rpc::{EventCause, Progress};
 use pop_task::error_chain;
 use pop_units::{AttoFil, ByteCount};
 use pop_wire::offer::{Offer, SignedOffer};
@@ -24,6 +24,7 @@ use super::retry::{Retries, Retry};
 use super::totals::RetrievalTotals;
 use crate::client::ClientState;
 use crate::client::deal::{DealTotals, PurchaseParams, run_client};
+use crate::client::error::deal_cause;
 use crate::payments::{DealError, SpendingReservation};
 use crate::shared::{DealLabel, authorize};
 
@@ -94,19 +95,25 @@ impl<'a> Buyer<'a> {
         let (bought, result) = ran.unwrap_or_else(|error| (DealTotals::default(), Err(error)));
         self.totals.transfer = self.totals.transfer.saturating_add(begun.elapsed());
         self.totals.record_purchase(provider, &bought);
-        let (progress, DealTotals { earlier, unrecorded, .. }) = (&self.context.progress, &bought);
+        let progress = &self.context.progress;
+        let DealTotals { earlier, unrecorded, .. } = &bought;
         if !earlier.is_zero() {
-            progress.note("transfer", format!("paid {earlier} for an earlier transfer from {provider}"));
+            let note = format!("paid {earlier} for an earlier transfer from {provider}");
+            progress.note_with_cause("transfer", note, EventCause::Payment);
         }
         if !unrecorded.is_zero() {
             let why = "this node's payment records were older, and were brought up to date";
             let note = format!("counted {unrecorded} of earlier payments to {provider} as spent: {why}");
-            progress.note("transfer", note);
+            progress.note_with_cause("transfer", note, EventCause::Payment);
         }
         self.record_result(provider, bought.bytes, result.as_ref().err());
         if let Err(error) = result {
             tracing::debug!(%provider, error = %error_chain(&error), "offer failed");
-            self.context.progress.note("transfer", format!("{provider}: {error}"));
+            self.context.progress.note_with_cause(
+                "transfer",
+                format!("{provider}: {error}"),
+                deal_cause(&error),
+            );
             return self.fail(&signed.offer, error, bought.bytes, is_level);
         }
         (self.totals.provider, self.totals.bought.transport) = (Some(provider), bought.transport);

@@ -7,6 +7,7 @@ use std::time::Instant;
 use pop_exchange::deal::{MAX_UNPAID, TransferError};
 use pop_interledger::{ForwardingPrice, Interledger, UNIT};
 use pop_net::PeerId;
+use pop_rpc::EventCause;
 use pop_units::{AttoFil, ByteCount};
 use pop_wire::DealId;
 use pop_wire::offer::{Offer, SignedOffer};
@@ -114,7 +115,8 @@ impl PaymentPlan {
         let mut payment =
             DealPayment { debt: self.debt, spending: Some(Arc::clone(spending)), ..DealPayment::default() };
         if let Some((price, interledger)) = self.forwarding.zip(payments.interledger.as_ref()) {
-            context.progress.note("transfer", format!("paying {provider} through {}", price.next_hop));
+            let note = format!("paying {provider} through {}", price.next_hop);
+            context.progress.note_with_cause("transfer", note, EventCause::Payment);
             payment.forwarded = Some(ForwardedPayer::new(payments, interledger, *provider, price, spending));
             return Ok((payment, None));
         }

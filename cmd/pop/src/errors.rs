@@ -12,6 +12,10 @@ use serde::Serialize;
 
 use crate::output::{self, Output};
 use crate::paths::command_for;
+use crate::released;
+
+/// The name of stdout in errors.
+const STDOUT: &str = "standard output";
 
 /// Returns the error for a local file that cannot be read or written.
 pub(crate) fn file_error(path: &Path, error: &io::Error) -> Error {
@@ -24,7 +28,12 @@ pub(crate) fn file_error(path: &Path, error: &io::Error) -> Error {
 
 /// Returns the error for a failed write to stdout.
 pub(crate) fn stdout_error(error: &io::Error) -> Error {
-    file_error(Path::new("standard output"), error)
+    file_error(Path::new(STDOUT), error)
+}
+
+/// Returns whether an error is one of [`stdout_error`].
+pub(crate) fn is_stdout_error(error: &Error) -> bool {
+    error.message.starts_with(STDOUT)
 }
 
 /// Returns the error for a command that was interrupted by a signal.
@@ -56,7 +65,7 @@ pub(crate) fn daemon_error(error: &DaemonError) -> Error {
 
 /// Adds `--repo` to the commands in a hint if they need it. Adds a hint if the daemon does not know a call of this program.
 pub(crate) fn with_repo(mut error: Error, repo: &Path) -> Error {
-    if error.message.starts_with("invalid parameters: unknown field") || error.message == "Method not found" {
+    if released::is_unknown_call(&error) {
         error = error
             .with_hint("the daemon is older than this program; `pop restart` starts the installed version");
     }

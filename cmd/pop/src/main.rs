@@ -35,6 +35,7 @@ mod play_money;
 mod progress;
 mod questions;
 mod reconcile;
+mod released;
 mod reload;
 mod repair;
 mod restart;

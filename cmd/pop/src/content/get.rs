@@ -11,7 +11,7 @@ use pop_rpc::{Client, Error, ErrorCode, GetParams, GetResult, NoParams, Source, 
 use pop_units::{AttoFil, ByteCount, Overflow};
 
 use super::args::{GetArgs, RetrievalArgs};
-use super::get_progress::{GetProgress, is_changed_file};
+use super::get_progress::GetProgress;
 use super::output_target::OutputTarget;
 use super::standalone::TemporaryNode;
 use super::{file_name, ls, resolve, standalone, text};
@@ -19,7 +19,7 @@ use crate::client::connect;
 use crate::context::Context;
 use crate::interrupt::until_interrupted;
 use crate::start::TempDir;
-use crate::{blocking, errors, input, paths};
+use crate::{blocking, errors, input, paths, released};
 
 /// Maximum size of the input of `get -` in bytes: many times that of a ticket.
 const MAX_INPUT: u64 = 64 << 10;
@@ -151,7 +151,7 @@ async fn get_standalone(
     let shown = paths::to_display(&repo);
     if is_kept {
         return result.map_err(|error| {
-            let next = if is_changed_file(&error) {
+            let next = if released::is_changed_file(&error) {
                 "delete it if the file stays changed"
             } else {
                 "run the same command again to continue"
@@ -216,11 +216,11 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), Error> {
     params.replace = args.force || args.output.is_some();
     params.depth = args.depth;
     set_terms(&mut params, args.terms);
-    let is_local = params.peer.is_none() && params.ticket.as_ref().is_some_and(pop_node::is_local_ticket);
-    let explain = |error| if is_local { explain_local_ticket(error) } else { error };
-    let (mut progress, mut first, mut replaced) = (GetProgress::new(&params, context), None, None);
+    let mut progress = GetProgress::new(&params, context);
+    let mut first = None;
+    let mut replaced = None;
     if let Some(target) = &mut target {
-        if target.is_stdout() && ls::is_directory(&client, &params, &mut progress).await.map_err(explain)? {
+        if target.is_stdout() && ls::is_directory(&client, &params, &mut progress).await? {
             return Err(Error::new(ErrorCode::BadInput, format!("{} is a directory", params.cid)).with_hint(
                 "write it with `pop get`, or add the name of a file to the path; `pop ls` lists the names",
             ));
@@ -230,16 +230,16 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), Error> {
             && (target.is_folder() || (params.ticket.is_some() && target.path().is_file()))
         {
             check_writable(target.path())?;
-            first = Some(get_first_block(&client, &mut params, &mut progress).await.map_err(explain)?);
+            first = Some(get_first_block(&client, &mut params, &mut progress).await?);
             let is_folder = target.is_folder();
             target.fit(ls::is_directory(&client, &params, &mut progress).await?, &name)?;
             replaced = (is_folder && target.path().is_file()).then(|| paths::to_display(target.path()));
         }
         params.output = Some(target.path_for_daemon(&client, context)?);
     }
-    let (options, has_ticket) =
-        (target.as_ref().map(OutputTarget::options).unwrap_or_default(), params.ticket.is_some());
-    let got = progress.finish(client.get_with(params.clone(), options).await?).await.map_err(explain)?;
+    let options = target.as_ref().map(OutputTarget::options).unwrap_or_default();
+    let has_ticket = params.ticket.is_some();
+    let got = progress.finish(client.get_with(params.clone(), options).await?).await?;
     let files = progress.into_file_count();
     let got = add_results(first, got).map_err(|error| Error::of(ErrorCode::Internal, &error))?;
     let got = GetResult { path: target.as_ref().map(|target| target.path().to_owned()), ..got };
@@ -319,16 +319,4 @@ fn add_results(first: Option<GetResult>, mut rest: GetResult) -> Result<GetResul
         }
     }
     Ok(rest)
-}
-
-/// Adds the likely reason to the error for a sender that cannot be reached at its private addresses.
-fn explain_local_ticket(error: Error) -> Error {
-    if error.code != ErrorCode::TimedOut || !error.message.contains("cannot reach ") {
-        return error;
-    }
-    error.with_hint(
-        "the ticket works only in the sender's network, and only while the sender shares it\n\
-         for other networks, the sender needs a relay: \"pop relay\" on a machine with a public address prints ADDR for \
-         \"pop share --relay ADDR PATH\"",
-    )
 }

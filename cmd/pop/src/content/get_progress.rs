@@ -1,13 +1,17 @@
 //! The progress of `get`. For a ticket, it says in one line that the sender is gone, instead of each failed attempt.
 
-use pop_rpc::{Error, ErrorCode, GetParams, Progress, Watch};
+use pop_rpc::{Error, ErrorCode, EventCause, Explained, GetParams, Progress, Watch};
 
-use super::standalone::is_full_disk;
 use crate::context::Context;
 use crate::output::Output;
 use crate::progress::ProgressDisplay;
+use crate::released;
 
 const GONE: &str = "the sender is gone; waiting";
+/// The likely reason why a sender cannot be reached at its private addresses.
+const LOCAL_TICKET: &str = "the ticket works only in the sender's network, and only while the sender shares it\n\
+    for other networks, the sender needs a relay: \"pop relay\" on a machine with a public address prints ADDR for \
+    \"pop share --relay ADDR PATH\"";
 
 /// What the reports of a `get` have shown so far.
 pub(super) struct GetProgress {
@@ -17,6 +21,8 @@ pub(super) struct GetProgress {
     is_brief: bool,
     /// Whether a path follows the ticket.
     has_path: bool,
+    /// The hint for a sender that cannot be reached, if the ticket shows a likely reason.
+    unreachable_hint: Option<&'static str>,
     /// The number of bytes that have arrived, once the transfer has begun.
     received: Option<u64>,
     /// Whether the user knows why the transfer has stopped.
@@ -28,11 +34,13 @@ pub(super) struct GetProgress {
 impl GetProgress {
     pub(super) fn new(params: &GetParams, context: &Context) -> Self {
         let is_brief = params.ticket.is_some() && !context.output.json && context.verbose == 0;
+        let is_local = params.peer.is_none() && params.ticket.as_ref().is_some_and(pop_node::is_local_ticket);
         Self {
             output: context.output,
             display: ProgressDisplay::new(context.output),
             is_brief,
             has_path: params.ticket.as_ref().is_some_and(|ticket| *ticket.target() != params.cid),
+            unreachable_hint: is_local.then_some(LOCAL_TICKET),
             received: None,
             is_explained: false,
             files: None,
@@ -42,7 +50,9 @@ impl GetProgress {
     /// Waits for the result, and displays the progress.
     pub(super) async fn finish<T>(&mut self, watch: Watch<T>) -> Result<T, Error> {
         watch
-            .finish(|report| self.filter(report).into_iter().for_each(|shown| self.display.update(shown)))
+            .finish_explained(|report| {
+                self.filter(report).into_iter().for_each(|shown| self.display.update(shown))
+            })
             .await
             .map_err(|error| self.explain(error))
     }
@@ -52,24 +62,30 @@ impl GetProgress {
         self.files
     }
 
-    fn explain(&self, error: Error) -> Error {
-        if is_changed_file(&error) {
+    fn explain(&self, failure: Explained<Error>) -> Error {
+        let Explained { event: error, cause, .. } = released::explain_error(failure);
+        if released::is_changed_file(&error) {
             error.with_hint("ask the sender to share it again")
         } else if self.has_path && error.code == ErrorCode::NotFound {
             error.with_hint("check the path after the ticket; `pop ls TICKET` lists the names")
         } else if self.is_explained && error.code == ErrorCode::TimedOut {
             Error::new(error.code, "the sender has stopped sharing, or is offline")
                 .with_hint("if the sender shares again, use the new ticket")
+        } else if let Some(hint) = self.unreachable_hint.filter(|_| cause == Some(EventCause::Unreachable)) {
+            error.with_hint(hint)
         } else {
             error
         }
     }
 
-    fn filter(&mut self, mut report: Progress) -> Option<Progress> {
-        match (report.stage.as_str(), &report.note) {
+    fn filter(&mut self, report: Explained<Progress>) -> Option<Progress> {
+        // Each note has a cause from here on, and no other report has one.
+        let Explained { event: mut report, cause, subject, .. } = released::explain_note(report);
+        match (report.stage.as_str(), cause) {
             ("files", _) => self.files = Some(report.done),
-            ("write", Some(note)) if !self.output.json && note.starts_with("replaced /") => {
-                let path = crate::paths::to_display(note.trim_start_matches("replaced ").as_ref());
+            ("write", Some(EventCause::Replaced)) if !self.output.json => {
+                let Some(path) = subject else { return Some(report) };
+                let path = crate::paths::to_display(std::path::Path::new(&path));
                 return Some(Progress { note: Some(format!("replaced {path}")), ..report });
             }
             _ if !self.is_brief => return Some(report),
@@ -78,9 +94,10 @@ impl GetProgress {
                 return Some(report);
             }
             // The result has these reasons.
-            ("transfer" | "route", Some(note))
-                if note.contains("refused: ") || note.contains(": writing the ") || is_full_disk(note) => {}
-            ("transfer" | "route", Some(note)) if self.received.is_some() && is_failure(note) => {
+            ("transfer" | "route", Some(EventCause::Refused | EventCause::Storage)) => {}
+            ("transfer" | "route", Some(cause))
+                if self.received.is_some() && cause != EventCause::Payment =>
+            {
                 let is_new = !std::mem::replace(&mut self.is_explained, true);
                 report.stage = "transfer".to_owned();
                 return is_new.then(|| Progress { note: Some(GONE.to_owned()), ..report });
@@ -92,12 +109,46 @@ impl GetProgress {
     }
 }
 
-/// Returns whether the sender has refused because one of its files has changed.
-pub(super) fn is_changed_file(error: &Error) -> bool {
-    error.message.contains("refused: the file ")
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-/// Returns whether a note is about a failed attempt, and not about a payment.
-fn is_failure(note: &str) -> bool {
-    !["paid", "pay"].iter().any(|word| note.split(' ').any(|found| found.starts_with(word)))
+    /// Returns the progress for a local ticket, whose transfer has begun.
+    fn receiving() -> GetProgress {
+        let output = Output { json: false, quiet: true };
+        GetProgress {
+            output,
+            display: ProgressDisplay::new(output),
+            is_brief: true,
+            has_path: false,
+            unreachable_hint: Some(LOCAL_TICKET),
+            received: Some(1),
+            is_explained: false,
+            files: None,
+        }
+    }
+
+    #[test]
+    fn the_cause_of_a_note_decides_what_the_receiver_sees() {
+        for (cause, expected) in [
+            (EventCause::Refused, None),
+            (EventCause::Storage, None),
+            (EventCause::Payment, Some("text")),
+            (EventCause::Unreachable, Some(GONE)),
+            (EventCause::Other, Some(GONE)),
+        ] {
+            let note = Some("text".to_owned());
+            let report = Progress { stage: "transfer".to_owned(), note, ..Progress::default() };
+            let shown = receiving().filter(Explained::new(report, Some(cause)));
+            assert_eq!(shown.and_then(|shown| shown.note).as_deref(), expected, "{cause:?}");
+        }
+    }
+
+    #[test]
+    fn only_an_unreachable_sender_gets_the_hint_for_a_local_ticket() {
+        let error = Error::new(ErrorCode::TimedOut, "text");
+        let hint = |cause| receiving().explain(Explained::new(error.clone(), Some(cause))).hint;
+        assert_eq!(hint(EventCause::Unreachable).as_deref(), Some(LOCAL_TICKET));
+        assert_eq!(hint(EventCause::Other), None);
+    }
 }

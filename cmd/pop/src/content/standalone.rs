@@ -15,6 +15,7 @@ use pop_rpc::{Error, ErrorCode, Target, TicketAccess};
 use crate::client::{LAUNCH_TIMEOUT, POLL_INTERVAL, connect};
 use crate::context::Context;
 use crate::errors::{self, config_error};
+use crate::released;
 use crate::starting::is_starting;
 
 /// The settings that environment variables can change. All other variables are meant for the user's own node, and would
@@ -133,7 +134,7 @@ impl TemporaryNode {
 
     /// Replaces the advice for a full store, which suits only a node with a repo.
     fn explain_full_disk(&self, error: Error) -> Error {
-        if !is_full_disk(&error.message) || error.message.contains("standard output") {
+        if !released::is_full_disk(&error) || errors::is_stdout_error(&error) {
             return error;
         }
         let dir = crate::paths::to_display(&self.dir);
@@ -178,11 +179,6 @@ fn settings(context: &Context) -> Result<Vec<(&'static str, String)>, Error> {
     let all = SETTINGS.iter().map(|row| (row.key, row.default)).chain(own);
     let fixed = all.filter(|(key, _)| !(FROM_ENVIRONMENT.contains(key) && has_variable(key)));
     Ok(fixed.map(|(key, value)| (key, value.to_owned())).collect())
-}
-
-/// Returns whether a message is about a lack of space.
-pub(super) fn is_full_disk(message: &str) -> bool {
-    ["the store is full", "No space left", "no storage space"].iter().any(|text| message.contains(text))
 }
 
 /// Returns the context for commands that use the temporary node in `dir`.

@@ -69,6 +69,8 @@ pub(super) struct MemberLink {
     pub(super) peer: PeerId,
     /// Its name in records and messages, such as `member 2`.
     pub(super) name: String,
+    /// The name of the member alone, such as `2`.
+    pub(super) member_name: String,
     /// Whether it is connected, or `None` if it has never been.
     pub(super) is_connected: watch::Sender<Option<bool>>,
     /// The number of times that it has not confirmed records. Connections from before that may be dead.
@@ -102,6 +104,7 @@ impl MemberLink {
             number,
             peer,
             name: format!("member {name}"),
+            member_name: name.to_owned(),
             is_connected: watch::Sender::new(None),
             failures: AtomicU64::new(0),
             spawner: Spawner { tasks: spawner.tasks.clone(), stop: spawner.stop.child_token() },

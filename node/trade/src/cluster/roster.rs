@@ -140,7 +140,7 @@ impl Roster {
             number: link.number,
             peer: link.peer,
             profile: MemberProfile {
-                name: link.name.trim_start_matches("member ").to_owned(),
+                name: link.member_name.clone(),
                 ..self
                     .profile(&link.peer)
                     .unwrap_or_else(|| MemberProfile { has_seed: true, ..Default::default() })
@@ -306,7 +306,7 @@ impl Roster {
             let mut link = MemberLink::new(number, peer, name, &state.spawner);
             // Two members can have admitted nodes with the same name at once.
             if links.values().any(|other| other.name == link.name) {
-                link.name = format!("{}-{number}", link.name);
+                link = MemberLink::new(number, peer, &format!("{name}-{number}"), &state.spawner);
             }
             Arc::clone(links.entry(peer).or_insert(link.into()))
         });

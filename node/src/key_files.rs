@@ -43,16 +43,13 @@ impl Component for KeyFilesComponent {
         Ok(())
     }
 
-    /// Replaces the finding about the wallet, which would take a damaged key for none.
+    /// With a damaged key, these findings stand for the check of the wallet, which would take that key for none.
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
         let folder = node.repo.join("keystore");
         let chain = node.money.chain.id().clone();
         // Fails only if the node is stopping.
         let errors = node.pool.run(move || find_damage(&folder, Some(&chain))).await.unwrap_or_default();
-        if !errors.is_empty() {
-            diagnosis.findings.retain(|finding| finding.check != CHECK);
-            diagnosis.findings.extend(errors.iter().map(to_finding));
-        }
+        diagnosis.findings.extend(errors.iter().map(to_finding));
         let owned = node.clone();
         let identity = node.pool.run(move || check_identity(&owned.config, &owned.repo)).await;
         diagnosis.findings.extend(identity.ok().flatten());

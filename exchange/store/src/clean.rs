@@ -11,8 +11,9 @@ use pop_platform::internal::{DEFAULT_MODE, replace_file};
 use serde::{Deserialize, Serialize};
 
 use crate::bytes_at::{sync_dir, u32_at};
+use crate::state::KeyValueStore;
 
-/// Increment this when the format of this file changes.
+/// Increment this when earlier releases must not trust the file. They ignore fields that they do not know.
 const VERSION: u32 = 1;
 /// The version for a store with blocks in place. Releases that cannot read them rebuild their index, and so see them as missing.
 const IN_PLACE_VERSION: u32 = 2;
@@ -25,7 +26,10 @@ pub(crate) const INDEX_DIR: &str = "index";
 pub(crate) struct CleanMarker {
     version: u32,
     /// The generation of the state from which the refs were counted.
-    pub(crate) generation: u64,
+    generation: u64,
+    /// The checksum of its rows about content at that time. Earlier releases write none.
+    #[serde(default)]
+    content: Option<u64>,
     /// The stamp that was written to the index when the store was closed.
     pub(crate) stamp: u64,
     pub(crate) blocks: u64,
@@ -38,10 +42,11 @@ pub(crate) struct CleanMarker {
 
 impl CleanMarker {
     /// Creates a marker of the current version.
-    pub(crate) fn new(generation: u64, stamp: u64, next_id: u32, next_seq: u64) -> Self {
+    pub(crate) fn new(state: &KeyValueStore, stamp: u64, next_id: u32, next_seq: u64) -> Self {
         Self {
             version: VERSION,
-            generation,
+            generation: state.generation(),
+            content: Some(state.content_checksum()),
             stamp,
             blocks: 0,
             next_id,
@@ -49,6 +54,18 @@ impl CleanMarker {
             active: None,
             segments: Vec::new(),
         }
+    }
+
+    /// Returns whether the refs of `state` are those that the saved index has counted. An old copy of `blocks/` is
+    /// consistent in itself, so only this comparison shows that it lacks the blocks of later refs.
+    pub(crate) fn describes(&self, state: &KeyValueStore) -> bool {
+        !self.contradicts(state) && (self.content.is_some() || state.may_be_from_earlier_release())
+    }
+
+    /// Returns whether the marker is certain to belong to another state, or to another time.
+    pub(crate) fn contradicts(&self, state: &KeyValueStore) -> bool {
+        self.generation != state.generation()
+            || self.content.is_some_and(|content| content != state.content_checksum())
     }
 
     pub(crate) const fn set_blocks_in_place(&mut self) {
@@ -88,5 +105,32 @@ impl CleanMarker {
         }
         let clean: Option<Self> = serde_ipld_dagcbor::from_slice(body).ok();
         Ok(clean.filter(|clean| matches!(clean.version, VERSION | IN_PLACE_VERSION)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_marker_of_an_earlier_release_is_trusted_only_if_such_a_release_had_the_state_last() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || KeyValueStore::open(dir.path()).unwrap();
+        let marker = CleanMarker { content: None, ..CleanMarker::new(&open(), 1, 0, 0) };
+        assert!(!marker.describes(&open()));
+        fs::remove_file(dir.path().join("COMMITS")).unwrap();
+        assert!(marker.describes(&open()));
+    }
+
+    #[test]
+    fn earlier_releases_ignore_the_checksum() {
+        #[derive(Deserialize)]
+        struct EarlierMarker {
+            stamp: u64,
+        }
+        let dir = tempfile::tempdir().unwrap();
+        let marker = CleanMarker::new(&KeyValueStore::open(dir.path()).unwrap(), 7, 0, 0);
+        let bytes = serde_ipld_dagcbor::to_vec(&marker).unwrap();
+        assert_eq!(serde_ipld_dagcbor::from_slice::<EarlierMarker>(&bytes).unwrap().stamp, 7);
     }
 }

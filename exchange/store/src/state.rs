@@ -40,6 +40,7 @@ use self::maintenance::Maintenance;
 use self::row_key::{row_key, table_of};
 pub(crate) use self::salvage::Salvage;
 pub use self::tally::Section;
+use self::witness::Opener;
 use crate::error::KeyValueError;
 use crate::group_sync::GroupSync;
 use crate::reserve_file::Urgency;
@@ -303,6 +304,16 @@ impl KeyValueStore {
     /// Returns the random number that identifies this database.
     pub(crate) fn generation(&self) -> u64 {
         self.inner.generation
+    }
+
+    /// Returns the checksum of all rows that describe content.
+    pub(crate) fn content_checksum(&self) -> u64 {
+        self.inner.copies.commits.lock().tally.sum(Section::Content)
+    }
+
+    /// Returns true unless the program that had the database before this one is known to have kept its tally.
+    pub(crate) fn may_be_from_earlier_release(&self) -> bool {
+        self.inner.copies.files.lock().witnesses.previous_opener != Opener::ThisRelease
     }
 
     /// Converts an I/O error in the folder of the database.

@@ -81,7 +81,8 @@ pub fn verify_stores<'a>(
 /// Reads every block in a store and checks that it matches its CID. Blocks the thread.
 ///
 /// # Errors
-/// Blocks of some roots were damaged. They have been removed, which makes these roots incomplete.
+/// Blocks of some roots were damaged. They have been removed, which makes these roots incomplete. Or pinned roots still
+/// lack the blocks that the start has missed.
 fn verify_store(store: &Store, cancel: &Cancel, progress: &Reporter) -> Result<VerificationResult> {
     let total = store.used().get();
     let mut on_read = |read: ByteCount| {
@@ -95,25 +96,35 @@ fn verify_store(store: &Store, cancel: &Cancel, progress: &Reporter) -> Result<V
     if !found.finished {
         return Err(ApiError::of(ErrorCode::Interrupted, &Cancelled));
     }
+    let missed = BTreeSet::from_iter(store.open_report().damaged);
+    let lacking: BTreeSet<Cid> =
+        store.damaged_roots()?.into_iter().filter(|root| missed.contains(root)).collect();
+    if !lacking.is_empty() {
+        let message =
+            format!("the stored blocks are intact, but some are missing from {}", list_roots(&lacking));
+        let hint = "deploy or add the same files again, or fetch the missing blocks with `pop get CID`";
+        return Err(ApiError::new(ErrorCode::Storage, message).with_hint(hint));
+    }
     Ok(VerificationResult { blocks: found.intact, size: found.read, damaged_unused: found.dead_damaged })
 }
 
 /// Returns the error for damaged blocks that were removed. It lists the roots that are now incomplete.
 fn removed_blocks_error(blocks: &[DamagedBlock]) -> ApiError {
     let roots: BTreeSet<Cid> = blocks.iter().flat_map(|block| block.refs.iter().copied()).collect();
-    let named: Vec<_> = roots.iter().take(MAX_LISTED).map(ToString::to_string).collect();
-    let more = match roots.len().saturating_sub(MAX_LISTED) {
-        0 => String::new(),
-        more => format!(" and {more} more"),
-    };
-    let of = if named.is_empty() {
-        "that no root uses".to_owned()
-    } else {
-        format!("of {}{more}", named.join(", "))
-    };
+    let of =
+        if roots.is_empty() { "that no root uses".to_owned() } else { format!("of {}", list_roots(&roots)) };
     let message = format!("removed {} damaged blocks {of}", blocks.len());
     let hint = "these roots are incomplete now; `pop get CID` fetches their missing blocks";
     ApiError::new(ErrorCode::Storage, message).with_hint(hint)
+}
+
+/// Returns the first roots, and the number of the others.
+fn list_roots(roots: &BTreeSet<Cid>) -> String {
+    let named = Vec::from_iter(roots.iter().take(MAX_LISTED).map(ToString::to_string)).join(", ");
+    match roots.len().saturating_sub(MAX_LISTED) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    }
 }
 
 /// Returns the staging areas of interrupted retrievals whose names begin with `prefix`.

@@ -95,8 +95,12 @@ impl Tally {
         self.size == other.size && self.sums == other.sums
     }
 
-    pub(super) fn has_same_section(&self, other: &Self, section: Section) -> bool {
-        self.sums[section.index()] == other.sums[section.index()]
+    pub(super) const fn sum(&self, section: Section) -> u64 {
+        self.sums[section.index()]
+    }
+
+    pub(super) const fn has_same_section(&self, other: &Self, section: Section) -> bool {
+        self.sum(section) == other.sum(section)
     }
 }
 

@@ -127,6 +127,8 @@ pub(super) struct Witnesses {
     outside: Option<WitnessFile>,
     /// What [`Self::write`] writes. Its opener is [`Opener::Unknown`] and its tally empty if there was no valid file.
     pub(super) current: Witness,
+    /// The program that had opened the database before this one.
+    pub(super) previous_opener: Opener,
     /// The content of the copy when it was opened.
     found_outside: Option<Witness>,
     is_known: bool,
@@ -148,7 +150,15 @@ impl Witnesses {
         current.opener = current.find_opener(database::newest_snapshot(dir)?, LastOpening::find(dir)?);
         let outside = outside.map(WitnessFile::open).transpose()?;
         let found_outside = outside.as_ref().map(WitnessFile::read).transpose()?.flatten();
-        Ok(Self { dir: dir.to_owned(), own, outside, current, found_outside, is_known: found.is_some() })
+        Ok(Self {
+            dir: dir.to_owned(),
+            own,
+            outside,
+            current,
+            previous_opener: current.opener,
+            found_outside,
+            is_known: found.is_some(),
+        })
     }
 
     /// Returns the generation, if the state has a valid witness.

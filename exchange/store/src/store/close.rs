@@ -48,7 +48,7 @@ impl StoreInner {
             let writer = self.log.lock();
             (writer.next_id, writer.next_seq)
         };
-        let mut clean = CleanMarker::new(self.state.generation(), stamp, next_id, next_seq);
+        let mut clean = CleanMarker::new(&self.state, stamp, next_id, next_seq);
         if !self.cache.lock().in_place.is_zero() {
             clean.set_blocks_in_place();
         }

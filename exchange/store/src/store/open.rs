@@ -173,7 +173,7 @@ impl StoreOpener<'_> {
     /// do not match the marker.
     fn open_clean(&self, clean: &CleanMarker, ids: &[u32]) -> Option<(SegmentLog, Index, StagingAreas)> {
         let known: Vec<u32> = clean.segments.iter().map(|(id, ..)| *id).collect();
-        if clean.generation != self.state.generation() || known != ids {
+        if !clean.describes(&self.state) || known != ids {
             return None;
         }
         let mut table = SegmentTable::new();

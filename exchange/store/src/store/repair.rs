@@ -28,6 +28,8 @@ pub struct StateRepair {
     pub is_usable: bool,
     /// The folder in which the damaged files stay.
     pub damaged_files: Option<PathBuf>,
+    /// True if the state is complete, but `blocks/` was closed with other refs, so that it may lack blocks.
+    pub has_other_blocks: bool,
 }
 
 /// The differences between the saved rows and the pins at the last stop.
@@ -55,7 +57,10 @@ pub fn repair_state(repo: &Path, accept_loss: bool) -> Result<StateRepair, OpenE
         blocks.is_some_and(|dir| !list_segment_ids(&dir.join("segs")).is_ok_and(|ids| ids.is_empty()));
     let fault = match KeyValueStore::open_with(&dir, blocks, !has_segments) {
         Ok(state) => {
+            // Without a readable marker, the next start compares all refs with the blocks anyway.
+            let clean = blocks.and_then(|blocks| CleanMarker::read(blocks).ok()?);
             return Ok(StateRepair {
+                has_other_blocks: clean.is_some_and(|clean| clean.contradicts(&state)),
                 fault: state.report().last_fault,
                 is_usable: true,
                 ..StateRepair::default()

@@ -126,6 +126,42 @@ fn an_older_state_deletes_no_block_until_the_owner_accepts_a_repair_which_keeps_
 }
 
 #[test]
+fn older_blocks_make_the_later_refs_partial_until_the_right_ones_are_back() {
+    let repo = tempfile::tempdir().unwrap();
+    let [first, second] = [1, 2].map(|seed| leaf(seed, 100));
+    let [blocks, older, newer] = ["blocks", "older", "newer"].map(|name| repo.path().join(name));
+    for (block, copy) in [(&first, &older), (&second, &newer)] {
+        let store = open(repo.path());
+        pin(&store, block);
+        store.close().unwrap();
+        drop(store);
+        copy_tree(&blocks, copy);
+    }
+    assert!(!repair_state(repo.path(), false).unwrap().has_other_blocks);
+    for (copy, damaged) in [(&older, vec![*second.cid()]), (&newer, Vec::new())] {
+        fs::remove_dir_all(&blocks).unwrap();
+        fs::rename(copy, &blocks).unwrap();
+        assert!(repair_state(repo.path(), false).unwrap().has_other_blocks);
+        let store = open(repo.path());
+        assert_eq!(store.damaged_roots().unwrap(), damaged);
+        assert_eq!(store.get_ref(second.cid()).unwrap().unwrap().complete, damaged.is_empty());
+        assert!(contains_all(&store, &[&first]));
+        store.close().unwrap();
+    }
+}
+
+#[test]
+fn a_payment_after_the_close_causes_no_rebuild() {
+    let repo = tempfile::tempdir().unwrap();
+    let store = open(repo.path());
+    pin(&store, &leaf(1, 100));
+    store.close().unwrap();
+    store.state().apply(Batch::new().put("wallet-tests", "voucher", "1")).unwrap();
+    drop(store);
+    assert!(!open(repo.path()).open_report().rebuilt);
+}
+
+#[test]
 fn a_repair_keeps_the_pinned_content_of_a_store_whose_state_is_gone() {
     let repo = tempfile::tempdir().unwrap();
     let block = leaf(1, 100);

@@ -28,6 +28,7 @@ mod aws_profile;
 mod backing_store;
 mod bucket;
 mod car_planner;
+mod comparison;
 mod connect;
 mod error;
 mod fetch;
@@ -60,7 +61,9 @@ pub use self::url::{BackingStoreUrl, ParseUrlError};
 pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
+    pub use crate::comparison::has_same_bytes;
     pub use crate::signer::S3Signer;
+    pub use crate::upload::upload_again;
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use pop_dag::{Block, Cid};
 use pop_units::ByteCount;
 
 use crate::car_planner::{CarLimits, CarPlanner};
+use crate::comparison::unless_damaged;
 use crate::{BackingStore, Error, SizedBlocks, UploadError};
 
 const PRIVATE: &str = "private";
@@ -74,8 +75,8 @@ impl std::fmt::Debug for PrivateCopy {
 }
 
 impl BackingStore {
-    /// Writes the CARs of an encrypted copy that are missing or have another size. Returns how many it has written. If
-    /// the future is dropped or fails, the next call continues.
+    /// Writes the CARs of an encrypted copy that are missing or have another size, and in a folder also those that cannot
+    /// be decrypted. Returns how many it has written. If the future is dropped or fails, the next call continues.
     ///
     /// # Errors
     /// A block is missing, or the backing store fails.
@@ -91,9 +92,15 @@ impl BackingStore {
         for number in 0..u32::MAX {
             let car;
             (planner, car) = self.plan_car(planner).await?;
-            let (Some(car), path) = (car, copy.path(number)) else { break };
-            if sizes.get(&path) != Some(&car.stored.size.saturating_add(OVERHEAD)) {
-                let (copy, name) = (copy.clone(), path.clone());
+            let Some(car) = car else { break };
+            let path = copy.path(number);
+            let mut is_intact = sizes.get(&path) == Some(&car.stored.size.saturating_add(OVERHEAD));
+            if is_intact && self.url().folder().is_some() {
+                is_intact = unless_damaged(self.read_private(copy, number).await)?.is_some();
+            }
+            if !is_intact {
+                let copy = copy.clone();
+                let name = path.clone();
                 let encrypt = move || Ok::<_, UploadError>(copy.encrypt(&name, &car.read_all()?.concat())?);
                 let object = self.blocking(encrypt).await??;
                 self.bucket().write(&path, vec![object.into()]).await?;

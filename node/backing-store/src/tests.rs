@@ -18,6 +18,7 @@ use pop_units::ByteCount;
 use tempfile::TempDir;
 
 use crate::car_planner::CarLimits;
+use crate::internal::{has_same_bytes, upload_again};
 use crate::{
     BackingStore, Error, FetchError, FetchedPart, PrivateCopy, SizedBlocks, StoredPart, UploadError,
 };
@@ -364,6 +365,27 @@ async fn lost_and_truncated_objects_are_found_and_repaired() {
     let reads = fixture.store.counts().reads;
     assert_eq!(fixture.store.damaged_roots(&roots).await.unwrap(), BTreeSet::new());
     assert_eq!(fixture.store.counts().reads, reads, "the index of an unchanged root is read again");
+}
+
+#[tokio::test]
+async fn a_flipped_bit_in_any_part_of_a_root_is_found_and_repaired() {
+    let fixture = Fixture::new();
+    let source =
+        PinnedBlocks { blocks: fixture.blocks.clone(), remaining_reads: AtomicUsize::new(usize::MAX) };
+    let source = Arc::new(source);
+    fixture.upload("node", usize::MAX).await.unwrap();
+    for file in [fixture.files("cars").remove(3), fixture.files("roots").remove(0)] {
+        let good = fs::read(&file).unwrap();
+        for offset in [0, good.len() / 2, good.len() - 1] {
+            assert!(has_same_bytes(&fixture.store, fixture.root, source.clone()).await.unwrap());
+            let mut bytes = good.clone();
+            bytes[offset] ^= 1;
+            fs::write(&file, bytes).unwrap();
+            assert!(!has_same_bytes(&fixture.store, fixture.root, source.clone()).await.unwrap());
+            upload_again(&fixture.store, fixture.root, "node", source.clone()).await.unwrap();
+            assert!(fs::read(&file).unwrap() == good, "{file:?} at {offset}");
+        }
+    }
 }
 
 #[tokio::test]

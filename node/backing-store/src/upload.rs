@@ -29,11 +29,21 @@ impl BackingStore {
         node: &str,
         source: Arc<dyn SizedBlocks>,
     ) -> Result<ByteCount, UploadError> {
+        self.upload_except(root, node, source, None).await
+    }
+
+    /// Uploads a root without the CARs that are `complete`. With `None`, the backing store is asked for them.
+    async fn upload_except(
+        &self,
+        root: Cid,
+        node: &str,
+        source: Arc<dyn SizedBlocks>,
+        mut complete: Option<CompleteCars>,
+    ) -> Result<ByteCount, UploadError> {
         // First, so that no other node deletes the root in the meantime.
         self.pin(root, node).await?;
         let limits = self.car_limits();
         let mut planner = self.blocking(move || CarPlanner::new(root, source, limits)).await??;
-        let mut complete = None;
         loop {
             let car;
             (planner, car) = self.plan_car(planner).await?;
@@ -126,4 +136,18 @@ impl BackingStore {
             }
         }
     }
+}
+
+/// Like [`BackingStore::upload`], but also replaces the CARs that have the right size. If the future is dropped, each CAR is
+/// the old or the new one.
+///
+/// # Errors
+/// A block is missing, or the backing store fails.
+pub async fn upload_again(
+    store: &BackingStore,
+    root: Cid,
+    node: &str,
+    source: Arc<dyn SizedBlocks>,
+) -> Result<ByteCount, UploadError> {
+    store.upload_except(root, node, source, Some(CompleteCars::new())).await
 }

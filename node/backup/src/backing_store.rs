@@ -62,6 +62,8 @@ struct BackedState {
     status: Mutex<BackingStoreStatus>,
     /// Whether the last error was that the bucket is in another region.
     is_region_wrong: AtomicBool,
+    /// Whether the last error was that a root could not be restored.
+    has_failed_restore: AtomicBool,
 }
 
 /// The error for a backing store that has lost objects of this number of roots.
@@ -100,6 +102,7 @@ impl BackedContent {
             is_listing_stale: AtomicBool::new(false),
             status: Mutex::new(empty_status(url)),
             is_region_wrong: AtomicBool::new(false),
+            has_failed_restore: AtomicBool::new(false),
         }))))
     }
 
@@ -232,10 +235,10 @@ fn source_error(error: FetchError) -> SourceFailure {
         FetchError::NotFound(_) => SourceFailure::not_found(error),
         _ => {
             let hint = "received blocks are kept; check the backing store with `pop doctor`";
-            SourceFailure::new(
-                FailureKind::Unavailable,
-                ApiError::of(ErrorCode::TimedOut, &error).with_hint(hint),
-            )
+            // Another attempt would read the same bytes, until the retrieval times out.
+            let is_damaged = matches!(error, FetchError::BackingStore(Error::Damaged { .. }));
+            let kind = if is_damaged { FailureKind::Refused } else { FailureKind::Unavailable };
+            SourceFailure::new(kind, ApiError::of(ErrorCode::TimedOut, &error).with_hint(hint))
         }
     }
 }

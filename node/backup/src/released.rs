@@ -32,8 +32,8 @@ mod tests {
 
     #[test]
     fn a_finding_gets_the_advice_for_a_known_cause() {
-        let wrong_region = BackingFacts { is_region_wrong: true, is_read_only: false };
-        let backup = BackingFacts { is_region_wrong: false, is_read_only: true };
+        let wrong_region = BackingFacts { is_region_wrong: true, ..BackingFacts::default() };
+        let backup = BackingFacts { is_read_only: true, ..BackingFacts::default() };
         for (status, facts, restoring, expected) in [
             (CheckStatus::Error, wrong_region, 0, "set that region"),
             (CheckStatus::Error, backup, 0, "general"),

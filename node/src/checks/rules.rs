@@ -170,6 +170,9 @@ fn check_backing_store(status: &BackingStoreStatus, facts: BackingFacts) -> Find
     let BackingStoreStatus { url, pinned, uploaded, incomplete, restoring, error: failure } = status;
     let name = "backing";
     if let Some(failure) = failure {
+        if facts.has_failed_restore {
+            return error_finding(name, failure.clone(), facts.next_step());
+        }
         let missing = pinned.saturating_sub(*uploaded);
         return error_finding(
             name,

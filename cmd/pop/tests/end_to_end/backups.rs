@@ -3,12 +3,14 @@
 use std::fs;
 
 use pop_testkit::json::string_field;
-use pop_testkit::{Node, http, random_bytes};
+use pop_testkit::{Node, http, random_bytes, wait_for};
 use serde_json::{Value, json};
 
 use crate::MIB;
 use crate::backing_store::wait_for_uploads;
+use crate::daemon::TIMEOUT;
 use crate::formats::files_below;
+use crate::probes::finding;
 
 const WITH_CONTENT: [&str; 5] = ["backup", "--passphrase-file", "passphrase", "--content", "content"];
 
@@ -103,6 +105,64 @@ fn the_next_backup_repairs_lost_cars_but_does_not_fill_an_empty_mount_point() {
     fs::rename(node.file("content"), node.file("away")).unwrap();
     assert!(back_up(&node).unwrap_err().assert_code(8).contains("is not mounted"));
     assert_eq!(files_below(&node.file("content")).len(), 0);
+}
+
+fn flip_a_bit(file: &std::path::Path) {
+    let mut bytes = fs::read(file).unwrap();
+    let middle = bytes.len() / 2;
+    bytes[middle] ^= 1;
+    fs::write(file, bytes).unwrap();
+}
+
+#[test]
+fn the_next_backup_repairs_flipped_bits() {
+    let mut node = Node::start(&[]).unwrap();
+    // An upload keeps a CAR of this size if the folder has one with its name and size.
+    node.publish_bytes("film", &random_bytes(9 * MIB, 1)).unwrap();
+    fs::write(node.file("letter"), "for you only").unwrap();
+    node.call(&["share", "letter", "--private"]).unwrap();
+    back_up(&node).unwrap();
+    let car = files(&node, "content/cars").remove(0);
+    let good = fs::read(&car).unwrap();
+    flip_a_bit(&car);
+    flip_a_bit(&files(&node, "content/private")[0]);
+    back_up(&node).unwrap();
+    assert!(fs::read(&car).unwrap() == good);
+    assert_eq!(lose_and_restore(&mut node).unwrap()["private_missing"], json!([]));
+}
+
+#[test]
+fn a_damaged_block_keeps_only_its_root_out_of_the_backup() {
+    let mut node = Node::start(&[]).unwrap();
+    node.publish_bytes("film", &random_bytes(MIB, 1)).unwrap();
+    node.publish_bytes("letter", b"intact").unwrap();
+    node.stop().unwrap();
+    flip_a_bit(&node.repo().join("blocks/segs/00000000.seg"));
+    node.start_daemon().unwrap();
+    // The second backup finds the block missing instead of damaged.
+    for _ in 0..2 {
+        let written = back_up(&node).unwrap();
+        assert_eq!(written["content"]["roots"], 1, "{written}");
+        assert_eq!(written["content"]["incomplete"], 1, "{written}");
+    }
+}
+
+#[test]
+fn a_restored_node_names_the_root_whose_copy_is_damaged() {
+    let mut node = Node::start(&[]).unwrap();
+    let content = random_bytes(MIB, 1);
+    let root = node.publish_bytes("film", &content).unwrap();
+    back_up(&node).unwrap();
+    flip_a_bit(&files(&node, "content/cars")[0]);
+    lose_and_restore(&mut node).unwrap();
+    node.start_daemon().unwrap();
+    let failure = || Some(finding(&node, "backing")).filter(|found| found["status"] == "error");
+    let found = wait_for("report of the damage", TIMEOUT, || Ok(failure())).unwrap();
+    let message = format!("cannot restore {root}");
+    assert!(found["message"].as_str().unwrap().starts_with(&message), "{found}");
+    assert!(found["next_step"].as_str().unwrap().contains("the same files again"), "{found}");
+    node.publish_bytes("film", &content).unwrap();
+    wait_for("end of the report", TIMEOUT, || Ok(failure().is_none().then_some(()))).unwrap();
 }
 
 #[test]

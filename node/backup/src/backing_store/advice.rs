@@ -14,6 +14,8 @@ pub struct BackingFacts {
     pub is_read_only: bool,
     /// Whether its last error was that the bucket is in another region.
     pub is_region_wrong: bool,
+    /// Whether its last error was that a root could not be restored.
+    pub has_failed_restore: bool,
 }
 
 impl BackingFacts {
@@ -22,6 +24,7 @@ impl BackingFacts {
         Self {
             is_read_only: backed.0.is_read_only,
             is_region_wrong: backed.0.is_region_wrong.load(Ordering::Relaxed),
+            has_failed_restore: backed.0.has_failed_restore.load(Ordering::Relaxed),
         }
     }
 
@@ -29,6 +32,9 @@ impl BackingFacts {
     pub const fn next_step(self) -> &'static str {
         if self.is_region_wrong {
             "set that region, and start the node again"
+        } else if self.has_failed_restore {
+            "if the copy is damaged, add or deploy the same files again, or put its files from another backup in its place; \
+             otherwise check the bucket or folder, and the free space of this node"
         } else {
             "check the bucket or folder, its free space, and the credentials of this node"
         }

@@ -8,14 +8,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pop_api_error::Result;
-use pop_backing_store::{BackingStore, BackingStoreUrl, Listing, PrivateCopy};
+use pop_backing_store::internal::{has_same_bytes, upload_again};
+use pop_backing_store::{BackingStore, BackingStoreUrl, ListedRoot, Listing, PrivateCopy, UploadError};
 use pop_content::private::PrivateContent;
 use pop_dag::Cid;
 use pop_limiter::Shaper;
 use pop_net::PeerId;
 use pop_rpc::{ContentBackup, Reporter};
 use pop_store::{RefMeta, Store};
-use pop_task::Pool;
+use pop_task::{Pool, error_chain};
 
 use super::records;
 use super::sync::StoredBlocks;
@@ -38,7 +39,8 @@ pub struct BackupSource<'a> {
 /// Copies the pinned and the private roots to a bucket or folder. If the future is dropped, the next call continues.
 ///
 /// # Errors
-/// The URL is invalid, the bucket or folder cannot be written, or the store cannot be read.
+/// The URL is invalid, the bucket or folder cannot be written, or the state cannot be read. A root with an unreadable block
+/// is left out, and counts as incomplete.
 pub async fn create(node: &BackupSource<'_>, url: &str, progress: &Reporter) -> Result<ContentBackup> {
     let url: BackingStoreUrl = url.parse()?;
     let (shaper, state) = (node.shaper.clone(), node.store.state());
@@ -56,24 +58,27 @@ async fn copy(node: &BackupSource<'_>, backup: &BackingStore, progress: &Reporte
     let (complete, incomplete): (Vec<_>, Vec<_>) = pinned.into_iter().partition(|found| found.complete);
     let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     let total = complete.iter().map(|found| found.size.get()).fold(0, u64::saturating_add);
-    let (name, mut done) = (node.peer_id.to_string(), 0_u64);
     let is_listed = |root: &Cid| listing.0.get(root).is_some_and(|listed| listed.is_complete);
     let listed: BTreeSet<Cid> = complete.iter().map(|found| found.root).filter(is_listed).collect();
     let damaged = backup.damaged_roots(&listed).await?;
+    if backup.url().folder().is_none() && !listed.is_empty() {
+        progress.note("upload", "of the files that the bucket has already, only the sizes are checked");
+    }
+    let mut done = 0_u64;
+    let mut unreadable = 0_usize;
     for found in &complete {
-        if damaged.contains(&found.root) {
+        let mut earlier = listing.0.get(&found.root).cloned();
+        if let Some(earlier) = earlier.as_mut().filter(|_| damaged.contains(&found.root)) {
             progress.note("upload", format!("the backup has lost data of {}; copying it again", found.root));
+            earlier.is_complete = false;
         }
         progress.report("upload", done, Some(total));
-        let listed =
-            listing.0.get(&found.root).filter(|listed| listed.is_complete && !damaged.contains(&found.root));
-        match listed.map(|listed| listed.pinned_by.contains(&name)) {
-            Some(true) => {}
-            Some(false) => backup.pin(found.root, &name).await?,
-            None => {
-                let source = Arc::new(StoredBlocks(node.store.clone()));
-                backup.upload(found.root, &name, source).await?;
+        match copy_root(node, backup, found.root, earlier, progress).await {
+            Err(error) if is_local_damage(&error) => {
+                note_unreadable(&found.root, &error, progress);
+                unreadable += 1;
             }
+            copied => copied?,
         }
         done = done.saturating_add(found.size.get());
     }
@@ -84,9 +89,62 @@ async fn copy(node: &BackupSource<'_>, backup: &BackingStore, progress: &Reporte
     }
     Ok(ContentBackup {
         url: backup.url().to_string(),
-        roots: number(complete.len()),
-        incomplete: number(incomplete.len()),
+        roots: number(complete.len() - unreadable),
+        incomplete: number(incomplete.len() + unreadable),
     })
+}
+
+/// Copies a root, or checks and repairs what an `earlier` backup has written of it.
+async fn copy_root(
+    node: &BackupSource<'_>,
+    backup: &BackingStore,
+    root: Cid,
+    earlier: Option<ListedRoot>,
+    progress: &Reporter,
+) -> std::result::Result<(), UploadError> {
+    let name = node.peer_id.to_string();
+    let source = Arc::new(StoredBlocks(node.store.clone()));
+    match earlier.as_ref().filter(|listed| listed.is_complete) {
+        Some(listed) if listed.pinned_by.contains(&name) => {}
+        Some(_) => backup.pin(root, &name).await?,
+        None => {
+            backup.upload(root, &name, source.clone()).await?;
+        }
+    }
+    // An upload keeps the CARs of an interrupted one, so those are compared too. A bucket is not read, because providers
+    // charge for downloads, and have checksums of their own.
+    if earlier.is_none() || backup.url().folder().is_none() {
+        return Ok(());
+    }
+    let is_intact = match has_same_bytes(backup, root, source.clone()).await {
+        Err(error) if is_local_damage(&error) => {
+            let cause = error_chain(&error);
+            progress.note(
+                "upload",
+                format!("the copy of {root} is not checked, because this node cannot read it: {cause}"),
+            );
+            return Ok(());
+        }
+        compared => compared?,
+    };
+    if !is_intact {
+        progress.note("upload", format!("the backup has damaged data of {root}; copying it again"));
+        upload_again(backup, root, &name, source).await?;
+    }
+    Ok(())
+}
+
+/// Returns whether this node cannot read a root. That must not prevent the backup of its keys and of all other roots.
+const fn is_local_damage(error: &UploadError) -> bool {
+    matches!(error, UploadError::Missing(_) | UploadError::Read(_))
+}
+
+fn note_unreadable(root: &Cid, error: &UploadError, progress: &Reporter) {
+    let cause = error_chain(error);
+    progress.note(
+        "upload",
+        format!("the backup lacks {root}: {cause}; run `pop doctor`, and repeat the backup after the repair"),
+    );
 }
 
 /// Writes an encrypted copy of each complete private root, and then removes the readable one of an earlier backup.
@@ -101,14 +159,20 @@ async fn copy_private(
     let source = Arc::new(StoredBlocks(store.clone()));
     let mut roots = node.pool.run(move || store.ref_metas()).await??;
     roots.retain(|found| found.complete);
-    let (total, mut done) = (roots.iter().map(|found| found.size.get()).fold(0, u64::saturating_add), 0_u64);
+    let total = roots.iter().map(|found| found.size.get()).fold(0, u64::saturating_add);
+    let mut done = 0_u64;
+    let mut copied = Vec::new();
     for found in &roots {
         progress.report("upload", done, Some(total));
-        backup.upload_private(&PrivateCopy::new(found.root, &secret), source.clone()).await?;
+        match backup.upload_private(&PrivateCopy::new(found.root, &secret), source.clone()).await {
+            Ok(_) => copied.push(found.root),
+            Err(error) if is_local_damage(&error) => note_unreadable(&found.root, &error, progress),
+            Err(error) => return Err(error.into()),
+        }
         done = done.saturating_add(found.size.get());
     }
-    let (roots, name): (BTreeSet<Cid>, _) =
-        (roots.iter().map(|found| to_v1(&found.root)).collect(), node.peer_id.to_string());
+    let roots: BTreeSet<Cid> = copied.iter().map(to_v1).collect();
+    let name = node.peer_id.to_string();
     for root in listing.0.keys().copied().filter(|root| roots.contains(&to_v1(root))) {
         let public = node.store.clone();
         // The owner can import a public copy of a private root.

@@ -17,6 +17,7 @@ use pop_task::{PoolClosed, error_chain, unix_seconds};
 use pop_units::ByteCount;
 use tokio_util::sync::CancellationToken;
 
+use super::advice::BackingFacts;
 use super::sync_plan::{PinnedRoot, SyncInput, SyncStep, plan, to_v1};
 use super::{BackedContent, LostObjects, is_wrong_region, read_only, records};
 
@@ -48,8 +49,8 @@ enum SyncError {
     BackingStore(#[from] Error),
     #[error(transparent)]
     Upload(UploadError),
-    #[error(transparent)]
-    Fetch(#[from] SourceFailure),
+    #[error("cannot restore {root}")]
+    Restore { root: Cid, source: Box<SourceFailure> },
     #[error(transparent)]
     Store(#[from] pop_store::Error),
     #[error(transparent)]
@@ -164,7 +165,7 @@ impl BackedContent {
         let local = self.local_roots(private.clone()).await?;
         let search = begun.elapsed();
         // Also before the list, so that the numbers are right while the backing store does not work.
-        self.count(&local, &self.plan(&local));
+        self.count(&local, &self.plan(&local), state);
         self.0.backing_store.check_folder().await?;
         if self.0.is_listing_stale.swap(false, Ordering::Relaxed) {
             state.list_at = None;
@@ -179,7 +180,7 @@ impl BackedContent {
             state.list_at = Some(Instant::now() + LIST_INTERVAL.saturating_mul(intervals));
         }
         let mut steps = self.plan(&local);
-        self.count(&local, &steps);
+        self.count(&local, &steps, state);
         if self.is_read_only() {
             steps.retain(|(_, step)| matches!(step, SyncStep::Restore | SyncStep::Pin));
         }
@@ -331,7 +332,8 @@ impl BackedContent {
                     FetchRequest::whole_root(root, RESTORE_TIMEOUT),
                     SourceChoice::BackingStore,
                 );
-                let fetched = retriever.retrieve(job).await?.fetched;
+                let failed = |source: SourceFailure| SyncError::Restore { root, source: Box::new(source) };
+                let fetched = retriever.retrieve(job).await.map_err(failed)?.fetched;
                 let store = self.0.store.clone();
                 self.0.pool.run(move || store.set_pinned(&root, true)).await??;
                 // Last, because a root with a record that is not pinned counts as unpinned.
@@ -371,7 +373,7 @@ impl BackedContent {
     }
 
     /// Updates the numbers in the status of the backing store before the steps are taken.
-    fn count(&self, local: &LocalRoots, steps: &[(Cid, SyncStep)]) {
+    fn count(&self, local: &LocalRoots, steps: &[(Cid, SyncStep)], state: &SyncState) {
         let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         let of = |wanted: &[SyncStep]| steps.iter().filter(|(_, step)| wanted.contains(step)).count();
         let restored =
@@ -383,7 +385,9 @@ impl BackedContent {
         status.pinned = number(local.pinned.len());
         status.incomplete = number(incomplete);
         status.uploaded = number(local.pinned.len().saturating_sub(incomplete).saturating_sub(pending));
-        status.restoring = number(of(&[SyncStep::Restore]));
+        let running =
+            steps.iter().filter(|step| step.1 == SyncStep::Restore && !state.postponed.contains_key(*step));
+        status.restoring = number(running.count());
     }
 
     /// Logs an error of the backing store and stores it in the status, unless the node is stopping.
@@ -393,10 +397,12 @@ impl BackedContent {
         }
         let is_region_wrong = matches!(error, SyncError::BackingStore(cause) if is_wrong_region(cause));
         self.0.is_region_wrong.store(is_region_wrong, Ordering::Relaxed);
+        self.0.has_failed_restore.store(matches!(error, SyncError::Restore { .. }), Ordering::Relaxed);
+        let next = BackingFacts::of(self).next_step();
         let text = error_chain(error).to_string();
         let mut status = self.status_mut();
         if status.error.as_ref() != Some(&text) {
-            tracing::warn!(error = text, "the backing store is not up to date; trying again");
+            tracing::warn!(error = text, next, "the backing store is not up to date; trying again");
             status.error = Some(text);
         }
     }

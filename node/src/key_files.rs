@@ -1,4 +1,4 @@
-//! Damaged or lost files with keys or private content, as problems and as findings of `pop doctor`.
+//! Damaged or lost files with keys, and lost stores, as problems and as findings of `pop doctor`.
 //!
 //! A node runs without its default key, because free content needs none. It then makes no priced offers.
 
@@ -8,7 +8,7 @@ use std::path::Path;
 use async_trait::async_trait;
 use pop_config::Config;
 use pop_config::repo::{RepoError, write_private_file};
-use pop_content::internal::find_private_loss;
+use pop_content::internal::StoreMarker;
 use pop_keys::KeystoreError;
 use pop_keys::internal::{find_damage, next_step};
 use pop_net::{Keypair, PeerId};
@@ -62,7 +62,8 @@ impl Component for KeyFilesComponent {
         if matches!(folder.try_exists(), Ok(false)) {
             return Vec::new();
         }
-        let others = check_identity(config, repo).into_iter().chain(check_private(repo));
+        let others =
+            check_identity(config, repo).into_iter().chain(check_main_store(repo)).chain(check_private(repo));
         find_damage(&folder, None).iter().map(to_finding).chain(others).collect()
     }
 }
@@ -96,7 +97,11 @@ fn check_identity(config: &Config, repo: &Path) -> Option<Finding> {
 
 /// Returns the findings about what the node had at an earlier start, and runs without. Blocks the thread.
 fn find_losses(node: &NodeState) -> Vec<Finding> {
-    check_seed(node).into_iter().chain(check_private(&node.repo)).collect()
+    check_seed(node)
+        .into_iter()
+        .chain(check_main_store(&node.repo))
+        .chain(check_private(&node.repo))
+        .collect()
 }
 
 /// Records the peer ID of a node with a seed, unless an earlier start has done so. Blocks the thread.
@@ -126,10 +131,29 @@ fn check_seed(node: &NodeState) -> Option<Finding> {
     })
 }
 
+/// Returns an error if both folders of the main store were lost. Blocks the thread.
+fn check_main_store(repo: &Path) -> Option<Finding> {
+    let marker = StoreMarker::of_main(repo);
+    let proof = marker.find_loss()?;
+    Some(Finding {
+        check: "state".to_owned(),
+        status: CheckStatus::Error,
+        message: format!(
+            "the folders state and blocks in {} were lost, with all content, sites and payments",
+            repo.display()
+        ),
+        next_step: Some(format!(
+            "stop the node, and mount the folders or put copies back, or restore a backup into a new repo; to go on with this repo, delete {}",
+            proof.display()
+        )),
+    })
+}
+
 /// Returns an error if the folder with the private content was lost. Blocks the thread.
 fn check_private(repo: &Path) -> Option<Finding> {
     let folder = repo.join("private");
-    let proof = find_private_loss(&folder)?;
+    let marker = StoreMarker::of_private(&folder);
+    let proof = marker.find_loss()?;
     Some(Finding {
         check: "private".to_owned(),
         status: CheckStatus::Error,

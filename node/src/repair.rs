@@ -3,6 +3,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use pop_content::internal::StoreMarker;
 use pop_dag::Cid;
 use pop_rpc::{Error, ErrorCode};
 use pop_store::internal::{Section, StateRepair, repair_state};
@@ -30,6 +31,10 @@ pub struct StoreRepair {
     pub usable: bool,
     /// The folder in which the damaged files stay.
     pub damaged_files: Option<PathBuf>,
+    /// Whether `blocks/` is from another time than the complete state, or from another repo.
+    pub other_blocks: bool,
+    /// The file that proves that the whole store was lost, which no repair can undo.
+    pub loss_marker: Option<PathBuf>,
 }
 
 /// A kind of rows that a repair cannot prove to be complete.
@@ -51,8 +56,10 @@ pub enum LostRows {
 /// # Errors
 /// There is no repo, a node uses it, it belongs to another user, or an I/O error occurs.
 pub fn repair_repo(path: &Path, accept_loss: bool) -> Result<Vec<StoreRepair>, Error> {
-    let stores = [path.to_owned(), path.join("private")];
-    let stores = Vec::from_iter(stores.into_iter().filter(|store| has_store(store)));
+    let private = path.join("private");
+    let markers = [StoreMarker::of_main(path), StoreMarker::of_private(&private)];
+    let mut stores = Vec::from_iter([path, private.as_path()].into_iter().zip(markers));
+    stores.retain(|(store, marker)| has_store(store) || marker.find_loss().is_some());
     if stores.is_empty() {
         return Err(Error::new(ErrorCode::NotFound, format!("{} has no store to repair", path.display()))
             .with_hint("name the repo with --repo"));
@@ -60,13 +67,22 @@ pub fn repair_repo(path: &Path, accept_loss: bool) -> Result<Vec<StoreRepair>, E
     check_owner(path)?;
     let repo = Repo::open(path).map_err(repo_error)?;
     let _lock = repo.lock().map_err(repo_error)?;
-    let repair = |store: &PathBuf| {
+    let repair = |(store, marker): &(&Path, StoreMarker)| -> Result<StoreRepair, Error> {
+        // A repair creates a new state in an empty mount point, which would hide the loss.
+        marker.record_loss();
+        if !has_store(store) {
+            return Ok(StoreRepair::new(
+                store,
+                marker,
+                StateRepair { is_usable: true, ..StateRepair::default() },
+            ));
+        }
         let found = repair_state(store, accept_loss).map_err(|error| {
             Error::of(ErrorCode::Storage, &error).with_hint(
                 "check the disk and its free space; if it keeps failing, copy the repo to another disk, and repair the copy",
             )
         })?;
-        Ok(StoreRepair::new(store, found))
+        Ok(StoreRepair::new(store, marker, found))
     };
     let repairs = stores.iter().map(repair).collect();
     repo.restrict_state();
@@ -74,7 +90,7 @@ pub fn repair_repo(path: &Path, accept_loss: bool) -> Result<Vec<StoreRepair>, E
 }
 
 impl StoreRepair {
-    fn new(store: &Path, found: StateRepair) -> Self {
+    fn new(store: &Path, marker: &StoreMarker, found: StateRepair) -> Self {
         let names = |roots: Vec<Cid>| roots.iter().map(Cid::to_string).collect();
         let lost = found.incomplete.into_iter().map(|section| match section {
             Section::Payments => LostRows::Payments,
@@ -93,6 +109,8 @@ impl StoreRepair {
             removed_again: names(pins.removed),
             usable: found.is_usable,
             damaged_files: found.damaged_files,
+            other_blocks: found.has_other_blocks,
+            loss_marker: marker.find_loss().map(Path::to_owned),
         }
     }
 }

@@ -42,7 +42,16 @@ pub(crate) async fn run(args: RepairArgs, context: &Context) -> Result<ExitCode,
 }
 
 fn repair_text(repair: &Repair, pop: &str) -> String {
-    let mut parts = Vec::from_iter(repair.stores.iter().map(store_text));
+    let mut parts = Vec::new();
+    for store in &repair.stores {
+        parts.push(store_text(store));
+        if store.other_blocks {
+            parts.push(format!(
+                "{} is from another time or repo; put the right folder back, or start the node, and `{pop} doctor` names the roots that lack blocks",
+                store.state.with_file_name("blocks").display()
+            ));
+        }
+    }
     parts.push(if repair.usable {
         format!("the state is usable; start the node, and check its blocks with `{pop} gc --verify`")
     } else {
@@ -52,6 +61,13 @@ fn repair_text(repair: &Repair, pop: &str) -> String {
 }
 
 fn store_text(store: &StoreRepair) -> String {
+    if let Some(marker) = store.loss_marker.as_ref().filter(|_| store.fault.is_none()) {
+        return format!(
+            "{} was lost with its blocks, and a repair cannot bring it back; put a copy back or go on without it, and then delete {}",
+            store.state.display(),
+            marker.display()
+        );
+    }
     let Some(fault) = &store.fault else { return format!("{} is complete", store.state.display()) };
     let kinds = [LostRows::Payments, LostRows::Content, LostRows::Records, LostRows::Other];
     let mut rows = Vec::from_iter(kinds.map(|kind| {

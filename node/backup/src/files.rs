@@ -18,11 +18,13 @@ use super::{BackupContent, RestoreError};
 const INCLUDED: [&str; 8] =
     ["identity.key", "config.toml", "chain.token", "rpc.token", "peers", "keystore", "acme", RESTORED];
 /// Those that are backed up in another form, or that only a running node needs.
-const EXCLUDED: [&str; 17] = [
+const EXCLUDED: [&str; 19] = [
     "ipfs-announced",
     "ipfs-servers",
     "blocks",
     "state",
+    "store.created",
+    "store.lost",
     "private",
     "private.created",
     "private.lost",

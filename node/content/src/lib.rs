@@ -22,6 +22,7 @@ pub mod secrets;
 pub mod site;
 mod space;
 pub mod staging_writer;
+mod store_marker;
 mod survey;
 pub mod upload;
 
@@ -34,7 +35,7 @@ use pop_task::Cancel;
 pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
-    pub use crate::private::marker::find_private_loss;
+    pub use crate::store_marker::StoreMarker;
 }
 
 /// Returns a random name for a staging area or a temporary file.

@@ -5,8 +5,6 @@
 //! [`PrivateContent::store_for_peer`]. Other sources may still have a root that was public, so everything that fetches content
 //! without a request of the owner asks [`PrivateContent::is_withheld`] first.
 
-pub(crate) mod marker;
-
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
@@ -24,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use crate as content;
 use crate::remove as removing;
+use crate::store_marker::StoreMarker;
 
 /// The table with the [`RootAccess`] of each root.
 const TABLE: &str = "private";
@@ -69,7 +68,7 @@ impl PrivateContent {
             changes: Mutex::default(),
         }));
         let path = &private.0.path;
-        marker::record_loss(path);
+        StoreMarker::of_private(path).record_loss();
         if path.try_exists().map_err(|source| OpenError::Io { path: path.clone(), source })? {
             content::discard_interrupted_stagings(&private.create_store()?);
         }
@@ -94,7 +93,7 @@ impl PrivateContent {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0.path).map_err(io)?;
         let options = self.0.options.lock().unwrap_or_else(PoisonError::into_inner);
         let store = Store::open(&self.0.path, options.clone())?;
-        marker::record_store(&self.0.path);
+        StoreMarker::of_private(&self.0.path).record_store();
         Ok(self.0.store.get_or_init(|| store).clone())
     }
 

@@ -8,6 +8,7 @@ use futures::FutureExt;
 use pop_config::identity_seed::{DerivedKeys, member_ids};
 use pop_config::repo::{Repo, RepoError, RepoLock, SystemGroup};
 use pop_config::{Config, EncryptionChoice, IpfsMode, SwitchChoice};
+use pop_content::internal::StoreMarker;
 use pop_content::private::PrivateContent;
 use pop_interledger as interledger;
 use pop_interledger::Interledger;
@@ -202,7 +203,10 @@ pub(super) async fn open_stores(
         options.segment_size = ByteCount::MIB.saturating_mul(16);
     }
     let opened = tokio::task::spawn_blocking(move || {
+        let marker = StoreMarker::of_main(&path);
+        marker.record_loss();
         let store = Store::open(&path, options.clone())?;
+        marker.record_store();
         pop_content::commit::clean_up_interrupted_commit(&store)
             .map_err(|error| DaemonError::Tx(error.into()))?;
         pop_content::discard_interrupted_stagings(&store);

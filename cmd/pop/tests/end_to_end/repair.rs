@@ -71,3 +71,22 @@ fn a_loss_in_both_copies_stops_the_start_until_the_owner_accepts_the_repair() {
     node.start_daemon().unwrap();
     assert_has_only(&node, &roots);
 }
+
+#[test]
+fn older_blocks_are_reported_with_the_root_that_they_lack() {
+    let mut node = Node::start(&[]).unwrap();
+    node.stop().unwrap();
+    fs::rename(node.repo().join("blocks"), node.file("older")).unwrap();
+    node.start_daemon().unwrap();
+    let root = node.publish_bytes("added", b"added").unwrap();
+    node.stop().unwrap();
+    fs::remove_dir_all(node.repo().join("blocks")).unwrap();
+    fs::rename(node.file("older"), node.repo().join("blocks")).unwrap();
+    assert_eq!(node.call(&["repair"]).unwrap()["stores"][0]["other_blocks"], true);
+
+    node.start_daemon().unwrap();
+    assert!(crate::probes::finding(&node, "blocks")["message"].as_str().unwrap().contains(&root));
+    assert!(node.call(&["gc", "--verify"]).unwrap_err().assert_code(8).contains(&root));
+    node.publish_bytes("added", b"added").unwrap();
+    node.call(&["gc", "--verify"]).unwrap();
+}

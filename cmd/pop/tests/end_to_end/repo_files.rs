@@ -133,6 +133,7 @@ fn a_deleted_folder_of_private_content_is_reported_until_the_owner_accepts_it() 
     assert!(finding(&node, "private").is_null());
     fs::remove_dir_all(node.repo().join("private")).unwrap();
     assert_eq!(finding(&node, "private")["status"], "error");
+    assert!(node.call(&["repair"]).unwrap()["stores"][1]["loss_marker"].is_string());
 
     node.start_daemon().unwrap();
     assert!(node.log().contains("was lost, with its private content"), "{}", node.log());
@@ -141,6 +142,25 @@ fn a_deleted_folder_of_private_content_is_reported_until_the_owner_accepts_it() 
     assert!(found["next_step"].as_str().unwrap().ends_with("private.lost"), "{found}");
     fs::remove_file(node.repo().join("private.lost")).unwrap();
     assert!(finding(&node, "private").is_null());
+}
+
+#[test]
+fn empty_mount_points_for_state_and_blocks_are_reported_until_the_owner_accepts_the_loss() {
+    let mut node = Node::start(&[]).unwrap();
+    assert!(finding(&node, "state").is_null());
+    node.stop().unwrap();
+    for name in ["state", "blocks"] {
+        fs::remove_dir_all(node.repo().join(name)).unwrap();
+        fs::create_dir(node.repo().join(name)).unwrap();
+    }
+    node.start_daemon().unwrap();
+    assert!(node.log().contains("were lost, with all content"), "{}", node.log());
+    assert_eq!(finding(&node, "state")["status"], "error");
+    node.stop().unwrap();
+    assert!(node.call(&["repair"]).unwrap()["stores"][0]["loss_marker"].is_string());
+    fs::remove_file(node.repo().join("store.lost")).unwrap();
+    node.start_daemon().unwrap();
+    assert!(finding(&node, "state").is_null());
 }
 
 #[test]

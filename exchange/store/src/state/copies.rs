@@ -298,6 +298,7 @@ impl Copies {
         files: &mut ConfirmedFiles,
         unconfirmed: &mut VecDeque<Commit>,
     ) -> Result<bool, KeyValueError> {
+        files.witnesses.check_folder()?;
         let confirmed = files.witnesses.current.tally;
         // If this fails, the rebuild says what it lacks.
         let _ = self.reserve_file.prepare(Urgency::Deletion, Rebuild::disk_size(confirmed.size));

@@ -63,7 +63,8 @@ impl Maintenance {
         }
         if schedule.checkpoint_pause == 0 && needs_checkpoint(copies) {
             let size = copies.commits.lock().tally.size;
-            let checkpoint = Checkpoint::create(&copies.dir, size).ok();
+            let checked = copies.files.lock().witnesses.check_folder();
+            let checkpoint = checked.and_then(|()| Checkpoint::create(&copies.dir, size)).ok();
             if !checkpoint.is_some_and(|checkpoint| self.scrub(copies, Some(checkpoint))) {
                 schedule.checkpoint_pause = CHECKPOINT_PAUSE;
             }
@@ -186,6 +187,7 @@ fn finish_checkpoint(copies: &Copies, mut checkpoint: Checkpoint) -> Option<()> 
     for key in changed.keys() {
         checkpoint.push(key, database.get(key).ok()?.as_deref()).ok()?;
     }
+    files.witnesses.check_folder().ok()?;
     files.journal = Some(checkpoint.finish(&commits.tally).ok()?);
     files.is_journal_doubtful = false;
     files.witnesses.current.journal_len_at_open = 0;

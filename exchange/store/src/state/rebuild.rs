@@ -115,6 +115,7 @@ impl Rebuild {
         database.sync()?;
         drop(database);
         database::wait_until_closed(&folder.0)?;
+        witnesses.check_folder()?;
         database::snapshots(&dir)?.iter().try_for_each(|path| files::remove_file(path))?;
         files::remove_file(&dir.join(SETTINGS))?;
         files::remove_folder(&dir.join(BLOBS))?;

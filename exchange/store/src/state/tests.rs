@@ -371,3 +371,27 @@ fn a_state_whose_folder_is_gone_fails_its_maintenance_and_accepts_no_rows() {
     fs::remove_dir_all(dir.path().join("state")).unwrap();
     assert!(state.maintain().is_err() && !accepts_rows(&state));
 }
+
+#[test]
+fn an_open_state_does_not_overwrite_another_one_that_is_put_in_its_place() {
+    for keeps_folder in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let [path, other] = ["state", "other"].map(|name| dir.path().join(name));
+        KeyValueStore::open(&other).unwrap().apply(Batch::new().put("t", "k", "other")).unwrap();
+        let state = KeyValueStore::open(&path).unwrap();
+        state.apply(Batch::new().put("t", "k", "deleted")).unwrap();
+        if keeps_folder {
+            for name in ["db", "journal", "COMMITS", "GENERATION"] {
+                fs::rename(other.join(name), path.join(name)).unwrap();
+            }
+        } else {
+            fs::remove_dir_all(&path).unwrap();
+            fs::rename(&other, &path).unwrap();
+        }
+        let read = || ["db", "journal", "COMMITS"].map(|name| fs::read(path.join(name)).unwrap());
+        let before = read();
+        assert!(state.maintain().is_err() && state.apply(Batch::new().put("t", "k", "late")).is_err());
+        drop(state);
+        assert!(read() == before, "keeps the folder: {keeps_folder}");
+    }
+}

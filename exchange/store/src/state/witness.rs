@@ -6,14 +6,14 @@
 
 use std::fs::File;
 use std::io::Read;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::database::{self, Database};
-use super::files::{self, at, seal, unseal};
+use super::files::{self, at, damaged, seal, unseal};
 use super::marker::LastOpening;
 use super::tally::Tally;
-use crate::bytes_at::{len_u64, u64_at};
+use crate::bytes_at::{is_deleted, len_u64, u64_at};
 use crate::error::KeyValueError;
 
 const NAME: &str = "COMMITS";
@@ -122,6 +122,8 @@ impl WitnessFile {
 /// The witness of a state, which also locks the state for this handle.
 pub(super) struct Witnesses {
     dir: PathBuf,
+    /// The folder that was locked. While it is open, no other one gets its inode.
+    folder: File,
     own: WitnessFile,
     /// A copy beside the data that depends on the state. It shows if the whole folder was replaced by an older one.
     outside: Option<WitnessFile>,
@@ -141,6 +143,7 @@ impl Witnesses {
         outside: Option<&Path>,
         expected: Option<u64>,
     ) -> Result<Self, KeyValueError> {
+        let folder = File::open(dir).map_err(at(dir))?;
         let own = WitnessFile::open(dir)?;
         files::lock(&own.file, &own.path)?;
         // Earlier releases lock only the database.
@@ -152,6 +155,7 @@ impl Witnesses {
         let found_outside = outside.as_ref().map(WitnessFile::read).transpose()?.flatten();
         Ok(Self {
             dir: dir.to_owned(),
+            folder,
             own,
             outside,
             current,
@@ -159,6 +163,22 @@ impl Witnesses {
             found_outside,
             is_known: found.is_some(),
         })
+    }
+
+    /// Returns an error unless the path still leads to the locked state. Otherwise, writing a copy of the rows again would
+    /// destroy the state that the owner has put there, such as that of a backup.
+    pub(super) fn check_folder(&self) -> Result<(), KeyValueError> {
+        let locked = self.folder.metadata().map_err(at(&self.dir))?;
+        let found = self.dir.metadata().map_err(at(&self.dir))?;
+        let is_same_folder = locked.dev() == found.dev() && locked.ino() == found.ino();
+        let has_other_witness = is_deleted(&self.own.file, &self.own.path) && self.own.path.exists();
+        if !is_same_folder || has_other_witness {
+            return Err(damaged(
+                &self.dir,
+                "it was replaced while it was in use; restart the node to use the new one",
+            ));
+        }
+        Ok(())
     }
 
     /// Returns the generation, if the state has a valid witness.

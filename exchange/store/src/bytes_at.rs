@@ -36,6 +36,16 @@ pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
+/// Creates a folder unless it exists. The error for a link that leads nowhere says so, instead of "File exists".
+pub(crate) fn create_folder(dir: &Path) -> std::io::Result<()> {
+    std::fs::create_dir_all(dir).map_err(|error| match dir.read_link() {
+        Ok(target) if matches!(dir.try_exists(), Ok(false)) => std::io::Error::other(format!(
+            "it is a link to {target:?}, which does not exist; mount that disk"
+        )),
+        Ok(_) | Err(_) => error,
+    })
+}
+
 /// Returns true if an open file was deleted or replaced, so that whatever is written to it is lost when it is closed.
 pub(crate) fn is_deleted(file: &File, path: &Path) -> bool {
     // Some file systems count no links.

@@ -10,6 +10,7 @@ use super::journal::{Frames, JournalSummary};
 use super::marker::Marker;
 use super::tally::Tally;
 use super::witness::{Opener, Witnesses};
+use crate::bytes_at::create_folder;
 use crate::error::KeyValueError;
 use crate::reserve_file::{ReserveFile, Urgency};
 
@@ -60,7 +61,7 @@ pub(super) enum Verdict {
 impl StateFiles {
     /// Opens the files in `dir`, and creates the missing ones. `outside` is the folder for a copy of the witness.
     pub(super) fn open(dir: &Path, outside: Option<&Path>) -> Result<Self, KeyValueError> {
-        fs::create_dir_all(dir).map_err(at(dir))?;
+        create_folder(dir).map_err(at(dir))?;
         let marker = Marker::read(dir)?;
         let reserve_file = ReserveFile::new(dir);
         let snapshot = fs::metadata(dir.join(FILE)).map_or(0, |found| found.len() / SNAPSHOT_RATIO);

@@ -18,7 +18,7 @@ use pop_units::ByteCount;
 
 use super::{GuardCounts, Store, StoreInner};
 use crate::buffers::BufferPool;
-use crate::bytes_at::sync_dir;
+use crate::bytes_at::{create_folder, sync_dir};
 use crate::cache::CacheState;
 use crate::chunk_checksums::ChunkChecksums;
 use crate::clean::{CleanMarker, INDEX_DIR};
@@ -72,7 +72,7 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
     let blocks = repo.join("blocks");
     let segs = blocks.join("segs");
     let io = |source| OpenError::Io { path: blocks.clone(), source };
-    fs::create_dir_all(&segs).map_err(io)?;
+    [&blocks, &segs].into_iter().try_for_each(|dir| create_folder(dir)).map_err(io)?;
     let lock = lock_store(&blocks)?;
     let ids = list_segment_ids(&segs).map_err(io)?;
     // The state determines which blocks to keep. With a new, empty state, all existing blocks would be deleted.

@@ -235,3 +235,13 @@ fn state_opens_again_after_an_interrupted_first_open() {
     state.apply(Batch::new().put("t", b"k", b"v")).unwrap();
     assert!(matches!(KeyValueStore::open(dir.path()), Err(KeyValueError::InUse { .. })));
 }
+
+#[test]
+fn a_link_to_a_disk_that_is_not_mounted_is_named() {
+    for name in ["state", "blocks"] {
+        let repo = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink(repo.path().join("unmounted"), repo.path().join(name)).unwrap();
+        let error = format!("{:?}", Store::open(repo.path(), options()).unwrap_err());
+        assert!(error.contains("unmounted") && error.contains("mount that disk"), "{error}");
+    }
+}

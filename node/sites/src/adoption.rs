@@ -7,7 +7,7 @@ use pop_api_error::{ApiError, Result};
 use pop_records::{BACKING_STORE, Confirmations, Record, Update};
 use pop_rpc::{ErrorCode, SiteChange};
 
-use crate::history::{ALIASES, FOLDER, History, folder, removals};
+use crate::history::{ALIASES, FOLDER, History, REMOVALS, folder, removals};
 use crate::sites::{Sites, parse_name, record_error};
 
 /// A site that the backing store has only in the records of other nodes.
@@ -87,7 +87,9 @@ impl Sites {
             || ApiError::new(ErrorCode::BadInput, format!("{peer} has no readable version of {site}"));
         let is_version = |record: &&Arc<Record>| record.key.starts_with(FOLDER) && !record.key.ends_with('/');
         let versions: Vec<_> = records.iter().filter(is_version).cloned().collect();
-        let current = History::from_records(&site, &versions, &[]).current().ok_or_else(unreadable)?;
+        let is_removal = |record: &&Arc<Record>| record.key.starts_with(REMOVALS);
+        let removals: Vec<_> = records.iter().filter(is_removal).cloned().collect();
+        let current = History::from_records(&site, &versions, &removals).current().ok_or_else(unreadable)?;
         let warnings = self.pin_with_room(&site, current.bundle).await?;
         if let Some(backed) = self.writable_backing_store() {
             backed.upload(current.bundle.cid.0, &parts.retriever).await?;

@@ -18,7 +18,7 @@ impl Sites {
         let (site, alias, records) = (parse_name(site)?, parse_name(alias)?, &self.0.parts.records);
         records.caught_up().await;
         let lock = self.0.locks.lock(&alias).await;
-        if self.load(&alias).current().is_some() {
+        if self.load(&alias).current_or_last().is_some() {
             let hint = format!("choose another name, or remove that site with `pop site rm {alias}`");
             return Err(ApiError::new(
                 ErrorCode::Refused,

@@ -1,15 +1,22 @@
-//! Reports deploys of members that did not know of each other.
+//! Reports changes of members that did not know of each other.
 
 use pop_records::Records;
+use pop_rpc::{CheckStatus, Finding};
 
-use crate::history::{History, Version, folder};
+use crate::history::{Conflict, History, Missed, Version, folder};
+use crate::prepare::summarize;
 
-/// Logs the deploy that has lost, if the last two versions of a site were written without knowing of each other.
+/// Logs the versions that have lost to a restriction, or to a deploy that was written without knowing of them.
 pub(crate) fn log(records: &Records, site: &str) {
+    let history = History::load(records, site);
+    if let Some(finding) = finding(site, &history) {
+        tracing::warn!(site, problem = %finding.message, "members have changed a site without knowing of each other");
+        return;
+    }
     let written =
         records.last(&folder(site)).and_then(|last| serde_json::from_slice::<Version>(&last.value).ok());
     // A history gives a version another number than its writer did only if that has missed an earlier one.
-    let [.., lost, served] = History::load(records, site).versions[..] else { return };
+    let [.., lost, served] = history.versions[..] else { return };
     let Some(written) = written else { return };
     if written.bundle == served.bundle && written.number < served.number {
         tracing::warn!(
@@ -24,4 +31,36 @@ pub(crate) fn log(records: &Records, site: &str) {
              deploy them again, and remove the public version if they are private",
         );
     }
+}
+
+/// Returns the finding of `pop doctor` for a site whose writers have missed restrictions.
+pub(crate) fn finding(site: &str, history: &History) -> Option<Finding> {
+    if history.conflicts.is_empty() {
+        return None;
+    }
+    let conflicts = summarize(history.conflicts.iter().rev().copied().map(describe));
+    let current = history.current().map(|current| current.number);
+    let serves = current.map_or_else(|| "nothing".to_owned(), |number| format!("version {number}"));
+    let otherwise = current.map_or_else(
+        || format!("`pop site rm {site}`"),
+        |number| format!("`pop site rollback {site} {number}` to keep what is served"),
+    );
+    Some(Finding {
+        check: "sites".to_owned(),
+        status: if current.is_some() { CheckStatus::Warning } else { CheckStatus::Error },
+        message: format!(
+            "{site} serves {serves}, because members did not know of each other's changes: {conflicts}"
+        ),
+        next_step: Some(format!("deploy again, without the files that were removed, or run {otherwise}")),
+    })
+}
+
+fn describe(Conflict { number, missed }: Conflict) -> String {
+    let effect = match missed {
+        Missed::File => "may have a removed file and is deleted",
+        Missed::Version => "has the files of a removed version and is deleted",
+        Missed::Protection => "lacks the new password or signed URLs and is not served",
+        Missed::Terms => "has missed a change of the password or signed URLs and needs the latest",
+    };
+    format!("version {number} {effect}")
 }

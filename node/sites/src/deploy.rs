@@ -18,11 +18,12 @@ use tokio::runtime::Handle;
 
 use crate::archive::{self, Archive, BodyReader};
 use crate::file_tree::FileTree;
-use crate::history::{Bundle, MAX_VERSIONS, Version, folder, removals, site_of, unknown_site};
+use crate::history::{Bundle, History, MAX_VERSIONS, Version, folder, removals, site_of, unknown_site};
 use crate::host_files::{IGNORE_FILES, ignore_warning};
 use crate::prepare::Preparation;
 use crate::room::{Room, RoomSink};
 use crate::sealing::seal;
+use crate::seen::{Seen, encode};
 use crate::sites::{Sites, parse_name, record_error};
 use crate::{bundle, leftovers, symlinks};
 
@@ -47,6 +48,8 @@ pub(crate) struct Switch {
     /// The end of a preview.
     pub(crate) expires: Option<u64>,
     pub(crate) warnings: Vec<String>,
+    /// What this node knew when it chose the files and the terms.
+    pub(crate) seen: Seen,
 }
 
 /// A bundle that is committed and protected, but not pinned yet.
@@ -101,6 +104,7 @@ impl Sites {
         let (mut files, _files_guard) =
             self.import(&host, source, preparation, key, cancel.clone(), progress.clone()).await?;
         let lock = self.lock(&host).await;
+        let seen = self.seen(&host);
         let (is_still_private, password) = self.terms(&host, &site, &options)?;
         if is_still_private != is_private {
             let message = format!("{site} has become public or private during this deploy; deploy again");
@@ -128,7 +132,7 @@ impl Sites {
         let may_open = options.signed == Some(false);
         self.switch(
             packed.lock,
-            Switch { bundle, no_fallback, may_open, rollback_to: None, expires, warnings },
+            Switch { bundle, no_fallback, may_open, rollback_to: None, expires, warnings, seen },
             &progress,
         )
         .await
@@ -143,7 +147,7 @@ impl Sites {
         options: &SiteDeployOptions,
     ) -> Result<(bool, Option<PasswordHash>)> {
         self.check_deploy(host, Self::deploy_target(site, options)?.1)?;
-        let mut current = [host, site].into_iter().filter_map(|name| Some(self.load(name).current()?.bundle));
+        let mut current = [host, site].into_iter().filter_map(|name| self.load(name).terms());
         let usage = |message: String| Err(ApiError::new(ErrorCode::Usage, message));
         match (options.password.as_deref(), options.signed) {
             (Some(_), Some(_)) => usage("a site has either a password or signed URLs".to_owned()),
@@ -335,31 +339,32 @@ impl Sites {
         switch: Switch,
         progress: &Reporter,
     ) -> Result<SiteChange> {
-        let Switch { bundle, no_fallback, may_open, rollback_to, expires, mut warnings } = switch;
+        let Switch { bundle, no_fallback, may_open, rollback_to, expires, mut warnings, seen } = switch;
         let (site, parts) = (lock.name().to_owned(), &self.0.parts);
         let fetched = self.distribute(&site, bundle, rollback_to.is_some(), &mut warnings, progress).await?;
         let history = self.load(&site);
-        let opens = bundle.key.is_none() && history.current().is_some_and(|old| old.bundle.key.is_some());
+        let opens = bundle.key.is_none() && history.terms().is_some_and(|old| old.key.is_some());
         if opens && !may_open {
             let message = format!("another member has just protected {site}; run the command again");
             return Err(ApiError::new(ErrorCode::Refused, message).with_hint("the site is unchanged"));
         }
-        // The same files give a preview a new lifetime.
-        let renewed = history.current().filter(|current| current.expires != expires);
+        check_seen(&site, &history, &seen)?;
+        // The same files give a preview a new lifetime, and end a conflict.
+        let renewed =
+            history.current().filter(|current| current.expires != expires || !history.conflicts.is_empty());
         let renewed =
             renewed.map(|current| Version { number: history.next_number(), time: unix_seconds(), ..current });
         let next = history.next(bundle, no_fallback, unix_seconds()).or(renewed);
         let next = next.map(|next| Version { rollback_to, expires, ..next });
         if let Some(next) = next {
-            let old = history.current().map(|current| current.bundle);
-            warnings.extend(self.remove_open_previews(&site, old, bundle).await?);
+            warnings.extend(self.remove_open_previews(&site, history.terms(), bundle).await?);
             if opens {
                 warnings.push(format!(
                     "version {} needs no signed URLs and no password, so {site} is public again",
                     rollback_to.unwrap_or(next.number)
                 ));
             }
-            drop(self.append(lock, next).await?);
+            drop(self.append(lock, next, &seen).await?);
         }
         let version = next.or(history.current()).ok_or_else(|| unknown_site(&site))?;
         let Confirmations { mut confirmed, mut missing } = parts.records.replicated().await;
@@ -414,11 +419,15 @@ impl Sites {
 
     /// Appends a version to a history, and returns the lock. That continues if the future is dropped, and the lock is held
     /// until it is done.
-    pub(crate) async fn append(&self, lock: NameLock, version: Version) -> Result<NameLock> {
+    pub(crate) async fn append(&self, lock: NameLock, version: Version, seen: &Seen) -> Result<NameLock> {
+        let history = self.load(lock.name());
+        check_seen(lock.name(), &history, seen)?;
+        let site = site_of(lock.name()).filter(|_| version.expires.is_some());
+        let inherited = history.terms().or_else(|| self.load(site?).terms());
+        let value = encode(&version, seen, version.bundle.protects(inherited));
         let sites = self.clone();
         let append = self.0.tasks.spawn(async move {
             let (site, records) = (lock.name(), &sites.0.parts.records);
-            let value = serde_json::to_vec(&version).expect("a version has plain values");
             records.append(&folder(site), value).await.map_err(record_error)?;
             sites.publish_roots();
             tracing::info!(site, version = version.number, root = %version.bundle.root, "site deployed");
@@ -429,4 +438,13 @@ impl Sites {
         });
         append.await.map_err(|_| PoolClosed)?
     }
+}
+
+/// Fails if a restriction has arrived during a change, and would therefore overrule it.
+fn check_seen(site: &str, history: &History, seen: &Seen) -> Result<()> {
+    if history.has_unseen_restriction(seen) {
+        let message = format!("another command has just protected {site} or removed files from it");
+        return Err(ApiError::new(ErrorCode::Refused, message).with_hint("run the command again"));
+    }
+    Ok(())
 }

@@ -2,7 +2,8 @@
 //!
 //! The current files get a new version, which every release understands. Earlier versions keep their numbers, and a record
 //! gives each a bundle without the file. Each record is complete in itself, and the versions say what is left to do. So after
-//! a crash, the same command does the rest.
+//! a crash, the same command does the rest. The last record says which versions were searched, so that those of a member which
+//! has missed the removal cannot bring the file back.
 
 use std::collections::BTreeSet;
 
@@ -19,6 +20,7 @@ use crate::file_tree::{FileTree, join};
 use crate::history::{Bundle, History, LeakedFile, Removal, Version, unknown_site};
 use crate::leftovers::{Leftovers, with_compressed};
 use crate::prepare::summarize;
+use crate::seen::Seen;
 use crate::sites::{Sites, parse_name};
 use crate::version_files::{Contents, stored_name, version_name};
 
@@ -61,24 +63,37 @@ impl FileRemoval<'_> {
     async fn run(mut self) -> Result<SiteFileRemoval> {
         let (sites, site) = (self.sites, self.result.site.clone());
         sites.0.parts.records.caught_up().await;
-        sites.load(&site).current().ok_or_else(|| unknown_site(&site))?;
+        let history = sites.load(&site);
+        if history.stamp.is_none() {
+            return Err(unknown_site(&site).with_hint(
+                "`pop site list` shows the sites; the roots of a removed site stay cached until `pop rm ROOT`",
+            ));
+        }
+        history.require_current(&site)?;
+        let mut seen = sites.seen(&site);
         let found = self.find().await;
         // Another member can have the root of a preview that has ended, even if this node has no such file.
         if sites.0.parts.members.as_ref().is_some_and(MemberLinks::has_members) {
-            sites.record_removal(&site, &Removal::Path { path: self.result.file.clone() }).await?;
+            sites.record_removal(&site, &Removal::Path { path: self.result.file.clone() }, &mut seen).await?;
         }
         let (contents, leaked) = found?;
         for file in &leaked {
-            sites.record_removal(&site, &Removal::File(file.clone())).await?;
+            sites.record_removal(&site, &Removal::File(file.clone()), &mut seen).await?;
         }
         let hosts = [vec![site.clone()], sites.previews_of(&site)].concat();
         for host in &hosts {
             self.remove_from(host).await?;
         }
+        seen = sites.seen(&site);
+        let checked = self.check_versions(&contents).await;
+        if checked.is_ok() {
+            let searched = Removal::Searched { searched: self.result.file.clone() };
+            sites.record_removal(&site, &searched, &mut seen).await?;
+        }
         for host in &hosts {
             sites.release(host).await?;
         }
-        self.check_versions(&contents).await?;
+        checked?;
         for file in leaked {
             let own = sites.clone();
             let warning = sites.with_store(move |store| check_store(&own, store, &file)).await?;
@@ -143,9 +158,15 @@ impl FileRemoval<'_> {
     /// Removes the file from the versions of the site or of one preview.
     async fn remove_from(&mut self, host: &str) -> Result<()> {
         let mut lock = self.sites.lock(host).await;
+        let mut seen = self.sites.seen(host);
         let history = self.sites.load(host);
-        // A preview can expire meanwhile.
-        let Some(current) = history.current() else { return Ok(()) };
+        // A preview can expire meanwhile, or have only versions that are never served again.
+        let Some(current) = history.current() else {
+            for version in &history.versions {
+                self.sites.record_removal(host, &Removal::Root(version.bundle.root), &mut seen).await?;
+            }
+            return Ok(());
+        };
         let plan = self.plan(host, &history, current).await?;
         let names = |bundle: &Bundle| -> Vec<_> {
             let versions = history.listed().filter(|version| version.bundle.root == bundle.root);
@@ -156,11 +177,11 @@ impl FileRemoval<'_> {
         if affected.any(|bundle| current.fallback == Some(bundle.root))
             && plan.rewrite.iter().all(|bundle| bundle.root != current.bundle.root)
         {
-            lock = self.make_current(lock, current, current.bundle).await?;
+            lock = self.make_current(lock, current, current.bundle, &seen).await?;
         }
         // A rewritten version can get one of these roots, and a removal applies to all versions before it.
         for bundle in &plan.remove {
-            self.sites.record_removal(host, &Removal::Root(bundle.root)).await?;
+            self.sites.record_removal(host, &Removal::Root(bundle.root), &mut seen).await?;
             self.result.removed.extend(names(bundle));
         }
         for old in plan.rewrite {
@@ -175,11 +196,13 @@ impl FileRemoval<'_> {
                     Some(format!("{member}: {}", outcome.err()?))
                 };
                 warnings.extend(fetched.into_iter().filter_map(failure));
-                lock = self.make_current(lock, current, packed.bundle).await?;
+                lock = self.make_current(lock, current, packed.bundle, &seen).await?;
             }
-            let replacement = Removal::Replacement { replaced: old.root, by: Box::new(packed.bundle) };
-            self.sites.record_removal(host, &replacement).await?;
-            self.sites.record_removal(host, &Removal::Root(old.root)).await?;
+            let without = Some(self.result.file.clone());
+            let replacement =
+                Removal::Replacement { replaced: old.root, by: Box::new(packed.bundle), without };
+            self.sites.record_removal(host, &replacement, &mut seen).await?;
+            self.sites.record_removal(host, &Removal::Root(old.root), &mut seen).await?;
             self.result.rewritten.extend(names(&old));
         }
         Ok(())
@@ -188,7 +211,7 @@ impl FileRemoval<'_> {
     /// Sorts the bundles of a host. The current one comes first.
     async fn plan(&self, host: &str, history: &History, current: Version) -> Result<Plan> {
         let (mut plan, mut seen, kept) = (Plan::default(), BTreeSet::new(), history.kept());
-        for Version { bundle, .. } in history.listed().rev() {
+        for Version { bundle, .. } in std::iter::once(&current).chain(history.listed().rev()) {
             if !seen.insert(bundle.root.0) {
                 continue;
             }
@@ -222,10 +245,16 @@ impl FileRemoval<'_> {
     }
 
     /// Appends a version like `current` that serves only the files of `bundle`.
-    async fn make_current(&self, lock: NameLock, current: Version, bundle: Bundle) -> Result<NameLock> {
+    async fn make_current(
+        &self,
+        lock: NameLock,
+        current: Version,
+        bundle: Bundle,
+        seen: &Seen,
+    ) -> Result<NameLock> {
         let number = self.sites.load(lock.name()).next_number();
         let next = Version { number, bundle, time: unix_seconds(), fallback: None, ..current };
-        self.sites.append(lock, next).await
+        self.sites.append(lock, next, seen).await
     }
 
     /// Fails if a version has the file, and warns of those that have its bytes under another name.

@@ -22,6 +22,7 @@ impl Sites {
         let mut findings = Vec::new();
         for site in self.names() {
             findings.extend(self.check_stored(&site).await);
+            findings.extend(crate::conflicts::finding(&site, &self.load(&site)));
             for (at, version) in self.load(&site).kept_versions().into_iter().enumerate() {
                 let Some(leak) = self.leak(&site, version.bundle.root.0).await else { continue };
                 let (number, first) = (version.number, if at == 0 { "deploy again, " } else { "" });

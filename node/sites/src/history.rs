@@ -1,5 +1,7 @@
 //! The versions of a site, and the rules that say which of them are kept, served and restored.
 
+mod restrictions;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -11,6 +13,10 @@ use pop_rpc::{CidText, ErrorCode, SiteAccess};
 use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_units::ByteCount;
 use serde::{Deserialize, Serialize};
+
+use self::restrictions::HostRecords;
+pub(crate) use self::restrictions::{Conflict, Missed};
+use crate::seen::{Seen, Written};
 
 /// The folder of the records of all sites.
 pub(crate) const FOLDER: &str = "site/";
@@ -68,11 +74,19 @@ pub(crate) enum Removal {
     /// The versions with this root are removed.
     Root(CidText),
     /// The versions with the root `replaced` get other files. The removal of that root follows, for older members.
-    Replacement { replaced: CidText, by: Box<Bundle> },
+    Replacement {
+        replaced: CidText,
+        by: Box<Bundle>,
+        /// The path of the file that the new bundle lacks.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        without: Option<String>,
+    },
     /// The cached roots that no history lists are deleted if they have a leaked file.
     File(LeakedFile),
     /// Those that were deployed to this site are deleted if they have any file at this path.
     Path { path: String },
+    /// No version or preview that the writer knows has the file at this path. The others may have it.
+    Searched { searched: String },
 }
 
 /// A public file that the owner has removed.
@@ -93,9 +107,34 @@ pub(crate) struct History {
     removed: BTreeSet<u64>,
     /// The bundles that earlier versions had before the owner removed a file.
     replaced: Vec<Bundle>,
+    /// The numbers of the versions that cannot be current, because they lack a later protection.
+    blocked: BTreeSet<u64>,
+    /// The numbers of the versions that have lost to a restriction which their writers did not know of.
+    overruled: BTreeSet<u64>,
+    /// The last bundle whose terms hold, even if its files are removed.
+    terms: Option<Bundle>,
+    /// The stamps of all restrictions, as text.
+    restrictions: Vec<String>,
+    /// The conflicts that no later change has ended.
+    pub(crate) conflicts: Vec<Conflict>,
+}
+
+impl Removal {
+    /// Returns the root whose versions are removed or get other files.
+    const fn root(&self) -> Option<CidText> {
+        match self {
+            Self::Root(root) | Self::Replacement { replaced: root, .. } => Some(*root),
+            Self::File(_) | Self::Path { .. } | Self::Searched { .. } => None,
+        }
+    }
 }
 
 impl Bundle {
+    /// Returns whether this bundle has a password or signed URLs that `old` does not have.
+    pub(crate) fn protects(&self, old: Option<Self>) -> bool {
+        self.key.is_some() && old.is_none_or(|old| old.key.is_none() || old.password != self.password)
+    }
+
     pub(crate) const fn access(&self) -> SiteAccess {
         match (self.key, self.password) {
             (None, _) => SiteAccess::Public,
@@ -123,62 +162,17 @@ impl Version {
 impl History {
     /// Reads the history of a site from memory.
     pub(crate) fn load(records: &Records, site: &str) -> Self {
-        Self::from_records(site, &records.list(&folder(site)), &records.list(&removals(site)))
+        let versions = records.list(&folder(site));
+        let own = decode(site, &versions, &records.list(&removals(site)));
+        let of_site = |name: &str| decode(name, &records.list(&folder(name)), &records.list(&removals(name)));
+        let history = Self::resolve(&own, &site_of(site).map(of_site).unwrap_or_default());
+        Self { stamp: versions.last().map(|record| record.stamp), ..history }
     }
 
     /// Reads a history from the records of its versions and of their removals.
     pub(crate) fn from_records(site: &str, versions: &[Arc<Record>], removals: &[Arc<Record>]) -> Self {
-        let read = |record: &Arc<Record>| Some((serde_json::from_slice(&record.value).ok()?, record.stamp));
-        let removals: Vec<(Removal, Stamp)> = removals.iter().filter_map(read).collect();
-        let mut history = Self::default();
-        let mut stamps: Vec<Stamp> = Vec::new();
-        for record in versions {
-            history.stamp = Some(record.stamp);
-            match serde_json::from_slice::<Version>(&record.value) {
-                Ok(version) => stamps.insert(history.push(version), record.stamp),
-                Err(error) => tracing::warn!(site, %error, "cannot read a version of a site"),
-            }
-        }
-        let written = history.versions.clone();
-        for (at, (version, stamp)) in written.iter().zip(&stamps).enumerate() {
-            let is_deploy =
-                |other: &Version| other.rollback_to.is_none() && other.bundle.root == version.bundle.root;
-            let deployed = written[..=at].iter().rposition(is_deploy).map(|deploy| stamps[deploy]);
-            let is_current = at + 1 == written.len();
-            let applies = |(removal, time): &&(Removal, Stamp)| match removal {
-                // A member that has missed a replacement can roll back to the old root. Only a deploy brings it back.
-                Removal::Replacement { .. } if version.rollback_to.is_some() => Some(*time) > deployed,
-                // The current version stays: another member can have returned to it without knowing of its removal.
-                Removal::Root(_) | Removal::Replacement { .. } => !is_current && time > stamp,
-                Removal::File(_) | Removal::Path { .. } => false,
-            };
-            history.apply(at, removals.iter().filter(applies).map(|(removal, _)| removal));
-        }
-        // Such a member can also have kept removed files for open pages.
-        let removed = history.removed();
-        if let Some(current) = history.versions.last_mut() {
-            current.fallback =
-                current.fallback.filter(|root| removed.iter().all(|bundle| bundle.root != *root));
-        }
-        history
-    }
-
-    /// Applies removals, the oldest first, to the version at an index.
-    fn apply<'a>(&mut self, at: usize, removals: impl Iterator<Item = &'a Removal>) {
-        let Version { number, bundle, .. } = &mut self.versions[at];
-        for removal in removals {
-            match removal {
-                Removal::Root(root) if *root == bundle.root => {
-                    self.removed.insert(*number);
-                    return;
-                }
-                Removal::Replacement { replaced, by } if *replaced == bundle.root => {
-                    self.replaced.push(*bundle);
-                    *bundle = Bundle { password: bundle.password, ..**by };
-                }
-                Removal::Root(_) | Removal::Replacement { .. } | Removal::File(_) | Removal::Path { .. } => {}
-            }
-        }
+        let history = Self::resolve(&decode(site, versions, removals), &HostRecords::default());
+        Self { stamp: versions.last().map(|record| record.stamp), ..history }
     }
 
     /// Returns the versions that the owner has not removed, the oldest first.
@@ -193,8 +187,30 @@ impl History {
         removed.map(|version| version.bundle).chain(self.replaced.iter().copied()).filter(is_unused).collect()
     }
 
+    /// Returns the last version that the restrictions permit.
     pub(crate) fn current(&self) -> Option<Version> {
-        self.versions.last().copied()
+        self.listed().rfind(|version| !self.blocked.contains(&version.number)).copied()
+    }
+
+    /// Returns the current version for a command that builds on it.
+    pub(crate) fn require_current(&self, site: &str) -> Result<Version> {
+        self.current().ok_or_else(|| {
+            if self.conflicts.is_empty() {
+                return unknown_site(site);
+            }
+            ApiError::new(ErrorCode::NotFound, format!("{site} has no version that it may serve"))
+                .with_hint("deploy it again; `pop doctor` names the cause")
+        })
+    }
+
+    /// Returns the current version, or the last one if none is permitted.
+    pub(crate) fn current_or_last(&self) -> Option<Version> {
+        self.current().or_else(|| self.versions.last().copied())
+    }
+
+    /// Returns a bundle with the terms that the next version inherits, even if no version is permitted.
+    pub(crate) fn terms(&self) -> Option<Bundle> {
+        self.current().map(|current| current.bundle).or(self.terms)
     }
 
     /// Returns the bundles that stay pinned, the newest first.
@@ -205,8 +221,10 @@ impl History {
     /// Returns the last version of each bundle that stays pinned, the newest first.
     pub(crate) fn kept_versions(&self) -> Vec<Version> {
         let mut kept: Vec<Version> = Vec::new();
-        let limit = if self.current().is_some_and(|current| current.expires.is_some()) { 1 } else { KEPT };
-        for version in self.versions.iter().rev() {
+        let current = self.current();
+        let limit = if current.is_some_and(|current| current.expires.is_some()) { 1 } else { KEPT };
+        let others = self.versions.iter().rev().filter(|version| !self.overruled.contains(&version.number));
+        for version in current.iter().chain(others) {
             if kept.len() < limit && kept.iter().all(|newer| newer.bundle != version.bundle) {
                 kept.push(*version);
             }
@@ -234,7 +252,7 @@ impl History {
     /// Returns the version with a number. Without one, returns the last version with other files before the deploy of the
     /// current ones, so that each rollback goes further back.
     pub(crate) fn rollback_target(&self, site: &str, number: Option<u64>) -> Result<Version> {
-        let current = self.current().ok_or_else(|| unknown_site(site))?;
+        let current = self.require_current(site)?;
         let is_target = |version: &&Version| match number {
             Some(number) => version.number == number,
             None => {
@@ -251,20 +269,54 @@ impl History {
     }
 
     /// Adds a version, and returns its index. Members that deploy at the same time choose the same number, so the later one
-    /// gets the next. But a member that has missed a protected version does not make the site public.
+    /// gets the next.
     fn push(&mut self, version: Version) -> usize {
+        self.versions.push(Version { number: version.number.max(self.next_number()), ..version });
+        self.versions.len() - 1
+    }
+
+    /// Like [`Self::push`], for a writer that has not recorded what it knew. If its number shows that it has missed a
+    /// protected version, it does not make the site public.
+    fn push_without_origin(&mut self, version: Version) -> usize {
         let is_open = version.bundle.key.is_none() && version.number < self.next_number();
         let protected = self.versions.pop_if(|current| is_open && current.bundle.key.is_some());
-        let at = self.versions.len();
-        for version in [version].into_iter().chain(protected) {
-            self.versions.push(Version { number: version.number.max(self.next_number()), ..version });
+        let at = self.push(version);
+        if let Some(protected) = protected {
+            self.push(protected);
         }
         at
     }
 
     pub(crate) fn next_number(&self) -> u64 {
-        self.current().map_or(1, |current| current.number.saturating_add(1))
+        self.versions.last().map_or(1, |last| last.number.saturating_add(1))
     }
+}
+
+/// Reads the records of a host, and skips those of unknown forms.
+fn decode(site: &str, versions: &[Arc<Record>], removals: &[Arc<Record>]) -> HostRecords {
+    let mut host = HostRecords::default();
+    for record in versions {
+        match Written::decode(record.stamp.to_string(), &record.value) {
+            Ok(version) => host.versions.push(version),
+            Err(error) => tracing::warn!(site, %error, "cannot read a version of a site"),
+        }
+    }
+    for record in removals {
+        host.removals.extend(Written::<Removal>::decode(record.stamp.to_string(), &record.value).ok());
+    }
+    host
+}
+
+/// Returns which records of a site and of its previews this node knows. A writer calls this before it reads the history.
+pub(crate) fn seen(records: &Records, host: &str) -> Seen {
+    let site = host.rsplit(PREVIEW_INFIX).next();
+    let mut seen = Seen::default();
+    for record in records.list(FOLDER).into_iter().chain(records.list(REMOVALS)) {
+        if record.key.split('/').nth(1).and_then(|name| name.rsplit(PREVIEW_INFIX).next()) == site {
+            seen.insert(record.stamp.to_string());
+        }
+    }
+    seen
 }
 
 /// Returns the folder with the records of a site.
@@ -377,19 +429,22 @@ mod tests {
         for files in [3, 4] {
             let version = unaware.next(bundle(files), false, 0).unwrap();
             unaware.push(version);
-            history.push(version);
+            history.push_without_origin(version);
         }
         let versions: Vec<_> =
             history.versions.iter().map(|version| (version.number, version.bundle)).collect();
         assert_eq!(versions, [(1, bundle(1)), (2, bundle(3)), (3, bundle(4)), (4, protected)]);
-        history.push(history.next(bundle(5), false, 0).unwrap());
+        history.push_without_origin(history.next(bundle(5), false, 0).unwrap());
         assert_eq!(history.current().unwrap().bundle, bundle(5), "a member that knows it can end it");
     }
 
     #[test]
     fn a_replaced_version_outlasts_the_removal_of_its_old_root_only() {
-        let replacement =
-            |old, new| Removal::Replacement { replaced: bundle(old).root, by: bundle(new).into() };
+        let replacement = |old, new| Removal::Replacement {
+            replaced: bundle(old).root,
+            by: bundle(new).into(),
+            without: None,
+        };
         let root = |files| Removal::Root(bundle(files).root);
         for (removals, kept, withdrawn) in [
             (vec![replacement(1, 7), root(1)], vec![2, 7], vec![1]),
@@ -397,10 +452,16 @@ mod tests {
             (vec![replacement(1, 7), root(1), root(7)], vec![2], vec![7, 1]),
             (vec![root(1), replacement(1, 7)], vec![2], vec![1]),
         ] {
-            let mut history = deployed([1, 2]);
-            let stored: Vec<Removal> =
-                serde_json::from_str(&serde_json::to_string(&removals).unwrap()).unwrap();
-            history.apply(0, stored.iter());
+            let mut host = HostRecords::default();
+            for version in deployed([1, 2]).versions {
+                let bytes = serde_json::to_vec(&version).unwrap();
+                host.versions.push(Written::decode(version.number.to_string(), &bytes).unwrap());
+            }
+            for (stamp, removal) in (3_u8..).zip(&removals) {
+                let bytes = serde_json::to_vec(removal).unwrap();
+                host.removals.push(Written::decode(stamp.to_string(), &bytes).unwrap());
+            }
+            let history = History::resolve(&host, &HostRecords::default());
             assert_eq!(history.kept(), Vec::from_iter(kept.into_iter().map(bundle)), "{removals:?}");
             assert_eq!(history.removed(), Vec::from_iter(withdrawn.into_iter().map(bundle)), "{removals:?}");
         }

@@ -34,7 +34,7 @@ impl Sites {
             let files = match removal {
                 Removal::File(file) => vec![file],
                 Removal::Path { path } => sites.find_leftovers(store, &site, &path)?.files,
-                Removal::Root(_) | Removal::Replacement { .. } => return Ok(()),
+                Removal::Root(_) | Removal::Replacement { .. } | Removal::Searched { .. } => return Ok(()),
             };
             for file in &files {
                 sites.sweep(store, file)?;

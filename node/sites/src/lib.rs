@@ -30,6 +30,7 @@ mod room;
 mod routes;
 mod rule_files;
 mod sealing;
+mod seen;
 mod sites;
 mod symlinks;
 mod variants;

@@ -14,7 +14,7 @@ use pop_store::{Batch, Store};
 use pop_trade::MemberLinks;
 use tokio_util::sync::CancellationToken;
 
-use crate::history::{Bundle, FOLDER, REMOVALS, folder};
+use crate::history::{Bundle, FOLDER, REMOVALS, folder, site_of};
 use crate::sites::Sites;
 
 /// The table of the bundles that this node has pinned. A key is the name of the site, a slash and the CID.
@@ -69,8 +69,8 @@ impl Sites {
     }
 
     /// Returns the sites that have got a version or a removal since `cursor`, advances it, and makes the gateway read them
-    /// again. The stamp of the last version does not show every change: a protected version wins even if it arrives with an
-    /// older stamp, and a removal can change the files of a rollback.
+    /// again. The stamp of the last version does not show every change: a restriction holds even if it arrives with an older
+    /// stamp, and also for the previews of its site.
     fn take_written(&self, cursor: &mut u64) -> BTreeSet<String> {
         let records = &self.0.parts.records;
         let changes = records.changes(cursor);
@@ -81,6 +81,11 @@ impl Sites {
         let mut sites = sites_in(FOLDER);
         sites.iter().for_each(|site| crate::conflicts::log(records, site));
         sites.extend(sites_in(REMOVALS));
+        if !sites.is_empty() {
+            let mut previews = self.names();
+            previews.retain(|host| site_of(host).is_some_and(|site| sites.contains(site)));
+            sites.extend(previews);
+        }
         for site in &sites {
             if let Some(state) = self.0.states.write().get_mut(site) {
                 state.served = None;

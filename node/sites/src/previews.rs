@@ -39,7 +39,7 @@ pub fn preview_host(site: &str, name: &str) -> Result<String> {
 impl Sites {
     /// Returns the site and the expiry of a preview in seconds since 1970; `None` for another name.
     pub fn preview_details<'a>(&self, host: &'a str) -> Option<(&'a str, u64)> {
-        Some((site_of(host)?, self.load(host).current()?.expires?))
+        Some((site_of(host)?, self.load(host).current_or_last()?.expires?))
     }
 
     /// Returns whether a name is that of a preview of one of the sites, even if that preview does not exist. Does not block.
@@ -70,10 +70,11 @@ impl Sites {
     ) -> Result<SiteChange> {
         let (host, site) = (self.find_preview(site, name).await?, parse_name(site)?);
         let (lock, cancel) = (self.lock(&site).await, Cancel::default());
+        let seen = self.seen(&site);
         self.check_deploy(&site, None)?;
         let (mut preview, _cancel) = (self.live_preview(&host)?.bundle, cancel.cancel_on_drop());
         // The site keeps its own terms, which the encryption of the files must fit.
-        if let Some(own) = self.load(&site).current().map(|current| current.bundle) {
+        if let Some(own) = self.load(&site).terms() {
             if own.key.is_some() != preview.key.is_some() {
                 let message =
                     format!("only one of {site} and {host} is public; deploy the files to the site instead");
@@ -98,6 +99,7 @@ impl Sites {
             rollback_to: None,
             expires: None,
             warnings: packed.evicted,
+            seen,
         };
         self.switch(packed.lock, switch, &progress).await
     }
@@ -118,7 +120,7 @@ impl Sites {
 
     /// Fails if a deploy would change the kind of a name: a token for previews must not replace a site.
     pub(crate) fn check_deploy(&self, host: &str, expires: Option<u64>) -> Result<()> {
-        let current = self.load(host).current();
+        let current = self.load(host).current_or_last();
         let mut names = [Some(host), site_of(host).filter(|_| expires.is_some())].into_iter().flatten();
         let alias = names.find_map(|name| Some((name, self.alias_target(name)?)));
         let message = match (current.map(|current| current.expires), expires, alias) {
@@ -162,7 +164,7 @@ impl Sites {
             .into_iter()
             .filter(|_| new.key.is_some() && old.map(terms) != Some(terms(new)))
         {
-            let own = self.load(&host).current().map(|current| terms(current.bundle));
+            let own = self.load(&host).current_or_last().map(|current| terms(current.bundle));
             if own.is_some_and(|own| own != terms(new) && (!own.0 || Some(own) == old.map(terms))) {
                 self.0.parts.records.delete(&folder(&host)).await.map_err(record_error)?;
                 warnings

@@ -11,6 +11,7 @@ use pop_task::unix_seconds;
 
 use crate::history::{Bundle, REMOVALS, Removal, Version, folder, removals, unknown_site};
 use crate::pins::OWNER_PIN;
+use crate::seen::{Seen, encode};
 use crate::sites::{Sites, parse_name, record_error};
 use crate::version_files::{LackingFiles, version_name};
 
@@ -23,6 +24,7 @@ impl Sites {
     pub async fn remove_version(&self, site: &str, number: u64) -> Result<SiteChange> {
         let (site, records) = (parse_name(site)?, &self.0.parts.records);
         let lock = self.lock(&site).await;
+        let mut seen = self.seen(&site);
         let history = self.load(&site);
         let bundle = history.rollback_target(&site, Some(number))?.bundle;
         let current = history.current().ok_or_else(|| unknown_site(&site))?;
@@ -33,12 +35,12 @@ impl Sites {
         }
         // A version that cannot be read can still be removed.
         let lacking = self.lacking_files(bundle, current.bundle).await;
-        self.record_removal(&site, &Removal::Root(bundle.root)).await?;
+        self.record_removal(&site, &Removal::Root(bundle.root), &mut seen).await?;
         let next = history.next(current.bundle, true, unix_seconds());
         let next = next.filter(|_| current.fallback == Some(bundle.root));
         let next = next.map(|next| Version { rollback_to: current.rollback_to, ..next });
         match next {
-            Some(next) => drop(self.append(lock, next).await?),
+            Some(next) => drop(self.append(lock, next, &seen).await?),
             None => drop(lock),
         }
         self.release(&site).await?;
@@ -102,11 +104,12 @@ impl Sites {
         warnings
     }
 
-    /// Records a removal for the versions that a site has now. The removals that are older than all of them are deleted.
-    pub(crate) async fn record_removal(&self, site: &str, removal: &Removal) -> Result<()> {
+    /// Records a removal for the versions that a site has now, and adds it to `seen`. The removals that are older than all
+    /// versions are deleted.
+    pub(crate) async fn record_removal(&self, site: &str, removal: &Removal, seen: &mut Seen) -> Result<()> {
         let (records, removals) = (&self.0.parts.records, removals(site));
-        let value = serde_json::to_vec(removal).expect("a removal has plain values");
-        records.append(&removals, value).await.map_err(record_error)?;
+        let record = records.append(&removals, encode(removal, seen, false)).await.map_err(record_error)?;
+        seen.insert(record.stamp.to_string());
         let oldest = records.list(&folder(site)).first().map(|record| record.stamp);
         let needed = records.list(&removals).iter().filter(|record| Some(record.stamp) > oldest).count();
         records.trim(&removals, needed).await.map_err(record_error)

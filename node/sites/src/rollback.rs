@@ -61,6 +61,7 @@ impl Sites {
     ) -> Result<SiteChange> {
         let site = parse_name(site)?;
         let mut lock = self.lock(&site).await;
+        let seen = self.seen(&site);
         let history = self.load(&site);
         let Version { number, mut bundle, rollback_to, .. } = history.rollback_target(&site, number)?;
         let current = history.current().ok_or_else(|| unknown_site(&site))?;
@@ -83,7 +84,7 @@ impl Sites {
             }
             _ => error,
         })?;
-        if history.next(bundle, no_fallback, 0).is_none() {
+        if history.next(bundle, no_fallback, 0).is_none() && history.conflicts.is_empty() {
             warnings.push(format!(
                 "nothing has changed, because {site} already serves the files of version {number}"
             ));
@@ -107,8 +108,15 @@ impl Sites {
             ));
         }
         let rollback_to = rollback_to.or(Some(number));
-        let switch =
-            Switch { bundle, no_fallback, may_open: opens, rollback_to, expires: current.expires, warnings };
+        let switch = Switch {
+            bundle,
+            no_fallback,
+            may_open: opens,
+            rollback_to,
+            expires: current.expires,
+            warnings,
+            seen,
+        };
         self.switch(lock, switch, &progress).await
     }
 }

@@ -24,7 +24,8 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
 use crate::bundle;
-use crate::history::{Bundle, FOLDER, History, Version, folder, unknown_site};
+use crate::history::{Bundle, FOLDER, History, Version, folder, seen, unknown_site};
+use crate::seen::Seen;
 
 /// Maximum number of archives that are received at the same time. Each occupies a thread while its client sends.
 const MAX_ARCHIVES: usize = 8;
@@ -287,6 +288,11 @@ impl Sites {
 
     pub(crate) fn load(&self, site: &str) -> History {
         History::load(&self.0.parts.records, site)
+    }
+
+    /// Returns which records of a site this node knows. A change calls this before it reads what it builds on.
+    pub(crate) fn seen(&self, site: &str) -> Seen {
+        seen(&self.0.parts.records, site)
     }
 
     /// Returns the stamp of the last record of each site.

@@ -332,3 +332,44 @@ fn a_rollback_on_a_member_that_has_missed_the_removal_of_a_file_does_not_keep_it
         wait_for("the removal", TIMEOUT, is_gone).unwrap();
     }
 }
+
+/// Runs a command on each of two members while the other is stopped, and then connects them.
+fn run_apart(members: &mut [Node], first: &str, second: &str) {
+    members[1].stop().unwrap();
+    call(&members[0], first);
+    members[0].stop().unwrap();
+    members[1].start_daemon().unwrap();
+    call(&members[1], second);
+    members[0].start_daemon().unwrap();
+    connect(&members[0], &members[1..]);
+}
+
+#[test]
+fn a_promote_on_a_member_that_has_missed_the_removal_of_a_file_does_not_publish_it() {
+    let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+    let by_cid = deploy_leak(&members[0], 2, "--preview pr-1");
+    run_apart(&mut members, &format!("site rm SITE --file {LEAK}"), "site promote SITE pr-1");
+    for member in &members {
+        let is_gone = || {
+            let has_switched =
+                get(member, "/").text() == "1" && status(member, SITE, &format!("/{LEAK}")) == 404;
+            Ok((has_switched && status(member, "127.0.0.1", &by_cid) != 200).then_some(()))
+        };
+        wait_for("the removal", TIMEOUT, is_gone).unwrap();
+    }
+}
+
+#[test]
+fn a_deploy_on_a_member_that_has_missed_a_new_password_gets_it() {
+    let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+    fs::write(members[0].file("old"), "a revoked password").unwrap();
+    fs::write(members[0].file("new"), "twelve letters").unwrap();
+    build(&members[0], 1, &[]);
+    build(&members[1], 2, &[]);
+    call(&members[0], "site deploy SITE dist --password-file old");
+    run_apart(&mut members, "site deploy SITE dist --password-file new", "site deploy SITE dist");
+    for member in &members {
+        let has_both = || Ok((fetch(member, SITE, "/", LOGIN).text() == "2").then_some(()));
+        wait_for("the new files behind the new password", TIMEOUT, has_both).unwrap();
+    }
+}

@@ -1,0 +1,322 @@
+//! Restrictions: a removed file, a removed version, a new password, or signed URLs.
+//!
+//! A restriction holds against every change whose writer did not know of it, whatever the clocks show. Only a change that
+//! was made with that knowledge lifts it. The result depends on the set of records, not on the order of their arrival.
+
+use super::{Bundle, History, Removal, Version};
+use crate::seen::{Origin, Seen, Written};
+
+/// The readable records of one host name, the oldest first.
+#[derive(Clone, Default)]
+pub(crate) struct HostRecords {
+    pub(crate) versions: Vec<Written<Version>>,
+    pub(crate) removals: Vec<Written<Removal>>,
+}
+
+/// A version that is not served as its writer was told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Conflict {
+    pub(crate) number: u64,
+    pub(crate) missed: Missed,
+}
+
+/// The restriction that the writer of a version did not know of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Missed {
+    /// The removal of a file. The version is removed, because it may have the file.
+    File,
+    /// The removal of a version with the same files. The version is removed.
+    Version,
+    /// A password or signed URLs. The version is not served, because it lacks them.
+    Protection,
+    /// Another password, or signed URLs. The version is served on the terms that have won.
+    Terms,
+}
+
+/// The versions of a host that introduce a password or signed URLs.
+struct Protections<'a> {
+    all: Vec<&'a Written<Version>>,
+    /// The one whose terms hold for the versions that have missed any of them.
+    winner: Option<&'a Written<Version>>,
+}
+
+/// The restrictions that apply to the versions of one host.
+struct Restrictions<'a> {
+    removals: &'a [Written<Removal>],
+    /// The completed removals of files, which the site records for its previews too.
+    searches: Vec<Search<'a>>,
+    own: Protections<'a>,
+    site: SiteProtections<'a>,
+}
+
+/// The record that no version which its writer knew has a file.
+struct Search<'a> {
+    path: &'a str,
+    origin: &'a Origin,
+}
+
+/// The protections of the site to which a preview belongs.
+struct SiteProtections<'a> {
+    versions: &'a [Written<Version>],
+    protections: Vec<&'a Written<Version>>,
+}
+
+/// What the restrictions make of one version.
+struct Verdict<'a> {
+    bundle: Bundle,
+    /// The bundles that the version had before files were removed.
+    replaced: Vec<Bundle>,
+    is_removed: bool,
+    /// Whether the version lacks a protection, so that it cannot be the current one.
+    is_blocked: bool,
+    /// The first restriction that the writer has missed.
+    missed: Option<(Missed, &'a Origin)>,
+}
+
+impl<'a> Protections<'a> {
+    fn new(versions: &'a [Written<Version>]) -> Self {
+        let mut all: Vec<&'a Written<Version>> = Vec::new();
+        let mut previous = None;
+        for version in versions {
+            let bundle = version.value.bundle;
+            let is_new = if version.origin.seen.is_some() {
+                version.origin.protects
+            } else {
+                bundle.protects(previous)
+            };
+            all.extend(is_new.then_some(version));
+            previous = Some(bundle);
+        }
+        let is_replaced = |version: &Written<Version>| {
+            all.iter()
+                .any(|other| other.origin.stamp > version.origin.stamp && other.origin.knows(&version.origin))
+        };
+        // A rollback can introduce an old password again, which must not win over the one that has replaced it.
+        let is_fresh = |version: &Written<Version>| {
+            let password = version.value.bundle.password;
+            let mut earlier = versions.iter().take_while(|other| other.origin.stamp < version.origin.stamp);
+            password.is_none() || earlier.all(|other| other.value.bundle.password != password)
+        };
+        let candidates = all.iter().copied().filter(|version| !is_replaced(version));
+        // Of equal candidates, this is the last one.
+        let winner = candidates.max_by_key(|version| is_fresh(version));
+        Self { all, winner }
+    }
+}
+
+impl Search<'_> {
+    /// Returns whether a version may still have the file after its replacements, without its writer knowing of the removal.
+    fn has_skipped(&self, version: &Origin, replacements: &[&Written<Removal>]) -> bool {
+        let removes_file = |removal: &&Written<Removal>| {
+            let Removal::Replacement { without, .. } = &removal.value else { return false };
+            without.as_deref() == Some(self.path)
+        };
+        let mut sources = replacements.iter().map(|removal| &removal.origin).chain([version]);
+        !version.knows(self.origin)
+            && !replacements.iter().any(removes_file)
+            && sources.any(|source| source.is_concurrent(self.origin))
+    }
+}
+
+impl<'a> SiteProtections<'a> {
+    /// Returns the protection that would have removed a preview, because that is public or has old terms of its site.
+    fn against(&self, preview: &Written<Version>) -> Option<&'a Origin> {
+        let Version { bundle, expires, .. } = preview.value;
+        let has_own_terms = bundle.key.is_some()
+            && self.versions.iter().all(|version| bundle.protects(Some(version.value.bundle)));
+        if expires.is_none() || has_own_terms {
+            return None;
+        }
+        let applies = |protection: &&Written<Version>| {
+            let is_recorded = protection.origin.seen.is_some() || preview.origin.seen.is_some();
+            is_recorded && protection.value.bundle.protects(Some(bundle))
+        };
+        find_missed(self.protections.iter().copied().filter(applies), &preview.origin)
+    }
+}
+
+impl<'a> Restrictions<'a> {
+    fn new(host: &'a HostRecords, site: &'a HostRecords) -> Self {
+        let is_preview = host.versions.iter().any(|version| version.value.expires.is_some());
+        let removals = host.removals.iter().chain(site.removals.iter().filter(|_| is_preview));
+        let mut searches = Vec::new();
+        for Written { value, origin } in removals {
+            if let Removal::Searched { searched } = value {
+                searches.push(Search { path: searched, origin });
+            }
+        }
+        let protections = Protections::new(&site.versions).all;
+        let site = SiteProtections { versions: &site.versions, protections };
+        let own = Protections::new(&host.versions);
+        Self { removals: &host.removals, searches, own, site }
+    }
+
+    /// Judges a version. `versions` ends with it.
+    fn judge(&self, versions: &[Written<Version>], version: &Written<Version>, is_last: bool) -> Verdict<'a> {
+        let mut verdict = self.apply_removals(versions, version, is_last);
+        let missed = self.missed_protection(&version.origin);
+        let is_public = verdict.bundle.key.is_none();
+        let lacking = missed.filter(|_| is_public).into_iter().chain(self.site.against(version));
+        let lacking = lacking.max_by_key(|protection| protection.is_concurrent(&version.origin));
+        // Without this, the files would stay public by their CIDs, and no command would have warned of that.
+        let is_unknown = lacking.is_some_and(|protection| protection.is_concurrent(&version.origin));
+        verdict.is_removed |= is_unknown;
+        // A preview must not get terms that its site has given up.
+        let is_stale = self.own.winner.is_some_and(|winner| self.site.against(winner).is_some());
+        if let Some(protection) = lacking.or(missed.filter(|_| is_stale)) {
+            verdict.is_blocked = true;
+            verdict.missed =
+                verdict.missed.or((is_unknown || is_last).then_some((Missed::Protection, protection)));
+        }
+        verdict
+    }
+
+    /// Follows the replacements of a version's files, and finds out whether it is removed.
+    fn apply_removals(
+        &self,
+        versions: &[Written<Version>],
+        version: &Written<Version>,
+        is_last: bool,
+    ) -> Verdict<'a> {
+        let mut bundle = version.value.bundle;
+        let mut replaced = Vec::new();
+        let mut missed = None;
+        let mut is_removed = false;
+        let mut replacements: Vec<&Written<Removal>> = Vec::new();
+        // A replacement has fewer files, so none applies twice.
+        for _ in self.removals {
+            let applies = |removal: &&Written<Removal>| {
+                removal.value.root() == Some(bundle.root)
+                    && match replacements.last() {
+                        Some(last) => !last.origin.knows(&removal.origin),
+                        None => has_missed(versions, version, is_last, removal),
+                    }
+            };
+            let Some(removal) = self.removals.iter().find(applies) else { break };
+            let Removal::Replacement { by, .. } = &removal.value else {
+                is_removed = true;
+                let is_surprise = is_last || removal.origin.stamp < version.origin.stamp;
+                missed = is_surprise.then_some((Missed::Version, &removal.origin));
+                break;
+            };
+            replaced.push(bundle);
+            bundle = Bundle { password: bundle.password, ..**by };
+            replacements.push(removal);
+        }
+        if let Some(search) =
+            self.searches.iter().find(|search| search.has_skipped(&version.origin, &replacements))
+        {
+            is_removed = true;
+            missed = Some((Missed::File, search.origin));
+        }
+        Verdict { bundle, replaced, is_removed, is_blocked: false, missed }
+    }
+
+    /// Returns a version's bundle with the password that holds.
+    fn with_terms(&self, bundle: Bundle, origin: &Origin) -> Bundle {
+        let has_missed = bundle.key.is_some() && self.missed_protection(origin).is_some();
+        let terms = self.own.winner.filter(|_| has_missed).map_or(bundle, |winner| winner.value.bundle);
+        Bundle { password: terms.password, ..bundle }
+    }
+
+    fn missed_protection(&self, origin: &Origin) -> Option<&'a Origin> {
+        find_missed(self.own.all.iter().copied(), origin)
+    }
+
+    fn stamps(&self) -> Vec<String> {
+        let removals = self.removals.iter().filter(|removal| removal.value.root().is_some());
+        let protections = self.own.all.iter().chain(&self.site.protections).map(|version| &version.origin);
+        let searches = self.searches.iter().map(|search| search.origin);
+        let all = removals.map(|removal| &removal.origin).chain(protections).chain(searches);
+        all.map(|origin| origin.stamp.clone()).collect()
+    }
+}
+
+impl History {
+    /// Applies the restrictions to the versions of a host. `site` has the records of the site, if the host is a preview.
+    pub(crate) fn resolve(host: &HostRecords, site: &HostRecords) -> Self {
+        let restrictions = Restrictions::new(host, site);
+        let mut history = Self { restrictions: restrictions.stamps(), ..Self::default() };
+        let mut written: Vec<Written<Version>> = Vec::new();
+        for version in &host.versions {
+            let at = if version.origin.seen.is_some() {
+                history.push(version.value)
+            } else {
+                history.push_without_origin(version.value)
+            };
+            written.insert(at, version.clone());
+        }
+        let mut conflicts = Vec::new();
+        let mut current: Option<usize> = None;
+        for (at, version) in written.iter().enumerate() {
+            let verdict = restrictions.judge(&written[..=at], version, at + 1 == written.len());
+            let number = history.versions[at].number;
+            history.versions[at].bundle = verdict.bundle;
+            history.replaced.extend(verdict.replaced);
+            history.removed.extend(verdict.is_removed.then_some(number));
+            history.blocked.extend(verdict.is_blocked.then_some(number));
+            if let Some((missed, restriction)) = verdict.missed {
+                history.overruled.insert(number);
+                conflicts.push((Conflict { number, missed }, [&version.origin, restriction]));
+            }
+            if !verdict.is_blocked {
+                history.terms = Some(restrictions.with_terms(verdict.bundle, &version.origin));
+                current = (!verdict.is_removed).then_some(at).or(current);
+            }
+        }
+        let origin = current.map(|at| &written[at].origin);
+        if let Some((at, origin)) = current.zip(origin) {
+            let removed = history.removed();
+            let Version { number, bundle, fallback, .. } = &mut history.versions[at];
+            *bundle = restrictions.with_terms(*bundle, origin);
+            *fallback = fallback.filter(|root| removed.iter().all(|other| other.root != *root));
+            if let Some(protection) = restrictions.missed_protection(origin) {
+                conflicts.push((Conflict { number: *number, missed: Missed::Terms }, [origin, protection]));
+            }
+        }
+        // A conflict ends with a version whose writer knew both sides.
+        conflicts
+            .retain(|(_, sides)| !origin.is_some_and(|origin| sides.iter().all(|side| origin.knows(side))));
+        history.conflicts = conflicts.into_iter().map(|(conflict, _)| conflict).collect();
+        history
+    }
+
+    /// Returns whether there is a restriction that a writer does not know of.
+    pub(crate) fn has_unseen_restriction(&self, seen: &Seen) -> bool {
+        self.restrictions.iter().any(|stamp| !seen.contains(stamp))
+    }
+}
+
+/// Returns a protection that the writer of a record did not know of, if possible one whose writer did not know of the record.
+fn find_missed<'a>(
+    protections: impl Iterator<Item = &'a Written<Version>>,
+    origin: &Origin,
+) -> Option<&'a Origin> {
+    let missed = protections.map(|version| &version.origin).filter(|other| !origin.knows(other));
+    missed.max_by_key(|other| !other.knows(origin))
+}
+
+/// Returns whether the writer of the last of `versions` has missed a removal of its root.
+fn has_missed(
+    versions: &[Written<Version>],
+    version: &Written<Version>,
+    is_last: bool,
+    removal: &Written<Removal>,
+) -> bool {
+    let is_unknown = !version.origin.knows(&removal.origin);
+    if version.origin.seen.is_some() {
+        return is_unknown;
+    }
+    // The writer has not recorded what it knew. Only a deploy brings a removed file back, and the last version stays.
+    if version.value.rollback_to.is_some() && matches!(removal.value, Removal::Replacement { .. }) {
+        let root = version.value.bundle.root;
+        let deploy = versions
+            .iter()
+            .rfind(|other| other.value.rollback_to.is_none() && other.value.bundle.root == root);
+        return deploy.is_none_or(|deploy| !deploy.origin.knows(&removal.origin));
+    }
+    is_unknown && !is_last
+}
+
+#[cfg(test)]
+mod tests;

@@ -15,8 +15,14 @@ pub enum EventCause {
     Unreachable,
     /// A provider or this node has refused the deal.
     Refused,
-    /// The store of this node is full, or cannot write.
+    /// A peer that the request names has not answered the query.
+    NoAnswer,
+    /// The store of this node cannot read or write. A note also has this cause for a lack of space.
     Storage,
+    /// The content does not fit into the capacity of the store.
+    Capacity,
+    /// The disk of the store is full.
+    DiskFull,
     /// The node pays a provider.
     Payment,
     /// The output has replaced a file. The subject is its path.

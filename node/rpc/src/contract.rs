@@ -215,6 +215,7 @@ contract! {
         /// Sets or returns the name for which the members answer DNS queries, with the records that it needs.
         cluster_dns = "pop_clusterDns", ClusterDnsParams => ClusterDns;
         /// Checks the node and its machine, and how other nodes can reach it.
+        #[doc(hidden)]
         doctor = "pop_doctor", NoParams => Diagnosis;
         /// Returns an encrypted backup of the keys, payments and settings.
         backup = "pop_backup", BackupParams => BackupResult;
@@ -427,6 +428,8 @@ contract! {
         accounts_add_with = accounts_add "pop_accountsAdd", Extended<AddAccountsParams, RouteOptions> => AccountsChange, released, identity;
         /// Lists the members of the cluster, with their hits, traffic and earnings.
         cluster_with = cluster "pop_cluster", NoParams => Extended<ClusterStatus, ClusterDetails>, identity, Extended::from;
+        /// Checks the node and its machine, and how other nodes can reach it. Names the sites and zones that findings concern.
+        doctor_with = doctor "pop_doctor", NoParams => Extended<Diagnosis, crate::DiagnosisDetails>, identity, Extended::from;
         /// Lists the sites with their current versions and certificates.
         site_list_with = site_list "pop_siteList", NoParams => Vec<Extended<SiteEntry, SiteDetails>>, identity, extend_all;
         /// Lists the versions of a site, the newest first, and who can read each.

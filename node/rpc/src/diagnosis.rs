@@ -1,5 +1,7 @@
 //! The result of `pop doctor`.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +26,37 @@ pub struct Finding {
     /// What to do next. Absent if nothing is wrong.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_step: Option<String>,
+}
+
+/// Further members of a diagnosis.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct DiagnosisDetails {
+    /// For the name of a site, a zone or a host, the positions in `findings` of those that concern it, counted from 0.
+    #[serde(default)]
+    pub subjects: BTreeMap<String, Vec<usize>>,
+}
+
+/// A finding with the sites, zones and hosts that it concerns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SubjectFinding {
+    /// The names of sites and hosts, and the labels of zones. Empty for a finding about the whole node.
+    pub subjects: Vec<String>,
+    /// The finding.
+    pub finding: Finding,
+}
+
+impl SubjectFinding {
+    /// Adds its subjects to a finding.
+    pub const fn new(subjects: Vec<String>, finding: Finding) -> Self {
+        Self { subjects, finding }
+    }
+
+    /// Adds its only subject to a finding.
+    pub fn about(subject: &str, finding: Finding) -> Self {
+        Self::new(vec![subject.to_owned()], finding)
+    }
 }
 
 /// Whether a check found something wrong.

@@ -61,9 +61,11 @@ mod warnings;
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::diagnosis::SubjectFinding;
     pub use crate::ticket::join::JoinTicket;
     pub use crate::warnings::{
-        NO_GATEWAY, delivery_warnings, unconfirmed_purge_warning, unconfirmed_warning, wildcard_warning,
+        CONTINUE_HINT, NO_GATEWAY, delivery_warnings, unconfirmed_purge_warning, unconfirmed_warning,
+        wildcard_warning,
     };
 }
 
@@ -72,7 +74,7 @@ pub use cid_path::{CidPath, CidText, ParseCidError};
 pub use client::{Call, Client, Watch};
 #[cfg(feature = "server")]
 pub use contract::Api;
-pub use diagnosis::{CheckStatus, Diagnosis, Finding};
+pub use diagnosis::{CheckStatus, Diagnosis, DiagnosisDetails, Finding};
 pub use error::{Error, ErrorCode};
 pub use extended::{
     AccountDetails, CopyOptions, Extended, OutputOptions, RouteOptions, SiteDeployOptions,

@@ -2,6 +2,9 @@
 
 use crate::{SiteChange, ZonePurge};
 
+/// The next step after a retrieval that has kept its blocks. The command line adds it only to hints that lack it.
+pub const CONTINUE_HINT: &str = "run the same command again to continue";
+
 /// The warning for a node that has sites, but cannot serve them.
 pub const NO_GATEWAY: &str = "this node has no gateway, so it serves no site itself: run `pop config set gateway_listen \
                               127.0.0.1:8080`, or 0.0.0.0:8080 for other machines, and then `pop restart`";

@@ -50,7 +50,10 @@ pub(crate) async fn connect(repo: &Path) -> Result<Client, Error> {
 /// Waits for the result of a long-running method and displays its progress.
 pub(crate) async fn finish<R: DeserializeOwned>(watch: Watch<R>, output: Output) -> Result<R, Error> {
     let mut display = ProgressDisplay::new(output);
-    watch.finish(|report| display.update(report)).await
+    watch.finish_explained(|report| display.update(report.event)).await.map_err(|failure| {
+        crate::last_failure::record(failure.cause);
+        failure.event
+    })
 }
 
 /// Waits up to `limit` for the daemon of `repo` to release its lock, and then for the end of its process `pid`.

@@ -31,11 +31,6 @@ pub(crate) fn stdout_error(error: &io::Error) -> Error {
     file_error(Path::new(STDOUT), error)
 }
 
-/// Returns whether an error is one of [`stdout_error`].
-pub(crate) fn is_stdout_error(error: &Error) -> bool {
-    error.message.starts_with(STDOUT)
-}
-
 /// Returns the error for a command that was interrupted by a signal.
 pub(crate) fn interrupted_error() -> Error {
     Error::new(ErrorCode::Interrupted, "interrupted")

@@ -23,6 +23,7 @@ mod history;
 mod init;
 mod input;
 mod interrupt;
+mod last_failure;
 mod logs;
 mod name;
 mod output;

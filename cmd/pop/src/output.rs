@@ -71,7 +71,7 @@ pub(crate) fn clear_screen() {
 }
 
 /// Remembers the first error of a write to stdout.
-fn record_stdout_error(written: io::Result<()>) {
+pub(crate) fn record_stdout_error(written: io::Result<()>) {
     if let Err(error) = written {
         // Later errors have the same cause.
         let _ = STDOUT_ERROR.set(error);

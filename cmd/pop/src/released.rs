@@ -39,9 +39,13 @@ pub(crate) fn is_changed_file(error: &Error) -> bool {
     error.message.contains("refused: the file ")
 }
 
-/// Returns whether an error is about a lack of space. The released code `storage` also stands for damage.
-pub(crate) fn is_full_disk(error: &Error) -> bool {
-    names_full_disk(&error.message)
+/// Returns whether an error is about a lack of space. The released code `storage` also stands for damage. Only an error
+/// without a cause is recognised by its words.
+pub(crate) fn is_full_disk(error: &Error, cause: Option<EventCause>) -> bool {
+    cause.map_or_else(
+        || names_full_disk(&error.message),
+        |cause| matches!(cause, EventCause::Capacity | EventCause::DiskFull),
+    )
 }
 
 /// Returns whether the daemon does not know a method or a parameter of this program.
@@ -75,6 +79,19 @@ mod tests {
             assert_eq!(note(text, None).cause, Some(cause), "{text}");
         }
         assert_eq!(note("replaced /tmp/a b", None).subject.as_deref(), Some("/tmp/a b"));
+    }
+
+    #[test]
+    fn a_full_disk_is_known_by_its_cause() {
+        for (message, cause, expected) in [
+            ("text", Some(EventCause::DiskFull), true),
+            ("text", Some(EventCause::Capacity), true),
+            ("refused: No space left", Some(EventCause::Refused), false),
+            ("No space left", None, true),
+            ("text", None, false),
+        ] {
+            assert_eq!(is_full_disk(&Error::new(ErrorCode::Storage, message), cause), expected, "{message}");
+        }
     }
 
     #[test]

@@ -52,7 +52,12 @@ impl OutputFile {
         match blocking::run_blocking(copy).await {
             // The reader has all that it needs, as in `pop cat CID | head`.
             Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
-            copied => copied.map_err(|error| errors::stdout_error(&error)),
+            Err(error) => {
+                let shown = errors::stdout_error(&error);
+                crate::output::record_stdout_error(Err(error));
+                Err(shown)
+            }
+            Ok(()) => Ok(()),
         }
     }
 }

@@ -92,6 +92,7 @@ pub mod internal {
     pub use crate::store::in_place::{FilesInPlace, InPlace, put_in_place};
     pub use crate::store::objects::Objects;
     pub use crate::store::repair::{PinCorrections, StateRepair, repair_state};
+    pub use crate::store::staging::{refusal, set_refusal};
 }
 
 pub use crate::error::{Error, KeyValueError, OpenError, SpaceLimit};

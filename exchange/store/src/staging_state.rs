@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use pop_dag::Cid;
 
-use crate::error::{Error, KeyValueError};
+use crate::error::{Error, KeyValueError, SpaceLimit};
 use crate::log::ReservationBalance;
 use crate::reachable::{BlockKey, BlockLookup, ReachableBlocks};
 use crate::state::{Batch, KeyValueStore};
@@ -31,6 +31,8 @@ pub(crate) struct StagingState {
     pub(crate) unsynced_roots: Mutex<Option<u64>>,
     /// The [owners](crate::file_places::owners) of the places that it has added, or has taken over from other staging areas.
     place_owners: Mutex<Vec<u64>>,
+    /// The limit for which content was last refused.
+    pub(crate) refusal: Mutex<Option<SpaceLimit>>,
 }
 
 /// The blocks of a staging area and their total size.
@@ -57,6 +59,7 @@ impl StagingState {
             last_used: Mutex::default(),
             unsynced_roots: Mutex::default(),
             place_owners: Mutex::default(),
+            refusal: Mutex::default(),
         })
     }
 

@@ -2,6 +2,14 @@
 //!
 //! The `From` implementations convert the errors of other crates, so that API methods can use `?`.
 
+mod cause;
+
+/// Items for the other crates of this workspace. They can change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::cause::{limit_cause, store_cause};
+}
+
 use pop_backing_store::{Error as BackingStoreError, ParseUrlError, UploadError};
 use pop_dag::car::CarError;
 use pop_dag::unixfs::{ExportError, ImportError, ResolveError};

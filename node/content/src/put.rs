@@ -5,6 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use pop_api_error::internal::limit_cause;
 use pop_api_error::{ApiError, Cancelled, Result, file_error};
 use pop_dag::unixfs::{
     AddOptions, Chunker, ChunkingOptions, ExcludePatterns, FileInput, Layout as DagLayout, NamedRoot,
@@ -12,7 +13,8 @@ use pop_dag::unixfs::{
 };
 use pop_dag::{BlockSink, SinkError};
 use pop_rpc::{Codec, Entry, ErrorCode, Layout, PipedFile, PutParams, PutResult, Reporter, TxStatus};
-use pop_store::{Staging, Store};
+use pop_store::internal::{refusal, set_refusal};
+use pop_store::{SpaceLimit, Staging, Store};
 use pop_task::Cancel;
 use pop_units::{ByteCount, name};
 
@@ -179,15 +181,31 @@ impl PutJob {
         space: FreeSpace<'_>,
         progress: &Reporter,
     ) -> Result<AddedEntries> {
+        set_refusal(staging, None);
+        self.check_and_stage(staging, space, progress)
+            .inspect_err(|_| progress.set_failure_cause(refusal(staging).map(limit_cause)))
+    }
+
+    /// Checks that the input is readable and fits, and stages it.
+    fn check_and_stage(
+        &self,
+        staging: &Staging,
+        space: FreeSpace<'_>,
+        progress: &Reporter,
+    ) -> Result<AddedEntries> {
         let (secrets, cancel) = (self.secrets.load(), space.cancel);
         let mut survey = Survey::new(self.is_site);
         self.paths.iter().try_for_each(|path| survey.add_tree(path, &self.options, &secrets, cancel))?;
         survey.check_readable()?;
         let [size, entries] = if self.is_in_place { [0; 2] } else { [survey.size.get(), survey.entries] };
-        space.check(ByteCount::new(size), entries, |sink| {
+        let shortage = space.find_shortage(ByteCount::new(size), entries, |sink| {
             let mut on_chunk = report_chunks(progress, "check", Some(survey.size));
             self.read_paths(&secrets, sink, &mut on_chunk, &Reporter::mute()).map(drop)
         })?;
+        if let Some(error) = shortage {
+            set_refusal(staging, Some(SpaceLimit::Capacity));
+            return Err(error);
+        }
         let mut on_chunk = report_chunks(progress, "read", self.pipes.is_empty().then_some(survey.size));
         staging_writer::write_with_sink(staging, cancel, |sink| {
             if self.is_in_place {

@@ -39,24 +39,34 @@ impl FreeSpace<'_> {
         entries: u64,
         produce: impl FnOnce(&mut dyn BlockSink) -> Result<()>,
     ) -> Result<()> {
+        self.find_shortage(size, entries, produce)?.map_or(Ok(()), Err)
+    }
+
+    /// Like [`Self::check`], but returns the error for a lack of capacity apart from those of `produce`.
+    pub(super) fn find_shortage(
+        self,
+        size: ByteCount,
+        entries: u64,
+        produce: impl FnOnce(&mut dyn BlockSink) -> Result<()>,
+    ) -> Result<Option<ApiError>> {
         let staged = self.transaction.as_ref().map_or(ByteCount::ZERO, Staging::bytes);
         let (free, capacity) = (self.store.max_ref_size().saturating_sub(staged), self.store.capacity());
         let overhead = entries.saturating_mul(ENTRY_OVERHEAD).saturating_add(size.get() / 256);
         if size.saturating_add(ByteCount::new(overhead)) <= free {
-            return Ok(());
+            return Ok(None);
         }
         let (import, seen) = (RunningImport::start(), HashSet::new());
         let mut counter =
             BlockCounter { space: self, left: Some(free), import, keys: RandomState::new(), seen };
         let counted = produce(&mut counter);
         if counter.left.is_some() {
-            return counted;
+            return counted.map(|()| None);
         }
         let message = format!(
             "the store would be full: the content has {size}, and there is space for {free} of its capacity of {capacity}"
         );
-        Err(ApiError::new(ErrorCode::Storage, message)
-            .with_hint("nothing was added or evicted; raise --capacity, or unpin or remove roots"))
+        let hint = "nothing was added or evicted; raise --capacity, or unpin or remove roots";
+        Ok(Some(ApiError::new(ErrorCode::Storage, message).with_hint(hint)))
     }
 }
 

@@ -4,6 +4,8 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use pop_api_error::ApiError;
+use pop_api_error::internal::store_cause;
+use pop_rpc::internal::CONTINUE_HINT;
 use pop_rpc::{ErrorCode, EventCause};
 use pop_serving::RetrievalError;
 use pop_task::PoolClosed;
@@ -54,7 +56,7 @@ impl SourceFailure {
         let error = ApiError::new(ErrorCode::TimedOut, why.to_string());
         Self::new(
             FailureKind::Unavailable,
-            error.with_hint("received blocks are kept; run the same command again to continue"),
+            error.with_hint(format!("received blocks are kept; {CONTINUE_HINT}")),
         )
     }
 
@@ -143,7 +145,8 @@ impl From<SourceFailure> for RetrievalError {
 
 impl From<pop_store::Error> for SourceFailure {
     fn from(error: pop_store::Error) -> Self {
-        Self::new(FailureKind::Final, error).with_cause(EventCause::Storage)
+        let cause = store_cause(&error);
+        Self::new(FailureKind::Final, error).with_cause(cause)
     }
 }
 
@@ -155,6 +158,11 @@ impl From<PoolClosed> for SourceFailure {
 
 impl From<UpstreamError> for SourceFailure {
     fn from(error: UpstreamError) -> Self {
+        let cause = match &error {
+            UpstreamError::Write(error) => error.0.downcast_ref().map(store_cause),
+            UpstreamError::TooLarge { .. } => Some(EventCause::Capacity),
+            _ => None,
+        };
         let api = match error {
             UpstreamError::Gateways { .. } | UpstreamError::Client(_) => {
                 return Self::unavailable(pop_task::error_chain(&error));
@@ -171,7 +179,7 @@ impl From<UpstreamError> for SourceFailure {
             UpstreamError::Stopped => ApiError::of(ErrorCode::Interrupted, &error),
             _ => ApiError::of(ErrorCode::Internal, &error),
         };
-        Self::new(FailureKind::Final, api)
+        Self { cause, ..Self::new(FailureKind::Final, api) }
     }
 }
 
@@ -189,6 +197,20 @@ mod tests {
         let unreachable = SourceFailure::unavailable("b").with_cause(EventCause::Unreachable);
         let combined = SourceFailure::combine(vec![SourceFailure::unavailable("a"), unreachable]);
         assert_eq!(combined.event_cause(), Some(EventCause::Unreachable));
+    }
+
+    #[test]
+    fn a_full_store_names_the_limit_that_it_has_reached() {
+        use pop_store::{Error, SpaceLimit};
+        let size = pop_units::ByteCount::ZERO;
+        for (error, cause) in [
+            (Error::Full { required: size, free: size, limit: SpaceLimit::Capacity }, EventCause::Capacity),
+            (Error::Full { required: size, free: size, limit: SpaceLimit::Disk }, EventCause::DiskFull),
+            (Error::TooLarge { size, capacity: size }, EventCause::Capacity),
+            (Error::Closed, EventCause::Storage),
+        ] {
+            assert_eq!(SourceFailure::from(error).event_cause(), Some(cause));
+        }
     }
 
     #[test]

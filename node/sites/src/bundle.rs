@@ -2,11 +2,10 @@
 
 use pop_api_error::Result;
 use pop_content::archive::ref_entries;
-use pop_content::site::commit_new;
 use pop_dag::Cid;
 use pop_dag::unixfs::{Entry, ImportedRoot, Profile, write_directory};
 use pop_rpc::Reporter;
-use pop_store::{EvictionGuard, Ref, Store};
+use pop_store::{EvictionGuard, Ref, Staging, Store};
 use pop_task::Cancel;
 
 use crate::history::Bundle;
@@ -15,39 +14,37 @@ use crate::variants::{Compressor, PreviousTree};
 /// The entry of a bundle with the variants. The other entry has the name of the site, which cannot begin with a dot.
 const VARIANTS: &str = ".pop-variants";
 
-/// Commits the bundle for stored files, without a pin, but protected from eviction from its first moment. `previous` is a
+/// Stages the bundle for stored files, and returns its ref without a pin, but protected from eviction. `previous` is a
 /// stored bundle whose variants can be used again. Blocks the thread.
 pub(crate) fn pack(
     store: &Store,
+    staging: &mut Staging,
     site: &str,
     files: ImportedRoot,
     previous: Option<Bundle>,
     cancel: &Cancel,
     progress: &Reporter,
-) -> Result<(Bundle, EvictionGuard)> {
-    commit_new(store, |staging| {
-        // Variants that are used again are not put, so a damaged one would stay.
-        let previous = previous.filter(|bundle| store.is_intact(&bundle.cid.0));
-        let previous =
-            previous.map(|bundle| PreviousTree { files: bundle.root.0, variants: Some(bundle.variants.0) });
-        let entries =
-            Compressor::new(store, staging, cancel, progress).write_variants(&files.cid, previous)?;
-        let (variants, tsize) = write_directory(entries, &Profile::default(), staging)?;
-        let entries = vec![
-            Entry { name: site.to_owned(), cid: files.cid, tsize: files.tsize },
-            Entry { name: VARIANTS.to_owned(), cid: *variants.cid(), tsize },
-        ];
-        let cid = *write_directory(entries, &Profile::default(), staging)?.0.cid();
-        let bundle = Bundle {
-            cid: cid.into(),
-            root: files.cid.into(),
-            variants: (*variants.cid()).into(),
-            size: files.size,
-            key: None,
-            password: None,
-        };
-        Ok((Ref { keys: ref_entries(&cid, staging), ..Ref::new(cid) }, (bundle, store.protect(&cid))))
-    })
+) -> Result<(Ref, (Bundle, EvictionGuard))> {
+    // Variants that are used again are not put, so a damaged one would stay.
+    let previous = previous.filter(|bundle| store.is_intact(&bundle.cid.0));
+    let previous =
+        previous.map(|bundle| PreviousTree { files: bundle.root.0, variants: Some(bundle.variants.0) });
+    let entries = Compressor::new(store, staging, cancel, progress).write_variants(&files.cid, previous)?;
+    let (variants, tsize) = write_directory(entries, &Profile::default(), staging)?;
+    let entries = vec![
+        Entry { name: site.to_owned(), cid: files.cid, tsize: files.tsize },
+        Entry { name: VARIANTS.to_owned(), cid: *variants.cid(), tsize },
+    ];
+    let cid = *write_directory(entries, &Profile::default(), staging)?.0.cid();
+    let bundle = Bundle {
+        cid: cid.into(),
+        root: files.cid.into(),
+        variants: (*variants.cid()).into(),
+        size: files.size,
+        key: None,
+        password: None,
+    };
+    Ok((Ref { keys: ref_entries(&cid, staging), ..Ref::new(cid) }, (bundle, store.protect(&cid))))
 }
 
 /// Returns the name of the entry of a bundle that has this CID.

@@ -180,12 +180,10 @@ impl Sites {
         let (mut room, cancelled) = (Room::new(self, lock.name()), cancel.clone());
         let commit = move |store: &Store| {
             let _old_guard = store.protect(&old.cid.0);
-            let committed = room.retry(|| {
-                commit_new(store, |staging| {
-                    let root = write(store, staging, &cancelled)?;
-                    let files = Ref { keys: ref_entries(&root.cid, staging), ..Ref::new(root.cid) };
-                    Ok((files, (root, store.protect(&root.cid))))
-                })
+            let committed = room.commit(store, |staging| {
+                let root = write(store, staging, &cancelled)?;
+                let files = Ref { keys: ref_entries(&root.cid, staging), ..Ref::new(root.cid) };
+                Ok((files, (root, store.protect(&root.cid))))
             });
             let evicted = room.settle();
             Ok((committed?, evicted))
@@ -213,8 +211,9 @@ impl Sites {
                 .retain(|bundle| matches!(store.ref_meta(&bundle.cid.0), Ok(Some(found)) if found.complete));
             let previous = earlier.iter().find(|bundle| bundle.root.0 == root.cid).or(earlier.first());
             let _previous_guard = previous.map(|bundle| store.protect(&bundle.cid.0));
-            let packed =
-                room.retry(|| bundle::pack(store, lock.name(), root, previous.copied(), &cancel, &progress));
+            let packed = room.commit(store, |staging| {
+                bundle::pack(store, staging, lock.name(), root, previous.copied(), &cancel, &progress)
+            });
             let evicted = room.settle();
             let (bundle, _guard) = packed?;
             leftovers::mark(store, &root.cid, lock.name())?;
@@ -283,7 +282,7 @@ impl Sites {
             let imported = commit_new(&store, |staging: &mut Staging| {
                 let (mut tree, imported, mut warnings) = match source {
                     DeploySource::Directory(path, secrets) => {
-                        let SiteFiles { root, mut warnings } = room.retry(|| {
+                        let SiteFiles { root, mut warnings } = room.retry(staging, || {
                             stage_directory(&store, staging, &path, secrets.clone(), &cancel, &progress)
                         })?;
                         warnings.extend(

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
 use pop_dag::Cid;
-use pop_retrieval::{ContentSource, FetchRequest, RetrievalJob, SourceChoice};
-use pop_rpc::ErrorCode;
+use pop_retrieval::{ContentSource, FetchRequest, RetrievalJob, SourceChoice, SourceFailure};
+use pop_rpc::{ErrorCode, EventCause};
 use pop_store::{Batch, Store};
 use pop_trade::MemberLinks;
 use tokio_util::sync::CancellationToken;
@@ -29,6 +29,26 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(60);
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// The pauses after the first and the last of several failures.
 const RETRY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
+
+/// The reason why a bundle was not pinned.
+pub(crate) struct PinFailure {
+    pub(crate) error: ApiError,
+    /// Whether the bundle could fit if less content were pinned.
+    pub(crate) lacks_capacity: bool,
+}
+
+impl From<ApiError> for PinFailure {
+    fn from(error: ApiError) -> Self {
+        Self { error, lacks_capacity: false }
+    }
+}
+
+impl From<SourceFailure> for PinFailure {
+    fn from(failure: SourceFailure) -> Self {
+        let lacks_capacity = failure.event_cause() == Some(EventCause::Capacity);
+        Self { error: failure.into(), lacks_capacity }
+    }
+}
 
 impl Sites {
     /// Follows the records until `stop` is cancelled, and then waits for the tasks of all sites.
@@ -126,7 +146,13 @@ impl Sites {
 
     /// Pins a bundle, after fetching what is missing of it from the members or the backing store. Cancel safe.
     pub(crate) async fn pin(&self, site: &str, bundle: Bundle) -> Result<()> {
-        let (size, bundle) = (bundle.size, bundle.cid.0);
+        self.try_pin(site, bundle).await.map_err(|failure| failure.error)
+    }
+
+    /// Like [`Self::pin`], with the cause of a failure.
+    pub(crate) async fn try_pin(&self, site: &str, bundle: Bundle) -> Result<(), PinFailure> {
+        let size = bundle.size;
+        let bundle = bundle.cid.0;
         let key = format!("{site}/{bundle}");
         let prepare = move |store: &Store| {
             let (guard, state) = (store.protect(&bundle), store.state());
@@ -143,7 +169,7 @@ impl Sites {
             // Each attempt would evict the whole cache.
             if size > capacity {
                 let message = format!("the site has {size}, but the capacity of the store is {capacity}");
-                return Err(ApiError::new(ErrorCode::Storage, message).with_hint("raise --capacity"));
+                return Err(ApiError::new(ErrorCode::Storage, message).with_hint("raise --capacity").into());
             }
             let backed = parts.backed.clone().map(|backed| -> Arc<dyn ContentSource> { Arc::new(backed) });
             let sources: Vec<_> =
@@ -152,7 +178,8 @@ impl Sites {
                 return Err(ApiError::new(
                     ErrorCode::NotFound,
                     "the node has no cluster and no backing store",
-                ));
+                )
+                .into());
             }
             // A deploy can bring back the files of a removed version.
             let _permit = parts.store.permit_retrieval(&bundle);
@@ -162,7 +189,7 @@ impl Sites {
         if stored.is_some_and(|found| found.pinned) {
             return Ok(());
         }
-        self.with_store(move |store| Ok(store.set_pinned(&bundle, true)?)).await
+        Ok(self.with_store(move |store| Ok(store.set_pinned(&bundle, true)?)).await?)
     }
 
     /// Removes the bundles of a site that no version needs any more. Waits for a running deploy. Cancel safe.

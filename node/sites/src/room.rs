@@ -3,10 +3,11 @@
 //! An earlier version is only unpinned, so the store evicts it no sooner than it needs the space. Afterwards, the versions
 //! that are still there are pinned again. So a directory that the store rejects by its size costs no version.
 
-use pop_api_error::{ApiError, Result};
+use pop_api_error::Result;
+use pop_content::site::commit_new;
 use pop_dag::{Block, BlockSink, SinkError};
-use pop_rpc::ErrorCode;
-use pop_store::Staging;
+use pop_store::internal::{refusal, set_refusal};
+use pop_store::{Ref, SpaceLimit, Staging, Store};
 
 use crate::history::{Bundle, Version, site_of};
 use crate::pins::{self, OWNER_PIN};
@@ -31,26 +32,39 @@ impl Room {
         Self { sites: sites.clone(), site: site.to_owned(), unpinned: Vec::new() }
     }
 
-    /// Repeats `work` with more room as long as it lacks capacity.
-    pub(crate) fn retry<T>(&mut self, mut work: impl FnMut() -> Result<T>) -> Result<T> {
+    /// Repeats `work`, which writes to `staging`, with more room as long as it lacks capacity.
+    pub(crate) fn retry<T>(&mut self, staging: &Staging, mut work: impl FnMut() -> Result<T>) -> Result<T> {
         loop {
+            set_refusal(staging, None);
             match work() {
-                Err(error) if self.grow_for(&error) => {}
+                Err(_) if lacks_capacity(staging) && self.try_grow() => {}
                 outcome => return outcome,
             }
         }
     }
 
-    /// Unpins the oldest versions if `error` is a lack of capacity. Returns whether another attempt has more room.
-    pub(crate) fn grow_for(&mut self, error: &ApiError) -> bool {
-        // The store does not evict for a full disk.
-        let is_full = error.0.code == ErrorCode::Storage
-            && ["capacity", "does not fit"].iter().any(|text| error.0.message.contains(text));
-        is_full
-            && self
-                .grow()
-                .inspect_err(|error| tracing::warn!(%error, "cannot unpin a version"))
-                .unwrap_or(false)
+    /// Like [`commit_new`], but repeats `produce` in a new staging area with more room as long as it lacks capacity.
+    pub(crate) fn commit<T>(
+        &mut self,
+        store: &Store,
+        mut produce: impl FnMut(&mut Staging) -> Result<(Ref, T)>,
+    ) -> Result<T> {
+        loop {
+            let mut needs_room = false;
+            let outcome = commit_new(store, |staging| {
+                let produced = produce(staging);
+                needs_room = produced.is_err() && lacks_capacity(staging);
+                produced
+            });
+            if !(needs_room && self.try_grow()) {
+                return outcome;
+            }
+        }
+    }
+
+    /// Unpins the oldest versions. Returns whether another attempt has more room.
+    fn try_grow(&mut self) -> bool {
+        self.grow().inspect_err(|error| tracing::warn!(%error, "cannot unpin a version")).unwrap_or(false)
     }
 
     /// Pins the versions again that were not evicted, and returns a warning for each of the others.
@@ -114,20 +128,21 @@ impl Sites {
     /// Like [`Self::pin`], but gives up earlier versions if the store is full, and returns warnings that name them. If the
     /// future is dropped, the next check of the pins keeps those that are still there.
     pub(crate) async fn pin_with_room(&self, site: &str, bundle: Bundle) -> Result<Vec<String>> {
-        let (mut room, mut outcome) = (Room::new(self, site), self.pin(site, bundle).await);
+        let mut room = Room::new(self, site);
+        let mut outcome = self.try_pin(site, bundle).await;
         if outcome.is_ok() {
             return Ok(Vec::new());
         }
-        while let Err(error) = outcome.clone() {
+        while outcome.as_ref().is_err_and(|failure| failure.lacks_capacity) {
             let has_grown;
-            (has_grown, room) = self.with_store(move |_| Ok((room.grow_for(&error), room))).await?;
+            (has_grown, room) = self.with_store(move |_| Ok((room.try_grow(), room))).await?;
             if !has_grown {
                 break;
             }
-            outcome = self.pin(site, bundle).await;
+            outcome = self.try_pin(site, bundle).await;
         }
         let warnings = self.with_store(move |_| Ok(room.settle())).await?;
-        outcome.map(|()| warnings)
+        outcome.map(|()| warnings).map_err(|failure| failure.error)
     }
 }
 
@@ -135,10 +150,15 @@ impl BlockSink for RoomSink<'_> {
     fn accept(&mut self, block: Block) -> Result<(), SinkError> {
         loop {
             match self.staging.put(&block) {
-                Err(pop_store::Error::Full { limit: pop_store::SpaceLimit::Capacity, .. })
+                Err(pop_store::Error::Full { limit: SpaceLimit::Capacity, .. })
                     if self.room.grow().map_err(SinkError::new)? => {}
                 outcome => return outcome.map_err(SinkError::new),
             }
         }
     }
+}
+
+/// Returns whether content was refused for the capacity. A full disk is no reason to give up a version.
+fn lacks_capacity(staging: &Staging) -> bool {
+    refusal(staging) == Some(SpaceLimit::Capacity)
 }

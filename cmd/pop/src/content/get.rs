@@ -7,6 +7,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use pop_node::internal::{DOWNLOAD_FOLDER, check_writable, is_spooled};
+use pop_rpc::internal::CONTINUE_HINT;
 use pop_rpc::{Client, Error, ErrorCode, GetParams, GetResult, NoParams, Source, Target};
 use pop_units::{AttoFil, ByteCount, Overflow};
 
@@ -154,7 +155,7 @@ async fn get_standalone(
             let next = if released::is_changed_file(&error) {
                 "delete it if the file stays changed"
             } else {
-                "run the same command again to continue"
+                CONTINUE_HINT
             };
             let own = error.hint.iter().filter(|hint| !hint.ends_with(next)).map(|hint| format!("{hint}\n"));
             let hint = format!("{}what has arrived is kept in {shown}; {next}", own.collect::<String>());

@@ -5,7 +5,7 @@ use pop_rpc::{Error, ErrorCode, EventCause, Explained, GetParams, Progress, Watc
 use crate::context::Context;
 use crate::output::Output;
 use crate::progress::ProgressDisplay;
-use crate::released;
+use crate::{last_failure, released};
 
 const GONE: &str = "the sender is gone; waiting";
 /// The likely reason why a sender cannot be reached at its private addresses.
@@ -54,6 +54,7 @@ impl GetProgress {
                 self.filter(report).into_iter().for_each(|shown| self.display.update(shown))
             })
             .await
+            .inspect_err(|failure| last_failure::record(failure.cause))
             .map_err(|error| self.explain(error))
     }
 
@@ -94,7 +95,10 @@ impl GetProgress {
                 return Some(report);
             }
             // The result has these reasons.
-            ("transfer" | "route", Some(EventCause::Refused | EventCause::Storage)) => {}
+            (
+                "transfer" | "route",
+                Some(EventCause::Refused | EventCause::Storage | EventCause::Capacity | EventCause::DiskFull),
+            ) => {}
             ("transfer" | "route", Some(cause))
                 if self.received.is_some() && cause != EventCause::Payment =>
             {
@@ -133,6 +137,9 @@ mod tests {
         for (cause, expected) in [
             (EventCause::Refused, None),
             (EventCause::Storage, None),
+            (EventCause::Capacity, None),
+            (EventCause::DiskFull, None),
+            (EventCause::NoAnswer, Some(GONE)),
             (EventCause::Payment, Some("text")),
             (EventCause::Unreachable, Some(GONE)),
             (EventCause::Other, Some(GONE)),

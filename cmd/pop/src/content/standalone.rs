@@ -15,8 +15,8 @@ use pop_rpc::{Error, ErrorCode, Target, TicketAccess};
 use crate::client::{LAUNCH_TIMEOUT, POLL_INTERVAL, connect};
 use crate::context::Context;
 use crate::errors::{self, config_error};
-use crate::released;
 use crate::starting::is_starting;
+use crate::{last_failure, output, released};
 
 /// The settings that environment variables can change. All other variables are meant for the user's own node, and would
 /// give the temporary one its keys, ports or bucket.
@@ -134,7 +134,7 @@ impl TemporaryNode {
 
     /// Replaces the advice for a full store, which suits only a node with a repo.
     fn explain_full_disk(&self, error: Error) -> Error {
-        if !released::is_full_disk(&error) || errors::is_stdout_error(&error) {
+        if !released::is_full_disk(&error, last_failure::cause()) || output::stdout_error().is_some() {
             return error;
         }
         let dir = crate::paths::to_display(&self.dir);

@@ -38,6 +38,17 @@ pub struct Staging {
     pub(super) staged: Arc<StagingState>,
 }
 
+/// Returns the limit for which content was last refused. It tells the cause of an error that has lost its type on its way
+/// through sinks and released functions.
+pub fn refusal(staging: &Staging) -> Option<SpaceLimit> {
+    *staging.staged.refusal.lock()
+}
+
+/// Sets what [`refusal`] returns: `None` before an attempt, or a limit for content that was refused before its first block.
+pub fn set_refusal(staging: &Staging, limit: Option<SpaceLimit>) {
+    *staging.staged.refusal.lock() = limit;
+}
+
 impl Staging {
     pub(crate) fn new(inner: Arc<StoreInner>, staged: Arc<StagingState>) -> Self {
         Self { inner, staged }
@@ -73,6 +84,9 @@ impl Staging {
                 break;
             }
             outcome = self.put_record(&key, &record);
+        }
+        if let Err(Error::Full { limit, .. }) = &outcome {
+            set_refusal(self, Some(*limit));
         }
         outcome
     }

@@ -2,9 +2,11 @@
 
 use std::fmt;
 
+use pop_api_error::internal::store_cause;
 use pop_api_error::{ApiError, CHAIN_DOWN};
 use pop_exchange::deal::TransferError;
 use pop_net::PeerId;
+use pop_rpc::internal::CONTINUE_HINT;
 use pop_rpc::{ErrorCode, EventCause};
 
 use super::quote::Quote;
@@ -91,14 +93,13 @@ pub enum FetchError {
 
 impl FetchError {
     /// Returns the cause for clients of the control API.
-    pub(super) fn event_cause(&self) -> Option<EventCause> {
-        Some(match self {
+    pub(super) fn event_cause(&self) -> EventCause {
+        match self {
             Self::Refused { .. } => EventCause::Refused,
             Self::Broken { fault, .. } => transfer_cause(fault),
-            Self::Store(_) => EventCause::Storage,
+            Self::Store(error) => store_cause(error),
             Self::Payments(_) | Self::Forwarding { .. } => EventCause::Payment,
-            // This released variant does not tell a failed connection from a missing answer.
-            Self::NoAnswer(_) => return None,
+            Self::NoAnswer(_) => EventCause::NoAnswer,
             Self::NotFound { .. }
             | Self::Isolated(_)
             | Self::NoPath(_)
@@ -107,7 +108,7 @@ impl FetchError {
             | Self::TooOld { .. }
             | Self::BadData { .. }
             | Self::Stopped => EventCause::Other,
-        })
+        }
     }
 }
 
@@ -204,7 +205,7 @@ impl From<FetchError> for ApiError {
                 .with_hint("check the CID, or name a node that has the content with --peer"),
             FetchError::NoPath(_) => Self::of(ErrorCode::NotFound, &error),
             FetchError::TimedOut(_) | FetchError::Broken { .. } => Self::of(ErrorCode::TimedOut, &error)
-                .with_hint("received blocks are kept; run the same command again to continue"),
+                .with_hint(format!("received blocks are kept; {CONTINUE_HINT}")),
             FetchError::Unreachable { .. } => Self::of(ErrorCode::TimedOut, &error).with_hint(
                 "if both nodes are behind NATs, run `pop relay` on a public machine and connect both to it",
             ),
@@ -248,6 +249,7 @@ mod tests {
             assert_eq!(deal_cause(&error), cause, "{error}");
         }
         let refused = FetchError::Refused { why: String::new(), quote: None };
-        assert_eq!(refused.event_cause(), Some(EventCause::Refused));
+        assert_eq!(refused.event_cause(), EventCause::Refused);
+        assert_eq!(FetchError::NoAnswer(String::new()).event_cause(), EventCause::NoAnswer);
     }
 }

@@ -160,8 +160,7 @@ impl From<FetchError> for SourceFailure {
             None
         };
         let failure = http.into_iter().fold(Self::new(kind, error), Self::with_http);
-        let failure = cause.into_iter().fold(failure, Self::with_cause);
-        tried.into_iter().fold(failure, Self::with_tried)
+        tried.into_iter().fold(failure.with_cause(cause), Self::with_tried)
     }
 }
 

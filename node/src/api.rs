@@ -254,6 +254,11 @@ impl Api for NodeState {
 
     /// Checks the node and its machine, and how other nodes can reach it.
     async fn doctor(&self, _: NoParams) -> Result<Diagnosis> {
+        Ok(crate::checks::check_running(self).await.params)
+    }
+
+    /// Like [`Self::doctor`], with the sites and zones that the findings concern.
+    async fn doctor_with(&self, _: NoParams) -> Result<Extended<Diagnosis, pop_rpc::DiagnosisDetails>> {
         Ok(crate::checks::check_running(self).await)
     }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use pop_config::Config;
 use pop_gateway::internal::hold_orders;
 use pop_gateway::{CertificateState as State, CertificateStatus, Certificates};
+use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CertificateEntry, CertificateState, CheckStatus, Error, ErrorCode, Finding, Result};
 use pop_task::unix_seconds;
 use tokio::time::{sleep, timeout};
@@ -84,16 +85,17 @@ pub(crate) async fn after_deploy(node: &NodeState, site: &str, is_local: bool) -
 pub(crate) fn check_files(config: &Config) -> Vec<Finding> {
     let files = config.tls_cert_file.as_ref().zip(config.tls_key_file.as_ref());
     let statuses = files.and_then(|(chain, key)| pop_gateway::check_certificate_files(chain, key).ok());
-    findings(statuses.into_iter().flatten().map(to_entry).collect())
+    let entries = statuses.into_iter().flatten().map(to_entry).collect();
+    findings(entries).into_iter().map(|found| found.finding).collect()
 }
 
 /// Returns a finding for each name with a problem, and one for the others, with those first that expire first.
-pub(crate) fn findings(mut entries: Vec<CertificateEntry>) -> Vec<Finding> {
+pub(crate) fn findings(mut entries: Vec<CertificateEntry>) -> Vec<SubjectFinding> {
     let (now, mut findings, mut others) = (unix_seconds(), Vec::new(), Vec::new());
     entries.sort_by_key(|entry| entry.expires_s.unwrap_or(u64::MAX));
     for entry in entries {
         match entry.problem(now) {
-            Some(finding) => findings.push(finding),
+            Some(finding) => findings.push(SubjectFinding::about(&entry.name, finding)),
             None => others.push(format!("{} is {}", entry.name, entry.summary(now))),
         }
     }
@@ -107,7 +109,7 @@ pub(crate) fn findings(mut entries: Vec<CertificateEntry>) -> Vec<Finding> {
         message: others.join("; "),
         next_step: None,
     };
-    findings.extend((!others.is_empty()).then_some(ok));
+    findings.extend((!others.is_empty()).then_some(SubjectFinding::new(Vec::new(), ok)));
     findings
 }
 

@@ -18,13 +18,13 @@ use pop_config::{ChainChoice, Config};
 use pop_keys::internal::find_damage;
 use pop_money::price::CurrentPrice;
 use pop_net::{Multiaddr, Reachability};
-use pop_rpc::{BackingStoreStatus, Diagnosis, Error, ErrorCode, Finding};
+use pop_rpc::{BackingStoreStatus, Diagnosis, DiagnosisDetails, Error, ErrorCode, Extended, Finding};
 use pop_task::unix_seconds;
 use pop_units::{AttoFil, ByteCount, PricePerByte};
 use pop_wallet::Obstacle;
 
 use crate::daemon;
-use crate::node::NodeState;
+use crate::node::{DoctorReport, NodeState};
 use crate::problems;
 use crate::resources;
 use crate::role::Role;
@@ -169,7 +169,7 @@ pub fn check_stopped(repo: &Path) -> Diagnosis {
 }
 
 /// Checks a running node. Cancel safe.
-pub(crate) async fn check_running(node: &NodeState) -> Diagnosis {
+pub(crate) async fn check_running(node: &NodeState) -> Extended<Diagnosis, DiagnosisDetails> {
     let mut checks = Box::pin(check_all(node));
     loop {
         if let Ok(diagnosis) = tokio::time::timeout(FAULT_TIMEOUT, &mut checks).await {
@@ -179,12 +179,12 @@ pub(crate) async fn check_running(node: &NodeState) -> Diagnosis {
         let findings: Vec<_> =
             problems::of_stores(node).iter().filter_map(problems::Problem::finding).collect();
         if !findings.is_empty() {
-            return Diagnosis { reach: "The other checks wait for the disk.".to_owned(), findings };
+            return Diagnosis { reach: "The other checks wait for the disk.".to_owned(), findings }.into();
         }
     }
 }
 
-async fn check_all(node: &NodeState) -> Diagnosis {
+async fn check_all(node: &NodeState) -> Extended<Diagnosis, DiagnosisDetails> {
     let config = node.settings.borrow().clone();
     let facts = collect_facts(node, &config).await;
     let mut extra = collect_extra_facts(node, &facts).await;
@@ -196,22 +196,23 @@ async fn check_all(node: &NodeState) -> Diagnosis {
         extra.has_chain_fault = rules::is_chain_fault(obstacle.as_ref());
         collection = check_collection(node, obstacle).await;
     }
-    let mut diagnosis = evaluate(&facts, Role::of(node), extra);
-    diagnosis.findings.extend(crate::settings_check::check_hosts(node));
-    diagnosis.findings.extend(crate::settings_check::check_secrets(node).await);
+    let Diagnosis { reach, findings } = evaluate(&facts, Role::of(node), extra);
+    let mut diagnosis = DoctorReport { findings, ..DoctorReport::default() };
+    diagnosis.extend(crate::settings_check::check_hosts(node));
+    diagnosis.extend(crate::settings_check::check_secrets(node).await);
     diagnosis.findings.extend(rules::check_ledger(&config));
     diagnosis.findings.extend(records::check(node));
     for component in &node.components {
         component.diagnose(node, &mut diagnosis).await;
     }
     diagnosis.findings.extend(collection);
-    diagnosis.findings.extend(crate::certificates::findings(crate::certificates::list(node)));
+    diagnosis.extend(crate::certificates::findings(crate::certificates::list(node)));
     for finding in &mut diagnosis.findings {
         for text in finding.next_step.iter_mut().chain([&mut finding.message]) {
             *text = node.money.chain.id().with_address_prefix(text);
         }
     }
-    diagnosis
+    Extended { params: Diagnosis { reach, findings: diagnosis.findings }, options: diagnosis.details }
 }
 
 async fn check_collection(node: &NodeState, obstacle: Option<Obstacle>) -> Option<Finding> {

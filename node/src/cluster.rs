@@ -10,11 +10,11 @@ use async_trait::async_trait;
 use pop_gateway::admin::Sample;
 use pop_net::dialable_addresses;
 use pop_records::RecordError;
-use pop_rpc::{CheckStatus, Diagnosis, Finding};
+use pop_rpc::{CheckStatus, Finding};
 use pop_trade::internal::{MemberProfile, to_member_name};
 
 use crate::daemon_error::DaemonError;
-use crate::node::{Component, NodeState};
+use crate::node::{Component, DoctorReport, NodeState};
 use crate::problems::{self, Problem};
 use crate::tasks::Tasks;
 
@@ -38,7 +38,7 @@ impl Component for ClusterComponent {
         )
     }
 
-    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
         let warning = |check: &str, message: String, next_step: &str| Finding {
             check: check.to_owned(),
             status: CheckStatus::Warning,

@@ -12,7 +12,7 @@ pub(crate) fn all() -> Vec<Box<dyn Component>> {
         Box::new(crate::key_files::KeyFilesComponent),
         Box::new(crate::in_place::InPlaceComponent),
         Box::new(crate::shares::SharesComponent),
-        Box::new(crate::zones::ZonesComponent),
+        Box::new(crate::zones::ZonesComponent::default()),
         Box::new(crate::cluster::ClusterComponent),
         Box::new(crate::health::HealthComponent),
         Box::new(crate::names::NamesComponent),

@@ -6,10 +6,11 @@ use async_trait::async_trait;
 use pop_dag::Cid;
 use pop_gateway::admin::Sample;
 use pop_retrieval::{ContentSource, repair};
-use pop_rpc::{CheckStatus, Diagnosis, Finding};
+use pop_rpc::internal::SubjectFinding;
+use pop_rpc::{CheckStatus, Finding};
 
 use crate::daemon_error::DaemonError;
-use crate::node::{Component, NodeState};
+use crate::node::{Component, DoctorReport, NodeState};
 use crate::tasks::Tasks;
 
 /// The number of roots that the finding names.
@@ -42,13 +43,13 @@ impl Component for DamageComponent {
         ]
     }
 
-    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
-        diagnosis.findings.extend(finding(node).await);
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
+        diagnosis.extend(finding(node).await);
     }
 }
 
 /// Returns a finding if blocks were damaged since the start, or if pinned roots still lack some.
-async fn finding(node: &NodeState) -> Option<Finding> {
+async fn finding(node: &NodeState) -> Option<SubjectFinding> {
     const CHECK_DISK: &str = "check the disk, and look for more damage with `pop gc --verify`";
     let (store, private) = (node.store.clone(), node.private.clone());
     // The task of the repairs logs a failure.
@@ -73,7 +74,9 @@ async fn finding(node: &NodeState) -> Option<Finding> {
     } else {
         return None;
     };
-    Some(Finding { check: "blocks".to_owned(), status, message, next_step: Some(next_step) })
+    let versions = roots.iter().take(MAX_NAMED).filter_map(|root| node.sites.version_of(root));
+    let finding = Finding { check: "blocks".to_owned(), status, message, next_step: Some(next_step) };
+    Some(SubjectFinding::new(versions.map(|(site, _)| site).collect(), finding))
 }
 
 /// Returns the pinned roots of both stores that lack damaged blocks.

@@ -7,14 +7,14 @@ use async_trait::async_trait;
 use pop_api_error::{ApiError, Result};
 use pop_dag::Cid;
 use pop_gateway::admin::Sample;
-use pop_rpc::{CheckStatus, Diagnosis, ErrorCode, Finding, Reporter};
+use pop_rpc::{CheckStatus, ErrorCode, Finding, Reporter};
 use pop_store::Store;
 use pop_store::internal::{FilesInPlace, InPlace};
 use pop_task::{Cancel, Pool};
 use pop_units::ByteCount;
 
 use crate::daemon_error::DaemonError;
-use crate::node::{Component, NodeState};
+use crate::node::{Component, DoctorReport, NodeState};
 use crate::tasks::Tasks;
 
 /// The folder that only the repo of a temporary node has. `get` writes its unfinished files there.
@@ -42,7 +42,7 @@ impl Component for InPlaceComponent {
         )]
     }
 
-    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
         for store in stores(node) {
             diagnosis.findings.extend(node.pool.run(move || finding(&store)).await.ok().flatten());
         }

@@ -17,14 +17,14 @@ use pop_gateway::admin::Sample;
 use pop_gateway::{DenyList, ListError, ServeError};
 use pop_net::{BITSWAP, IpfsPeer};
 use pop_retrieval::upstream::UpstreamClient;
-use pop_rpc::{Diagnosis, ErrorCode, Finding};
+use pop_rpc::{ErrorCode, Finding};
 use pop_trade::{InboundProtocol, Parts, Router, StreamLimits};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::dht::DhtServices;
 use crate::daemon_error::DaemonError;
-use crate::node::{Component, NodeState};
+use crate::node::{Component, DoctorReport, NodeState};
 use crate::tasks::Tasks;
 
 /// The streams that wait to be handed to Bitswap, which has limits of its own.
@@ -143,7 +143,7 @@ impl Component for IpfsComponent {
     }
 
     /// Adds the checks for IPFS, unless it is off.
-    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
         let Some(dht) = self.dht.get() else { return };
         let finding = check(node, dht).await;
         diagnosis.findings.push(finding);

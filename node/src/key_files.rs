@@ -12,11 +12,11 @@ use pop_content::internal::StoreMarker;
 use pop_keys::KeystoreError;
 use pop_keys::internal::{find_damage, next_step};
 use pop_net::{Keypair, PeerId};
-use pop_rpc::{CheckStatus, Diagnosis, Finding};
+use pop_rpc::{CheckStatus, Finding};
 use pop_task::error_chain;
 
 use crate::daemon_error::DaemonError;
-use crate::node::{Component, NodeState};
+use crate::node::{Component, DoctorReport, NodeState};
 use crate::problems::Problem;
 use crate::tasks::Tasks;
 
@@ -44,7 +44,7 @@ impl Component for KeyFilesComponent {
     }
 
     /// With a damaged key, these findings stand for the check of the wallet, which would take that key for none.
-    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
         let folder = node.repo.join("keystore");
         let chain = node.money.chain.id().clone();
         // Fails only if the node is stopping.

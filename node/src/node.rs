@@ -28,7 +28,7 @@ use pop_trade::internal::Roster;
 use pop_zones::internal::ClusterZones;
 use tokio::sync::{Mutex, watch};
 
-pub(crate) use self::component::Component;
+pub(crate) use self::component::{Component, DoctorReport};
 use crate::gateway_urls::GatewayUrls;
 use crate::store_faults::StoreFaults;
 use crate::traffic::Traffic;

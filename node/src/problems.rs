@@ -162,7 +162,7 @@ pub(crate) fn find(node: &NodeState) -> Vec<Problem> {
         problems.push(Problem { cause: ProblemCause::MissingSite, subject });
     }
     if node.config.gateway_listen.is_none()
-        && crate::settings_check::check_hosts(node).iter().any(|finding| finding.check == "gateway")
+        && crate::settings_check::check_hosts(node).iter().any(|found| found.finding.check == "gateway")
     {
         problems.push(Problem { cause: ProblemCause::NoGateway, subject: String::new() });
     }

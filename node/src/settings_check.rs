@@ -3,6 +3,7 @@
 use pop_config::Config;
 use pop_config::internal::read_request_headers;
 use pop_gateway::internal::{Claim, ClaimSource, HostTable};
+use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, Finding};
 use pop_serving::internal::SigningKeys;
 use pop_zones::internal::{ZoneClaim, zone_claims};
@@ -19,12 +20,12 @@ pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
     };
     // Fails only if the node is stopping.
     let mut findings = node.pool.run(check).await.unwrap_or_default();
-    findings.extend(check_hosts(node));
+    findings.extend(check_hosts(node).into_iter().map(|found| found.finding));
     findings
 }
 
 /// Checks the files with the keys for signed URLs and with headers for origins. Cancel safe.
-pub(crate) async fn check_secrets(node: &NodeState) -> Vec<Finding> {
+pub(crate) async fn check_secrets(node: &NodeState) -> Vec<SubjectFinding> {
     let config = node.settings.borrow().clone();
     let signed = config.zone_policy.iter().find(|(_, policy)| policy.signed).map(|(zone, _)| zone.to_owned());
     let signed = signed.or_else(|| node.sites.find_signed());
@@ -33,43 +34,50 @@ pub(crate) async fn check_secrets(node: &NodeState) -> Vec<Finding> {
 }
 
 /// `signed` is a site or a zone that needs the keys. Blocks the thread.
-fn check_secret_files(config: &Config, signed: Option<&str>) -> Vec<Finding> {
+fn check_secret_files(config: &Config, signed: Option<&str>) -> Vec<SubjectFinding> {
+    let error = |subject: &str, message: String, next: &str| {
+        let finding = Finding {
+            check: "secrets".to_owned(),
+            status: CheckStatus::Error,
+            message,
+            next_step: Some(next.to_owned()),
+        };
+        SubjectFinding::about(subject, finding)
+    };
     let keys = signed.and_then(|name| {
         let why = match &config.signing_key_file {
             Some(path) => SigningKeys::read(path).err()?,
             None => "signing_key_file is not set".to_owned(),
         };
         let next = "write a key from `openssl rand -hex 32` to a file, and run `pop config set signing_key_file FILE` and `pop reload`";
-        Some((format!("{name} cannot check signed URLs: {why}"), next))
+        Some(error(name, format!("{name} cannot check signed URLs: {why}"), next))
     });
     let headers = config.zone_policy.iter().filter_map(|(zone, policy)| {
         let why = read_request_headers(policy.request_headers_file.as_ref()?).err()?;
-        Some((
+        Some(error(
+            zone,
             format!("the zone {zone} asks no origin: {why}"),
             "correct the file; the node reads it again by itself",
         ))
     });
-    let finding = |(message, next): (String, &str)| Finding {
-        check: "secrets".to_owned(),
-        status: CheckStatus::Error,
-        message,
-        next_step: Some(next.to_owned()),
-    };
-    keys.into_iter().chain(headers).map(finding).collect()
+    keys.into_iter().chain(headers).collect()
 }
 
 /// Checks that the gateway serves all sites and zones, and that the rules of zones can apply.
-pub(crate) fn check_hosts(node: &NodeState) -> Vec<Finding> {
+pub(crate) fn check_hosts(node: &NodeState) -> Vec<SubjectFinding> {
     let sites = node.sites.host_names().borrow().clone();
     let config = node.settings.borrow().clone();
     let zones = &config.zones;
     let hosts = zones.iter().filter(|zone| zone.path() == "/");
     let hosts = hosts.flat_map(|zone| config.zone_policy.hosts(zone).map(|host| (zone.name(), host)));
-    let hidden = hosts.filter(|(_, host)| sites.contains(*host)).map(|(zone, site)| Finding {
-        check: "sites".to_owned(),
-        status: CheckStatus::Warning,
-        message: format!("the zone {zone} hides the site {site}, so no version of the site is served"),
-        next_step: Some(format!("remove one of them: `pop zone rm {zone}` or `pop site rm {site}`")),
+    let hidden = hosts.filter(|(_, host)| sites.contains(*host)).map(|(zone, site)| {
+        let finding = Finding {
+            check: "sites".to_owned(),
+            status: CheckStatus::Warning,
+            message: format!("the zone {zone} hides the site {site}, so no version of the site is served"),
+            next_step: Some(format!("remove one of them: `pop zone rm {zone}` or `pop site rm {site}`")),
+        };
+        SubjectFinding::new(vec![zone.to_owned(), site.to_owned()], finding)
     });
     let has_server =
         node.roster.members().iter().any(|member| !member.is_own && member.profile.http_port.is_some());
@@ -89,12 +97,13 @@ pub(crate) fn check_hosts(node: &NodeState) -> Vec<Finding> {
                 .to_owned(),
         ),
     });
+    let unserved = unserved.map(|finding| SubjectFinding::new(Vec::new(), finding));
     let rules = pop_zones::internal::unmatched_rules(&node.zones);
     hidden.chain(ignored_member_zones(node)).chain(unserved).chain(rules).collect()
 }
 
 /// Returns a warning for each name of a member's zone that the gateway keeps for its own paths.
-fn ignored_member_zones(node: &NodeState) -> Vec<Finding> {
+fn ignored_member_zones(node: &NodeState) -> Vec<SubjectFinding> {
     let table = HostTable::<ZoneClaim>::new(node.config.gateway_hosts.clone());
     let claims = zone_claims(&node.zones);
     let of_members = claims.iter().filter(|claim| claim.source() == ClaimSource::MemberZone);
@@ -109,12 +118,12 @@ fn ignored_member_zones(node: &NodeState) -> Vec<Finding> {
             "give the zone another name on that member, or remove the name from gateway_hosts".to_owned(),
         ),
     };
-    ignored.map(finding).collect()
+    ignored.map(|name| SubjectFinding::about(name, finding(name))).collect()
 }
 
 /// Logs the sites and zones that the gateway does not serve.
 pub(crate) fn log_hosts(node: &NodeState) {
-    for finding in check_hosts(node) {
+    for SubjectFinding { finding, .. } in check_hosts(node) {
         tracing::warn!(next = finding.next_step, "{}", finding.message);
     }
 }

@@ -1,11 +1,10 @@
 //! The sites of a node as a component: the task that keeps their versions stored, their checks, and their readiness.
 
 use async_trait::async_trait;
-use pop_rpc::Diagnosis;
 use pop_sites::Sites;
 
 use crate::daemon_error::DaemonError;
-use crate::node::{Component, NodeParts, NodeState};
+use crate::node::{Component, DoctorReport, NodeParts, NodeState};
 use crate::resources::is_disk_full;
 use crate::tasks::Tasks;
 
@@ -43,7 +42,7 @@ impl Component for SitesComponent {
         Some(format!("the disk is full, and the node lacks the current version of {}", missing.site))
     }
 
-    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
-        diagnosis.findings.extend(node.sites.findings().await);
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
+        diagnosis.extend(pop_sites::internal::site_findings(&node.sites).await);
     }
 }

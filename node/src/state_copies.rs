@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use pop_gateway::admin::Sample;
-use pop_rpc::{CheckStatus, Diagnosis, Finding};
+use pop_rpc::{CheckStatus, Finding};
 use pop_store::internal::{StateReport, state_report};
 use pop_task::error_chain;
 
 use crate::daemon_error::DaemonError;
-use crate::node::{Component, NodeState};
+use crate::node::{Component, DoctorReport, NodeState};
 use crate::tasks::Tasks;
 
 /// The pause between two looks at the stores.
@@ -45,7 +45,7 @@ impl Component for StateCopiesComponent {
         vec![Sample::counter("pop_store_state_rebuilds_total", help, rebuilds)]
     }
 
-    async fn diagnose(&self, _: &NodeState, diagnosis: &mut Diagnosis) {
+    async fn diagnose(&self, _: &NodeState, diagnosis: &mut DoctorReport) {
         let mut warn = |message: String, next_step: &str| {
             let next_step = Some(next_step.to_owned());
             let status = CheckStatus::Warning;

@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use pop_config::Config;
 use pop_gateway::admin::Sample;
-use pop_rpc::{CheckStatus, Diagnosis, Finding};
+use pop_rpc::{CheckStatus, Finding};
 use pop_store::Store;
 use pop_store::internal::{check_health, unreadable_blocks};
 use pop_task::{Pool, error_chain};
 
 use self::write_probe::{WriteProbe, watch_writes};
 use crate::daemon_error::DaemonError;
-use crate::node::{Component, NodeState};
+use crate::node::{Component, DoctorReport, NodeState};
 use crate::problems::{self, Problem};
 use crate::store_faults::StoreKind;
 use crate::tasks::Tasks;
@@ -45,7 +45,7 @@ impl Component for StoreHealthComponent {
         vec![Sample::gauge("pop_store_unreadable_blocks", help, count_unreadable(node))]
     }
 
-    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
         diagnosis.findings.extend(problems::of_stores(node).iter().filter_map(Problem::finding));
         let unreadable = count_unreadable(node);
         if unreadable > 0 {

@@ -3,6 +3,7 @@
 mod members;
 mod old_members;
 mod removed;
+mod signed;
 
 use async_trait::async_trait;
 use futures::FutureExt;
@@ -10,18 +11,21 @@ use pop_api_error::ApiError;
 use pop_config::SettingsChange;
 use pop_gateway::admin::Sample;
 use pop_gateway::hosts::{HostError, PurgeScope};
-use pop_rpc::{
-    CheckStatus, Diagnosis, ErrorCode, Finding, PurgeTarget, ZoneEntry, ZonePurge, ZonePurgeParams,
-};
+use pop_rpc::internal::SubjectFinding;
+use pop_rpc::{CheckStatus, ErrorCode, Finding, PurgeTarget, ZoneEntry, ZonePurge, ZonePurgeParams};
 
 pub(crate) use self::members::{connect, to_member_body};
+use self::signed::SignedZones;
 use crate::daemon_error::DaemonError;
-use crate::node::{Component, NodeState};
+use crate::node::{Component, DoctorReport, NodeState};
 use crate::problems::Problem;
 use crate::tasks::Tasks;
 
 /// The component for zones.
-pub(crate) struct ZonesComponent;
+#[derive(Default)]
+pub(crate) struct ZonesComponent {
+    signed: SignedZones,
+}
 
 #[async_trait]
 impl Component for ZonesComponent {
@@ -30,6 +34,7 @@ impl Component for ZonesComponent {
         node.zones.configure(&node.config, node.traffic.shaper().clone(), crate::resources::file_limit());
         node.zones.set_policies(node.config.zone_policy.clone());
         removed::start(node, tasks)?;
+        self.signed.start(node).await;
         members::serve(node);
         tasks.spawn_endless("zones of the cluster", members::follow(node.clone()));
         let zones = node.zones.clone();
@@ -42,6 +47,7 @@ impl Component for ZonesComponent {
         node.zones.set_policies(change.running.zone_policy.clone());
         node.zones.replace_zones(&change.running.zones).await;
         members::publish(node).await;
+        self.signed.reload(node, &change.running).await;
         if change.applied.iter().any(|key| key.starts_with("zone")) {
             crate::settings_check::log_hosts(node);
         }
@@ -51,8 +57,9 @@ impl Component for ZonesComponent {
         samples(&node.zones.stats())
     }
 
-    async fn diagnose(&self, node: &NodeState, diagnosis: &mut Diagnosis) {
-        diagnosis.findings.extend(check_origins(&node.zones.stats()));
+    async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
+        diagnosis.extend(self.signed.findings());
+        diagnosis.extend(check_origins(&node.zones.stats()));
     }
 
     async fn close(&self, node: &NodeState) {
@@ -122,10 +129,13 @@ pub(crate) async fn purge_for_client(
 }
 
 /// Returns a finding of `pop doctor` for each zone whose origin is failing, or that has reached a limit.
-fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = Finding> {
-    zones.iter().filter_map(|zone| match Problem::of_origin(zone) {
-        Some(problem) => problem.finding(),
-        None => check_limits(zone),
+fn check_origins(zones: &[ZoneEntry]) -> impl Iterator<Item = SubjectFinding> {
+    zones.iter().filter_map(|zone| {
+        let finding = match Problem::of_origin(zone) {
+            Some(problem) => problem.finding(),
+            None => check_limits(zone),
+        };
+        Some(SubjectFinding::about(&zone.label, finding?))
     })
 }
 
@@ -220,7 +230,7 @@ mod tests {
             zone.origin = "http://origin.example".to_owned();
             zone.rejected = rejected;
             zone.origin_error = error.map(str::to_owned);
-            let findings: Vec<_> = check_origins(&[zone]).collect();
+            let findings: Vec<_> = check_origins(&[zone]).map(|found| found.finding).collect();
             assert_eq!(findings.len(), expected.iter().len(), "{findings:?}");
             for (finding, (message, step)) in findings.iter().zip(expected) {
                 assert_eq!(

@@ -26,7 +26,7 @@ macro_rules! calls {
 
 calls! {
     ping(PingParams) -> Pong;
-    doctor(NoParams) -> Diagnosis;
+    doctor_with(NoParams) -> Extended<Diagnosis, pop_rpc::DiagnosisDetails>;
     statistics(NoParams) -> Statistics;
     history(HistoryParams) -> History;
     events(NoParams) -> Vec<NodeEvent>;

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use futures::TryFutureExt;
 use futures::future::BoxFuture;
 use maud::Markup;
 use pop_rpc::internal::{delivery_warnings, unconfirmed_purge_warning, wildcard_warning};
 use pop_rpc::{
-    CheckStatus, ClusterDetails, ClusterStatus, Diagnosis, Error, ErrorCode, Extended, History,
-    HistoryParams, IncomeParams, ListPageParams, NoParams, PingParams, PurgeTarget, ReplicasParams,
+    CheckStatus, ClusterDetails, ClusterStatus, Diagnosis, DiagnosisDetails, Error, ErrorCode, Extended,
+    History, HistoryParams, IncomeParams, ListPageParams, NoParams, PingParams, PurgeTarget, ReplicasParams,
     ReplicatedRoot, Result, RootOrder, RootPage, RootParams, SiteParams, SiteRollbackOptions,
     SiteRollbackParams, TransfersParams, Websites, WebsitesParams, ZoneEntry, ZoneExplainParams,
     ZonePurgeParams,
@@ -34,7 +35,7 @@ const NETWORK_AGE: Duration = Duration::from_secs(10);
 /// The node whose pages are shown.
 pub(crate) struct NodeSource {
     calls: Box<dyn Calls>,
-    doctor: Reused<Diagnosis>,
+    doctor: Reused<Extended<Diagnosis, DiagnosisDetails>>,
     replicas: Reused<Vec<ReplicatedRoot>>,
     cluster: Reused<Extended<ClusterStatus, ClusterDetails>>,
 }
@@ -65,7 +66,7 @@ impl NodeSource {
         let context =
             PageContext::new(view.clone(), access, now, limit(api.ping(PingParams::default())).await.ok());
         let statistics = || limit(api.statistics(NoParams {}));
-        let doctor = || self.diagnosis(now);
+        let doctor = || self.diagnosis(now).map_ok(|diagnosis| diagnosis.params);
         if let Some(name) = &view.site {
             return pages::layout(&context, &self.website_page(name, view, &context, now).await);
         }
@@ -191,20 +192,20 @@ impl NodeSource {
     }
 
     /// Returns the result of `doctor`. It is renewed sooner while there are problems, or after a warning.
-    async fn diagnosis(&self, now: u64) -> Result<Diagnosis> {
+    async fn diagnosis(&self, now: u64) -> Result<Extended<Diagnosis, DiagnosisDetails>> {
         let events = limit(self.calls.events(NoParams {})).await.unwrap_or_default();
         let has_news = events.iter().any(|event| {
             event.kind != pop_rpc::NodeEventKind::Eviction
                 && now.saturating_sub(event.time_s) < DOCTOR_AGE.as_secs()
         });
-        let age = |last: &Diagnosis| {
-            if has_news || last.findings.iter().any(|finding| finding.status != CheckStatus::Ok) {
+        let age = |last: &Extended<Diagnosis, DiagnosisDetails>| {
+            if has_news || last.params.findings.iter().any(|finding| finding.status != CheckStatus::Ok) {
                 NETWORK_AGE
             } else {
                 DOCTOR_AGE
             }
         };
-        self.doctor.get(age, self.calls.doctor(NoParams {})).await
+        self.doctor.get(age, self.calls.doctor_with(NoParams {})).await
     }
 
     async fn history(&self, view: &View) -> Result<History> {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use pop_api_error::Result;
 use pop_dag::Cid;
+use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{CheckStatus, ErrorCode, Finding};
 use pop_store::Store;
 
@@ -15,43 +16,60 @@ use crate::sites::Sites;
 /// How long `doctor` waits for the records of other nodes. It has another finding for a backing store that fails.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Like [`Sites::findings`], with the site that each concerns. Cancel safe.
+pub async fn site_findings(sites: &Sites) -> Vec<SubjectFinding> {
+    let mut findings = Vec::new();
+    for site in sites.names() {
+        let own = sites.check_site(&site).await;
+        findings.extend(own.into_iter().map(|finding| SubjectFinding::about(&site, finding)));
+    }
+    findings.extend(sites.check_foreign().await.map(|finding| SubjectFinding::new(Vec::new(), finding)));
+    findings
+}
+
 impl Sites {
     /// Names the sites that this node cannot store, the versions with passwords or server code, and the sites of other nodes in
     /// the backing store. Cancel safe.
     pub async fn findings(&self) -> Vec<Finding> {
+        site_findings(self).await.into_iter().map(|found| found.finding).collect()
+    }
+
+    /// Returns the findings about one site.
+    async fn check_site(&self, site: &str) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for site in self.names() {
-            findings.extend(self.check_stored(&site).await);
-            findings.extend(crate::conflicts::finding(&site, &self.load(&site)));
-            for (at, version) in self.load(&site).kept_versions().into_iter().enumerate() {
-                let Some(leak) = self.leak(&site, version.bundle.root.0).await else { continue };
-                let (number, first) = (version.number, if at == 0 { "deploy again, " } else { "" });
-                findings.push(Finding {
-                    check: "sites".to_owned(),
-                    status: CheckStatus::Error,
-                    message: format!("version {number} of {site} is public, but {leak}"),
-                    next_step: Some(format!(
-                        "{first}run `pop site rm {site} {number}`, and change the passwords and keys in these files"
-                    )),
-                });
-            }
-        }
-        let foreign = tokio::time::timeout(TIMEOUT, self.foreign_sites()).await;
-        if let Some(foreign) = foreign.ok().and_then(Result::ok).filter(|foreign| !foreign.is_empty()) {
-            let list = summarize(foreign.iter().map(|found| format!("{} of {}", found.site, found.peer)));
-            // A node with sites of its own may share the bucket with unrelated nodes.
-            let status = if self.names().is_empty() { CheckStatus::Warning } else { CheckStatus::Ok };
+        findings.extend(self.check_stored(site).await);
+        findings.extend(crate::conflicts::finding(site, &self.load(site)));
+        for (at, version) in self.load(site).kept_versions().into_iter().enumerate() {
+            let Some(leak) = self.leak(site, version.bundle.root.0).await else { continue };
+            let (number, first) = (version.number, if at == 0 { "deploy again, " } else { "" });
             findings.push(Finding {
                 check: "sites".to_owned(),
-                status,
-                message: format!(
-                    "the backing store has sites of other nodes, which `pop site adopt` takes over: {list}"
-                ),
-                next_step: (status == CheckStatus::Warning)
-                    .then(|| "run `pop site adopt` if this node replaces them".to_owned()),
+                status: CheckStatus::Error,
+                message: format!("version {number} of {site} is public, but {leak}"),
+                next_step: Some(format!(
+                    "{first}run `pop site rm {site} {number}`, and change the passwords and keys in these files"
+                )),
             });
         }
         findings
+    }
+
+    /// Returns a finding if the backing store has sites of other nodes.
+    async fn check_foreign(&self) -> Option<Finding> {
+        let foreign = tokio::time::timeout(TIMEOUT, self.foreign_sites()).await;
+        let foreign = foreign.ok().and_then(Result::ok).filter(|foreign| !foreign.is_empty())?;
+        let list = summarize(foreign.iter().map(|found| format!("{} of {}", found.site, found.peer)));
+        // A node with sites of its own may share the bucket with unrelated nodes.
+        let status = if self.names().is_empty() { CheckStatus::Warning } else { CheckStatus::Ok };
+        Some(Finding {
+            check: "sites".to_owned(),
+            status,
+            message: format!(
+                "the backing store has sites of other nodes, which `pop site adopt` takes over: {list}"
+            ),
+            next_step: (status == CheckStatus::Warning)
+                .then(|| "run `pop site adopt` if this node replaces them".to_owned()),
+        })
     }
 
     /// Returns a finding if the current version of a site is missing, and the last attempt to get it has failed.

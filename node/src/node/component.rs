@@ -5,11 +5,32 @@ use std::path::Path;
 use async_trait::async_trait;
 use pop_config::{Config, SettingsChange};
 use pop_gateway::admin::Sample;
-use pop_rpc::{Diagnosis, Finding};
+use pop_rpc::internal::SubjectFinding;
+use pop_rpc::{DiagnosisDetails, Finding};
 
 use super::NodeState;
 use crate::daemon_error::DaemonError;
 use crate::tasks::Tasks;
+
+/// The findings of `pop doctor` while they are collected.
+#[derive(Default)]
+pub(crate) struct DoctorReport {
+    /// The findings. They are only appended, because `details` has their positions.
+    pub(crate) findings: Vec<Finding>,
+    pub(crate) details: DiagnosisDetails,
+}
+
+impl DoctorReport {
+    /// Appends findings, and records which sites and zones they concern.
+    pub(crate) fn extend(&mut self, findings: impl IntoIterator<Item = SubjectFinding>) {
+        for SubjectFinding { subjects, finding, .. } in findings {
+            for subject in subjects {
+                self.details.subjects.entry(subject).or_default().push(self.findings.len());
+            }
+            self.findings.push(finding);
+        }
+    }
+}
 
 /// A part of a node with its own tasks, settings, metrics and checks. [`crate::components::all`] lists them.
 ///
@@ -41,7 +62,7 @@ pub(crate) trait Component: Send + Sync {
 
     /// Adds the findings of `pop doctor` for a running node. It leaves those of others alone: what changes a general check belongs
     /// in its facts, or in the role of the node.
-    async fn diagnose(&self, _node: &NodeState, _diagnosis: &mut Diagnosis) {}
+    async fn diagnose(&self, _node: &NodeState, _diagnosis: &mut DoctorReport) {}
 
     /// Returns the findings of `pop doctor` if no node runs.
     fn diagnose_stopped(&self, _config: &Config, _repo: &Path) -> Vec<Finding> {
@@ -50,4 +71,27 @@ pub(crate) trait Component: Send + Sync {
 
     /// Finishes pending work after the last response and deal, while the network, the pool and the stores are still open.
     async fn close(&self, _node: &NodeState) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use pop_rpc::CheckStatus;
+
+    use super::*;
+
+    #[test]
+    fn subjects_point_to_their_findings() {
+        let finding = Finding {
+            check: "sites".to_owned(),
+            status: CheckStatus::Warning,
+            message: "text".to_owned(),
+            next_step: None,
+        };
+        let mut report = DoctorReport::default();
+        report.findings.push(finding.clone());
+        report.extend(["a", "b", "a"].map(|name| SubjectFinding::about(name, finding.clone())));
+        assert_eq!(report.findings.len(), 4);
+        assert_eq!(report.details.subjects["a"], [1, 3]);
+        assert_eq!(report.details.subjects["b"], [2]);
+    }
 }

@@ -19,6 +19,7 @@ use pop_gateway::hosts::{Body, PurgeScope};
 use pop_gateway::internal::HostCounters;
 use pop_limiter::Shaper;
 use pop_records::{Confirmations, Records};
+use pop_rpc::internal::SubjectFinding;
 use pop_rpc::{
     CheckStatus, ErrorCode, Finding, OriginCause, RequestCounts, ZoneEntry, ZoneExplanation, ZonePurge,
 };
@@ -404,19 +405,20 @@ pub fn find_rule(zones: &Zones, name: &str, path: &str) -> Option<(String, Strin
 }
 
 /// Returns a warning for each rule that applies to no request, also in the zones of other members.
-pub fn unmatched_rules(zones: &Zones) -> Vec<Finding> {
+pub fn unmatched_rules(zones: &Zones) -> Vec<SubjectFinding> {
     let handlers = zones.table.read().handlers.clone();
     let all: Vec<_> = handlers.iter().map(|handler| handler.zone.config.clone()).collect();
     let all = ZonesByPath::new(&all);
     let mut findings = Vec::new();
     for zone in handlers.iter().map(|handler| &handler.zone) {
         let place = if zone.is_remote() { "on the holder of the zone, " } else { "" };
-        findings.extend(unused_rules(&zone.config, &zone.policy, &all).into_iter().map(|unused| Finding {
+        let unused = unused_rules(&zone.config, &zone.policy, &all).into_iter().map(|unused| Finding {
             check: "rules".to_owned(),
             status: CheckStatus::Warning,
             message: unused.message,
             next_step: Some(format!("{place}{}", unused.next_step)),
-        }));
+        });
+        findings.extend(unused.map(|finding| SubjectFinding::about(&zone.config.label(), finding)));
     }
     findings
 }

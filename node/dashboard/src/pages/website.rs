@@ -1,9 +1,11 @@
 //! The page of one site or zone: its charts, paths, advice, certificate, and versions or rules.
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 use pop_rpc::{
-    CertificateEntry, Diagnosis, Extended, MissCause, PathCount, Result, SiteAccess, SiteDetails, SiteEntry,
-    TopPaths, WebsiteEntry, Websites, ZoneEntry, ZoneExplanation,
+    CertificateEntry, Diagnosis, DiagnosisDetails, Extended, Finding, MissCause, PathCount, Result,
+    SiteAccess, SiteDetails, SiteEntry, TopPaths, WebsiteEntry, Websites, ZoneEntry, ZoneExplanation,
 };
 
 use super::certificates::certificate_panel;
@@ -21,7 +23,7 @@ const MAX_CAUSES: usize = 4;
 /// The results that the page of a site or a zone shows.
 pub(crate) struct WebsitePage {
     pub(crate) websites: Websites,
-    pub(crate) diagnosis: Result<Diagnosis>,
+    pub(crate) diagnosis: Result<Extended<Diagnosis, DiagnosisDetails>>,
     pub(crate) certificates: Result<Vec<CertificateEntry>>,
     pub(crate) details: WebsiteDetails,
 }
@@ -51,15 +53,12 @@ impl WebsitePage {
         };
         let heading =
             html! { h2.title { (external_link(&text(&entry.name), url)) " " (websites::tags(entry)) } };
-        let findings = self.diagnosis.iter().flat_map(|diagnosis| &diagnosis.findings);
-        let names_host =
-            |message: &str| message.split([' ', ':', ',']).any(|word| word == host || word == entry.name);
         let own = |entries: &Vec<CertificateEntry>| {
             entries.iter().filter(|entry| entry.name == host).cloned().collect()
         };
         html! {
             (websites::toolbar(&heading, all, context))
-            @for finding in findings.filter(|finding| finding.next_step.is_some() && names_host(&finding.message)) {
+            @for finding in self.advice(&[host, entry.name.as_str()]) {
                 section.card.health.warn { div { (verdict(finding)) } }
             }
             div.columns #charts { (websites::charts(all, period)) (self.more_charts(period)) }
@@ -77,6 +76,15 @@ impl WebsitePage {
             }
             (certificate_panel(&self.certificates.as_ref().map(own).map_err(Clone::clone), context.now))
         }
+    }
+
+    /// Returns the findings that have a next step, and concern one of these names.
+    fn advice(&self, names: &[&str]) -> Vec<&Finding> {
+        let Ok(Extended { params, options }) = &self.diagnosis else { return Vec::new() };
+        let positions: BTreeSet<usize> =
+            names.iter().filter_map(|name| options.subjects.get(*name)).flatten().copied().collect();
+        let findings = positions.into_iter().filter_map(|position| params.findings.get(position));
+        findings.filter(|finding| finding.next_step.is_some()).collect()
     }
 
     /// Returns the panels for the statuses, and for the origin of a zone.

@@ -24,6 +24,10 @@ pub(super) struct Fixture {
 macro_rules! answers {
     ($( $name:ident($($params:ty),+) -> $result:ty; )*) => {
         impl Api for Fixture {
+            async fn doctor_with(&self, _: NoParams) -> Result<Extended<Diagnosis, DiagnosisDetails>> {
+                self.answer("doctor").await
+            }
+
             $( async fn $name(&self, $(_: $params),+) -> Result<$result> { self.answer(stringify!($name)).await } )*
         }
     };
@@ -31,7 +35,6 @@ macro_rules! answers {
 
 answers! {
     ping(PingParams) -> Pong;
-    doctor(NoParams) -> Diagnosis;
     statistics(NoParams) -> Statistics;
     history(HistoryParams) -> History;
     events(NoParams) -> Vec<NodeEvent>;

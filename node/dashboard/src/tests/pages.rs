@@ -155,6 +155,19 @@ async fn the_worst_finding_comes_first_without_paths_and_urls() {
 }
 
 #[tokio::test]
+async fn a_zone_shows_the_findings_whose_subject_it_is() {
+    let warning =
+        |text: &str| json!({ "check": "origin", "status": "warning", "message": text, "next_step": "wait" });
+    let findings = [warning("another zone has the origin a.example"), warning("the origin is silent")];
+    let subjects = json!({ "b.example": [0], "a.example": [1, 1] });
+    let mut node = node_with("doctor", json!({ "reach": "", "findings": findings, "subjects": subjects }));
+    node.results["websites"] = websites("a.example", "zone");
+    let page = render(&node, "site=a.example").await;
+    assert_eq!(page.matches("The origin is silent").count(), 1, "{page}");
+    assert!(!page.contains("Another zone"), "{page}");
+}
+
+#[tokio::test]
 async fn only_an_unused_node_shows_first_steps() {
     let mut node = Fixture::busy("name");
     node.results["store"]["refs"] = 0.into();

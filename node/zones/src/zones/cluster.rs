@@ -49,7 +49,7 @@ impl ClusterZones {
         let _following = self.following.lock();
         if self.read_records() {
             self.zones.activate(None);
-            for finding in unmatched_rules(&self.zones) {
+            for finding in unmatched_rules(&self.zones).into_iter().map(|found| found.finding) {
                 tracing::warn!(next = finding.next_step, "{}", finding.message);
             }
         }

@@ -227,3 +227,40 @@ fn the_commands_warn_of_a_rule_whose_paths_another_zone_or_rule_takes() {
     warnings("zone rule add a.example/shop/ /shop/* --ttl 1h");
     assert!(warnings("zone rule add a.example/shop/ /* --bypass").contains("the rule /shop/* comes first"));
 }
+
+#[test]
+fn a_signed_zone_that_is_public_after_a_start_causes_a_warning() {
+    const WARNING: &str = "the zone a.example is public, but it needed signed URLs";
+    let is_warned = |node: &Node| {
+        let output = node.command(&["--json", "doctor"]).output().unwrap();
+        String::from_utf8(output.stdout).unwrap().contains(WARNING)
+    };
+    let origin = start_origin("o");
+    let mut node = Node::start(&GATEWAY).unwrap();
+    fs::write(node.file("key"), "k".repeat(32)).unwrap();
+    node.call(&["config", "set", "signing_key_file", node.file("key").to_str().unwrap()]).unwrap();
+    node.call(&["reload"]).unwrap();
+    node.call(&["zone", "add", "a.example", "--origin", &origin.url(), "--signed"]).unwrap();
+    let path = node.repo().join("config.toml");
+    let whole = fs::read_to_string(&path).unwrap();
+    let cut = whole.split_once("\n[zone_policy").unwrap().0;
+
+    node.stop().unwrap();
+    fs::write(&path, cut).unwrap();
+    node.start_daemon().unwrap();
+    assert!(is_warned(&node));
+    pop_testkit::wait_for("the warning", TIMEOUT, || Ok(node.log().contains(WARNING).then_some(()))).unwrap();
+    node.call(&["reload"]).unwrap();
+    assert!(is_warned(&node), "the zone is still public");
+
+    fs::write(&path, &whole).unwrap();
+    node.call(&["reload"]).unwrap();
+    assert!(!is_warned(&node), "the zone is signed again");
+
+    fs::write(&path, cut).unwrap();
+    node.call(&["reload"]).unwrap();
+    assert!(!is_warned(&node), "a running node has applied the change");
+    node.stop().unwrap();
+    node.start_daemon().unwrap();
+    assert!(!is_warned(&node), "the reload was recorded");
+}

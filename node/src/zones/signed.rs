@@ -1,0 +1,102 @@
+//! The warning for zones that have lost their need for signed URLs while the node was stopped.
+//!
+//! A `config.toml` that is cut off after a whole line looks like an edit by hand, so the node only warns.
+
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use pop_config::{Config, Zone};
+use pop_rpc::internal::SubjectFinding;
+use pop_rpc::{CheckStatus, Finding};
+use pop_store::{Batch, KeyValueError, KeyValueStore};
+
+use crate::node::NodeState;
+
+/// The table of the state with the row [`SIGNED`].
+const TABLE: &str = "zones/access";
+/// The key of the row with the labels of the zones that need signed URLs, one in each line.
+const SIGNED: &[u8] = b"signed";
+
+/// The labels of the zones that needed signed URLs before this start, and are public.
+#[derive(Default)]
+pub(super) struct SignedZones {
+    opened: Mutex<BTreeSet<String>>,
+}
+
+impl SignedZones {
+    /// Compares the settings with those that the node has last used, and logs a warning for each zone that has become public.
+    pub(super) async fn start(&self, node: &NodeState) {
+        let before = record(node, &node.config).await;
+        *self.opened() = &before & &labels(&node.config, false);
+        for SubjectFinding { finding, .. } in self.findings() {
+            tracing::warn!(next = finding.next_step, "{}", finding.message);
+        }
+    }
+
+    /// Records settings that the owner has applied, and ends the warnings for zones that are signed again or removed.
+    pub(super) async fn reload(&self, node: &NodeState, config: &Config) {
+        record(node, config).await;
+        let public = labels(config, false);
+        self.opened().retain(|label| public.contains(label));
+    }
+
+    /// Returns a warning for each zone that has become public.
+    pub(super) fn findings(&self) -> Vec<SubjectFinding> {
+        self.opened().iter().map(|label| SubjectFinding::about(label, warning(label))).collect()
+    }
+
+    fn opened(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.opened.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Returns the labels of the configured zones that need signed URLs, or of the others.
+fn labels(config: &Config, is_signed: bool) -> BTreeSet<String> {
+    let needs_signature = |label: &str| config.zone_policy.get(label).is_some_and(|policy| policy.signed);
+    config.zones.iter().map(Zone::label).filter(|label| needs_signature(label) == is_signed).collect()
+}
+
+/// Saves the labels of the signed zones, and returns those that were saved before.
+async fn record(node: &NodeState, config: &Config) -> BTreeSet<String> {
+    let store = node.store.clone();
+    let signed = labels(config, true);
+    let replace = move || {
+        let before = read(&store.state()).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read which zones needed signed URLs");
+            BTreeSet::new()
+        });
+        // A full disk must neither prevent the start nor hide the warning.
+        if before != signed
+            && let Err(error) = write(&store.state(), signed)
+        {
+            tracing::warn!(%error, "cannot record which zones need signed URLs");
+        }
+        before
+    };
+    // Fails only if the node is stopping.
+    node.pool.run(replace).await.unwrap_or_default()
+}
+
+/// Blocks the thread.
+fn read(state: &KeyValueStore) -> Result<BTreeSet<String>, KeyValueError> {
+    let row = state.get(TABLE, SIGNED)?.unwrap_or_default();
+    Ok(String::from_utf8_lossy(&row).lines().map(str::to_owned).collect())
+}
+
+/// Blocks the thread.
+fn write(state: &KeyValueStore, labels: BTreeSet<String>) -> Result<(), KeyValueError> {
+    state.apply(Batch::new().put(TABLE, SIGNED, Vec::from_iter(labels).join("\n")))
+}
+
+fn warning(label: &str) -> Finding {
+    Finding {
+        check: "zones".to_owned(),
+        status: CheckStatus::Warning,
+        message: format!("the zone {label} is public, but it needed signed URLs when the node last ran"),
+        next_step: Some(
+            "if that is not intended, restore config.toml from a backup and run `pop reload`, or add the zone again with \
+             --signed; otherwise `pop restart` ends this warning"
+                .to_owned(),
+        ),
+    }
+}

@@ -9,7 +9,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::{
-    CacheResult, ForwardReason, HandlerContext, HostHandler, LoginChallenge, MissCause, OriginSocket,
+    ForwardReason, HandlerContext, HostHandler, LoginChallenge, MissCause, OriginSocket,
 };
 
 use crate::cache::Cache;

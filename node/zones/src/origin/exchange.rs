@@ -169,7 +169,7 @@ pub(super) async fn exchange(
 }
 
 fn to_failure(error: &SendError) -> Failure {
-    let mut sources = std::iter::successors(Some(error.reason()), |error| error.source());
+    let mut sources = std::iter::successors(Some(error.reason()), |&error| error.source());
     match sources.find_map(|source| source.downcast_ref().map(io::Error::kind)) {
         Some(io::ErrorKind::TimedOut) => Failure::TimedOut,
         Some(io::ErrorKind::QuotaExceeded) => Failure::TrafficCap,

@@ -12,10 +12,8 @@ use pop_store::{Batch, KeyValueError, KeyValueStore};
 
 use crate::node::NodeState;
 
-/// The table of the state with the row [`SIGNED`].
-const TABLE: &str = "zones/access";
-/// The key of the row with the labels of the zones that need signed URLs, one in each line.
-const SIGNED: &[u8] = b"signed";
+/// The table of the state with an empty row for each zone that needs signed URLs, under its label.
+const TABLE: &str = "zones/signed";
 
 /// The labels of the zones that needed signed URLs before this start, and are public.
 #[derive(Default)]
@@ -67,7 +65,7 @@ async fn record(node: &NodeState, config: &Config) -> BTreeSet<String> {
         });
         // A full disk must neither prevent the start nor hide the warning.
         if before != signed
-            && let Err(error) = write(&store.state(), signed)
+            && let Err(error) = write(&store.state(), &before, &signed)
         {
             tracing::warn!(%error, "cannot record which zones need signed URLs");
         }
@@ -79,13 +77,13 @@ async fn record(node: &NodeState, config: &Config) -> BTreeSet<String> {
 
 /// Blocks the thread.
 fn read(state: &KeyValueStore) -> Result<BTreeSet<String>, KeyValueError> {
-    let row = state.get(TABLE, SIGNED)?.unwrap_or_default();
-    Ok(String::from_utf8_lossy(&row).lines().map(str::to_owned).collect())
+    Ok(state.scan(TABLE, b"")?.iter().map(|(label, _)| String::from_utf8_lossy(label).into_owned()).collect())
 }
 
 /// Blocks the thread.
-fn write(state: &KeyValueStore, labels: BTreeSet<String>) -> Result<(), KeyValueError> {
-    state.apply(Batch::new().put(TABLE, SIGNED, Vec::from_iter(labels).join("\n")))
+fn write(state: &KeyValueStore, old: &BTreeSet<String>, new: &BTreeSet<String>) -> Result<(), KeyValueError> {
+    let removed = old.difference(new).fold(Batch::new(), |batch, label| batch.delete(TABLE, label));
+    state.apply(new.difference(old).fold(removed, |batch, label| batch.put(TABLE, label, "")))
 }
 
 fn warning(label: &str) -> Finding {

@@ -11,6 +11,11 @@ pub(crate) fn is_person_at_terminal(output: Output) -> bool {
     !output.json && (std::io::stdin().is_terminal() || std::io::stderr().is_terminal())
 }
 
+/// Returns whether that person would see a question, and can answer it. A script with redirected streams must neither wait nor fail.
+pub(crate) fn can_ask(output: Output) -> bool {
+    !output.json && std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+}
+
 /// Asks a question whose default answer is no.
 pub(crate) fn confirm(question: &str) -> std::io::Result<bool> {
     let check =

@@ -57,8 +57,8 @@ pub(crate) async fn key_file(context: &Context) -> Result<PathBuf, Error> {
 
 /// Asks the person at the terminal before a zone that needs signed URLs becomes public. A script is not asked.
 pub(super) async fn confirm_end(label: &str, context: &Context) -> Result<(), Error> {
-    let is_person = crate::questions::is_person_at_terminal(context.output);
-    if !is_person || !context.load_config()?.zone_policy.get(label).is_some_and(|policy| policy.signed) {
+    let can_ask = crate::questions::can_ask(context.output);
+    if !can_ask || !context.load_config()?.zone_policy.get(label).is_some_and(|policy| policy.signed) {
         return Ok(());
     }
     let question = format!("{label} needs signed URLs. Make it public?");

@@ -121,14 +121,14 @@ fn a_signed_zone_becomes_public_on_a_terminal_only_after_a_yes() {
     std::fs::write(node.file("signing.key"), "0123456789abcdef".repeat(4)).unwrap();
     node.call(&["config", "set", "signing_key_file", node.file("signing.key").to_str().unwrap()]).unwrap();
     let add = "zone add files.example --origin http://127.0.0.1:1";
-    node.call(&Vec::from_iter(add.split(' ').chain(["--signed"]))).unwrap();
     let cases = [
         ("n", "", 6, true),
-        ("n", "2>/dev/null", 6, true),
-        ("y", "</dev/null", 6, true),
         ("y", "", 0, false),
+        ("n", "2>/dev/null", 0, false),
+        ("n", "</dev/null", 0, false),
     ];
     for (answer, redirection, code, is_refused) in cases {
+        node.call(&Vec::from_iter(add.split(' ').chain(["--signed"]))).unwrap();
         let output = Command::new("sh")
             .args([
                 "-c",

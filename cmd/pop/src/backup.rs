@@ -13,7 +13,7 @@ use crate::client::{connect, finish};
 use crate::content::format_count;
 use crate::context::Context;
 use crate::input::{read_passphrase, read_text};
-use crate::output::{fields, print_note};
+use crate::output::{fields, print_note, print_warning};
 use crate::paths::command_for;
 use crate::wallet::write_private_file;
 
@@ -37,6 +37,16 @@ pub(crate) struct BackupArgs {
     /// Bucket or folder for the pinned and the private content, like s3://BUCKET/PREFIX
     #[arg(long, value_name = "URL")]
     content: Option<String>,
+}
+
+/// The arguments of `pop backup`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupCommand {
+    #[command(flatten)]
+    args: BackupArgs,
+    /// Fail if the content of a pinned root is left out; the backup is still written
+    #[arg(long, requires = "content")]
+    strict: bool,
 }
 
 impl BackupArgs {
@@ -67,7 +77,8 @@ struct WrittenBackup {
 }
 
 /// Runs `pop backup`.
-pub(crate) async fn run_backup(args: BackupArgs, context: &Context) -> Result<(), Error> {
+pub(crate) async fn run_backup(command: BackupCommand, context: &Context) -> Result<(), Error> {
+    let BackupCommand { args, strict } = command;
     let passphrase =
         read_passphrase(&args.passphrase_file, Passphrase::MAX_NEW_FILE).await?.text().to_owned();
     let client = connect(&context.repo).await?;
@@ -88,6 +99,15 @@ pub(crate) async fn run_backup(args: BackupArgs, context: &Context) -> Result<()
     let file = write_private_file(&args.file, &backup.backup)?.to_string_lossy().into_owned();
     let written =
         WrittenBackup { file, keys: backup.keys, pinned: backup.pinned, private, content, left_out };
+    let incomplete = written.content.as_ref().map_or(0, |content| content.incomplete);
+    if incomplete > 0 {
+        let message = format!("the backup lacks the content of {incomplete} of the pinned roots");
+        let hint = format!("`{} doctor` names them, and says how to repair them", command_for(&context.repo));
+        if strict {
+            return Err(Error::new(ErrorCode::Storage, message).with_hint(hint));
+        }
+        print_warning(&format!("{message}; {hint}"), context.output);
+    }
     context.output.show(&written, written_text);
     Ok(())
 }

@@ -117,7 +117,7 @@ enum Command {
     #[command(subcommand)]
     Config(config::ConfigCommand),
     /// Write an encrypted backup of the keys, payments and settings to a file
-    Backup(backup::BackupArgs),
+    Backup(backup::BackupCommand),
     /// Create the repo of a node from a backup
     Restore(backup::BackupArgs),
     /// Save what can be saved of a damaged state, while the node is stopped

@@ -145,6 +145,13 @@ fn a_damaged_block_keeps_only_its_root_out_of_the_backup() {
         assert_eq!(written["content"]["roots"], 1, "{written}");
         assert_eq!(written["content"]["incomplete"], 1, "{written}");
     }
+    for (flags, code) in [(&[][..], 0), (&["--strict"], 8)] {
+        fs::remove_file(node.file("backup")).unwrap();
+        let output = node.command(&[&["backup"], &WITH_CONTENT[..], flags].concat()).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains("lacks the content of 1 of"), "{output:?}");
+        assert!(node.file("backup").exists());
+    }
 }
 
 #[test]

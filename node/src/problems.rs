@@ -35,7 +35,7 @@ pub(crate) enum ProblemCause {
     MissingMember { has_seed: bool },
     /// The last request to the origin of a zone got no response, or the last few got errors.
     Origin(Box<ZoneEntry>),
-    /// The node cannot get the current version of a site.
+    /// The node cannot get the current version of a site, or a conflict leaves none.
     MissingSite,
     /// A store cannot read or write.
     Store { fault: StoreFault, repo: PathBuf },
@@ -105,7 +105,9 @@ impl Problem {
                 tracing::warn!(member = name, "a member of the cluster is not connected");
             }
             ProblemCause::Origin(_) => tracing::warn!(zone = name, "the origin is failing"),
-            ProblemCause::MissingSite => tracing::warn!(site = name, "the node lacks the files of a site"),
+            ProblemCause::MissingSite => {
+                tracing::warn!(site = name, "the node cannot serve a site; `pop doctor` names the cause")
+            }
             // These are logged where they occur, with their errors.
             ProblemCause::Store { .. } | ProblemCause::LostKey => {}
         }

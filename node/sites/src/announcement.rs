@@ -5,12 +5,15 @@ use std::time::{Duration, SystemTime};
 
 use pop_api_error::{ApiError, Result};
 use pop_dag::Buf;
+use pop_gateway::hosts::FallbackRoot;
+use pop_records::Stamp;
 use pop_rpc::{ErrorCode, Reporter};
 use pop_task::PoolClosed;
 use serde::{Deserialize, Serialize};
 
-use crate::history::Bundle;
-use crate::sites::{AnnouncedBundle, Sites, parse_name};
+use crate::history::{Bundle, History};
+use crate::seen::Seen;
+use crate::sites::{Sites, parse_name};
 
 /// The name of the calls between members.
 const SERVICE: &str = "sites";
@@ -26,6 +29,28 @@ const MEMBER_RETRIES: [Duration; 2] = [Duration::from_millis(250), Duration::fro
 struct Announcement {
     site: String,
     bundle: Bundle,
+    /// What the sender knew when it chose the files. A release without this field counts as knowing no restriction.
+    #[serde(default)]
+    seen: Seen,
+}
+
+/// A bundle that another member is about to make current.
+pub(crate) struct AnnouncedBundle {
+    pub(crate) bundle: Bundle,
+    /// What that member knew when it chose the files.
+    pub(crate) seen: Seen,
+    /// The last record of the site at the time of the announcement, which ends with the next record.
+    pub(crate) after: Option<Stamp>,
+    pub(crate) until: SystemTime,
+}
+
+impl AnnouncedBundle {
+    /// Returns the root in which the current version looks up missing files. There is none if the sender has missed a
+    /// restriction, because the bundle may have a removed file, or if the files need terms that the current version lacks.
+    pub(crate) fn to_fallback(&self, history: &History) -> Option<FallbackRoot> {
+        let is_barred = history.has_unseen_restriction(&self.seen) || self.bundle.protects(history.terms());
+        (!is_barred).then_some(FallbackRoot { root: self.bundle.root.0, until: self.until })
+    }
 }
 
 impl Sites {
@@ -47,13 +72,14 @@ impl Sites {
         &self,
         site: &str,
         bundle: Bundle,
+        seen: &Seen,
         progress: &Reporter,
     ) -> Vec<(String, Result<(), String>)> {
         let Some(members) = self.0.parts.members.as_ref().filter(|links| links.has_members()) else {
             return Vec::new();
         };
         progress.note("send", "copying to the members of the cluster");
-        let request = serde_json::to_vec(&Announcement { site: site.to_owned(), bundle });
+        let request = serde_json::to_vec(&Announcement { site: site.to_owned(), bundle, seen: seen.clone() });
         let request = Buf::from(request.expect("an announcement has plain values"));
         let responses = members.call_all(SERVICE, request, member_timeout(&bundle)).await;
         let outcome = |response: std::io::Result<Buf>| match response {
@@ -66,11 +92,11 @@ impl Sites {
 
     /// Fetches and pins the bundle that another member has announced.
     async fn on_announcement(&self, request: &[u8]) -> Result<()> {
-        let Announcement { site, bundle } =
+        let Announcement { site, bundle, seen } =
             serde_json::from_slice(request).map_err(|error| ApiError::of(ErrorCode::BadInput, &error))?;
-        let (site, until) =
-            (parse_name(&site)?, SystemTime::now() + member_timeout(&bundle) + ANNOUNCEMENT_GRACE);
-        let announced = Some(AnnouncedBundle { bundle, after: self.load(&site).stamp, until });
+        let site = parse_name(&site)?;
+        let until = SystemTime::now() + member_timeout(&bundle) + ANNOUNCEMENT_GRACE;
+        let announced = Some(AnnouncedBundle { bundle, seen, after: self.load(&site).stamp, until });
         {
             let mut states = self.0.states.write();
             let state = states.entry(site.clone()).or_default();

@@ -61,6 +61,7 @@ fn describe(Conflict { number, missed }: Conflict) -> String {
         Missed::Version => "has the files of a removed version and is deleted",
         Missed::Protection => "lacks the new password or signed URLs and is not served",
         Missed::Terms => "has missed a change of the password or signed URLs and needs the latest",
+        Missed::Deploy => "has lost to a change of the earlier files and is not served",
     };
     format!("version {number} {effect}")
 }

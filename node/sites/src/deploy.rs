@@ -155,7 +155,10 @@ impl Sites {
                 usage(format!("the password of a site needs at least {MIN_PASSWORD} characters"))
             }
             (Some(password), None) => {
-                let same = current.filter_map(|bundle| bundle.password).find(|hash| hash.matches(password));
+                // A site that gets its password back keeps the previews that still have it.
+                let previews = if host == site { self.previews_of(site) } else { Vec::new() };
+                let known = current.chain(previews.iter().filter_map(|name| self.load(name).terms()));
+                let same = known.filter_map(|bundle| bundle.password).find(|hash| hash.matches(password));
                 Ok((true, Some(same.unwrap_or_else(|| PasswordHash::new(password)))))
             }
             (None, Some(is_signed)) => Ok((is_signed, None)),
@@ -340,7 +343,8 @@ impl Sites {
     ) -> Result<SiteChange> {
         let Switch { bundle, no_fallback, may_open, rollback_to, expires, mut warnings, seen } = switch;
         let (site, parts) = (lock.name().to_owned(), &self.0.parts);
-        let fetched = self.distribute(&site, bundle, rollback_to.is_some(), &mut warnings, progress).await?;
+        let fetched =
+            self.distribute(&site, bundle, &seen, rollback_to.is_some(), &mut warnings, progress).await?;
         let history = self.load(&site);
         let opens = bundle.key.is_none() && history.terms().is_some_and(|old| old.key.is_some());
         if opens && !may_open {
@@ -356,7 +360,7 @@ impl Sites {
         let next = history.next(bundle, no_fallback, unix_seconds()).or(renewed);
         let next = next.map(|next| Version { rollback_to, expires, ..next });
         if let Some(next) = next {
-            warnings.extend(self.remove_open_previews(&site, history.terms(), bundle).await?);
+            warnings.extend(self.remove_open_previews(&site, &history, bundle).await?);
             if opens {
                 warnings.push(format!(
                     "version {} needs no signed URLs and no password, so {site} is public again",
@@ -392,6 +396,7 @@ impl Sites {
         &self,
         site: &str,
         bundle: Bundle,
+        seen: &Seen,
         is_urgent: bool,
         warnings: &mut Vec<String>,
         progress: &Reporter,
@@ -412,7 +417,7 @@ impl Sites {
             Ok(())
         };
         let (fetched, ()) =
-            tokio::try_join!(async { Ok(self.announce(site, bundle, progress).await) }, upload)?;
+            tokio::try_join!(async { Ok(self.announce(site, bundle, seen, progress).await) }, upload)?;
         Ok(fetched)
     }
 

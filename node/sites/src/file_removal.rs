@@ -191,7 +191,7 @@ impl FileRemoval<'_> {
             if old.root == current.bundle.root {
                 let warnings = &mut self.result.warnings;
                 let fetched =
-                    self.sites.distribute(host, packed.bundle, true, warnings, &self.progress).await?;
+                    self.sites.distribute(host, packed.bundle, &seen, true, warnings, &self.progress).await?;
                 let failure = |(member, outcome): (String, Result<(), String>)| {
                     Some(format!("{member}: {}", outcome.err()?))
                 };

@@ -10,7 +10,7 @@ use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions};
 use pop_task::{Cancel, unix_seconds};
 
 use crate::deploy::Switch;
-use crate::history::{Bundle, PREVIEW_INFIX, Version, folder, site_of};
+use crate::history::{Bundle, History, PREVIEW_INFIX, Version, folder, site_of};
 use crate::sites::{Sites, parse_name, record_error};
 
 /// The lifetime of a preview, unless its deploy names one.
@@ -149,23 +149,18 @@ impl Sites {
             .collect()
     }
 
-    /// Removes the previews that a site's new terms would not protect: public ones, and those with its `old` terms. Returns a
+    /// Removes the previews that a site's new terms would not protect: public ones, and those with earlier terms. Returns a
     /// warning for each.
     pub(crate) async fn remove_open_previews(
         &self,
         site: &str,
-        old: Option<Bundle>,
+        history: &History,
         new: Bundle,
     ) -> Result<Vec<String>> {
-        let terms = |bundle: Bundle| (bundle.key.is_some(), bundle.password);
         let mut warnings = Vec::new();
-        for host in self
-            .previews_of(site)
-            .into_iter()
-            .filter(|_| new.key.is_some() && old.map(terms) != Some(terms(new)))
-        {
-            let own = self.load(&host).current_or_last().map(|current| terms(current.bundle));
-            if own.is_some_and(|own| own != terms(new) && (!own.0 || Some(own) == old.map(terms))) {
+        for host in self.previews_of(site) {
+            let own = self.load(&host).current_or_last();
+            if own.is_some_and(|own| history.ends_preview(new, own.bundle)) {
                 self.0.parts.records.delete(&folder(&host)).await.map_err(record_error)?;
                 warnings
                     .push(format!("removed {host}, which the new password or signed URLs would not protect"));

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use http::StatusCode;
 use pop_gateway::internal::Route;
 use pop_task::unix_seconds;
 use tokio::sync::watch;
@@ -29,10 +30,20 @@ pub fn served_names(sites: &Sites) -> BTreeSet<String> {
     sites.names().into_iter().chain(sites.aliases().into_keys()).collect()
 }
 
-/// Returns the route for one of these names, unless it has no version. Does not block.
+/// Returns the route for one of these names, unless it has no version and no conflict. Does not block.
 pub fn site_route(sites: &Sites, host: &str) -> Option<SiteRoute> {
-    let current = sites.current_under(host)?;
+    let Some(current) = sites.current_under(host) else { return halted_route(sites, host) };
     Some(SiteRoute { route: Arc::new(Route::to_site(current.site)), expires: current.expires })
+}
+
+/// Returns the refusal for a site that serves nothing because of a conflict. Without it, a wildcard zone or the gateway would
+/// answer under the name.
+fn halted_route(sites: &Sites, host: &str) -> Option<SiteRoute> {
+    let names = std::iter::once(host.to_owned()).chain(sites.alias_target(host));
+    let history = names.map(|name| sites.load(&name)).find(|history| history.is_halted(unix_seconds()))?;
+    let route =
+        Route::to_refusal(StatusCode::SERVICE_UNAVAILABLE, "this site has no version that it may serve");
+    Some(SiteRoute { route: Arc::new(route), expires: history.current_or_last()?.expires })
 }
 
 /// Returns a receiver that is marked when a route has changed, apart from the changes of records.

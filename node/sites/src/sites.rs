@@ -11,7 +11,7 @@ use pop_backup::backing_store::BackedContent;
 use pop_content::private::PrivateContent;
 use pop_dag::Cid;
 use pop_gateway::RetrievalRequest;
-use pop_gateway::hosts::{self, FallbackRoot, HostNames, ServedSite, SiteVersion};
+use pop_gateway::hosts::{self, HostNames, ServedSite, SiteVersion};
 use pop_gateway::internal::{HostCounters, SiteTerms, served_site};
 use pop_records::{RecordError, Records, Stamp};
 use pop_retrieval::Retriever;
@@ -23,8 +23,9 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
+use crate::announcement::AnnouncedBundle;
 use crate::bundle;
-use crate::history::{Bundle, FOLDER, History, Version, folder, seen, unknown_site};
+use crate::history::{Bundle, FOLDER, History, Version, folder, seen};
 use crate::seen::Seen;
 
 /// Maximum number of archives that are received at the same time. Each occupies a thread while its client sends.
@@ -94,19 +95,10 @@ pub(crate) struct CurrentVersion {
     pub(crate) site: ServedSite,
 }
 
-/// A bundle that another member is about to make current.
-#[derive(Clone, Copy)]
-pub(crate) struct AnnouncedBundle {
-    pub(crate) bundle: Bundle,
-    /// The last record of the site at the time of the announcement, which ends with the next record.
-    pub(crate) after: Option<Stamp>,
-    pub(crate) until: SystemTime,
-}
-
 impl SiteState {
     /// Returns the announced bundle, unless the deploy has ended.
-    pub(crate) fn announced(&self, history: &History) -> Option<AnnouncedBundle> {
-        self.announced.filter(|next| next.after == history.stamp && next.until > SystemTime::now())
+    pub(crate) fn announced(&self, history: &History) -> Option<&AnnouncedBundle> {
+        self.announced.as_ref().filter(|next| next.after == history.stamp && next.until > SystemTime::now())
     }
 }
 
@@ -195,10 +187,7 @@ impl Sites {
         let expires = current.expires;
         let state = states.entry(site.to_owned()).or_default();
         // The pages of a member that has switched a moment earlier ask for the new scripts.
-        let next = state.announced(&history);
-        version
-            .fallbacks
-            .extend(next.map(|next| FallbackRoot { root: next.bundle.root.0, until: next.until }));
+        version.fallbacks.extend(state.announced(&history).and_then(|next| next.to_fallback(&history)));
         let site = served_site(
             Arc::new(version),
             SiteTerms {
@@ -227,7 +216,8 @@ impl Sites {
         Some(request)
     }
 
-    /// Returns the sites whose current version could not be stored at the last attempt.
+    /// Returns the sites whose current version could not be stored at the last attempt, and those that serve nothing because of
+    /// a conflict.
     pub fn failing(&self) -> Vec<String> {
         let failed: Vec<_> = self
             .0
@@ -237,7 +227,14 @@ impl Sites {
             .filter(|(_, state)| state.failure.is_some())
             .map(|(site, _)| site.clone())
             .collect();
-        failed.into_iter().filter(|site| self.served(site).is_some()).collect()
+        failed.into_iter().filter(|site| self.served(site).is_some()).chain(self.halted()).collect()
+    }
+
+    /// Returns the sites and previews that serve nothing because of a conflict.
+    fn halted(&self) -> BTreeSet<String> {
+        let mut names = self.names();
+        names.retain(|site| self.served(site).is_none() && self.load(site).is_halted(unix_seconds()));
+        names
     }
 
     /// Returns the site and the number of the newest version that a pinned root belongs to.
@@ -326,7 +323,7 @@ impl Sites {
         self.0.roots.send_if_modified(|roots| {
             let current = |site: String| Some((site.clone(), self.served(&site)?.root));
             let new: BTreeMap<_, _> = self.names().into_iter().filter_map(current).collect();
-            let names = new.keys().cloned().chain(self.aliases().into_keys()).collect();
+            let names = new.keys().cloned().chain(self.halted()).chain(self.aliases().into_keys()).collect();
             self.0.host_names.send_if_modified(|known| std::mem::replace(known, names) != *known);
             std::mem::replace(roots, new) != *roots
         });
@@ -371,9 +368,10 @@ pub fn parse_name(text: &str) -> Result<String> {
 pub async fn site_history(sites: &Sites, site: &str) -> Result<Vec<Extended<SiteEntry, SiteDetails>>> {
     let site = parse_name(site)?;
     sites.0.parts.records.caught_up().await;
-    let versions: Vec<_> = sites.load(&site).listed().rev().copied().collect();
+    let history = sites.load(&site);
+    let versions: Vec<_> = history.listed().rev().copied().collect();
     if versions.is_empty() {
-        return Err(unknown_site(&site));
+        history.require_current(&site)?;
     }
     let entries = sites.describe(versions.iter().map(|version| (*version, site.clone())).collect()).await?;
     let with_access = |(params, version): (SiteEntry, Version)| {

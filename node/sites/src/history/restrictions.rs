@@ -20,7 +20,7 @@ pub(crate) struct Conflict {
     pub(crate) missed: Missed,
 }
 
-/// The restriction that the writer of a version did not know of.
+/// The restriction that the writer of a version did not know of, or the removal that did not know of the version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Missed {
     /// The removal of a file. The version is removed, because it may have the file.
@@ -31,6 +31,8 @@ pub(crate) enum Missed {
     Protection,
     /// Another password, or signed URLs. The version is served on the terms that have won.
     Terms,
+    /// A removal has made the files before the version current again. The version stays in the history.
+    Deploy,
 }
 
 /// The versions of a host that introduce a password or signed URLs.
@@ -122,14 +124,17 @@ impl<'a> SiteProtections<'a> {
     /// Returns the protection that would have removed a preview, because that is public or has old terms of its site.
     fn against(&self, preview: &Written<Version>) -> Option<&'a Origin> {
         let Version { bundle, expires, .. } = preview.value;
-        let has_own_terms = bundle.key.is_some()
-            && self.versions.iter().all(|version| bundle.protects(Some(version.value.bundle)));
-        if expires.is_none() || has_own_terms {
-            return None;
-        }
+        // Terms that the site takes only after a protection were not old ones at that time.
+        let has_own_terms = |protection: &Origin| {
+            let mut earlier = self.versions.iter().filter(|version| !version.origin.knows(protection));
+            bundle.key.is_some() && earlier.all(|version| bundle.protects(Some(version.value.bundle)))
+        };
         let applies = |protection: &&Written<Version>| {
             let is_recorded = protection.origin.seen.is_some() || preview.origin.seen.is_some();
-            is_recorded && protection.value.bundle.protects(Some(bundle))
+            expires.is_some()
+                && is_recorded
+                && protection.value.bundle.protects(Some(bundle))
+                && !has_own_terms(&protection.origin)
         };
         find_missed(self.protections.iter().copied().filter(applies), &preview.origin)
     }
@@ -278,7 +283,48 @@ impl History {
         conflicts
             .retain(|(_, sides)| !origin.is_some_and(|origin| sides.iter().all(|side| origin.knows(side))));
         history.conflicts = conflicts.into_iter().map(|(conflict, _)| conflict).collect();
+        let lost = current.and_then(|at| history.find_lost_deploy(&written, at, &host.removals));
+        history.conflicts.extend(lost);
         history
+    }
+
+    /// Returns the deploy that the current version, at the index `at`, has undone by carrying earlier files on as a removal does.
+    fn find_lost_deploy(
+        &self,
+        written: &[Written<Version>],
+        at: usize,
+        removals: &[Written<Removal>],
+    ) -> Option<Conflict> {
+        let Written { value, origin } = &written[at];
+        let is_rewrite = removals.iter().any(|removal| {
+            removal.origin.stamp > origin.stamp
+                && matches!(&removal.value, Removal::Replacement { by, .. } if by.root == value.bundle.root)
+        });
+        let base = written[..at].iter().rfind(|other| origin.knows(&other.origin));
+        if !is_rewrite && base.is_none_or(|base| base.value.bundle != value.bundle) {
+            return None;
+        }
+        let (_, lost) = written[..at].iter().zip(&self.versions).rfind(|(other, version)| {
+            other.origin.is_concurrent(origin)
+                && !self.removed.contains(&version.number)
+                && !self.blocked.contains(&version.number)
+        })?;
+        (lost.bundle.root != self.versions[at].bundle.root)
+            .then_some(Conflict { number: lost.number, missed: Missed::Deploy })
+    }
+
+    /// Returns whether making `new` current in this site ends a preview, because that is public or has earlier terms of the site.
+    pub(crate) fn ends_preview(&self, new: Bundle, preview: Bundle) -> bool {
+        let mut earlier = self.versions.iter().map(|version| version.bundle).chain(self.terms());
+        new.protects(self.terms())
+            && new.protects(Some(preview))
+            && (preview.key.is_none() || earlier.any(|old| !preview.protects(Some(old))))
+    }
+
+    /// Returns whether a conflict leaves no version to serve. That does not apply to a preview which has expired at `now`.
+    pub(crate) fn is_halted(&self, now: u64) -> bool {
+        let expires = self.versions.last().and_then(|last| last.expires);
+        self.current().is_none() && !self.conflicts.is_empty() && expires.is_none_or(|expires| now < expires)
     }
 
     /// Returns whether there is a restriction that a writer does not know of.

@@ -373,3 +373,30 @@ fn a_deploy_on_a_member_that_has_missed_a_new_password_gets_it() {
         wait_for("the new files behind the new password", TIMEOUT, has_both).unwrap();
     }
 }
+
+#[test]
+fn a_site_that_a_conflict_leaves_without_a_version_keeps_its_names() {
+    let (_folder, mut members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+    build(&members[0], 2, &[("k.txt", "k"), ("j.txt", "j")]);
+    call(&members[0], "site deploy shop.example dist");
+    call(&members[0], "site alias shop.example store.example");
+    run_apart(&mut members, "site rm shop.example --file k.txt", "site rm shop.example --file j.txt");
+    for member in &members {
+        let is_refused = || Ok((status(member, "shop.example", "/") == 503).then_some(()));
+        wait_for("the refusal", TIMEOUT, is_refused).unwrap();
+        assert_eq!(status(member, "store.example", "/"), 503);
+    }
+}
+
+#[test]
+fn a_site_that_is_protected_again_keeps_only_the_previews_with_the_same_password() {
+    let node = start_protected();
+    call(&node, "site deploy SITE dist --preview pr-1");
+    for (password, expected) in [("twelve letters", 200), ("thirteen letters", 404)] {
+        call(&node, "site deploy SITE dist --no-password");
+        fs::write(node.file("password"), password).unwrap();
+        let warnings = call(&node, "site deploy SITE dist --password-file password")["warnings"].to_string();
+        assert_eq!(warnings.contains(&format!("removed {PREVIEW}")), expected == 404, "{warnings}");
+        assert_eq!(fetch(&node, PREVIEW, "/", LOGIN).head.status, expected);
+    }
+}

@@ -10,6 +10,8 @@ use pop_units::ByteCount;
 use super::*;
 use crate::seen::encode;
 
+mod commands;
+
 const SITE: usize = 0;
 const PREVIEW: usize = 1;
 /// Two files that a version can have. The size of a test bundle is the set of these bits.

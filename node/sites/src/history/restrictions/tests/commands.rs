@@ -1,0 +1,85 @@
+//! What the commands and the gateway conclude from a history.
+
+use std::time::UNIX_EPOCH;
+
+use super::{J, K, Member, PREVIEW, SITE, apart, deployed, files, sealed};
+use crate::announcement::AnnouncedBundle;
+use crate::history::{Bundle, Missed};
+use crate::seen::Seen;
+
+fn announce(sender: &Member, bundle: Bundle) -> AnnouncedBundle {
+    let mut seen = Seen::default();
+    for stamp in sender.entries.keys() {
+        seen.insert(stamp.clone());
+    }
+    AnnouncedBundle { bundle, seen, after: None, until: UNIX_EPOCH }
+}
+
+#[test]
+fn an_announced_bundle_does_not_serve_what_is_removed_or_protected() {
+    let mut member = deployed(&[files("1", K | J)]);
+    let unaware = announce(&member, files("2", J));
+    assert!(unaware.to_fallback(&member.history(SITE)).is_some());
+    member.remove_file(J);
+    let history = member.history(SITE);
+    assert!(unaware.to_fallback(&history).is_none());
+    assert!(announce(&member, files("3", K)).to_fallback(&history).is_some());
+    assert!(announce(&member, sealed("3", K, Some("new"))).to_fallback(&history).is_none());
+}
+
+#[test]
+fn changes_of_terms_on_one_node_end_a_preview_or_keep_it_without_a_conflict() {
+    let terms = [files("1", 0), sealed("2", 0, None), sealed("3", 0, Some("a")), sealed("4", 0, Some("b"))];
+    // The digits choose the terms of the site, of its preview, and of three further deploys.
+    for digits in 0..1024_usize {
+        let [first, preview, later @ ..] = [0, 2, 4, 6, 8].map(|shift| terms[(digits >> shift) % 4]);
+        let mut member = deployed(&[first]);
+        member.set(PREVIEW, preview);
+        for new in later {
+            let is_ended = member.history(SITE).ends_preview(new, preview);
+            member.set(SITE, new);
+            assert_eq!(member.served(PREVIEW).is_none(), is_ended, "{digits}");
+            if is_ended {
+                break;
+            }
+            assert_eq!(member.conflicts(PREVIEW), [], "{digits}");
+        }
+    }
+}
+
+#[test]
+fn a_deploy_that_loses_to_the_removal_of_a_file_is_a_conflict() {
+    let mut remover = deployed(&[files("1", K)]);
+    let mut deployer = remover.fork();
+    deployer.deploy(SITE, files("2", 0));
+    remover.clock += 2000;
+    remover.remove_file(K);
+    // The deploy arrives before the last record of the command, which finds that it lacks the file.
+    remover.entries.pop_last();
+    remover.receive(&deployer);
+    remover.remove_file(K);
+    assert_eq!(remover.conflicts(SITE), [Missed::Deploy]);
+    assert_eq!(remover.history(SITE).conflicts[0].number, 2);
+    remover.deploy(SITE, files("2", 0));
+    assert_eq!(remover.served(SITE), Some(files("2", 0)));
+    assert_eq!(remover.conflicts(SITE), []);
+}
+
+#[test]
+fn a_site_without_a_version_to_serve_is_halted_until_the_next_deploy() {
+    assert!(!Member::new(0).history(SITE).is_halted(0));
+    for mut merged in apart(&deployed(&[files("1", K | J)]), |a| a.remove_file(K), |b| b.remove_file(J)) {
+        assert!(merged.history(SITE).is_halted(0));
+        merged.deploy(SITE, files("2", 0));
+        assert!(!merged.history(SITE).is_halted(0));
+    }
+}
+
+#[test]
+fn a_preview_is_halted_only_until_it_expires() {
+    let protect = |a: &mut Member| a.set(SITE, sealed("2", 0, Some("new")));
+    for merged in apart(&deployed(&[files("1", 0)]), protect, |b| b.deploy(PREVIEW, files("3", 0))) {
+        assert!(merged.history(PREVIEW).is_halted(0));
+        assert!(!merged.history(PREVIEW).is_halted(u64::MAX));
+    }
+}

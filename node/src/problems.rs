@@ -106,7 +106,7 @@ impl Problem {
             }
             ProblemCause::Origin(_) => tracing::warn!(zone = name, "the origin is failing"),
             ProblemCause::MissingSite => {
-                tracing::warn!(site = name, "the node cannot serve a site; `pop doctor` names the cause")
+                tracing::warn!(site = name, "the node cannot serve a site; `pop doctor` names the cause");
             }
             // These are logged where they occur, with their errors.
             ProblemCause::Store { .. } | ProblemCause::LostKey => {}

@@ -105,9 +105,7 @@ impl Problem {
                 tracing::warn!(member = name, "a member of the cluster is not connected");
             }
             ProblemCause::Origin(_) => tracing::warn!(zone = name, "the origin is failing"),
-            ProblemCause::MissingSite => {
-                tracing::warn!(site = name, "the node cannot serve a site; `pop doctor` names the cause");
-            }
+            ProblemCause::MissingSite => tracing::warn!(site = name, "the node lacks the files of a site"),
             // These are logged where they occur, with their errors.
             ProblemCause::Store { .. } | ProblemCause::LostKey => {}
         }

@@ -4,8 +4,6 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::Error;
-
 /// The reason for a note or an error of a long-running method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -51,41 +49,5 @@ impl<T> Explained<T> {
     /// Adds a cause to a report or an error.
     pub const fn new(event: T, cause: Option<EventCause>) -> Self {
         Self { event, cause, subject: None }
-    }
-}
-
-/// An [`Event`](crate::Event) as it is sent: with its cause.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum SentEvent<T> {
-    Progress(Explained<crate::Progress>),
-    Done(T),
-    Failed(Explained<Error>),
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{ErrorCode, Event, Progress};
-
-    #[test]
-    fn a_released_client_ignores_the_cause() {
-        let error = Error::new(ErrorCode::TimedOut, "no answer");
-        let failed = SentEvent::<u8>::Failed(Explained::new(error.clone(), Some(EventCause::Unreachable)));
-        let json = serde_json::to_string(&failed).unwrap();
-        assert_eq!(json, r#"{"failed":{"code":"timed_out","message":"no answer","cause":"unreachable"}}"#);
-        assert_eq!(serde_json::from_str::<Event<u8>>(&json).unwrap(), Event::Failed(error));
-        let note = SentEvent::<u8>::Progress(Explained::new(Progress::default(), Some(EventCause::Payment)));
-        let json = serde_json::to_string(&note).unwrap();
-        assert_eq!(serde_json::from_str::<Event<u8>>(&json).unwrap(), Event::Progress(Progress::default()));
-    }
-
-    #[test]
-    fn errors_of_earlier_and_later_daemons_are_read() {
-        for (member, cause) in [("", None), (r#","cause":"eclipse""#, Some(EventCause::Other))] {
-            let json = format!(r#"{{"code":"storage","message":"full"{member}}}"#);
-            let expected = Explained::new(Error::new(ErrorCode::Storage, "full"), cause);
-            assert_eq!(serde_json::from_str::<Explained<Error>>(&json).unwrap(), expected);
-        }
     }
 }

@@ -22,7 +22,7 @@ use serde_json::value::RawValue;
 use tokio::net::unix::UCred;
 use tokio::net::{TcpStream, UnixStream};
 
-use crate::cause::SentEvent;
+use crate::sent_event::SentEvent;
 use crate::socket::{read_api_file, socket_paths};
 use crate::{Error, ErrorCode, Event, Explained, Progress};
 

@@ -50,6 +50,7 @@ mod path;
 mod progress;
 mod repo_files;
 mod result;
+mod sent_event;
 #[cfg(feature = "server")]
 mod server;
 pub mod socket;

@@ -9,9 +9,9 @@ use jsonrpsee::{Methods, PendingSubscriptionSink, RpcModule, SubscriptionSink};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::cause::SentEvent;
 use crate::contract::{METHODS, WATCHABLE};
 use crate::dispatch::{JsonApi, RunningMethod, parse_params};
+use crate::sent_event::SentEvent;
 use crate::{Api, Error, ErrorCode, Explained, Reporter, Result};
 
 /// The methods that web pages can call. None of them accesses files, exports keys, moves money or stops the daemon.

@@ -5,13 +5,12 @@ use std::time::{Duration, SystemTime};
 
 use pop_api_error::{ApiError, Result};
 use pop_dag::Buf;
-use pop_gateway::hosts::FallbackRoot;
-use pop_records::Stamp;
 use pop_rpc::{ErrorCode, Reporter};
 use pop_task::PoolClosed;
 use serde::{Deserialize, Serialize};
 
-use crate::history::{Bundle, History};
+use crate::announced::AnnouncedBundle;
+use crate::history::Bundle;
 use crate::seen::Seen;
 use crate::sites::{Sites, parse_name};
 
@@ -32,25 +31,6 @@ struct Announcement {
     /// What the sender knew when it chose the files. A release without this field counts as knowing no restriction.
     #[serde(default)]
     seen: Seen,
-}
-
-/// A bundle that another member is about to make current.
-pub(crate) struct AnnouncedBundle {
-    pub(crate) bundle: Bundle,
-    /// What that member knew when it chose the files.
-    pub(crate) seen: Seen,
-    /// The last record of the site at the time of the announcement, which ends with the next record.
-    pub(crate) after: Option<Stamp>,
-    pub(crate) until: SystemTime,
-}
-
-impl AnnouncedBundle {
-    /// Returns the root in which the current version looks up missing files. There is none if the sender has missed a
-    /// restriction, because the bundle may have a removed file, or if the files need terms that the current version lacks.
-    pub(crate) fn to_fallback(&self, history: &History) -> Option<FallbackRoot> {
-        let is_barred = history.has_unseen_restriction(&self.seen) || self.bundle.protects(history.terms());
-        (!is_barred).then_some(FallbackRoot { root: self.bundle.root.0, until: self.until })
-    }
 }
 
 impl Sites {

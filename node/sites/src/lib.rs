@@ -9,6 +9,7 @@
 
 mod adoption;
 mod aliases;
+mod announced;
 mod announcement;
 mod archive;
 mod bundle;

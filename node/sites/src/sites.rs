@@ -23,7 +23,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use crate::announcement::AnnouncedBundle;
+use crate::announced::AnnouncedBundle;
 use crate::bundle;
 use crate::history::{Bundle, FOLDER, History, Version, folder, seen};
 use crate::seen::Seen;

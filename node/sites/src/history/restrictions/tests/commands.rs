@@ -3,7 +3,7 @@
 use std::time::UNIX_EPOCH;
 
 use super::{J, K, Member, PREVIEW, SITE, apart, deployed, files, sealed};
-use crate::announcement::AnnouncedBundle;
+use crate::announced::AnnouncedBundle;
 use crate::history::{Bundle, Missed};
 use crate::seen::Seen;
 

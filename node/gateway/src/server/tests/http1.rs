@@ -13,7 +13,7 @@ async fn respond(request: Request<Body>) -> Response<Body> {
         "/content" => {
             let mut response = response_of_size(4096);
             response.extensions_mut().insert(ServedRoot(served_root()));
-            response.headers_mut().insert("cache-status", HeaderValue::from_static("pop; hit"));
+            crate::cache_status::CacheStatus::Hit.apply(&mut response);
             response
         }
         _ => response_of_size(10),

@@ -201,6 +201,8 @@ async fn the_next_origin_takes_over_but_gets_no_change_that_the_first_may_have_m
     drop(first.next().await);
     assert_eq!(finish(change).await.status, 502);
 
+    // Only a new zone forgets that the first origin has failed.
+    node.zones.set_zones(&[]);
     set_policy(&node, &first, &policy);
     let read = node.begin("/x", "");
     first.cut_off().await;

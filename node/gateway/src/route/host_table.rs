@@ -45,7 +45,7 @@ pub enum Owner<'a, C> {
     Wildcard(&'a C),
 }
 
-/// The claims of a node by host name. The time of a lookup does not depend on their number.
+/// The claims of a node by host name. A lookup uses hashes, and tries only the claims with other spellings one by one.
 pub struct HostTable<C> {
     /// The names under which the gateway serves its own paths.
     gateway_hosts: Vec<String>,

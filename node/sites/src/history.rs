@@ -277,7 +277,7 @@ impl History {
 
     /// Like [`Self::push`], for a writer that has not recorded what it knew. If its number shows that it has missed a
     /// protected version, it does not make the site public.
-    fn push_without_origin(&mut self, version: Version) -> usize {
+    fn push_without_provenance(&mut self, version: Version) -> usize {
         let is_open = version.bundle.key.is_none() && version.number < self.next_number();
         let protected = self.versions.pop_if(|current| is_open && current.bundle.key.is_some());
         let at = self.push(version);
@@ -429,12 +429,12 @@ mod tests {
         for files in [3, 4] {
             let version = unaware.next(bundle(files), false, 0).unwrap();
             unaware.push(version);
-            history.push_without_origin(version);
+            history.push_without_provenance(version);
         }
         let versions: Vec<_> =
             history.versions.iter().map(|version| (version.number, version.bundle)).collect();
         assert_eq!(versions, [(1, bundle(1)), (2, bundle(3)), (3, bundle(4)), (4, protected)]);
-        history.push_without_origin(history.next(bundle(5), false, 0).unwrap());
+        history.push_without_provenance(history.next(bundle(5), false, 0).unwrap());
         assert_eq!(history.current().unwrap().bundle, bundle(5), "a member that knows it can end it");
     }
 

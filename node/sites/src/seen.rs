@@ -14,7 +14,7 @@ pub(crate) struct Seen(Vec<String>);
 
 /// The fields that a record has beside its value. Releases without them write none.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Origin {
+pub(crate) struct Provenance {
     /// The text of the record's stamp.
     #[serde(skip)]
     pub(crate) stamp: String,
@@ -25,11 +25,11 @@ pub(crate) struct Origin {
     pub(crate) protects: bool,
 }
 
-/// The value of a record with its origin.
+/// The value of a record with its provenance.
 #[derive(Clone, Debug)]
 pub(crate) struct Written<T> {
     pub(crate) value: T,
-    pub(crate) origin: Origin,
+    pub(crate) provenance: Provenance,
 }
 
 impl Seen {
@@ -51,7 +51,7 @@ impl Seen {
     }
 }
 
-impl Origin {
+impl Provenance {
     /// Returns whether the writer knew of a record. Without [`Self::seen`], it counts as knowing all earlier ones.
     pub(crate) fn knows(&self, other: &Self) -> bool {
         other.stamp == self.stamp
@@ -67,17 +67,17 @@ impl Origin {
 impl<T: DeserializeOwned> Written<T> {
     /// Reads a record.
     pub(crate) fn decode(stamp: String, bytes: &[u8]) -> serde_json::Result<Self> {
-        let origin: Origin = serde_json::from_slice(bytes).unwrap_or_default();
-        Ok(Self { value: serde_json::from_slice(bytes)?, origin: Origin { stamp, ..origin } })
+        let provenance: Provenance = serde_json::from_slice(bytes).unwrap_or_default();
+        Ok(Self { value: serde_json::from_slice(bytes)?, provenance: Provenance { stamp, ..provenance } })
     }
 }
 
-/// Returns the bytes of a record. A value that is not an object has no place for its origin.
+/// Returns the bytes of a record. A value that is not an object has no place for its provenance.
 pub(crate) fn encode(value: &impl Serialize, seen: &Seen, protects: bool) -> Vec<u8> {
-    let origin = Origin { stamp: String::new(), seen: Some(seen.clone()), protects };
+    let provenance = Provenance { stamp: String::new(), seen: Some(seen.clone()), protects };
     let mut record = serde_json::to_value(value).expect("a record has plain values");
     if let Some(fields) = record.as_object_mut()
-        && let Ok(serde_json::Value::Object(added)) = serde_json::to_value(origin)
+        && let Ok(serde_json::Value::Object(added)) = serde_json::to_value(provenance)
     {
         fields.extend(added);
     }

@@ -4,7 +4,7 @@
 //! was made with that knowledge lifts it. The result depends on the set of records, not on the order of their arrival.
 
 use super::{Bundle, History, Removal, Version};
-use crate::seen::{Origin, Seen, Written};
+use crate::seen::{Provenance, Seen, Written};
 
 /// The readable records of one host name, the oldest first.
 #[derive(Clone, Default)]
@@ -54,7 +54,7 @@ struct Restrictions<'a> {
 /// The record that no version which its writer knew has a file.
 struct Search<'a> {
     path: &'a str,
-    origin: &'a Origin,
+    provenance: &'a Provenance,
 }
 
 /// The protections of the site to which a preview belongs.
@@ -64,7 +64,7 @@ struct SiteProtections<'a> {
 }
 
 /// What the restrictions make of one version.
-struct Verdict<'a> {
+struct Judgement<'a> {
     bundle: Bundle,
     /// The bundles that the version had before files were removed.
     replaced: Vec<Bundle>,
@@ -72,7 +72,7 @@ struct Verdict<'a> {
     /// Whether the version lacks a protection, so that it cannot be the current one.
     is_blocked: bool,
     /// The first restriction that the writer has missed.
-    missed: Option<(Missed, &'a Origin)>,
+    missed: Option<(Missed, &'a Provenance)>,
 }
 
 impl<'a> Protections<'a> {
@@ -81,8 +81,8 @@ impl<'a> Protections<'a> {
         let mut previous = None;
         for version in versions {
             let bundle = version.value.bundle;
-            let is_new = if version.origin.seen.is_some() {
-                version.origin.protects
+            let is_new = if version.provenance.seen.is_some() {
+                version.provenance.protects
             } else {
                 bundle.protects(previous)
             };
@@ -90,13 +90,16 @@ impl<'a> Protections<'a> {
             previous = Some(bundle);
         }
         let is_replaced = |version: &Written<Version>| {
-            all.iter()
-                .any(|other| other.origin.stamp > version.origin.stamp && other.origin.knows(&version.origin))
+            all.iter().any(|other| {
+                other.provenance.stamp > version.provenance.stamp
+                    && other.provenance.knows(&version.provenance)
+            })
         };
         // A rollback can introduce an old password again, which must not win over the one that has replaced it.
         let is_fresh = |version: &Written<Version>| {
             let password = version.value.bundle.password;
-            let mut earlier = versions.iter().take_while(|other| other.origin.stamp < version.origin.stamp);
+            let mut earlier =
+                versions.iter().take_while(|other| other.provenance.stamp < version.provenance.stamp);
             password.is_none() || earlier.all(|other| other.value.bundle.password != password)
         };
         let candidates = all.iter().copied().filter(|version| !is_replaced(version));
@@ -108,35 +111,35 @@ impl<'a> Protections<'a> {
 
 impl Search<'_> {
     /// Returns whether a version may still have the file after its replacements, without its writer knowing of the removal.
-    fn has_skipped(&self, version: &Origin, replacements: &[&Written<Removal>]) -> bool {
+    fn has_skipped(&self, version: &Provenance, replacements: &[&Written<Removal>]) -> bool {
         let removes_file = |removal: &&Written<Removal>| {
             let Removal::Replacement { without, .. } = &removal.value else { return false };
             without.as_deref() == Some(self.path)
         };
-        let mut sources = replacements.iter().map(|removal| &removal.origin).chain([version]);
-        !version.knows(self.origin)
+        let mut sources = replacements.iter().map(|removal| &removal.provenance).chain([version]);
+        !version.knows(self.provenance)
             && !replacements.iter().any(removes_file)
-            && sources.any(|source| source.is_concurrent(self.origin))
+            && sources.any(|source| source.is_concurrent(self.provenance))
     }
 }
 
 impl<'a> SiteProtections<'a> {
     /// Returns the protection that would have removed a preview, because that is public or has old terms of its site.
-    fn against(&self, preview: &Written<Version>) -> Option<&'a Origin> {
+    fn against(&self, preview: &Written<Version>) -> Option<&'a Provenance> {
         let Version { bundle, expires, .. } = preview.value;
         // Terms that the site takes only after a protection were not old ones at that time.
-        let has_own_terms = |protection: &Origin| {
-            let mut earlier = self.versions.iter().filter(|version| !version.origin.knows(protection));
+        let has_own_terms = |protection: &Provenance| {
+            let mut earlier = self.versions.iter().filter(|version| !version.provenance.knows(protection));
             bundle.key.is_some() && earlier.all(|version| bundle.protects(Some(version.value.bundle)))
         };
         let applies = |protection: &&Written<Version>| {
-            let is_recorded = protection.origin.seen.is_some() || preview.origin.seen.is_some();
+            let is_recorded = protection.provenance.seen.is_some() || preview.provenance.seen.is_some();
             expires.is_some()
                 && is_recorded
                 && protection.value.bundle.protects(Some(bundle))
-                && !has_own_terms(&protection.origin)
+                && !has_own_terms(&protection.provenance)
         };
-        find_missed(self.protections.iter().copied().filter(applies), &preview.origin)
+        find_missed(self.protections.iter().copied().filter(applies), &preview.provenance)
     }
 }
 
@@ -145,9 +148,9 @@ impl<'a> Restrictions<'a> {
         let is_preview = host.versions.iter().any(|version| version.value.expires.is_some());
         let removals = host.removals.iter().chain(site.removals.iter().filter(|_| is_preview));
         let mut searches = Vec::new();
-        for Written { value, origin } in removals {
+        for Written { value, provenance } in removals {
             if let Removal::Searched { searched } = value {
-                searches.push(Search { path: searched, origin });
+                searches.push(Search { path: searched, provenance });
             }
         }
         let protections = Protections::new(&site.versions).all;
@@ -157,23 +160,28 @@ impl<'a> Restrictions<'a> {
     }
 
     /// Judges a version. `versions` ends with it.
-    fn judge(&self, versions: &[Written<Version>], version: &Written<Version>, is_last: bool) -> Verdict<'a> {
-        let mut verdict = self.apply_removals(versions, version, is_last);
-        let missed = self.missed_protection(&version.origin);
-        let is_public = verdict.bundle.key.is_none();
+    fn judge(
+        &self,
+        versions: &[Written<Version>],
+        version: &Written<Version>,
+        is_last: bool,
+    ) -> Judgement<'a> {
+        let mut judgement = self.apply_removals(versions, version, is_last);
+        let missed = self.missed_protection(&version.provenance);
+        let is_public = judgement.bundle.key.is_none();
         let lacking = missed.filter(|_| is_public).into_iter().chain(self.site.against(version));
-        let lacking = lacking.max_by_key(|protection| protection.is_concurrent(&version.origin));
+        let lacking = lacking.max_by_key(|protection| protection.is_concurrent(&version.provenance));
         // Without this, the files would stay public by their CIDs, and no command would have warned of that.
-        let is_unknown = lacking.is_some_and(|protection| protection.is_concurrent(&version.origin));
-        verdict.is_removed |= is_unknown;
+        let is_unknown = lacking.is_some_and(|protection| protection.is_concurrent(&version.provenance));
+        judgement.is_removed |= is_unknown;
         // A preview must not get terms that its site has given up.
         let is_stale = self.own.winner.is_some_and(|winner| self.site.against(winner).is_some());
         if let Some(protection) = lacking.or(missed.filter(|_| is_stale)) {
-            verdict.is_blocked = true;
-            verdict.missed =
-                verdict.missed.or((is_unknown || is_last).then_some((Missed::Protection, protection)));
+            judgement.is_blocked = true;
+            judgement.missed =
+                judgement.missed.or((is_unknown || is_last).then_some((Missed::Protection, protection)));
         }
-        verdict
+        judgement
     }
 
     /// Follows the replacements of a version's files, and finds out whether it is removed.
@@ -182,7 +190,7 @@ impl<'a> Restrictions<'a> {
         versions: &[Written<Version>],
         version: &Written<Version>,
         is_last: bool,
-    ) -> Verdict<'a> {
+    ) -> Judgement<'a> {
         let mut bundle = version.value.bundle;
         let mut replaced = Vec::new();
         let mut missed = None;
@@ -193,15 +201,15 @@ impl<'a> Restrictions<'a> {
             let applies = |removal: &&Written<Removal>| {
                 removal.value.root() == Some(bundle.root)
                     && match replacements.last() {
-                        Some(last) => !last.origin.knows(&removal.origin),
+                        Some(last) => !last.provenance.knows(&removal.provenance),
                         None => has_missed(versions, version, is_last, removal),
                     }
             };
             let Some(removal) = self.removals.iter().find(applies) else { break };
             let Removal::Replacement { by, .. } = &removal.value else {
                 is_removed = true;
-                let is_surprise = is_last || removal.origin.stamp < version.origin.stamp;
-                missed = is_surprise.then_some((Missed::Version, &removal.origin));
+                let is_surprise = is_last || removal.provenance.stamp < version.provenance.stamp;
+                missed = is_surprise.then_some((Missed::Version, &removal.provenance));
                 break;
             };
             replaced.push(bundle);
@@ -209,31 +217,32 @@ impl<'a> Restrictions<'a> {
             replacements.push(removal);
         }
         if let Some(search) =
-            self.searches.iter().find(|search| search.has_skipped(&version.origin, &replacements))
+            self.searches.iter().find(|search| search.has_skipped(&version.provenance, &replacements))
         {
             is_removed = true;
-            missed = Some((Missed::File, search.origin));
+            missed = Some((Missed::File, search.provenance));
         }
-        Verdict { bundle, replaced, is_removed, is_blocked: false, missed }
+        Judgement { bundle, replaced, is_removed, is_blocked: false, missed }
     }
 
     /// Returns a version's bundle with the password that holds.
-    fn with_terms(&self, bundle: Bundle, origin: &Origin) -> Bundle {
-        let has_missed = bundle.key.is_some() && self.missed_protection(origin).is_some();
+    fn with_terms(&self, bundle: Bundle, provenance: &Provenance) -> Bundle {
+        let has_missed = bundle.key.is_some() && self.missed_protection(provenance).is_some();
         let terms = self.own.winner.filter(|_| has_missed).map_or(bundle, |winner| winner.value.bundle);
         Bundle { password: terms.password, ..bundle }
     }
 
-    fn missed_protection(&self, origin: &Origin) -> Option<&'a Origin> {
-        find_missed(self.own.all.iter().copied(), origin)
+    fn missed_protection(&self, provenance: &Provenance) -> Option<&'a Provenance> {
+        find_missed(self.own.all.iter().copied(), provenance)
     }
 
     fn stamps(&self) -> Vec<String> {
         let removals = self.removals.iter().filter(|removal| removal.value.root().is_some());
-        let protections = self.own.all.iter().chain(&self.site.protections).map(|version| &version.origin);
-        let searches = self.searches.iter().map(|search| search.origin);
-        let all = removals.map(|removal| &removal.origin).chain(protections).chain(searches);
-        all.map(|origin| origin.stamp.clone()).collect()
+        let protections =
+            self.own.all.iter().chain(&self.site.protections).map(|version| &version.provenance);
+        let searches = self.searches.iter().map(|search| search.provenance);
+        let all = removals.map(|removal| &removal.provenance).chain(protections).chain(searches);
+        all.map(|provenance| provenance.stamp.clone()).collect()
     }
 }
 
@@ -244,44 +253,46 @@ impl History {
         let mut history = Self { restrictions: restrictions.stamps(), ..Self::default() };
         let mut written: Vec<Written<Version>> = Vec::new();
         for version in &host.versions {
-            let at = if version.origin.seen.is_some() {
+            let at = if version.provenance.seen.is_some() {
                 history.push(version.value)
             } else {
-                history.push_without_origin(version.value)
+                history.push_without_provenance(version.value)
             };
             written.insert(at, version.clone());
         }
         let mut conflicts = Vec::new();
         let mut current: Option<usize> = None;
         for (at, version) in written.iter().enumerate() {
-            let verdict = restrictions.judge(&written[..=at], version, at + 1 == written.len());
+            let judgement = restrictions.judge(&written[..=at], version, at + 1 == written.len());
             let number = history.versions[at].number;
-            history.versions[at].bundle = verdict.bundle;
-            history.replaced.extend(verdict.replaced);
-            history.removed.extend(verdict.is_removed.then_some(number));
-            history.blocked.extend(verdict.is_blocked.then_some(number));
-            if let Some((missed, restriction)) = verdict.missed {
+            history.versions[at].bundle = judgement.bundle;
+            history.replaced.extend(judgement.replaced);
+            history.removed.extend(judgement.is_removed.then_some(number));
+            history.blocked.extend(judgement.is_blocked.then_some(number));
+            if let Some((missed, restriction)) = judgement.missed {
                 history.overruled.insert(number);
-                conflicts.push((Conflict { number, missed }, [&version.origin, restriction]));
+                conflicts.push((Conflict { number, missed }, [&version.provenance, restriction]));
             }
-            if !verdict.is_blocked {
-                history.terms = Some(restrictions.with_terms(verdict.bundle, &version.origin));
-                current = (!verdict.is_removed).then_some(at).or(current);
+            if !judgement.is_blocked {
+                history.terms = Some(restrictions.with_terms(judgement.bundle, &version.provenance));
+                current = (!judgement.is_removed).then_some(at).or(current);
             }
         }
-        let origin = current.map(|at| &written[at].origin);
-        if let Some((at, origin)) = current.zip(origin) {
+        let provenance = current.map(|at| &written[at].provenance);
+        if let Some((at, provenance)) = current.zip(provenance) {
             let removed = history.removed();
             let Version { number, bundle, fallback, .. } = &mut history.versions[at];
-            *bundle = restrictions.with_terms(*bundle, origin);
+            *bundle = restrictions.with_terms(*bundle, provenance);
             *fallback = fallback.filter(|root| removed.iter().all(|other| other.root != *root));
-            if let Some(protection) = restrictions.missed_protection(origin) {
-                conflicts.push((Conflict { number: *number, missed: Missed::Terms }, [origin, protection]));
+            if let Some(protection) = restrictions.missed_protection(provenance) {
+                conflicts
+                    .push((Conflict { number: *number, missed: Missed::Terms }, [provenance, protection]));
             }
         }
         // A conflict ends with a version whose writer knew both sides.
-        conflicts
-            .retain(|(_, sides)| !origin.is_some_and(|origin| sides.iter().all(|side| origin.knows(side))));
+        conflicts.retain(|(_, sides)| {
+            !provenance.is_some_and(|provenance| sides.iter().all(|side| provenance.knows(side)))
+        });
         history.conflicts = conflicts.into_iter().map(|(conflict, _)| conflict).collect();
         let lost = current.and_then(|at| history.find_lost_deploy(&written, at, &host.removals));
         history.conflicts.extend(lost);
@@ -295,17 +306,17 @@ impl History {
         at: usize,
         removals: &[Written<Removal>],
     ) -> Option<Conflict> {
-        let Written { value, origin } = &written[at];
+        let Written { value, provenance } = &written[at];
         let is_rewrite = removals.iter().any(|removal| {
-            removal.origin.stamp > origin.stamp
+            removal.provenance.stamp > provenance.stamp
                 && matches!(&removal.value, Removal::Replacement { by, .. } if by.root == value.bundle.root)
         });
-        let base = written[..at].iter().rfind(|other| origin.knows(&other.origin));
+        let base = written[..at].iter().rfind(|other| provenance.knows(&other.provenance));
         if !is_rewrite && base.is_none_or(|base| base.value.bundle != value.bundle) {
             return None;
         }
         let (_, lost) = written[..at].iter().zip(&self.versions).rfind(|(other, version)| {
-            other.origin.is_concurrent(origin)
+            other.provenance.is_concurrent(provenance)
                 && !self.removed.contains(&version.number)
                 && !self.blocked.contains(&version.number)
         })?;
@@ -336,10 +347,10 @@ impl History {
 /// Returns a protection that the writer of a record did not know of, if possible one whose writer did not know of the record.
 fn find_missed<'a>(
     protections: impl Iterator<Item = &'a Written<Version>>,
-    origin: &Origin,
-) -> Option<&'a Origin> {
-    let missed = protections.map(|version| &version.origin).filter(|other| !origin.knows(other));
-    missed.max_by_key(|other| !other.knows(origin))
+    provenance: &Provenance,
+) -> Option<&'a Provenance> {
+    let missed = protections.map(|version| &version.provenance).filter(|other| !provenance.knows(other));
+    missed.max_by_key(|other| !other.knows(provenance))
 }
 
 /// Returns whether the writer of the last of `versions` has missed a removal of its root.
@@ -349,8 +360,8 @@ fn has_missed(
     is_last: bool,
     removal: &Written<Removal>,
 ) -> bool {
-    let is_unknown = !version.origin.knows(&removal.origin);
-    if version.origin.seen.is_some() {
+    let is_unknown = !version.provenance.knows(&removal.provenance);
+    if version.provenance.seen.is_some() {
         return is_unknown;
     }
     // The writer has not recorded what it knew. Only a deploy brings a removed file back, and the last version stays.
@@ -359,7 +370,7 @@ fn has_missed(
         let deploy = versions
             .iter()
             .rfind(|other| other.value.rollback_to.is_none() && other.value.bundle.root == root);
-        return deploy.is_none_or(|deploy| !deploy.origin.knows(&removal.origin));
+        return deploy.is_none_or(|deploy| !deploy.provenance.knows(&removal.provenance));
     }
     is_unknown && !is_last
 }

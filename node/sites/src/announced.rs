@@ -11,18 +11,24 @@ use crate::seen::Seen;
 /// A bundle that another member is about to make current.
 pub(crate) struct AnnouncedBundle {
     pub(crate) bundle: Bundle,
-    /// What that member knew when it chose the files.
-    pub(crate) seen: Seen,
+    /// What that member knew when it chose the files. Some releases do not say it.
+    pub(crate) seen: Option<Seen>,
     /// The last record of the site at the time of the announcement, which ends with the next record.
     pub(crate) after: Option<Stamp>,
     pub(crate) until: SystemTime,
 }
 
 impl AnnouncedBundle {
-    /// Returns the root in which the current version looks up missing files. There is none if the sender has missed a
-    /// restriction, because the bundle may have a removed file, or if the files need terms that the current version lacks.
+    /// Returns whether the sender has missed a restriction. Its change then fails, and the bundle may have a removed file.
+    pub(crate) fn is_overruled(&self, history: &History) -> bool {
+        self.seen.as_ref().is_some_and(|seen| history.has_unseen_restriction(seen))
+    }
+
+    /// Returns the root in which the current version looks up missing files. There is none if the sender may have missed a
+    /// restriction, or if the files need terms that the current version lacks.
     pub(crate) fn to_fallback(&self, history: &History) -> Option<FallbackRoot> {
-        let is_barred = history.has_unseen_restriction(&self.seen) || self.bundle.protects(history.terms());
+        let seen = self.seen.clone().unwrap_or_default();
+        let is_barred = history.has_unseen_restriction(&seen) || self.bundle.protects(history.terms());
         (!is_barred).then_some(FallbackRoot { root: self.bundle.root.0, until: self.until })
     }
 }

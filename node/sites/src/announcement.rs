@@ -28,9 +28,9 @@ const MEMBER_RETRIES: [Duration; 2] = [Duration::from_millis(250), Duration::fro
 struct Announcement {
     site: String,
     bundle: Bundle,
-    /// What the sender knew when it chose the files. A release without this field counts as knowing no restriction.
+    /// What the sender knew when it chose the files. Some releases do not say it.
     #[serde(default)]
-    seen: Seen,
+    seen: Option<Seen>,
 }
 
 impl Sites {
@@ -59,7 +59,8 @@ impl Sites {
             return Vec::new();
         };
         progress.note("send", "copying to the members of the cluster");
-        let request = serde_json::to_vec(&Announcement { site: site.to_owned(), bundle, seen: seen.clone() });
+        let request =
+            serde_json::to_vec(&Announcement { site: site.to_owned(), bundle, seen: Some(seen.clone()) });
         let request = Buf::from(request.expect("an announcement has plain values"));
         let responses = members.call_all(SERVICE, request, member_timeout(&bundle)).await;
         let outcome = |response: std::io::Result<Buf>| match response {
@@ -76,23 +77,38 @@ impl Sites {
             serde_json::from_slice(request).map_err(|error| ApiError::of(ErrorCode::BadInput, &error))?;
         let site = parse_name(&site)?;
         let until = SystemTime::now() + member_timeout(&bundle) + ANNOUNCEMENT_GRACE;
-        let announced = Some(AnnouncedBundle { bundle, seen, after: self.load(&site).stamp, until });
+        let history = self.load(&site);
+        let announced = AnnouncedBundle { bundle, seen, after: history.stamp, until };
+        if announced.is_overruled(&history) {
+            let message = format!("another command has just protected {site} or removed files from it");
+            return Err(ApiError::new(ErrorCode::Refused, message));
+        }
         {
             let mut states = self.0.states.write();
             let state = states.entry(site.clone()).or_default();
-            state.announced = announced;
+            state.announced = Some(announced);
             state.served = None;
         }
         self.0.served_changed.send_replace(());
         // This task releases the bundle if the deploy is abandoned.
         self.update_pins(&site);
+        let fetched = self.fetch_announced(&site, bundle).await;
+        // A release during the retrieval has found nothing to remove, so the bundle would stay pinned.
+        if !self.wanted(&site, &self.load(&site)).contains(&bundle) {
+            self.restore_pin_row(&site, bundle).await?;
+            self.update_pins(&site);
+        }
+        fetched
+    }
+
+    async fn fetch_announced(&self, site: &str, bundle: Bundle) -> Result<()> {
         for pause in MEMBER_RETRIES {
-            if self.pin_with_room(&site, bundle).await.is_ok() {
+            if self.pin_with_room(site, bundle).await.is_ok() {
                 return Ok(());
             }
             tokio::time::sleep(pause).await;
         }
-        self.pin_with_room(&site, bundle).await.map(drop)
+        self.pin_with_room(site, bundle).await.map(drop)
     }
 }
 

@@ -8,7 +8,7 @@ use pop_dag::unixfs::{EntryKind, resolve};
 use pop_store::{Batch, Store};
 use pop_units::ByteCount;
 
-use crate::history::{LeakedFile, Removal, site_of};
+use crate::history::{LeakedFile, Removal, removals, site_of};
 use crate::sites::Sites;
 
 /// The table with the keys of the records whose leftovers this node has deleted. Later content with the file stays.
@@ -86,6 +86,21 @@ impl Sites {
             }
         }
         Ok(remaining)
+    }
+
+    /// Deletes the leftovers of the removed files in a bundle that has never become a version, and withholds it. Its change
+    /// may have stored it after the removal had searched the store. Call it before the bundle is removed. Blocks the thread.
+    pub(crate) fn sweep_abandoned(&self, store: &Store, host: &str, bundle: &Cid) -> Result<()> {
+        let site = site_of(host).unwrap_or(host);
+        for record in self.0.parts.records.list(&removals(site)) {
+            if let Ok(Removal::File(file)) = serde_json::from_slice(&record.value)
+                && file_at(store, bundle, &format!("{host}/{}", file.path)) == Some(file.cid.0)
+            {
+                self.sweep(store, &file)?;
+                store.withhold(bundle, store)?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the roots of the listed versions of all sites and previews.

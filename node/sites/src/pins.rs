@@ -192,6 +192,15 @@ impl Sites {
         Ok(self.with_store(move |store| Ok(store.set_pinned(&bundle, true)?)).await?)
     }
 
+    /// Writes the row of a bundle again, which a release may have deleted while the bundle was fetched. Cancel safe.
+    pub(crate) async fn restore_pin_row(&self, site: &str, bundle: Bundle) -> Result<()> {
+        let key = format!("{site}/{}", bundle.cid);
+        self.with_store(move |store| {
+            Ok(store.state().apply(Batch::new().put(PINS, key, []).use_reserve())?)
+        })
+        .await
+    }
+
     /// Removes the bundles of a site that no version needs any more. Waits for a running deploy. Cancel safe.
     pub(crate) async fn release(&self, site: &str) -> Result<()> {
         let lock = self.0.locks.lock(site).await;
@@ -204,13 +213,16 @@ impl Sites {
             }
             let pins = load_pins(store, &format!("{}/", lock.name()))?;
             let mut bundles: BTreeSet<_> = pins.into_iter().map(|(_, bundle)| bundle).collect();
-            for version in history.versions {
+            for version in &history.versions {
                 // The backing store restores the pins of a lost volume, but not their rows.
                 let found = store.ref_meta(&version.bundle.cid.0)?;
                 bundles.extend(found.filter(|found| found.pinned).map(|found| found.root));
             }
             for bundle in bundles.difference(&wanted) {
                 if store.get_annotation(bundle, OWNER_PIN)?.is_none() {
+                    if history.versions.iter().all(|version| version.bundle.cid.0 != *bundle) {
+                        sites.sweep_abandoned(store, lock.name(), bundle)?;
+                    }
                     store.remove(bundle)?;
                 }
                 let key = format!("{}/{bundle}", lock.name());

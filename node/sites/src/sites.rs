@@ -96,9 +96,11 @@ pub(crate) struct CurrentVersion {
 }
 
 impl SiteState {
-    /// Returns the announced bundle, unless the deploy has ended.
+    /// Returns the announced bundle, unless the deploy has ended or must fail.
     pub(crate) fn announced(&self, history: &History) -> Option<&AnnouncedBundle> {
-        self.announced.as_ref().filter(|next| next.after == history.stamp && next.until > SystemTime::now())
+        let next = self.announced.as_ref()?;
+        let is_running = next.after == history.stamp && next.until > SystemTime::now();
+        (is_running && !next.is_overruled(history)).then_some(next)
     }
 }
 

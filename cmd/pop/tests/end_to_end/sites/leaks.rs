@@ -333,6 +333,37 @@ fn a_rollback_on_a_member_that_has_missed_the_removal_of_a_file_does_not_keep_it
     }
 }
 
+#[test]
+fn a_removal_that_succeeds_beside_one_on_another_member_leaves_the_file_under_no_cid() {
+    let (_folder, members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
+    let mut successes = 0;
+    for round in 0..6 {
+        let site = format!("round-{round}.example");
+        let names = ["a.txt", "b.txt"];
+        let texts = names.map(|name| format!("{name} of {site}"));
+        build(&members[0], round, &[(names[0], &texts[0]), (names[1], &texts[1])]);
+        call(&members[0], &format!("site deploy {site} dist"));
+        let by_cid = names.map(|name| {
+            let response = fetch(&members[0], &site, &format!("/{name}"), "");
+            format!("/ipfs/{}", response.head.header("etag").unwrap().trim_matches('"'))
+        });
+        let succeeded = std::thread::scope(|scope| {
+            let remove = |at: usize| {
+                let command = ["site", "rm", &site, "--file", names[at]];
+                let member = &members[at];
+                scope.spawn(move || member.call(&command).is_ok())
+            };
+            [0, 1].map(remove).map(|thread| thread.join().unwrap())
+        });
+        for (path, _) in by_cid.iter().zip(succeeded).filter(|(_, has_succeeded)| *has_succeeded) {
+            successes += 1;
+            let is_gone = || Ok(members.iter().all(|member| status(member, "127.0.0.1", path) != 200).then_some(()));
+            wait_for(path, TIMEOUT, is_gone).unwrap();
+        }
+    }
+    assert!(successes > 0);
+}
+
 /// Runs a command on each of two members while the other is stopped, and then connects them.
 fn run_apart(members: &mut [Node], first: &str, second: &str) {
     members[1].stop().unwrap();

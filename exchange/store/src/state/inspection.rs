@@ -45,9 +45,9 @@ pub(super) struct Inspection {
     pub(super) opener: Opener,
 }
 
-/// What to do with a database.
+/// What a start does with a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum DatabaseAction {
     /// It has all confirmed commits, and the rows of this tally.
     Complete(Tally),
     /// An earlier release has written it, so its rows are taken as they are, with this tally.
@@ -152,23 +152,23 @@ impl Inspection {
         }
     }
 
-    pub(super) fn verdict(&self) -> Verdict {
+    pub(super) fn action(&self) -> DatabaseAction {
         let has_all_commits = self.confirmed.is_none_or(|confirmed| self.commits() >= confirmed.commits);
         let is_of_earlier_release = self.stated.is_none() || self.opener == Opener::EarlierRelease;
         match self.counted {
             Ok(counted) if has_all_commits && self.is_consistent() => {
-                Verdict::Complete(counted.at(self.commits()))
+                DatabaseAction::Complete(counted.at(self.commits()))
             }
             Ok(counted) if has_all_commits && is_of_earlier_release => {
-                Verdict::Adopt(counted.after(self.commits()))
+                DatabaseAction::Adopt(counted.after(self.commits()))
             }
-            _ if self.confirmed.is_none() => Verdict::Refuse,
-            _ if self.is_consistent() || self.opener == Opener::ThisRelease => Verdict::Rebuild,
-            _ => Verdict::Refuse,
+            _ if self.confirmed.is_none() => DatabaseAction::Refuse,
+            _ if self.is_consistent() || self.opener == Opener::ThisRelease => DatabaseAction::Rebuild,
+            _ => DatabaseAction::Refuse,
         }
     }
 
-    /// Returns what is wrong with the database, if the verdict is against it.
+    /// Returns what is wrong with the database, if it is rebuilt or refused.
     pub(super) fn fault(&self, dir: &Path) -> KeyValueError {
         let confirmed = self.confirmed.map_or(0, |confirmed| confirmed.commits);
         match &self.counted {
@@ -203,8 +203,8 @@ mod tests {
 
     #[test]
     fn a_database_is_used_only_if_it_proves_to_be_complete_or_an_earlier_release_wrote_it() {
+        use DatabaseAction::{Adopt, Complete, Rebuild, Refuse};
         use Opener::{EarlierRelease, ThisRelease, Unknown};
-        use Verdict::{Adopt, Complete, Rebuild, Refuse};
         // The stated commits, whose row is "a"; the row that is found; the confirmed commits.
         for (stated, found, confirmed, opener, expected) in [
             (Some(5), Some("a"), Some(5), ThisRelease, Complete(tally(5, "a"))),
@@ -229,7 +229,7 @@ mod tests {
                 confirmed: confirmed.map(|commits| tally(commits, "a")),
                 opener,
             };
-            assert_eq!(inspection.verdict(), expected, "{stated:?} {found:?} {confirmed:?} {opener:?}");
+            assert_eq!(inspection.action(), expected, "{stated:?} {found:?} {confirmed:?} {opener:?}");
         }
     }
 }

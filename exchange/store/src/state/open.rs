@@ -5,7 +5,7 @@ use std::path::Path;
 use super::copies::{Copies, Opened};
 use super::database::{Database, GENERATION};
 use super::files::damaged;
-use super::inspection::{Inspection, StateFiles, Verdict};
+use super::inspection::{DatabaseAction, Inspection, StateFiles};
 use super::journal::{Checkpoint, EncodedChanges, Journal};
 use super::marker::Marker;
 use super::merge::merge;
@@ -24,18 +24,18 @@ pub(super) fn open(dir: &Path, outside: Option<&Path>, may_create: bool) -> Resu
     }
     let inspection = files.inspect()?;
     let mut fault = None;
-    let tally = match inspection.verdict() {
+    let tally = match inspection.action() {
         _ if files.generation.is_none() => create(&mut files, &inspection, may_create)?,
-        Verdict::Complete(tally) => tally,
-        Verdict::Adopt(tally) => {
+        DatabaseAction::Complete(tally) => tally,
+        DatabaseAction::Adopt(tally) => {
             database(&files)?.apply(&EncodedChanges::default(), &tally)?;
             tally
         }
-        Verdict::Rebuild => {
+        DatabaseAction::Rebuild => {
             fault = Some(inspection.fault(dir));
             rebuild(&mut files, &inspection)?
         }
-        Verdict::Refuse => return Err(inspection.fault(dir)),
+        DatabaseAction::Refuse => return Err(inspection.fault(dir)),
     };
     let journal_len = inspection.journal.intact_len.filter(|_| inspection.journal.last == Some(tally));
     if journal_len.is_none() {

@@ -36,6 +36,7 @@ pub(crate) use self::batch::VALUE_LIMIT;
 pub use self::copies::StateReport;
 use self::copies::{CommitId, Copies};
 use self::database::Database;
+pub(crate) use self::database::call_sled;
 use self::maintenance::Maintenance;
 use self::row_key::{row_key, table_of};
 pub(crate) use self::salvage::Salvage;

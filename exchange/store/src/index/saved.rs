@@ -13,6 +13,8 @@ use std::path::Path;
 use super::{BlockLocation, Index, IndexedBlock, LOCATION, RAW_ID, member_key};
 use crate::bytes_at::{array_at, u32_at};
 use crate::entry_file;
+use crate::error::KeyValueError;
+use crate::state::call_sled;
 
 const TABLE: &str = "table";
 const BLOCK: u8 = 0;
@@ -46,7 +48,8 @@ impl Index {
         let tables = self.tables.read();
         let mut sorted: Vec<_> = (0..tables.positions()).flat_map(|position| tables.at(position)).collect();
         sorted.sort_unstable_by_key(|(key, _)| *key);
-        catch_panics(|| {
+        let path = dir.join("db");
+        call_sled(&path, || {
             let db = open_database(dir)?;
             let (blocks, members) = (db.open_tree("blocks")?, db.open_tree("members")?);
             for (key, block) in sorted {
@@ -61,8 +64,9 @@ impl Index {
             }
             db.insert(STAMP, stamp)?;
             db.flush()
-        })?;
-        File::open(dir.join("db"))?.sync_all()
+        })
+        .map_err(into_io_error)?;
+        File::open(path)?.sync_all()
     }
 
     fn read_table(dir: &Path, stamp: u64) -> Option<Self> {
@@ -106,17 +110,14 @@ impl Index {
             }
             Ok(Some(index))
         };
-        if dir.join("db").exists() { catch_panics(read).ok()? } else { None }
+        let path = dir.join("db");
+        if path.exists() { call_sled(&path, read).ok()? } else { None }
     }
 }
 
-/// Calls a function of sled and converts its panics to errors.
-fn catch_panics<T>(call: impl FnOnce() -> sled::Result<T>) -> io::Result<T> {
-    let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(call));
-    Ok(outcome.map_err(|panic| {
-        let cause = panic.downcast_ref::<String>().map_or("no cause is known", String::as_str);
-        io::Error::other(format!("sled has failed: {cause}"))
-    })??)
+/// Converts an error, and keeps the kind of an I/O error, which shows a full disk.
+fn into_io_error(error: KeyValueError) -> io::Error {
+    if let KeyValueError::Io { source, .. } = error { source } else { io::Error::other(error) }
 }
 
 fn open_database(dir: &Path) -> sled::Result<sled::Db> {

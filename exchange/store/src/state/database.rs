@@ -48,7 +48,7 @@ impl Database {
         let path = dir.join(FILE);
         wait_until_closed(dir)?;
         let config = sled::Config::new().path(dir).cache_capacity(CACHE).use_compression(false);
-        let db = call(&path, || config.flush_every_ms(Some(1000)).open())?;
+        let db = call_sled(&path, || config.flush_every_ms(Some(1000)).open())?;
         match File::open(&path) {
             Ok(file) => Ok(Self { path, db: Some(db), file }),
             Err(error) => {
@@ -132,7 +132,7 @@ impl Database {
 
     fn call<T>(&self, run: impl FnOnce(&sled::Db) -> sled::Result<T>) -> Result<T, KeyValueError> {
         let db = self.db.as_ref().expect("the database is open until it is dropped");
-        call(&self.path, || run(db))
+        call_sled(&self.path, || run(db))
     }
 }
 
@@ -154,7 +154,7 @@ impl Rows {
         next: fn(&mut sled::Iter) -> Option<sled::Result<RawRow>>,
     ) -> Option<Result<RawRow, KeyValueError>> {
         let rows = self.rows.as_mut()?;
-        let mut rows = std::iter::from_fn(|| call(&self.path, || next(rows).transpose()).transpose());
+        let mut rows = std::iter::from_fn(|| call_sled(&self.path, || next(rows).transpose()).transpose());
         rows.find(|row| !matches!(row, Ok((key, _)) if key == TALLY || key == OPENED))
     }
 }
@@ -218,8 +218,8 @@ fn close<T>(handle: T) {
     let _ = catch_unwind(AssertUnwindSafe(|| drop(handle)));
 }
 
-/// Calls sled, and tells errors of the system from a damaged database.
-fn call<T>(path: &Path, run: impl FnOnce() -> sled::Result<T>) -> Result<T, KeyValueError> {
+/// Calls sled, catches its panics, and tells errors of the system from a damaged database.
+pub(crate) fn call_sled<T>(path: &Path, run: impl FnOnce() -> sled::Result<T>) -> Result<T, KeyValueError> {
     match catch_unwind(AssertUnwindSafe(run)) {
         Ok(Ok(value)) => Ok(value),
         // Sled has no type for this cause.

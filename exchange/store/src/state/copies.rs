@@ -61,7 +61,7 @@ pub(super) struct Copies {
     pub(super) reserve_file: ReserveFile,
     /// True if all rows should be read and checked.
     pub(super) is_scrub_due: AtomicBool,
-    /// True if the journal has grown so much that a checkpoint cannot wait for the maintenance.
+    /// True if the journal is overwritten or so large that a checkpoint cannot wait for the maintenance.
     pub(super) is_checkpoint_overdue: AtomicBool,
 }
 
@@ -195,7 +195,7 @@ impl Copies {
             (commits.last_id, commits.failure.is_none() && !commits.unconfirmed.is_empty())
         };
         if has_unconfirmed {
-            let synced = self.database.load().sync();
+            let synced = self.sync_database(&files);
             let mut commits = self.commits.lock();
             match synced {
                 Ok(()) => {
@@ -218,7 +218,7 @@ impl Copies {
     ) -> Result<(), KeyValueError> {
         commits.check()?;
         if !commits.unconfirmed.is_empty() {
-            self.database.load().sync().inspect_err(|fault| commits.fail(duplicate(fault)))?;
+            self.sync_database(files).inspect_err(|fault| commits.fail(duplicate(fault)))?;
             self.record(files, commits.take_until(commits.last_id));
         }
         Ok(())
@@ -252,14 +252,22 @@ impl Copies {
         }
     }
 
+    /// Syncs the database. That confirms nothing if its file has become that of another state.
+    fn sync_database(&self, files: &ConfirmedFiles) -> Result<(), KeyValueError> {
+        self.database.load().sync()?;
+        files.witnesses.check_not_overwritten()
+    }
+
     /// Adds confirmed commits to the journal and the witness.
     fn record(&self, files: &mut ConfirmedFiles, confirmed: Vec<Commit>) {
+        // The database may be overwritten too, so the caller waits for a new journal.
+        let is_overwritten = files.doubt_overwritten_journal();
         for commit in confirmed {
             files.journal.iter_mut().for_each(|journal| journal.push(&commit.changes, &commit.tally));
             files.witnesses.current.tally = commit.tally;
         }
         files.write();
-        self.is_checkpoint_overdue.store(files.has_journal_grown(8), Ordering::Relaxed);
+        self.is_checkpoint_overdue.store(is_overwritten || files.has_journal_grown(8), Ordering::Relaxed);
     }
 
     fn replace_if_failed(
@@ -377,6 +385,13 @@ impl ConfirmedFiles {
         self.witnesses.current.journal_len = written.unwrap_or(0);
         let _ = self.witnesses.write();
         self.is_dirty = true;
+    }
+
+    /// Asks for a checkpoint and returns true if another program has written the journal. The next write hides that.
+    pub(super) fn doubt_overwritten_journal(&mut self) -> bool {
+        let is_overwritten = self.journal.as_ref().is_some_and(Journal::is_overwritten);
+        self.is_journal_doubtful |= is_overwritten;
+        is_overwritten
     }
 
     /// Returns true if the journal is about `factor` times as large as a checkpoint would be.

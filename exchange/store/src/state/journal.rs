@@ -113,6 +113,12 @@ impl Journal {
         is_deleted(&self.file, &self.path)
     }
 
+    /// Returns true if the file has a length that no write of this process explains, not even a partial one.
+    pub(super) fn is_overwritten(&self) -> bool {
+        let expected = self.written..=self.written.saturating_add(len_u64(&self.unwritten));
+        self.file.metadata().is_ok_and(|found| !expected.contains(&found.len()))
+    }
+
     pub(super) const fn written_len(&self) -> u64 {
         self.written
     }

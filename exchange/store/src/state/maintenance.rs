@@ -71,7 +71,8 @@ impl Maintenance {
         }
         // After the checkpoint, which can still read such a database.
         let database = copies.database.load_full();
-        if let Err(fault) = database.check_exists() {
+        let checked = copies.files.lock().witnesses.check_not_overwritten();
+        if let Err(fault) = checked.and_then(|()| database.check_exists()) {
             copies.distrust(&database, fault);
         }
         copies.heal()
@@ -157,7 +158,8 @@ impl Maintenance {
 /// Makes the journal durable, without keeping commits waiting.
 pub(super) fn sync_journal(copies: &Copies) {
     let mut files = copies.files.lock();
-    if !files.is_dirty {
+    files.doubt_overwritten_journal();
+    if !files.is_dirty || files.witnesses.check_not_overwritten().is_err() {
         return;
     }
     files.write();

@@ -1,5 +1,7 @@
 //! Tests of a state with damaged files and a failing database.
 
+mod overwritten;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -5,20 +5,22 @@
 //! which a disk writes atomically.
 
 use std::fs::File;
-use std::io::Read;
+use std::io::ErrorKind;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::database::{self, Database};
 use super::files::{self, at, damaged, seal, unseal};
+use super::journal;
 use super::marker::LastOpening;
 use super::tally::Tally;
-use crate::bytes_at::{is_deleted, len_u64, u64_at};
+use crate::bytes_at::{is_deleted, u64_at};
 use crate::error::KeyValueError;
 
 const NAME: &str = "COMMITS";
 const MAGIC: &[u8] = b"POPCOMMT";
 const BODY_LEN: usize = 5 * 8 + Tally::LEN;
+const FILE_LEN: usize = MAGIC.len() + BODY_LEN + 4;
 
 /// The program that has opened the database last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -97,25 +99,32 @@ impl Witness {
 struct WitnessFile {
     path: PathBuf,
     file: File,
+    /// What this process has written last. `None` before the first write, and after a failed one.
+    written: Option<Witness>,
 }
 
 impl WitnessFile {
     fn open(dir: &Path) -> Result<Self, KeyValueError> {
         let path = dir.join(NAME);
         let file = File::options().read(true).write(true).create(true).truncate(false).open(&path);
-        Ok(Self { file: file.map_err(at(&path))?, path })
+        Ok(Self { file: file.map_err(at(&path))?, path, written: None })
     }
 
     /// Returns the content, or `None` if the file is new or damaged.
     fn read(&self) -> Result<Option<Witness>, KeyValueError> {
-        let mut bytes = Vec::new();
-        let len = len_u64(&Witness::default().encode());
-        (&self.file).take(len).read_to_end(&mut bytes).map_err(at(&self.path))?;
-        Ok(Witness::decode(&bytes))
+        let mut bytes = [0; FILE_LEN];
+        match self.file.read_exact_at(&mut bytes, 0) {
+            Ok(()) => Ok(Witness::decode(&bytes)),
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(None),
+            Err(error) => Err(at(&self.path)(error)),
+        }
     }
 
-    fn write(&self, bytes: &[u8]) -> Result<(), KeyValueError> {
-        self.file.write_all_at(bytes, 0).map_err(at(&self.path))
+    fn write(&mut self, witness: &Witness) -> Result<(), KeyValueError> {
+        self.written = None;
+        self.file.write_all_at(&witness.encode(), 0).map_err(at(&self.path))?;
+        self.written = Some(*witness);
+        Ok(())
     }
 }
 
@@ -173,12 +182,28 @@ impl Witnesses {
         let is_same_folder = locked.dev() == found.dev() && locked.ino() == found.ino();
         let has_other_witness = is_deleted(&self.own.file, &self.own.path) && self.own.path.exists();
         if !is_same_folder || has_other_witness {
-            return Err(damaged(
-                &self.dir,
-                "it was replaced while it was in use; restart the node to use the new one",
-            ));
+            return Err(self.replaced());
+        }
+        self.check_not_overwritten()
+    }
+
+    /// Returns an error if another program has copied a state over the files, which keeps their inodes. Costs one read.
+    pub(super) fn check_not_overwritten(&self) -> Result<(), KeyValueError> {
+        // A witness that is damaged or cannot be read shows no other state, and is written again.
+        let Some((written, found)) = self.own.written.zip(self.own.read().ok().flatten()) else {
+            return Ok(());
+        };
+        // A disk that drops a write brings back an earlier witness too, but not the journal that belongs to it.
+        let has_its_journal =
+            || self.dir.join(journal::NAME).metadata().is_ok_and(|file| file.len() == found.journal_len);
+        if found.generation != written.generation || (found.tally != written.tally && has_its_journal()) {
+            return Err(self.replaced());
         }
         Ok(())
+    }
+
+    fn replaced(&self) -> KeyValueError {
+        damaged(&self.dir, "it was replaced while it was in use; restart the node to use the new one")
     }
 
     /// Returns the generation, if the state has a valid witness.
@@ -215,8 +240,8 @@ impl Witnesses {
     }
 
     /// Writes and syncs the witness in the state's own folder.
-    fn write_durably(&self) -> Result<(), KeyValueError> {
-        self.own.write(&self.current.encode())?;
+    fn write_durably(&mut self) -> Result<(), KeyValueError> {
+        self.own.write(&self.current)?;
         self.own.file.sync_data().map_err(at(&self.own.path))
     }
 
@@ -240,10 +265,9 @@ impl Witnesses {
         self.write_durably()
     }
 
-    pub(super) fn write(&self) -> Result<(), KeyValueError> {
-        let bytes = self.current.encode();
-        self.own.write(&bytes)?;
-        self.outside.iter().try_for_each(|outside| outside.write(&bytes))
+    pub(super) fn write(&mut self) -> Result<(), KeyValueError> {
+        self.own.write(&self.current)?;
+        self.outside.iter_mut().try_for_each(|outside| outside.write(&self.current))
     }
 }
 

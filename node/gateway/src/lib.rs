@@ -144,6 +144,7 @@ pub mod internal {
     pub use crate::released::to_zone_handler;
     pub use crate::request::range::RangeSpec;
     pub use crate::request::visitor::Visitor;
+    pub use crate::response::error::text_error;
     pub use crate::route::handler::{FileSource, HandlerContext, HostHandler, OfferedEntry, ReuseOffer};
     pub use crate::route::host_table::{Claim, ClaimSource, HostTable, Owner};
     pub use crate::route::{Route, Router};

@@ -6,7 +6,7 @@ pub(crate) mod codec;
 mod content_range;
 pub(crate) mod directory;
 pub(crate) mod disposition;
-mod error;
+pub(crate) mod error;
 pub(crate) mod file;
 pub(crate) mod raw;
 pub(crate) mod redirects;

@@ -2,6 +2,10 @@
 
 use http::{HeaderValue, Response, StatusCode, header};
 use pop_gateway::hosts::Body;
+use pop_gateway::internal::text_error;
+
+/// The `Retry-After` value for a request that a zone has rejected, in seconds.
+const RETRY_AFTER: u64 = 5;
 
 /// The reason why a response or its body is missing. Clients see the message, so it does not name the origin.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,8 +43,7 @@ pub(crate) enum Failure {
 impl Failure {
     /// Returns the response for the client.
     pub(crate) fn to_response(&self) -> Response<Body> {
-        let mut response = Response::new(Body::from(format!("{self}\n")));
-        *response.status_mut() = match self {
+        let status = match self {
             Self::Unreachable | Self::WrongLength | Self::WrongDigest | Self::WrongRange | Self::Gone => {
                 StatusCode::BAD_GATEWAY
             }
@@ -50,14 +53,13 @@ impl Failure {
             Self::Busy | Self::Silent | Self::TrafficCap => StatusCode::SERVICE_UNAVAILABLE,
             Self::Status(status) | Self::Denied { status, .. } => *status,
         };
+        let is_rejected = matches!(self, Self::Busy | Self::Silent);
+        let mut response = text_error(status, self.to_string(), is_rejected.then_some(RETRY_AFTER));
         let headers = response.headers_mut();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
-        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         if matches!(self, Self::Denied { status: StatusCode::METHOD_NOT_ALLOWED, .. }) {
             headers.insert(header::ALLOW, HeaderValue::from_static("GET, HEAD, OPTIONS"));
         }
-        if matches!(self, Self::Busy | Self::Silent) {
-            headers.insert(header::RETRY_AFTER, HeaderValue::from_static("5"));
+        if is_rejected {
             // The idle connections of all rejected clients would use up those of the gateway.
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }

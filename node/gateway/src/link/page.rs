@@ -2,12 +2,15 @@
 
 use axum::body::Body;
 use http::request::Parts;
-use http::{HeaderValue, Response, StatusCode, header};
+use http::{Response, StatusCode, header};
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use pop_dag::unixfs::{self, EntryKind, Resolved};
 use pop_dag::{BlockSource, is_leaf};
 use pop_units::ByteCount;
+
+use crate::error::{ErrorCaching, HttpError};
+use crate::pages;
 
 /// The header by which a server says that the browser uses HTTPS.
 pub(super) const ENCRYPTED: &str = "pop-encrypted";
@@ -61,7 +64,7 @@ pub(super) fn render(
             (EntryKind::Symlink | EntryKind::Value, _) => html! { (label) span { "link, left out" } },
         }
     };
-    Ok(document(
+    let page = document(
         &visible(name),
         &html! {
             @if is_folder {
@@ -79,7 +82,10 @@ pub(super) fn render(
                 @if !head.headers.contains_key(ENCRYPTED) { " It is not encrypted: others in this network may see the files." }
             } }
         },
-    ))
+    );
+    let mut response = Response::new(Body::from(page.into_string()));
+    response.headers_mut().insert(header::CONTENT_TYPE, pages::HTML);
+    Ok(response)
 }
 
 /// Returns the page for an error. It does not tell a wrong secret from a link that has ended.
@@ -90,9 +96,8 @@ pub(super) fn refusal(status: StatusCode) -> Response<Body> {
         StatusCode::SERVICE_UNAVAILABLE => "The sender is offline, or has reached its monthly traffic cap.",
         _ => "The share has ended, or the link is incomplete.",
     };
-    let mut response = document("Not available", &html! { p { (text) } });
-    *response.status_mut() = status;
-    response
+    let error = HttpError::new(status, text).with_caching(ErrorCaching::Never);
+    error.into_page(|message| document("Not available", &html! { p { (message) } }))
 }
 
 /// Replaces the characters with which a name could hide its ending.
@@ -105,15 +110,12 @@ fn visible(name: &str) -> String {
     )
 }
 
-fn document(title: &str, body: &Markup) -> Response<Body> {
-    let page = html! {
+fn document(title: &str, body: &Markup) -> Markup {
+    html! {
         (DOCTYPE)
         html lang="en" {
             head { meta name="viewport" content="width=device-width"; title { (title) } style { (PreEscaped(STYLE)) } }
             body { h1 { bdi { (title) } } (body) }
         }
-    };
-    let mut response = Response::new(page.into_string().into());
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/html; charset=utf-8"));
-    response
+    }
 }

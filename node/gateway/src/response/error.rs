@@ -1,7 +1,8 @@
-//! Error responses in HTML, JSON or plain text, and how long caches may store them.
+//! The renderer of the error responses of the gateway, zones and links, and how long caches may store them.
 
 use axum::body::Body;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
+use maud::Markup;
 
 use crate::error::{ErrorCaching, HttpError};
 use crate::request::accept;
@@ -19,20 +20,33 @@ impl HttpError {
     /// Converts the error to a response in the format that the request's headers prefer: HTML, JSON or plain text.
     pub(crate) fn into_response_for(self, request: &HeaderMap) -> Response<Body> {
         let (kind, body) = self.format_body(request);
+        let is_page = kind == pages::HTML;
+        let mut response = self.render(kind, body);
+        if is_page {
+            response.headers_mut().insert(header::CONTENT_SECURITY_POLICY, pages::POLICY);
+        }
+        if !response.status().is_redirection() {
+            headers::add_vary(response.headers_mut(), "Accept");
+        }
+        response
+    }
+
+    /// Converts the error to a page for every client. `layout` gets the message, and the route sets the security policy.
+    pub(crate) fn into_page(self, layout: impl FnOnce(&str) -> Markup) -> Response<Body> {
+        let page = layout(&self.message);
+        self.render(pages::HTML, page.into_string())
+    }
+
+    /// Returns the response with the status, the headers and the caching of the error, and a body of this media type.
+    fn render(self, kind: HeaderValue, body: String) -> Response<Body> {
         let Self(details) = self;
         let directive = cache_control(details.status, details.caching);
         let mut response = Response::new(Body::from(body));
         *response.status_mut() = details.status;
         let headers = response.headers_mut();
         *headers = details.headers;
-        if kind == pages::HTML {
-            headers.insert(header::CONTENT_SECURITY_POLICY, pages::POLICY);
-        }
         headers.insert(header::CONTENT_TYPE, kind);
         headers.entry(header::CACHE_CONTROL).or_insert(directive);
-        if !details.status.is_redirection() {
-            headers::add_vary(headers, "Accept");
-        }
         response
     }
 
@@ -51,13 +65,27 @@ impl HttpError {
         if !self.status.is_redirection() && accept::accepts_html(request) {
             return (pages::HTML, pages::error_page(self.status, &self.message, &self.hint).into_string());
         }
-        let text = if self.hint.is_empty() {
+        (TEXT, self.to_text())
+    }
+
+    /// Returns the message and the hint, each on its own line.
+    fn to_text(&self) -> String {
+        if self.hint.is_empty() {
             format!("{}\n", self.message)
         } else {
             format!("{}\n{}\n", self.message, self.hint)
-        };
-        (TEXT, text)
+        }
     }
+}
+
+/// Returns an error response in plain text for every client, which no cache stores. `retry_after` is in seconds.
+pub fn text_error(status: StatusCode, message: String, retry_after: Option<u64>) -> Response<Body> {
+    let mut error = HttpError::new(status, message).with_caching(ErrorCaching::Never);
+    if let Some(seconds) = retry_after {
+        error = error.with_retry_after(seconds);
+    }
+    let text = error.to_text();
+    error.render(TEXT, text)
 }
 
 /// Returns the `Cache-Control` value for an error. It is always set, because caches would otherwise apply heuristics.
@@ -78,6 +106,34 @@ fn cache_control(status: StatusCode, caching: ErrorCaching) -> HeaderValue {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Returns the status, the sorted headers and the body.
+    async fn describe(response: Response<Body>) -> String {
+        let (head, body) = response.into_parts();
+        let mut lines: Vec<_> =
+            head.headers.iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap())).collect();
+        lines.sort();
+        let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+        format!("{} | {} | {}", head.status.as_u16(), lines.join(" | "), str::from_utf8(&body).unwrap())
+    }
+
+    #[tokio::test]
+    async fn an_error_in_plain_text_is_never_stored_and_does_not_vary() {
+        let common = "cache-control: no-store | content-type: text/plain; charset=utf-8";
+        let invalid = text_error(StatusCode::BAD_REQUEST, "<path>".to_owned(), None);
+        assert_eq!(describe(invalid).await, format!("400 | {common} | <path>\n"));
+        let busy = text_error(StatusCode::SERVICE_UNAVAILABLE, "busy".to_owned(), Some(5));
+        assert_eq!(describe(busy).await, format!("503 | {common} | retry-after: 5 | busy\n"));
+    }
+
+    #[tokio::test]
+    async fn a_page_has_the_escaped_message() {
+        let error = HttpError::new(StatusCode::NOT_FOUND, "<b>");
+        assert_eq!(
+            describe(error.into_page(|message| maud::html! { p { (message) } })).await,
+            "404 | cache-control: no-store | content-type: text/html; charset=utf-8 | <p>&lt;b&gt;</p>"
+        );
+    }
 
     #[test]
     fn each_status_has_its_cache_control() {

@@ -3,10 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use pop_serving::internal::is_host_name;
 use pop_upstream::BaseUrl;
-
-/// The maximum length of a DNS name.
-const MAX_NAME: usize = 253;
 
 /// A zone, written as `NAME=ORIGIN[;path=/PREFIX/][;share]`.
 ///
@@ -168,11 +166,6 @@ pub fn matches_wildcard(name: &str, host: &str) -> bool {
 /// Returns whether a text is a DNS name, or `*.` and a DNS name.
 pub(crate) fn is_host_pattern(text: &str) -> bool {
     is_host_name(text.strip_prefix("*.").unwrap_or(text))
-}
-
-/// Returns whether a text is a DNS name without a dot at its end.
-pub(crate) fn is_host_name(text: &str) -> bool {
-    text.len() <= MAX_NAME && text.split('.').all(|label| is_word(label, "-_"))
 }
 
 /// Returns a prefix with a slash at its end.

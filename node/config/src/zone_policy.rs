@@ -16,6 +16,7 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
+use pop_serving::internal::is_host_name;
 use pop_units::HumanDuration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,7 @@ use serde_json::{Map, Value};
 
 pub use self::mirror::MirrorKind;
 pub use self::rule::{ZoneRule, is_outside};
-use super::zone::{Zone, is_host_name, is_host_pattern, normalize_label};
+use super::zone::{Zone, is_host_pattern, normalize_label};
 
 /// The value of [`ZonePolicy::host`] that stands for the visitor's host.
 const KEEP: &str = "keep";

@@ -6,6 +6,7 @@
 mod body_key;
 mod cid;
 mod header_fields;
+mod host_name;
 mod lists;
 mod path_pattern;
 mod redirects;
@@ -26,6 +27,7 @@ pub mod internal {
     pub use crate::body_key::{BodyKey, PasswordHash};
     pub use crate::cid::{MAX_LABEL, is_ipns_label, is_ipns_name, parse_any_base};
     pub use crate::header_fields::{RequestCookie, coding_weight, cookies, if_range_holds};
+    pub use crate::host_name::is_host_name;
     pub use crate::lists::{ContentLists, Denied};
     pub use crate::path_pattern::{PathPattern, Placeholders, RulePath};
     pub use crate::redirects::RedirectRule;

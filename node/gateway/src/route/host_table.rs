@@ -2,11 +2,10 @@
 
 use std::collections::HashMap;
 
+use pop_serving::internal::is_host_name;
+
 use crate::request::client::parse_address;
 use crate::request::host::is_gateway_host;
-
-/// The length of the longest DNS name, in bytes.
-const MAX_NAME: usize = 253;
 
 /// A site or a zone that wants the paths below a prefix.
 pub trait Claim {
@@ -117,6 +116,7 @@ impl<C: Claim> HostTable<C> {
 
     /// Returns the claim of the longest wildcard for a host and a path.
     pub fn wildcard(&self, host: &str, path: &str) -> Option<&C> {
+        // A zone with a wildcard tells the host to its origin, which must not get arbitrary text.
         if self.wildcards.is_empty() || !is_host_name(host) {
             return None;
         }
@@ -186,13 +186,6 @@ impl<C: Claim> PathClaims<C> {
         let spelled = longer.filter_map(|prefix| self.by_path.get(prefix)).filter(|claim| claim.covers(path));
         spelled.max_by_key(|claim| claim.path().len()).or(plain)
     }
-}
-
-/// Returns whether a host could be a DNS name. A wildcard gets no other, because its zone tells the host to the origin.
-fn is_host_name(host: &str) -> bool {
-    let is_word =
-        |label: &str| label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
-    host.len() <= MAX_NAME && host.split('.').all(|label| !label.is_empty() && is_word(label))
 }
 
 #[cfg(test)]

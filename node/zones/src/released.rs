@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use pop_config::internal::matches_wildcard;
 use pop_gateway::hosts::ZoneHandler;
 use pop_gateway::internal::{Owner, to_zone_handler};
 
@@ -21,8 +22,24 @@ impl Zones {
 
     /// Returns the zone with the longest wildcard for a host, which applies only if nothing has exactly this name.
     pub fn lookup_wildcard(&self, host: &str, path: &str) -> Option<Arc<dyn ZoneHandler>> {
-        self.table.read().hosts.wildcard(host, path).map(to_released)
+        let table = self.table.read();
+        let claim = table.hosts.wildcard(host, path);
+        let claim_rank = claim.and_then(|claim| wildcard_rank(claim.handler(), host, path));
+        // The mirrors of registries are not in the table of hosts, because the node gives them one route.
+        let mirrors = table.handlers.iter().filter(|handler| handler.zone.policy.is_registry());
+        let mirror = mirrors.rev().max_by_key(|mirror| wildcard_rank(mirror, host, path));
+        match mirror.filter(|mirror| wildcard_rank(mirror, host, path) > claim_rank) {
+            Some(mirror) => Some(to_released(&ZoneClaim::new(Arc::clone(mirror)))),
+            None => claim.map(to_released),
+        }
     }
+}
+
+/// Returns the lengths of a zone's longest wildcard for a host and of its prefix, or `None` if it does not cover the URL.
+fn wildcard_rank(handler: &Handler, host: &str, path: &str) -> Option<(usize, usize)> {
+    let zone = &handler.zone;
+    let wildcard = zone.hosts().filter(|name| matches_wildcard(name, host)).map(str::len).max()?;
+    zone.covers(path).then(|| (wildcard, zone.config.path().len()))
 }
 
 fn to_released(claim: &ZoneClaim) -> Arc<dyn ZoneHandler> {

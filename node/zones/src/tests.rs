@@ -16,6 +16,7 @@ mod origins;
 mod policies;
 mod purges;
 mod relaying;
+mod released;
 mod reloads;
 mod requests;
 mod reuse;

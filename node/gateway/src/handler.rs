@@ -50,8 +50,10 @@ pub(crate) async fn handle(state: Arc<GatewayState>, request: Request<Body>, pee
     let route = hosted.as_ref().unwrap_or(&state.own_route);
     let mut response = match route.filters.on_request(&state.filters, &visitor, &mut head).await {
         Ok(()) => respond(&state, route, &visitor, head, body).await,
-        Err(error) if route.is_gateway() => own_paths::finish(&state, &head, route.refusal(error, &head)),
-        Err(error) => route.refusal(error, &head),
+        Err(error) if route.is_gateway() => {
+            own_paths::finish(&state, &head, route.refusal(error, &visitor, &head))
+        }
+        Err(error) => route.refusal(error, &visitor, &head),
     };
     route.filters.on_response(&mut response);
     if let Some(counters) = &route.counters {

@@ -171,7 +171,7 @@ impl ZoneHandler for RouteAsZone {
                 self.route.filters.on_request(&FilterState::default(), &context.visitor, &mut head).await;
             let mut response = match verdict {
                 Ok(()) => Arc::clone(&self.handler).respond(Request::from_parts(head, body), context).await,
-                Err(error) => self.route.refusal(error, &head),
+                Err(error) => self.route.refusal(error, &context.visitor, &head),
             };
             self.route.filters.on_response(&mut response);
             if let Some(offer) = response.extensions_mut().remove::<ReuseOffer>() {

@@ -14,6 +14,7 @@ use crate::counters::HostCounters;
 use crate::error::HttpError;
 use crate::filters::{FilterSettings, Filters};
 use crate::hosts::ServedSite;
+use crate::request::visitor::Visitor;
 
 /// The `Retry-After` value of a host that the node cannot serve yet, in seconds.
 const RETRY_AFTER: u64 = 10;
@@ -105,10 +106,11 @@ impl Route {
     }
 
     /// Returns the response for a request that a filter has refused, in the form that the clients of the target understand.
-    pub(crate) fn refusal(&self, error: HttpError, head: &Parts) -> Response<Body> {
+    pub(crate) fn refusal(&self, error: HttpError, visitor: &Visitor, head: &Parts) -> Response<Body> {
         if let Target::Handler(handler) = &self.target
             && error.status.is_client_error()
-            && let Some(mut response) = handler.refusal(head.uri.path(), error.status, &error.message)
+            && let Some(mut response) =
+                handler.refusal(visitor.host_name(), &head.uri, error.status, &error.message)
         {
             response.headers_mut().extend(error.headers.clone());
             return response;

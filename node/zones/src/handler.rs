@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::{BoxFuture, OptionFuture};
-use http::{HeaderValue, Request, Response, StatusCode, header};
+use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::{
     ForwardReason, HandlerContext, HostHandler, LoginChallenge, MissCause, OriginSocket,
@@ -239,7 +239,7 @@ impl HostHandler for Handler {
         self.zone.source.as_mirror().is_none()
     }
 
-    fn refusal(&self, _: &str, status: StatusCode, message: &str) -> Option<Response<Body>> {
+    fn refusal(&self, _: &str, _: &Uri, status: StatusCode, message: &str) -> Option<Response<Body>> {
         self.zone.source.as_mirror().map(|_| mirror::refusal(status, message))
     }
 

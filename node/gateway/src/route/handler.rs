@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use futures::future::BoxFuture;
-use http::{HeaderMap, Request, Response, StatusCode};
+use http::{HeaderMap, Request, Response, StatusCode, Uri};
 use pop_dag::{Buf, Cid};
 use pop_units::ByteCount;
 
@@ -30,7 +30,13 @@ pub trait HostHandler: Send + Sync + 'static {
     }
 
     /// Returns the refusal of a filter in the handler's own form, if its clients need that to show the message.
-    fn refusal(&self, _path: &str, _status: StatusCode, _message: &str) -> Option<Response<Body>> {
+    fn refusal(
+        &self,
+        _host: &str,
+        _uri: &Uri,
+        _status: StatusCode,
+        _message: &str,
+    ) -> Option<Response<Body>> {
         None
     }
 }

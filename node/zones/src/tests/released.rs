@@ -21,3 +21,14 @@ async fn the_mirror_of_a_registry_is_found_by_its_wildcard_unless_a_zone_has_a_l
     assert_eq!(is_mirror("mirror.test"), None);
     assert!(node.zones.lookup("x.mirror.test", "/v2/x").is_none());
 }
+
+#[tokio::test]
+async fn a_refused_stranger_counts_for_the_mirror_that_it_has_asked_for() {
+    let (_origin, node) = super::mirrors::start("oci").await;
+    for (target, requests) in
+        [("/v2/", 0), ("/v2/x/manifests/1?ns=other.example", 0), ("/v2/x/manifests/1", 1)]
+    {
+        assert_eq!(node.get(target, "").await.status, 403, "{target}");
+        assert_eq!(node.zones.stats()[0].requests, requests, "{target}");
+    }
+}

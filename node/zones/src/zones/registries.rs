@@ -84,8 +84,15 @@ pub(super) fn without_name(scope: &PurgeScope, name: &str) -> PurgeScope {
 }
 
 impl HostHandler for Registries {
-    fn refusal(&self, path: &str, status: StatusCode, message: &str) -> Option<Response<Body>> {
-        Some(to_registry_response(refusal(status, message), path, Some(message)))
+    fn refusal(&self, host: &str, uri: &Uri, status: StatusCode, message: &str) -> Option<Response<Body>> {
+        let mut response = to_registry_response(refusal(status, message), uri.path(), Some(message));
+        // The shared route has no counters, and the operator looks for refused clients in the statistics of the mirror.
+        if !is_probe(uri)
+            && let Some((handler, _)) = select(&self.0, host, &mut uri.clone())
+        {
+            response.extensions_mut().insert(Arc::clone(&handler.zone.counters));
+        }
+        Some(response)
     }
 
     fn respond(
@@ -94,7 +101,7 @@ impl HostHandler for Registries {
         context: HandlerContext,
     ) -> BoxFuture<'static, Response<Body>> {
         Box::pin(async move {
-            let is_probe = matches!(request.uri().path(), "/v2" | "/v2/");
+            let is_probe = is_probe(request.uri());
             let Some((handler, naming)) =
                 select(&self.0, context.visitor.host_name(), request.uri_mut()).filter(|_| !is_probe)
             else {
@@ -118,6 +125,11 @@ impl HostHandler for Registries {
             response
         })
     }
+}
+
+/// Returns whether a request only asks whether this is a registry.
+fn is_probe(uri: &Uri) -> bool {
+    matches!(uri.path(), "/v2" | "/v2/")
 }
 
 /// Answers the question whether this is a registry, or a request for a registry that the node does not mirror.

@@ -6,6 +6,7 @@ mod cluster;
 mod collapsing;
 mod damage;
 mod earlier_entries;
+mod holders;
 mod isolation;
 mod large_files;
 mod logins;

@@ -6,6 +6,7 @@ mod filters;
 mod formats;
 mod headers;
 mod host_commands;
+mod host_service;
 mod payment;
 mod prepared;
 mod retrieval;

@@ -1,0 +1,145 @@
+//! The terms of sites, the readiness and the commands that a node provides through [`HostService`].
+
+use std::path::PathBuf;
+use std::sync::Mutex;
+
+use async_trait::async_trait;
+use pop_serving::SharedBlocks;
+use pop_serving::internal::{BodyKey, PasswordHash};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::content::Content;
+use crate::hosts::service::{SiteTerms, served_site};
+use crate::hosts::{
+    DeployBody, HostError, HostService, Hosted, ServedSite, SiteAction, SiteCommand, SiteVersion,
+};
+
+const HOST: (&str, &str) = ("host", "www.example");
+/// `user:right` in Base64.
+const LOGIN: (&str, &str) = ("authorization", "Basic dXNlcjpyaWdodA==");
+
+/// A node with the site `www.example`, whose terms can change. It has only version 1, and is never ready.
+struct MemoryHosts {
+    blocks: Arc<MemoryBlocks>,
+    version: Arc<SiteVersion>,
+    terms: Mutex<SiteTerms>,
+    /// The commands that have reached it.
+    commands: Mutex<Vec<SiteCommand>>,
+}
+
+#[async_trait]
+impl Content for MemoryHosts {
+    fn blocks(&self) -> SharedBlocks {
+        self.blocks.clone()
+    }
+
+    fn removal_count(&self) -> u64 {
+        0
+    }
+
+    fn hosted(&self, host: &str, _: &str) -> Option<Hosted> {
+        self.site(host).map(|site| Hosted::Site(site.into_version()))
+    }
+
+    fn hosts(&self) -> Option<&dyn HostService> {
+        Some(self)
+    }
+}
+
+#[async_trait]
+impl HostService for MemoryHosts {
+    fn site(&self, host: &str) -> Option<ServedSite> {
+        (host == HOST.1).then(|| served_site(Arc::clone(&self.version), self.terms.lock().unwrap().clone()))
+    }
+
+    fn signing_key_file(&self) -> Option<PathBuf> {
+        None
+    }
+
+    fn is_ready(&self) -> bool {
+        false
+    }
+
+    async fn run(&self, command: SiteCommand, _body: DeployBody) -> Result<Value, HostError> {
+        let exists = command.version == Some(1);
+        self.commands.lock().unwrap().push(command);
+        if exists { Ok(json!("done")) } else { Err(HostError::Missing("no such version".to_owned())) }
+    }
+}
+
+fn start(settings: GatewaySettings) -> (Arc<GatewayState>, Arc<MemoryHosts>) {
+    let SampleContent { blocks, root, .. } = sample_content();
+    let version =
+        SiteVersion { root: root.parse().unwrap(), variants: None, fallbacks: Vec::new(), headers: None };
+    let hosts = Arc::new(MemoryHosts {
+        blocks: Arc::new(blocks),
+        version: Arc::new(version),
+        terms: Mutex::default(),
+        commands: Mutex::default(),
+    });
+    (Arc::new(GatewayState::new(settings, hosts.clone())), hosts)
+}
+
+/// Requests a file until its response can be prepared, and returns the last headers.
+async fn warm(state: &Arc<GatewayState>, headers: &[(&str, &str)]) -> HeaderMap {
+    for _ in 0..3 {
+        assert_eq!(get(state, "GET", "/a.txt", headers).await.2, b"hello");
+    }
+    get(state, "GET", "/a.txt", headers).await.1
+}
+
+#[tokio::test]
+async fn a_new_password_guards_a_file_whose_response_is_prepared() {
+    let (state, hosts) = start(settings());
+    warm(&state, &[HOST]).await;
+    assert_eq!(state.prepared.table.len(), 1);
+    hosts.terms.lock().unwrap().password = Some(PasswordHash::new("right"));
+    assert_eq!(get(&state, "GET", "/a.txt", &[HOST]).await.0, 401);
+}
+
+#[tokio::test]
+async fn the_response_to_a_login_is_not_shared() {
+    let (state, hosts) = start(settings());
+    hosts.terms.lock().unwrap().password = Some(PasswordHash::new("right"));
+    let headers = warm(&state, &[HOST, LOGIN]).await;
+    assert!(header_text(&headers, "cache-control").starts_with("private"), "{headers:?}");
+    assert_eq!(get(&state, "GET", "/a.txt", &[HOST]).await.0, 401);
+}
+
+#[tokio::test]
+async fn a_signed_site_is_closed_while_the_node_has_no_keys() {
+    let (state, hosts) = start(settings());
+    warm(&state, &[HOST]).await;
+    hosts.terms.lock().unwrap().key = Some(BodyKey::random());
+    assert_eq!(get(&state, "GET", "/a.txt", &[HOST]).await.0, 503);
+}
+
+#[tokio::test]
+async fn a_node_that_is_not_ready_fails_the_health_check() {
+    assert_eq!(status(&start(settings()).0, READY_PATH).await, 503);
+}
+
+#[tokio::test]
+async fn a_command_reaches_the_node_only_with_a_token_for_its_site() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("tokens");
+    std::fs::write(&file, "deploy-deploy-deploy deploy=www.example\n").unwrap();
+    let uploads = UploadSettings { token_file: Some(file), max_size: ByteCount::MIB, quota: None };
+    let (state, hosts) = start(GatewaySettings { uploads: Some(uploads), ..settings() });
+    for (path, token, expected) in [
+        ("/.pop/rollback/www.example?version=1", "Bearer unknown-unknown-unknown", 401),
+        ("/.pop/rollback/b.example?version=1", "Bearer deploy-deploy-deploy", 403),
+        ("/.pop/rollback/www.example?version=1", "Bearer deploy-deploy-deploy", 200),
+        ("/.pop/rollback/www.example?version=2", "Bearer deploy-deploy-deploy", 404),
+    ] {
+        assert_eq!(get(&state, "POST", path, &[HOST, ("authorization", token)]).await.0, expected, "{path}");
+    }
+    let rollback = |version| SiteCommand {
+        action: SiteAction::Rollback,
+        site: HOST.1.to_owned(),
+        version: Some(version),
+        ..SiteCommand::default()
+    };
+    assert_eq!(*hosts.commands.lock().unwrap(), [rollback(1), rollback(2)]);
+}

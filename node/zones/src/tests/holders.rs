@@ -1,0 +1,109 @@
+//! A zone for the cluster: one member holds it, and a remote one serves it without knowing its origin.
+
+use super::policies::set_policy;
+use super::*;
+use crate::MemberOrder;
+use crate::internal::{Asker, ClusterLinks, ClusterZones, KnownMember};
+use crate::published::FOLDER;
+
+const HOLDER: &str = "holder";
+/// What the two members are to each other.
+const INVITED: Asker = Asker { has_seed: false, is_near: false };
+
+/// The links of a member that is alone in its place, and may know a holder.
+struct MemoryLinks {
+    holder: Option<ClusterZones>,
+}
+
+struct Pair {
+    origin: Origin,
+    holder: Node,
+    remote: Node,
+}
+
+impl ClusterLinks for MemoryLinks {
+    fn order(&self, _: &[u8; 32]) -> MemberOrder {
+        MemberOrder::default()
+    }
+
+    fn members(&self) -> Vec<KnownMember> {
+        let member = KnownMember {
+            number: 0,
+            id: HOLDER.to_owned(),
+            name: HOLDER.to_owned(),
+            asker: INVITED,
+            is_reachable: true,
+        };
+        if self.holder.is_some() { vec![member] } else { Vec::new() }
+    }
+
+    fn send_to_holder(
+        &self,
+        _: u32,
+        mut request: Request<Body>,
+        _: bool,
+    ) -> BoxFuture<'static, std::io::Result<Response<Body>>> {
+        let holder = self.holder.clone().unwrap();
+        request.extensions_mut().insert(INVITED);
+        Box::pin(async move { Ok(holder.respond_as_holder(request).await) })
+    }
+}
+
+impl Pair {
+    /// Publishes `a.example` with a policy at the holder, and copies its record to the remote member.
+    async fn new(policy: &str) -> Self {
+        let origin = Origin::new().await;
+        let holder = Node::new(&origin);
+        let links = Arc::new(MemoryLinks { holder: None });
+        let published = ClusterZones::new(&holder.zones, HOLDER.to_owned(), true, links);
+        set_policy(&holder, &origin, policy);
+        assert!(published.publish().await.unwrap());
+
+        let remote = Node::new(&origin);
+        let links = Arc::new(MemoryLinks { holder: Some(published) });
+        let following = ClusterZones::new(&remote.zones, "remote".to_owned(), true, links);
+        remote.zones.set_zones(&[]);
+        for record in holder.zones.cache.records.list(FOLDER) {
+            remote.zones.cache.records.put(&record.key, record.value.to_vec()).await.unwrap();
+        }
+        following.follow();
+        Self { origin, holder, remote }
+    }
+}
+
+#[tokio::test]
+async fn a_holder_fetches_for_a_remote_member_and_both_keep_the_response() {
+    let Pair { origin, holder, remote } = Pair::new("{'cluster': true}").await;
+    assert_eq!(remote.fill(&origin, "/x", FRESH, "one").await.text(), "one");
+    for node in [&holder, &remote] {
+        let answer = node.get("/x", "").await;
+        assert_eq!(answer.text(), "one");
+        assert_eq!(answer.cache_status(), "pop; hit");
+    }
+    assert_eq!(holder.zones.stats()[0].origin_requests, 1);
+    assert_eq!(remote.zones.stats()[0].origin_requests, 0);
+}
+
+#[tokio::test]
+async fn neither_the_holder_nor_the_remote_member_shares_a_private_response() {
+    for (request_headers, response_headers) in
+        [("", "cache-control: private, max-age=3600"), ("authorization: Bearer alice", FRESH)]
+    {
+        let Pair { origin, holder, remote } = Pair::new("{'cluster': true}").await;
+        let request = remote.begin("/x", request_headers);
+        assert!(origin.answer(200, response_headers, "alice").await.contains(request_headers));
+        assert_eq!(finish(request).await.text(), "alice");
+        for node in [&remote, &holder] {
+            assert_eq!(node.fill(&origin, "/x", "cache-control: no-store", "nobody").await.text(), "nobody");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_remote_member_asks_for_a_signature_if_the_holder_does() {
+    for (policy, is_signed) in [("{'cluster': true}", false), ("{'cluster': true, 'signed': true}", true)] {
+        let pair = Pair::new(policy).await;
+        let zone = pair.remote.zones.lookup("a.example", "/x").unwrap();
+        assert_eq!(zone.needs_signature(), is_signed, "{policy}");
+    }
+}

@@ -10,6 +10,7 @@ pub(crate) fn all() -> Vec<Box<dyn Component>> {
         Box::new(crate::state_copies::StateCopiesComponent::default()),
         Box::new(crate::store_health::StoreHealthComponent),
         Box::new(crate::key_files::KeyFilesComponent),
+        Box::new(crate::lost_stores::LostStoresComponent),
         Box::new(crate::in_place::InPlaceComponent),
         Box::new(crate::shares::SharesComponent),
         Box::new(crate::zones::ZonesComponent::default()),

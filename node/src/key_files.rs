@@ -1,4 +1,4 @@
-//! Damaged or lost files with keys, and lost stores, as problems and as findings of `pop doctor`.
+//! Damaged or lost files with keys, as problems and as findings of `pop doctor`.
 //!
 //! A node runs without its default key, because free content needs none. It then makes no priced offers.
 
@@ -8,7 +8,6 @@ use std::path::Path;
 use async_trait::async_trait;
 use pop_config::Config;
 use pop_config::repo::{RepoError, write_private_file};
-use pop_content::internal::StoreMarker;
 use pop_keys::KeystoreError;
 use pop_keys::internal::{find_damage, next_step};
 use pop_net::{Keypair, PeerId};
@@ -34,10 +33,10 @@ impl Component for KeyFilesComponent {
         let owned = node.clone();
         let check = move || {
             record_seed_id(&owned);
-            find_losses(&owned)
+            check_seed(&owned)
         };
         // Fails only if the node is stopping.
-        for finding in node.pool.run(check).await.unwrap_or_default() {
+        if let Some(finding) = node.pool.run(check).await.unwrap_or_default() {
             tracing::warn!(next = finding.next_step, "{}", finding.message);
         }
         Ok(())
@@ -54,7 +53,7 @@ impl Component for KeyFilesComponent {
         let identity = node.pool.run(move || check_identity(&owned.config, &owned.repo)).await;
         diagnosis.findings.extend(identity.ok().flatten());
         let owned = node.clone();
-        diagnosis.findings.extend(node.pool.run(move || find_losses(&owned)).await.unwrap_or_default());
+        diagnosis.findings.extend(node.pool.run(move || check_seed(&owned)).await.unwrap_or_default());
     }
 
     fn diagnose_stopped(&self, config: &Config, repo: &Path) -> Vec<Finding> {
@@ -62,9 +61,7 @@ impl Component for KeyFilesComponent {
         if matches!(folder.try_exists(), Ok(false)) {
             return Vec::new();
         }
-        let others =
-            check_identity(config, repo).into_iter().chain(check_main_store(repo)).chain(check_private(repo));
-        find_damage(&folder, None).iter().map(to_finding).chain(others).collect()
+        find_damage(&folder, None).iter().map(to_finding).chain(check_identity(config, repo)).collect()
     }
 }
 
@@ -95,15 +92,6 @@ fn check_identity(config: &Config, repo: &Path) -> Option<Finding> {
     })
 }
 
-/// Returns the findings about what the node had at an earlier start, and runs without. Blocks the thread.
-fn find_losses(node: &NodeState) -> Vec<Finding> {
-    check_seed(node)
-        .into_iter()
-        .chain(check_main_store(&node.repo))
-        .chain(check_private(&node.repo))
-        .collect()
-}
-
 /// Records the peer ID of a node with a seed, unless an earlier start has done so. Blocks the thread.
 fn record_seed_id(node: &NodeState) {
     let path = node.repo.join(SEED_ID);
@@ -127,40 +115,6 @@ fn check_seed(node: &NodeState) -> Option<Finding> {
         next_step: Some(format!(
             "check identity_ordinal, and compare identity_seed_file with that of another member; if the change is intended, delete {}",
             path.display()
-        )),
-    })
-}
-
-/// Returns an error if both folders of the main store were lost. Blocks the thread.
-fn check_main_store(repo: &Path) -> Option<Finding> {
-    let marker = StoreMarker::of_main(repo);
-    let proof = marker.find_loss()?;
-    Some(Finding {
-        check: "state".to_owned(),
-        status: CheckStatus::Error,
-        message: format!(
-            "the folders state and blocks in {} were lost, with all content, sites and payments",
-            repo.display()
-        ),
-        next_step: Some(format!(
-            "stop the node, and mount the folders or put copies back, or restore a backup into a new repo; to go on with this repo, delete {}",
-            proof.display()
-        )),
-    })
-}
-
-/// Returns an error if the folder with the private content was lost. Blocks the thread.
-fn check_private(repo: &Path) -> Option<Finding> {
-    let folder = repo.join("private");
-    let marker = StoreMarker::of_private(&folder);
-    let proof = marker.find_loss()?;
-    Some(Finding {
-        check: "private".to_owned(),
-        status: CheckStatus::Error,
-        message: format!("the folder {} was lost, with its private content and tickets", folder.display()),
-        next_step: Some(format!(
-            "put a copy of the folder back while the node is stopped, or share the content again; then delete {}",
-            proof.display()
         )),
     })
 }

@@ -21,6 +21,7 @@ mod influx;
 mod ipfs;
 mod key_files;
 pub mod log;
+mod lost_stores;
 mod monitor;
 mod names;
 mod node;

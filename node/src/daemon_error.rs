@@ -103,6 +103,18 @@ pub enum DaemonError {
     /// The signal handlers could not be installed.
     #[error("signals")]
     Signals(#[source] std::io::Error),
+    /// The file system of the repository cannot create further files, whatever its free space.
+    #[error("the file system of the repo has run out of inodes ({free} of {total} are free)")]
+    #[non_exhaustive]
+    NoInodes {
+        /// The number of free inodes.
+        free: u64,
+        /// The number of all inodes.
+        total: u64,
+        /// The step of the start that has failed.
+        #[source]
+        source: Box<DaemonError>,
+    },
 }
 
 impl DaemonError {
@@ -114,6 +126,7 @@ impl DaemonError {
             | Self::Close(_)
             | Self::Traffic(_)
             | Self::Records(_)
+            | Self::NoInodes { .. }
             | Self::Interledger(_) => ErrorCode::Storage,
             // Services try again after this code, and the folder may be mounted by then.
             Self::BackingStore(pop_backing_store::Error::MissingFolder { .. }) => ErrorCode::Storage,
@@ -170,6 +183,9 @@ impl DaemonError {
             | Self::Records(_)
             | Self::Interledger(_)
             | Self::Tx(_) => "check the disk and its free space",
+            Self::NoInodes { .. } => {
+                "delete small files that you do not need, or choose a --repo on another file system; `df -i` shows the inodes"
+            }
             Self::NoRegion => "set at least one, like --regions Global",
             Self::Money(error) => money_hint(error),
             Self::Listen { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {
@@ -205,6 +221,14 @@ impl DaemonError {
             }
         }
     }
+}
+
+/// Returns whether a full disk has caused an error.
+pub(crate) fn is_caused_by_full_disk(error: &(dyn std::error::Error + 'static)) -> bool {
+    let causes = std::iter::successors(Some(error), |error| error.source());
+    causes
+        .filter_map(|cause| cause.downcast_ref::<std::io::Error>())
+        .any(|cause| cause.kind() == std::io::ErrorKind::StorageFull)
 }
 
 /// Returns what the operator can do about an error of the repo.

@@ -32,6 +32,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::{Blueprint, DaemonError, check, listen};
+use crate::daemon_error::is_caused_by_full_disk;
 use crate::dns_discovery;
 use crate::node::NodeState;
 use crate::publish;
@@ -350,7 +351,7 @@ pub(super) async fn start_interledger(
         receiver_seed: rand::random(),
     };
     let interledger = match Interledger::open(money.chain.id(), parts).await {
-        Err(error) if is_disk_full(&error) => {
+        Err(error) if is_caused_by_full_disk(&error) => {
             tracing::error!(
                 "the disk is full, so the accounts with other nodes stay closed until the next start"
             );
@@ -361,14 +362,6 @@ pub(super) async fn start_interledger(
     let run = interledger.clone().run(tasks.workers.clone());
     tasks.spawn("interledger", run.instrument(tracing::info_span!("interledger")));
     Ok(Some(interledger))
-}
-
-/// Returns whether a full disk has caused an error.
-fn is_disk_full(error: &(dyn std::error::Error + 'static)) -> bool {
-    let causes = std::iter::successors(Some(error), |error| error.source());
-    causes
-        .filter_map(|cause| cause.downcast_ref::<std::io::Error>())
-        .any(|cause| cause.kind() == std::io::ErrorKind::StorageFull)
 }
 
 /// Starts the task that settles debts with other nodes, within the spending limit of the deals.

@@ -387,10 +387,13 @@ impl<'a> Lookup<'a> {
         // A member would store its copy of a suspect entry as a validated one.
         let allows_suspect = matches!(failure, Failure::Unreachable | Failure::TimedOut | Failure::Silent)
             && !request.is_from_member();
+        // A fresh one is served, so that an upgrade during an outage of the origin does not take the zone down. A stale one
+        // could reach strangers for as long as the outage lasts.
+        let is_fresh = |entry: &Entry| entry.freshness.reuse(request.traits, now) == Reuse::Fresh;
         self.cache.variants(&request.zone, &request.key).into_iter().find(|entry| {
             let is_allowed = entry.matches(request)
                 && self.may_use(entry)
-                && (allows_suspect || !self.is_suspect(entry))
+                && (!self.is_suspect(entry) || (allows_suspect && is_fresh(entry)))
                 && entry.freshness.replaces(request.traits, status, now);
             let range = Planned::new(request, entry, now).range;
             is_allowed && entry.parts.state.lock().has(&range)

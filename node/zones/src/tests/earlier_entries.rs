@@ -47,7 +47,7 @@ async fn an_earlier_entry_is_not_served_in_place_of_any_response() {
 }
 
 #[tokio::test]
-async fn without_a_response_an_earlier_entry_is_served_to_clients_but_not_to_members() {
+async fn without_a_response_a_fresh_earlier_entry_is_served_to_clients_but_not_to_members() {
     let origin = Origin::new().await;
     let (nodes, _) = cluster(&origin, limits());
     fill_as_earlier(&nodes[0], &origin, TAGGED).await;
@@ -55,6 +55,20 @@ async fn without_a_response_an_earlier_entry_is_served_to_clients_but_not_to_mem
     tokio::spawn(async move { while listener.accept().await.is_ok() {} });
     assert_eq!(nodes[0].get("/x", "").await.text(), "alice");
     assert_eq!(nodes[1].get("/x", "").await.status, 502);
+}
+
+#[tokio::test]
+async fn an_earlier_entry_is_never_served_stale() {
+    for directives in ["", ", stale-if-error=3600", ", stale-while-revalidate=3600"] {
+        let origin = Origin::new().await;
+        let node = Node::new(&origin);
+        let headers = format!("cache-control: max-age=10{directives} | age: 20 | etag: \"1\"");
+        fill_as_earlier(&node, &origin, &headers).await;
+        assert_eq!(node.count_stored("/x").await, 1, "{headers}");
+        let listener = Arc::clone(&origin.0);
+        tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+        assert_eq!(node.get("/x", "").await.status, 502, "{headers}");
+    }
 }
 
 #[tokio::test]

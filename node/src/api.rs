@@ -17,10 +17,10 @@ mod sites;
 
 use pop_rpc::{
     AccountDetails, AccountNameParams, AccountsChange, AddAccountsParams, AddParams, AddResult, Address,
-    AddressParams, Api, BackupContentParams, BackupParams, BackupPhrase, BackupResult, Balance,
-    ChainAdvanceParams, ChainInfo, Channel, ChannelParams, ClusterStatus, CommitParams, CommitResult,
-    ConnectParams, ContentBackup, CopyOptions, Diagnosis, DispatchParams, DispatchResult, Earnings,
-    EffectiveConfig, ErrorCode, ExchangeRateEntry, ExchangeRateParams, ExportParams, ExportResult,
+    AddressParams, Api, BackupContentOptions, BackupContentParams, BackupParams, BackupPhrase, BackupResult,
+    Balance, ChainAdvanceParams, ChainInfo, Channel, ChannelParams, ClusterStatus, CommitParams,
+    CommitResult, ConnectParams, ContentBackup, CopyOptions, Diagnosis, DispatchParams, DispatchResult,
+    Earnings, EffectiveConfig, ErrorCode, ExchangeRateEntry, ExchangeRateParams, ExportParams, ExportResult,
     ExportedKey, Extended, FindParams, FindResult, FreedSpace, GcParams, GetParams, GetResult, ImportParams,
     ImportResult, Income, IncomeParams, KeyEntry, KeyParams, LimitParams, LsParams, LsResult, NameEntry,
     NameImportParams, NamePublishParams, NameRemoveParams, NameResolveParams, NoParams, OffParams, OffResult,
@@ -451,6 +451,15 @@ impl Api for NodeState {
 
     /// Copies the pinned content to a bucket or folder.
     async fn backup_content(&self, params: BackupContentParams, progress: Reporter) -> Result<ContentBackup> {
+        self.backup_content_with(params.into(), progress).await
+    }
+
+    /// Copies the pinned content to a bucket or folder, with the further options.
+    async fn backup_content_with(
+        &self,
+        call: Extended<BackupContentParams, BackupContentOptions>,
+        progress: Reporter,
+    ) -> Result<ContentBackup> {
         let source = content_backup::BackupSource {
             peer_id: self.net.local_peer_id(),
             store: &self.store,
@@ -458,7 +467,7 @@ impl Api for NodeState {
             pool: &self.pool,
             shaper: self.traffic.shaper(),
         };
-        Ok(content_backup::create(&source, &params.url, &progress).await?)
+        Ok(content_backup::create_with(&source, &call.params.url, call.options, &progress).await?)
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use pop_node::backup::{Backup, Restoration, RestoreError};
 use pop_node::config::{Config, SETTINGS};
-use pop_rpc::{BackupContentParams, BackupParams, ContentBackup, Error, ErrorCode};
+use pop_rpc::{BackupContentOptions, BackupContentParams, BackupParams, ContentBackup, Error, ErrorCode};
 use pop_text::Passphrase;
 use serde::Serialize;
 
@@ -44,9 +44,9 @@ pub(crate) struct BackupArgs {
 pub(crate) struct BackupCommand {
     #[command(flatten)]
     args: BackupArgs,
-    /// Fail if the content of a pinned root is left out; the backup is still written
+    /// Leave out roots with damaged blocks, instead of failing
     #[arg(long, requires = "content")]
-    strict: bool,
+    skip_damaged: bool,
 }
 
 impl BackupArgs {
@@ -78,13 +78,15 @@ struct WrittenBackup {
 
 /// Runs `pop backup`.
 pub(crate) async fn run_backup(command: BackupCommand, context: &Context) -> Result<(), Error> {
-    let BackupCommand { args, strict } = command;
+    let BackupCommand { args, skip_damaged } = command;
     let passphrase =
         read_passphrase(&args.passphrase_file, Passphrase::MAX_NEW_FILE).await?.text().to_owned();
     let client = connect(&context.repo).await?;
     let content = match args.content_url()? {
         Some(url) => {
-            let copying = client.backup_content(BackupContentParams { url }).await?;
+            let mut options = BackupContentOptions::default();
+            options.skip_damaged = skip_damaged.then_some(true);
+            let copying = client.backup_content_with(BackupContentParams { url }, options).await?;
             Some(finish(copying, context.output).await?)
         }
         None => None,
@@ -103,9 +105,6 @@ pub(crate) async fn run_backup(command: BackupCommand, context: &Context) -> Res
     if incomplete > 0 {
         let message = format!("the backup lacks the content of {incomplete} of the pinned roots");
         let hint = format!("`{} doctor` names them, and says how to repair them", command_for(&context.repo));
-        if strict {
-            return Err(Error::new(ErrorCode::Storage, message).with_hint(hint));
-        }
         print_warning(&format!("{message}; {hint}"), context.output);
     }
     context.output.show(&written, written_text);

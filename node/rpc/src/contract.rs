@@ -16,8 +16,8 @@ use crate::description::{MethodDescription, describe};
 #[cfg(feature = "server")]
 use crate::extended::{extend_all, released};
 use crate::{
-    AccountDetails, Client, CopyOptions, Diagnosis, Extended, OutputOptions, RouteOptions, SiteDeployOptions,
-    SiteRollbackOptions, Watch, WebhookDetails, params::*, result::*,
+    AccountDetails, BackupContentOptions, Client, CopyOptions, Diagnosis, Extended, OutputOptions,
+    RouteOptions, SiteDeployOptions, SiteRollbackOptions, Watch, WebhookDetails, params::*, result::*,
 };
 
 macro_rules! contract {
@@ -408,6 +408,8 @@ contract! {
     extended {
         /// Adds files and directories as a separate root and replicates it. The open transaction does not change.
         add_with = add "pop_add", AddParams, CopyOptions => AddResult;
+        /// Copies the pinned content to a bucket or folder. Content that is there already is not copied again.
+        backup_content_with = backup_content "pop_backupContent", BackupContentParams, BackupContentOptions => ContentBackup;
         /// Commits the open transaction and replicates its root.
         commit_with = commit "pop_commit", CommitParams, CopyOptions => CommitResult;
         /// Replicates a local root.

@@ -130,6 +130,15 @@ pub struct SiteRollbackOptions {
     pub keep_access: Option<bool>,
 }
 
+/// Further options of a backup of content.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct BackupContentOptions {
+    /// Whether a root that the node cannot read is left out with a note. By default, the call fails after copying the others.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skip_damaged: Option<bool>,
+}
+
 /// Options for the nodes that get copies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "GivenCopyOptions")]

@@ -78,8 +78,8 @@ pub use contract::Api;
 pub use diagnosis::{CheckStatus, Diagnosis, DiagnosisDetails, Finding};
 pub use error::{Error, ErrorCode};
 pub use extended::{
-    AccountDetails, CopyOptions, Extended, OutputOptions, RouteOptions, SiteDeployOptions,
-    SiteRollbackOptions, WebhookDetails,
+    AccountDetails, BackupContentOptions, CopyOptions, Extended, OutputOptions, RouteOptions,
+    SiteDeployOptions, SiteRollbackOptions, WebhookDetails,
 };
 pub use openrpc::openrpc;
 pub use params::*;

@@ -131,27 +131,42 @@ fn the_next_backup_repairs_flipped_bits() {
     assert_eq!(lose_and_restore(&mut node).unwrap()["private_missing"], json!([]));
 }
 
-#[test]
-fn a_damaged_block_keeps_only_its_root_out_of_the_backup() {
+/// Returns a node with two pinned roots, and the one of them that has a damaged block.
+fn start_with_damage() -> (Node, String) {
     let mut node = Node::start(&[]).unwrap();
-    node.publish_bytes("film", &random_bytes(MIB, 1)).unwrap();
+    let root = node.publish_bytes("film", &random_bytes(MIB, 1)).unwrap();
     node.publish_bytes("letter", b"intact").unwrap();
     node.stop().unwrap();
     flip_a_bit(&node.repo().join("blocks/segs/00000000.seg"));
     node.start_daemon().unwrap();
+    (node, root)
+}
+
+#[test]
+fn a_damaged_block_fails_the_backup_and_names_its_root() {
+    let (node, root) = start_with_damage();
+    let error = back_up(&node).unwrap_err();
+    assert_eq!(error.assert_code(8), format!("cannot back up roots with damaged or missing blocks: {root}"));
+    assert!(error.json["error"]["hint"].as_str().unwrap().contains("--skip-damaged"), "{error}");
+    assert!(!node.file("backup").exists());
+}
+
+#[test]
+fn skip_damaged_keeps_only_the_damaged_root_out_of_the_backup() {
+    let (node, _) = start_with_damage();
+    fs::write(node.file("passphrase"), "secret").unwrap();
+    fs::create_dir_all(node.file("content")).unwrap();
+    let command = [&["backup"], &WITH_CONTENT[..], &["--skip-damaged"]].concat();
     // The second backup finds the block missing instead of damaged.
     for _ in 0..2 {
-        let written = back_up(&node).unwrap();
+        let written = node.call(&command).unwrap();
         assert_eq!(written["content"]["roots"], 1, "{written}");
         assert_eq!(written["content"]["incomplete"], 1, "{written}");
-    }
-    for (flags, code) in [(&[][..], 0), (&["--strict"], 8)] {
         fs::remove_file(node.file("backup")).unwrap();
-        let output = node.command(&[&["backup"], &WITH_CONTENT[..], flags].concat()).output().unwrap();
-        assert_eq!(output.status.code(), Some(code), "{output:?}");
-        assert!(String::from_utf8_lossy(&output.stderr).contains("lacks the content of 1 of"), "{output:?}");
-        assert!(node.file("backup").exists());
     }
+    let output = node.command(&command).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("lacks the content of 1 of"), "{output:?}");
 }
 
 #[test]

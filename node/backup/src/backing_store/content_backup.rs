@@ -7,20 +7,23 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use pop_api_error::Result;
+use pop_api_error::{ApiError, Result};
 use pop_backing_store::internal::{has_same_bytes, upload_again};
 use pop_backing_store::{BackingStore, BackingStoreUrl, ListedRoot, Listing, PrivateCopy, UploadError};
 use pop_content::private::PrivateContent;
 use pop_dag::Cid;
 use pop_limiter::Shaper;
 use pop_net::PeerId;
-use pop_rpc::{ContentBackup, Reporter};
+use pop_rpc::{BackupContentOptions, ContentBackup, ErrorCode, Reporter};
 use pop_store::{RefMeta, Store};
 use pop_task::{Pool, error_chain};
 
 use super::records;
 use super::sync::StoredBlocks;
 use super::sync_plan::to_v1;
+
+/// The number of damaged roots that an error names. The notes name all.
+const MAX_NAMED: usize = 10;
 
 /// The parts of a node from which a backup of its content is made.
 pub struct BackupSource<'a> {
@@ -39,19 +42,56 @@ pub struct BackupSource<'a> {
 /// Copies the pinned and the private roots to a bucket or folder. If the future is dropped, the next call continues.
 ///
 /// # Errors
-/// The URL is invalid, the bucket or folder cannot be written, or the state cannot be read. A root with an unreadable block
-/// is left out, and counts as incomplete.
+/// The URL is invalid, the bucket or folder cannot be written, or the store cannot be read. After an unreadable block, the other
+/// roots are still copied.
 pub async fn create(node: &BackupSource<'_>, url: &str, progress: &Reporter) -> Result<ContentBackup> {
+    create_with(node, url, BackupContentOptions::default(), progress).await
+}
+
+/// Like [`create`], with options. If the future is dropped, the next call continues.
+///
+/// # Errors
+/// As for [`create`]. With `skip_damaged`, a pinned root with an unreadable block counts as incomplete instead.
+pub async fn create_with(
+    node: &BackupSource<'_>,
+    url: &str,
+    options: BackupContentOptions,
+    progress: &Reporter,
+) -> Result<ContentBackup> {
     let url: BackingStoreUrl = url.parse()?;
-    let (shaper, state) = (node.shaper.clone(), node.store.state());
+    let shaper = node.shaper.clone();
+    let state = node.store.state();
     let backup = node.pool.run(move || records::connect(&url, &shaper, &state)).await??;
     let copied = copy(node, &backup, progress).await;
     backup.close().await;
-    copied
+    let Copied { result, unreadable } = copied?;
+    if unreadable.is_empty() || options.skip_damaged == Some(true) {
+        Ok(result)
+    } else {
+        Err(damage_error(&unreadable))
+    }
+}
+
+/// The outcome of a pass over all roots.
+struct Copied {
+    result: ContentBackup,
+    /// The pinned and private roots that are left out, because this node cannot read them.
+    unreadable: Vec<Cid>,
+}
+
+/// Returns the error for roots that this node cannot read.
+fn damage_error(roots: &[Cid]) -> ApiError {
+    let mut names: Vec<String> = roots.iter().take(MAX_NAMED).map(ToString::to_string).collect();
+    if roots.len() > MAX_NAMED {
+        names.push(format!("and {} more", roots.len() - MAX_NAMED));
+    }
+    let message = format!("cannot back up roots with damaged or missing blocks: {}", names.join(", "));
+    ApiError::new(ErrorCode::Storage, message)
+        .with_hint("`pop doctor` says how to repair them; to write a backup without them, add --skip-damaged")
 }
 
 /// Copies the roots that the backup does not have yet, or not completely.
-async fn copy(node: &BackupSource<'_>, backup: &BackingStore, progress: &Reporter) -> Result<ContentBackup> {
+async fn copy(node: &BackupSource<'_>, backup: &BackingStore, progress: &Reporter) -> Result<Copied> {
     let listing = backup.list().await?;
     let store = node.store.clone();
     let pinned: Vec<RefMeta> = node.pool.run(move || store.pinned_ref_metas()).await??;
@@ -65,7 +105,7 @@ async fn copy(node: &BackupSource<'_>, backup: &BackingStore, progress: &Reporte
         progress.note("upload", "of the files that the bucket has already, only the sizes are checked");
     }
     let mut done = 0_u64;
-    let mut unreadable = 0_usize;
+    let mut unreadable = Vec::new();
     for found in &complete {
         let mut earlier = listing.0.get(&found.root).cloned();
         if let Some(earlier) = earlier.as_mut().filter(|_| damaged.contains(&found.root)) {
@@ -76,22 +116,24 @@ async fn copy(node: &BackupSource<'_>, backup: &BackingStore, progress: &Reporte
         match copy_root(node, backup, found.root, earlier, progress).await {
             Err(error) if is_local_damage(&error) => {
                 note_unreadable(&found.root, &error, progress);
-                unreadable += 1;
+                unreadable.push(found.root);
             }
             copied => copied?,
         }
         done = done.saturating_add(found.size.get());
     }
-    copy_private(node, backup, &listing, progress).await?;
+    let unreadable_private = copy_private(node, backup, &listing, progress).await?;
     if backup.check_format().await? || !listing.0.is_empty() {
         let (state, backup) = (node.store.state(), backup.clone());
         node.pool.run(move || records::add_folder(&state, &backup)).await??;
     }
-    Ok(ContentBackup {
+    let result = ContentBackup {
         url: backup.url().to_string(),
-        roots: number(complete.len() - unreadable),
-        incomplete: number(incomplete.len() + unreadable),
-    })
+        roots: number(complete.len() - unreadable.len()),
+        incomplete: number(incomplete.len() + unreadable.len()),
+    };
+    unreadable.extend(unreadable_private);
+    Ok(Copied { result, unreadable })
 }
 
 /// Copies a root, or checks and repairs what an `earlier` backup has written of it.
@@ -134,7 +176,7 @@ async fn copy_root(
     Ok(())
 }
 
-/// Returns whether this node cannot read a root. That must not prevent the backup of its keys and of all other roots.
+/// Returns whether this node cannot read a root. That must not prevent the backup of all other roots.
 const fn is_local_damage(error: &UploadError) -> bool {
     matches!(error, UploadError::Missing(_) | UploadError::Read(_))
 }
@@ -148,25 +190,32 @@ fn note_unreadable(root: &Cid, error: &UploadError, progress: &Reporter) {
 }
 
 /// Writes an encrypted copy of each complete private root, and then removes the readable one of an earlier backup.
+/// Returns the roots that this node cannot read.
 async fn copy_private(
     node: &BackupSource<'_>,
     backup: &BackingStore,
     listing: &Listing,
     progress: &Reporter,
-) -> Result<()> {
+) -> Result<Vec<Cid>> {
     let private = node.private.clone();
-    let Some((store, secret)) = node.pool.run(move || private.backup_secret()).await?? else { return Ok(()) };
+    let Some((store, secret)) = node.pool.run(move || private.backup_secret()).await?? else {
+        return Ok(Vec::new());
+    };
     let source = Arc::new(StoredBlocks(store.clone()));
     let mut roots = node.pool.run(move || store.ref_metas()).await??;
     roots.retain(|found| found.complete);
     let total = roots.iter().map(|found| found.size.get()).fold(0, u64::saturating_add);
     let mut done = 0_u64;
     let mut copied = Vec::new();
+    let mut unreadable = Vec::new();
     for found in &roots {
         progress.report("upload", done, Some(total));
         match backup.upload_private(&PrivateCopy::new(found.root, &secret), source.clone()).await {
             Ok(_) => copied.push(found.root),
-            Err(error) if is_local_damage(&error) => note_unreadable(&found.root, &error, progress),
+            Err(error) if is_local_damage(&error) => {
+                note_unreadable(&found.root, &error, progress);
+                unreadable.push(found.root);
+            }
             Err(error) => return Err(error.into()),
         }
         done = done.saturating_add(found.size.get());
@@ -185,5 +234,5 @@ async fn copy_private(
             );
         }
     }
-    Ok(())
+    Ok(unreadable)
 }

@@ -48,6 +48,7 @@ mod openrpc;
 mod params;
 mod path;
 mod progress;
+mod released;
 mod repo_files;
 mod result;
 mod sent_event;

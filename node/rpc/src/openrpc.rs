@@ -31,8 +31,10 @@ pub fn openrpc() -> Value {
     let mut schemas = settings.into_generator();
     let methods = crate::contract::descriptions(&mut schemas);
     schemas.subschema_for::<Error>();
-    let methods: Vec<_> =
+    let mut methods: Vec<_> =
         methods.into_iter().map(MethodDescription::into_value).chain([describe_watch_method()]).collect();
+    let mut schemas = schemas.take_definitions(true);
+    crate::released::keep_result_names(&mut methods, &mut schemas);
     let errors: Map<String, Value> = ErrorCode::ALL
         .into_iter()
         .map(|code| {
@@ -48,7 +50,7 @@ pub fn openrpc() -> Value {
             "description": "JSON-RPC 2.0 over HTTP POST and WebSocket on one socket. Sizes are integers, money is a decimal string of attoFIL in members that end in _atto, times are seconds in members that end in _s.",
         },
         "methods": methods,
-        "components": { "schemas": schemas.take_definitions(true), "errors": errors },
+        "components": { "schemas": schemas, "errors": errors },
     })
 }
 
@@ -89,6 +91,18 @@ mod tests {
         }
         let document = openrpc();
         walk(&document, &document);
+    }
+
+    #[test]
+    fn grown_results_keep_their_released_names() {
+        let document = openrpc();
+        for (method, name, member) in
+            [("pop_doctor", "Diagnosis", "subjects"), ("pop_siteHistory", "SiteEntry", "access")]
+        {
+            let found = document["methods"].as_array().unwrap().iter().find(|found| found["name"] == method);
+            assert!(found.unwrap()["result"].to_string().contains(&format!("schemas/{name}\"")), "{method}");
+            assert!(document["components"]["schemas"][name]["properties"][member].is_object(), "{name}");
+        }
     }
 
     #[test]

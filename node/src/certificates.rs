@@ -1,12 +1,11 @@
-//! The gateway's certificates in the control API and in `pop doctor`.
+//! The gateway's certificates in the control API.
 
 use std::time::{Duration, SystemTime};
 
 use pop_config::Config;
 use pop_gateway::internal::hold_orders;
 use pop_gateway::{CertificateState as State, CertificateStatus, Certificates};
-use pop_rpc::internal::SubjectFinding;
-use pop_rpc::{CertificateEntry, CertificateState, CheckStatus, Error, ErrorCode, Finding, Result};
+use pop_rpc::{CertificateEntry, CertificateState, Error, ErrorCode, Finding, Result};
 use pop_task::unix_seconds;
 use tokio::time::{sleep, timeout};
 
@@ -16,8 +15,6 @@ use crate::tasks::Tasks;
 /// How long a deploy and a requested retry wait for the authority. The order continues after that.
 const DEPLOY_WAIT: Duration = Duration::from_secs(5);
 const RETRY_WAIT: Duration = Duration::from_secs(60);
-/// The number of names without a problem that `pop doctor` shows.
-const MAX_SHOWN: usize = 5;
 /// The time in which a load balancer notices that a node is ready, and begins to send it connections.
 const ROUTING_DELAY: Duration = Duration::from_secs(8);
 /// The longest wait for a node to become ready. One that never does may still be reachable.
@@ -81,36 +78,11 @@ pub(crate) async fn after_deploy(node: &NodeState, site: &str, is_local: bool) -
     Some(format!("{message}; {}", next_step?))
 }
 
-/// Checks the certificate files of a node that does not run. Files that cannot be read are an error in the settings.
-pub(crate) fn check_files(config: &Config) -> Vec<Finding> {
+/// Returns the certificates in the files of a node that does not run. Files that cannot be read are an error in the settings.
+pub(crate) fn list_files(config: &Config) -> Vec<CertificateEntry> {
     let files = config.tls_cert_file.as_ref().zip(config.tls_key_file.as_ref());
     let statuses = files.and_then(|(chain, key)| pop_gateway::check_certificate_files(chain, key).ok());
-    let entries = statuses.into_iter().flatten().map(to_entry).collect();
-    findings(entries).into_iter().map(|found| found.finding).collect()
-}
-
-/// Returns a finding for each name with a problem, and one for the others, with those first that expire first.
-pub(crate) fn findings(mut entries: Vec<CertificateEntry>) -> Vec<SubjectFinding> {
-    let (now, mut findings, mut others) = (unix_seconds(), Vec::new(), Vec::new());
-    entries.sort_by_key(|entry| entry.expires_s.unwrap_or(u64::MAX));
-    for entry in entries {
-        match entry.problem(now) {
-            Some(finding) => findings.push(SubjectFinding::about(&entry.name, finding)),
-            None => others.push(format!("{} is {}", entry.name, entry.summary(now))),
-        }
-    }
-    if others.len() > MAX_SHOWN {
-        others.truncate(MAX_SHOWN);
-        others.push("`pop certificate list` has the other names".to_owned());
-    }
-    let ok = Finding {
-        check: "https".to_owned(),
-        status: CheckStatus::Ok,
-        message: others.join("; "),
-        next_step: None,
-    };
-    findings.extend((!others.is_empty()).then_some(SubjectFinding::new(Vec::new(), ok)));
-    findings
+    statuses.into_iter().flatten().map(to_entry).collect()
 }
 
 fn to_entry(status: CertificateStatus) -> CertificateEntry {

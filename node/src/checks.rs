@@ -3,6 +3,7 @@
 //! [`Facts`] are collected from the running node, or from the repo if none runs. [`evaluate`] only judges them, so that
 //! every fault can be tested. It gets all that changes a finding, so no finding is corrected afterwards.
 
+mod https;
 mod records;
 mod rules;
 #[cfg(test)]
@@ -160,7 +161,8 @@ pub fn check_stopped(repo: &Path) -> Diagnosis {
     let mut facts = Facts::new(repo, &config);
     facts.settings_error = error.map(|error| error.message);
     let mut diagnosis = evaluate(&facts, Role::default(), ExtraFacts::default());
-    diagnosis.findings.extend(crate::certificates::check_files(&config));
+    let certificates = https::findings(crate::certificates::list_files(&config));
+    diagnosis.findings.extend(certificates.into_iter().map(|found| found.finding));
     diagnosis.findings.extend(rules::check_ledger(&config));
     for component in crate::components::all() {
         diagnosis.findings.extend(component.diagnose_stopped(&config, repo));
@@ -206,7 +208,7 @@ async fn check_all(node: &NodeState) -> Extended<Diagnosis, DiagnosisDetails> {
         component.diagnose(node, &mut diagnosis).await;
     }
     diagnosis.findings.extend(collection);
-    diagnosis.extend(crate::certificates::findings(crate::certificates::list(node)));
+    diagnosis.extend(https::findings(crate::certificates::list(node)));
     for finding in &mut diagnosis.findings {
         for text in finding.next_step.iter_mut().chain([&mut finding.message]) {
             *text = node.money.chain.id().with_address_prefix(text);

@@ -9,18 +9,17 @@ use async_trait::async_trait;
 use pop_config::Config;
 use pop_config::repo::{RepoError, write_private_file};
 use pop_keys::KeystoreError;
-use pop_keys::internal::{find_damage, next_step};
+use pop_keys::internal::{damaged_file, find_damage};
 use pop_net::{Keypair, PeerId};
 use pop_rpc::{CheckStatus, Finding};
 use pop_task::error_chain;
+use pop_wallet::WalletError;
 
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, DoctorReport, NodeState};
-use crate::problems::Problem;
+use crate::problems::{Problem, damaged_key_finding};
 use crate::tasks::Tasks;
 
-/// The check of `pop doctor`, and the kind of the problem.
-const CHECK: &str = "wallet";
 /// The file with the peer ID that the seed gave at first. Any bytes are a valid seed, so only this shows a flipped bit.
 const SEED_ID: &str = "seed.id";
 
@@ -44,11 +43,9 @@ impl Component for KeyFilesComponent {
 
     /// With a damaged key, these findings stand for the check of the wallet, which would take that key for none.
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
-        let folder = node.repo.join("keystore");
-        let chain = node.money.chain.id().clone();
+        let owned = node.clone();
         // Fails only if the node is stopping.
-        let errors = node.pool.run(move || find_damage(&folder, Some(&chain))).await.unwrap_or_default();
-        diagnosis.findings.extend(errors.iter().map(to_finding));
+        diagnosis.findings.extend(node.pool.run(move || check_keys(&owned)).await.unwrap_or_default());
         let owned = node.clone();
         let identity = node.pool.run(move || check_identity(&owned.config, &owned.repo)).await;
         diagnosis.findings.extend(identity.ok().flatten());
@@ -61,15 +58,51 @@ impl Component for KeyFilesComponent {
         if matches!(folder.try_exists(), Ok(false)) {
             return Vec::new();
         }
-        find_damage(&folder, None).iter().map(to_finding).chain(check_identity(config, repo)).collect()
+        find_damage(&folder, None)
+            .iter()
+            .map(damaged_key_finding)
+            .chain(check_identity(config, repo))
+            .collect()
     }
 }
 
 /// Returns a problem if the node cannot use its default key. Cancel safe.
 pub(crate) async fn problem(node: &NodeState) -> Option<Problem> {
-    let wallet = node.money.wallet.clone();
-    let is_lost = node.pool.run(move || wallet.default_address().is_err()).await.ok()?;
-    (is_lost && node.money.unknown_chain.is_none()).then(Problem::lost_key)
+    let owned = node.clone();
+    let check = move || {
+        let error = default_key_error(&owned)?;
+        Some(lost_key(&error, &mut find_key_damage(&owned)))
+    };
+    node.pool.run(check).await.ok()?
+}
+
+/// Returns the finding of the problem with the default key, and those for the other damaged files. Blocks the thread.
+fn check_keys(node: &NodeState) -> Vec<Finding> {
+    let mut damage = find_key_damage(node);
+    let lost = default_key_error(node).and_then(|error| lost_key(&error, &mut damage).finding());
+    lost.into_iter().chain(damage.iter().map(damaged_key_finding)).collect()
+}
+
+/// Returns why the node cannot use its default key. A node that does not know its chain cannot tell. Blocks the thread.
+fn default_key_error(node: &NodeState) -> Option<WalletError> {
+    node.money.wallet.default_address().err().filter(|_| node.money.unknown_chain.is_none())
+}
+
+/// Returns the errors of the damaged files in the keystore. Blocks the thread.
+fn find_key_damage(node: &NodeState) -> Vec<KeystoreError> {
+    find_damage(&node.repo.join("keystore"), Some(node.money.chain.id()))
+}
+
+/// Returns the problem for an error of the default key, and moves the damage that causes it into the problem.
+fn lost_key(error: &WalletError, damage: &mut Vec<KeystoreError>) -> Problem {
+    let cause = if let WalletError::Keys(error) = error {
+        let position = damage.iter().position(|found| damaged_file(found) == damaged_file(error));
+        position.map(|position| damage.remove(position))
+    } else {
+        // No file names the default key. If there are keys, `find_damage` reports that last.
+        damage.pop()
+    };
+    Problem::lost_key(cause)
 }
 
 /// Returns a finding if the identity key would prevent the next start. Blocks the thread.
@@ -117,13 +150,4 @@ fn check_seed(node: &NodeState) -> Option<Finding> {
             path.display()
         )),
     })
-}
-
-fn to_finding(error: &KeystoreError) -> Finding {
-    Finding {
-        check: CHECK.to_owned(),
-        status: CheckStatus::Error,
-        message: error_chain(error),
-        next_step: Some(next_step(error).to_owned()),
-    }
 }

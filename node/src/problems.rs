@@ -4,10 +4,14 @@
 mod origin;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use pop_config::Zone;
+use pop_keys::KeystoreError;
+use pop_keys::internal::next_step;
 use pop_net::PeerId;
-use pop_rpc::{CheckStatus, Finding, ZoneEntry};
-use pop_task::unix_seconds;
+use pop_rpc::{CertificateEntry, CheckStatus, Finding, ZoneEntry};
+use pop_task::{error_chain, unix_seconds};
 use pop_trade::internal::RosterEntry;
 
 use crate::node::NodeState;
@@ -15,6 +19,8 @@ use crate::store_faults::StoreFault;
 
 /// How long a member with the seed of this node counts as missing. The cluster may have been made smaller.
 const SEED_MEMBER_ABSENCE_S: u64 = 86_400;
+/// The next step for a node with sites or zones, but without a gateway.
+const ADD_GATEWAY: &str = "run `pop config set gateway_listen 127.0.0.1:8080`, or 0.0.0.0:8080 for other machines, and then `pop restart`";
 
 /// Something that keeps the node from doing its job.
 #[derive(Clone, Debug)]
@@ -27,10 +33,10 @@ pub(crate) struct Problem {
 /// What is wrong, with the facts that the finding needs.
 #[derive(Clone, Debug)]
 pub(crate) enum ProblemCause {
-    /// A certificate is missing, invalid or expires soon.
-    Certificate,
+    /// A certificate is missing, invalid or expires soon. `found_s` is the time of the check, in seconds since 1970.
+    Certificate { entry: Box<CertificateEntry>, found_s: u64 },
     /// The node has sites or zones, but no gateway.
-    NoGateway,
+    NoGateway { is_member: bool },
     /// A member of the cluster should be connected, but is not.
     MissingMember { has_seed: bool },
     /// The last request to the origin of a zone got no response, or the last few got errors.
@@ -39,8 +45,8 @@ pub(crate) enum ProblemCause {
     MissingSite,
     /// A store cannot read or write.
     Store { fault: StoreFault, repo: PathBuf },
-    /// The node cannot use its default key.
-    LostKey,
+    /// The node cannot use its default key, because of this damage. Without damage, it has no key at all.
+    LostKey(Option<Arc<KeystoreError>>),
 }
 
 impl Problem {
@@ -57,20 +63,27 @@ impl Problem {
     }
 
     /// Returns the problem of a node that cannot use its default key.
-    pub(crate) const fn lost_key() -> Self {
-        Self { cause: ProblemCause::LostKey, subject: String::new() }
+    pub(crate) fn lost_key(damage: Option<KeystoreError>) -> Self {
+        Self { cause: ProblemCause::LostKey(damage.map(Arc::new)), subject: String::new() }
+    }
+
+    /// Returns the problem of a certificate, if it has one at this time.
+    pub(crate) fn of_certificate(entry: &CertificateEntry, now_s: u64) -> Option<Self> {
+        entry.problem(now_s)?;
+        let cause = ProblemCause::Certificate { entry: Box::new(entry.clone()), found_s: now_s };
+        Some(Self { cause, subject: entry.name.clone() })
     }
 
     /// Returns the name of the cause in metrics and in JSON.
     pub(crate) const fn label(&self) -> &'static str {
         match self.cause {
-            ProblemCause::Certificate => "certificate",
-            ProblemCause::NoGateway => "gateway",
+            ProblemCause::Certificate { .. } => "certificate",
+            ProblemCause::NoGateway { .. } => "gateway",
             ProblemCause::MissingMember { .. } => "member",
             ProblemCause::Origin(_) => "origin",
             ProblemCause::MissingSite => "site",
             ProblemCause::Store { .. } => "store",
-            ProblemCause::LostKey => "wallet",
+            ProblemCause::LostKey(_) => "wallet",
         }
     }
 
@@ -82,12 +95,12 @@ impl Problem {
     /// Returns whether it is one of the site or zone with this name and host.
     pub(crate) fn concerns(&self, name: &str, host: &str) -> bool {
         match self.cause {
-            ProblemCause::Certificate => self.subject == name || self.subject == host,
+            ProblemCause::Certificate { .. } => self.subject == name || self.subject == host,
             ProblemCause::Origin(_) | ProblemCause::MissingSite => self.subject == name,
-            ProblemCause::NoGateway
+            ProblemCause::NoGateway { .. }
             | ProblemCause::MissingMember { .. }
             | ProblemCause::Store { .. }
-            | ProblemCause::LostKey => false,
+            | ProblemCause::LostKey(_) => false,
         }
     }
 
@@ -95,10 +108,10 @@ impl Problem {
     pub(crate) fn log(&self) {
         let name = self.subject.as_str();
         match self.cause {
-            ProblemCause::Certificate => {
+            ProblemCause::Certificate { .. } => {
                 tracing::warn!(domains = name, "the certificate is missing, invalid or expires soon");
             }
-            ProblemCause::NoGateway => {
+            ProblemCause::NoGateway { .. } => {
                 tracing::warn!("this node has no gateway, so it does not serve its sites and zones");
             }
             ProblemCause::MissingMember { .. } => {
@@ -107,12 +120,12 @@ impl Problem {
             ProblemCause::Origin(_) => tracing::warn!(zone = name, "the origin is failing"),
             ProblemCause::MissingSite => tracing::warn!(site = name, "the node lacks the files of a site"),
             // These are logged where they occur, with their errors.
-            ProblemCause::Store { .. } | ProblemCause::LostKey => {}
+            ProblemCause::Store { .. } | ProblemCause::LostKey(_) => {}
         }
     }
 
-    /// Returns the finding of `pop doctor` with the next step. Returns `None` if the check of the certificates, settings, sites or
-    /// keys writes it, because it has the details.
+    /// Returns the finding of `pop doctor` with the next step. Returns `None` for the two cases whose findings released functions
+    /// write: `Sites::findings` for a missing site, and `diagnose` for a node without any key.
     pub(crate) fn finding(&self) -> Option<Finding> {
         let name = &self.subject;
         match &self.cause {
@@ -139,10 +152,16 @@ impl Problem {
                     check_disk_step(repo)
                 )),
             }),
-            ProblemCause::Certificate
-            | ProblemCause::NoGateway
-            | ProblemCause::MissingSite
-            | ProblemCause::LostKey => None,
+            ProblemCause::Certificate { entry, found_s } => entry.problem(*found_s),
+            ProblemCause::NoGateway { is_member } => Some(Finding {
+                check: "gateway".to_owned(),
+                // Other members may serve the sites and zones.
+                status: if *is_member { CheckStatus::Warning } else { CheckStatus::Error },
+                message: "this node has no gateway, so it does not serve its sites and zones".to_owned(),
+                next_step: Some(ADD_GATEWAY.to_owned()),
+            }),
+            ProblemCause::LostKey(damage) => damage.as_deref().map(damaged_key_finding),
+            ProblemCause::MissingSite => None,
         }
     }
 }
@@ -153,19 +172,12 @@ pub(crate) fn find(node: &NodeState) -> Vec<Problem> {
     let mut problems = of_stores(node);
     problems.extend(of_members(node));
     problems.extend(node.zones.stats().iter().filter_map(Problem::of_origin));
-    for entry in crate::certificates::list(node) {
-        if entry.problem(unix_seconds()).is_some() {
-            problems.push(Problem { cause: ProblemCause::Certificate, subject: entry.name });
-        }
-    }
+    let certificates = crate::certificates::list(node);
+    problems.extend(certificates.iter().filter_map(|entry| Problem::of_certificate(entry, unix_seconds())));
     for subject in node.sites.failing() {
         problems.push(Problem { cause: ProblemCause::MissingSite, subject });
     }
-    if node.config.gateway_listen.is_none()
-        && crate::settings_check::check_hosts(node).iter().any(|found| found.finding.check == "gateway")
-    {
-        problems.push(Problem { cause: ProblemCause::NoGateway, subject: String::new() });
-    }
+    problems.extend(of_gateway(node));
     problems.sort_by_cached_key(Problem::key);
     problems.dedup_by_key(|problem| problem.key());
     problems
@@ -178,6 +190,33 @@ pub(crate) fn of_stores(node: &NodeState) -> Vec<Problem> {
         cause: ProblemCause::Store { fault, repo: node.repo.clone() },
     };
     node.store_faults.list().into_iter().map(problem).collect()
+}
+
+/// Returns a problem if the node has no gateway, and has sites, or zones that no other member serves.
+pub(crate) fn of_gateway(node: &NodeState) -> Option<Problem> {
+    if node.config.gateway_listen.is_some() {
+        return None;
+    }
+    let has_sites = !node.sites.host_names().borrow().is_empty();
+    let config = node.settings.borrow().clone();
+    let has_server =
+        node.roster.members().iter().any(|member| !member.is_own && member.profile.http_port.is_some());
+    let is_published =
+        |zone: &Zone| config.zone_policy.get(&zone.label()).is_some_and(|policy| policy.cluster);
+    let is_served_elsewhere = has_server && config.zones.iter().all(is_published);
+    let has_hosts = has_sites || !config.zones.is_empty();
+    let cause = ProblemCause::NoGateway { is_member: node.trade.cluster().is_some() };
+    (has_hosts && !is_served_elsewhere).then_some(Problem { cause, subject: String::new() })
+}
+
+/// Returns the finding for a damaged file of the keystore.
+pub(crate) fn damaged_key_finding(error: &KeystoreError) -> Finding {
+    Finding {
+        check: "wallet".to_owned(),
+        status: CheckStatus::Error,
+        message: error_chain(error),
+        next_step: Some(next_step(error).to_owned()),
+    }
 }
 
 /// Returns a problem for each missing member.
@@ -224,5 +263,31 @@ pub(crate) fn note_connected(node: &NodeState) {
 pub(crate) fn note_seen(node: &NodeState, times: impl Iterator<Item = (PeerId, u64)>) {
     if let Ok(mut seen) = node.seen_members.lock() {
         seen.extend(times);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_gateway_is_only_a_warning_for_a_member() {
+        for (is_member, status) in [(true, CheckStatus::Warning), (false, CheckStatus::Error)] {
+            let problem = Problem { cause: ProblemCause::NoGateway { is_member }, subject: String::new() };
+            let finding = problem.finding().unwrap();
+            assert_eq!(finding.check, "gateway");
+            assert_eq!(finding.status, status);
+        }
+    }
+
+    #[test]
+    fn an_expired_certificate_gives_its_finding() {
+        let mut entry = CertificateEntry::default();
+        entry.name = "example.org".to_owned();
+        entry.state = pop_rpc::CertificateState::Expired;
+        entry.expires_s = Some(1);
+        let problem = Problem::of_certificate(&entry, 2).unwrap();
+        assert_eq!(problem.key(), ("certificate", entry.name));
+        assert_eq!(problem.finding().unwrap().check, "https");
     }
 }

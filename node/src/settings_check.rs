@@ -9,6 +9,7 @@ use pop_serving::internal::SigningKeys;
 use pop_zones::internal::{ZoneClaim, zone_claims};
 
 use crate::node::NodeState;
+use crate::problems;
 
 /// Checks the settings that a restart would use, and the sites and zones. Cancel safe.
 pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
@@ -79,24 +80,7 @@ pub(crate) fn check_hosts(node: &NodeState) -> Vec<SubjectFinding> {
         };
         SubjectFinding::new(vec![zone.to_owned(), site.to_owned()], finding)
     });
-    let has_server =
-        node.roster.members().iter().any(|member| !member.is_own && member.profile.http_port.is_some());
-    let is_published =
-        |zone| config.zone_policy.get(&pop_config::Zone::label(zone)).is_some_and(|policy| policy.cluster);
-    let is_served_elsewhere = has_server && zones.iter().all(is_published);
-    let is_unserved = node.config.gateway_listen.is_none()
-        && !(sites.is_empty() && zones.is_empty())
-        && !is_served_elsewhere;
-    let unserved = is_unserved.then(|| Finding {
-        check: "gateway".to_owned(),
-        // Other members may serve them.
-        status: if node.trade.cluster().is_some() { CheckStatus::Warning } else { CheckStatus::Error },
-        message: "this node has no gateway, so it does not serve its sites and zones".to_owned(),
-        next_step: Some(
-            "run `pop config set gateway_listen 127.0.0.1:8080`, or 0.0.0.0:8080 for other machines, and then `pop restart`"
-                .to_owned(),
-        ),
-    });
+    let unserved = problems::of_gateway(node).and_then(|problem| problem.finding());
     let unserved = unserved.map(|finding| SubjectFinding::new(Vec::new(), finding));
     let rules = pop_zones::internal::unmatched_rules(&node.zones);
     hidden.chain(ignored_member_zones(node)).chain(unserved).chain(rules).collect()

@@ -20,7 +20,7 @@ use pop_units::HumanDuration;
 use serde_json::{Value, json};
 
 use self::rule::RuleCommand;
-use self::text::{explanation_text, option_warnings, zones_table};
+use self::text::{explanation_text, option_warnings, replaces_options, zones_table};
 use crate::client::connect;
 use crate::config;
 use crate::context::Context;
@@ -270,7 +270,7 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
     });
     option_warnings(&zone, &policy, &old_policy).for_each(|warning| print_warning(warning, context.output));
     rule_warnings.iter().for_each(|warning| print_warning(warning, context.output));
-    if old_policy.summary().split(", ").any(|option| !policy.summary().contains(option)) {
+    if replaces_options(&old_policy, &policy) {
         print_warning(
             &format!("`zone add` sets all options at once; the zone had: {}", old_policy.summary()),
             context.output,

@@ -3,8 +3,27 @@
 use pop_node::config::{Zone, ZonePolicy};
 use pop_rpc::{StoredResponse, ZoneEntry, ZoneExplanation};
 use pop_units::HumanDuration;
+use serde_json::{Value, json};
 
 use crate::output::fields;
+
+/// Returns whether `policy` drops or changes an option that `old` has set.
+pub(super) fn replaces_options(old: &ZonePolicy, policy: &ZonePolicy) -> bool {
+    let unset = option_values(&ZonePolicy::default());
+    let new = option_values(policy);
+    let old = option_values(old);
+    let mut options = old.as_object().into_iter().flatten();
+    options.any(|(key, value)| unset.get(key) != Some(value) && new.get(key) != Some(value))
+}
+
+/// Returns the values of the options that the summary of a policy shows: no origins, rules or values of headers.
+fn option_values(policy: &ZonePolicy) -> Value {
+    let mut shown = policy.clone();
+    shown.fallback_origins.clear();
+    shown.rules.clear();
+    shown.request_headers = policy.headers_for_origin().keys().map(ToString::to_string).collect();
+    json!(shown)
+}
 
 /// Returns what the owner should know about the options of a zone that had the policy `old`.
 pub(super) fn option_warnings(
@@ -96,4 +115,24 @@ fn response_text(response: &StoredResponse) -> String {
     };
     let (status, part, age) = (response.status, part.unwrap_or_default(), time(response.age_s));
     format!("status {status}, {part}{}, {age} old, {freshness}", response.size)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_option_that_was_set_counts_as_replaced() {
+        let policy = |options: &Value| serde_json::from_value::<ZonePolicy>(options.clone()).unwrap();
+        for (old, new, expected) in [
+            (json!({}), json!({"app": true}), false),
+            (json!({"app": true}), json!({"app": true, "compress": true}), false),
+            (json!({"app": true}), json!({"host": "app.example.org"}), true),
+            (json!({"host": "example.co"}), json!({"host": "example.com"}), true),
+            (json!({"request_headers": ["X-Key: a"]}), json!({"request_headers": ["X-Key: b"]}), false),
+            (json!({"fallback_origins": ["http://example.org"]}), json!({}), false),
+        ] {
+            assert_eq!(replaces_options(&policy(&old), &policy(&new)), expected, "{old} {new}");
+        }
+    }
 }

@@ -133,8 +133,15 @@ impl OutputJob {
             || (blocks.wait_for_commit() && DestinationState::read(&self.path) == found).then_some(());
         match resolved.kind {
             EntryKind::File => {
-                let file =
-                    prepare_file(&source, &resolved, self.bytes, self.destination(), &mut on_piece).ok()?;
+                let file = prepare_file(
+                    &source,
+                    &resolved,
+                    self.bytes,
+                    self.destination(),
+                    &mut on_piece,
+                    &Reporter::mute(),
+                )
+                .ok()?;
                 may_appear()?;
                 file.persist().ok().map(|_| Ok(0))
             }

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::fs;
-use std::io::{BufWriter, Write};
+use std::io::{BufWriter, ErrorKind, Write};
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use pop_api_error::{ApiError, Result, file_error};
 use pop_dag::unixfs::{
-    self, Attributes, Destination, EntryKind, OutsideSymlinks, Resolved, TreeOptions, TreeStats,
+    self, Attributes, Destination, EntryKind, ExportError, OutsideSymlinks, Resolved, TreeOptions, TreeStats,
 };
 use pop_dag::walk::{ByteRange, Walk};
 use pop_dag::{BlockSource, Cid, DagScope, Scope, is_leaf};
@@ -147,12 +147,13 @@ pub fn write_to_disk(
         done = done.saturating_add(size);
         progress.report("write", done.get(), None);
     };
+    let explain = |error: &ApiError| explain_output_error(error, progress);
     match resolved.kind {
         EntryKind::Directory | EntryKind::Symlink => {
             let existing = find_existing(store, resolved.cid, destination.path());
             let tree = destination.write_tree(&resolved.cid, store, &tree_options(), &mut on_piece);
             report_replaced(existing, progress);
-            let tree = tree?;
+            let tree = tree.inspect_err(|error| explain_export_error(error, progress))?;
             if resolved.kind == EntryKind::Symlink {
                 let target = fs::read_link(destination.path()).unwrap_or_default();
                 progress.note("write", format!("the content is a symlink to {}", target.display()));
@@ -160,14 +161,15 @@ pub fn write_to_disk(
             return report_skipped(&tree, progress);
         }
         EntryKind::File | EntryKind::Raw => {
-            prepare_file(store, &resolved, bytes, destination, &mut on_piece)?.persist()?;
+            let pending = prepare_file(store, &resolved, bytes, destination, &mut on_piece, progress)?;
+            pending.persist().inspect_err(explain)?;
         }
         EntryKind::Value => {
-            let pending = PendingFile::create(destination, Attributes::NONE)?;
+            let pending = PendingFile::create(destination, Attributes::NONE).inspect_err(explain)?;
             let data = store.block(&resolved.cid)?;
             let written = pending.reopen()?.write_all(&data.unwrap_or_default());
-            written.map_err(|io| file_error(destination.path(), "written", &io))?;
-            pending.persist()?;
+            written.map_err(|io| file_error(destination.path(), "written", &io)).inspect_err(explain)?;
+            pending.persist().inspect_err(explain)?;
         }
     }
     Ok(0)
@@ -209,26 +211,45 @@ pub(crate) fn tree_options() -> TreeOptions {
     TreeOptions { overwrite: true, outside: OutsideSymlinks::LeaveOut, ..TreeOptions::default() }
 }
 
-/// Writes the needed bytes of a file under a temporary name. Blocks the thread.
+/// Writes the needed bytes of a file under a temporary name. `progress` gets the cause of an error. Blocks the thread.
 pub(crate) fn prepare_file(
     store: &dyn BlockSource,
     file: &Resolved,
     bytes: Option<ByteRange>,
     destination: Destination<'_>,
     on_piece: &mut dyn FnMut(ByteCount),
+    progress: &Reporter,
 ) -> Result<PendingFile> {
+    let explain = |error: &ApiError| explain_output_error(error, progress);
     let range = absolute_range(file, bytes)?;
     let has_attributes = !is_leaf(&file.cid) && bytes.is_none();
     let root = if has_attributes { store.block(&file.cid)? } else { None };
     let stored = root.map_or(Attributes::NONE, |root| unixfs::read_attributes(&file.cid, &root));
-    let mut pending = PendingFile::create(destination, stored)?;
+    let mut pending = PendingFile::create(destination, stored).inspect_err(explain)?;
     if bytes.is_none() && store.finished_file(&file.cid).is_some_and(|path| pending.take(&path).is_ok()) {
         return Ok(pending);
     }
     let mut out = BufWriter::with_capacity(BUFFER, pending.reopen()?);
-    unixfs::read_range(&file.cid, range, store, &mut out, on_piece)?;
-    out.flush().map_err(|io| file_error(destination.path(), "written", &io))?;
+    unixfs::read_range(&file.cid, range, store, &mut out, on_piece)
+        .inspect_err(|error| explain_export_error(error, progress))?;
+    out.flush().map_err(|io| file_error(destination.path(), "written", &io)).inspect_err(explain)?;
     Ok(pending)
+}
+
+/// Names the cause of an error of an output file. Such an error has the code `storage` only for a lack of space.
+fn explain_output_error(error: &ApiError, progress: &Reporter) {
+    if error.0.code == ErrorCode::Storage {
+        progress.set_failure_cause(Some(EventCause::DiskFull));
+    }
+}
+
+/// Names the cause of a failed export, if the disk of the output is full.
+fn explain_export_error(error: &ExportError, progress: &Reporter) {
+    if let ExportError::Io { source: io, .. } | ExportError::Write(io) = error
+        && matches!(io.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
+    {
+        progress.set_failure_cause(Some(EventCause::DiskFull));
+    }
 }
 
 /// Reports the number of files in a written tree, and the symlinks that were left out. Returns the number of these.
@@ -264,6 +285,20 @@ fn long_name_error(tree: &TreeStats) -> Option<ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_lack_of_space_is_a_full_disk() {
+        for (kind, cause) in
+            [(ErrorKind::StorageFull, Some(EventCause::DiskFull)), (ErrorKind::PermissionDenied, None)]
+        {
+            let progress = Reporter::with_queue();
+            explain_export_error(&ExportError::Write(kind.into()), &progress);
+            assert_eq!(progress.failure_cause(), cause, "{kind}");
+            let progress = Reporter::with_queue();
+            explain_output_error(&file_error(Path::new("a"), "written", &kind.into()), &progress);
+            assert_eq!(progress.failure_cause(), cause, "{kind}");
+        }
+    }
 
     #[test]
     fn symlinks_that_point_outside_are_skipped_and_reported() {

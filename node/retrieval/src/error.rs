@@ -58,6 +58,7 @@ impl SourceFailure {
             FailureKind::Unavailable,
             error.with_hint(format!("received blocks are kept; {CONTINUE_HINT}")),
         )
+        .with_cause(EventCause::Stalled)
     }
 
     /// Creates an error with this code, message and hint for callers of the control API.

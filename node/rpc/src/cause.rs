@@ -15,11 +15,15 @@ pub enum EventCause {
     Refused,
     /// A peer that the request names has not answered the query.
     NoAnswer,
+    /// The transfer has broken off or timed out. The same call continues it.
+    Stalled,
+    /// The provider cannot send a file that it has added in place, because the file has changed or is gone.
+    FileChanged,
     /// The store of this node cannot read or write. A note also has this cause for a lack of space.
     Storage,
     /// The content does not fit into the capacity of the store.
     Capacity,
-    /// The disk of the store is full.
+    /// The disk of the store or of the output is full.
     DiskFull,
     /// The node pays a provider.
     Payment,

@@ -9,6 +9,7 @@ mod cluster;
 pub mod daily_usage;
 mod payments;
 mod provider;
+mod released;
 mod replication;
 mod router;
 mod routing;

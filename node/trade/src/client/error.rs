@@ -8,9 +8,11 @@ use pop_exchange::deal::TransferError;
 use pop_net::PeerId;
 use pop_rpc::internal::CONTINUE_HINT;
 use pop_rpc::{ErrorCode, EventCause};
+use pop_wire::transfer::RefusalCode;
 
 use super::quote::Quote;
 use crate::payments::{DealError, PaymentError};
+use crate::released;
 
 /// The reason why a retrieval failed.
 #[derive(Debug, thiserror::Error)]
@@ -100,10 +102,10 @@ impl FetchError {
             Self::Store(error) => store_cause(error),
             Self::Payments(_) | Self::Forwarding { .. } => EventCause::Payment,
             Self::NoAnswer(_) => EventCause::NoAnswer,
+            Self::TimedOut(_) => EventCause::Stalled,
             Self::NotFound { .. }
             | Self::Isolated(_)
             | Self::NoPath(_)
-            | Self::TimedOut(_)
             | Self::Unreachable { .. }
             | Self::TooOld { .. }
             | Self::BadData { .. }
@@ -113,7 +115,7 @@ impl FetchError {
 }
 
 /// Returns the cause of a failed deal for clients of the control API.
-pub(super) const fn deal_cause(error: &DealError) -> EventCause {
+pub(super) fn deal_cause(error: &DealError) -> EventCause {
     match error {
         DealError::Peer(fault) => transfer_cause(fault),
         DealError::Store(_) => EventCause::Storage,
@@ -129,11 +131,17 @@ pub(super) const fn deal_cause(error: &DealError) -> EventCause {
     }
 }
 
-const fn transfer_cause(error: &TransferError) -> EventCause {
-    if matches!(error, TransferError::Refused { .. }) {
-        EventCause::Refused
+fn transfer_cause(error: &TransferError) -> EventCause {
+    if let TransferError::Refused { code, why } = error {
+        let is_changed = released::refusal_code(*code, why) == RefusalCode::FileChanged;
+        if is_changed { EventCause::FileChanged } else { EventCause::Refused }
     } else if matches!(error, TransferError::Budget { .. }) {
         EventCause::Payment
+    } else if matches!(
+        error,
+        TransferError::Closed | TransferError::Cancelled { .. } | TransferError::Silence { .. }
+    ) {
+        EventCause::Stalled
     } else {
         EventCause::Other
     }
@@ -235,8 +243,24 @@ impl From<FetchError> for ApiError {
 #[cfg(test)]
 mod tests {
     use pop_units::AttoFil;
+    use pop_wire::Reason;
 
     use super::*;
+
+    #[test]
+    fn a_changed_file_has_its_cause_from_current_and_released_providers() {
+        for (code, why, cause) in [
+            (RefusalCode::FileChanged, "text", EventCause::FileChanged),
+            (RefusalCode::NotHere, "the file \"film\" has changed", EventCause::FileChanged),
+            (RefusalCode::NotHere, "not stored here", EventCause::Refused),
+        ] {
+            assert_eq!(
+                transfer_cause(&TransferError::Refused { code, why: Reason::new(why) }),
+                cause,
+                "{why}"
+            );
+        }
+    }
 
     #[test]
     fn causes_follow_the_types_of_errors_and_not_their_words() {
@@ -244,7 +268,7 @@ mod tests {
             (DealError::Unreachable("refused: pay".to_owned()), EventCause::Unreachable),
             (DealError::Store(pop_store::Error::Closed), EventCause::Storage),
             (DealError::Peer(TransferError::Budget { budget: AttoFil::ZERO }), EventCause::Payment),
-            (DealError::Peer(TransferError::Closed), EventCause::Other),
+            (DealError::Peer(TransferError::Closed), EventCause::Stalled),
         ] {
             assert_eq!(deal_cause(&error), cause, "{error}");
         }

@@ -126,7 +126,10 @@ impl From<FetchError> for SourceFailure {
             FetchError::Broken { fault, .. }
                 if matches!(
                     **fault,
-                    TransferError::Refused { code: RefusalCode::NotHere | RefusalCode::Internal, .. }
+                    TransferError::Refused {
+                        code: RefusalCode::NotHere | RefusalCode::FileChanged | RefusalCode::Internal,
+                        ..
+                    }
                 ) =>
             {
                 (FailureKind::Refused, None)

@@ -61,6 +61,7 @@ pub mod internal {
 
     pub use crate::in_place::DOWNLOAD_FOLDER;
     pub use crate::repair::{LostRows, StoreRepair, repair_repo};
+    pub use crate::resources::is_disk_full;
     pub use crate::shares::is_spooled;
     pub use crate::sled_panics::log_sled_panics;
 }

@@ -49,7 +49,7 @@ pub(crate) fn free_disk(dir: &Path) -> io::Result<ByteCount> {
 }
 
 /// Returns whether the disk of a directory has less than [`MIN_FREE_DISK`] free.
-pub(crate) fn is_disk_full(dir: &Path) -> bool {
+pub fn is_disk_full(dir: &Path) -> bool {
     free_disk(dir).is_ok_and(|free| free < MIN_FREE_DISK)
 }
 

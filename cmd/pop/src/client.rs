@@ -8,6 +8,7 @@ use pop_rpc::socket::is_locked;
 use pop_rpc::{Client, Error, ErrorCode, Watch};
 use serde::de::DeserializeOwned;
 
+use crate::failure::CommandFailure;
 use crate::output::Output;
 use crate::progress::ProgressDisplay;
 use crate::starting::is_starting;
@@ -49,11 +50,16 @@ pub(crate) async fn connect(repo: &Path) -> Result<Client, Error> {
 
 /// Waits for the result of a long-running method and displays its progress.
 pub(crate) async fn finish<R: DeserializeOwned>(watch: Watch<R>, output: Output) -> Result<R, Error> {
+    finish_with_cause(watch, output).await.map_err(|failure| failure.error)
+}
+
+/// Like [`finish`], and keeps the cause of an error.
+pub(crate) async fn finish_with_cause<R: DeserializeOwned>(
+    watch: Watch<R>,
+    output: Output,
+) -> Result<R, CommandFailure> {
     let mut display = ProgressDisplay::new(output);
-    watch.finish_explained(|report| display.update(report.event)).await.map_err(|failure| {
-        crate::last_failure::record(failure.cause);
-        failure.event
-    })
+    watch.finish_explained(|report| display.update(report.event)).await.map_err(CommandFailure::from)
 }
 
 /// Waits up to `limit` for the daemon of `repo` to release its lock, and then for the end of its process `pid`.

@@ -64,7 +64,8 @@ async fn call_daemon(command: ContentCommand, context: &Context) -> Result<(), E
                 &replication,
                 context,
             )
-            .await?;
+            .await
+            .map_err(|failure| failure.error)?;
             output.show(&added, |added| text::format_added(added, &command_for(&context.repo)));
         }
         ContentCommand::Share(_)

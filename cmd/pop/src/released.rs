@@ -1,4 +1,4 @@
-//! The causes of notes and errors that arrive without one, read from the fixed texts of released daemons and peers.
+//! The causes of notes and errors that arrive without one, read from the fixed texts of released daemons.
 //!
 //! No other file of the program reads the words of a daemon.
 
@@ -27,25 +27,15 @@ pub(crate) fn explain_note(mut report: Explained<Progress>) -> Explained<Progres
 /// Adds the cause to an error of `get` that has none, if its text shows it.
 pub(crate) fn explain_error(mut error: Explained<Error>) -> Explained<Error> {
     let Error { code, message, .. } = &error.event;
-    if error.cause.is_none() && *code == ErrorCode::TimedOut && message.contains("cannot reach ") {
+    if error.cause.is_some() {
+        return error;
+    }
+    if message.contains("refused: the file ") {
+        error.cause = Some(EventCause::FileChanged);
+    } else if *code == ErrorCode::TimedOut && message.contains("cannot reach ") {
         error.cause = Some(EventCause::Unreachable);
     }
     error
-}
-
-/// Returns whether the sender has refused because one of its files has changed. The released protocol for transfers has one
-/// code for all missing content, so only the sender's text says that.
-pub(crate) fn is_changed_file(error: &Error) -> bool {
-    error.message.contains("refused: the file ")
-}
-
-/// Returns whether an error is about a lack of space. The released code `storage` also stands for damage. Only an error
-/// without a cause is recognised by its words.
-pub(crate) fn is_full_disk(error: &Error, cause: Option<EventCause>) -> bool {
-    cause.map_or_else(
-        || names_full_disk(&error.message),
-        |cause| matches!(cause, EventCause::Capacity | EventCause::DiskFull),
-    )
 }
 
 /// Returns whether the daemon does not know a method or a parameter of this program.
@@ -82,16 +72,11 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_is_known_by_its_cause() {
-        for (message, cause, expected) in [
-            ("text", Some(EventCause::DiskFull), true),
-            ("text", Some(EventCause::Capacity), true),
-            ("refused: No space left", Some(EventCause::Refused), false),
-            ("No space left", None, true),
-            ("text", None, false),
-        ] {
-            assert_eq!(is_full_disk(&Error::new(ErrorCode::Storage, message), cause), expected, "{message}");
-        }
+    fn a_changed_file_is_read_from_the_words_only_without_a_cause() {
+        let error = Error::new(ErrorCode::TimedOut, "12D3 stopped: refused: the file \"film\" has changed");
+        let cause = |sent| explain_error(Explained::new(error.clone(), sent)).cause;
+        assert_eq!(cause(None), Some(EventCause::FileChanged));
+        assert_eq!(cause(Some(EventCause::Refused)), Some(EventCause::Refused));
     }
 
     #[test]

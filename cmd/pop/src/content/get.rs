@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use pop_node::internal::{DOWNLOAD_FOLDER, check_writable, is_spooled};
 use pop_rpc::internal::CONTINUE_HINT;
-use pop_rpc::{Client, Error, ErrorCode, GetParams, GetResult, NoParams, Source, Target};
+use pop_rpc::{Client, Error, ErrorCode, EventCause, GetParams, GetResult, NoParams, Source, Target};
 use pop_units::{AttoFil, ByteCount, Overflow};
 
 use super::args::{GetArgs, RetrievalArgs};
@@ -18,9 +18,10 @@ use super::standalone::TemporaryNode;
 use super::{file_name, ls, resolve, standalone, text};
 use crate::client::connect;
 use crate::context::Context;
+use crate::failure::{CommandFailure, without_cause};
 use crate::interrupt::until_interrupted;
 use crate::start::TempDir;
-use crate::{blocking, errors, input, paths, released};
+use crate::{blocking, errors, input, paths};
 
 /// Maximum size of the input of `get -` in bytes: many times that of a ticket.
 const MAX_INPUT: u64 = 64 << 10;
@@ -48,7 +49,7 @@ pub(super) async fn get_to_stdout(
     if standalone || args.target.has_ipfs_scheme || matches!(args.target.content, Target::Ticket(_)) {
         run(args, context).await
     } else {
-        until_interrupted(get(args, context)).await
+        until_interrupted(without_cause(get(args, context))).await
     }
 }
 
@@ -81,12 +82,12 @@ pub(super) async fn run(mut args: GetArgs, context: &Context) -> Result<(), Erro
             let settings = Vec::from_iter(uses_ipfs.then(|| ("ipfs", "fetch".to_owned())));
             get_standalone(args, &name, settings, context).await
         }
-        Some(_) => until_interrupted(get(args, context)).await.map_err(|error| standalone::suggest(error, "get")),
+        Some(_) => until_interrupted(without_cause(get(args, context))).await.map_err(|error| standalone::suggest(error, "get")),
         None if args.standalone => Err(Error::new(ErrorCode::Usage, "a temporary node knows no other node")
             .with_hint("use a ticket, a CID with --peer MULTIADDR or --provider URL, or ipfs://CID for the public IPFS network")),
         None => {
             let is_cid = matches!(args.target.content, Target::Content(_)) && !uses_ipfs;
-            until_interrupted(get(args, context)).await.map_err(|error| if is_cid { suggest_ipfs(error) } else { error })
+            until_interrupted(without_cause(get(args, context))).await.map_err(|error| if is_cid { suggest_ipfs(error) } else { error })
         }
     }
 }
@@ -151,21 +152,21 @@ async fn get_standalone(
     node.stop().await;
     let shown = paths::to_display(&repo);
     if is_kept {
-        return result.map_err(|error| {
-            let next = if released::is_changed_file(&error) {
-                "delete it if the file stays changed"
-            } else {
-                CONTINUE_HINT
-            };
-            let own = error.hint.iter().filter(|hint| !hint.ends_with(next)).map(|hint| format!("{hint}\n"));
-            let hint = format!("{}what has arrived is kept in {shown}; {next}", own.collect::<String>());
-            error.with_hint(hint)
-        });
+        return result.map_err(|failure| add_kept_hint(failure, &shown));
     }
     if let Err(error) = fs::remove_dir_all(&repo) {
         context.output.note(&format!("cannot delete {shown}: {error}"));
     }
-    result
+    result.map_err(|failure| failure.error)
+}
+
+/// Adds to the hint of a failure that the folder `kept` has what has arrived.
+fn add_kept_hint(failure: CommandFailure, kept: &str) -> Error {
+    let CommandFailure { error, cause, only_advises_retry } = failure;
+    let is_changed = cause == Some(EventCause::FileChanged);
+    let next = if is_changed { "delete it if the file stays changed" } else { CONTINUE_HINT };
+    let own = error.hint.as_ref().filter(|_| !only_advises_retry).map(|hint| format!("{hint}\n"));
+    error.with_hint(format!("{}what has arrived is kept in {kept}; {next}", own.unwrap_or_default()))
 }
 
 /// Returns whether the node has received more than the first nodes of the content.
@@ -192,7 +193,7 @@ fn create_download_dir(output: Option<&Path>, name: &str) -> Result<PathBuf, Err
 }
 
 /// Retrieves content with the node of the repo, and writes it.
-async fn get(args: GetArgs, context: &Context) -> Result<(), Error> {
+async fn get(args: GetArgs, context: &Context) -> Result<(), CommandFailure> {
     // Checked first, so that an invalid output path is reported even if no daemon is running.
     let chosen = args.output.as_deref().map(|path| OutputTarget::new(path, context)).transpose()?;
     let client = connect(&context.repo).await?;
@@ -222,7 +223,8 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), Error> {
     let mut replaced = None;
     if let Some(target) = &mut target {
         if target.is_stdout() && ls::is_directory(&client, &params, &mut progress).await? {
-            return Err(Error::new(ErrorCode::BadInput, format!("{} is a directory", params.cid)).with_hint(
+            let error = Error::new(ErrorCode::BadInput, format!("{} is a directory", params.cid));
+            return Err(CommandFailure::from(error).with_hint(
                 "write it with `pop get`, or add the name of a file to the path; `pop ls` lists the names",
             ));
         }
@@ -230,7 +232,7 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), Error> {
         if args.output.is_some()
             && (target.is_folder() || (params.ticket.is_some() && target.path().is_file()))
         {
-            check_writable(target.path())?;
+            check_writable(target.path()).map_err(Error::from)?;
             first = Some(get_first_block(&client, &mut params, &mut progress).await?);
             let is_folder = target.is_folder();
             target.fit(ls::is_directory(&client, &params, &mut progress).await?, &name)?;
@@ -293,7 +295,7 @@ async fn get_first_block(
     client: &Client,
     params: &mut GetParams,
     progress: &mut GetProgress,
-) -> Result<GetResult, Error> {
+) -> Result<GetResult, CommandFailure> {
     let first = progress
         .finish(client.get(GetParams { depth: Some(0), bytes: None, ..params.clone() }).await?)
         .await?;

@@ -3,9 +3,10 @@
 use pop_rpc::{Error, ErrorCode, EventCause, Explained, GetParams, Progress, Watch};
 
 use crate::context::Context;
+use crate::failure::CommandFailure;
 use crate::output::Output;
 use crate::progress::ProgressDisplay;
-use crate::{last_failure, released};
+use crate::released;
 
 const GONE: &str = "the sender is gone; waiting";
 /// The likely reason why a sender cannot be reached at its private addresses.
@@ -48,13 +49,12 @@ impl GetProgress {
     }
 
     /// Waits for the result, and displays the progress.
-    pub(super) async fn finish<T>(&mut self, watch: Watch<T>) -> Result<T, Error> {
+    pub(super) async fn finish<T>(&mut self, watch: Watch<T>) -> Result<T, CommandFailure> {
         watch
             .finish_explained(|report| {
                 self.filter(report).into_iter().for_each(|shown| self.display.update(shown))
             })
             .await
-            .inspect_err(|failure| last_failure::record(failure.cause))
             .map_err(|error| self.explain(error))
     }
 
@@ -63,19 +63,21 @@ impl GetProgress {
         self.files
     }
 
-    fn explain(&self, failure: Explained<Error>) -> Error {
-        let Explained { event: error, cause, .. } = released::explain_error(failure);
-        if released::is_changed_file(&error) {
-            error.with_hint("ask the sender to share it again")
-        } else if self.has_path && error.code == ErrorCode::NotFound {
-            error.with_hint("check the path after the ticket; `pop ls TICKET` lists the names")
-        } else if self.is_explained && error.code == ErrorCode::TimedOut {
-            Error::new(error.code, "the sender has stopped sharing, or is offline")
+    fn explain(&self, sent: Explained<Error>) -> CommandFailure {
+        let failure = CommandFailure::from(released::explain_error(sent));
+        let code = failure.error.code;
+        let cause = failure.cause;
+        if cause == Some(EventCause::FileChanged) {
+            failure.with_hint("ask the sender to share it again")
+        } else if self.has_path && code == ErrorCode::NotFound {
+            failure.with_hint("check the path after the ticket; `pop ls TICKET` lists the names")
+        } else if self.is_explained && code == ErrorCode::TimedOut {
+            CommandFailure::from(Error::new(code, "the sender has stopped sharing, or is offline"))
                 .with_hint("if the sender shares again, use the new ticket")
         } else if let Some(hint) = self.unreachable_hint.filter(|_| cause == Some(EventCause::Unreachable)) {
-            error.with_hint(hint)
+            failure.with_hint(hint)
         } else {
-            error
+            failure
         }
     }
 
@@ -97,7 +99,13 @@ impl GetProgress {
             // The result has these reasons.
             (
                 "transfer" | "route",
-                Some(EventCause::Refused | EventCause::Storage | EventCause::Capacity | EventCause::DiskFull),
+                Some(
+                    EventCause::Refused
+                    | EventCause::FileChanged
+                    | EventCause::Storage
+                    | EventCause::Capacity
+                    | EventCause::DiskFull,
+                ),
             ) => {}
             ("transfer" | "route", Some(cause))
                 if self.received.is_some() && cause != EventCause::Payment =>
@@ -136,6 +144,8 @@ mod tests {
     fn the_cause_of_a_note_decides_what_the_receiver_sees() {
         for (cause, expected) in [
             (EventCause::Refused, None),
+            (EventCause::FileChanged, None),
+            (EventCause::Stalled, Some(GONE)),
             (EventCause::Storage, None),
             (EventCause::Capacity, None),
             (EventCause::DiskFull, None),
@@ -152,9 +162,19 @@ mod tests {
     }
 
     #[test]
+    fn a_hint_of_the_program_is_more_than_the_advice_to_retry() {
+        let error = Error::new(ErrorCode::TimedOut, "text");
+        let explain = |cause| receiving().explain(Explained::new(error.clone(), Some(cause)));
+        assert!(explain(EventCause::Stalled).only_advises_retry);
+        let changed = explain(EventCause::FileChanged);
+        assert!(!changed.only_advises_retry);
+        assert_eq!(changed.error.hint.as_deref(), Some("ask the sender to share it again"));
+    }
+
+    #[test]
     fn only_an_unreachable_sender_gets_the_hint_for_a_local_ticket() {
         let error = Error::new(ErrorCode::TimedOut, "text");
-        let hint = |cause| receiving().explain(Explained::new(error.clone(), Some(cause))).hint;
+        let hint = |cause| receiving().explain(Explained::new(error.clone(), Some(cause))).error.hint;
         assert_eq!(hint(EventCause::Unreachable).as_deref(), Some(LOCAL_TICKET));
         assert_eq!(hint(EventCause::Other), None);
     }

@@ -6,8 +6,9 @@ use pop_units::HumanDuration;
 use super::get_progress::GetProgress;
 use super::resolve;
 use super::standalone::{self, TemporaryNode};
-use crate::client::{connect, finish};
+use crate::client::{connect, finish_with_cause};
 use crate::context::Context;
+use crate::failure::{CommandFailure, without_cause};
 use crate::interrupt::until_interrupted;
 use crate::output::{printable, table};
 use crate::start::TempDir;
@@ -33,12 +34,12 @@ pub(super) async fn run(
         if let Some(timeout) = timeout {
             params.timeout = timeout;
         }
-        let listed = finish(client.ls(params).await?, context.output).await?;
+        let listed = finish_with_cause(client.ls(params).await?, context.output).await?;
         context.output.show(&listed, format_listing);
-        Ok(())
+        Ok::<(), CommandFailure>(())
     };
     if !is_standalone {
-        return until_interrupted(list(context)).await;
+        return until_interrupted(without_cause(list(context))).await;
     }
     let dir = TempDir::on_disk()?;
     let context = standalone::context_in(dir.path(), context);
@@ -46,7 +47,7 @@ pub(super) async fn run(
     let mut node = TemporaryNode::start(&context, settings).await?;
     let result = node.run(list(&context)).await;
     node.stop().await;
-    result
+    result.map_err(|failure| failure.error)
 }
 
 /// Returns whether the content is a directory. Retrieves only the blocks that `ls` needs.
@@ -54,7 +55,7 @@ pub(super) async fn is_directory(
     client: &Client,
     params: &GetParams,
     progress: &mut GetProgress,
-) -> Result<bool, Error> {
+) -> Result<bool, CommandFailure> {
     let GetParams { cid, ticket, peer, providers, timeout, .. } = params.clone();
     let listed =
         progress.finish(client.ls(LsParams { cid, ticket, peer, providers, timeout }).await?).await?;

@@ -28,14 +28,14 @@ impl InputPipes {
     }
 
     /// Sends the streams while `work` runs. Returns the result of `work` or the first stream error.
-    pub(super) async fn send_while<T>(
+    pub(super) async fn send_while<T, E: From<Error>>(
         &self,
-        work: impl Future<Output = Result<T, Error>>,
-    ) -> Result<T, Error> {
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
         let mut sends: JoinSet<Error> = self.0.iter().map(|(input, pipe)| pipe.send(input.clone())).collect();
         tokio::select! {
             result = work => result,
-            Some(Ok(error)) = sends.join_next() => Err(error),
+            Some(Ok(error)) = sends.join_next() => Err(E::from(error)),
         }
     }
 }

@@ -16,8 +16,9 @@ use super::receivers::{self, Receivers};
 use super::standalone::TemporaryNode;
 use super::text::PUBLIC;
 use super::{resolve, standalone};
-use crate::client::{connect, finish};
+use crate::client::{connect, finish_with_cause};
 use crate::context::Context;
+use crate::failure::{CommandFailure, without_cause};
 use crate::interrupt::until_interrupted;
 use crate::paths::command_for;
 use crate::pipe::InputStream;
@@ -44,7 +45,7 @@ pub(super) async fn add_content(
     is_private: bool,
     replication: &ReplicationArgs,
     context: &Context,
-) -> Result<AddResult, Error> {
+) -> Result<AddResult, CommandFailure> {
     let PutRequest { params, pipes, client, is_in_place, .. } = &request;
     let params = AddParams::new(params.clone(), is_private, replication.params(2));
     pipes
@@ -55,7 +56,7 @@ pub(super) async fn add_content(
             } else {
                 client.add_with(params, options).await?
             };
-            finish(adding, context.output).await
+            finish_with_cause(adding, context.output).await
         })
         .await
 }
@@ -69,7 +70,7 @@ pub(super) async fn run(mut args: ShareArgs, context: &Context) -> Result<(), Er
     args.standalone =
         args.standalone || (missing.is_none() && (args.link || standalone::is_implied(context).await));
     if !args.standalone {
-        let shared = match until_interrupted(share(&args, context, context)).await {
+        let shared = match until_interrupted(without_cause(share(&args, context, context))).await {
             Err(error) if error.code == ErrorCode::NoDaemon && missing.is_none() => {
                 Err(standalone::suggest(error, "share"))
             }
@@ -91,8 +92,9 @@ pub(super) async fn run(mut args: ShareArgs, context: &Context) -> Result<(), Er
     let temporary = standalone::context_in(dir.path(), context);
     let relays = (!args.relay.is_empty()).then(|| ("bootstrap", args.relay.join(" ")));
     let mut node = TemporaryNode::start(&temporary, Vec::from_iter(relays)).await?;
-    let result = match node.run(share(&args, &temporary, context)).await {
-        Ok(Some(receivers)) => end_share(node.run(receivers.show()).await),
+    let shared = without_cause(node.run(share(&args, &temporary, context))).await;
+    let result = match shared {
+        Ok(Some(receivers)) => end_share(without_cause(node.run(receivers.show())).await),
         shared => shared.map(drop),
     };
     node.stop().await;
@@ -111,7 +113,11 @@ fn check_exists(source: &Path) -> std::io::Result<()> {
 
 /// Prints a ticket or a link for stored content, or for files and directories, which are added first. Returns the receivers if the
 /// share lasts as long as the command. `own` is the context of the user's daemon.
-async fn share(args: &ShareArgs, context: &Context, own: &Context) -> Result<Option<Receivers>, Error> {
+async fn share(
+    args: &ShareArgs,
+    context: &Context,
+    own: &Context,
+) -> Result<Option<Receivers>, CommandFailure> {
     let is_private = args.private || !args.to.is_empty();
     let only = if let [only] = &args.what[..] { Some(only) } else { None };
     let stored = only.filter(|_| !args.standalone).and_then(|what| {
@@ -133,8 +139,8 @@ async fn share(args: &ShareArgs, context: &Context, own: &Context) -> Result<Opt
         ("in-place", args.in_place),
     ];
     if let Some((flag, _)) = flags.iter().find(|(_, is_given)| *is_given && stored.is_some()) {
-        return Err(Error::new(ErrorCode::Usage, format!("--{flag} cannot change stored content"))
-            .with_hint("share the path of the file or directory"));
+        let error = Error::new(ErrorCode::Usage, format!("--{flag} cannot change stored content"));
+        return Err(CommandFailure::from(error).with_hint("share the path of the file or directory"));
     }
     // This is the first line, so that the user can still interrupt a share with the wrong access.
     context.output.note(&match (is_private, &args.to[..]) {

@@ -7,16 +7,17 @@ use std::time::Instant;
 
 use pop_node::Node;
 use pop_node::config::{Config, SETTINGS};
-use pop_node::internal::DOWNLOAD_FOLDER;
+use pop_node::internal::{DOWNLOAD_FOLDER, is_disk_full};
 use pop_node::signals::Signals;
 use pop_rpc::socket::is_locked;
-use pop_rpc::{Error, ErrorCode, Target, TicketAccess};
+use pop_rpc::{Error, ErrorCode, EventCause, Target, TicketAccess};
 
 use crate::client::{LAUNCH_TIMEOUT, POLL_INTERVAL, connect};
 use crate::context::Context;
 use crate::errors::{self, config_error};
+use crate::failure::CommandFailure;
+use crate::output;
 use crate::starting::is_starting;
-use crate::{last_failure, output, released};
 
 /// The settings that environment variables can change. All other variables are meant for the user's own node, and would
 /// give the temporary one its keys, ports or bucket.
@@ -124,22 +125,30 @@ impl TemporaryNode {
     }
 
     /// Runs `work` until it completes or a signal arrives.
-    pub(super) async fn run<T>(&mut self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    pub(super) async fn run<T, E: Into<CommandFailure>>(
+        &mut self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, CommandFailure> {
         tokio::select! {
             biased;
-            () = self.signals.wait_first() => Err(errors::interrupted_error()),
-            result = work => result.map_err(|error| self.explain_full_disk(error)),
+            () = self.signals.wait_first() => Err(CommandFailure::from(errors::interrupted_error())),
+            result = work => result.map_err(|error| self.explain_full_disk(error.into())),
         }
     }
 
     /// Replaces the advice for a full store, which suits only a node with a repo.
-    fn explain_full_disk(&self, error: Error) -> Error {
-        if !released::is_full_disk(&error, last_failure::cause()) || output::stdout_error().is_some() {
-            return error;
+    fn explain_full_disk(&self, failure: CommandFailure) -> CommandFailure {
+        let lacks_space = match failure.cause {
+            Some(cause) => matches!(cause, EventCause::Capacity | EventCause::DiskFull),
+            // Short calls and this program name no cause, and the code `storage` also stands for damage.
+            None => failure.error.code == ErrorCode::Storage && is_disk_full(&self.dir),
+        };
+        if !lacks_space || output::stdout_error().is_some() {
+            return failure;
         }
         let dir = crate::paths::to_display(&self.dir);
         let way = if dir.contains(".pop-get-") { "-o" } else { "TMPDIR" };
-        error.with_hint(format!("make room on the disk of {dir}, or choose another disk with {way}"))
+        failure.with_hint(format!("make room on the disk of {dir}, or choose another disk with {way}"))
     }
 
     /// Stops the node. Another signal ends the wait.

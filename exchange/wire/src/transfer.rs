@@ -199,8 +199,6 @@ pub enum RefusalCode {
     Silence,
     /// The provider has an internal error.
     Internal,
-    /// A file that the provider has added in place has changed, or is gone.
-    FileChanged,
     /// A reason that this version does not know.
     #[serde(other)]
     Other,

@@ -1,13 +1,11 @@
-//! The reasons of refusals for which released providers have no code, read from their fixed texts.
+//! The reasons of refusals for which the released protocol has no code, read from their fixed texts.
+//!
+//! A new code would make released clients take such a refusal for a final one.
 
 use pop_wire::Reason;
 use pop_wire::transfer::RefusalCode;
 
-/// Returns the code that a current provider sends for this refusal.
-pub(crate) fn refusal_code(code: RefusalCode, why: &Reason) -> RefusalCode {
-    if code == RefusalCode::NotHere && why.as_str().starts_with("the file ") {
-        RefusalCode::FileChanged
-    } else {
-        code
-    }
+/// Returns whether a provider says that a file which it has added in place has changed.
+pub(crate) fn is_changed_file(code: RefusalCode, why: &Reason) -> bool {
+    code == RefusalCode::NotHere && why.as_str().starts_with("the file ")
 }

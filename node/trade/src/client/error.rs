@@ -8,7 +8,6 @@ use pop_exchange::deal::TransferError;
 use pop_net::PeerId;
 use pop_rpc::internal::CONTINUE_HINT;
 use pop_rpc::{ErrorCode, EventCause};
-use pop_wire::transfer::RefusalCode;
 
 use super::quote::Quote;
 use crate::payments::{DealError, PaymentError};
@@ -133,8 +132,7 @@ pub(super) fn deal_cause(error: &DealError) -> EventCause {
 
 fn transfer_cause(error: &TransferError) -> EventCause {
     if let TransferError::Refused { code, why } = error {
-        let is_changed = released::refusal_code(*code, why) == RefusalCode::FileChanged;
-        if is_changed { EventCause::FileChanged } else { EventCause::Refused }
+        if released::is_changed_file(*code, why) { EventCause::FileChanged } else { EventCause::Refused }
     } else if matches!(error, TransferError::Budget { .. }) {
         EventCause::Payment
     } else if matches!(
@@ -244,13 +242,13 @@ impl From<FetchError> for ApiError {
 mod tests {
     use pop_units::AttoFil;
     use pop_wire::Reason;
+    use pop_wire::transfer::RefusalCode;
 
     use super::*;
 
     #[test]
-    fn a_changed_file_has_its_cause_from_current_and_released_providers() {
+    fn a_changed_file_has_its_cause() {
         for (code, why, cause) in [
-            (RefusalCode::FileChanged, "text", EventCause::FileChanged),
             (RefusalCode::NotHere, "the file \"film\" has changed", EventCause::FileChanged),
             (RefusalCode::NotHere, "not stored here", EventCause::Refused),
         ] {

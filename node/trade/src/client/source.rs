@@ -126,10 +126,7 @@ impl From<FetchError> for SourceFailure {
             FetchError::Broken { fault, .. }
                 if matches!(
                     **fault,
-                    TransferError::Refused {
-                        code: RefusalCode::NotHere | RefusalCode::FileChanged | RefusalCode::Internal,
-                        ..
-                    }
+                    TransferError::Refused { code: RefusalCode::NotHere | RefusalCode::Internal, .. }
                 ) =>
             {
                 (FailureKind::Refused, None)

@@ -126,9 +126,7 @@ async fn walk_arriving(
         // Checked before the blocks are read, so that none that arrives in between is missed.
         let is_running = arriving.as_mut().map_or(Ok(false), ArrivingContent::is_running);
         let refused = match walk_missing(shared, blocks, open).await {
-            Err(refused) if matches!(refused.code, RefusalCode::NotHere | RefusalCode::FileChanged) => {
-                refused
-            }
+            Err(refused) if refused.code == RefusalCode::NotHere => refused,
             walked => return walked,
         };
         let Some(arriving) = arriving.as_mut().filter(|_| matches!(is_running, Ok(true))) else {

@@ -84,7 +84,7 @@ fn read_block(blocks: &dyn BlockSource, cid: &Cid) -> Result<Option<Buf>> {
     blocks.block(cid).map_err(|error| {
         if let Some(changed @ pop_store::Error::FileChanged { path, what, .. }) = error.0.downcast_ref() {
             tracing::warn!(path = %path.display(), what, "cannot send a file that was added in place");
-            return DealAborted::new(RefusalCode::FileChanged, changed);
+            return DealAborted::new(RefusalCode::NotHere, changed);
         }
         tracing::error!(%cid, error = %error_chain(&error), "cannot read a block; `pop gc --verify` finds all damaged blocks");
         DealAborted::new(RefusalCode::Internal, "a block cannot be read")

@@ -357,7 +357,8 @@ fn a_removal_that_succeeds_beside_one_on_another_member_leaves_the_file_under_no
         });
         for (path, _) in by_cid.iter().zip(succeeded).filter(|(_, has_succeeded)| *has_succeeded) {
             successes += 1;
-            let is_gone = || Ok(members.iter().all(|member| status(member, "127.0.0.1", path) != 200).then_some(()));
+            let is_gone =
+                || Ok(members.iter().all(|member| status(member, "127.0.0.1", path) != 200).then_some(()));
             wait_for(path, TIMEOUT, is_gone).unwrap();
         }
     }

@@ -79,8 +79,7 @@ impl Failures {
 fn convert_deal_error(peer: PeerId, fault: TransferError) -> FetchError {
     match fault {
         TransferError::Refused {
-            code:
-                RefusalCode::NotHere | RefusalCode::FileChanged | RefusalCode::Internal | RefusalCode::Silence,
+            code: RefusalCode::NotHere | RefusalCode::Internal | RefusalCode::Silence,
             ..
         }
         | TransferError::Closed
@@ -111,7 +110,6 @@ mod tests {
             (RefusalCode::Busy, ErrorCode::TimedOut),
             (RefusalCode::Silence, ErrorCode::TimedOut),
             (RefusalCode::Internal, ErrorCode::TimedOut),
-            (RefusalCode::FileChanged, ErrorCode::TimedOut),
             (RefusalCode::Unpaid, ErrorCode::Refused),
         ] {
             let refused = TransferError::Refused { code, why: Reason::new("later") };

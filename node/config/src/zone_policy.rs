@@ -72,6 +72,30 @@ pub struct ZonePolicy {
     pub kind: Option<MirrorKind>,
     /// The URL below which the files of a package index lie, if that is on another host.
     pub files: Option<String>,
+    /// Whether requests are spread over all origins. This includes the checks of [`Self::health_path`].
+    pub balance: bool,
+    /// The path at which the origins are checked. With it, a read that gets 502, 503 or 504 goes to the next origin.
+    pub health_path: Option<String>,
+    /// Whether the origins get HTTP/2, as gRPC needs.
+    pub http2: bool,
+    /// The SHA-256 fingerprints of the only certificates that the origins may have. No authority is asked then.
+    pub pinned_certificates: Vec<String>,
+    /// Whether the node takes uploads and unstored responses at the pace of the origin, instead of that of the client.
+    pub buffer: bool,
+    /// Whether text that is not stored is compressed on its way to the client.
+    pub compress_unstored: bool,
+    /// The headers that are set in all responses, each as `Name: value`. Those of a rule apply after them.
+    pub set_headers: Vec<String>,
+    /// The names of the headers that are removed from all responses.
+    pub remove_headers: Vec<String>,
+    /// The name of a further header in which the origins get the visitor's address.
+    pub client_address_header: Option<String>,
+    /// Whether `PURGE` from the address of an origin purges its URL.
+    pub accept_purge: bool,
+    /// The AWS profile whose credentials sign the requests for the buckets.
+    pub s3_profile: Option<String>,
+    /// The region of the buckets.
+    pub s3_region: Option<String>,
     /// The rules. The first one whose path matches applies.
     pub rules: Vec<ZoneRule>,
 }
@@ -343,6 +367,14 @@ pub fn without_origins(policy: &ZonePolicy) -> ZonePolicy {
         fallback_origins: Vec::new(),
         request_headers: Vec::new(),
         request_headers_file: None,
+        balance: false,
+        health_path: None,
+        http2: false,
+        pinned_certificates: Vec::new(),
+        client_address_header: None,
+        accept_purge: false,
+        s3_profile: None,
+        s3_region: None,
         cluster: true,
         ..policy.clone()
     }

@@ -44,8 +44,12 @@ pub(crate) struct HeldZone {
 
 impl Publication {
     pub(crate) fn new(zone: &Zone, policy: &ZonePolicy) -> Self {
-        let needs_holder =
-            policy.s3 || !policy.request_headers.is_empty() || policy.request_headers_file.is_some();
+        let needs_holder = policy.s3
+            || !policy.request_headers.is_empty()
+            || policy.request_headers_file.is_some()
+            || policy.http2
+            || !policy.pinned_certificates.is_empty()
+            || policy.client_address_header.is_some();
         Self {
             name: zone.name().to_owned(),
             path: zone.path().to_owned(),

@@ -172,16 +172,12 @@ async fn try_origins(
     let order = zone.state.failover.lock().order(is_read, Instant::now().into_std());
     let mut failure = Failure::Unreachable;
     for (index, origin) in order.into_iter().filter_map(|index| Some((index, zone.origins.get(index)?))) {
-        let mut head = for_origin(zone, head, zone.url_at(origin, request.target.as_str())?);
+        let head = for_origin(zone, head, zone.url_at(origin, request.target.as_str())?);
         let result = match &zone.source {
             Source::Http => exchange(client, || head.clone(), &body, is_read, silence).await,
             Source::Bucket => {
-                let read_object = async {
-                    origins.buckets.sign(&mut head).await?;
-                    let response = exchange(client, || head.clone(), &body, is_read, silence).await?;
-                    bucket::filter(response, head.method() != Method::OPTIONS).await
-                };
-                Box::pin(read_object).await
+                let send = |head: Request<()>| exchange(client, move || head.clone(), &body, is_read, silence);
+                Box::pin(origins.buckets.read(request, origin, &head, send)).await
             }
             Source::Mirror(mirror) => {
                 Box::pin(mirror::read(origins, request, mirror, origin, &head, silence)).await

@@ -478,6 +478,7 @@ pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
     pub use crate::zone::{find_zone, matches_wildcard};
+    pub use crate::zone_policy::fingerprint::parse_fingerprint;
     pub use crate::zone_policy::request_headers::read_request_headers;
     pub use crate::zone_policy::{is_outside, published_options, without_origins};
 

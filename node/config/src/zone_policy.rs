@@ -3,6 +3,7 @@
 //! A [`Zone`](super::Zone) is the identity of a cache, and its policy can change while the cache stays. In `config.toml`,
 //! policies are tables. Flags and variables have the same structure in JSON.
 
+pub(crate) mod fingerprint;
 mod mirror;
 pub(crate) mod request_headers;
 mod rule;

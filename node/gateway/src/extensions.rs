@@ -3,6 +3,7 @@
 use std::any::Any;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use http::HeaderValue;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use pop_dag::Cid;
@@ -31,6 +32,16 @@ pub(crate) enum Upgrade {
 /// An extension of a zone's request, which asks for a WebSocket on a connection that supports it.
 #[derive(Clone, Copy, Debug)]
 pub struct WebSocketRequest;
+
+/// An extension of a zone's HTTP/1.1 request, with the value of its `Upgrade` header, if that is not a WebSocket handshake,
+/// `h2c` or `TLS`. A handler that takes the offer answers 101 with an [`OriginSocket`] and the origin's `Upgrade` header.
+#[derive(Clone, Debug)]
+pub struct UpgradeOffer(pub HeaderValue);
+
+/// An extension of a response whose body comes from an origin for this client alone. It counts as a connection, not as a
+/// request.
+#[derive(Clone, Copy, Debug)]
+pub struct Relayed;
 
 /// A request extension with the logins that the client's connection has begun at the origins of zones. Clones share them.
 ///

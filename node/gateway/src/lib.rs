@@ -135,7 +135,7 @@ pub mod internal {
         CacheResult, Comparison, Frequent, FrequentText, HostCounters, MissCause, TopLists, Visit,
     };
     pub use crate::extensions::{
-        ClientConnection, LINK_PATH, LoginChallenge, OriginSocket, WebSocketRequest,
+        ClientConnection, LINK_PATH, LoginChallenge, OriginSocket, Relayed, UpgradeOffer, WebSocketRequest,
     };
     pub use crate::filters::FilterSettings;
     pub use crate::hosts::service::{SiteTerms, served_site};

@@ -3,6 +3,7 @@
 //! A [`Zone`](super::Zone) is the identity of a cache, and its policy can change while the cache stays. In `config.toml`,
 //! policies are tables. Flags and variables have the same structure in JSON.
 
+mod check;
 pub(crate) mod fingerprint;
 mod mirror;
 pub(crate) mod request_headers;
@@ -15,9 +16,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
-use std::time::Duration;
 
-use pop_serving::internal::is_host_name;
 use pop_units::HumanDuration;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -25,18 +24,10 @@ use serde_json::{Map, Value};
 
 pub use self::mirror::MirrorKind;
 pub use self::rule::{ZoneRule, is_outside};
-use super::zone::{Zone, is_host_pattern, normalize_label};
+use super::zone::{Zone, normalize_label};
 
 /// The value of [`ZonePolicy::host`] that stands for the visitor's host.
 const KEEP: &str = "keep";
-/// The maximum number of further origins. A request can wait for each of them.
-const MAX_FALLBACKS: usize = 7;
-/// The maximum number of rules of a zone. A request that is not a repeated hit is compared with each of them.
-const MAX_RULES: usize = 100;
-/// The maximum size of the options of a zone for the cluster, in JSON. With its name and origin, they fit into a record.
-const MAX_PUBLISHED: usize = 2400;
-/// The shortest and the longest timeout.
-const TIMEOUTS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3600)];
 
 /// The policies of all zones that have one, by the [labels](Zone::label) of the zones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -282,57 +273,6 @@ impl ZonePolicy {
             read_table::<ZoneRule>(rule.clone()).map_err(|error| error.in_rule(index))?;
         }
         read_table(policy)
-    }
-
-    fn check(&self) -> Result<(), ZonePolicyError> {
-        mirror::check(self)?;
-        for origin in &self.fallback_origins {
-            Zone::new("a", origin, None, false).map_err(|error| mistake("fallback_origins", error))?;
-        }
-        if self.fallback_origins.len() > MAX_FALLBACKS {
-            return Err(mistake("fallback_origins", format!("a zone can have at most {MAX_FALLBACKS}")));
-        }
-        if let Some(host) = self.host.as_ref().filter(|host| !is_host_name(host)) {
-            let why = format!("invalid host {host:?}: write keep, or a name without scheme or port");
-            return Err(mistake("host", why));
-        }
-        let is_normal = |name: &&String| is_host_pattern(name) && **name == name.to_ascii_lowercase();
-        if let Some(alias) = self.aliases.iter().find(|alias| !is_normal(alias)) {
-            let why = format!(
-                "invalid name {alias:?}: write it like example.org or *.example.org, in lower case and in ASCII"
-            );
-            return Err(mistake("aliases", why));
-        }
-        self.parse_request_headers().map_err(|why| mistake("request_headers", why))?;
-        if self.request_headers_file.as_ref().is_some_and(|path| !path.is_absolute()) {
-            return Err(mistake("request_headers_file", "write an absolute path"));
-        }
-        let has_headers = !self.request_headers.is_empty() || self.request_headers_file.is_some();
-        if self.s3 && (self.app || self.host.is_some() || has_headers) {
-            return Err(mistake(
-                "s3",
-                "a bucket gets signed requests, so it takes no host, app or request headers",
-            ));
-        }
-        let [shortest, longest] = TIMEOUTS;
-        if self.timeout.is_some_and(|timeout| !(shortest..=longest).contains(&timeout.as_duration())) {
-            return Err(mistake("timeout", "choose a time from 1s to 1h"));
-        }
-        if self.rules.len() > MAX_RULES {
-            return Err(mistake("rules", format!("a zone can have at most {MAX_RULES}")));
-        }
-        if self.cluster && published_options(self).to_string().len() > MAX_PUBLISHED {
-            let why = format!("the aliases and rules have more than {MAX_PUBLISHED} bytes; remove some");
-            return Err(mistake("cluster", why));
-        }
-        for (index, rule) in self.rules.iter().enumerate() {
-            rule.check().map_err(|error| error.in_rule(index))?;
-            if let Some(earlier) = self.rules.iter().take(index).find(|earlier| earlier.covers(rule)) {
-                let why = format!("the rule for {} matches all its paths first; swap them", earlier.path);
-                return Err(mistake("path", why).in_rule(index));
-            }
-        }
-        Ok(())
     }
 }
 

@@ -149,6 +149,7 @@ impl ZonePolicies {
                 return Err(format!("there is no zone {name:?}: {next}, or remove its policy"));
             };
             policy.kind.map_or(Ok(()), |kind| mirror::check_zone(zone, kind))?;
+            policy.check_origins(zone)?;
             if zone.host().is_none() && (policy.keeps_host() || !policy.aliases.is_empty()) {
                 return Err(format!(
                     "the zone {name} applies to every host, so it has no host to keep and no aliases"

@@ -2,9 +2,14 @@
 
 use std::time::Duration;
 
+use http::HeaderName;
+use http::header::VARY;
+use http::uri::PathAndQuery;
 use pop_serving::internal::is_host_name;
 
-use super::{ZonePolicy, ZonePolicyError, mirror, mistake, published_options};
+use super::fingerprint::parse_fingerprint;
+use super::rule::{check_header_changes, parse_header};
+use super::{ZonePolicy, ZonePolicyError, mirror, mistake, published_options, request_headers};
 use crate::zone::{Zone, is_host_pattern};
 
 /// The maximum number of further origins. A request can wait for each of them.
@@ -13,6 +18,8 @@ const MAX_FALLBACKS: usize = 7;
 const MAX_RULES: usize = 100;
 /// The maximum size of the options of a zone for the cluster, in JSON. With its name and origin, they fit into a record.
 const MAX_PUBLISHED: usize = 2400;
+/// The maximum number of pinned certificates: the current and the next one of each origin.
+const MAX_PINS: usize = 2 * (MAX_FALLBACKS + 1);
 /// The shortest and the longest timeout.
 const TIMEOUTS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(3600)];
 
@@ -47,6 +54,10 @@ impl ZonePolicy {
                 "a bucket gets signed requests, so it takes no host, app or request headers",
             ));
         }
+        self.check_origin_options()?;
+        self.check_bucket_options()?;
+        self.check_response_headers()?;
+        self.check_client_address_header().map_err(|why| mistake("client_address_header", why))?;
         let [shortest, longest] = TIMEOUTS;
         if self.timeout.is_some_and(|timeout| !(shortest..=longest).contains(&timeout.as_duration())) {
             return Err(mistake("timeout", "choose a time from 1s to 1h"));
@@ -55,7 +66,8 @@ impl ZonePolicy {
             return Err(mistake("rules", format!("a zone can have at most {MAX_RULES}")));
         }
         if self.cluster && published_options(self).to_string().len() > MAX_PUBLISHED {
-            let why = format!("the aliases and rules have more than {MAX_PUBLISHED} bytes; remove some");
+            let why =
+                format!("the aliases, headers and rules have more than {MAX_PUBLISHED} bytes; remove some");
             return Err(mistake("cluster", why));
         }
         for (index, rule) in self.rules.iter().enumerate() {
@@ -67,4 +79,107 @@ impl ZonePolicy {
         }
         Ok(())
     }
+
+    /// Checks the options that depend on the kinds of the origins, of which the zone has the first.
+    pub(super) fn check_origins(&self, zone: &Zone) -> Result<(), String> {
+        let label = zone.label();
+        let fallbacks = self.fallback_origins.iter().filter_map(|url| Zone::new("a", url, None, false).ok());
+        let all: Vec<_> = fallbacks.chain([zone.clone()]).collect();
+        let has_scheme = |scheme: &str| all.iter().any(|zone| zone.origin().starts_with(scheme));
+        if has_scheme("unix:") && (self.s3 || self.kind.is_some()) {
+            return Err(format!(
+                "the zone {label} is a bucket or a mirror, so it cannot use a Unix socket: write an HTTP URL"
+            ));
+        }
+        if !self.pinned_certificates.is_empty() && !has_scheme("https:") {
+            return Err(format!(
+                "the zone {label} pins a certificate, but has no HTTPS origin: write https://, or remove the pin"
+            ));
+        }
+        Ok(())
+    }
+
+    fn check_origin_options(&self) -> Result<(), ZonePolicyError> {
+        if let Some(path) = self.health_path.as_ref().filter(|path| !is_request_target(path)) {
+            let why = format!("invalid path {path:?}: write it like /healthz, with escapes as in a URL");
+            return Err(mistake("health_path", why));
+        }
+        if let Some(pin) = self.pinned_certificates.iter().find(|pin| parse_fingerprint(pin).is_none()) {
+            let why = format!(
+                "invalid fingerprint {pin:?}: write the 64 hexadecimal digits that \
+                 `openssl x509 -noout -fingerprint -sha256` prints"
+            );
+            return Err(mistake("pinned_certificates", why));
+        }
+        if self.pinned_certificates.len() > MAX_PINS {
+            return Err(mistake("pinned_certificates", format!("a zone can have at most {MAX_PINS}")));
+        }
+        Ok(())
+    }
+
+    fn check_bucket_options(&self) -> Result<(), ZonePolicyError> {
+        let excluded = [
+            ("http2", self.http2),
+            ("accept_purge", self.accept_purge),
+            ("client_address_header", self.client_address_header.is_some()),
+        ];
+        if let Some((key, _)) = excluded.into_iter().find(|(_, is_set)| self.s3 && *is_set) {
+            return Err(mistake(key, "it does not apply to a bucket; remove this option or s3"));
+        }
+        for (key, value) in [("s3_profile", &self.s3_profile), ("s3_region", &self.s3_region)] {
+            if value.is_some() && !self.s3 {
+                return Err(mistake(key, "it applies only to a bucket; add s3, or remove this option"));
+            }
+        }
+        if let Some(name) = self.s3_profile.as_ref().filter(|name| !is_profile_name(name)) {
+            let why = format!("invalid profile {name:?}: write its name without the brackets");
+            return Err(mistake("s3_profile", why));
+        }
+        if let Some(name) = self.s3_region.as_ref().filter(|name| !is_region_name(name)) {
+            return Err(mistake("s3_region", format!("invalid region {name:?}: write it like eu-west-1")));
+        }
+        Ok(())
+    }
+
+    fn check_response_headers(&self) -> Result<(), ZonePolicyError> {
+        check_header_changes(&self.set_headers, &self.remove_headers)?;
+        let why = "vary decides what is stored, so only a rule can change it";
+        if self.set_headers.iter().filter_map(|line| parse_header(line)).any(|(name, _)| name == VARY) {
+            return Err(mistake("set_headers", why));
+        }
+        if self.remove_headers.iter().any(|name| name.eq_ignore_ascii_case("vary")) {
+            return Err(mistake("remove_headers", why));
+        }
+        Ok(())
+    }
+
+    fn check_client_address_header(&self) -> Result<(), String> {
+        let Some(text) = &self.client_address_header else { return Ok(()) };
+        let Ok(name) = text.parse::<HeaderName>() else {
+            return Err(format!("invalid header name {text:?}: write only a name, like X-Real-IP"));
+        };
+        if request_headers::has_meaning(&name) {
+            return Err(format!("{name} has another meaning: choose a name like X-Real-IP"));
+        }
+        if self.headers_for_origin().contains_key(&name) {
+            return Err(format!("{name} is also in request_headers: remove it there"));
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a text is a path with an optional query, which can be sent as it is.
+fn is_request_target(text: &str) -> bool {
+    text.starts_with('/')
+        && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
+        && text.parse::<PathAndQuery>().is_ok()
+}
+
+fn is_profile_name(name: &str) -> bool {
+    !name.trim().is_empty() && !name.contains(|letter: char| letter.is_control() || "[]".contains(letter))
+}
+
+/// Returns whether a text can be the region in the scope of a signature.
+fn is_region_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
 }

@@ -43,6 +43,9 @@ impl fmt::Display for MirrorKind {
 pub(super) fn check(policy: &ZonePolicy) -> Result<(), ZonePolicyError> {
     if let Some(files) = &policy.files {
         Zone::new("a", files, None, false).map_err(|error| mistake("files", error))?;
+        if files.starts_with("unix:") {
+            return Err(mistake("files", "a mirror cannot use a Unix socket: write an HTTP URL"));
+        }
         if policy.kind != Some(MirrorKind::Pypi) {
             return Err(mistake("files", "only a mirror of the kind pypi has a host for files"));
         }

@@ -21,6 +21,22 @@ const FIXED: [&str; 11] = [
     "upgrade",
 ];
 
+/// The further headers that HTTP or the node gives a meaning, which an address would replace.
+const MEANINGFUL: [&str; 12] = [
+    "authorization",
+    "cache-control",
+    "cookie",
+    "forwarded",
+    "proxy-authenticate",
+    "proxy-authorization",
+    "proxy-connection",
+    "trailer",
+    "via",
+    "x-forwarded-host",
+    "x-forwarded-port",
+    "x-forwarded-proto",
+];
+
 /// Reads a file with one `Name: value` in each line. Blocks the thread.
 ///
 /// # Errors
@@ -42,7 +58,6 @@ pub(super) fn parse<'a>(
     unit: &str,
     lines: impl Iterator<Item = (usize, &'a str)>,
 ) -> Result<HeaderMap, String> {
-    let is_fixed = |name: &HeaderName| FIXED.contains(&name.as_str()) || name.as_str().starts_with("if-");
     let mut headers = HeaderMap::new();
     for (number, line) in lines {
         let header = parse_header(line).filter(|(_, value)| !value.is_empty());
@@ -55,4 +70,14 @@ pub(super) fn parse<'a>(
         headers.append(name, value);
     }
     Ok(headers)
+}
+
+/// Returns whether a header has a meaning, so that it cannot carry the address of a visitor.
+pub(super) fn has_meaning(name: &HeaderName) -> bool {
+    let has_prefix = |prefix: &&str| name.as_str().starts_with(*prefix);
+    is_fixed(name) || MEANINGFUL.contains(&name.as_str()) || ["content-", "pop-"].iter().any(has_prefix)
+}
+
+fn is_fixed(name: &HeaderName) -> bool {
+    FIXED.contains(&name.as_str()) || name.as_str().starts_with("if-")
 }

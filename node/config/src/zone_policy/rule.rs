@@ -118,7 +118,7 @@ impl ZoneRule {
                 ));
             }
         }
-        self.check_headers()?;
+        check_header_changes(&self.set_headers, &self.remove_headers)?;
         let only_headers = Self {
             path: self.path.clone(),
             bypass: self.bypass,
@@ -150,31 +150,6 @@ impl ZoneRule {
             .map_or(Ok(()), |(_, key, why)| Err(mistake(key, why)))
     }
 
-    fn check_headers(&self) -> Result<(), ZonePolicyError> {
-        let set = self
-            .set_headers
-            .iter()
-            .map(|line| ("set_headers", line, parse_header(line).map(|(name, _)| name)));
-        let removed = self.remove_headers.iter().map(|name| ("remove_headers", name, name.parse().ok()));
-        for (key, text, name) in set.chain(removed) {
-            let why = match name.as_ref().map(HeaderName::as_str) {
-                None if key == "set_headers" => {
-                    format!("invalid header {text:?}: write it as \"Name: value\"")
-                }
-                None => format!("invalid header name {text:?}"),
-                Some(name) if FIXED_HEADERS.contains(&name) || name.starts_with("pop-") => {
-                    format!("{name} cannot be changed")
-                }
-                Some(name) if PRIVACY_HEADERS.contains(&name) => {
-                    format!("{name} cannot be changed; use force_ttl, browser_ttl or share_private_responses")
-                }
-                Some(_) => continue,
-            };
-            return Err(mistake(key, why));
-        }
-        Ok(())
-    }
-
     fn changed_headers(&self) -> impl Iterator<Item = HeaderName> {
         self.headers_to_set().map(|(name, _)| name).chain(self.headers_to_remove())
     }
@@ -193,6 +168,29 @@ impl fmt::Display for ZoneRule {
 pub fn is_outside(rule: &ZoneRule, zone: &Zone) -> bool {
     let patterns = [&rule.path, &format!("{}*", zone.path())].map(|path| PathPattern::parse(path));
     matches!(patterns, [Ok(own), Ok(all)] if !own.overlaps(&all))
+}
+
+/// Checks the values of `set_headers` and `remove_headers`, of a rule or of a zone.
+pub(super) fn check_header_changes(set: &[String], removed: &[String]) -> Result<(), ZonePolicyError> {
+    let set = set.iter().map(|line| ("set_headers", line, parse_header(line).map(|(name, _)| name)));
+    let removed = removed.iter().map(|name| ("remove_headers", name, name.parse().ok()));
+    for (key, text, name) in set.chain(removed) {
+        let why = match name.as_ref().map(HeaderName::as_str) {
+            None if key == "set_headers" => {
+                format!("invalid header {text:?}: write it as \"Name: value\"")
+            }
+            None => format!("invalid header name {text:?}"),
+            Some(name) if FIXED_HEADERS.contains(&name) || name.starts_with("pop-") => {
+                format!("{name} cannot be changed")
+            }
+            Some(name) if PRIVACY_HEADERS.contains(&name) => {
+                format!("{name} cannot be changed; use force_ttl, browser_ttl or share_private_responses")
+            }
+            Some(_) => continue,
+        };
+        return Err(mistake(key, why));
+    }
+    Ok(())
 }
 
 pub(super) fn parse_header(line: &str) -> Option<(HeaderName, HeaderValue)> {

@@ -150,3 +150,69 @@ fn a_rule_is_outside_of_a_zone_if_it_matches_none_of_its_paths() {
         }
     }
 }
+
+#[test]
+fn the_options_of_a_proxy_are_written_as_tables_and_read_back() {
+    let pin = "ab".repeat(32);
+    let json = serde_json::json!({
+        "a.example": {
+            "balance": true, "health_path": "/up?full=1", "http2": true, "pinned_certificates": [pin],
+            "buffer": true, "compress_unstored": true, "set_headers": ["X-A: 1"], "remove_headers": ["Server"],
+            "client_address_header": "X-Real-IP", "accept_purge": true, "fallback_origins": ["https://p"],
+        },
+        "b.example": {"s3": true, "s3_profile": "media", "s3_region": "eu-west-1"},
+    });
+    let policies: ZonePolicies = json.to_string().parse().unwrap();
+    let zones = ["a.example=http://o", "b.example=https://o/b"].map(|line| line.parse::<Zone>().unwrap());
+    let repo = tempfile::tempdir().unwrap();
+    let path = repo.path().join("config.toml");
+    LockedConfigFile::lock(&path).unwrap().set_zones(&zones, &policies).unwrap();
+    assert_eq!(load(&std::fs::read_to_string(path).unwrap()).unwrap().zone_policy, policies);
+    assert_eq!(policies.get("b.example").unwrap().summary(), "s3, s3_profile media, s3_region eu-west-1");
+}
+
+#[test]
+fn a_wrong_option_of_a_proxy_is_named() {
+    let pin = format!("pinned_certificates = ['{}']", "ab".repeat(32));
+    for (options, message) in [
+        ("health_path = 'up'", "health_path: invalid path"),
+        ("health_path = '/a b'", "health_path: invalid path"),
+        ("health_path = '/a#b'", "health_path: invalid path"),
+        ("pinned_certificates = ['abcd']", "invalid fingerprint"),
+        (pin.as_str(), "has no HTTPS origin"),
+        ("set_headers = ['X-A']", "Name: value"),
+        ("set_headers = ['Vary: Cookie']", "only a rule can change it"),
+        ("remove_headers = ['VARY']", "only a rule can change it"),
+        ("remove_headers = ['Set-Cookie']", "cannot be changed"),
+        ("client_address_header = 'X-A: 1'", "invalid header name"),
+        ("client_address_header = 'X-A'\nrequest_headers = ['x-a: 1']", "also in request_headers"),
+        ("s3_profile = 'media'", "s3_profile: it applies only to a bucket"),
+        ("s3_region = 'auto'", "s3_region: it applies only to a bucket"),
+        ("s3 = true\ns3_region = 'a/b'", "invalid region"),
+        ("s3 = true\ns3_profile = ''", "invalid profile"),
+        ("s3 = true\nhttp2 = true", "http2: it does not apply to a bucket"),
+        ("s3 = true\naccept_purge = true", "accept_purge: it does not apply to a bucket"),
+        ("s3 = true\nfallback_origins = ['unix:/run/a.sock']", "cannot use a Unix socket"),
+        ("kind = 'pypi'\nfallback_origins = ['unix:/run/a.sock']", "cannot use a Unix socket"),
+        ("kind = 'pypi'\nfiles = 'unix:/run/a.sock'", "cannot use a Unix socket"),
+        ("kind = 'pypi'\nbuffer = true", "buffer: a mirror"),
+        ("kind = 'pypi'\nhealth_path = '/'", "health_path: a mirror"),
+    ] {
+        let error = load(&format!("{ZONES}[zone_policy.'a.example']\n{options}")).unwrap_err();
+        assert!(error.contains(message), "{options}: {error}");
+    }
+}
+
+#[test]
+fn the_address_of_a_visitor_replaces_no_header_with_a_meaning() {
+    let check = |name: &str| {
+        ZonePolicy { client_address_header: Some(name.to_owned()), ..ZonePolicy::default() }.check()
+    };
+    for name in "Host Cookie Authorization If-Match TE Trailer X-Forwarded-Proto X-Forwarded-Host".split(' ')
+    {
+        assert!(check(name).unwrap_err().to_string().contains("has another meaning"), "{name}");
+    }
+    for name in ["X-Real-IP", "CF-Connecting-IP", "X-Forwarded-For"] {
+        assert_eq!(check(name), Ok(()), "{name}");
+    }
+}

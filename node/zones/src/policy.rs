@@ -34,11 +34,11 @@ pub(crate) struct PathRule {
     terms: Terms,
     /// The changes of `Vary`, which apply before a response is stored.
     vary: Vec<HeaderChange>,
-    /// The changes of other headers, which apply when it is sent.
+    /// The changes of other headers, which apply when it is sent: first those of the zone, then those of the rule.
     headers: Vec<HeaderChange>,
 }
 
-/// The removal of a header, or a line that is added after all removals.
+/// The removal of a header, or a line that is added.
 type HeaderChange = (HeaderName, Option<HeaderValue>);
 
 impl PathRules {
@@ -70,10 +70,11 @@ impl PathRules {
 
 impl PathRule {
     fn new(policy: &ZonePolicy, config: ZoneRule) -> Self {
-        let removed = config.headers_to_remove().chain(config.headers_to_set().map(|(name, _)| name));
-        let added = config.headers_to_set().map(|(name, value)| (name, Some(value)));
-        let (vary, headers): (Vec<_>, Vec<_>) =
-            removed.map(|name| (name, None)).chain(added).partition(|(name, _)| name == header::VARY);
+        let mut whole_zone = ZoneRule::default();
+        whole_zone.set_headers.clone_from(&policy.set_headers);
+        whole_zone.remove_headers.clone_from(&policy.remove_headers);
+        let changes = header_changes(&whole_zone).chain(header_changes(&config));
+        let (vary, headers): (Vec<_>, Vec<_>) = changes.partition(|(name, _)| name == header::VARY);
         let host = if policy.keeps_host() { Some("keep") } else { policy.host.as_deref() };
         let terms = Terms {
             ttl: config.ttl.map(HumanDuration::as_duration),
@@ -132,7 +133,7 @@ impl PathRule {
     pub(crate) fn for_client(&self, status: StatusCode, headers: &mut HeaderMap, is_stored: bool) {
         headers.remove(TERMS_HEADER);
         compression::for_client(headers);
-        change(headers, &self.headers);
+        self.change_headers(headers);
         // `CDN-Cache-Control` can allow this cache what `Cache-Control` forbids all others.
         let is_private = |sent: Directives| sent.private || sent.no_store;
         let may_replace = |_: &Duration| {
@@ -147,11 +148,23 @@ impl PathRule {
         }
     }
 
+    /// Sets and removes the headers that the zone and the rule name. This is all that an error of the zone itself needs.
+    pub(crate) fn change_headers(&self, headers: &mut HeaderMap) {
+        change(headers, &self.headers);
+    }
+
     /// Returns the lifetime that clients are told for a stored response. Errors and temporary redirects keep theirs.
     pub(crate) fn browser_ttl(&self, status: StatusCode) -> Option<Duration> {
         let is_lasting = status.is_success() || matches!(status.as_u16(), 301 | 304 | 308);
         self.config.browser_ttl.filter(|_| is_lasting).map(HumanDuration::as_duration)
     }
+}
+
+/// Returns the changes of a rule. All removals come first, so that it can set several lines of one header.
+fn header_changes(rule: &ZoneRule) -> impl Iterator<Item = HeaderChange> {
+    let removed = rule.headers_to_remove().chain(rule.headers_to_set().map(|(name, _)| name));
+    let added = rule.headers_to_set().map(|(name, value)| (name, Some(value)));
+    removed.map(|name| (name, None)).chain(added)
 }
 
 fn change(headers: &mut HeaderMap, changes: &[HeaderChange]) {
@@ -170,4 +183,47 @@ fn is_named(pair: &[u8], patterns: &[String]) -> bool {
         Some(start) => name.starts_with(start.as_bytes()),
         None => name == pattern.as_bytes(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn compile(policy: Value) -> PathRules {
+        PathRules::new(&serde_json::from_value(policy).unwrap())
+    }
+
+    #[test]
+    fn the_headers_of_a_zone_apply_under_every_rule_and_before_its_own() {
+        let rules = compile(json!({
+            "set_headers": ["X-A: zone", "X-A: too"],
+            "remove_headers": ["Server"],
+            "rules": [
+                {"path": "/plain", "ttl": "1h"},
+                {"path": "/set", "set_headers": ["X-A: rule"]},
+                {"path": "/removed", "remove_headers": ["X-A"]},
+            ],
+        }));
+        for (target, expected) in [
+            ("/other", "zone too"),
+            ("/plain", "zone too"),
+            ("/a/../b", "zone too"),
+            ("/set", "rule"),
+            ("/removed", ""),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert("x-a", HeaderValue::from_static("origin"));
+            headers.insert(header::SERVER, HeaderValue::from_static("origin"));
+            rules.find(target).for_client(StatusCode::OK, &mut headers, true);
+            let lines: Vec<_> = headers.values().map(|line| line.to_str().unwrap()).collect();
+            assert_eq!(lines.join(" "), expected, "{target}");
+        }
+    }
+
+    #[test]
+    fn the_headers_of_a_zone_keep_its_stored_responses() {
+        assert_eq!(compile(json!({"set_headers": ["X-A: 1"]})).find("/").fingerprint, 0);
+    }
 }

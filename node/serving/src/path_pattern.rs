@@ -1,5 +1,7 @@
 //! Patterns for paths, as in `_redirects` and `_headers` files and in the rules of zones.
 
+mod overlap;
+
 use std::ops::Range;
 
 use crate::url_path::encode_segment;
@@ -81,13 +83,26 @@ impl PathPattern {
     /// # Errors
     /// It is not a path, continues after a `*`, or repeats a placeholder.
     pub fn parse(text: &str) -> Result<Self, String> {
+        if text.starts_with('/') && text.find('*').is_some_and(|at| at + 1 < text.len()) {
+            return Err(format!("the path {text:?} continues after its *"));
+        }
+        Self::parse_for_zone(text)
+    }
+
+    /// Parses a pattern of a zone. Unlike in [`Self::parse`], the end of a name can follow the `*`, as in `/static/*.css`.
+    ///
+    /// # Errors
+    /// It is not a path, has a slash or a `*` after a `*`, or repeats a placeholder.
+    pub fn parse_for_zone(text: &str) -> Result<Self, String> {
         if !text.starts_with('/') {
             return Err(format!("the path {text:?} does not begin with a slash"));
         }
-        if text.find('*').is_some_and(|at| at + 1 < text.len()) {
-            return Err(format!("the path {text:?} continues after its *"));
+        if text.split_once('*').is_some_and(|(_, suffix)| suffix.contains(['/', '*'])) {
+            return Err(format!(
+                "the path {text:?} continues after its * with more than an extension like .css"
+            ));
         }
-        let name = |rest: &str, is_first| (is_first && !rest.ends_with('*')).then_some(rest.len());
+        let name = |rest: &str, is_first| (is_first && !rest.contains('*')).then_some(rest.len());
         let pattern = Self { parts: split_parts(text, name), matches_parent: false };
         let mut names: Vec<_> = pattern.names().collect();
         names.sort_unstable();
@@ -129,6 +144,11 @@ impl PathPattern {
         self.parts.contains(&Part::Splat)
     }
 
+    /// Returns whether the pattern ends with text after a `*`, such as an extension.
+    pub fn has_suffix(&self) -> bool {
+        matches!(self.parts.as_slice(), [.., Part::Splat, Part::Text(_)])
+    }
+
     /// Returns the decoded text with which [`RulePath::with_slash`] begins for all matching paths. Without wildcards, it is all.
     pub(crate) fn prefix(&self) -> Vec<u8> {
         match self.parts.as_slice() {
@@ -159,16 +179,9 @@ impl PathPattern {
         other.examples().iter().all(|path| self.matches(&RulePath::new(path)))
     }
 
-    /// Returns whether a path can match two patterns from [`Self::parse`].
+    /// Returns whether a path can match two patterns from [`Self::parse_for_zone`].
     pub fn overlaps(&self, other: &Self) -> bool {
-        let [[own, _], [others, _]] = [self, other].map(Self::examples);
-        let [own, others] = [&own, &others].map(|path| path.split('/').collect::<Vec<_>>());
-        let specific = |at: usize| {
-            let names = [own.get(at), others.get(at)].into_iter().flatten().copied();
-            names.max_by_key(|name| (name.trim_start_matches(ANY).len(), name.len()))
-        };
-        let path = (0..).map_while(specific).collect::<Vec<_>>().join("/");
-        [self, other].iter().all(|pattern| pattern.matches(&RulePath::new(&path)))
+        overlap::exists(&self.parts, &other.parts)
     }
 
     /// Returns whether the pattern matches a path.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use percent_encoding::percent_decode_str;
 use pop_config::{ZonePolicy, ZoneRule};
 use pop_serving::internal::{PathPattern, RulePath, cookies, decode_path};
 use pop_units::HumanDuration;
@@ -44,7 +45,8 @@ type HeaderChange = (HeaderName, Option<HeaderValue>);
 impl PathRules {
     pub(crate) fn new(policy: &ZonePolicy) -> Self {
         let rule = |rule: &ZoneRule| Arc::new(PathRule::new(policy, rule.clone()));
-        let with_pattern = |config: &ZoneRule| Some((PathPattern::parse(&config.path).ok()?, rule(config)));
+        let with_pattern =
+            |config: &ZoneRule| Some((PathPattern::parse_for_zone(&config.path).ok()?, rule(config)));
         let mut bypass = ZoneRule::default();
         bypass.bypass = true;
         Self {
@@ -63,8 +65,14 @@ impl PathRules {
         if decode_path(path).is_err() || segments::ambiguity(path) == Ambiguity::Parent {
             return &self.ambiguous;
         }
-        let path = RulePath::new(path);
-        self.rules.iter().find(|(pattern, _)| pattern.matches(&path)).map_or(&self.other, |(_, rule)| rule)
+        let prepared = RulePath::new(path);
+        match self.rules.iter().find(|(pattern, _)| pattern.matches(&prepared)) {
+            Some((pattern, rule)) if pattern.has_suffix() && !rule.config.bypass && may_lose_suffix(path) => {
+                &self.ambiguous
+            }
+            Some((_, rule)) => rule,
+            None => &self.other,
+        }
     }
 }
 
@@ -160,6 +168,13 @@ impl PathRule {
     }
 }
 
+/// Returns whether an origin may not see the end of a path as the extension of a file. It would answer `/account;.css` or
+/// `/account%3F.css` with the page `/account`, which a rule for style sheets must not store.
+fn may_lose_suffix(path: &str) -> bool {
+    let is_delimiter = |byte: u8| byte.is_ascii_control() || b";?#".contains(&byte);
+    path.ends_with('/') || percent_decode_str(path).any(is_delimiter)
+}
+
 /// Returns the changes of a rule. All removals come first, so that it can set several lines of one header.
 fn header_changes(rule: &ZoneRule) -> impl Iterator<Item = HeaderChange> {
     let removed = rule.headers_to_remove().chain(rule.headers_to_set().map(|(name, _)| name));
@@ -225,5 +240,19 @@ mod tests {
     #[test]
     fn the_headers_of_a_zone_keep_its_stored_responses() {
         assert_eq!(compile(json!({"set_headers": ["X-A: 1"]})).find("/").fingerprint, 0);
+    }
+
+    #[test]
+    fn a_path_that_only_seems_to_have_an_extension_bypasses_the_cache() {
+        let rules = compile(json!({"rules": [{"path": "/*.css", "force_ttl": "1h"}]}));
+        for target in ["/a.css", "/a/b%20c.css?v=1;2"] {
+            assert_eq!(rules.find(target).config.path, "/*.css", "{target}");
+        }
+        for target in ["/a;.css", "/a%3b.css", "/a%3F.css", "/a%23.css", "/a%0A.css", "/a.css/"] {
+            assert!(rules.find(target).config.bypass, "{target}");
+        }
+        for target in ["/a?.css", "/a;b"] {
+            assert_eq!(rules.find(target).config, ZoneRule::default(), "{target}");
+        }
     }
 }

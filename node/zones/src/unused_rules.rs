@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use percent_encoding::percent_decode_str;
 use pop_config::internal::is_outside;
 use pop_config::{Zone, ZonePolicy, ZoneRule};
-use pop_serving::internal::PathPattern;
+use pop_serving::internal::{PathPattern, RulePath};
 
 /// A rule that applies to no request.
 #[derive(Debug)]
@@ -67,7 +67,8 @@ pub fn lost_bypasses(outer: &Zone, policy: &ZonePolicy, inner: &Zone) -> Vec<Str
     let Some(taken) = all_paths(inner).filter(|_| is_inside(inner, outer)) else { return Vec::new() };
     let is_lost = |rule: &&ZoneRule| {
         (rule.bypass || !rule.bypass_cookies.is_empty())
-            && PathPattern::parse(&rule.path).is_ok_and(|own| own.overlaps(&taken) && !taken.covers(&own))
+            && PathPattern::parse_for_zone(&rule.path)
+                .is_ok_and(|own| own.overlaps(&taken) && !taken.covers(&own))
     };
     let warning = |rule: &ZoneRule| {
         format!(
@@ -93,7 +94,7 @@ fn find_cause<'a>(
     if decoded.split('/').any(|segment| matches!(segment, "." | "..")) {
         return Some(Cause::DotSegment);
     }
-    let own = PathPattern::parse(&rule.path).ok()?;
+    let own = PathPattern::parse_for_zone(&rule.path).ok()?;
     let takers = zones
         .along(zone.name(), &decoded)
         .into_iter()
@@ -102,10 +103,20 @@ fn find_cause<'a>(
         return Some(Cause::OtherZone(other));
     }
     let whole = all_paths(zone)?;
+    let own = within_zone(&rule.path, zone).unwrap_or(own);
     let hiding = earlier.iter().find(|first| {
-        PathPattern::parse(&first.path).is_ok_and(|first| first.covers(&own) || first.covers(&whole))
+        PathPattern::parse_for_zone(&first.path).is_ok_and(|first| first.covers(&own) || first.covers(&whole))
     });
     hiding.map(|first| Cause::EarlierRule(&first.path))
+}
+
+/// Returns a pattern like `/*.css` as `/shop/*.css`, if these are all of its paths in the zone `/shop/`.
+fn within_zone(pattern: &str, zone: &Zone) -> Option<PathPattern> {
+    let parse = |text: &str| PathPattern::parse_for_zone(text).ok();
+    let (start, suffix) = pattern.split_once('*')?;
+    let begins_above = parse(&format!("{start}*"))?.covers(&all_paths(zone)?);
+    let matches_zone_path = parse(pattern)?.matches(&RulePath::new(zone.path()));
+    parse(&format!("{}*{suffix}", zone.path())).filter(|_| begins_above && !matches_zone_path)
 }
 
 fn describe(cause: &Cause<'_>, path: &str, zone: &Zone) -> UnusedRule {
@@ -141,7 +152,7 @@ fn is_inside(inner: &Zone, outer: &Zone) -> bool {
 }
 
 fn all_paths(zone: &Zone) -> Option<PathPattern> {
-    PathPattern::parse(&format!("{}*", zone.path())).ok()
+    PathPattern::parse_for_zone(&format!("{}*", zone.path())).ok()
 }
 
 #[cfg(test)]
@@ -182,6 +193,13 @@ mod tests {
             (root, "", "/shop%2Fcart", None),
             (root, "", "/shop*", None),
             (root, "", "/blog/*", None),
+            (root, "", "/*.css", None),
+            (root, "", "/shop/*.css", Some(Cause::OtherZone(shop))),
+            (root, "/*.js", "/a/*.min.js", Some(Cause::EarlierRule("/*.js"))),
+            (shop, "", "/a/*.css", Some(Cause::Outside)),
+            (shop, "/shop/*.css", "/*.css", Some(Cause::EarlierRule("/shop/*.css"))),
+            (shop, "/shop/a/*.css", "/*.css", None),
+            (shop, "/shop/*p", "/*p", None),
         ] {
             let earlier: Vec<_> = earlier.split_whitespace().map(bypass).collect();
             assert_eq!(find_cause(&bypass(path), &earlier, own, &index), expected, "{path}");
@@ -192,7 +210,8 @@ mod tests {
     fn a_bypass_is_lost_for_the_paths_of_an_inner_zone() {
         let root = zone("a.example", "/");
         let shop = zone("a.example", "/shop/");
-        for (path, count) in [("/*", 1), ("/:any/cart", 1), ("/blog/*", 0), ("/shop/cart*", 0)] {
+        for (path, count) in [("/*", 1), ("/*.php", 1), ("/:any/cart", 1), ("/blog/*", 0), ("/shop/cart*", 0)]
+        {
             let mut policy = ZonePolicy::default();
             policy.add_rule(bypass(path));
             assert_eq!(lost_bypasses(&root, &policy, &shop).len(), count, "{path}");

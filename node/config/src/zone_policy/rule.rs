@@ -32,7 +32,8 @@ const PRIVACY_HEADERS: &[&str] = &["cache-control", "cdn-cache-control", "expire
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct ZoneRule {
-    /// The pattern, as in a `_redirects` file: `/about`, `/static/*`, `/users/:name/avatar`.
+    /// The pattern, as in a `_redirects` file: `/about`, `/static/*`, `/users/:name/avatar`. It can also end
+    /// with an extension, as in `/*.css`.
     pub path: String,
     /// The lifetime of a response for which the origin states none.
     pub ttl: Option<HumanDuration>,
@@ -83,6 +84,11 @@ impl ZoneRule {
                 "the response for a visitor without cookies or credentials goes to all others, also if the origin chooses it by address, browser or language",
             ),
             (
+                (self.force_ttl.is_some() || self.share_private_responses)
+                    && PathPattern::parse_for_zone(&self.path).is_ok_and(|pattern| pattern.has_suffix()),
+                "if the origin answers /account/x.css like /account, a link can put a personal page into the cache; prefer --ttl, or add --ignore-cookies",
+            ),
+            (
                 self.changed_headers().any(|name| name == http::header::VARY),
                 "with another Vary, visitors can get a variant that was meant for others",
             ),
@@ -92,20 +98,20 @@ impl ZoneRule {
 
     /// Returns whether this rule matches all paths of another one.
     pub(super) fn covers(&self, other: &Self) -> bool {
-        matches!([&self.path, &other.path].map(|path| PathPattern::parse(path)), [Ok(own), Ok(other)] if own.covers(&other))
+        matches!([&self.path, &other.path].map(|path| PathPattern::parse_for_zone(path)), [Ok(own), Ok(other)] if own.covers(&other))
     }
 
     /// Returns whether this rule lets requests use the cache, with their cookies, that a later one would send past it.
     pub(super) fn undoes_bypass(&self, later: &Self) -> bool {
         let lacks_cookie = later.bypass_cookies.iter().any(|name| !self.bypass_cookies.contains(name));
-        let patterns = [&self.path, &later.path].map(|path| PathPattern::parse(path));
+        let patterns = [&self.path, &later.path].map(|path| PathPattern::parse_for_zone(path));
         !self.bypass
             && (later.bypass || (lacks_cookie && !self.ignore_cookies))
             && matches!(patterns, [Ok(own), Ok(later)] if own.overlaps(&later))
     }
 
     pub(super) fn check(&self) -> Result<(), ZonePolicyError> {
-        PathPattern::parse(&self.path).map_err(|why| mistake("path", why))?;
+        PathPattern::parse_for_zone(&self.path).map_err(|why| mistake("path", why))?;
         if self.path.contains(['?', '#']) {
             return Err(mistake("path", "only paths are matched; write %3F and %23 for ? and # in a name"));
         }
@@ -166,7 +172,7 @@ impl fmt::Display for ZoneRule {
 
 /// Returns whether the pattern of a rule matches no path of a zone. Rules see the whole path, with that of the zone.
 pub fn is_outside(rule: &ZoneRule, zone: &Zone) -> bool {
-    let patterns = [&rule.path, &format!("{}*", zone.path())].map(|path| PathPattern::parse(path));
+    let patterns = [&rule.path, &format!("{}*", zone.path())].map(|path| PathPattern::parse_for_zone(path));
     matches!(patterns, [Ok(own), Ok(all)] if !own.overlaps(&all))
 }
 

@@ -37,7 +37,7 @@ fn a_mistake_is_named_with_its_line() {
         ("path = '/b'\nttl = 60", "60s", 7),
         ("path = '/b'\nbypass = 'yes'", "bypass: invalid type", 7),
         ("path = 'b'", "does not begin with a slash", 6),
-        ("path = '/*.css'", "continues after its *", 6),
+        ("path = '/*/a.css'", "continues after its *", 6),
         ("path = '/b?x=1'", "only paths are matched", 6),
         ("path = '/a/b'", "the rule for /a/* matches all its paths first", 6),
         ("ttl = '1h'", "does not begin with a slash", 5),
@@ -76,6 +76,17 @@ fn a_new_rule_comes_before_those_that_would_hide_it() {
 }
 
 #[test]
+fn a_rule_for_an_extension_comes_between_narrower_and_wider_ones() {
+    let mut policy = ZonePolicy::default();
+    for path in ["/*", "/s/*", "/*.js", "/s/*.js", "/*.min.js", "/s/a.js", "/*.js"] {
+        policy.add_rule(rule(path));
+    }
+    let paths: Vec<_> = policy.rules.iter().map(|rule| rule.path.as_str()).collect();
+    assert_eq!(paths, ["/s/a.js", "/s/*.js", "/s/*", "/*.min.js", "/*.js", "/*"]);
+    assert_eq!(policy.check(), Ok(()));
+}
+
+#[test]
 fn a_rule_that_undoes_a_bypass_causes_a_warning() {
     let with = |path: &str, change: fn(&mut ZoneRule)| {
         let mut rule = ZoneRule { path: path.to_owned(), ..ZoneRule::default() };
@@ -94,6 +105,11 @@ fn a_rule_that_undoes_a_bypass_causes_a_warning() {
         (rule("/:lang/news"), always("/admin/*"), "/:lang/news lacks the bypass of /admin/*"),
         (rule("/wp-content/*"), always("/wp-admin*"), ""),
         (rule("/a/b"), always("/a"), ""),
+        (rule("/*.css"), always("/admin/*"), "/*.css lacks the bypass of /admin/*"),
+        (rule("/*.css"), always("/login.php"), ""),
+        (always("/admin/*"), rule("/*.css"), ""),
+        (by_cookie(), with("/*.css", |_| {}), "/*.css lacks the bypass of /*"),
+        (rule("/a"), with("/*.css", |rule| rule.force_ttl = "1h".parse().ok()), "/account/x.css"),
     ] {
         let before = ZonePolicy { rules: vec![old], ..ZonePolicy::default() };
         let mut policy = before.clone();
@@ -136,8 +152,8 @@ fn a_rule_is_outside_of_a_zone_if_it_matches_none_of_its_paths() {
         ("/", "/ /* /cart* /:a/b", ""),
         (
             "/shop/",
-            "/* /sh* /shop /shop* /shop/ /shop/cart* /:a /:a/cart /%73hop/a //shop/a",
-            "/ /cart* /Shop/* /shops* /sho /a/shop/*",
+            "/* /sh* /shop /shop* /shop/ /shop/cart* /:a /:a/cart /%73hop/a //shop/a /*.css /shop/*.css",
+            "/ /cart* /Shop/* /shops* /sho /a/shop/* /a/*.css",
         ),
         ("/a+b/c/", "/a+* /a+b/* /:x/c/d /:x/:y /a%2Bb/c*", "/a+b /:x /:x/d/* /c/* /a+b/cc*"),
     ] {

@@ -2,6 +2,7 @@
 
 mod add_args;
 mod mirror;
+mod releases;
 mod rule;
 pub(crate) mod sign;
 mod text;
@@ -18,8 +19,9 @@ use pop_units::HumanDuration;
 use serde_json::{Value, json};
 
 use self::add_args::AddArgs;
+use self::releases::excludes_earlier_daemon;
 use self::rule::RuleCommand;
-use self::text::{explanation_text, option_warnings, replaces_options, zones_table};
+use self::text::{explanation_text, option_warnings, origin_text, replaces_options, zones_table};
 use crate::client::connect;
 use crate::config;
 use crate::context::Context;
@@ -181,7 +183,7 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
     };
     context.output.show(&shown, |_| match &clients {
         Some(clients) => format!("{} is a mirror of {}/{state}\n{clients}", zone.label(), zone.origin()),
-        None => format!("{host}{} is a cache for {}/{state}", zone.path(), zone.origin()),
+        None => format!("{host}{} is a cache for {}{state}", zone.path(), origin_text(&zone)),
     });
     option_warnings(&zone, &policy, &old_policy).for_each(|warning| print_warning(warning, context.output));
     rule_warnings.iter().for_each(|warning| print_warning(warning, context.output));
@@ -331,18 +333,28 @@ async fn change_zones<T>(
     let mut config = Config::default();
     config.zones = loaded.zones;
     config.zone_policy = loaded.zone_policy;
-    let count = config.zones.len();
+    let before = config.clone();
     let result = change(&mut config)?;
     // Removals can repair a file step by step.
-    if config.zones.len() >= count {
+    if config.zones.len() >= before.zones.len() {
         config.check_consistency().map_err(|error| usage_error(&error))?;
     }
     if !knows_policies && config.zone_policy != ZonePolicies::default() {
         return Err(too_old());
     }
     file.set_zones(&config.zones, &config.zone_policy).map_err(|error| write_error(&error))?;
-    drop(file);
-    if let Some(daemon) = daemon {
+    let Some(daemon) = daemon else { return Ok(result) };
+    if excludes_earlier_daemon(&config) && !excludes_earlier_daemon(&before) {
+        // A daemon that refuses the file would refuse each later reload too. The lock stays, so that restoring the file
+        // undoes no change of another command.
+        if let Err(error) = daemon.client.reload(NoParams {}).await {
+            file.set_zones(&before.zones, &before.zone_policy).map_err(|error| write_error(&error))?;
+            return Err(error.with_hint(
+                "the change is not saved; if the node runs an earlier release, run `pop restart`, and repeat the command",
+            ));
+        }
+    } else {
+        drop(file);
         daemon.client.reload(NoParams {}).await?;
     }
     Ok(result)

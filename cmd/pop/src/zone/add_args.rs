@@ -1,6 +1,6 @@
 //! The arguments of `zone add`, and the zone that they describe.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -17,9 +17,21 @@ use crate::paths::to_absolute;
 pub(crate) struct AddArgs {
     /// Host name that clients ask for, like assets.example.org or '*.example.org'; with --path, a name without a dot applies to all hosts
     zone: String,
-    /// URL of the origin, like https://origin.example.org; repeat for failover, in order
+    /// URL of the origin, like https://origin.example.org or unix:/run/app.sock; repeat for failover, in order
     #[arg(long, value_name = "URL", required = true)]
     origin: Vec<String>,
+    /// Spread requests over all origins, instead of using them in order
+    #[arg(long)]
+    balance: bool,
+    /// Check the origins at this path, and retry reads that get 502, 503 or 504 at the next origin
+    #[arg(long, value_name = "PATH")]
+    health_path: Option<String>,
+    /// Use HTTP/2 for the origin, as gRPC needs
+    #[arg(long)]
+    http2: bool,
+    /// Trust only the origin's certificate with this SHA-256 fingerprint; can be repeated
+    #[arg(long, value_name = "FINGERPRINT")]
+    pin_certificate: Vec<String>,
     /// Serve only paths with this prefix; the origin's path replaces the prefix [default: /]
     #[arg(long, value_name = "PREFIX")]
     path: Option<String>,
@@ -48,6 +60,24 @@ pub(crate) struct AddArgs {
     /// Compress stored text with brotli and gzip
     #[arg(long)]
     compress: bool,
+    /// Compress text that is not cached; this can leak secrets in a page (BREACH)
+    #[arg(long)]
+    compress_unstored: bool,
+    /// Buffer uploads and uncached responses, so that slow clients do not occupy the origin
+    #[arg(long)]
+    buffer: bool,
+    /// Set a header in all responses, like 'X-Frame-Options: DENY'; can be repeated
+    #[arg(long, value_name = "HEADER")]
+    set_header: Vec<String>,
+    /// Remove a header from all responses; can be repeated
+    #[arg(long, value_name = "NAME")]
+    remove_header: Vec<String>,
+    /// Send the origin the visitor's address in this header too, like X-Real-IP
+    #[arg(long, value_name = "NAME")]
+    client_address_header: Option<String>,
+    /// Let the origin purge a URL with a PURGE request from its own address
+    #[arg(long)]
+    accept_purge: bool,
     /// Send the origin this header, like 'X-From: pop'; can be repeated
     #[arg(long, value_name = "HEADER")]
     request_header: Vec<String>,
@@ -57,6 +87,12 @@ pub(crate) struct AddArgs {
     /// The origin is a private S3 bucket: read its objects with the node's AWS credentials
     #[arg(long)]
     s3: bool,
+    /// With --s3: use the credentials of this AWS profile
+    #[arg(long, value_name = "NAME", requires = "s3")]
+    s3_profile: Option<String>,
+    /// With --s3: region of the bucket, like eu-west-1
+    #[arg(long, value_name = "REGION", requires = "s3")]
+    s3_region: Option<String>,
     /// Serve only URLs signed with `pop zone sign`
     #[arg(long)]
     signed: bool,
@@ -68,7 +104,8 @@ pub(crate) struct AddArgs {
 impl AddArgs {
     /// Returns the zone, and its policy without rules.
     pub(super) fn into_zone(self) -> Result<(Zone, ZonePolicy), Error> {
-        let mut origins = self.origin.into_iter();
+        let origins = self.origin.into_iter().map(with_absolute_socket).collect::<Result<Vec<_>, _>>()?;
+        let mut origins = origins.into_iter();
         let origin = origins.next().unwrap_or_default();
         let zone = Zone::new(&self.zone, &origin, self.path.as_deref(), self.share).map_err(|error| {
             let hint = "write https://BUCKET.s3.REGION.amazonaws.com or https://SERVER/BUCKET, and add --s3";
@@ -87,11 +124,73 @@ impl AddArgs {
         policy.request_headers = self.request_header;
         policy.request_headers_file = self.request_headers_file.as_deref().map(to_absolute).transpose()?;
         policy.s3 = self.s3;
+        policy.s3_profile = self.s3_profile;
+        policy.s3_region = self.s3_region;
+        policy.balance = self.balance;
+        policy.health_path = self.health_path;
+        policy.http2 = self.http2;
+        policy.pinned_certificates = self.pin_certificate;
+        policy.buffer = self.buffer;
+        policy.compress_unstored = self.compress_unstored;
+        policy.set_headers = self.set_header;
+        policy.remove_headers = self.remove_header;
+        policy.client_address_header = self.client_address_header;
+        policy.accept_purge = self.accept_purge;
         policy.signed = self.signed;
         policy.cluster = self.cluster;
         if let Some(path) = &policy.request_headers_file {
             read_request_headers(path).map_err(|why| Error::new(ErrorCode::BadInput, why))?;
         }
         Ok((zone, policy))
+    }
+}
+
+/// Makes the path of a `unix:` origin absolute, because the daemon has another working directory.
+fn with_absolute_socket(origin: String) -> Result<String, Error> {
+    let Some(path) = origin.strip_prefix("unix:").filter(|path| !path.starts_with('/')) else {
+        return Ok(origin);
+    };
+    let path = to_absolute(Path::new(path))?;
+    let text = path.to_str().ok_or_else(|| {
+        Error::new(ErrorCode::Usage, format!("the path of the socket {} is not UTF-8", path.display()))
+            .with_hint("move the socket to another folder")
+    })?;
+    Ok(format!("unix:{text}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use serde_json::json;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct AddCommand {
+        #[command(flatten)]
+        args: AddArgs,
+    }
+
+    #[test]
+    fn each_flag_of_a_proxy_sets_its_option() {
+        let line = "add a.example --origin https://o --balance --health-path /up --http2 --pin-certificate ab \
+                    --buffer --compress-unstored --set-header A:1 --remove-header B --client-address-header C \
+                    --accept-purge --s3 --s3-profile media --s3-region auto";
+        let (_, policy) = AddCommand::try_parse_from(line.split(' ')).unwrap().args.into_zone().unwrap();
+        let expected = json!({
+            "balance": true, "health_path": "/up", "http2": true, "pinned_certificates": ["ab"], "buffer": true,
+            "compress_unstored": true, "set_headers": ["A:1"], "remove_headers": ["B"], "client_address_header": "C",
+            "accept_purge": true, "s3": true, "s3_profile": "media", "s3_region": "auto",
+        });
+        assert_eq!(policy, serde_json::from_value::<ZonePolicy>(expected).unwrap());
+    }
+
+    #[test]
+    fn only_the_relative_path_of_a_socket_changes() {
+        let absolute = format!("unix:{}", std::env::current_dir().unwrap().join("app.sock").display());
+        assert_eq!(with_absolute_socket("unix:./app.sock".to_owned()).unwrap(), absolute);
+        for origin in ["unix:/run/app.sock", "http://unix:80"] {
+            assert_eq!(with_absolute_socket(origin.to_owned()).unwrap(), origin);
+        }
     }
 }

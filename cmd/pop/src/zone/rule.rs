@@ -8,6 +8,7 @@ use pop_rpc::{Error, ErrorCode, NoParams};
 use pop_units::HumanDuration;
 use serde_json::json;
 
+use super::releases::{EARLIER_MEMBERS_WARNING, excludes_earlier_members};
 use super::{change_zones, find_daemon, find_setting, find_zone, usage_error};
 use crate::client::connect;
 use crate::context::Context;
@@ -40,7 +41,7 @@ pub(crate) enum RuleCommand {
 /// The path and the options of a rule.
 #[derive(Debug, Args)]
 pub(crate) struct RuleArgs {
-    /// Path like /about or '/static/*'
+    /// Path like /about, '/static/*' or '/*.css'
     path: String,
     /// Cache responses for this time if the origin sets no TTL
     #[arg(long, value_name = "DURATION")]
@@ -114,6 +115,9 @@ pub(super) async fn run(command: RuleCommand, context: &Context) -> Result<(), E
                 let before = policy.clone();
                 policy.add_rule(rule.clone());
                 warnings = policy.warnings(&rule, &before);
+                if excludes_earlier_members(policy) && !excludes_earlier_members(&before) {
+                    warnings.push(EARLIER_MEMBERS_WARNING.to_owned());
+                }
                 Ok(())
             });
             let changed = changed.await?;

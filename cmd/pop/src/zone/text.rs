@@ -5,6 +5,7 @@ use pop_rpc::{StoredResponse, ZoneEntry, ZoneExplanation};
 use pop_units::HumanDuration;
 use serde_json::{Value, json};
 
+use super::releases::{EARLIER_MEMBERS_WARNING, excludes_earlier_members};
 use crate::output::fields;
 
 /// Returns whether `policy` drops or changes an option that `old` has set.
@@ -53,11 +54,27 @@ pub(super) fn option_warnings(
             "everyone who reaches the gateway can read all objects below the origin's URL",
         ),
         (
+            policy.balance && policy.fallback_origins.is_empty(),
+            "--balance has only one origin to choose from; repeat --origin for the others",
+        ),
+        (
+            policy.compress_unstored && !old.compress_unstored,
+            "the size of a compressed page can reveal a secret in it if the page also repeats a visitor's input (BREACH); \
+             use --compress-unstored only if the application masks its tokens",
+        ),
+        (excludes_earlier_members(policy), EARLIER_MEMBERS_WARNING),
+        (
             has_wildcard,
             "no certificate is ordered for a wildcard; for HTTPS, add each name with --alias, or set tls_cert_file",
         ),
     ];
     warnings.into_iter().filter(|(applies, _)| *applies).map(|(_, warning)| warning)
+}
+
+/// Returns the first origin of a zone. A URL gets the slash that stands for the zone's path.
+pub(super) fn origin_text(zone: &Zone) -> String {
+    let origin = zone.origin();
+    if origin.starts_with("unix:") { origin.to_owned() } else { format!("{origin}/") }
 }
 
 pub(super) fn zones_table(zones: &[ZoneEntry]) -> String {
@@ -133,6 +150,24 @@ mod tests {
             (json!({"fallback_origins": ["http://example.org"]}), json!({}), false),
         ] {
             assert_eq!(replaces_options(&policy(&old), &policy(&new)), expected, "{old} {new}");
+        }
+    }
+
+    #[test]
+    fn the_options_of_a_proxy_have_their_warnings() {
+        let zone: Zone = "a.example=http://o".parse().unwrap();
+        let policy = |options: &Value| serde_json::from_value::<ZonePolicy>(options.clone()).unwrap();
+        for (old, new, expected) in [
+            (json!({}), json!({"balance": true}), "only one origin"),
+            (json!({}), json!({"balance": true, "fallback_origins": ["http://p"]}), ""),
+            (json!({}), json!({"compress_unstored": true}), "BREACH"),
+            (json!({"compress_unstored": true}), json!({"compress_unstored": true}), ""),
+            (json!({"cluster": true}), json!({"cluster": true, "buffer": true}), "earlier releases"),
+            (json!({}), json!({"buffer": true}), ""),
+        ] {
+            let warnings: String = option_warnings(&zone, &policy(&new), &policy(&old)).collect();
+            assert!(warnings.contains(expected), "{new}: {warnings}");
+            assert_eq!(warnings.is_empty(), expected.is_empty(), "{new}: {warnings}");
         }
     }
 }

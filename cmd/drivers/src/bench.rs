@@ -12,6 +12,7 @@ mod ipfs;
 mod ledger;
 mod money;
 mod network;
+mod proxy;
 mod roots;
 mod routes;
 mod routing;
@@ -54,6 +55,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         ["ledger", flags @ ..] => ledger::run(flags),
         ["money", flags @ ..] => money::run(flags),
         ["network", flags @ ..] => network::run(flags),
+        ["proxy", flags @ ..] => proxy::run(flags),
         ["roots", flags @ ..] => roots::run(flags),
         ["routes", flags @ ..] => routes::run(flags),
         ["routing", flags @ ..] => routing::run(flags),
@@ -66,7 +68,7 @@ pub(crate) fn run(args: &[&str]) -> Result<bool> {
         _ => {
             bail!(
                 "bench needs one of: cache, cluster, evict, gateway, hash, ilp, import, ipfs, ledger, money, network, \
-                 roots, routes, routing, share, store, transfer, zone"
+                 proxy, roots, routes, routing, share, store, transfer, zone"
             )
         }
     }

@@ -86,6 +86,9 @@ usage: cargo drivers COMMAND
       [--repeat 5] [--vouchers 20000] [--closed 100000] [--open 1000] [--dir DIR] [--json]
   bench network     compare a stream with plain TCP; measure small blocks, and the memory of idle connections
       [--size 1GiB] [--repeat 5] [--only stream,block,idle] [--pop PATH] [--dir DIR] [--json]
+  bench proxy       measure a zone in front of applications: event streams, uploads, and origins that fail; needs
+                    `apt-get install gunicorn nginx-light nodejs`
+      [--only event-streams,parallel-uploads,slow-upload,balance,idle-timeout] [--pop PATH] [--dir DIR] [--json]
   bench roots       measure the memory, the start and the hits of a node with very many small roots; needs wrk
       [--roots 1000000] [--repeat 5] [--seconds 3] [--keep DIR] [--pop PATH] [--dir DIR] [--json]
   bench routes      compare hits, hits among many zones, and `zone add` with an earlier program; needs wrk

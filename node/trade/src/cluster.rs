@@ -13,6 +13,7 @@ mod record_sync;
 pub(crate) mod roster;
 mod serve;
 pub(crate) mod source;
+mod upload;
 
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};

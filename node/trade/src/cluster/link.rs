@@ -3,6 +3,7 @@
 //! Each connection is one substream, so requests do not count for the limits on substreams.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -11,13 +12,14 @@ use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use pop_net::{PeerId, Stream};
 use pop_wire::{MEMBER_BULK, MEMBER_HTTP};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::message::MemberBody;
+use super::upload::cancellable_task;
 
 /// How long a member may be silent before it gets a ping.
 const PING_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,6 +31,11 @@ const SETTLE: Duration = Duration::from_secs(3);
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// The maximum size of the headers of a message: more than the gateway and its clients for origins accept.
 const MAX_HEADERS: u32 = 256 << 10;
+/// The maximum number of connections of one kind to a member. When all are full, further requests fail.
+const MAX_CONNECTIONS: usize = 32;
+/// The number of frames for streams that are reset and forgotten, after which a connection is closed. When thousands of clients
+/// leave at once, h2's default would end the requests of all others.
+const MAX_LATE_FRAMES: usize = 1 << 16;
 
 /// The connection for most requests.
 pub(super) const PLAIN: ConnectionKind = ConnectionKind {
@@ -48,7 +55,7 @@ pub(super) struct ConnectionKind {
     pub(super) protocol: &'static str,
     /// The bytes that a request or response may have in flight, and so in memory if its reader is slow.
     window: u32,
-    /// The maximum number of concurrent requests. Their windows fit into that of the connection. Others wait.
+    /// The maximum number of concurrent requests. Their windows fit into that of the connection. Others get a further one.
     pub(super) requests: u16,
     /// How long a member may take to answer a ping, or to become ready for a request. Then its requests fail.
     pub(super) silence: Duration,
@@ -77,15 +84,24 @@ pub(super) struct MemberLink {
     pub(super) failures: AtomicU64,
     /// The executor for its tasks, which is stopped when the member is removed.
     pub(super) spawner: Spawner,
-    /// Each is locked while it is opened, so that requests share it.
-    plain: Mutex<Option<OpenConnection>>,
-    bulk: Mutex<Option<OpenConnection>>,
+    /// Each is locked while a connection is opened, so that requests share that.
+    plain: Mutex<Vec<OpenConnection>>,
+    bulk: Mutex<Vec<OpenConnection>>,
     /// When the member has last become reachable. Its first connection may be over QUIC, and one over TCP follow.
     pub(super) reached: parking_lot::Mutex<Instant>,
 }
 
+/// The room for one request on a connection.
+pub(super) struct StreamReservation {
+    pub(super) sender: SendRequest<MemberBody>,
+    /// It must be kept until both bodies are dropped. Otherwise, another request could wait for this one.
+    pub(super) permit: OwnedSemaphorePermit,
+}
+
 struct OpenConnection {
     sender: SendRequest<MemberBody>,
+    /// The further requests that the member accepts on it.
+    streams: Arc<Semaphore>,
     /// The failures of the link when it was opened.
     failures: u64,
     opened: Instant,
@@ -114,21 +130,22 @@ impl MemberLink {
         }
     }
 
-    /// Returns a connection, for which `open` is awaited if there is none that works. Cancel safe.
+    /// Reserves a stream. `open` is awaited if no connection works and has room. Cancel safe.
     pub(super) async fn connect(
         &self,
         kind: ConnectionKind,
         open: impl Future<Output = io::Result<Stream>>,
-    ) -> io::Result<SendRequest<MemberBody>> {
+    ) -> io::Result<StreamReservation> {
         let mut shared = if kind == BULK { &self.bulk } else { &self.plain }.lock().await;
         let failures = self.failures.load(Ordering::Relaxed);
         let (settled, opened) = (*self.reached.lock() + SETTLE, Instant::now());
         let is_early = |known: &OpenConnection| kind == BULK && known.opened < settled && settled <= opened;
-        if let Some(known) = shared
-            .as_ref()
-            .filter(|known| known.failures == failures && !known.sender.is_closed() && !is_early(known))
-        {
-            return Ok(known.sender.clone());
+        shared.retain(|known| known.failures == failures && !known.sender.is_closed() && !is_early(known));
+        if let Some(reservation) = shared.iter().find_map(OpenConnection::reserve) {
+            return Ok(reservation);
+        }
+        if shared.len() >= MAX_CONNECTIONS {
+            return Err(io::ErrorKind::QuotaExceeded.into());
         }
         let (sender, connection) = hyper::client::conn::http2::Builder::new(self.spawner.clone())
             .timer(TokioTimer::new())
@@ -137,12 +154,18 @@ impl MemberLink {
             .initial_stream_window_size(kind.window)
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_header_list_size(MAX_HEADERS)
+            .max_concurrent_reset_streams(usize::from(PLAIN.requests))
+            .max_local_error_reset_streams(MAX_LATE_FRAMES)
             .handshake(TokioIo::new(open.await?.compat()))
             .await
             .map_err(io::Error::other)?;
         // Its requests report the error.
         self.spawner.spawn(connection);
-        Ok(shared.insert(OpenConnection { sender, failures, opened }).sender.clone())
+        let streams = Arc::new(Semaphore::new(kind.requests.into()));
+        let connection = OpenConnection { sender, streams, failures, opened };
+        let reservation = connection.reserve().expect("a new connection has room");
+        shared.push(connection);
+        Ok(reservation)
     }
 
     /// Returns the builder for a connection that the member has opened.
@@ -158,8 +181,16 @@ impl MemberLink {
             .max_concurrent_streams(u32::from(kind.requests))
             // Members cancel a request whenever its client leaves.
             .max_pending_accept_reset_streams(usize::from(PLAIN.requests))
+            .max_local_error_reset_streams(MAX_LATE_FRAMES)
             .auto_date_header(false);
         builder
+    }
+}
+
+impl OpenConnection {
+    fn reserve(&self) -> Option<StreamReservation> {
+        let permit = Arc::clone(&self.streams).try_acquire_owned().ok()?;
+        Some(StreamReservation { sender: self.sender.clone(), permit })
     }
 }
 
@@ -171,6 +202,6 @@ impl Spawner {
 
 impl<F: Future + Send + 'static> hyper::rt::Executor<F> for Spawner {
     fn execute(&self, task: F) {
-        self.spawn(task);
+        self.spawn(cancellable_task(task));
     }
 }

@@ -10,7 +10,8 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, join_all, poll_fn};
 use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
+use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, RwLock};
 use pop_dag::{Block, Codec};
@@ -21,12 +22,14 @@ use pop_wire::RECORDS;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::compat::FuturesAsyncReadCompatExt;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::link::{BULK, ConnectionKind, MemberLink, MemberRelation, PLAIN, Spawner};
+use super::link::{BULK, ConnectionKind, MemberLink, MemberRelation, PLAIN, Spawner, StreamReservation};
 use super::message::{MemberBody, seal_request, seal_response, unseal_request, unseal_response};
 use super::record_sync::{RecordLink, receive_records};
 use super::source::EveryMember;
+use super::upload::{cancel_unless_complete, cancellable_body};
 use super::{MEMBERS, SharedCache};
 use crate::router::{InboundProtocol, Router};
 use crate::shared::RemotePeer;
@@ -148,7 +151,7 @@ impl MemberLinks {
         request: Request<MemberBody>,
     ) -> io::Result<Response<MemberBody>> {
         let member = self.0.cache.peer(number).ok_or(io::ErrorKind::NotConnected)?;
-        let response = self.exchange(member, PLAIN, service, request).boxed().await;
+        let response = self.exchange(member, service, request).boxed().await;
         let mut members = self.0.cache.members.lock();
         match &response {
             Ok(_) => members.on_answer(&member),
@@ -161,7 +164,7 @@ impl MemberLinks {
 
     /// Like [`Self::send`] for a request whose body is streamed. With `is_bulk`, it gets large windows if there is memory for
     /// them. A failure may be that of the body, so the member stays in the order.
-    pub(super) async fn send_streamed(
+    pub(crate) async fn send_streamed(
         &self,
         number: u32,
         service: &'static str,
@@ -169,14 +172,18 @@ impl MemberLinks {
         is_bulk: bool,
     ) -> io::Result<Response<MemberBody>> {
         let member = self.0.cache.peer(number).ok_or(io::ErrorKind::NotConnected)?;
-        let permit = Arc::clone(&self.0.bulk_requests).try_acquire_owned().ok().filter(|_| is_bulk);
-        let kind = if permit.is_some() { BULK } else { PLAIN };
-        let response = self.exchange(member, kind, service, seal_request(request)).boxed().await?;
-        let hold = move |frame| {
-            let _permit = &permit;
-            frame
-        };
-        Ok(response.map(|body| body.map_frame(hold).boxed_unsync()))
+        let bulk_permit = Arc::clone(&self.0.bulk_requests).try_acquire_owned().ok().filter(|_| is_bulk);
+        let kind = if bulk_permit.is_some() { BULK } else { PLAIN };
+        let StreamReservation { sender, permit } = self.reserve(member, kind).boxed().await?;
+        let permits = Arc::new((permit, bulk_permit));
+        let abandoned = CancellationToken::new();
+        let guard = abandoned.clone().drop_guard();
+        let mut request = seal_request(request);
+        if !request.body().is_end_stream() {
+            request = request.map(|body| hold(cancellable_body(body, abandoned), Arc::clone(&permits)));
+        }
+        let response = send_request(sender, service, request).boxed().await?;
+        Ok(response.map(|body| hold(cancel_unless_complete(body, guard), permits)))
     }
 
     /// Returns a source that asks all connected members for what they have stored.
@@ -238,7 +245,7 @@ impl MemberLinks {
             let exchange = async move {
                 // Unlike `send`, this does not take a member of a release without the service for a silent one.
                 let member = self.0.cache.peer(number).ok_or(io::ErrorKind::NotConnected)?;
-                read_call(self.exchange(member, PLAIN, service, request).boxed().await?.into_body()).await
+                read_call(self.exchange(member, service, request).boxed().await?.into_body()).await
             };
             calls.push(async move {
                 (link.name.clone(), timeout(limit, exchange).await.unwrap_or_else(|late| Err(late.into())))
@@ -256,19 +263,20 @@ impl MemberLinks {
         self.link(member).filter(|link| self.0.records.is_reachable(&link.name))
     }
 
-    /// Sends a request, once the member has the records of this node.
+    /// Sends a request with a short body on a plain connection.
     async fn exchange(
         &self,
         member: PeerId,
-        kind: ConnectionKind,
         service: &'static str,
-        mut request: Request<MemberBody>,
+        request: Request<MemberBody>,
     ) -> io::Result<Response<MemberBody>> {
-        // HTTP/2 requires a scheme and an authority.
-        let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
-        let url = Uri::builder().scheme("http").authority("member").path_and_query(path).build();
-        *request.uri_mut() = url.map_err(io::Error::other)?;
-        request.headers_mut().insert(SERVICE, HeaderValue::from_static(service));
+        let StreamReservation { sender, permit } = self.reserve(member, PLAIN).await?;
+        let response = send_request(sender, service, request).await?;
+        Ok(response.map(|body| hold(body, permit)))
+    }
+
+    /// Reserves a stream for a request, once the member has the records of this node.
+    async fn reserve(&self, member: PeerId, kind: ConnectionKind) -> io::Result<StreamReservation> {
         let (link, cache) = (self.link(&member).ok_or(io::ErrorKind::NotConnected)?, &self.0.cache);
         let open = async {
             cache.prefer_tcp(member).await;
@@ -280,8 +288,7 @@ impl MemberLinks {
             }
             link.connect(kind, open).await
         };
-        let mut sender = timeout(kind.silence, connect).await??;
-        sender.send_request(request).await.map(unseal_response).map_err(io::Error::other)
+        timeout(kind.silence, connect).await?
     }
 
     /// Starts or wakes the task that sends records to a peer, if it is a member. The caller must hold the lock `peers`.
@@ -338,6 +345,29 @@ impl MemberLinks {
         let request = unseal_request(request.map(|body| body.map_err(io::Error::other).boxed_unsync()));
         service(request).await.map(seal_response)
     }
+}
+
+/// Sends a request to a service.
+async fn send_request(
+    mut sender: SendRequest<MemberBody>,
+    service: &'static str,
+    mut request: Request<MemberBody>,
+) -> io::Result<Response<MemberBody>> {
+    // HTTP/2 requires a scheme and an authority.
+    let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
+    let url = Uri::builder().scheme("http").authority("member").path_and_query(path).build();
+    *request.uri_mut() = url.map_err(io::Error::other)?;
+    request.headers_mut().insert(SERVICE, HeaderValue::from_static(service));
+    sender.send_request(request).await.map(unseal_response).map_err(io::Error::other)
+}
+
+/// Returns a body that keeps permits until it is dropped.
+fn hold(body: MemberBody, permits: impl Send + 'static) -> MemberBody {
+    let keep = move |frame| {
+        let _permits = &permits;
+        frame
+    };
+    body.map_frame(keep).boxed_unsync()
 }
 
 /// Returns a body with these bytes. Its length is stated, so the receiver notices if it is cut off.

@@ -50,10 +50,14 @@ pub(super) fn unseal_request(mut request: Request<MemberBody>) -> Request<Member
 fn seal(body: MemberBody) -> MemberBody {
     let next = |body: Option<MemberBody>| async move {
         let Some(mut body) = body else { return Ok(None) };
-        let mut trailers = match body.frame().await.transpose()?.map(Frame::into_trailers) {
-            Some(Err(data)) => return Ok(Some((data, Some(body)))),
-            Some(Ok(trailers)) => trailers,
-            None => HeaderMap::new(),
+        let mut trailers = loop {
+            match body.frame().await.transpose()?.map(Frame::into_trailers) {
+                // gRPC ends a request with an empty frame. h2 closes a connection after too many that end no stream.
+                Some(Err(data)) if data.data_ref().is_some_and(Bytes::is_empty) => {}
+                Some(Err(data)) => return Ok(Some((data, Some(body)))),
+                Some(Ok(trailers)) => break trailers,
+                None => break HeaderMap::new(),
+            }
         };
         trailers.insert(COMPLETE, HeaderValue::from_static("1"));
         io::Result::Ok(Some((Frame::trailers(trailers), None)))

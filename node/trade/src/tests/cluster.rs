@@ -1,6 +1,7 @@
 //! Deals between nodes that share one cache. Retrievals for other members are tested in `web/retrieval/tests/cluster.rs`.
 
 mod links;
+mod streams;
 
 use super::*;
 

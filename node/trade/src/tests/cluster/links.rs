@@ -11,10 +11,10 @@ use pop_records::Records;
 use super::*;
 
 /// A node with its records and links.
-struct LinkedNode {
+pub(super) struct LinkedNode {
     node: Node,
     records: Records,
-    links: MemberLinks,
+    pub(super) links: MemberLinks,
 }
 
 impl LinkedNode {
@@ -51,7 +51,7 @@ fn member(ordinal: u8) -> Setup {
     Setup::member(ordinal, price(), &Arc::default())
 }
 
-async fn pair() -> (LinkedNode, LinkedNode) {
+pub(super) async fn pair() -> (LinkedNode, LinkedNode) {
     let (a, b) = (LinkedNode::start(member(0)), LinkedNode::start(member(1)));
     a.node.join(&b.node).await;
     assert_eq!(a.confirmed(1).await, ["member 1"]);

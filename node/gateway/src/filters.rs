@@ -11,6 +11,7 @@ mod networks;
 mod noindex;
 mod password;
 pub(crate) mod private_caching;
+mod purge;
 mod secret_url;
 pub(crate) mod signature;
 
@@ -38,6 +39,8 @@ pub struct FilterSettings {
     pub has_secret_url: bool,
     /// Whether search engines must ignore the responses.
     pub is_unlisted: bool,
+    /// Whether the target answers `PURGE` itself and checks its sender, so that it needs neither HTTPS nor a signature.
+    pub accepts_purge: bool,
 }
 
 /// What the filters of all routes of a listener share.
@@ -76,8 +79,14 @@ trait Filter: Send + Sync {
 impl FilterSettings {
     /// Returns whether every visitor gets the same answer.
     pub(crate) const fn is_public(&self) -> bool {
-        let Self { only_trusted_networks, password, needs_signature, has_secret_url: _, is_unlisted: _ } =
-            self;
+        let Self {
+            only_trusted_networks,
+            password,
+            needs_signature,
+            has_secret_url: _,
+            is_unlisted: _,
+            accepts_purge: _,
+        } = self;
         !*only_trusted_networks && password.is_none() && !*needs_signature
     }
 
@@ -92,15 +101,23 @@ impl Filters {
     ///
     /// HTTPS comes before the credentials, so that no browser is asked for a password over plain HTTP.
     pub(crate) fn new(settings: &FilterSettings) -> Self {
-        let FilterSettings { only_trusted_networks, password, needs_signature, has_secret_url, is_unlisted } =
-            settings;
+        let FilterSettings {
+            only_trusted_networks,
+            password,
+            needs_signature,
+            has_secret_url,
+            is_unlisted,
+            accepts_purge,
+        } = settings;
         let is_private = password.is_some() || *needs_signature;
+        let except_purge =
+            |filter: Box<dyn Filter>| if *accepts_purge { boxed(purge::ExceptPurge(filter)) } else { filter };
         let filters = [
             Some(boxed(authority::SingleAuthority)),
-            Some(boxed(HttpsOnly::AllMethods)),
+            Some(except_purge(boxed(HttpsOnly::AllMethods))),
             only_trusted_networks.then(|| boxed(networks::TrustedNetworks)),
             password.map(|hash| boxed(password::Password(hash))),
-            needs_signature.then(|| boxed(signature::Signature)),
+            needs_signature.then(|| except_purge(boxed(signature::Signature))),
             is_private.then(|| boxed(private_caching::PrivateCaching)),
             has_secret_url.then(|| boxed(secret_url::SecretUrl)),
             is_unlisted.then(|| boxed(noindex::NoIndex)),

@@ -74,6 +74,7 @@ pub(crate) fn filter_settings(zone: &ActiveZone) -> FilterSettings {
     FilterSettings {
         only_trusted_networks: zone.source.as_mirror().is_some(),
         needs_signature: zone.policy.signed,
+        accepts_purge: zone.policy.accept_purge,
         ..FilterSettings::default()
     }
 }

@@ -10,6 +10,7 @@ use pop_rpc::OriginCause;
 
 use crate::failover::Failover;
 use crate::health::OriginHealth;
+use crate::origin_addresses::OriginAddresses;
 
 /// How long a member that has failed is not asked for the responses of a zone.
 const MEMBER_PAUSE: Duration = Duration::from_secs(10);
@@ -27,6 +28,8 @@ pub(crate) struct ZoneState {
     pub(crate) last_error: Mutex<Option<OriginError>>,
     /// The warning that `s-maxage` cancels other directives.
     pub(crate) stale_warning: Once,
+    /// The addresses from which `PURGE` is accepted.
+    pub(crate) origin_addresses: OriginAddresses,
     /// The members that have failed, and when.
     paused: Mutex<HashMap<u32, Instant>>,
     /// When this node last checked whether it reaches an origin that a member does not.
@@ -61,6 +64,7 @@ impl ZoneState {
             cuts_in_a_row: AtomicU64::new(0),
             last_error: Mutex::default(),
             stale_warning: Once::new(),
+            origin_addresses: OriginAddresses::default(),
             paused: Mutex::default(),
             checked: Mutex::default(),
         }

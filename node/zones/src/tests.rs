@@ -15,6 +15,7 @@ mod mirrors;
 mod options;
 mod origins;
 mod policies;
+mod purge_requests;
 mod purges;
 mod relaying;
 mod released;

@@ -43,8 +43,7 @@ impl Visitor {
         let is_tls = head.extensions.get::<RequestTransport>().is_some_and(|transport| transport.is_tls);
         let is_from_proxy = host::is_trusted_proxy(settings, peer);
         let client = host::client_address(settings, &head.headers, peer);
-        let is_address_known = !client::came_through_proxy(&head.headers)
-            || (is_from_proxy && host::has_forwarded_client(&head.headers));
+        let is_address_known = Self::is_sender_known(&head.headers, is_from_proxy);
         Self {
             is_tls,
             is_address_known,
@@ -91,6 +90,16 @@ impl Visitor {
     /// Returns whether the client's URL begins with `https`.
     pub fn is_https(&self) -> bool {
         self.host.as_ref().is_ok_and(|host| host.is_https)
+    }
+
+    /// Returns the client's address, unless the headers of its request show a proxy that is not trusted or does not report it.
+    pub fn known_client(&self, headers: &HeaderMap) -> Option<IpAddr> {
+        // A visitor that is made from a `ZoneContext` has not seen the headers.
+        Self::is_sender_known(headers, self.is_from_proxy).then_some(self.client)
+    }
+
+    fn is_sender_known(headers: &HeaderMap, is_from_proxy: bool) -> bool {
+        !client::came_through_proxy(headers) || (is_from_proxy && host::has_forwarded_client(headers))
     }
 
     /// Returns whether the request comes from a program on this machine.

@@ -9,6 +9,7 @@ use pop_dag::MemoryBlocks;
 
 use super::*;
 use crate::extensions::RequestTransport;
+use crate::filters::{FilterSettings, Filters};
 use crate::settings::{CertificateSource, GatewaySettings, UploadSettings};
 use crate::state::GatewayState;
 use crate::testing::{gateway, request, settings};
@@ -136,6 +137,28 @@ async fn requests_that_a_proxy_received_over_https_are_not_redirected() {
     let behind = [("Host", "127.0.0.1:8080"), ("X-Forwarded-Host", NAME), ("X-Forwarded-Proto", "http")];
     let found = redirected(&state, "/x", &behind, PROXY).await;
     assert_eq!(found.as_deref(), Some("https://gateway.example/x"));
+}
+
+#[tokio::test]
+async fn only_an_accepted_purge_needs_neither_https_nor_a_signature() {
+    let state = gateway_with_redirects(443);
+    for (accepts_purge, method, host, refusal) in [
+        (true, "PURGE", NAME, None),
+        (true, "DELETE", NAME, Some(308)),
+        (true, "DELETE", "other.example", Some(405)),
+        (false, "PURGE", NAME, Some(308)),
+        (false, "PURGE", "other.example", Some(405)),
+    ] {
+        let filters = Filters::new(&FilterSettings {
+            accepts_purge,
+            needs_signature: true,
+            ..FilterSettings::default()
+        });
+        let mut head = request(method, "/", &[("Host", host)]).into_parts().0;
+        let visitor = Visitor::of_request(&settings(), &head, REMOTE, |_| false);
+        let verdict = filters.on_request(&state.filters, &visitor, &mut head).await;
+        assert_eq!(verdict.err().map(|error| error.status.as_u16()), refusal, "{method} for {host}");
+    }
 }
 
 #[tokio::test]

@@ -210,6 +210,7 @@ fn cases() -> [Case; 6] {
         needs_signature: false,
         has_secret_url: false,
         is_unlisted: false,
+        accepts_purge: false,
     };
     [
         Case { settings: open(), refuses: &[(Flaw::TwoHosts, 400), (Flaw::PlainHttp, 301)], header: None },

@@ -16,6 +16,14 @@ pub(crate) struct Behaviour {
     pub(crate) has_fixed_stale_wait: bool,
     /// Whether an origin can log in a connection, as with NTLM.
     pub(crate) has_logins: bool,
+    /// Whether the origin gets the requests of clients, so that one can go there as it was sent.
+    pub(crate) is_proxy: bool,
+    /// Whether most responses to a credential are personal, so that such requests do not wait for each other.
+    pub(crate) expects_personal_pages: bool,
+    /// Whether other upgrades than WebSockets reach the origin.
+    pub(crate) passes_upgrades: bool,
+    /// Whether clients can get a weak tag for a strong one.
+    pub(crate) weakens_tags: bool,
     /// Whether text is compressed before it is stored.
     pub(crate) compresses: bool,
     /// Whether small bodies cannot be read by their CIDs.
@@ -32,11 +40,16 @@ pub(crate) struct Behaviour {
 impl Behaviour {
     pub(crate) fn new(zone: &Zone, policy: &ZonePolicy, source: &Source) -> Self {
         let is_mirror = source.as_mirror().is_some();
+        let is_proxy = matches!(source, Source::Http);
         Self {
             combines_parts: !is_mirror,
             offers_hits: !is_mirror,
             has_fixed_stale_wait: is_mirror,
-            has_logins: matches!(source, Source::Http),
+            has_logins: is_proxy,
+            is_proxy,
+            expects_personal_pages: is_proxy && policy.app,
+            passes_upgrades: is_proxy && policy.app,
+            weakens_tags: policy.compress || policy.compress_unstored,
             compresses: policy.compress,
             hides_small_bodies: policy.app || policy.signed,
             encrypts_all_bodies: policy.signed,

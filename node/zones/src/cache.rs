@@ -19,6 +19,7 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::buffer::Buffers;
 use crate::entries::Entries;
 use crate::entry::Entry;
 use crate::fair_limiter::FairLimiter;
@@ -30,6 +31,7 @@ use crate::purge;
 use crate::rules::fields;
 use crate::saved;
 use crate::upstream::Upstream;
+use crate::weak_tags::WeakTags;
 use crate::zone::ActiveZone;
 
 /// The number of parts that wait for their commit. At the limit, fetches wait for the disk.
@@ -50,7 +52,7 @@ const MAX_LOADS: usize = 16;
 const MAX_USES: usize = 1 << 18;
 
 /// The memory in MiB for bodies that are being compressed. Further ones wait.
-const COMPRESSION_MIB: usize = 128;
+pub(crate) const COMPRESSION_MIB: usize = 128;
 
 /// The state of the cache.
 pub(crate) struct Cache {
@@ -61,11 +63,13 @@ pub(crate) struct Cache {
     pub(crate) entries: Entries,
     pub(crate) flights: Flights,
     pub(crate) upstream: Upstream,
+    pub(crate) weak_tags: WeakTags,
     /// The name of this node in `CDN-Loop`.
     pub(crate) name: HeaderValue,
     pub(crate) fills: FairLimiter,
     pub(crate) tunnels: FairLimiter,
     pub(crate) compression_mib: Semaphore,
+    pub(crate) buffers: Buffers,
     /// Whether `stale-while-revalidate` and `stale-if-error` apply in spite of `s-maxage`.
     pub(crate) is_stale_with_s_maxage: AtomicBool,
     /// When the store was last found to be full.
@@ -117,14 +121,18 @@ impl Cache {
         let objects = Objects::of(&store);
         saved::migrate(&store.state(), &objects)?;
         records.advance_clock(saved::last_request(&objects));
+        let stop = CancellationToken::new();
+        let tasks = TaskTracker::new();
         Ok(Self {
             entries: Entries::new(objects, limits.entry_memory),
             flights: Flights::new(),
             upstream: Upstream::new(limits),
+            weak_tags: WeakTags::new(),
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
             fills: FairLimiter::new(MAX_FILLS),
             tunnels: FairLimiter::new(MAX_TUNNELS),
             compression_mib: Semaphore::new(COMPRESSION_MIB),
+            buffers: Buffers::new(pool.clone(), tasks.clone(), stop.clone()),
             settings: AtomicU64::new(0),
             first_version: purge::version(&records),
             is_stale_with_s_maxage: AtomicBool::new(false),
@@ -132,8 +140,8 @@ impl Cache {
             uses: Mutex::default(),
             unused: Arc::default(),
             space: AtomicU64::new(store.max_ref_size().get()),
-            stop: CancellationToken::new(),
-            tasks: TaskTracker::new(),
+            stop,
+            tasks,
             reads: Semaphore::new(MAX_READS),
             loads: Semaphore::new(MAX_LOADS),
             stagings: AtomicU64::new(0),

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use http::StatusCode;
 use pop_units::ByteCount;
 use tokio::time::{Instant, timeout_at};
 
 use crate::cache::Cache;
+use crate::download::Download;
 use crate::failure::Failure;
 use crate::request::ZoneRequest;
 use crate::rules::compression::{self, SIZES};
@@ -15,6 +17,10 @@ use crate::upstream::Reply;
 
 /// How long a client waits for the end of a body that is to be compressed. After that, it gets the plain one.
 const MAX_WAIT: Duration = Duration::from_secs(5);
+/// The same for a body of unknown length, before its first byte. It may be a page that the origin streams while it renders it.
+const STREAM_WAIT: Duration = Duration::from_millis(300);
+/// The number of bytes of such a body that earn it another millisecond. A file arrives faster than that.
+const BYTES_PER_MILLISECOND: u64 = 256;
 /// The memory in MiB that an encoder needs besides the body.
 const ENCODER_MIB: u64 = 4;
 
@@ -31,7 +37,7 @@ pub(crate) async fn compress(cache: &Cache, request: &ZoneRequest, reply: &mut R
     let memory = (size.unwrap_or(*SIZES.end()) >> 20) + ENCODER_MIB;
     let permit = cache.compression_mib.acquire_many(memory.try_into().unwrap_or(u32::MAX));
     let permit = timeout_at(deadline, permit).await;
-    let plain = if permit.is_ok() { reply.body.read_whole(*SIZES.end(), deadline).await? } else { None };
+    let plain = if permit.is_ok() { read_in_time(&mut reply.body, deadline).await? } else { None };
     match plain {
         Some(plain) if SIZES.contains(&ByteCount::of(&plain).get()) => {
             let packed = cache.pool.run(move || encoding.compress(&plain, false)).await?;
@@ -39,8 +45,26 @@ pub(crate) async fn compress(cache: &Cache, request: &ZoneRequest, reply: &mut R
             reply.body.replace(packed.into());
         }
         Some(plain) => reply.body.unread(plain),
-        None if Instant::now() >= deadline => compression::mark_postponed(&mut reply.headers),
+        None if reply.body.unread_size() <= *SIZES.end() => compression::mark_postponed(&mut reply.headers),
         None => {}
     }
     Ok(())
+}
+
+/// Returns a whole body, unless it is too large or too slow. It then stays unread.
+async fn read_in_time(body: &mut Download, deadline: Instant) -> Result<Option<Bytes>, Failure> {
+    if body.expected.is_some() {
+        return body.read_whole(*SIZES.end(), deadline).await;
+    }
+    let start = Instant::now();
+    loop {
+        let earned = Duration::from_millis(body.unread_size() / BYTES_PER_MILLISECOND);
+        let until = deadline.min(start + STREAM_WAIT + earned);
+        if Instant::now() >= until || body.unread_size() > *SIZES.end() {
+            return Ok(None);
+        }
+        if let Some(whole) = body.read_whole(*SIZES.end(), until).await? {
+            return Ok(Some(whole));
+        }
+    }
 }

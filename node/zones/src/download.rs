@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream;
-use http_body_util::BodyExt;
+use http::HeaderMap;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::{Body as _, Frame};
 use pop_gateway::hosts::Body;
 use pop_serving::internal::BodyKey;
 use pop_units::ByteCount;
@@ -29,6 +31,7 @@ pub(crate) struct Download {
     wanted: u64,
     /// The key with which the bytes are encrypted, and the offset of the next one that `body` returns.
     cipher: Option<(BodyKey, u64)>,
+    trailers: Option<HeaderMap>,
     silence: Duration,
     sender: BodySender,
 }
@@ -38,8 +41,8 @@ pub(crate) struct BodySender {
     pub(crate) zone: Arc<ActiveZone>,
     /// `None` for the origin.
     pub(crate) member: Option<u32>,
-    /// The permit of the request, which a relayed body outlives.
-    pub(crate) _permit: Option<Arc<FairPermit>>,
+    /// The permit of the request, which a body that is stored outlives.
+    pub(crate) permit: Option<Arc<FairPermit>>,
 }
 
 impl Download {
@@ -51,6 +54,7 @@ impl Download {
             skipped: 0,
             wanted: u64::MAX,
             cipher: None,
+            trailers: None,
             silence,
             sender,
         }
@@ -92,6 +96,11 @@ impl Download {
         self
     }
 
+    /// Returns the number of bytes that were put back.
+    pub(crate) fn unread_size(&self) -> u64 {
+        ByteCount::of(&self.unread).get()
+    }
+
     /// Puts back the last bytes that were read.
     pub(crate) fn unread(&mut self, data: Bytes) {
         self.wanted = self.wanted.saturating_add(ByteCount::of(&data).get());
@@ -117,14 +126,25 @@ impl Download {
         Ok(None)
     }
 
-    /// Returns the rest as the body for a client.
+    /// Returns the rest as the body for a client, with its trailers. The client sets the pace from here on, so the zone's
+    /// permit is released.
     pub(crate) fn into_body(self) -> Body {
-        if self.expected == Some(0) && self.unread.is_empty() {
+        if let Some(permit) = &self.sender.permit {
+            permit.release();
+        }
+        // A gRPC client takes the status from the head only if the response ends with it.
+        let has_ended = self.expected.map_or(self.body.is_end_stream() && self.trailers.is_none(), |rest| rest == 0);
+        if has_ended && self.unread.is_empty() {
             return Body::empty();
         }
-        Body::from_stream(stream::try_unfold(self, |mut download| async move {
-            Ok::<_, Failure>(download.next(u64::MAX).await?.map(|data| (data, download)))
-        }))
+        let frames = stream::try_unfold(Some(self), |download| async move {
+            let Some(mut download) = download else { return Ok::<_, Failure>(None) };
+            Ok(match download.next(u64::MAX).await? {
+                Some(data) => Some((Frame::data(data), Some(download))),
+                None => download.trailers.map(|trailers| (Frame::trailers(trailers), None)),
+            })
+        });
+        Body::new(StreamBody::new(frames))
     }
 
     async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
@@ -137,7 +157,10 @@ impl Download {
         let Some(frame) = frame? else {
             return if self.expected.unwrap_or(0) == 0 { Ok(None) } else { Err(Failure::WrongLength) };
         };
-        let data = frame.into_data().unwrap_or_default();
+        let data = frame.into_data().unwrap_or_else(|frame| {
+            self.trailers = frame.into_trailers().ok();
+            Bytes::new()
+        });
         if self.sender.member.is_none() {
             let counters = &self.sender.zone.counters;
             counters

@@ -25,6 +25,15 @@ struct HeldPermits {
 pub(crate) struct FairPermit {
     limiter: FairLimiter,
     zone: u64,
+    state: Mutex<PermitState>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PermitState {
+    Held,
+    /// It does not count until it is resumed.
+    Suspended,
+    Released,
 }
 
 impl FairLimiter {
@@ -50,23 +59,75 @@ impl FairLimiter {
         }
         *own += 1;
         held.total += 1;
-        Some(FairPermit { limiter: self.clone(), zone })
+        Some(FairPermit { limiter: self.clone(), zone, state: Mutex::new(PermitState::Held) })
+    }
+}
+
+impl FairPermit {
+    /// Lets others use the permit while its request waits for the client.
+    pub(crate) fn suspend(&self) {
+        self.change(PermitState::Suspended);
+    }
+
+    /// Counts a suspended permit again, also beyond the share, because its request cannot be refused any more.
+    pub(crate) fn resume(&self) {
+        self.change(PermitState::Held);
+    }
+
+    /// Releases the permit for good, although others may still refer to it.
+    pub(crate) fn release(&self) {
+        self.change(PermitState::Released);
+    }
+
+    fn change(&self, new: PermitState) {
+        let mut state = self.state.lock();
+        if *state == PermitState::Released || *state == new {
+            return;
+        }
+        let old = std::mem::replace(&mut *state, new);
+        let held = &mut *self.limiter.0.lock();
+        if new == PermitState::Held {
+            held.total += 1;
+            *held.by_zone.entry(self.zone).or_default() += 1;
+        } else if old == PermitState::Held {
+            held.total -= 1;
+            if let Some(own) = held.by_zone.remove(&self.zone).filter(|own| *own > 1) {
+                held.by_zone.insert(self.zone, own - 1);
+            }
+        }
     }
 }
 
 impl Drop for FairPermit {
     fn drop(&mut self) {
-        let held = &mut *self.limiter.0.lock();
-        held.total -= 1;
-        if let Some(own) = held.by_zone.remove(&self.zone).filter(|own| *own > 1) {
-            held.by_zone.insert(self.zone, own - 1);
-        }
+        self.release();
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_permit_counts_unless_it_is_suspended_or_released() {
+        let limiter = FairLimiter::new(64);
+        let permit = limiter.try_acquire(1).unwrap();
+        let steps: [(fn(&FairPermit), usize); 7] = [
+            (FairPermit::resume, 1),
+            (FairPermit::suspend, 0),
+            (FairPermit::suspend, 0),
+            (FairPermit::resume, 1),
+            (FairPermit::suspend, 0),
+            (FairPermit::release, 0),
+            (FairPermit::resume, 0),
+        ];
+        for (step, total) in steps {
+            step(&permit);
+            assert_eq!(limiter.0.lock().total, total);
+        }
+        drop(permit);
+        assert!(limiter.0.lock().by_zone.is_empty());
+    }
 
     #[test]
     fn each_zone_gets_two_thirds_of_the_rest_and_never_nothing() {

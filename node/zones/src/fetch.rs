@@ -35,8 +35,18 @@ pub(crate) struct Fetch {
     pub(crate) stale: Option<Arc<Entry>>,
     /// A time before `stale` was looked up.
     pub(crate) requested: SystemTime,
-    /// Whether no client waits for the response, so that its range does not count.
-    pub(crate) is_background: bool,
+    pub(crate) purpose: FetchPurpose,
+}
+
+/// The clients for which a response is fetched.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FetchPurpose {
+    /// The client of the request, and all that can use the same response.
+    Shared,
+    /// Later clients. None waits, so the range of the request does not count.
+    Background,
+    /// The client of the request, which goes to the origin as it was sent. The response is stored if it turns out to be for all.
+    Own,
 }
 
 /// The result of a fetch.
@@ -53,8 +63,9 @@ pub(crate) enum FetchOutcome {
     /// A validated entry with new headers that are only for this client.
     Personal(Arc<Entry>),
     Passed(Box<Reply>),
-    /// A part of a file that can only be stored as a whole.
-    LonePart(Box<Reply>),
+    /// A public response that needs another request to be stored: a part of a file that can only be stored as a whole, or an
+    /// encoding that other clients may lack.
+    NeedsRefetch(Box<Reply>),
 }
 
 impl Fetch {
@@ -64,9 +75,6 @@ impl Fetch {
         if self.cache.upstream.admit(&self.request).is_ok() {
             Arc::clone(&self.cache).spawn(async move {
                 let result = self.run().await;
-                if matches!(result, Err(Failure::TimedOut)) {
-                    self.cache.flights.note(&self.request, RefusalScope::Single, Refusal::TimedOut);
-                }
                 if let Some(flight) = flight {
                     flight.end(result.as_ref().err().cloned());
                 }
@@ -76,8 +84,18 @@ impl Fetch {
         async { receiver.await.unwrap_or(Err(Failure::Busy)) }
     }
 
-    async fn run(&self) -> Result<Fetched, Failure> {
-        if self.cache.entries.has_backlog() {
+    /// Fetches the response. If the future is dropped before the head has arrived, the request to the origin ends.
+    pub(crate) async fn run(&self) -> Result<Fetched, Failure> {
+        let result = self.fetch().await;
+        if matches!(result, Err(Failure::TimedOut)) {
+            self.cache.flights.note(&self.request, RefusalScope::Single, Refusal::TimedOut);
+        }
+        result
+    }
+
+    async fn fetch(&self) -> Result<Fetched, Failure> {
+        let is_own = self.purpose == FetchPurpose::Own;
+        if !is_own && self.cache.entries.has_backlog() {
             timeout(self.cache.limits.silence, self.cache.entries.wait_for_writer())
                 .await
                 .map_err(|_| Failure::Busy)?;
@@ -101,7 +119,8 @@ impl Fetch {
             {
                 return Err(Failure::Status(reply.status));
             }
-            if reply.status == StatusCode::NOT_MODIFIED {
+            // The 304 for a client's own conditions says nothing about the entry.
+            if reply.status == StatusCode::NOT_MODIFIED && !is_own {
                 validated = validation::update(stale.headers(), &reply.headers)
                     .map(|headers| self.refresh(stale, headers, &reply));
                 if validated.is_none() {
@@ -112,30 +131,43 @@ impl Fetch {
         let Reply { status, sender, .. } = reply;
         let outcome = match validated {
             Some(outcome) => outcome,
-            None => {
-                // What is not stored may be personal, and its compressed size would reveal parts of it.
-                let status = if status == StatusCode::PARTIAL_CONTENT { StatusCode::OK } else { status };
-                if self.request.zone.behaviour.compresses
-                    && sender == Sender::Origin
-                    && self.admit(status, &reply.headers, &reply).is_ok()
-                {
-                    Box::pin(compress(&self.cache, &self.request, &mut reply)).await?;
-                }
-                self.store(reply).await?
-            }
+            None => self.store_or_pass(reply).await?,
         };
         Ok(Fetched { outcome, status, sender })
     }
 
+    /// Compresses a new response and stores it, or leaves it as it is for its client.
+    async fn store_or_pass(&self, mut reply: Reply) -> Result<FetchOutcome, Failure> {
+        let request = &self.request;
+        let status = if reply.status == StatusCode::PARTIAL_CONTENT { StatusCode::OK } else { reply.status };
+        let is_admitted = |reply: &Reply| self.admit(status, &reply.headers, reply).is_ok();
+        if self.purpose == FetchPurpose::Own && is_admitted(&reply) {
+            if self.cache.entries.has_backlog() {
+                return Ok(FetchOutcome::Passed(Box::new(reply)));
+            }
+            if !request.as_sent.suits_all(&request.headers, status.as_u16(), &reply.headers) {
+                return Ok(FetchOutcome::NeedsRefetch(Box::new(reply)));
+            }
+        }
+        // What is not stored may be personal, and its compressed size would reveal parts of it.
+        if request.zone.behaviour.compresses && reply.sender == Sender::Origin && is_admitted(&reply) {
+            Box::pin(compress(&self.cache, request, &mut reply)).await?;
+        }
+        self.store(reply).await
+    }
+
     /// Sends the request with the conditions of an entry, and with a range whose response can be stored.
     async fn send(&self, stale: Option<&Entry>) -> Result<Reply, Failure> {
+        if self.purpose == FetchPurpose::Own {
+            return self.cache.upstream.read_own(&self.request).await;
+        }
         let conditions = &self.request.conditions;
+        let is_awaited = self.purpose == FetchPurpose::Shared;
         let mut extra = stale.map(|stale| validation::conditions(&stale.headers())).unwrap_or_default();
-        if self.stale.is_none() && !self.is_background && self.cache.flights.expects_refusal(&self.request) {
-            // The response is probably for this client alone.
+        if self.stale.is_none() && is_awaited && self.cache.flights.expects_refusal(&self.request) {
+            // A wider range would not be stored either.
             extra = conditions.clone();
-            self.request.skips_owner.store(true, Ordering::Relaxed);
-        } else if let Some(wanted) = WantedRange::parse(conditions).filter(|_| !self.is_background) {
+        } else if let Some(wanted) = WantedRange::parse(conditions).filter(|_| is_awaited) {
             extra.insert(header::RANGE, wanted.widen(self.cache.limits.slice).to_value());
             extra.extend(conditions.get(header::IF_RANGE).map(|known| (header::IF_RANGE, known.clone())));
         }
@@ -184,6 +216,7 @@ impl Fetch {
             headers.remove(header::CONTENT_RANGE);
         }
         headers.remove(header::CONTENT_LENGTH);
+        headers.remove(header::TRAILER);
         let refused = self.cache.flights.refusal(&self.request.key);
         let admitted = self.admit(status, &headers, &reply).and_then(|freshness| {
             if size != Some(0) && self.cache.is_full() {
@@ -226,14 +259,14 @@ impl Fetch {
         let cut = if size.is_none_or(|size| sent.end == size) { 0 } else { sent.end % LEAF };
         let claimed = round_up(sent.start, LEAF)..sent.end - cut;
         if !is_whole && (validator.is_none() || claimed.is_empty()) {
-            return Ok(FetchOutcome::LonePart(Box::new(reply)));
+            return Ok(FetchOutcome::NeedsRefetch(Box::new(reply)));
         }
         let Some(permit) = self.cache.fills.try_acquire(self.request.zone.id) else {
             return Ok(FetchOutcome::Passed(Box::new(reply)));
         };
         let key = key.or_else(|| behaviour.encrypts_large_bodies.then(BodyKey::random));
         let (parts, conditions) = (Parts::new(size, validator, key, None), &self.request.conditions);
-        let asked_for_range = !self.is_background
+        let asked_for_range = self.purpose != FetchPurpose::Background
             && WantedRange::parse(conditions).is_some()
             && !conditions.contains_key(header::IF_RANGE);
         parts.state.lock().ignores_ranges = asked_for_range && reply.status != StatusCode::PARTIAL_CONTENT;

@@ -103,6 +103,11 @@ impl Flights {
                 && self.noted(&request.key, RefusalScope::Credentialed).is_some())
     }
 
+    /// Returns whether the responses for a key are not stored because of this node's store, so that a member may have them.
+    pub(crate) fn lacks_space(&self, key: &Key) -> bool {
+        matches!(self.refusal(key), Some(Refusal::TooLarge | Refusal::NoSpace))
+    }
+
     /// Returns whether the last fetch for a key has timed out.
     pub(crate) fn has_timed_out(&self, key: &Key) -> bool {
         self.noted(key, RefusalScope::Single).is_some_and(|noted| noted.refusal == Refusal::TimedOut)

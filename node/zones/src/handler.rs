@@ -1,32 +1,31 @@
 //! The handler of a zone: sends requests through the cache or past it, invalidates URLs, and reports what it has done.
 
 pub(crate) mod mirror;
+mod purge_request;
+mod relay;
+mod upgrade;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::future::{BoxFuture, OptionFuture};
 use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
+use hyper::body::Body as _;
 use pop_gateway::hosts::Body;
-use pop_gateway::internal::{
-    ForwardReason, HandlerContext, HostHandler, LoginChallenge, MissCause, OriginSocket,
-};
+use pop_gateway::internal::{ForwardReason, HandlerContext, HostHandler, LoginChallenge, MissCause};
 
+use self::relay::ClientEncoding;
 use crate::cache::Cache;
 use crate::comparison::ComparedRequest;
 use crate::failure::Failure;
-use crate::holders::{PASS_HEADER, WEB_SOCKET};
+use crate::holders::{PASS_HEADER, PassKind};
 use crate::lookup::Lookup;
-use crate::origin::RequestBody;
 use crate::policy::PathRule;
-use crate::request::{MEMBER_HEADER, ZoneRequest, ask_for_web_socket};
+use crate::request::{MEMBER_HEADER, WEB_SOCKET, ZoneRequest, ask_for_upgrade};
 use crate::trace::{Staleness, Trace, rule_path};
-use crate::upstream::{FAILED, HIT, PASSED, STALE, STORED};
+use crate::upstream::{FAILED, HIT, PASSED, STALE, STORED, Upgraded};
 use crate::zone::ActiveZone;
-use crate::{login, purge, tunnel};
-
-/// The bytes of a WebSocket to a holder that are buffered in each direction.
-const PIPE_BUFFER: usize = 16 << 10;
+use crate::{login, purge};
 
 /// A zone with the cache that serves it.
 pub(crate) struct Handler {
@@ -47,65 +46,45 @@ impl Handler {
             Ok(request) => self.read(request).await,
             Err(failure) => (Err(failure), Trace::default()),
         };
-        to_member_response(result, trace)
+        to_member_response(result.map(|response| relay::buffer_download(&self.cache, &self.zone, response)), trace)
     }
 
     /// Sends the request of a member past the cache, to the origin that this node holds.
     pub(crate) async fn pass_for_member(self: Arc<Self>, request: Request<Body>) -> Response<Body> {
         let (mut head, body) = request.into_parts();
-        let is_web_socket = head.headers.remove(PASS_HEADER).is_some_and(|kind| kind == WEB_SOCKET);
+        let kind = head.headers.remove(PASS_HEADER).map_or(PassKind::Plain, |value| PassKind::parse(&value));
+        let length = head.headers.get(header::CONTENT_LENGTH).cloned();
+        let behaviour = self.zone.behaviour;
         let pass = async {
             let mut request = ZoneRequest::from_member(Arc::clone(&self.zone), head, &self.cache.name)?;
             request.is_bypass = true;
-            if !is_web_socket || !self.zone.source.has_web_sockets() {
-                return self.pass(request, body).await;
+            match &kind {
+                PassKind::Upgrade(protocol)
+                    if behaviour.passes_upgrades || (*protocol == WEB_SOCKET && self.zone.source.has_web_sockets()) =>
+                {
+                    ask_for_upgrade(&mut request.headers, protocol.clone());
+                    let response = Arc::clone(&self).pass(request, Body::empty()).await?;
+                    return upgrade::join_with_member(&self.cache, response, body, kind.clone()).await;
+                }
+                PassKind::ReadWithBody if behaviour.is_proxy => {
+                    request.is_read_with_body = true;
+                    request.headers.extend(length.map(|length| (header::CONTENT_LENGTH, length)));
+                }
+                PassKind::Plain | PassKind::ReadWithBody | PassKind::Upgrade(_) => {}
             }
-            ask_for_web_socket(&mut request.headers);
-            let mut response = self.cache.upstream.open_web_socket(&request).await?;
-            let Some(socket) = response.extensions_mut().remove::<OriginSocket>() else {
-                return Ok(response);
-            };
-            let (outflow, inflow) = tunnel::split(socket.open().await.ok_or(Failure::Unreachable)?);
-            self.cache.spawn(inflow.copy(body));
-            *response.status_mut() = StatusCode::OK;
-            response.headers_mut().insert(PASS_HEADER, HeaderValue::from_static(WEB_SOCKET));
-            Ok(response.map(|_| outflow))
+            let response = Arc::clone(&self).pass(request, body).await?;
+            Ok(relay::buffer_download(&self.cache, &self.zone, response))
         };
         to_member_response(pass.await, Trace::default())
     }
 
-    /// Opens a WebSocket at the origin, through a holder if this node is none.
-    async fn open_web_socket(&self, request: &ZoneRequest) -> Result<Response<Body>, Failure> {
-        let upstream = &self.cache.upstream;
-        if !self.zone.is_remote() {
-            return upstream.open_web_socket(request).await;
-        }
-        upstream.admit(request)?;
-        let permit = self.cache.tunnels.try_acquire(self.zone.id).ok_or(Failure::Busy)?;
-        let (client, ours) = tokio::io::duplex(PIPE_BUFFER);
-        let (outflow, inflow) = tunnel::split(ours);
-        let (holder, mut response) = match upstream.pass_to_holder(request, &RequestBody::new(outflow)).await
-        {
-            Err(Some(failure)) => return Err(failure),
-            Err(None) => return upstream.open_web_socket(request).await,
-            Ok(answered) => answered,
-        };
-        if response.headers_mut().remove(PASS_HEADER).is_none() {
-            return Ok(upstream.member_reply(request, &request.method, response, holder).into_response());
-        }
-        let (mut head, body) = response.into_parts();
-        head.status = StatusCode::SWITCHING_PROTOCOLS;
-        head.headers.remove(MEMBER_HEADER);
-        head.extensions.insert(OriginSocket::Pipe(Arc::new(Some(client).into())));
-        self.cache.spawn(async move {
-            inflow.copy(body).await;
-            drop(permit);
-        });
-        Ok(Response::from_parts(head, Body::empty()))
-    }
-
     /// Answers a client, from the cache or past it.
-    async fn respond_to_client(self: &Arc<Self>, request: ZoneRequest, body: Body) -> Response<Body> {
+    async fn respond_to_client(
+        self: &Arc<Self>,
+        request: ZoneRequest,
+        body: Body,
+        encoding: ClientEncoding,
+    ) -> Response<Body> {
         let (rule, target) = (Arc::clone(&request.rule), request.target.clone());
         let has_cookie = request.headers.contains_key(header::COOKIE);
         let compared = ComparedRequest::new(&request);
@@ -120,7 +99,11 @@ impl Handler {
         if result.as_ref().is_ok_and(login::is_challenge) {
             Box::pin(self.purge_after_challenge()).await;
         }
-        let result = result.map(|response| compared.observe(&self.zone, &trace, response));
+        let result = result.map(|response| {
+            let response = relay::buffer_download(&self.cache, &self.zone, response);
+            let response = compared.observe(&self.zone, &trace, response);
+            encoding.on_response(&self.cache, &self.zone, response)
+        });
         let cause = |trace: &Trace, status| trace.cause(status, target.query().is_some(), has_cookie);
         self.report(result, trace, &rule, target.path(), cause)
     }
@@ -165,8 +148,10 @@ impl Handler {
             Err(failure) => {
                 let is_rejected = matches!(failure, Failure::Busy | Failure::Silent | Failure::TrafficCap);
                 self.zone.tally.rejected.fetch_add(is_rejected.into(), Ordering::Relaxed);
-                let Some(reason) = trace.forward else { return failure.to_response() };
-                (failure.to_response(), Trace::forwarded(reason))
+                let mut response = failure.to_response();
+                rule.change_headers(response.headers_mut());
+                let Some(reason) = trace.forward else { return response };
+                (response, Trace::forwarded(reason))
             }
         };
         trace.cache_status().apply(&mut response);
@@ -186,11 +171,16 @@ impl Handler {
     }
 
     /// Streams a request to the origin. A change that succeeds invalidates its URLs before the client learns of it (§4.4).
-    async fn pass(self: Arc<Self>, request: ZoneRequest, body: Body) -> Result<Response<Body>, Failure> {
-        if request.headers.contains_key(header::UPGRADE) {
-            return self.open_web_socket(&request).await;
-        }
-        let reply = self.cache.upstream.pass(&request, body).await?;
+    async fn pass(self: Arc<Self>, mut request: ZoneRequest, body: Body) -> Result<Response<Body>, Failure> {
+        let body = relay::buffer_upload(&self.cache, &mut request, body).await?;
+        let reply = if request.headers.contains_key(header::UPGRADE) {
+            match upgrade::open(&self.cache, &request, body).await? {
+                Upgraded::Yes(response) => return Ok(response),
+                Upgraded::No(reply) => *reply,
+            }
+        } else {
+            self.cache.upstream.pass(&request, body).await?
+        };
         if !request.method.is_safe() && reply.status.as_u16() < 400 {
             let named = [header::LOCATION, header::CONTENT_LOCATION]
                 .map(|name| reply.headers.get(name)?.to_str().ok());
@@ -248,13 +238,18 @@ impl HostHandler for Handler {
         request: Request<Body>,
         context: HandlerContext,
     ) -> BoxFuture<'static, Response<Body>> {
-        let (head, body) = request.into_parts();
+        let (mut head, body) = request.into_parts();
         Box::pin(async move {
             if let Some(mirror) = self.zone.source.as_mirror() {
                 return Box::pin(mirror::respond(&self, mirror, &head, &context)).await;
             }
-            match ZoneRequest::from_client(Arc::clone(&self.zone), head, context, &self.cache.name) {
-                Ok(request) => self.respond_to_client(request, body).await,
+            if self.zone.policy.accept_purge && head.method == "PURGE" {
+                return Box::pin(purge_request::respond(&self, &head, &context.visitor)).await;
+            }
+            let encoding = ClientEncoding::on_request(&self.cache, &self.zone, &mut head);
+            let has_body = !body.is_end_stream();
+            match ZoneRequest::from_client(Arc::clone(&self.zone), head, has_body, context, &self.cache.name) {
+                Ok(request) => self.respond_to_client(request, body, encoding).await,
                 Err(failure) => failure.to_response(),
             }
         })

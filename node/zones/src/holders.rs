@@ -12,16 +12,50 @@ use crate::failure::Failure;
 use crate::login::Login;
 use crate::members::{ClusterLinks, KnownMember};
 use crate::origin::RequestBody;
-use crate::request::{LOGIN_PARAMETER, MEMBER_HEADER};
+use crate::request::{LOGIN_PARAMETER, MEMBER_HEADER, WEB_SOCKET};
 use crate::rules::fields;
+use crate::rules::terms::is_open_stream;
 use crate::zone::ActiveZone;
 
 /// The header of a request that goes past the cache of the holder. In a response, it stands for status 101.
 pub(crate) const PASS_HEADER: HeaderName = HeaderName::from_static("pop-pass");
-/// Its value for a WebSocket.
-pub(crate) const WEB_SOCKET: &str = "websocket";
+/// The beginning of its value for another upgrade than a WebSocket. The protocol follows.
+const UPGRADE_PREFIX: &[u8] = b"upgrade=";
 /// The number of holders that are tried for a request that can be repeated.
 const MAX_TRIED: usize = 3;
+
+/// The value of [`PASS_HEADER`]. A holder takes one that it does not know for [`Self::Plain`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum PassKind {
+    Plain,
+    /// A `GET` or `HEAD` whose body is forwarded.
+    ReadWithBody,
+    /// The bodies of the request and the response carry a connection with this protocol.
+    Upgrade(HeaderValue),
+}
+
+impl PassKind {
+    pub(crate) fn parse(value: &HeaderValue) -> Self {
+        match value.as_bytes() {
+            b"websocket" => Self::Upgrade(WEB_SOCKET),
+            b"body" => Self::ReadWithBody,
+            other => {
+                let protocol = other.strip_prefix(UPGRADE_PREFIX).and_then(|name| name.try_into().ok());
+                protocol.map_or(Self::Plain, Self::Upgrade)
+            }
+        }
+    }
+
+    pub(crate) fn to_value(&self) -> HeaderValue {
+        match self {
+            Self::Plain => HeaderValue::from_static("plain"),
+            Self::ReadWithBody => HeaderValue::from_static("body"),
+            Self::Upgrade(protocol) if protocol.as_bytes().eq_ignore_ascii_case(b"websocket") => WEB_SOCKET,
+            Self::Upgrade(protocol) => HeaderValue::try_from([UPGRADE_PREFIX, protocol.as_bytes()].concat())
+                .expect("a valid value stays valid after a prefix"),
+        }
+    }
+}
 
 /// The way to the members of the cluster, once the node has set it.
 #[derive(Default)]
@@ -73,13 +107,17 @@ impl Holders {
         let headers = head.headers_mut();
         headers.insert(MEMBER_HEADER, fields::value(format!("{id}{}", login.unwrap_or_default())));
         headers.remove(header::CONNECTION);
-        let is_web_socket = headers.remove(header::UPGRADE).is_some();
-        if is_web_socket {
-            headers.insert(PASS_HEADER, HeaderValue::from_static(WEB_SOCKET));
+        headers.remove(header::TRANSFER_ENCODING);
+        let protocol = headers.remove(header::UPGRADE);
+        let is_upgrade = protocol.is_some();
+        if let Some(protocol) = protocol {
+            headers.insert(PASS_HEADER, PassKind::Upgrade(protocol).to_value());
+            headers.remove(header::CONTENT_LENGTH);
         }
         // The few large windows are not for responses that stay open for hours.
-        let is_bulk =
-            !is_web_socket && headers.get(header::ACCEPT).is_none_or(|wanted| wanted != "text/event-stream");
+        let is_bulk = !is_upgrade
+            && !is_open_stream(headers)
+            && headers.get(header::ACCEPT).is_none_or(|wanted| wanted != "text/event-stream");
         body.restart();
         let mut response = links.send_to_holder(holder, head.map(|()| Body::new(body.clone())), is_bulk);
         loop {
@@ -93,7 +131,7 @@ impl Holders {
                 Err(_) if body.active() == since => Failure::TimedOut,
                 Err(_) => continue,
             };
-            return Err(body.client_failure(&failure).filter(|_| !is_web_socket).unwrap_or(failure));
+            return Err(body.client_failure(&failure).filter(|_| !is_upgrade).unwrap_or(failure));
         }
     }
 }

@@ -7,7 +7,9 @@
 //! asks the `upstream`: the member that owns the key, or the origin, which for a zone of the cluster is behind its `holders`. A `fill` adds the body to the `parts` of the entry,
 //! each client's `reader` follows it, and the `writer` commits the parts in groups.
 
+mod as_sent;
 mod behaviour;
+mod buffer;
 mod cache;
 mod claim;
 mod comparison;
@@ -32,6 +34,7 @@ mod lookup;
 mod members;
 mod mirror;
 mod origin;
+mod origin_addresses;
 mod parts;
 mod policy;
 mod published;
@@ -46,13 +49,16 @@ mod rules;
 mod saved;
 mod source;
 mod state;
+mod stream_compression;
 mod sweep;
 #[cfg(test)]
 mod tests;
 mod trace;
 mod tunnel;
 mod unused_rules;
+mod upload;
 mod upstream;
+mod weak_tags;
 mod writer;
 mod zone;
 mod zones;

@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 use crate::cache::Cache;
 use crate::entry::Entry;
 use crate::failure::Failure;
-use crate::fetch::{Fetch, FetchOutcome, Fetched};
+use crate::fetch::{Fetch, FetchOutcome, FetchPurpose, Fetched};
 use crate::fill::fill_gaps;
 use crate::flights::{Flight, FlightKey};
 use crate::request::ZoneRequest;
@@ -47,6 +47,8 @@ struct Found {
     entry: Option<Arc<Entry>>,
     /// The reason for a fetch.
     reason: ForwardReason,
+    /// Whether a stored variant shows that the response for the request can be stored.
+    is_storable: bool,
     flight: FlightKey,
     /// A time before the entry was looked up.
     at: SystemTime,
@@ -59,7 +61,7 @@ impl<'a> Lookup<'a> {
         Self { cache, request, trace: Trace::default(), waits: 0, has_seen_failure: false, waited_with: None }
     }
 
-    /// Returns the response. If the future is dropped, fetches go on.
+    /// Returns the response. If the future is dropped, fetches go on, except for the client's own.
     pub(crate) async fn respond(&mut self) -> Result<Response<Body>, Failure> {
         if let Some(response) = self.rare_hit().await {
             return Ok(response);
@@ -125,8 +127,13 @@ impl<'a> Lookup<'a> {
                 newest.map(|entry| entry.selector.digest_of(&request.headers)).unwrap_or_default()
             }
         };
+        let is_storable = match (matching, newest) {
+            (Some(_), _) => entry.is_some(),
+            (None, newest) => newest.is_some_and(|entry| !entry.selector.is_personal()),
+        };
         Found {
             entry,
+            is_storable,
             reason,
             flight: FlightKey { key: request.key, is_https: request.is_https, variant },
             at,
@@ -138,6 +145,8 @@ impl<'a> Lookup<'a> {
     fn reuse(&self, entry: &Entry, now: SystemTime) -> Reuse {
         match entry.freshness.reuse(self.request.traits, now) {
             Reuse::Fresh | Reuse::WhileRevalidating if self.is_suspect(entry) => Reuse::Stale,
+            // The signature would not hold for a validation in the background.
+            Reuse::WhileRevalidating if self.request.is_signed() => Reuse::Stale,
             reuse => reuse,
         }
     }
@@ -189,7 +198,7 @@ impl<'a> Lookup<'a> {
                 || self.request.has_signed_range()
                 || !entry.freshness.takes_parts_from(self.request.traits)
             {
-                return Box::pin(self.pass()).await;
+                return Box::pin(self.pass(self.request.is_signed())).await;
             }
             if !is_covered && has_any && !self.request.zone.state.has_origin_timed_out() {
                 let fills = Box::pin(fill_gaps(self.cache, self.request, entry, range.clone()));
@@ -236,8 +245,13 @@ impl<'a> Lookup<'a> {
         may_wait: bool,
         stale: Option<Arc<Entry>>,
     ) -> Result<Option<Response<Body>>, Failure> {
+        let is_own = self.is_own(found);
         if self.request.method == Method::HEAD || self.request.has_signed_range() {
-            return self.pass().await.map(Some);
+            return self.pass(is_own).await.map(Some);
+        }
+        if is_own {
+            let fetched = self.new_fetch(found, FetchPurpose::Own).run().await?;
+            return self.respond_with(fetched, found).await.map(Some);
         }
         let traits = self.request.traits;
         let is_found = |entry: &Option<Arc<Entry>>| {
@@ -283,15 +297,32 @@ impl<'a> Lookup<'a> {
         }
     }
 
+    /// Returns whether the response will probably be for this client alone, or the request must not be changed.
+    fn is_own(&self, found: &Found) -> bool {
+        let request = self.request;
+        let behaviour = request.zone.behaviour;
+        let flights = &self.cache.flights;
+        let is_personal = behaviour.is_proxy && request.traits.has_credential;
+        let is_refused = flights.expects_refusal(request)
+            && (found.entry.is_none() || is_personal)
+            && (request.zone.is_remote() || !flights.lacks_space(&request.key));
+        is_refused || request.is_signed() || (is_personal && behaviour.expects_personal_pages && !found.is_storable)
+    }
+
     async fn fetch(&mut self, found: &Found, flight: Option<Flight>) -> Result<Response<Body>, Failure> {
-        let Fetched { outcome, status, sender } = self.new_fetch(found, false).spawn(flight).await?;
+        let fetched = self.new_fetch(found, FetchPurpose::Shared).spawn(flight).await?;
+        self.respond_with(fetched, found).await
+    }
+
+    async fn respond_with(&mut self, fetched: Fetched, found: &Found) -> Result<Response<Body>, Failure> {
+        let Fetched { outcome, status, sender } = fetched;
         let is_from_member = sender != Sender::Origin;
         self.trace.forward_status = Some(status);
         self.trace.supplier = Supplier::OwnFetch(sender);
         self.trace.storage = match &outcome {
             FetchOutcome::Stored(_) => Storage::Stored,
             FetchOutcome::Passed(reply) => reply.refusal.map_or(Storage::Passed, Storage::Refused),
-            FetchOutcome::Personal(_) | FetchOutcome::LonePart(_) => Storage::Passed,
+            FetchOutcome::Personal(_) | FetchOutcome::NeedsRefetch(_) => Storage::Passed,
         };
         let reply = match outcome {
             // A member of an earlier release ignores preconditions.
@@ -312,8 +343,8 @@ impl<'a> Lookup<'a> {
                 return planned.open(self.cache, self.request, &entry, is_saving).await;
             }
             FetchOutcome::Passed(reply) => reply,
-            FetchOutcome::LonePart(reply) => {
-                if !is_from_member {
+            FetchOutcome::NeedsRefetch(reply) => {
+                if !is_from_member && !self.request.is_signed() {
                     self.fetch_in_background(found);
                 }
                 reply
@@ -321,26 +352,36 @@ impl<'a> Lookup<'a> {
         };
         match response::from_reply(self.request, *reply) {
             Some(response) => Ok(response),
-            None => self.pass().await,
+            None => self.pass(self.is_own(found)).await,
         }
     }
 
     /// Starts a fetch of the whole response, unless one is running.
     fn fetch_in_background(&self, found: &Found) {
         if let Ok(flight) = self.cache.flights.begin(found.flight) {
-            drop(self.new_fetch(found, true).spawn(Some(flight)));
+            drop(self.new_fetch(found, FetchPurpose::Background).spawn(Some(flight)));
         }
     }
 
-    fn new_fetch(&self, found: &Found, is_background: bool) -> Fetch {
-        let (cache, request) = (Arc::clone(self.cache), Arc::clone(self.request));
-        Fetch { cache, request, stale: found.entry.clone(), requested: found.requested, is_background }
+    fn new_fetch(&self, found: &Found, purpose: FetchPurpose) -> Fetch {
+        Fetch {
+            cache: Arc::clone(self.cache),
+            request: Arc::clone(self.request),
+            stale: found.entry.clone(),
+            requested: found.requested,
+            purpose,
+        }
     }
 
-    /// Forwards the request as it is, and stores nothing.
-    async fn pass(&mut self) -> Result<Response<Body>, Failure> {
-        let (method, conditions) = (self.request.method.clone(), self.request.conditions.clone());
-        let reply = self.cache.upstream.read(self.request, method, conditions).await?;
+    /// Forwards the request with its own range and conditions, and stores nothing. Unless it is the client's own, a member's
+    /// cache can answer it.
+    async fn pass(&mut self, is_own: bool) -> Result<Response<Body>, Failure> {
+        let request = self.request;
+        let reply = if is_own {
+            self.cache.upstream.read_own(request).await?
+        } else {
+            self.cache.upstream.read(request, request.method.clone(), request.conditions.clone()).await?
+        };
         self.trace.forward_status = Some(reply.status);
         self.trace.supplier = Supplier::OwnFetch(reply.sender);
         // A refusal of the fetch before this request stays the cause of the miss.

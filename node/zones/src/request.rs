@@ -5,9 +5,10 @@ use std::sync::{Arc, OnceLock};
 
 use http::request::Parts;
 use http::uri::{Authority, PathAndQuery};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
-use pop_gateway::internal::{FileSource, HandlerContext, WebSocketRequest};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, header};
+use pop_gateway::internal::{FileSource, HandlerContext, UpgradeOffer, Visitor, WebSocketRequest};
 
+use crate::as_sent::AsSent;
 use crate::failure::Failure;
 use crate::fair_limiter::FairPermit;
 use crate::key::Key;
@@ -15,7 +16,7 @@ use crate::login::{self, Login};
 use crate::policy::PathRule;
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::RequestTraits;
-use crate::rules::{fields, validation, vary};
+use crate::rules::{fields, signature, validation, vary};
 use crate::zone::{ActiveZone, OriginHost};
 
 /// The header between members. In a request it has the ID of the zone, and in a response how that was made.
@@ -24,6 +25,7 @@ pub(crate) const MEMBER_HEADER: HeaderName = HeaderName::from_static("pop-zone")
 /// zone for such a value.
 pub(crate) const LOGIN_PARAMETER: &str = ";login=";
 pub(crate) const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
+pub(crate) const WEB_SOCKET: HeaderValue = HeaderValue::from_static("websocket");
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 /// The headers of clients that are not forwarded, besides `X-Forwarded-…`. Most could change a response, but not its key.
@@ -74,8 +76,11 @@ const MAX_HOPS: usize = 16;
 pub(crate) struct ZoneRequest {
     pub(crate) zone: Arc<ActiveZone>,
     pub(crate) rule: Arc<PathRule>,
-    /// Whether the rule sends it past the cache, it opens a WebSocket, or it belongs to a login of its connection.
+    /// Whether the rule sends it past the cache, it asks for an upgrade, it is a read with a body, or it belongs to a login of
+    /// its connection.
     pub(crate) is_bypass: bool,
+    /// Whether it is a `GET` or `HEAD` whose body is forwarded.
+    pub(crate) is_read_with_body: bool,
     pub(crate) login: Option<Login>,
     pub(crate) method: Method,
     /// See [`ActiveZone::alias`].
@@ -87,14 +92,13 @@ pub(crate) struct ZoneRequest {
     pub(crate) headers: HeaderMap,
     /// The range and the conditions of the client.
     pub(crate) conditions: HeaderMap,
+    pub(crate) as_sent: AsSent,
     pub(crate) traits: RequestTraits,
     /// The gateway's access to stored files; `None` for the request of a member.
     pub(crate) files: Option<Arc<dyn FileSource>>,
-    /// Whether its response will probably not be stored, so that the owner of its key is of no use.
-    pub(crate) skips_owner: AtomicBool,
     /// Whether it validates a suspect entry, which only the origin or its holders can do.
     pub(crate) needs_origin: AtomicBool,
-    /// Its place in the zone's share, from its first wait for the origin until its fetches and its response have ended.
+    /// Its place in the zone's share, from its first wait for the origin until its fetches have ended or its response is relayed.
     pub(crate) permit: OnceLock<Arc<FairPermit>>,
 }
 
@@ -103,31 +107,28 @@ impl ZoneRequest {
     pub(crate) fn from_client(
         zone: Arc<ActiveZone>,
         mut head: Parts,
+        has_body: bool,
         HandlerContext { visitor, files }: HandlerContext,
         node: &HeaderValue,
     ) -> Result<Self, Failure> {
-        let (is_read, headers) = (matches!(head.method, Method::GET | Method::HEAD), &mut head.headers);
-        let is_web_socket =
-            head.extensions.get::<WebSocketRequest>().is_some() && zone.source.has_web_sockets();
         check_method(&zone, &head.method)?;
+        let is_read = matches!(head.method, Method::GET | Method::HEAD);
+        let has_body = has_body && head.headers.get(header::CONTENT_LENGTH).is_none_or(|length| length != "0");
+        let upgrade = upgrade_of(&zone, &head, has_body);
+        let is_read_with_body = is_read && has_body && zone.behaviour.is_proxy && upgrade.is_none();
+        let as_sent = as_sent(&zone, &head.headers);
+        let headers = &mut head.headers;
         fields::remove_hop_by_hop(headers, |name| match name {
             _ if zone.source.drops_header(name) => true,
-            // The body of a read is not forwarded, because it is not part of the key.
-            "content-length" => is_read,
+            "content-length" => is_read && !is_read_with_body,
             "cache-control" | "pragma" => is_read && !visitor.is_trusted,
             _ if name.contains("-method") && !is_read => false,
             // Many servers read an underscore as a hyphen.
             _ if name.contains('_') => is_replaced(&name.replace('_', "-")),
             _ => is_replaced(name),
         });
-        // A part of a compressed body is of no use to a client, and such a body has no strong validator.
-        if zone.behaviour.compresses
-            && [header::RANGE, header::IF_MATCH].iter().any(|name| headers.contains_key(name))
-        {
-            headers.remove(header::ACCEPT_ENCODING);
-        }
         if is_read {
-            vary::reduce_encodings(headers);
+            reduce_encodings(&zone, headers);
         }
         // HTTP/2 has a line for each cookie.
         if headers.get_all(header::COOKIE).iter().nth(1).is_some()
@@ -135,26 +136,17 @@ impl ZoneRequest {
         {
             headers.insert(header::COOKIE, cookies);
         }
-        headers.insert(FORWARDED_FOR, fields::value(visitor.client.to_string()));
-        headers.insert(
-            FORWARDED_PROTO,
-            HeaderValue::from_static(if visitor.is_https() { "https" } else { "http" }),
-        );
-        if let Some(name) = zone.config.host() {
-            let host =
-                Some(zone.alias(visitor.host_name())).filter(|alias| !alias.is_empty()).unwrap_or(name);
-            let usual = if visitor.is_https() { 443 } else { 80 };
-            let port = visitor.port().filter(|port| *port != usual && zone.host != OriginHost::Own);
-            let host = port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
-            headers.insert(FORWARDED_HOST, fields::value(host));
-        }
+        describe_visitor(&zone, &visitor, headers);
         let rule = Arc::clone(zone.rules.find(head.uri.path()));
         let login = Login::of_client(zone.id, &head, &visitor);
         let headers = &mut head.headers;
-        let is_bypass =
-            is_web_socket || login.is_some() || login::has_credential(headers) || rule.bypasses(headers);
-        if is_web_socket {
-            ask_for_web_socket(headers);
+        let is_bypass = upgrade.is_some()
+            || is_read_with_body
+            || login.is_some()
+            || login::has_credential(headers)
+            || rule.bypasses(headers);
+        if let Some(protocol) = upgrade {
+            ask_for_upgrade(headers, protocol);
         } else if is_read && !is_bypass {
             if rule.config.ignore_cookies {
                 headers.remove(header::COOKIE);
@@ -165,7 +157,8 @@ impl ZoneRequest {
                 head.uri = target.parse().map_err(|_| Failure::Path)?;
             }
         }
-        Ok(Self { files: Some(files), is_bypass, login, ..Self::new(zone, rule, head, node)? })
+        let request = Self::new(zone, rule, head, node)?;
+        Ok(Self { files: Some(files), is_bypass, is_read_with_body, login, as_sent, ..request })
     }
 
     /// Prepares the request of a member, which has prepared the headers of its client.
@@ -174,6 +167,7 @@ impl ZoneRequest {
         mut head: Parts,
         node: &HeaderValue,
     ) -> Result<Self, Failure> {
+        let as_sent = as_sent(&zone, &head.headers);
         // The member may be stolen, and the origin may serve other hosts too.
         if zone.source.as_mirror().is_some() {
             check_method(&zone, &head.method)?;
@@ -192,10 +186,18 @@ impl ZoneRequest {
             host.filter(|host| zone.has_host(host.host()) && !host.as_str().contains('@'))
                 .ok_or(Failure::Path)?;
         }
+        if zone.behaviour.is_proxy {
+            // The member's request can be its client's own.
+            head.headers.remove(header::TE);
+            head.headers.remove(header::TRAILER);
+            if matches!(head.method, Method::GET | Method::HEAD) {
+                reduce_encodings(&zone, &mut head.headers);
+            }
+        }
         let rule = Arc::clone(zone.rules.find(head.uri.path()));
         let login = head.extensions.remove::<Login>();
         let is_bypass = login.is_some() || rule.bypasses(&head.headers);
-        Ok(Self { is_bypass, login, ..Self::new(zone, rule, head, node)? })
+        Ok(Self { is_bypass, login, as_sent, ..Self::new(zone, rule, head, node)? })
     }
 
     /// Creates a request whose headers are prepared.
@@ -228,7 +230,8 @@ impl ZoneRequest {
             is_https: headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https"),
             traits: RequestTraits::of(&headers),
             files: None,
-            skips_owner: AtomicBool::new(false),
+            as_sent: AsSent::default(),
+            is_read_with_body: false,
             needs_origin: AtomicBool::new(false),
             permit: OnceLock::new(),
             is_bypass: false,
@@ -261,10 +264,43 @@ impl ZoneRequest {
         !has_any || validation::meets_preconditions(&self.headers, &response())
     }
 
-    /// Returns whether the client has signed its range, as S3 clients do. The origin would refuse any other.
+    /// Returns whether the client has signed its headers, as S3 clients do. The origin would refuse any change of them.
+    pub(crate) fn is_signed(&self) -> bool {
+        self.zone.behaviour.is_proxy && signature::is_signed(&self.headers, self.target.query())
+    }
+
     pub(crate) fn has_signed_range(&self) -> bool {
-        let credential = self.headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok());
-        credential.is_some_and(|text| text.contains(";range")) && self.conditions.contains_key(header::RANGE)
+        self.conditions.contains_key(header::RANGE) && self.is_signed()
+    }
+
+    /// Returns whether the origin gets a body, even an empty one. Such a request is never repeated.
+    pub(crate) fn sends_body(&self) -> bool {
+        self.is_read_with_body || !matches!(self.method, Method::GET | Method::HEAD)
+    }
+
+    /// Returns a request for the origin or a member with further headers.
+    pub(crate) fn head(&self, method: Method, extra: HeaderMap) -> Request<()> {
+        let mut head = Request::new(());
+        *head.method_mut() = method;
+        *head.uri_mut() = self.target.clone().into();
+        *head.headers_mut() = self.headers.clone();
+        head.headers_mut().extend(extra);
+        if let Some(login) = &self.login {
+            head.extensions_mut().insert(login.clone());
+        }
+        head
+    }
+
+    /// Returns the request as the client has sent it.
+    pub(crate) fn own_head(&self) -> Request<()> {
+        let mut head = self.head(self.method.clone(), self.conditions.clone());
+        let headers = head.headers_mut();
+        self.as_sent.restore(headers);
+        // Otherwise, hyper takes a read for one without a body.
+        if self.is_read_with_body && !headers.contains_key(header::CONTENT_LENGTH) {
+            headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        }
+        head
     }
 
     /// Returns whether the body of a response with this selector may be offered to other nodes.
@@ -288,10 +324,47 @@ pub(crate) fn alias_of<'a>(zone: &ActiveZone, headers: &'a HeaderMap) -> &'a str
     zone.alias(host.unwrap_or_default())
 }
 
-/// Adds the headers that ask for a WebSocket.
-pub(crate) fn ask_for_web_socket(headers: &mut HeaderMap) {
+/// Adds the headers that ask for an upgrade to a protocol.
+pub(crate) fn ask_for_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-    headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+    headers.insert(header::UPGRADE, protocol);
+}
+
+/// Returns the protocol of an upgrade that the client asks for, if the zone passes it on.
+fn upgrade_of(zone: &ActiveZone, head: &Parts, has_body: bool) -> Option<HeaderValue> {
+    if head.extensions.get::<WebSocketRequest>().is_some() {
+        return zone.source.has_web_sockets().then_some(WEB_SOCKET);
+    }
+    // On the way to a holder, the body of the request carries the connection.
+    let is_possible = !has_body || (!zone.is_remote() && !matches!(head.method, Method::GET | Method::HEAD));
+    let offer = head.extensions.get::<UpgradeOffer>()?;
+    (zone.behaviour.passes_upgrades && is_possible).then(|| offer.0.clone())
+}
+
+fn as_sent(zone: &ActiveZone, headers: &HeaderMap) -> AsSent {
+    if zone.behaviour.is_proxy { AsSent::of(headers) } else { AsSent::default() }
+}
+
+/// Gives a read the `Accept-Encoding` of the variant that can answer it.
+fn reduce_encodings(zone: &ActiveZone, headers: &mut HeaderMap) {
+    // A part of a compressed body is of no use to a client, and such a body has no strong validator.
+    if zone.behaviour.compresses && [header::RANGE, header::IF_MATCH].iter().any(|name| headers.contains_key(name)) {
+        headers.remove(header::ACCEPT_ENCODING);
+    }
+    vary::reduce_encodings(headers);
+}
+
+/// Sets the `X-Forwarded-` headers.
+fn describe_visitor(zone: &ActiveZone, visitor: &Visitor, headers: &mut HeaderMap) {
+    headers.insert(FORWARDED_FOR, fields::value(visitor.client.to_string()));
+    headers.insert(FORWARDED_PROTO, HeaderValue::from_static(if visitor.is_https() { "https" } else { "http" }));
+    if let Some(name) = zone.config.host() {
+        let host = Some(zone.alias(visitor.host_name())).filter(|alias| !alias.is_empty()).unwrap_or(name);
+        let usual = if visitor.is_https() { 443 } else { 80 };
+        let port = visitor.port().filter(|port| *port != usual && zone.host != OriginHost::Own);
+        let host = port.map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+        headers.insert(FORWARDED_HOST, fields::value(host));
+    }
 }
 
 fn check_method(zone: &ActiveZone, method: &Method) -> Result<(), Failure> {

@@ -9,6 +9,7 @@ pub(crate) mod freshness;
 pub(crate) mod location;
 pub(crate) mod range;
 pub(crate) mod segments;
+pub(crate) mod signature;
 pub(crate) mod terms;
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,7 @@ mod mirror_ranges;
 mod mirrors;
 mod options;
 mod origins;
+mod own_requests;
 mod policies;
 mod purge_requests;
 mod purges;

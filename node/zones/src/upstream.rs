@@ -9,14 +9,14 @@ use futures::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
-use pop_gateway::internal::{OriginSocket, Sender};
+use pop_gateway::internal::{OriginSocket, Relayed, Sender};
 use pop_rpc::OriginCause;
 use tokio::time::{sleep, timeout};
 
 use crate::download::{BodySender, Download};
 use crate::failure::Failure;
 use crate::fair_limiter::FairLimiter;
-use crate::holders::{Holders, PASS_HEADER};
+use crate::holders::{Holders, PASS_HEADER, PassKind};
 use crate::key::Key;
 use crate::limits::Limits;
 use crate::members::{MemberOrder, Members};
@@ -25,7 +25,8 @@ use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::fields::FORWARDED_HOST;
 use crate::rules::freshness::{Refusal, RequestTraits};
 use crate::rules::range::content_length;
-use crate::rules::terms::is_event_stream;
+use crate::rules::terms::is_open_stream;
+use crate::upload;
 use crate::zone::{ActiveZone, Role};
 
 /// The value of [`MEMBER_HEADER`] in a response that the member has stored.
@@ -44,8 +45,8 @@ const MAX_TRIED: usize = 2;
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// After the origin was silent for a member, each further source gets one in this many parts of the usual time.
 const SECOND_TRY_DIVISOR: u32 = 6;
-/// How long a stream of server-sent events may be quiet.
-const EVENT_SILENCE: Duration = Duration::from_secs(3600);
+/// How long an open stream may be quiet.
+const STREAM_SILENCE: Duration = Duration::from_secs(3600);
 /// The number of requests of all zones that depend on an origin or a member, unless the node sets another.
 const MAX_REQUESTS: usize = 1536;
 
@@ -53,7 +54,7 @@ const MAX_REQUESTS: usize = 1536;
 pub(crate) struct Upstream {
     pub(crate) members: RwLock<Option<Arc<dyn Members>>>,
     pub(crate) holders: Holders,
-    /// The requests that wait for a response from here, or read one.
+    /// The requests that wait for a response from here, or store one.
     pub(crate) requests: FairLimiter,
     pub(crate) origin: Arc<OriginClient>,
     limits: Limits,
@@ -74,6 +75,13 @@ pub(crate) struct Reply {
     pub(crate) is_verbatim: bool,
     /// The traits of the request that the origin has answered. A response that a member has stored is for all clients.
     pub(crate) traits: RequestTraits,
+}
+
+/// The origin's answer to a request for an upgrade.
+pub(crate) enum Upgraded {
+    /// A response with status 101 and an [`OriginSocket`].
+    Yes(Response<Body>),
+    No(Box<Reply>),
 }
 
 /// A read on its way from one source to the next.
@@ -109,7 +117,7 @@ impl Upstream {
     }
 
     /// Returns how long the origins of a zone may be silent.
-    fn silence(&self, zone: &ActiveZone) -> Duration {
+    pub(crate) fn silence(&self, zone: &ActiveZone) -> Duration {
         zone.timeout.unwrap_or(self.limits.silence)
     }
 
@@ -147,14 +155,33 @@ impl Upstream {
         method: Method,
         extra: HeaderMap,
     ) -> Result<Reply, Failure> {
+        let is_verbatim = extra == request.conditions;
+        let head = request.head(method, extra);
+        self.read_in_order(request, head, self.route_of(request), is_verbatim).await
+    }
+
+    /// Sends a client's own `GET` or `HEAD` as it is. Other members only stand in if this node does not reach the origin: a
+    /// response that nobody stores would depend on them for nothing.
+    pub(crate) async fn read_own(&self, request: &ZoneRequest) -> Result<Reply, Failure> {
+        let MemberOrder { before, after } = self.route_of(request);
+        let after = if request.zone.is_remote() { Vec::new() } else { [before, after].concat() };
+        self.read_in_order(request, request.own_head(), MemberOrder { before: Vec::new(), after }, true).await
+    }
+
+    fn route_of(&self, request: &ZoneRequest) -> MemberOrder {
+        let is_direct = request.is_from_member() || request.needs_origin.load(Ordering::Relaxed);
+        if is_direct { MemberOrder::default() } else { self.route(&request.zone, &request.key) }
+    }
+
+    async fn read_in_order(
+        &self,
+        request: &ZoneRequest,
+        head: Request<()>,
+        MemberOrder { before, after }: MemberOrder,
+        is_verbatim: bool,
+    ) -> Result<Reply, Failure> {
         self.admit(request)?;
-        let (zone, is_verbatim) = (&request.zone, extra == request.conditions);
-        let head = head(request, method, extra);
-        let is_direct = request.is_from_member()
-            || request.needs_origin.load(Ordering::Relaxed)
-            || (zone.is_remote() && request.skips_owner.load(Ordering::Relaxed));
-        let MemberOrder { before, after } =
-            if is_direct { MemberOrder::default() } else { self.route(zone, &request.key) };
+        let zone = &request.zone;
         let usable =
             |members: Vec<u32>| members.into_iter().filter(|member| !zone.state.is_member_paused(*member));
         let mut attempt = Attempt { request, head, failed: Vec::new(), shorter: None };
@@ -227,7 +254,7 @@ impl Upstream {
     ) -> Result<(u32, Response<Body>), Option<Failure>> {
         let zone = &request.zone;
         let mut failure = None;
-        let count = if matches!(*head.method(), Method::GET | Method::HEAD) { usize::MAX } else { 1 };
+        let count = if request.sends_body() { 1 } else { usize::MAX };
         for holder in self.holders.reachable(zone).into_iter().take(count) {
             let sent =
                 self.holders.send(holder, zone, head.clone(), body, silence + self.limits.member).await;
@@ -278,7 +305,7 @@ impl Upstream {
 
     /// Avoids a member whose origin has failed, if the origin answers this node.
     pub(crate) async fn check_member(&self, request: &ZoneRequest, member: u32) {
-        let head = head(request, Method::HEAD, HeaderMap::new());
+        let head = request.head(Method::HEAD, HeaderMap::new());
         let response = self.origin.send(request, &head, None, self.silence(&request.zone)).await;
         if response.is_ok_and(|response| !response.status().is_server_error()) {
             request.zone.pause_member(member);
@@ -288,9 +315,7 @@ impl Upstream {
     /// Sends a request to the origin as the client has made it.
     pub(crate) async fn pass(&self, request: &ZoneRequest, body: Body) -> Result<Reply, Failure> {
         self.admit(request)?;
-        let (head, silence) =
-            (head(request, request.method.clone(), request.conditions.clone()), self.silence(&request.zone));
-        let mut body = (!matches!(request.method, Method::GET | Method::HEAD)).then_some(body);
+        let mut body = request.sends_body().then(|| upload::suspending(body, request.permit.get()));
         if request.zone.is_remote() {
             let shared = RequestBody::new(body.as_mut().map(std::mem::take).unwrap_or_default());
             match self.pass_to_holder(request, &shared).await {
@@ -301,7 +326,7 @@ impl Upstream {
                 Err(None) => body = body.map(|_| Body::new(shared)),
             }
         }
-        let response = self.origin.send(request, &head, body, silence).await?;
+        let response = self.origin.send(request, &request.own_head(), body, self.silence(&request.zone)).await?;
         Ok(self.reply(request, &request.method, response, None))
     }
 
@@ -311,23 +336,24 @@ impl Upstream {
         request: &ZoneRequest,
         body: &RequestBody,
     ) -> Result<(u32, Response<Body>), Option<Failure>> {
-        let mut head = head(request, request.method.clone(), request.conditions.clone());
-        head.headers_mut().insert(PASS_HEADER, HeaderValue::from_static("plain"));
+        let mut head = request.own_head();
+        let kind = if request.is_read_with_body { PassKind::ReadWithBody } else { PassKind::Plain };
+        head.headers_mut().insert(PASS_HEADER, kind.to_value());
         self.ask_holders(request, &head, body, self.silence(&request.zone)).await
     }
 
-    /// Sends the handshake of a WebSocket to the origin. An open one counts as a connection of the gateway, not as a request.
-    pub(crate) async fn open_web_socket(&self, request: &ZoneRequest) -> Result<Response<Body>, Failure> {
+    /// Asks the origin for an upgrade. An upgraded connection counts as a connection of the gateway, not as a request.
+    pub(crate) async fn upgrade(&self, request: &ZoneRequest, body: Body) -> Result<Upgraded, Failure> {
         self.admit(request)?;
-        let head = head(request, Method::GET, HeaderMap::new());
-        let mut response = self.origin.send(request, &head, None, self.silence(&request.zone)).await?;
+        let body = request.sends_body().then(|| upload::suspending(body, request.permit.get()));
+        let mut response = self.origin.send(request, &request.own_head(), body, self.silence(&request.zone)).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-            return Ok(self.reply(request, &Method::GET, response, None).into_response());
+            return Ok(Upgraded::No(Box::new(self.reply(request, &request.method, response, None))));
         }
         let origin = OriginSocket::Upgrade(hyper::upgrade::on(&mut response));
         response.extensions_mut().clear();
         response.extensions_mut().insert(origin);
-        Ok(response.map(|_| Body::empty()))
+        Ok(Upgraded::Yes(response.map(|_| Body::empty())))
     }
 
     /// Makes the other members drop a URL: first the owner, so that no other gets a new copy from it. Returns whether
@@ -407,11 +433,11 @@ impl Upstream {
         let is_empty = method == Method::HEAD || matches!(head.status.as_u16(), 204 | 304);
         let expected = if is_empty { Some(0) } else { content_length(&head.headers) };
         let body_sender =
-            BodySender { zone: Arc::clone(&request.zone), member, _permit: request.permit.get().cloned() };
+            BodySender { zone: Arc::clone(&request.zone), member, permit: request.permit.get().cloned() };
         let is_from_member = member.is_some();
         // A member reports a silent origin itself.
         let silence =
-            if is_event_stream(&head.headers) { EVENT_SILENCE } else { self.silence(&request.zone) };
+            if is_open_stream(&head.headers) { STREAM_SILENCE } else { self.silence(&request.zone) };
         let silence = silence + if is_from_member { self.limits.member } else { Duration::ZERO };
         Reply {
             status: head.status,
@@ -437,17 +463,7 @@ impl Reply {
         let mut response = Response::new(self.body.into_body());
         *response.status_mut() = self.status;
         *response.headers_mut() = self.headers;
+        response.extensions_mut().insert(Relayed);
         response
     }
-}
-
-fn head(request: &ZoneRequest, method: Method, extra: HeaderMap) -> Request<()> {
-    let mut head = Request::new(());
-    (*head.method_mut(), *head.uri_mut()) = (method, request.target.clone().into());
-    *head.headers_mut() = request.headers.clone();
-    head.headers_mut().extend(extra);
-    if let Some(login) = &request.login {
-        head.extensions_mut().insert(login.clone());
-    }
-    head
 }

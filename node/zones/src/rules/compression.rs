@@ -49,12 +49,24 @@ pub(crate) fn add_vary(response: &mut HeaderMap) {
 
 /// Changes the headers of a response to those of its compressed body.
 pub(crate) fn mark_done(response: &mut HeaderMap, encoding: Encoding, size: usize) {
-    for name in ["accept-ranges", "content-digest", "content-md5", "digest", "repr-digest"] {
-        response.remove(name);
-    }
-    response.extend(encoding.name().map(|name| (header::CONTENT_ENCODING, HeaderValue::from_static(name))));
+    mark_streamed(response, encoding);
     response.insert(header::CONTENT_LENGTH, size.into());
+}
+
+/// Changes the headers of a response to those of a compressed body whose size is unknown.
+pub(crate) fn mark_streamed(response: &mut HeaderMap, encoding: Encoding) {
+    remove_digests(response);
+    response.remove(header::ACCEPT_RANGES);
+    response.remove(header::CONTENT_LENGTH);
+    response.extend(encoding.name().map(|name| (header::CONTENT_ENCODING, HeaderValue::from_static(name))));
     response.insert(COMPRESSED_HEADER, DONE);
+}
+
+/// Removes the digests of the plain body from headers or trailers.
+pub(crate) fn remove_digests(headers: &mut HeaderMap) {
+    for name in ["content-digest", "content-md5", "digest", "repr-digest"] {
+        headers.remove(name);
+    }
 }
 
 /// Marks a response that stays plain only until it is stale.
@@ -72,8 +84,13 @@ pub(crate) fn is_postponed(response: &HeaderMap) -> bool {
 
 /// Removes the mark, and weakens the entity tag of a compressed body.
 pub(crate) fn for_client(response: &mut HeaderMap) {
-    if response.remove(COMPRESSED_HEADER) == Some(DONE)
-        && let Some(tag) = response.get_mut(header::ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/"))
+    if response.remove(COMPRESSED_HEADER) == Some(DONE) {
+        weaken_tag(response);
+    }
+}
+
+pub(crate) fn weaken_tag(response: &mut HeaderMap) {
+    if let Some(tag) = response.get_mut(header::ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/"))
         && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
     {
         *tag = weak;

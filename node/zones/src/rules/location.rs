@@ -1,4 +1,4 @@
-//! `Location` and `Content-Location`: URLs of the origin become those of the zone.
+//! `Location`, `Content-Location` and the paths of cookies: URLs of the origin become those of the zone.
 //!
 //! Clients may be unable to reach the origin, and would bypass the cache.
 
@@ -27,6 +27,8 @@ pub(crate) struct Visit<'a> {
     pub(crate) method: &'a Method,
     pub(crate) target: &'a str,
     pub(crate) is_https: bool,
+    /// Whether the origin is an application, which usually knows its public URL.
+    pub(crate) is_app: bool,
 }
 
 /// Splits the URL of an origin, which is normalized.
@@ -53,6 +55,46 @@ pub(crate) fn rewrite(visit: Visit<'_>, status: StatusCode, headers: &mut Header
             headers.insert(name, url);
         }
     }
+    if let header::Entry::Occupied(mut cookies) = headers.entry(header::SET_COOKIE) {
+        for cookie in cookies.iter_mut() {
+            if let Some(Ok(moved)) = move_cookie(visit, cookie.as_bytes()).map(HeaderValue::try_from) {
+                *cookie = moved;
+            }
+        }
+    }
+}
+
+/// Returns a cookie with a path of the zone, if its path lies below that of the origin's URL. No client would send it back.
+fn move_cookie(visit: Visit<'_>, cookie: &[u8]) -> Option<Vec<u8>> {
+    let folder = split_origin(visit.origin).path;
+    let own = visit.zone.path().trim_end_matches('/');
+    if folder.is_empty() || folder == own {
+        return None;
+    }
+    let mut attributes: Vec<&[u8]> = cookie.split(|byte| *byte == b';').collect();
+    let paths = attributes.iter().enumerate().skip(1);
+    let mut paths = paths.filter_map(|(at, attribute)| Some((at, strip(attribute.trim_ascii(), "path=")?)));
+    let (at, path) = paths.next_back()?;
+    let rest = path.strip_prefix(folder.as_bytes()).filter(|rest| matches!(rest.first(), None | Some(b'/')))?;
+    // The origin knows the zone's path, which lies below its own.
+    if own.starts_with(folder) && path.starts_with(own.as_bytes()) {
+        return None;
+    }
+    let root = if own.is_empty() && rest.is_empty() { "/" } else { "" };
+    let moved = [b" Path=", own.as_bytes(), rest, root.as_bytes()].concat();
+    attributes[at] = &moved;
+    Some(attributes.join(&b';'))
+}
+
+/// Returns whether a path from an origin without a folder is one of the zone already. `rest` lacks its first slash.
+fn lies_in_zone(visit: Visit<'_>, rest: &[u8]) -> bool {
+    let own = visit.zone.path().trim_matches('/');
+    let begins_with_own = |path: &[u8]| {
+        path.strip_prefix(own.as_bytes()).is_some_and(|after| matches!(after.first(), None | Some(b'/' | b'?' | b'#')))
+    };
+    // A server of files can have a folder with the name of the zone's path.
+    let asked = visit.target.strip_prefix(visit.zone.path()).unwrap_or_default();
+    !own.is_empty() && begins_with_own(rest) && (visit.is_app || !begins_with_own(asked.as_bytes()))
 }
 
 /// Returns the URL in the zone, or `None` if a URL stays. `is_final` says that the same request would be redirected again.
@@ -84,7 +126,8 @@ fn to_zone(visit: Visit<'_>, url: &[u8], is_final: bool) -> Option<Vec<u8>> {
     if matches!(rest.first(), Some(b'/' | b'\\' | b'\t')) {
         return None;
     }
-    let target = [visit.zone.path().as_bytes(), rest].concat();
+    let base = if origin.path.is_empty() && lies_in_zone(visit, rest) { "/" } else { visit.zone.path() };
+    let target = [base.as_bytes(), rest].concat();
     if !is_final || target != visit.target.as_bytes() {
         return Some(target);
     }

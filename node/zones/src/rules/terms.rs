@@ -88,7 +88,15 @@ impl Terms {
 
 /// Returns whether a response consists of server-sent events.
 pub(crate) fn is_event_stream(response: &HeaderMap) -> bool {
-    const TYPE: &[u8] = b"text/event-stream";
-    let start = response.get(header::CONTENT_TYPE).and_then(|kind| kind.as_bytes().get(..TYPE.len()));
-    start.is_some_and(|start| start.eq_ignore_ascii_case(TYPE))
+    has_type(response, "text/event-stream")
+}
+
+/// Returns whether a body is a series of messages, which may pause for a long time and need not end.
+pub(crate) fn is_open_stream(headers: &HeaderMap) -> bool {
+    is_event_stream(headers) || has_type(headers, "application/grpc") || has_type(headers, "multipart/x-mixed-replace")
+}
+
+fn has_type(headers: &HeaderMap, prefix: &str) -> bool {
+    let start = headers.get(header::CONTENT_TYPE).and_then(|kind| kind.as_bytes().get(..prefix.len()));
+    start.is_some_and(|start| start.eq_ignore_ascii_case(prefix.as_bytes()))
 }

@@ -229,6 +229,7 @@ fn urls_of_the_origin_become_those_of_the_zone() {
             method: &method,
             target: "/login",
             is_https: scheme == "https",
+            is_app: false,
         };
         location::rewrite(visit, StatusCode::from_u16(status).unwrap(), &mut response);
         assert_eq!(response["location"].as_bytes(), expected.as_bytes(), "{request} {status} {sent}");
@@ -242,10 +243,53 @@ fn the_port_of_the_origin_behind_the_public_name_is_dropped() {
     for (sent, expected) in
         [("http://www.test:8081/d/", "/d/"), ("http://www.test:80812/", "http://www.test:80812/")]
     {
-        let visit = Visit { zone: &zone, name, origin, host: None, method, target: "/d", is_https: true };
+        let visit = Visit { zone: &zone, name, origin, host: None, method, target: "/d", is_https: true, is_app: false };
         let mut response = headers(&format!("location: {sent}"));
         location::rewrite(visit, StatusCode::MOVED_PERMANENTLY, &mut response);
         assert_eq!(response["location"], expected);
+    }
+}
+
+#[test]
+fn paths_are_moved_only_if_they_are_meant_for_the_origin() {
+    const GIT: &str = "www.test=http://origin.test;path=/git/";
+    const FOLDER: &str = "www.test=http://origin.test/app";
+    for (zone, is_app, target, sent, expected) in [
+        (GIT, true, "/git/", "location: /git/user/login", "/git/user/login"),
+        (GIT, true, "/git/", "location: /user/login", "/git/user/login"),
+        (GIT, true, "/git/a", "location: /git?a", "/git?a"),
+        (GIT, true, "/git/", "location: /github", "/git/github"),
+        (GIT, true, "/git/", "location: http://origin.test/git/a", "/git/a"),
+        (GIT, true, "/git/git/repo", "location: /git/user/login", "/git/user/login"),
+        (GIT, false, "/git/", "location: /git/a", "/git/a"),
+        (GIT, false, "/git/git/a", "location: /git/a/", "/git/git/a/"),
+        (GIT, true, "/git/", "set-cookie: a=1; Path=/", "a=1; Path=/"),
+        (FOLDER, true, "/", "set-cookie: a=1; path=/app; Secure", "a=1; Path=/; Secure"),
+        (FOLDER, true, "/", "set-cookie: a=1; Path=/app/admin", "a=1; Path=/admin"),
+        (FOLDER, true, "/", "set-cookie: a=1; Path=/apple", "a=1; Path=/apple"),
+        (FOLDER, true, "/", "set-cookie: path=/app", "path=/app"),
+    ] {
+        let zone: pop_config::Zone = zone.parse().unwrap();
+        let method = &http::Method::GET;
+        let origin = zone.origin();
+        let visit = Visit { zone: &zone, name: zone.host(), origin, host: None, method, target, is_https: true, is_app };
+        let mut response = headers(sent);
+        location::rewrite(visit, StatusCode::FOUND, &mut response);
+        assert_eq!(response.values().next().unwrap(), expected, "{target} {sent}");
+    }
+}
+
+#[test]
+fn a_request_is_signed_if_its_credential_can_cover_headers() {
+    for (request, query, expected) in [
+        ("authorization: AWS4-HMAC-SHA256 Credential=a", None, true),
+        ("signature: keyId=a", None, true),
+        ("", Some("a=1&X-Amz-SignedHeaders=host%3Brange"), true),
+        ("", Some("X-Amz-SignedHeaders=host"), false),
+        ("authorization: bearer a", None, false),
+        ("authorization: key", None, false),
+    ] {
+        assert_eq!(super::signature::is_signed(&headers(request), query), expected, "{request} {query:?}");
     }
 }
 

@@ -69,15 +69,15 @@ async fn the_response_to_a_credential_is_stored_only_on_the_explicit_word_of_the
             visit(&nodes[1], &origin, request, 200, &format!("{PAGE} | {more}")).await.text(),
             request
         );
-        for node in &nodes[..2] {
-            assert_eq!(node.count_stored("/x").await, usize::from(is_stored), "{policy} {request} {more}");
-        }
+        assert_eq!(nodes[1].count_stored("/x").await, usize::from(is_stored), "{policy} {request} {more}");
+        assert!(is_stored || nodes[0].count_stored("/x").await == 0, "{policy} {request} {more}");
     }
 }
 
 #[tokio::test]
 async fn a_request_that_has_waited_for_a_member_of_the_site_asks_for_itself() {
     let (origin, node) = start(APP).await;
+    visit(&node, &origin, "", 200, &format!("{PAGE} | age: 700 | etag: \"1\"")).await;
     let member = node.begin("/x", "cookie: a=1");
     let exchange = origin.next().await;
     let stranger = node.begin("/x", "");

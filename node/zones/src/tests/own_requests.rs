@@ -1,0 +1,166 @@
+//! Requests that are the client's own: they reach the origin as they were sent, wait for nobody, and end with their client.
+
+use pop_gateway::internal::Relayed;
+
+use super::cluster::cluster;
+use super::policies::{set_policy, start};
+use super::*;
+
+const APP: &str = "{'app': true}";
+const PRIVATE: &str = "cache-control: private";
+const PUBLIC: &str = "cache-control: public, max-age=600";
+/// The headers that a fetch for all clients changes.
+const CHANGED: &str = "accept-encoding: zstd, gzip;q=0.5 | cache-control: no-cache | pragma: no-cache | te: trailers \
+    | if-none-match: \"x\" | range: bytes=5-7";
+
+#[tokio::test]
+async fn the_origin_gets_the_headers_as_they_were_sent() {
+    let bypass = "{'compress': true, 'rules': [{'path': '/*', 'bypass': true}]}";
+    for (policy, line, credential) in [
+        (APP, "GET /x", "cookie: a=1"),
+        (APP, "HEAD /x", "cookie: a=1"),
+        (bypass, "GET /x", ""),
+        ("{'compress': true}", "PUT /x", ""),
+        ("{'compress': true}", "GET /x", "authorization: AWS4-HMAC-SHA256 Signature=1"),
+    ] {
+        for headers in [CHANGED, "if-none-match: \"x\""] {
+            let (origin, node) = start(policy).await;
+            let _request = node.send(line, &format!("{headers} | {credential}"), "");
+            let exchange = origin.next().await;
+            for name in ["accept-encoding", "cache-control", "pragma", "te", "if-none-match", "range"] {
+                let sent = headers.split(" | ").find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+                assert_eq!(exchange.header(name), sent, "{policy} {line} {credential}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_read_with_a_body_goes_past_the_cache() {
+    let (origin, node) = start("{}").await;
+    node.fill(&origin, "/x", FRESH, "all").await;
+    for (headers, framed) in [("content-length: 6", "filter"), ("", "6\r\nfilter\r\n0\r\n\r\n")] {
+        let request = node.send("GET /x", headers, "filter");
+        let mut exchange = origin.next().await;
+        let mut body = vec![0; framed.len()];
+        soon(exchange.stream.read_exact(&mut body)).await.unwrap();
+        assert_eq!(body, framed.as_bytes());
+        exchange.answer(200, FRESH, "some").await;
+        assert_eq!(finish(request).await.text(), "some");
+    }
+    assert_eq!(node.get("/x", "").await.text(), "all");
+}
+
+#[tokio::test]
+async fn users_of_an_application_do_not_wait_for_each_other_and_end_their_requests() {
+    let (origin, node) = start(APP).await;
+    let first = node.begin("/poll", "cookie: a=1");
+    let mut held = origin.next().await;
+    let second = node.begin("/poll", "cookie: a=2");
+    origin.answer(200, PRIVATE, "two").await;
+    assert_eq!(finish(second).await.text(), "two");
+    first.abort();
+    assert_eq!(soon(held.stream.read(&mut [0])).await.unwrap_or(0), 0);
+}
+
+#[tokio::test]
+async fn users_of_an_application_share_the_validation_of_a_public_response() {
+    let (origin, node) = start(APP).await;
+    node.fill(&origin, "/x", &format!("{PUBLIC} | age: 700 | etag: \"1\""), "old").await;
+    let first = node.begin("/x", "cookie: a=1");
+    let exchange = origin.next().await;
+    let second = node.begin("/x", "cookie: a=2");
+    node.wait_for_waiters(1).await;
+    exchange.answer(200, PUBLIC, "new").await;
+    for request in [first, second] {
+        assert_eq!(finish(request).await.text(), "new");
+    }
+}
+
+#[tokio::test]
+async fn a_private_download_does_not_depend_on_the_owner_of_its_url() {
+    for (policy, is_known) in [(APP, false), ("{}", true)] {
+        let origin = Origin::new().await;
+        let (nodes, _) = cluster(&origin, limits());
+        nodes.iter().for_each(|node| set_policy(node, &origin, policy));
+        if is_known {
+            nodes[1].fill(&origin, "/export", PRIVATE, "").await;
+        }
+        let request = nodes[1].begin("/export", "cookie: a=1");
+        origin.answer(200, PRIVATE, "mine").await;
+        assert_eq!(finish(request).await.cache_status(), "pop; fwd=uri-miss; fwd-status=200");
+        assert_eq!(nodes[1].zones.stats()[0].origin_requests, 1);
+    }
+}
+
+#[tokio::test]
+async fn an_encoding_that_other_clients_may_lack_is_not_stored() {
+    let (origin, node) = start(APP).await;
+    let request = node.begin("/x", "cookie: a=1 | accept-encoding: gzip, zstd");
+    origin.answer(200, &format!("{PUBLIC} | content-encoding: zstd"), "zstd").await;
+    assert_eq!(finish(request).await.text(), "zstd");
+    let refetch = origin.answer(200, &format!("{PUBLIC} | content-encoding: gzip"), "gzip").await;
+    assert!(refetch.contains("accept-encoding: gzip\r\n"), "{refetch}");
+    node.wait_for_bodies(1).await;
+    assert_eq!(node.get("/x", "accept-encoding: gzip").await.text(), "gzip");
+}
+
+#[tokio::test]
+async fn a_304_for_the_conditions_of_a_client_does_not_renew_a_stored_response() {
+    let (origin, node) = start("{}").await;
+    node.fill(&origin, "/x", &format!("{PUBLIC} | age: 700 | etag: \"1\""), "old").await;
+    let request = node.begin("/x", "authorization: AWS4 a | if-none-match: \"2\"");
+    origin.answer(304, PUBLIC, "").await;
+    assert_eq!(finish(request).await.status, 304);
+    assert_eq!(node.fill(&origin, "/x", PUBLIC, "new").await.text(), "new");
+}
+
+#[tokio::test]
+async fn open_streams_leave_the_share_of_a_zone_to_other_requests() {
+    let (origin, node) = start("{}").await;
+    node.zones.cache.upstream.requests.set_limit(6);
+    let mut open = Vec::new();
+    for _ in 0..20 {
+        let request = node.begin("/events", "");
+        let mut exchange = origin.next().await;
+        exchange.send_head(200, "content-type: text/event-stream").await;
+        let response = soon(request).await.unwrap();
+        assert!(response.extensions().get::<Relayed>().is_some());
+        open.push((exchange, response));
+    }
+    assert_eq!(node.fill(&origin, "/page", PRIVATE, "page").await.text(), "page");
+}
+
+#[tokio::test]
+async fn trailers_reach_the_client() {
+    let (origin, node) = start("{}").await;
+    let request = node.send("POST /x", "te: trailers", "");
+    let mut exchange = origin.next().await;
+    exchange.send_head(200, "transfer-encoding: chunked | trailer: checksum").await;
+    exchange.send(b"1\r\na\r\n0\r\nchecksum: 7\r\n\r\n").await;
+    let response = soon(request).await.unwrap();
+    assert_eq!(response.headers()["trailer"], "checksum");
+    assert_eq!(soon(response.into_body().collect()).await.unwrap().trailers().unwrap()["checksum"], "7");
+}
+
+#[tokio::test]
+async fn the_origin_gets_the_tags_back_that_it_has_sent() {
+    for tag in ["\"1\"", "W/\"1\""] {
+        let (origin, node) = start("{'compress': true}").await;
+        let request = node.begin("/x", "accept-encoding: gzip");
+        origin.answer(200, &format!("{FRESH} | content-type: text/plain | etag: {tag}"), &"a".repeat(500)).await;
+        assert_eq!(finish(request).await.headers["etag"], "W/\"1\"");
+        let _save = node.send("PUT /x", "if-match: W/\"1\"", "");
+        assert_eq!(origin.next().await.header("if-match"), Some(tag));
+    }
+}
+
+#[tokio::test]
+async fn compression_does_not_hold_back_a_page_that_the_origin_streams() {
+    let (origin, node) = start("{'compress': true}").await;
+    let request = node.begin("/x", "accept-encoding: gzip");
+    let mut exchange = origin.next().await;
+    exchange.send_head(200, &format!("{FRESH} | content-type: text/html")).await;
+    exchange.send(b"<head>").await;
+    assert_eq!(next_chunk(&mut soon(request).await.unwrap()).await, "<head>");
+}

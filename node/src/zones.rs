@@ -32,6 +32,7 @@ impl Component for ZonesComponent {
     /// Activates the configured zones, and starts their tasks. One of them ends only when the zones are closed.
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         node.zones.configure(&node.config, node.traffic.shaper().clone(), crate::resources::file_limit());
+        node.zones.set_temp_dir(node.repo.join("tmp"));
         node.zones.set_policies(node.config.zone_policy.clone());
         removed::start(node, tasks)?;
         self.signed.start(node).await;

@@ -98,6 +98,11 @@ impl Zones {
         })
     }
 
+    /// Sets the directory in which buffered bodies wait. By default, it is that of the system.
+    pub fn set_temp_dir(&self, directory: std::path::PathBuf) {
+        self.cache.buffers.set_directory(directory);
+    }
+
     /// Sets the policies that the next change of the zones applies. Only responses whose terms it changes are dropped.
     pub fn set_policies(&self, policies: ZonePolicies) {
         *self.policies.write() = policies;

@@ -42,7 +42,7 @@ pub(crate) enum ProblemCause {
     /// The last request to the origin of a zone got no response, or the last few got errors.
     Origin(Box<ZoneEntry>),
     /// The node cannot get the current version of a site, or a conflict leaves none.
-    MissingSite,
+    MissingSite(Box<Finding>),
     /// A store cannot read or write.
     Store { fault: StoreFault, repo: PathBuf },
     /// The node cannot use its default key, because of this damage. Without damage, it has no key at all.
@@ -81,7 +81,7 @@ impl Problem {
             ProblemCause::NoGateway { .. } => "gateway",
             ProblemCause::MissingMember { .. } => "member",
             ProblemCause::Origin(_) => "origin",
-            ProblemCause::MissingSite => "site",
+            ProblemCause::MissingSite(_) => "site",
             ProblemCause::Store { .. } => "store",
             ProblemCause::LostKey(_) => "wallet",
         }
@@ -96,7 +96,7 @@ impl Problem {
     pub(crate) fn concerns(&self, name: &str, host: &str) -> bool {
         match self.cause {
             ProblemCause::Certificate { .. } => self.subject == name || self.subject == host,
-            ProblemCause::Origin(_) | ProblemCause::MissingSite => self.subject == name,
+            ProblemCause::Origin(_) | ProblemCause::MissingSite(_) => self.subject == name,
             ProblemCause::NoGateway { .. }
             | ProblemCause::MissingMember { .. }
             | ProblemCause::Store { .. }
@@ -118,14 +118,14 @@ impl Problem {
                 tracing::warn!(member = name, "a member of the cluster is not connected");
             }
             ProblemCause::Origin(_) => tracing::warn!(zone = name, "the origin is failing"),
-            ProblemCause::MissingSite => tracing::warn!(site = name, "the node lacks the files of a site"),
+            ProblemCause::MissingSite(_) => tracing::warn!(site = name, "the node lacks the files of a site"),
             // These are logged where they occur, with their errors.
             ProblemCause::Store { .. } | ProblemCause::LostKey(_) => {}
         }
     }
 
-    /// Returns the finding of `pop doctor` with the next step. Returns `None` for the two cases whose findings released functions
-    /// write: `Sites::findings` for a missing site, and `diagnose` for a node without any key.
+    /// Returns the finding of `pop doctor` with the next step. Returns `None` for a node without any key, whose finding the
+    /// released function `diagnose` writes.
     pub(crate) fn finding(&self) -> Option<Finding> {
         let name = &self.subject;
         match &self.cause {
@@ -161,7 +161,7 @@ impl Problem {
                 next_step: Some(ADD_GATEWAY.to_owned()),
             }),
             ProblemCause::LostKey(damage) => damage.as_deref().map(damaged_key_finding),
-            ProblemCause::MissingSite => None,
+            ProblemCause::MissingSite(finding) => Some(Finding::clone(finding)),
         }
     }
 }
@@ -174,9 +174,7 @@ pub(crate) fn find(node: &NodeState) -> Vec<Problem> {
     problems.extend(node.zones.stats().iter().filter_map(Problem::of_origin));
     let certificates = crate::certificates::list(node);
     problems.extend(certificates.iter().filter_map(|entry| Problem::of_certificate(entry, unix_seconds())));
-    for subject in node.sites.failing() {
-        problems.push(Problem { cause: ProblemCause::MissingSite, subject });
-    }
+    problems.extend(of_sites(node));
     problems.extend(of_gateway(node));
     problems.sort_by_cached_key(Problem::key);
     problems.dedup_by_key(|problem| problem.key());
@@ -190,6 +188,15 @@ pub(crate) fn of_stores(node: &NodeState) -> Vec<Problem> {
         cause: ProblemCause::Store { fault, repo: node.repo.clone() },
     };
     node.store_faults.list().into_iter().map(problem).collect()
+}
+
+/// Returns a problem for each site that the node cannot serve.
+pub(crate) fn of_sites(node: &NodeState) -> Vec<Problem> {
+    let problem = |(subject, finding): (String, Finding)| Problem {
+        cause: ProblemCause::MissingSite(Box::new(finding)),
+        subject,
+    };
+    pop_sites::internal::failing_sites(&node.sites).into_iter().map(problem).collect()
 }
 
 /// Returns a problem if the node has no gateway, and has sites, or zones that no other member serves.

@@ -22,6 +22,7 @@ pub(crate) async fn check_all(node: &NodeState) -> Vec<Finding> {
     // Fails only if the node is stopping.
     let mut findings = node.pool.run(check).await.unwrap_or_default();
     findings.extend(check_hosts(node).into_iter().map(|found| found.finding));
+    findings.extend(pop_sites::internal::halted_findings(&node.sites));
     findings
 }
 

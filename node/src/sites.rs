@@ -1,10 +1,12 @@
 //! The sites of a node as a component: the task that keeps their versions stored, their checks, and their readiness.
 
 use async_trait::async_trait;
+use pop_rpc::internal::SubjectFinding;
 use pop_sites::Sites;
 
 use crate::daemon_error::DaemonError;
 use crate::node::{Component, DoctorReport, NodeParts, NodeState};
+use crate::problems::{self, Problem};
 use crate::resources::is_disk_full;
 use crate::tasks::Tasks;
 
@@ -43,6 +45,8 @@ impl Component for SitesComponent {
     }
 
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
+        let finding = |problem: Problem| Some(SubjectFinding::about(&problem.subject, problem.finding()?));
+        diagnosis.extend(problems::of_sites(node).into_iter().filter_map(finding));
         diagnosis.extend(pop_sites::internal::site_findings(&node.sites).await);
     }
 }

@@ -16,7 +16,21 @@ use crate::sites::Sites;
 /// How long `doctor` waits for the records of other nodes. It has another finding for a backing store that fails.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Like [`Sites::findings`], with the site that each concerns. Cancel safe.
+/// Returns each of [`Sites::failing`] with its finding. Does not block.
+pub fn failing_sites(sites: &Sites) -> Vec<(String, Finding)> {
+    let with_finding = |site: String| {
+        let finding = sites.check_halted(&site).or_else(|| sites.check_stored(&site))?;
+        Some((site, finding))
+    };
+    sites.failing().into_iter().filter_map(with_finding).collect()
+}
+
+/// Returns the findings of the sites that serve nothing because of a conflict, which [`Sites::list`] omits. Does not block.
+pub fn halted_findings(sites: &Sites) -> Vec<Finding> {
+    sites.names().iter().filter_map(|site| sites.check_halted(site)).collect()
+}
+
+/// Like [`Sites::findings`] without those of [`failing_sites`], and with the site that each concerns. Cancel safe.
 pub async fn site_findings(sites: &Sites) -> Vec<SubjectFinding> {
     let mut findings = Vec::new();
     for site in sites.names() {
@@ -31,14 +45,16 @@ impl Sites {
     /// Names the sites that this node cannot store, the versions with passwords or server code, and the sites of other nodes in
     /// the backing store. Cancel safe.
     pub async fn findings(&self) -> Vec<Finding> {
-        site_findings(self).await.into_iter().map(|found| found.finding).collect()
+        let others = site_findings(self).await.into_iter().map(|found| found.finding);
+        failing_sites(self).into_iter().map(|(_, finding)| finding).chain(others).collect()
     }
 
-    /// Returns the findings about one site.
+    /// Returns the findings about the versions of one site.
     async fn check_site(&self, site: &str) -> Vec<Finding> {
         let mut findings = Vec::new();
-        findings.extend(self.check_stored(site).await);
-        findings.extend(crate::conflicts::finding(site, &self.load(site)));
+        if !self.is_halted(site) {
+            findings.extend(crate::conflicts::finding(site, &self.load(site)));
+        }
         for (at, version) in self.load(site).kept_versions().into_iter().enumerate() {
             let Some(leak) = self.leak(site, version.bundle.root.0).await else { continue };
             let (number, first) = (version.number, if at == 0 { "deploy again, " } else { "" });
@@ -72,15 +88,19 @@ impl Sites {
         })
     }
 
-    /// Returns a finding if the current version of a site is missing, and the last attempt to get it has failed.
-    async fn check_stored(&self, site: &str) -> Option<Finding> {
+    /// Returns a finding if a conflict leaves a site without a version to serve.
+    fn check_halted(&self, site: &str) -> Option<Finding> {
+        if self.is_halted(site) { crate::conflicts::finding(site, &self.load(site)) } else { None }
+    }
+
+    /// Returns a finding if the last attempt to get the current version of a site has failed.
+    fn check_stored(&self, site: &str) -> Option<Finding> {
         let error = self.0.states.read().get(site)?.failure.clone()?;
-        let current = self.describe(vec![(self.load(site).current()?, site.to_owned())]).await.ok()?.pop()?;
         let next_step = match error.0.code {
             ErrorCode::Storage => "raise `capacity` or free the disk",
             _ => "deploy it again, or start a member that has it",
         };
-        (!current.stored).then(|| Finding {
+        Some(Finding {
             check: "sites".to_owned(),
             status: CheckStatus::Error,
             message: format!("this node lacks the current version of {site}: {}", error.0.message),

@@ -41,7 +41,7 @@ mod version_files;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::file_removal::remove_file;
-    pub use crate::findings::site_findings;
+    pub use crate::findings::{failing_sites, halted_findings, site_findings};
     pub use crate::rollback::rollback_keeping_access;
     pub use crate::routes::{SiteRoute, served_names, site_route, subscribe_served};
     pub use crate::sites::{site_access, site_counters, site_history};

@@ -235,8 +235,12 @@ impl Sites {
     /// Returns the sites and previews that serve nothing because of a conflict.
     fn halted(&self) -> BTreeSet<String> {
         let mut names = self.names();
-        names.retain(|site| self.served(site).is_none() && self.load(site).is_halted(unix_seconds()));
+        names.retain(|site| self.is_halted(site));
         names
+    }
+
+    pub(crate) fn is_halted(&self, site: &str) -> bool {
+        self.served(site).is_none() && self.load(site).is_halted(unix_seconds())
     }
 
     /// Returns the site and the number of the newest version that a pinned root belongs to.

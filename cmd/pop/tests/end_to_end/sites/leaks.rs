@@ -417,6 +417,8 @@ fn a_site_that_a_conflict_leaves_without_a_version_keeps_its_names() {
         let is_refused = || Ok((status(member, "shop.example", "/") == 503).then_some(()));
         wait_for("the refusal", TIMEOUT, is_refused).unwrap();
         assert_eq!(status(member, "store.example", "/"), 503);
+        let warnings = member.command(&["site", "list"]).output().unwrap().stderr;
+        assert!(String::from_utf8(warnings).unwrap().contains("shop.example serves nothing"));
     }
 }
 

@@ -52,6 +52,9 @@ impl Handler {
     /// Sends the request of a member past the cache, to the origin that this node holds.
     pub(crate) async fn pass_for_member(self: Arc<Self>, request: Request<Body>) -> Response<Body> {
         let (mut head, body) = request.into_parts();
+        if self.zone.policy.accept_purge && head.method == "PURGE" {
+            return to_member_response(Err(purge_request::member_refusal()), Trace::default());
+        }
         let kind = head.headers.remove(PASS_HEADER).map_or(PassKind::Plain, |value| PassKind::parse(&value));
         let length = head.headers.get(header::CONTENT_LENGTH).cloned();
         let behaviour = self.zone.behaviour;

@@ -32,6 +32,12 @@ pub(crate) async fn respond(handler: &Handler, head: &Parts, visitor: &Visitor) 
     response
 }
 
+/// Returns the refusal of a `PURGE` that a member passes to a holder. The origin would take it for one from this node.
+pub(super) fn member_refusal() -> Failure {
+    let why = "only an origin of this zone may purge, at a member that holds the zone".to_owned();
+    Failure::Denied { status: StatusCode::FORBIDDEN, why }
+}
+
 /// Returns the line that reports the purge.
 async fn purge_target(handler: &Handler, head: &Parts, visitor: &Visitor) -> Result<String, Failure> {
     check_sender(handler, head, visitor).await?;

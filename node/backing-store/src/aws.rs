@@ -56,7 +56,8 @@ pub(crate) fn with_profile(
     {
         builder = builder.with_endpoint(url);
     }
-    let identity = if is_identity_used { identity(&profile) } else { Ok(ProfileIdentity::None) };
+    let identity =
+        if is_identity_used { identity(&profile, files.selector()) } else { Ok(ProfileIdentity::None) };
     match identity.map_err(|reason| files.unusable(reason))? {
         ProfileIdentity::Keys(keys) => {
             let last =
@@ -71,6 +72,18 @@ pub(crate) fn with_profile(
         }
         ProfileIdentity::None if has_keys => Ok(builder),
         ProfileIdentity::None => check_workload_identity(&builder).map(|()| builder),
+    }
+}
+
+/// Returns the settings of a zone's profile alone. It must have an identity, because that of the machine may allow more.
+pub(crate) fn only_profile(files: ProfileFiles) -> Result<AmazonS3Builder, ProfileError> {
+    match identity(&files.read()?, files.selector()).map_err(|reason| files.unusable(reason))? {
+        ProfileIdentity::None => {
+            Err(files.unusable(format!("has no keys: give it {KEY_ID} and {SECRET_KEY}")))
+        }
+        ProfileIdentity::Keys(_) | ProfileIdentity::WebIdentity { .. } => {
+            with_profile(AmazonS3Builder::new(), files)
+        }
     }
 }
 
@@ -109,12 +122,12 @@ fn endpoint(profile: &Profile) -> Result<Option<&str>, String> {
     }
 }
 
-/// Returns the identity of a profile, or the reason why it cannot be used.
-fn identity(profile: &Profile) -> Result<ProfileIdentity, String> {
+/// Returns the identity of a profile, or the reason why it cannot be used. `selector` chooses another profile.
+fn identity(profile: &Profile, selector: &str) -> Result<ProfileIdentity, String> {
     let get = |name: &str| profile.get(name).map(str::to_owned);
     let unsupported = |name: &str| {
         format!(
-            "has the setting {name}, which is not supported: give it {KEY_ID} and {SECRET_KEY}, or select another one with AWS_PROFILE"
+            "has the setting {name}, which is not supported: give it {KEY_ID} and {SECRET_KEY}, or select another one with {selector}"
         )
     };
     if let (Some(role), Some(token_file)) = (get("role_arn"), get("web_identity_token_file")) {
@@ -193,7 +206,7 @@ impl CredentialProvider for ProfileKeys {
 }
 
 fn read_keys(files: &ProfileFiles) -> Result<AwsCredential, ProfileError> {
-    match identity(&files.read()?).map_err(|reason| files.unusable(reason))? {
+    match identity(&files.read()?, files.selector()).map_err(|reason| files.unusable(reason))? {
         ProfileIdentity::Keys(keys) => Ok(keys),
         ProfileIdentity::None | ProfileIdentity::WebIdentity { .. } => {
             Err(files.unusable("has no keys".to_owned()))

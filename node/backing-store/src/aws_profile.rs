@@ -18,8 +18,8 @@ pub(crate) const SESSION_TOKEN: &str = "aws_session_token";
 pub(crate) enum ProfileError {
     #[error("cannot read the AWS profiles in {}: {reason}", .file.display())]
     Unreadable { file: PathBuf, reason: io::Error },
-    #[error("the AWS profile {name:?} is not in {files}: correct AWS_PROFILE, or unset it")]
-    Missing { name: String, files: String },
+    #[error("the AWS profile {name:?} is not in {files}: {next_step}")]
+    Missing { name: String, files: String, next_step: &'static str },
     #[error("the AWS profile {name:?} {reason}")]
     Unusable { name: String, reason: String },
     #[error("{set} is set without {missing}: set both, or neither")]
@@ -31,6 +31,8 @@ pub(crate) enum ProfileError {
 pub(crate) struct ProfileFiles {
     /// `None` if no variable selects a profile, so that `default` is used if it exists.
     selected: Option<String>,
+    /// Whether a zone has selected it, so that the variables do not count.
+    is_for_zone: bool,
     /// The file `config`, then `credentials`.
     files: Vec<PathBuf>,
 }
@@ -56,8 +58,19 @@ impl ProfileFiles {
         let files = [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")];
         Self {
             selected: selected.map(|name| name.to_string_lossy().into_owned()),
+            is_for_zone: false,
             files: files.into_iter().filter_map(path).collect(),
         }
+    }
+
+    /// Finds the files that the environment selects, for the profile that a zone names.
+    pub(crate) fn for_zone(name: &str, variable: &dyn Fn(&str) -> Option<OsString>) -> Self {
+        Self { selected: Some(name.to_owned()), is_for_zone: true, ..Self::new(variable) }
+    }
+
+    /// Returns the variable or the flag that selects another profile.
+    pub(crate) const fn selector(&self) -> &'static str {
+        if self.is_for_zone { "--s3-profile" } else { "AWS_PROFILE" }
     }
 
     /// Returns whether a variable names the profile.
@@ -93,7 +106,12 @@ impl ProfileFiles {
             } else {
                 files.join(" or ")
             };
-            return Err(ProfileError::Missing { name: self.name().to_owned(), files });
+            let next_step = if self.is_for_zone {
+                "add it there, or correct --s3-profile"
+            } else {
+                "correct AWS_PROFILE, or unset it"
+            };
+            return Err(ProfileError::Missing { name: self.name().to_owned(), files, next_step });
         }
         for section in found {
             // Keys and their token belong together.

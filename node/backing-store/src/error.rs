@@ -21,9 +21,6 @@ const FULL_CODES: [&str; 5] =
 const DENIED_CODES: [&str; 5] =
     ["AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "NoSuchBucket"];
 
-/// The code of the response that stands for a redirect to another region. Its message is that region.
-pub(crate) const WRONG_REGION: &str = "WrongRegion";
-
 /// The folders whose content a service with `ProtectHome` and `PrivateTmp`, like that in `infra/systemd`, does not see.
 const HIDDEN_FROM_SERVICES: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 
@@ -151,6 +148,12 @@ pub enum FetchError {
     Traversal(#[from] UpstreamError),
 }
 
+/// A redirect of S3 to the region of the bucket.
+#[derive(Debug, thiserror::Error)]
+#[error("the bucket is in the region {0}")]
+#[cfg_attr(not(feature = "cloud"), allow(dead_code, reason = "only the client for S3 creates it"))]
+pub(crate) struct WrongRegion(pub(crate) String);
+
 impl From<WalkError> for UploadError {
     fn from(error: WalkError) -> Self {
         Self::Walk(Box::new(error))
@@ -160,8 +163,9 @@ impl From<WalkError> for UploadError {
 impl Error {
     /// Converts the error of a request.
     pub(crate) fn new(url: &BackingStoreUrl, error: &object_store::Error) -> Self {
-        let (url, reason) = (url.clone(), reason(error));
-        if let Some(region) = reason.strip_prefix(WRONG_REGION).and_then(|rest| rest.strip_prefix(": ")) {
+        let url = url.clone();
+        let reason = reason(error);
+        if let Some(WrongRegion(region)) = find_cause::<WrongRegion>(error) {
             let reason = format!("the bucket is in the region {region}; set AWS_REGION={region}");
             return Self::Setup { url, reason };
         }
@@ -172,7 +176,7 @@ impl Error {
             object_store::Error::PermissionDenied { .. } | object_store::Error::Unauthenticated { .. } => {
                 Self::Denied { url, reason }
             }
-            error => match io_kind(error) {
+            error => match find_cause::<io::Error>(error).map(io::Error::kind) {
                 Some(kind @ (io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem)) => {
                     let reason = match url.folder() {
                         Some(_) if kind == io::ErrorKind::PermissionDenied => {
@@ -238,12 +242,12 @@ fn read_only_folder(folder: &Path, is_service: bool) -> String {
     )
 }
 
-/// Returns the kind of the I/O error that caused an error, if there is one.
-fn io_kind(error: &object_store::Error) -> Option<io::ErrorKind> {
+/// Returns the first cause of an error that has this type.
+fn find_cause<T: StdError + 'static>(error: &object_store::Error) -> Option<&T> {
     let mut source: Option<&(dyn StdError + 'static)> = Some(error);
     while let Some(error) = source {
-        if let Some(error) = error.downcast_ref::<io::Error>() {
-            return Some(error.kind());
+        if let Some(error) = error.downcast_ref::<T>() {
+            return Some(error);
         }
         source = error.source();
     }
@@ -283,6 +287,16 @@ mod tests {
             <AWSAccessKeyId>AKIA</AWSAccessKeyId><SignatureProvided>secret</SignatureProvided></Error>";
         assert_eq!(reason(&failed(text)), "SignatureDoesNotMatch: check your key");
         assert_eq!(reason(&failed("no\n answer <a>b")), "Generic S3 error: no answer");
+    }
+
+    #[test]
+    fn a_wrong_region_is_known_by_its_type_and_not_by_the_words_of_a_server() {
+        let url: BackingStoreUrl = "s3://pins".parse().unwrap();
+        let source = Box::new(WrongRegion("eu-west-1".to_owned()));
+        let error = Error::new(&url, &object_store::Error::Generic { store: "S3", source });
+        assert!(error.to_string().ends_with("set AWS_REGION=eu-west-1"), "{error}");
+        let words = failed("<Code>WrongRegion</Code><Message>eu-west-1</Message>");
+        assert!(matches!(Error::new(&url, &words), Error::Failed { .. }));
     }
 
     #[test]

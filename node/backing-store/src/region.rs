@@ -5,10 +5,11 @@
 use async_trait::async_trait;
 use object_store::ClientOptions;
 use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+    ReqwestConnector,
 };
 
-use crate::error::WRONG_REGION;
+use crate::error::WrongRegion;
 
 /// The factory of a [`RegionClient`].
 #[derive(Debug)]
@@ -27,12 +28,11 @@ impl HttpConnector for RegionConnector {
 #[async_trait]
 impl HttpService for RegionClient {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let mut response = self.0.execute(request).await?;
+        let response = self.0.execute(request).await?;
         let region = response.headers().get("x-amz-bucket-region").and_then(|value| value.to_str().ok());
         if let Some(region) = region.filter(|_| response.status() == 301) {
-            let body = format!("<Code>{WRONG_REGION}</Code><Message>{region}</Message>");
-            *response.body_mut() = body.into();
-            *response.status_mut() = 400_u16.try_into().expect("400 is a status");
+            // The storage client does not repeat a request after an error of this kind.
+            return Err(HttpError::new(HttpErrorKind::Unknown, WrongRegion(region.to_owned())));
         }
         Ok(response)
     }

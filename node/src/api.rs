@@ -217,6 +217,13 @@ impl Api for NodeState {
         Ok(self.zones.explain(&params.url).await?)
     }
 
+    /// Sends a test request to the bucket of a zone.
+    async fn zone_test_bucket(&self, params: pop_rpc::BucketTestParams) -> Result<pop_rpc::BucketTest> {
+        let mut test = pop_rpc::BucketTest::default();
+        test.problem = pop_zones::internal::test_bucket(&self.zones, &params.zone).await?;
+        Ok(test)
+    }
+
     /// Publishes an IPNS name.
     async fn name_publish(&self, params: NamePublishParams, progress: Reporter) -> Result<PublishedName> {
         Ok(names::publish(self, params, &progress).await?)

@@ -60,6 +60,7 @@ impl Component for ZonesComponent {
 
     async fn diagnose(&self, node: &NodeState, diagnosis: &mut DoctorReport) {
         diagnosis.extend(self.signed.findings());
+        pop_zones::internal::test_doubtful_buckets(&node.zones).await;
         diagnosis.extend(check_origins(&node.zones.stats()));
     }
 

@@ -1,6 +1,7 @@
 //! `zone`: caches other HTTP servers. Zones are a setting, so `add`, `rule` and `rm` change `config.toml` and need no daemon.
 
 mod add_args;
+mod bucket;
 mod mirror;
 mod releases;
 mod rule;
@@ -187,6 +188,7 @@ async fn add(zone: Zone, mut policy: ZonePolicy, context: &Context) -> Result<()
     });
     option_warnings(&zone, &policy, &old_policy).for_each(|warning| print_warning(warning, context.output));
     rule_warnings.iter().for_each(|warning| print_warning(warning, context.output));
+    bucket::warn_if_unreadable(client.filter(|_| policy.s3), &zone, context).await;
     if replaces_options(&old_policy, &policy) {
         print_warning(
             &format!("`zone add` sets all options at once; the zone had: {}", old_policy.summary()),

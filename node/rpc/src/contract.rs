@@ -345,6 +345,8 @@ contract! {
         zone_purge = "pop_zonePurge", ZonePurgeParams => ZonePurge;
         /// Returns what the cache has stored for a URL, or why it has nothing.
         zone_explain = "pop_zoneExplain", ZoneExplainParams => ZoneExplanation;
+        /// Sends a test request to the bucket of a zone, and waits for at most 3 seconds.
+        zone_test_bucket = "pop_zoneTestBucket", BucketTestParams => BucketTest;
     }
     long {
         /// Adds files and directories to the open transaction.

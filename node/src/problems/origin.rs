@@ -26,7 +26,7 @@ pub(super) fn finding(zone: &ZoneEntry) -> Option<Finding> {
         Some(OriginCause::SecretFile) => return None,
         Some(OriginCause::BucketAccess) => warning(
             format!("the zone {name} cannot read its bucket: {error}"),
-            "check the AWS credentials and the region of the node, its clock, and the name of the bucket"
+            "correct that, and run \"pop doctor\" again; new AWS credentials in the environment need a restart"
                 .to_owned(),
         ),
         Some(OriginCause::UntrustedCertificate) => warning(

@@ -69,6 +69,7 @@ pub mod internal {
     pub use crate::claim::ZoneClaim;
     pub use crate::members::{Asker, ClusterLinks, KnownMember};
     pub use crate::unused_rules::{UnusedRule, ZonesByPath, lost_bypasses, unused_rules};
+    pub use crate::zones::buckets::{test_bucket, test_doubtful_buckets};
     pub use crate::zones::cluster::ClusterZones;
     pub use crate::zones::registries::{is_for_registry, registries_route};
     pub use crate::zones::{

@@ -1,6 +1,7 @@
 //! Tests of the whole cache with a real store, an origin on loopback that each test scripts, and members in one process.
 
 mod applications;
+mod buckets;
 mod causes;
 mod cluster;
 mod collapsing;

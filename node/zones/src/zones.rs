@@ -1,6 +1,7 @@
 //! The handle to the zones of a node, and their background task.
 
 mod activation;
+pub(crate) mod buckets;
 pub(crate) mod cluster;
 pub(crate) mod registries;
 mod table;
@@ -273,6 +274,7 @@ impl Zones {
         handlers.iter().for_each(|handler| *counts.entry(handler.zone.config.name()).or_default() += 1);
         let describe = |handler: &Arc<Handler>| {
             let mut entry = handler.zone.describe();
+            buckets::add_problem(self, &handler.zone, &mut entry);
             let zone = &handler.zone.config;
             if handler.zone.is_remote() {
                 let holders = &self.cache.upstream.holders;

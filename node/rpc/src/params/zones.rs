@@ -31,3 +31,14 @@ params! {
         pub url: String,
     }
 }
+
+params! {
+    growing:
+
+    /// The parameters of `pop_zoneTestBucket`.
+    pub struct BucketTestParams {
+        /// The name of the zone, with its path unless that is `/`.
+        pub zone: String,
+        ..new()
+    }
+}

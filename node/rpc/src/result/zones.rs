@@ -150,6 +150,18 @@ results! {
     }
 }
 
+results! {
+    growing:
+
+    /// The result of a test request to the bucket of a zone.
+    #[derive(Default)]
+    pub struct BucketTest {
+        /// Why the zone cannot read its bucket, with the next step. Absent if there is no such reason, or no bucket.
+        pub problem: Option<String>,
+        ..default()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

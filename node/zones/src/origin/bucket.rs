@@ -1,109 +1,126 @@
-//! Signs the requests for a private S3 bucket, and keeps from clients what is not an object.
+//! Private S3 buckets as origins: the signers of the zones, and what is known about the access to each bucket.
 
-use std::time::Duration;
+mod access;
+mod answer;
+mod search;
 
-use http::{Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Limited};
-use pop_backing_store::internal::S3Signer;
+use std::collections::HashMap;
+use std::ffi::OsString;
+use std::hash::Hash;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+
+use http::{Request, Response};
+use parking_lot::Mutex;
+use pop_backing_store::internal::{S3Signer, SignerOptions};
 use pop_gateway::hosts::Body;
-use pop_rpc::OriginCause;
 use tokio::sync::OnceCell;
-use tokio::time::timeout;
 
+use self::access::{AccessProblem, BucketAccess};
+use self::search::{ObjectSearch, without_credentials};
+use super::OriginClient;
 use super::exchange::NoResponse;
+use crate::request::ZoneRequest;
+use crate::zone::ActiveZone;
 
-/// How long a request waits for temporary credentials, and for the body of an error.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// The size up to which the body of an error is read.
-const MAX_ERROR: usize = 16 << 10;
-/// The errors that say something about the object or the client's request. Without the right to list, S3 answers
-/// `AccessDenied` for a missing key.
-const OBJECT_ERRORS: [&str; 6] = [
-    "NoSuchKey",
-    "AccessDenied",
-    "InvalidRange",
-    "PreconditionFailed",
-    "InvalidObjectState",
-    "AccessForbidden",
-];
+/// The number of signers, and of buckets. Those of removed zones stay, so a further one replaces all.
+const MAX_KNOWN: usize = 16_384;
 
-/// The signer for all buckets, which is created for the first request.
+/// The signers and the states of the buckets of all zones. A change of the settings keeps them.
 #[derive(Default)]
-pub(super) struct Buckets(OnceCell<S3Signer>);
+pub(crate) struct Buckets {
+    /// Each is created for its first request.
+    signers: Mutex<HashMap<SignerOptions, Arc<OnceCell<S3Signer>>>>,
+    access: Mutex<HashMap<BucketKey, Arc<Mutex<BucketAccess>>>>,
+    /// A file with profiles that replaces the environment, which tests cannot change.
+    pub(crate) profiles_file: OnceLock<PathBuf>,
+}
+
+/// A bucket, and the way in which requests for it are signed.
+#[derive(PartialEq, Eq, Hash)]
+struct BucketKey {
+    origin: String,
+    options: SignerOptions,
+}
+
+impl OriginClient {
+    pub(crate) const fn buckets(&self) -> &Buckets {
+        &self.buckets
+    }
+}
 
 impl Buckets {
-    /// Adds the signature to a request.
-    pub(super) async fn sign(&self, head: &mut Request<()>) -> Result<(), NoResponse> {
-        let create =
-            async || tokio::task::spawn_blocking(S3Signer::new).await.map_err(|error| error.to_string())?;
-        let sign = async { self.0.get_or_try_init(create).await?.sign(head.method(), head.uri()).await };
-        let signed = timeout(TIMEOUT, sign).await;
-        let signed = signed.unwrap_or_else(|_| {
-            Err("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY for the node".to_owned())
-        });
-        head.headers_mut().extend(signed.map_err(|why| unusable(format!("no credentials for S3: {why}")))?);
-        Ok(())
+    /// Returns what a client may see for its request, whose URL at `origin` is in `head`. `send` sends one request.
+    ///
+    /// # Errors
+    /// There is no response, or the bucket refuses the node, whatever the object is.
+    pub(super) async fn read<F>(
+        &self,
+        request: &ZoneRequest,
+        origin: &str,
+        head: &Request<()>,
+        send: impl Fn(Request<()>) -> F,
+    ) -> Result<Response<Body>, NoResponse>
+    where
+        F: Future<Output = Result<Response<Body>, NoResponse>>,
+    {
+        let key = BucketKey::new(&request.zone, origin);
+        let options = key.options.clone();
+        let access = find_or_add(&self.access, key);
+        let cell = find_or_add(&self.signers, options.clone());
+        let signer = cell.get_or_try_init(|| create_signer(options, self.profiles_file.get().cloned())).await;
+        let signer = signer.map_err(|why| without_credentials(&access, why))?;
+        let target = request.target.as_str();
+        let rest = target.strip_prefix(request.zone.config.path()).unwrap_or_default();
+        let search = ObjectSearch { signer, access: &access, origin, target, rest, head, send, sent: 0 };
+        search.run().await
     }
-}
 
-/// Returns what clients may see of a response: an object, or a status. The text of an error can have a session token.
-///
-/// # Errors
-/// The bucket refuses the node, whatever the object is.
-pub(super) async fn filter(response: Response<Body>, is_read: bool) -> Result<Response<Body>, NoResponse> {
-    let (mut head, body) = response.into_parts();
-    // A listing is the only success without a tag.
-    let is_listing = is_read && head.status.is_success() && !head.headers.contains_key(header::ETAG);
-    for name in Vec::from_iter(head.headers.keys().filter(|name| name.as_str().contains("x-amz-")).cloned()) {
-        head.headers.remove(name);
+    /// Returns why a bucket of a zone seems to serve nothing, with the next step.
+    pub(crate) fn problem(&self, zone: &ActiveZone) -> Option<String> {
+        zone.origins.iter().find_map(|origin| {
+            let access = self.access.lock().get(&BucketKey::new(zone, origin)).cloned()?;
+            let problem = access.lock().problem.clone()?;
+            Some(if zone.origins.len() > 1 { format!("{origin}: {problem}") } else { problem.to_string() })
+        })
     }
-    if is_listing {
-        head.status = StatusCode::NOT_FOUND;
-    } else if head.status.is_success() || head.status == StatusCode::NOT_MODIFIED {
-        return Ok(Response::from_parts(head, body));
-    } else if !head.status.is_server_error() {
-        let text = timeout(TIMEOUT, Limited::new(body, MAX_ERROR).collect()).await;
-        let text = text.ok().and_then(Result::ok).map(|text| text.to_bytes()).unwrap_or_default();
-        let text = String::from_utf8_lossy(&text);
-        let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split('<').next());
-        let is_about_node = |code: &&str| {
-            !OBJECT_ERRORS.contains(code) && !code.contains("KeyTooLong") && !code.contains("InvalidURI")
-        };
-        if let Some(code) = code.filter(is_about_node) {
-            return Err(unusable(format!("the bucket answers {:.64}", code.escape_debug().to_string())));
+
+    /// Returns whether a bucket of a zone has been asked with its current profile and region.
+    pub(crate) fn was_asked(&self, zone: &ActiveZone) -> bool {
+        let access = self.access.lock();
+        zone.origins.iter().any(|origin| access.contains_key(&BucketKey::new(zone, origin)))
+    }
+
+    /// Records that a test request has not ended in time, unless a cause is known.
+    pub(crate) fn record_stall(&self, zone: &ActiveZone) {
+        if let Some(origin) = zone.origins.first() {
+            let access = find_or_add(&self.access, BucketKey::new(zone, origin));
+            access.lock().problem.get_or_insert(AccessProblem::Stalled);
         }
     }
-    for name in [header::CONTENT_LENGTH, header::CONTENT_TYPE, header::CONTENT_ENCODING, header::LOCATION] {
-        head.headers.remove(name);
-    }
-    Ok(Response::from_parts(head, Body::empty()))
 }
 
-fn unusable(message: String) -> NoResponse {
-    NoResponse { is_unsent: true, ..NoResponse::new(OriginCause::BucketAccess, message) }
+impl BucketKey {
+    fn new(zone: &ActiveZone, origin: &str) -> Self {
+        let options =
+            SignerOptions { profile: zone.policy.s3_profile.clone(), region: zone.policy.s3_region.clone() };
+        Self { origin: origin.to_owned(), options }
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_client_sees_neither_listings_nor_the_text_of_errors() {
-        for (status, text, expected) in [
-            (200, "<ListBucketResult>", Ok(404)),
-            (404, "<Code>NoSuchKey</Code>", Ok(404)),
-            (503, "<Code>SlowDown</Code>", Ok(503)),
-            (403, "<Code>SignatureDoesNotMatch</Code>token", Err("the bucket answers SignatureDoesNotMatch")),
-        ] {
-            let response =
-                Response::builder().status(status).header("x-amz-id-2", "a").body(text.into()).unwrap();
-            match filter(response, true).await {
-                Ok(response) => {
-                    assert_eq!((Ok(response.status().as_u16()), response.headers().len()), (expected, 0));
-                    assert!(response.into_body().collect().await.unwrap().to_bytes().is_empty());
-                }
-                Err(error) => assert_eq!(Err(error.message.as_str()), expected),
-            }
-        }
+fn find_or_add<K: Eq + Hash, V: Default>(map: &Mutex<HashMap<K, Arc<V>>>, key: K) -> Arc<V> {
+    let mut map = map.lock();
+    if map.len() >= MAX_KNOWN && !map.contains_key(&key) {
+        map.clear();
     }
+    Arc::clone(map.entry(key).or_default())
+}
+
+async fn create_signer(options: SignerOptions, profiles_file: Option<PathBuf>) -> Result<S3Signer, String> {
+    let variable = move |name: &str| match &profiles_file {
+        Some(file) => (name == "AWS_SHARED_CREDENTIALS_FILE").then(|| OsString::from(file)),
+        None => std::env::var_os(name),
+    };
+    let create = move || S3Signer::new(&options, &variable);
+    tokio::task::spawn_blocking(create).await.map_err(|error| error.to_string())?
 }

@@ -28,6 +28,13 @@ impl BucketZone {
         Self { origin, node, _folder: folder }
     }
 
+    /// Loads the authorities and the signer, which on a busy machine takes longer than a test request may.
+    async fn warmed_up() -> Self {
+        let zone = Self::new().await;
+        zone.run("GET /first", &[("GET /first", 200, "a")]).await;
+        zone
+    }
+
     /// Sends a request, for which the bucket must get the requests of `script`. Each has its status and its body.
     async fn run(&self, line: &str, script: &[(&str, u16, &str)]) -> Answer {
         let request = self.node.send(line, "", "");
@@ -60,7 +67,7 @@ async fn a_zone_signs_with_its_own_profile_and_region() {
 
 #[tokio::test]
 async fn an_unknown_profile_is_named_before_the_first_visitor() {
-    let zone = BucketZone::new().await;
+    let zone = BucketZone::warmed_up().await;
     set_policy(&zone.node, &zone.origin, "{'s3': true, 's3_profile': 'three'}");
     test_doubtful_buckets(&zone.node.zones).await;
     let error = zone.error().unwrap();
@@ -92,7 +99,7 @@ async fn a_refusal_has_its_cause_also_if_only_head_requests_arrive() {
 
 #[tokio::test]
 async fn a_test_request_names_the_right_region_until_the_bucket_answers() {
-    let zone = BucketZone::new().await;
+    let zone = BucketZone::warmed_up().await;
     let redirect = zone.origin.answer(301, "x-amz-bucket-region: eu-west-1", "");
     let (problem, _) = tokio::join!(test_bucket(&zone.node.zones, "a.example"), redirect);
     assert!(problem.unwrap().unwrap().contains("`--s3-region eu-west-1`"));

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use http::Uri;
 
-use super::answer::{Refusal, Verdict};
+use super::answer::{BucketRefusal, Verdict};
 
 /// How long a denial causes no further check, so that a scanner for missing pages adds few requests.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -22,7 +22,7 @@ pub(super) struct BucketAccess {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum AccessProblem {
     #[error(transparent)]
-    Refused(Refusal),
+    Refused(BucketRefusal),
     #[error("no credentials for S3: {0}")]
     Credentials(String),
     /// The URL is that of the last key.

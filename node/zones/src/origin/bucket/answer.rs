@@ -31,14 +31,14 @@ pub(super) enum Verdict {
     /// A success without a tag: a listing, or the page of a server that is no bucket.
     Untagged,
     /// The bucket refuses the node, whatever the key is.
-    Refused(Refusal),
+    Refused(BucketRefusal),
     /// Another status, which the client gets.
     Other,
 }
 
 /// The reason why a bucket refuses all requests, with the next step.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Refusal {
+pub(super) enum BucketRefusal {
     #[error(
         "the bucket is in the region {0}; add the zone again with `--s3-region {0}`, and with that region in the \
          origin's name if it has one"
@@ -105,8 +105,8 @@ impl BucketAnswer {
 fn judge(status: StatusCode, text: &str, region: Option<String>) -> Verdict {
     let code = element(text, "Code");
     let wrong_region = |code: &str| match region.or_else(|| element(text, "Region")) {
-        Some(region) => Refusal::OtherRegion(region),
-        None => Refusal::Region(code.to_owned()),
+        Some(region) => BucketRefusal::OtherRegion(region),
+        None => BucketRefusal::Region(code.to_owned()),
     };
     Verdict::Refused(match code.as_deref() {
         code if status.is_redirection() => wrong_region(code.unwrap_or(status.as_str())),
@@ -123,14 +123,14 @@ fn judge(status: StatusCode, text: &str, region: Option<String>) -> Verdict {
         Some("InvalidObjectState" | "AccessForbidden" | "KeyTooLong" | "KeyTooLongError" | "InvalidURI") => {
             return Verdict::Other;
         }
-        Some("SignatureDoesNotMatch") => Refusal::Secret,
-        Some(code @ "InvalidAccessKeyId") => Refusal::AccessKey(code.to_owned()),
-        Some(code @ ("ExpiredToken" | "InvalidToken")) => Refusal::Token(code.to_owned()),
-        Some("NoSuchBucket") => Refusal::NoBucket,
-        Some("RequestTimeTooSkewed") => Refusal::Clock,
-        Some(code) => Refusal::Other(code.to_owned()),
+        Some("SignatureDoesNotMatch") => BucketRefusal::Secret,
+        Some(code @ "InvalidAccessKeyId") => BucketRefusal::AccessKey(code.to_owned()),
+        Some(code @ ("ExpiredToken" | "InvalidToken")) => BucketRefusal::Token(code.to_owned()),
+        Some("NoSuchBucket") => BucketRefusal::NoBucket,
+        Some("RequestTimeTooSkewed") => BucketRefusal::Clock,
+        Some(code) => BucketRefusal::Other(code.to_owned()),
         None => match status.as_u16() {
-            401 => Refusal::AccessKey(status.as_str().to_owned()),
+            401 => BucketRefusal::AccessKey(status.as_str().to_owned()),
             403 => return Verdict::Denied,
             404 => return Verdict::Missing,
             412 | 416 => return Verdict::Readable,
@@ -156,17 +156,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_sees_neither_listings_nor_the_text_of_errors() {
-        let in_region = Verdict::Refused(Refusal::OtherRegion("eu-west-1".to_owned()));
+        let in_region = Verdict::Refused(BucketRefusal::OtherRegion("eu-west-1".to_owned()));
         for (status, text, expected) in [
             (200, "<ListBucketResult>", Verdict::Untagged),
             (404, "<Code>NoSuchKey</Code>", Verdict::Missing),
-            (404, "<Code>NoSuchBucket</Code>", Verdict::Refused(Refusal::NoBucket)),
+            (404, "<Code>NoSuchBucket</Code>", Verdict::Refused(BucketRefusal::NoBucket)),
             (403, "<Code>AccessDenied</Code>", Verdict::Denied),
             (403, "<Code>InvalidObjectState</Code>", Verdict::Other),
             (503, "<Code>SlowDown</Code>", Verdict::Other),
-            (403, "<Code>SignatureDoesNotMatch</Code>token", Verdict::Refused(Refusal::Secret)),
+            (403, "<Code>SignatureDoesNotMatch</Code>token", Verdict::Refused(BucketRefusal::Secret)),
             (400, "<Code>AuthorizationHeaderMalformed</Code><Region>eu-west-1</Region>", in_region),
-            (301, "<Region>a; b</Region>", Verdict::Refused(Refusal::Region("301".to_owned()))),
+            (301, "<Region>a; b</Region>", Verdict::Refused(BucketRefusal::Region("301".to_owned()))),
         ] {
             let response = Response::builder().status(status).header("x-amz-id-2", "a").body(text.into());
             let answer = BucketAnswer::read(response.unwrap(), &Method::GET).await;

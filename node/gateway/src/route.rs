@@ -2,6 +2,7 @@
 
 pub(crate) mod handler;
 pub(crate) mod host_table;
+mod slash_redirect;
 
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use http::request::Parts;
 use http::{Response, StatusCode};
 
 use self::handler::HostHandler;
+use self::slash_redirect::SlashRedirect;
 use crate::counters::HostCounters;
 use crate::error::HttpError;
 use crate::filters::{FilterSettings, Filters};
@@ -76,6 +78,11 @@ impl Route {
         let error = HttpError::new(status, message);
         let error = if status.is_server_error() { error.with_retry_after(RETRY_AFTER) } else { error };
         Self::new(Target::Refusal(error), FilterSettings::default(), None)
+    }
+
+    /// Returns a route that redirects each request to its path with a slash at the end.
+    pub fn to_slash_redirect() -> Self {
+        Self::to_handler(Arc::new(SlashRedirect), FilterSettings::default(), None)
     }
 
     /// Returns the route to the gateway's own paths.

@@ -18,6 +18,7 @@ pub(super) struct Routes {
     /// The answer while the node does not know its sites. Any other could be wrong, and be cached by a browser.
     loading: Arc<Route>,
     missing_preview: Arc<Route>,
+    slash_redirect: Arc<Route>,
 }
 
 /// The sites and zones at one moment.
@@ -51,6 +52,7 @@ impl Routes {
             link: Arc::new(crate::shares::links::route(node)),
             loading: refusal(StatusCode::SERVICE_UNAVAILABLE, "this server has not loaded its sites yet"),
             missing_preview: refusal(StatusCode::NOT_FOUND, "this preview does not exist, or has expired"),
+            slash_redirect: Arc::new(Route::to_slash_redirect()),
         }
     }
 
@@ -71,7 +73,9 @@ impl Routes {
         if may_be_site && self.node.sites.is_preview_name(host) {
             return Some(Arc::clone(&self.missing_preview));
         }
-        table.registries.as_ref().filter(|_| pop_zones::internal::is_for_registry(host, path)).cloned()
+        let registries =
+            table.registries.as_ref().filter(|_| pop_zones::internal::is_for_registry(host, path));
+        registries.or_else(|| table.hosts.lacks_slash(host, path).then_some(&self.slash_redirect)).cloned()
     }
 }
 

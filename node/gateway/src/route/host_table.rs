@@ -1,6 +1,6 @@
 //! The table of hosts, and the rule that decides who owns a host name and a path.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use pop_serving::internal::is_host_name;
 
@@ -52,6 +52,8 @@ pub struct HostTable<C> {
     /// By the domain after `*.`.
     wildcards: HashMap<String, HostClaims<C>>,
     every_host: HostClaims<C>,
+    /// The prefixes of all claims without their last slash.
+    bare_prefixes: HashSet<String>,
 }
 
 /// The claims on one name.
@@ -78,11 +80,15 @@ impl<C: Claim> HostTable<C> {
             named: HashMap::new(),
             wildcards: HashMap::new(),
             every_host: HostClaims::new(),
+            bare_prefixes: HashSet::new(),
         }
     }
 
     /// Adds a claim on a name in lower case, on `*.DOMAIN`, or with `None` on every host. Of equal claims, the first stays.
     pub fn insert(&mut self, name: Option<&str>, claim: C) {
+        if let Some(bare) = claim.path().strip_suffix('/').filter(|bare| !bare.is_empty()) {
+            self.bare_prefixes.insert(bare.to_owned());
+        }
         let claims = match name.map(|name| (name, name.strip_prefix("*."))) {
             Some((_, Some(domain))) => {
                 self.wildcards.entry(domain.to_owned()).or_insert_with(HostClaims::new)
@@ -112,6 +118,16 @@ impl<C: Claim> HostTable<C> {
         exact
             .map(Owner::Exact)
             .or_else(|| self.wildcard(host, path).filter(|_| !self.is_for_gateway(host)).map(Owner::Wildcard))
+    }
+
+    /// Returns whether a path lacks only the last slash to be the prefix of a zone on this host.
+    pub fn lacks_slash(&self, host: &str, path: &str) -> bool {
+        if !self.bare_prefixes.contains(path) {
+            return false;
+        }
+        let prefix = format!("{path}/");
+        self.owner(host, &prefix)
+            .is_some_and(|(Owner::Exact(claim) | Owner::Wildcard(claim))| claim.path() == prefix)
     }
 
     /// Returns the claim of the longest wildcard for a host and a path.

@@ -115,3 +115,14 @@ fn only_unpublished_zones_reserve_their_names() {
         assert_eq!(table.is_reserved(name, path), is_reserved, "{name}{path}");
     }
 }
+
+#[test]
+fn only_the_prefix_of_a_zone_on_the_same_host_lacks_a_slash() {
+    let table = table();
+    assert!(table.lacks_slash("own.example", "/a") && table.lacks_slash("any.test", "/debian"));
+    for (host, path) in
+        [("any.test", "/a"), ("own.example", "/a/"), ("own.example", "/a/x"), ("own.example", "")]
+    {
+        assert!(!table.lacks_slash(host, path), "{host}{path}");
+    }
+}

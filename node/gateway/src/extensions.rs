@@ -1,6 +1,7 @@
 //! The extensions of requests and responses, through which the server, the handler and the responses inform each other.
 
 use std::any::Any;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use http::HeaderValue;
@@ -27,6 +28,8 @@ pub(crate) enum Upgrade {
     Tunnel,
     /// A WebSocket: to the origin of a zone, or else for the protocols between nodes.
     WebSocket,
+    /// Another protocol, to the origin of a zone.
+    Other,
 }
 
 /// An extension of a zone's request, which asks for a WebSocket on a connection that supports it.
@@ -69,7 +72,7 @@ impl ClientConnection {
 #[derive(Clone, Copy, Debug)]
 pub struct LoginChallenge;
 
-/// An extension of a zone's response with status 101: the WebSocket at the origin, which the server joins with the client's.
+/// An extension of a zone's response with status 101: the connection to the origin, which the server joins with the client's.
 #[derive(Clone, Debug)]
 pub enum OriginSocket {
     /// The upgrade of the origin's response.
@@ -79,13 +82,22 @@ pub enum OriginSocket {
 }
 
 impl OriginSocket {
-    /// Returns the stream of the WebSocket, unless it has failed or was taken. Cancel safe.
+    /// Returns the upgraded stream, unless it has failed or was taken. Cancel safe.
     pub async fn open(self) -> Option<impl AsyncRead + AsyncWrite + Send + Unpin + 'static> {
         match self {
             Self::Upgrade(upgrade) => Some(Either::Left(TokioIo::new(upgrade.await.ok()?))),
             Self::Pipe(pipe) => pipe.lock().ok()?.take().map(Either::Right),
         }
     }
+}
+
+/// An extension of a request with a body, from which the server learns that a slow client keeps a handler waiting.
+#[derive(Debug, Default)]
+pub(crate) struct UploadState {
+    /// Whether the body goes to the handler of a route, which has its own deadlines.
+    pub(crate) is_for_handler: AtomicBool,
+    /// Whether the reader of the body waits for the client.
+    pub(crate) is_waiting: AtomicBool,
 }
 
 /// A response extension with the root CID of the content in the body. The bytes sent are counted for this root.

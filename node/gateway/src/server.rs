@@ -15,6 +15,7 @@ mod metered_stream;
 mod relay;
 mod request_body;
 mod request_id;
+mod request_lines;
 mod response_body;
 #[cfg(test)]
 mod tests;

@@ -1,20 +1,23 @@
 //! The way of a request to the handler of its route. None of the gateway's own paths and headers apply to it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use axum::body::Body;
 use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode, Uri, header};
 
 use crate::error::HttpError;
-use crate::extensions::{LoginChallenge, NoTimeLimit, OriginSocket, Upgrade, WebSocketRequest};
+use crate::extensions::{
+    LoginChallenge, NoTimeLimit, OriginSocket, Upgrade, UpgradeOffer, UploadState, WebSocketRequest,
+};
 use crate::headers;
 use crate::request::visitor::Visitor;
 use crate::response::stored::ZoneFiles;
 use crate::route::handler::{HandlerContext, HostHandler};
 use crate::state::GatewayState;
 
-/// Passes a request to a handler, without another upgrade than a WebSocket, and without a second name for its host.
+/// Passes a request to a handler, with an extension instead of its `Upgrade` header, and without a second name for its host.
 pub(super) async fn respond(
     state: Arc<GatewayState>,
     handler: Arc<dyn HostHandler>,
@@ -31,7 +34,14 @@ pub(super) async fn respond(
         return error.with_header(header::CONNECTION, HeaderValue::from_static("close")).into_response();
     }
     // Other upgrades are only offers. Java's client, for example, offers h2c with each request.
-    head.headers.remove(header::UPGRADE);
+    let offer =
+        head.headers.remove(header::UPGRADE).filter(|_| head.extensions.get() == Some(&Upgrade::Other));
+    if let Some(protocols) = &offer {
+        head.extensions.insert(UpgradeOffer(protocols.clone()));
+    }
+    if let Some(upload) = head.extensions.get::<Arc<UploadState>>() {
+        upload.is_for_handler.store(true, Ordering::Relaxed);
+    }
     if let Some(Ok(authority)) =
         head.uri.authority().map(|authority| HeaderValue::from_str(authority.as_str()))
     {
@@ -41,10 +51,11 @@ pub(super) async fn respond(
     let files = Arc::new(ZoneFiles { state, spans: head.extensions.get().cloned() });
     let mut response =
         handler.respond(Request::from_parts(head, body), HandlerContext { visitor, files }).await;
-    if is_forwarded && response.extensions().get::<OriginSocket>().is_some() {
+    if (is_forwarded || offer.is_some()) && response.extensions().get::<OriginSocket>().is_some() {
+        let protocol = offer.unwrap_or(HeaderValue::from_static("websocket"));
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
-        response.headers_mut().insert(header::UPGRADE, HeaderValue::from_static("websocket"));
-        response.extensions_mut().insert(Upgrade::WebSocket);
+        response.headers_mut().entry(header::UPGRADE).or_insert(protocol);
+        response.extensions_mut().insert(if is_forwarded { Upgrade::WebSocket } else { Upgrade::Other });
     } else if is_forwarded && response.extensions().get::<LoginChallenge>().is_none() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     } else if response.status().is_informational() {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use pop_platform::internal::SocketPurpose;
-use socket2::SockRef;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Semaphore;
@@ -22,6 +22,13 @@ use crate::tls::Acceptor;
 /// The maximum number of connections that are waiting to be accepted. The operating system has its own limit, by
 /// default 4096 on Linux.
 const BACKLOG: u32 = 4096;
+
+/// The probes that end a quiet connection to a dead client after 90 s. The client's kernel answers them, whereas an HTTP/2
+/// ping would wait behind all data that a slow client has not read yet.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(60))
+    .with_interval(Duration::from_secs(10))
+    .with_retries(3);
 
 /// The delay after a failed accept, for example when the process is out of file descriptors, so that the loop does not
 /// spin.
@@ -53,6 +60,8 @@ pub(crate) fn listen(address: SocketAddr) -> Result<TcpListener, ServeError> {
     let bind = || {
         let (socket, address) = open_socket(address, TcpSocket::new_v6)?;
         socket.set_reuseaddr(true)?;
+        // Accepted sockets inherit this, which saves four system calls for each.
+        SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
         socket.bind(address)?;
         socket.listen(BACKLOG)
     };
@@ -166,6 +175,17 @@ fn reject(state: &ServerState, mut stream: TcpStream, rejections: &Arc<Semaphore
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn accepted_connections_probe_for_dead_clients() {
+        let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        let socket = SockRef::from(&stream);
+        assert!(socket.keepalive().unwrap());
+        assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(60));
+    }
 
     #[test]
     fn without_ipv6_only_the_wildcard_address_falls_back_to_ipv4() {

@@ -21,6 +21,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The server's limits on connections and requests, in total and for each client.
 pub(super) struct ClientLimits {
     connections: Arc<KeyedLimiter<IpAddr>>,
+    /// The number of connection permits in use from which streams get none, so that new visitors can still connect.
+    stream_ceiling: usize,
     requests: Arc<KeyedLimiter<IpAddr>>,
     /// `None` if the rate is not limited.
     request_rate: Option<RateLimiter<IpAddr>>,
@@ -55,6 +57,7 @@ impl ClientLimits {
         };
         Self {
             connections: limiter(limits.connections, limits.connections_per_address),
+            stream_ceiling: effective_client_limit(usize::MAX, limits.connections),
             requests: limiter(limits.requests, limits.requests_per_address),
             request_rate: NonZeroU32::new(limits.rate_per_address).map(|rate| RateLimiter::new(rate, BURST)),
             overload: limits.overload.clone(),
@@ -82,15 +85,27 @@ impl ClientLimits {
         is_proxy: bool,
     ) -> Result<ConnectionPermit, Rejection> {
         self.overload.check().map_err(|_| self.count_rejection(RejectReason::Connections, RETRY_AFTER))?;
-        let permit = if is_proxy {
-            self.connections.try_acquire_unkeyed()
-        } else {
-            self.connections.try_acquire(client_network(peer))
-        };
-        let permit = permit.map_err(|limit| match limit {
+        self.try_acquire_connection(peer, is_proxy).map_err(|limit| match limit {
             LimitReached::Total => self.count_rejection(RejectReason::Connections, RETRY_AFTER),
             LimitReached::Key => self.count_rejection(RejectReason::AddressConnections, RETRY_AFTER),
-        })?;
+        })
+    }
+
+    /// Acquires a connection permit for an HTTP/2 stream that stays open, unless few are left.
+    pub(super) fn acquire_stream(&self, peer: IpAddr, is_proxy: bool) -> Option<ConnectionPermit> {
+        let open = usize::try_from(self.metrics.open_connections().get()).unwrap_or_default();
+        if open >= self.stream_ceiling {
+            return None;
+        }
+        self.try_acquire_connection(peer, is_proxy).ok()
+    }
+
+    fn try_acquire_connection(&self, peer: IpAddr, is_proxy: bool) -> Result<ConnectionPermit, LimitReached> {
+        let permit = if is_proxy {
+            self.connections.try_acquire_unkeyed()?
+        } else {
+            self.connections.try_acquire(client_network(peer))?
+        };
         self.metrics.open_connections().inc();
         Ok(ConnectionPermit { _permit: permit, metrics: self.metrics.clone() })
     }

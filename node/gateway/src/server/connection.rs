@@ -4,17 +4,18 @@ use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
-use http::header::{CONNECTION, RETRY_AFTER};
+use http::header::{CONNECTION, RETRY_AFTER, TE, UPGRADE};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper::upgrade::OnUpgrade;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use hyper_util::server::conn::auto;
 use pop_limiter::{Meter, RemoteEndpoint, client_network};
 use soketto::handshake::http::is_upgrade_request;
@@ -23,7 +24,10 @@ use tokio::time::{Interval, MissedTickBehavior, interval_at};
 use tracing::Instrument;
 
 use crate::error::HttpError;
-use crate::extensions::{ClientConnection, NoTimeLimit, OriginSocket, RequestTransport, Upgrade};
+use crate::extensions::{
+    ClientConnection, NoTimeLimit, OriginSocket, Relayed, RequestTransport, Upgrade, UploadState,
+};
+use crate::headers::has_directive;
 use crate::metrics::{AbortReason, RejectReason};
 use crate::server::client_limits::{Rejection, RequestPermit};
 use crate::server::http2_streams::{StreamExecutor, StreamStats};
@@ -31,7 +35,8 @@ use crate::server::joined_writes::JoinedWrites;
 use crate::server::metered_stream::ConnectionStats;
 use crate::server::metered_stream::request_record::{RequestHead, RequestRecord};
 use crate::server::request_id::X_REQUEST_ID;
-use crate::server::response_body::ResponseBody;
+use crate::server::request_lines::RequestLines;
+use crate::server::response_body::{Delivery, ResponseBody};
 use crate::server::timeouts::{ConnectionTimeouts, check_interval};
 use crate::server::{ServerState, relay, request_body};
 use crate::settings::Limits;
@@ -46,11 +51,16 @@ const HTTP1_BUFFER: usize = 96 * 1024;
 /// The maximum number of concurrent streams of an HTTP/2 connection.
 const MAX_STREAMS: u32 = 100;
 
-/// The number of bytes that an HTTP/2 client may send on a stream before they are read.
+/// The number of bytes that an HTTP/2 client may send on a stream before they are read. It allows an upload 5 MB/s
+/// over a round trip of 50 ms.
+///
+/// It also bounds the memory for unread uploads, because each open stream has a permit for a request or a connection. With the
+/// default limits, that is 512 MiB for all requests and 1 GiB for all connections; one address gets a quarter of each.
 const STREAM_WINDOW: u32 = 256 * 1024;
 
-/// The same limit for all streams of a connection together.
-const CONNECTION_WINDOW: u32 = 1024 * 1024;
+/// The same limit for all streams of a connection together, which unread streams must never use up. It is twice their sum,
+/// because h2 announces free space only once that is half of the remaining window.
+const CONNECTION_WINDOW: u32 = 2 * MAX_STREAMS * STREAM_WINDOW;
 
 /// The maximum number of bytes that an HTTP/2 stream buffers before they are sent.
 const STREAM_SEND_BUFFER: usize = 64 * 1024;
@@ -59,11 +69,8 @@ const STREAM_SEND_BUFFER: usize = 64 * 1024;
 /// (CVE-2023-44487).
 const MAX_RESET_STREAMS: usize = 20;
 
-/// The interval between pings to an HTTP/2 client.
-const PING_INTERVAL: Duration = Duration::from_secs(30);
-
-/// The time limit for an HTTP/2 client to respond to a ping.
-const PING_TIMEOUT: Duration = Duration::from_secs(20);
+/// The time after which an upload to a handler counts as a connection if it waits for its client.
+const SLOW_UPLOAD: Duration = Duration::from_secs(5);
 
 /// The `Retry-After` value once the monthly traffic cap is reached. The operator may raise the cap at any time.
 const TRAFFIC_RETRY_AFTER: Duration = Duration::from_secs(3600);
@@ -90,21 +97,18 @@ fn http_builder(executor: StreamExecutor) -> auto::Builder<StreamExecutor> {
     builder.http1().header_read_timeout(None).max_buf_size(HTTP1_BUFFER).writev(true);
     builder
         .http2()
-        .timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(u32::try_from(MAX_HEAD).unwrap_or(u32::MAX))
         .max_send_buf_size(STREAM_SEND_BUFFER)
         .max_pending_accept_reset_streams(MAX_RESET_STREAMS)
-        .max_local_error_reset_streams(MAX_RESET_STREAMS)
-        .keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT);
+        .max_local_error_reset_streams(MAX_RESET_STREAMS);
     builder
 }
 
 /// Serves the requests on a connection until it ends, including those in a tunnel if the client opens one. If the
-/// connection becomes a WebSocket, relays it to the origin of its zone, or passes it to the handler.
+/// connection changes its protocol, relays it to the origin of its zone, or passes it to the handler.
 pub(super) async fn serve_connection(
     state: Arc<ServerState>,
     stream: HttpStream,
@@ -123,7 +127,7 @@ pub(super) async fn serve_connection(
             let info = ConnectionInfo { is_tls: false, ..info };
             serve_http(state, Box::new(stream), stats, info, None).await;
         }
-        Upgrade::WebSocket => match origin {
+        Upgrade::WebSocket | Upgrade::Other => match origin {
             Some(origin) => {
                 // Boxed, so that other connections do not reserve its memory.
                 Box::pin(relay::relay(&state, &stats, stream, origin, meter_for(&state, client.ip()))).await;
@@ -133,7 +137,7 @@ pub(super) async fn serve_connection(
     }
 }
 
-/// A protocol upgrade (a tunnel or a WebSocket) that the handler has accepted.
+/// A protocol upgrade that the handler has accepted.
 struct AcceptedUpgrade {
     kind: Upgrade,
     /// The client's address. Behind a proxy, the port is that of the proxy.
@@ -169,8 +173,21 @@ fn requested_upgrade<B>(request: &Request<B>) -> Option<Upgrade> {
     match *request.method() {
         Method::CONNECT => Some(Upgrade::Tunnel),
         Method::GET if is_upgrade_request(request) => Some(Upgrade::WebSocket),
-        _ => None,
+        _ => has_upgrade_offer(request).then_some(Upgrade::Other),
     }
+}
+
+/// Returns whether a request offers a protocol that may be relayed. `h2c` and `TLS` concern only the connection to this
+/// server, and would let a client send requests to an origin that no filter has seen.
+fn has_upgrade_offer<B>(request: &Request<B>) -> bool {
+    let Some(Ok(protocols)) = request.headers().get(UPGRADE).map(HeaderValue::to_str) else { return false };
+    let is_relayable = |protocol: &str| {
+        let name = protocol.split('/').next().unwrap_or_default().trim();
+        !["", "h2c", "tls"].iter().any(|refused| name.eq_ignore_ascii_case(refused))
+    };
+    request.version() == Version::HTTP_11
+        && has_directive(request.headers(), &CONNECTION, "upgrade")
+        && protocols.split(',').all(is_relayable)
 }
 
 /// Serves HTTP requests until the connection is upgraded, or is closed by the client, a timeout or the shutdown of the
@@ -182,10 +199,13 @@ async fn serve_http(
     info: ConnectionInfo,
     upgrade: Option<&PendingUpgrade>,
 ) {
-    let executor = StreamExecutor::new(state.connections.clone(), Arc::clone(&state.limits));
+    let is_blocked = Arc::clone(&stats.is_write_blocked);
+    let executor = StreamExecutor::new(state.connections.clone(), Arc::clone(&state.limits), is_blocked);
     let builder = http_builder(executor.clone());
     let stream = JoinedWrites::new(stream);
     let sender = stream.sender();
+    let stream = RequestLines::new(stream);
+    let position = stream.position();
     let client_connection = ClientConnection::default();
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(client_connection.clone());
@@ -193,6 +213,8 @@ async fn serve_http(
         stats.start_request(is_http2);
         if is_http2 {
             sender.start_joining();
+        } else {
+            position.start_request(&mut request);
         }
         let context = RequestContext {
             state: Arc::clone(&state),
@@ -266,6 +288,7 @@ impl TimeoutChecks {
     /// Checks the timeouts when a check is due. Ready with the reason once a timeout has expired.
     fn poll(&mut self, context: &mut std::task::Context<'_>) -> Poll<AbortReason> {
         while let Poll::Ready(now) = self.interval.poll_tick(context) {
+            self.stats.request_probe();
             if let Some(reason) = self.timeouts.check(self.stats.snapshot(), now.into()) {
                 return Poll::Ready(reason);
             }
@@ -292,17 +315,19 @@ impl RequestContext {
     async fn respond(self, mut request: Request<Incoming>) -> Result<Response<ResponseBody>, Infallible> {
         let upgrade = self.upgrade.as_ref().zip(requested_upgrade(&request));
         let upgrade = upgrade.map(|(pending, kind)| (pending, kind, hyper::upgrade::on(&mut request)));
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
         let state = &self.state;
         let id = state.request_ids.get_or_generate(&parts.headers);
         let client = state.handler.client_address(&parts.headers, self.info.peer.ip());
         let head = RequestHead { parts: &parts, id: &id, client, began: self.began };
         let mut record =
             RequestRecord::new(&state.reporter, &self.connection_stats, self.stream_stats.clone(), head);
-        let method = parts.method.clone();
+        let accepts_trailers =
+            parts.version == Version::HTTP_11 && has_directive(&parts.headers, &TE, "trailers");
+        let delivery = Delivery { method: parts.method.clone(), accepts_trailers, stop: &state.stop };
         // Wrapped before the request can be rejected, so that an unread body is detected in that case, too.
         let mut meter = meter_for(state, client);
-        let body = request_body::wrap(body, &self.connection_stats, meter.clone());
+        let body = request_body::wrap(&mut parts, body, &self.connection_stats, meter.clone());
         self.connection_stats.wait_for_response_capacity().await;
         let mut response = match self.check_limits(&parts, client) {
             Ok(permit) => {
@@ -317,7 +342,11 @@ impl RequestContext {
                 if let Some((_, kind, _)) = upgrade {
                     request.extensions_mut().insert(kind);
                 }
-                self.call_handler(request, &id).await
+                match request.extensions().get::<Arc<UploadState>>().cloned() {
+                    // Boxed, so that other requests do not reserve memory for its timer.
+                    Some(upload) => Box::pin(self.call_with_upload(request, &id, &upload, &mut record)).await,
+                    None => self.call_handler(request, &id).await,
+                }
             }
             Err(rejection) => {
                 // Small, and must be sent even if the traffic cap is reached.
@@ -341,13 +370,13 @@ impl RequestContext {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if response.extensions().get::<NoTimeLimit>().is_some() {
-            match &self.stream_stats {
-                Some(stream_stats) => stream_stats.remove_time_limit(),
-                None => self.connection_stats.remove_time_limit(),
-            }
+            self.remove_time_limit();
+        }
+        if response.extensions().get::<Relayed>().is_some() {
+            self.count_as_connection(&mut record);
         }
         record.set_response(&mut response);
-        Ok(ResponseBody::wrap(response, &method, self.stream_stats, record, meter))
+        Ok(ResponseBody::wrap(response, &delivery, self.stream_stats, record, meter))
     }
 
     /// Calls the handler, in a tracing span with the request ID if spans are enabled.
@@ -355,6 +384,41 @@ impl RequestContext {
         let span = tracing::debug_span!("request", id = id.to_str().unwrap_or_default());
         let response = Arc::clone(&self.state.handler).handle(request, self.info.peer.ip());
         if span.is_disabled() { response.await } else { response.instrument(span).await }
+    }
+
+    /// Calls the handler for a request with a body. If a slow client keeps the handler of a route waiting, the request counts
+    /// as a connection, and may take any time.
+    async fn call_with_upload(
+        &self,
+        request: Request<Body>,
+        id: &HeaderValue,
+        upload: &UploadState,
+        record: &mut RequestRecord,
+    ) -> Response<Body> {
+        let mut response = pin!(self.call_handler(request, id));
+        loop {
+            if let Ok(response) = tokio::time::timeout(SLOW_UPLOAD, response.as_mut()).await {
+                return response;
+            }
+            if upload.is_for_handler.load(Ordering::Relaxed) && upload.is_waiting.load(Ordering::Relaxed) {
+                self.remove_time_limit();
+                self.count_as_connection(record);
+            }
+        }
+    }
+
+    fn remove_time_limit(&self) {
+        match &self.stream_stats {
+            Some(stream_stats) => stream_stats.remove_time_limit(),
+            None => self.connection_stats.remove_time_limit(),
+        }
+    }
+
+    /// Releases the permit of a request that goes on at the pace of its client or its origin.
+    fn count_as_connection(&self, record: &mut RequestRecord) {
+        let peer = self.info.peer.ip();
+        let is_proxy = self.state.handler.is_trusted_proxy(peer);
+        record.count_as_connection(|| self.state.client_limits.acquire_stream(peer, is_proxy));
     }
 
     /// Checks the size of the request head and the traffic cap, and acquires a permit for the request.

@@ -55,13 +55,19 @@ impl StreamStats {
 pub(super) struct StreamExecutor {
     tasks: TaskTracker,
     limits: Arc<Limits>,
+    /// Whether the whole connection waits for the client.
+    is_connection_blocked: Arc<AtomicBool>,
     /// The stats of the stream that is spawned next. hyper spawns a stream right after calling the service.
     next: Arc<Mutex<Option<Arc<StreamStats>>>>,
 }
 
 impl StreamExecutor {
-    pub(super) fn new(tasks: TaskTracker, limits: Arc<Limits>) -> Self {
-        Self { tasks, limits, next: Arc::default() }
+    pub(super) fn new(
+        tasks: TaskTracker,
+        limits: Arc<Limits>,
+        is_connection_blocked: Arc<AtomicBool>,
+    ) -> Self {
+        Self { tasks, limits, is_connection_blocked, next: Arc::default() }
     }
 
     /// Creates the [`StreamStats`] of a new HTTP/2 stream. The service that handles the requests must call it.
@@ -82,9 +88,10 @@ impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Stream
             return;
         }
         let limits = Arc::clone(&self.limits);
+        let is_connection_blocked = Arc::clone(&self.is_connection_blocked);
         let task = async move {
             match next {
-                Some(stats) => run_stream(stream, &stats, &limits).await,
+                Some(stats) => run_stream(stream, &stats, &limits, &is_connection_blocked).await,
                 None => stream.await,
             }
         };
@@ -94,7 +101,12 @@ impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Stream
 
 /// Runs the future that handles an HTTP/2 stream, until it ends or `stats` show that the client has stalled. Dropping
 /// the future resets the stream.
-async fn run_stream(stream: impl Future, stats: &StreamStats, limits: &Limits) {
+async fn run_stream(
+    stream: impl Future,
+    stats: &StreamStats,
+    limits: &Limits,
+    is_connection_blocked: &AtomicBool,
+) {
     let interval = check_interval(limits);
     let now = Instant::now();
     let mut timeouts = StreamTimeouts::new(limits, now);
@@ -110,7 +122,9 @@ async fn run_stream(stream: impl Future, stats: &StreamStats, limits: &Limits) {
                     timeouts.remove_time_limit();
                 }
                 let sent = stats.sent.load(Ordering::Relaxed);
-                let is_write_blocked = stats.is_write_blocked.load(Ordering::Relaxed);
+                // On a slow connection, a stream can wait long for its turn. The connection has its own stall timeout.
+                let is_write_blocked = stats.is_write_blocked.load(Ordering::Relaxed)
+                    && !is_connection_blocked.load(Ordering::Relaxed);
                 if let Some(reason) = timeouts.check(sent, is_write_blocked, now.into()) {
                     let _ = stats.abort_reason.set(reason);
                     return;

@@ -45,7 +45,12 @@ const MAX_UNSENT_PAGES: u32 = 8 << 20;
 pub(super) struct ConnectionStats {
     read: AtomicU64,
     written: AtomicU64,
-    is_write_blocked: AtomicBool,
+    /// Whether a write waits for the client. The timeouts of HTTP/2 streams share it.
+    pub(super) is_write_blocked: Arc<AtomicBool>,
+    /// Whether a blocked write is tried although the socket has not become writable.
+    is_probe_due: AtomicBool,
+    /// Whether an HTTP/2 stream that stays open uses the permit of the connection.
+    has_covered_stream: AtomicBool,
     /// The number of body bytes that were passed to hyper but not yet written. May be slightly too low.
     unwritten: AtomicU64,
     /// Wakes the body when `unwritten` drops below the limit.
@@ -88,6 +93,12 @@ impl ConnectionStats {
             is_closing: flag(&self.is_closing),
             is_unlimited: flag(&self.is_unlimited),
         }
+    }
+
+    /// Lets a blocked write try again. A socket becomes writable only when much of its buffer is free, which can take a
+    /// slow client longer than the stall timeout, but it accepts data as soon as the client has read any.
+    pub(super) fn request_probe(&self) {
+        self.is_probe_due.store(self.is_write_blocked.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 
     /// Records that a request has begun on the connection.
@@ -218,11 +229,14 @@ pub(crate) struct MeteredStream {
     /// When the socket last refused the pages of a file.
     blocked_at: Option<Instant>,
     max_unsent: u32,
+    /// Whether the socket may hold far more than `max_unsent`, because that was lowered.
+    has_backlog: bool,
 }
 
 impl MeteredStream {
     pub(super) fn new(stream: TcpStream, stats: Arc<ConnectionStats>) -> Self {
-        let mut stream = Self { stream, stats, is_shut_down: false, blocked_at: None, max_unsent: 0 };
+        let mut stream =
+            Self { stream, stats, is_shut_down: false, blocked_at: None, max_unsent: 0, has_backlog: false };
         stream.set_reset_on_close(true);
         stream.limit_unsent(MAX_UNSENT);
         stream
@@ -232,6 +246,50 @@ impl MeteredStream {
         if std::mem::replace(&mut self.max_unsent, limit) != limit {
             pop_platform::limit_unsent_bytes(self.stream.as_fd(), limit);
         }
+    }
+
+    /// Calls `send` on a socket that is not reported as writable, if a probe is due. Probes go on until the socket is full.
+    fn poll_probe(&self, send: impl FnOnce() -> io::Result<usize>) -> Poll<io::Result<usize>> {
+        if !self.stats.is_probe_due.load(Ordering::Relaxed) {
+            return Poll::Pending;
+        }
+        // The lower limit would hide the client's progress until the whole backlog is sent.
+        if self.has_backlog {
+            pop_platform::limit_unsent_bytes(self.stream.as_fd(), MAX_UNSENT_PAGES);
+        }
+        let sent = send();
+        if self.has_backlog {
+            pop_platform::limit_unsent_bytes(self.stream.as_fd(), self.max_unsent);
+        }
+        match sent {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                self.stats.is_probe_due.store(false, Ordering::Relaxed);
+                Poll::Pending
+            }
+            sent => Poll::Ready(sent),
+        }
+    }
+
+    /// Writes slices that are not placeholders.
+    fn poll_write_plain(
+        &mut self,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, slices);
+        if written.is_ready() {
+            return written;
+        }
+        self.poll_probe(|| socket2::SockRef::from(&self.stream).send_vectored(slices))
+    }
+
+    /// Sends the span of a file that a placeholder stands for.
+    fn send_span(&self, span: &IoSlice<'_>) -> io::Result<usize> {
+        let send = |file: &std::fs::File, offset: u64| {
+            let offset = usize::try_from(offset).map_err(io::Error::other)?;
+            socket2::SockRef::from(&self.stream).sendfile(file, offset, NonZeroUsize::new(span.len()))
+        };
+        self.stats.spans.send(span, send)
     }
 
     /// Writes the slices before the first placeholder, or else the span that it stands for.
@@ -246,21 +304,19 @@ impl MeteredStream {
         let (plain, rest) =
             slices.split_at(slices.iter().take_while(|slice| !FileSpans::is_placeholder(slice)).count());
         let Some(span) = rest.first().filter(|_| plain.iter().all(|slice| slice.is_empty())) else {
-            return Pin::new(&mut self.stream).poll_write_vectored(context, plain);
+            return self.poll_write_plain(context, plain);
         };
         loop {
             if self.stream.poll_write_ready(context)?.is_pending() {
                 self.blocked_at.get_or_insert_with(Instant::now);
-                return Poll::Pending;
+                return self.poll_probe(|| self.send_span(span));
             }
             if let Some(since) = self.blocked_at.take() {
-                self.limit_unsent(if since.elapsed() < SLOW { MAX_UNSENT_PAGES } else { MAX_UNSENT });
+                let limit = if since.elapsed() < SLOW { MAX_UNSENT_PAGES } else { MAX_UNSENT };
+                self.has_backlog = limit < self.max_unsent;
+                self.limit_unsent(limit);
             }
-            let send = |file: &std::fs::File, offset: u64| {
-                let offset = usize::try_from(offset).map_err(io::Error::other)?;
-                socket2::SockRef::from(&self.stream).sendfile(file, offset, NonZeroUsize::new(span.len()))
-            };
-            match self.stream.try_io(Interest::WRITABLE, || self.stats.spans.send(span, send)) {
+            match self.stream.try_io(Interest::WRITABLE, || self.send_span(span)) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                 sent => return Poll::Ready(sent),
             }
@@ -309,16 +365,8 @@ impl AsyncRead for MeteredStream {
 }
 
 impl AsyncWrite for MeteredStream {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        if self.stats.spans.is_used() {
-            return self.poll_write_vectored(context, &[IoSlice::new(bytes)]);
-        }
-        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
-        self.record_write(written)
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -329,7 +377,7 @@ impl AsyncWrite for MeteredStream {
         let written = if self.stats.spans.is_used() {
             self.poll_write_spans(context, slices)
         } else {
-            Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+            self.poll_write_plain(context, slices)
         };
         self.record_write(written)
     }

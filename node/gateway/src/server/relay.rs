@@ -1,4 +1,4 @@
-//! Copies a WebSocket between a client and the origin of a zone.
+//! Copies a WebSocket or another upgraded connection between a client and the origin of a zone.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ async fn copy(
     mut origin: impl AsyncRead + AsyncWrite + Unpin,
 ) {
     if let Err(error) = copy_bidirectional(&mut client, &mut origin).await {
-        tracing::debug!(%error, "WebSocket of a zone failed");
+        tracing::debug!(%error, "upgraded connection of a zone failed");
     }
 }
 

@@ -2,29 +2,49 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use axum::{BoxError, body::Body};
 use bytes::Bytes;
+use http::request::Parts;
 use http_body::{Body as _, Frame, SizeHint};
 use hyper::body::Incoming;
 use pop_limiter::{Meter, ShapedBody};
 
+use crate::extensions::UploadState;
 use crate::server::metered_stream::ConnectionStats;
+use crate::server::request_lines::OpenBody;
 
 /// A request body that records whether it was read to the end.
 struct RequestBody {
     inner: ShapedBody<Incoming>,
     stats: Arc<ConnectionStats>,
+    state: Arc<UploadState>,
+    /// `None` for HTTP/2.
+    open_body: Option<OpenBody>,
 }
 
-/// Wraps a request's body, unless it is empty, which is the usual case. `meter` limits its data rate.
-pub(super) fn wrap(inner: Incoming, stats: &Arc<ConnectionStats>, meter: Option<Meter>) -> Body {
+/// Wraps a request's body, unless it is empty, which is the usual case. `meter` limits its data rate. Adds its
+/// [`UploadState`] to the head.
+pub(super) fn wrap(
+    head: &mut Parts,
+    inner: Incoming,
+    stats: &Arc<ConnectionStats>,
+    meter: Option<Meter>,
+) -> Body {
     if inner.is_end_stream() {
-        Body::empty()
-    } else {
-        Body::new(RequestBody { inner: ShapedBody::inbound(inner, meter), stats: Arc::clone(stats) })
+        return Body::empty();
     }
+    let state = Arc::<UploadState>::default();
+    head.extensions.insert(Arc::clone(&state));
+    let open_body = head.extensions.remove();
+    Body::new(RequestBody {
+        inner: ShapedBody::inbound(inner, meter),
+        stats: Arc::clone(stats),
+        state,
+        open_body,
+    })
 }
 
 impl http_body::Body for RequestBody {
@@ -35,7 +55,17 @@ impl http_body::Body for RequestBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
-        Pin::new(&mut self.inner).poll_frame(context)
+        let frame = Pin::new(&mut self.inner).poll_frame(context);
+        self.state.is_waiting.store(frame.is_pending(), Ordering::Relaxed);
+        let is_complete = match &frame {
+            Poll::Ready(None) => true,
+            Poll::Ready(Some(Ok(frame))) => frame.is_trailers() || self.inner.is_end_stream(),
+            Poll::Ready(Some(Err(_))) | Poll::Pending => false,
+        };
+        if is_complete && let Some(open_body) = self.open_body.take() {
+            open_body.end();
+        }
+        frame
     }
 
     fn is_end_stream(&self) -> bool {
@@ -49,6 +79,7 @@ impl http_body::Body for RequestBody {
 
 impl Drop for RequestBody {
     fn drop(&mut self) {
+        self.state.is_waiting.store(false, Ordering::Relaxed);
         if !self.inner.is_end_stream() {
             self.stats.set_unread_input();
         }

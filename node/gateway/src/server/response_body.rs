@@ -7,10 +7,11 @@ use std::task::{Context, Poll, ready};
 use axum::BoxError;
 use axum::body::Body;
 use bytes::Bytes;
-use http::{Method, Response, StatusCode, header};
+use http::{HeaderMap, Method, Response, StatusCode, header};
 use http_body::{Body as _, Frame, SizeHint};
 use pop_limiter::{Meter, ShapedBody};
 use pop_text::internal::error_chain;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use crate::metrics::AbortReason;
 use crate::server::http2_streams::StreamStats;
@@ -35,6 +36,20 @@ pub(super) struct ResponseBody {
     /// An error that is returned by the next poll. Until then, hyper writes the frames that it already has.
     error: Option<BoxError>,
     is_ended: bool,
+    /// The trailers that were found behind the declared length.
+    trailers: Option<Frame<Bytes>>,
+    /// Whether hyper must not learn the length, because HTTP/1.1 has trailers only after chunks.
+    is_chunked: bool,
+    /// The shutdown of the server, for an event stream. That has no end to wait for, and its client connects again.
+    stop: Option<Pin<Box<WaitForCancellationFutureOwned>>>,
+}
+
+/// The properties of a request and its server that determine how the response is sent.
+pub(super) struct Delivery<'a> {
+    pub(super) method: Method,
+    /// Whether the request is HTTP/1.1 with `TE: trailers`.
+    pub(super) accepts_trailers: bool,
+    pub(super) stop: &'a CancellationToken,
 }
 
 /// An error after which the rest of a response cannot be sent.
@@ -60,18 +75,25 @@ impl ResponseBody {
     /// Wraps the body of a response, and reports to `record` how it ends. `meter` limits its data rate.
     pub(super) fn wrap(
         response: Response<Body>,
-        method: &Method,
+        delivery: &Delivery<'_>,
         stream_stats: Option<Arc<StreamStats>>,
         record: RequestRecord,
         meter: Option<Meter>,
     ) -> Response<Self> {
         let status = response.status();
-        let has_no_body = *method == Method::HEAD
+        let has_no_body = delivery.method == Method::HEAD
             || status.is_informational()
             || matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
         let length = response.headers().get(header::CONTENT_LENGTH);
-        let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
-        let (head, body) = response.into_parts();
+        let length: Option<u64> = length.and_then(|length| length.to_str().ok()?.parse().ok());
+        let (mut head, body) = response.into_parts();
+        let is_chunked =
+            delivery.accepts_trailers && !has_no_body && head.headers.contains_key(header::TRAILER);
+        if is_chunked {
+            head.headers.remove(header::CONTENT_LENGTH);
+        }
+        let is_endless =
+            length.is_none() && body.size_hint().exact().is_none() && is_event_stream(&head.headers);
         let (inner, remaining) = if has_no_body {
             drop(body);
             record.connection_stats().spans.forget_lost();
@@ -88,6 +110,9 @@ impl ResponseBody {
             record: Some(record),
             error: None,
             is_ended: false,
+            trailers: None,
+            is_chunked,
+            stop: is_endless.then(|| Box::pin(delivery.stop.clone().cancelled_owned())),
         };
         Response::from_parts(head, body)
     }
@@ -128,6 +153,10 @@ impl ResponseBody {
             return false;
         }
         match Pin::new(&mut self.inner).poll_frame(context) {
+            Poll::Ready(Some(Ok(frame))) if frame.is_trailers() => {
+                self.trailers = Some(frame);
+                false
+            }
             Poll::Ready(Some(Ok(frame))) => frame.data_ref().is_some_and(|more| !more.is_empty()),
             Poll::Ready(Some(Err(_)) | None) => false,
             // Data that waits because of the rate limit counts as remaining.
@@ -145,13 +174,17 @@ impl ResponseBody {
         Poll::Ready(Some(Err(error)))
     }
 
-    /// Ends the body after its last frame. The record of the response ends when the data has been written.
-    fn finish(&mut self) -> PollFrame {
+    /// Ends the body after its last data, with the trailers if there are any. The record of the response ends when the
+    /// data has been written.
+    fn finish(&mut self, trailers: Option<Frame<Bytes>>) -> PollFrame {
+        if let Some(missing) = self.remaining.filter(|missing| *missing > 0) {
+            return self.abort(BodyError::TooShort { missing });
+        }
         self.is_ended = true;
         if let Some(record) = self.record.take() {
             record.end_when_written();
         }
-        Poll::Ready(None)
+        Poll::Ready(trailers.map(Ok))
     }
 }
 
@@ -173,6 +206,12 @@ impl http_body::Body for ResponseBody {
             }
             return self.send_data(data);
         }
+        if let Some(trailers) = self.trailers.take() {
+            return self.finish(Some(trailers));
+        }
+        if self.stop.as_mut().is_some_and(|stop| stop.as_mut().poll(context).is_ready()) {
+            return self.finish(None);
+        }
         match &self.stream_stats {
             Some(stream_stats) => stream_stats.set_waiting_for_content(),
             None if !self.connection_stats.has_write_capacity(context) => return Poll::Pending,
@@ -181,7 +220,7 @@ impl http_body::Body for ResponseBody {
         match ready!(Pin::new(&mut self.inner).poll_frame(context)) {
             Some(Ok(frame)) => match frame.into_data() {
                 Ok(data) => self.check_and_send(context, data),
-                Err(frame) => Poll::Ready(Some(Ok(frame))),
+                Err(trailers) => self.finish(Some(trailers)),
             },
             Some(Err(error)) => {
                 // hyper closes the connection as soon as it receives the error, even if it has not written the head
@@ -190,10 +229,7 @@ impl http_body::Body for ResponseBody {
                 context.waker().wake_by_ref();
                 Poll::Pending
             }
-            None => match self.remaining {
-                Some(missing) if missing > 0 => self.abort(BodyError::TooShort { missing }),
-                _ => self.finish(),
-            },
+            None => self.finish(None),
         }
     }
 
@@ -201,12 +237,14 @@ impl http_body::Body for ResponseBody {
         self.is_ended
             || (self.error.is_none()
                 && self.rest.is_empty()
+                && self.trailers.is_none()
                 && self.remaining.unwrap_or_default() == 0
                 && self.inner.is_end_stream())
     }
 
     fn size_hint(&self) -> SizeHint {
         match self.remaining {
+            _ if self.is_chunked => SizeHint::default(),
             Some(remaining) => SizeHint::with_exact(remaining),
             None => self.inner.size_hint(),
         }
@@ -229,4 +267,11 @@ impl Drop for ResponseBody {
             drop(record);
         }
     }
+}
+
+/// Returns whether a response consists of server-sent events.
+fn is_event_stream(headers: &HeaderMap) -> bool {
+    let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let media_type = value.and_then(|value| value.split(';').next());
+    media_type.is_some_and(|media_type| media_type.trim().eq_ignore_ascii_case("text/event-stream"))
 }

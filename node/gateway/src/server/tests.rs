@@ -6,6 +6,7 @@ mod http2;
 mod https;
 mod limits;
 mod load;
+mod proxy;
 mod zones;
 
 use std::sync::Mutex;

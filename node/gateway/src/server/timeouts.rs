@@ -12,6 +12,13 @@ use crate::settings::Limits;
 /// the connection to be reset.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// An HTTP/2 client reports what it has read only when half of its window is used, which can be megabytes. So a stream may
+/// wait one stall timeout for each this many bytes that its client has accepted.
+const BYTES_PER_STALL: u64 = 256 * 1024;
+
+/// The maximum number of these timeouts: by default, enough to read 5 MB at 16 kB/s.
+const MAX_STALLS: u32 = 12;
+
 /// The values of a connection's counters at one time, for timeout checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct StatsSnapshot {
@@ -170,7 +177,8 @@ impl StreamTimeouts {
         if !is_write_blocked || self.last_progress.0 != sent {
             self.last_progress = (sent, now);
         }
-        if now.saturating_duration_since(self.last_progress.1) >= self.stall {
+        let stalls = u32::try_from(sent / BYTES_PER_STALL).unwrap_or(MAX_STALLS).clamp(1, MAX_STALLS);
+        if now.saturating_duration_since(self.last_progress.1) >= self.stall.saturating_mul(stalls) {
             return Some(AbortReason::Stalled);
         }
         (now.saturating_duration_since(self.began) >= self.whole).then_some(AbortReason::Timeout)
@@ -299,6 +307,14 @@ mod tests {
         assert_eq!(check(70, 10, true), Some(AbortReason::Stalled));
         assert_eq!(check(71, 11, true), None);
         assert_eq!(check(3600, 12, true), Some(AbortReason::Timeout));
+    }
+
+    #[test]
+    fn a_stream_with_a_large_window_has_time_to_read_it() {
+        let start = Instant::now();
+        let mut timeouts = StreamTimeouts::new(&limits(), start);
+        let mut check = |second| timeouts.check(10 << 20, true, start + Duration::from_secs(second));
+        assert_eq!([0, 359, 360].map(&mut check), [None, None, Some(AbortReason::Stalled)]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant, SystemTime};
 
 use axum::body::Body;
@@ -18,7 +19,7 @@ use crate::extensions::LINK_PATH;
 use crate::extensions::{HealthCheck, ServedRoot};
 use crate::metrics::{AbortReason, GatewayMetrics};
 use crate::server::access_log::{AccessLogger, LogEntry};
-use crate::server::client_limits::RequestPermit;
+use crate::server::client_limits::{ConnectionPermit, RequestPermit};
 use crate::server::http2_streams::StreamStats;
 use crate::server::metered_stream::ConnectionStats;
 
@@ -45,6 +46,10 @@ pub(in crate::server) struct RequestRecord {
     /// `None` for HTTP/1.
     stream_stats: Option<Arc<StreamStats>>,
     permit: Option<RequestPermit>,
+    /// What an HTTP/2 stream that stays open has instead of `permit`.
+    stream_permit: Option<ConnectionPermit>,
+    /// Whether this is the one stream for which the permit of its connection counts.
+    is_covered: bool,
     client: IpAddr,
     id: HeaderValue,
     began: Instant,
@@ -84,6 +89,8 @@ impl RequestRecord {
             connection_stats: Arc::clone(connection_stats),
             stream_stats,
             permit: None,
+            stream_permit: None,
+            is_covered: false,
             client: head.client,
             id: head.id.clone(),
             began: head.began,
@@ -102,6 +109,25 @@ impl RequestRecord {
     /// Stores the permit of the request, which is released when the request ends.
     pub(in crate::server) fn set_permit(&mut self, permit: RequestPermit) {
         self.permit = Some(permit);
+    }
+
+    /// Releases the permit of the request, which then counts as a connection. The permit of its connection covers one
+    /// request. Each further HTTP/2 stream needs one from `acquire`, and keeps its own if it gets none.
+    pub(in crate::server) fn count_as_connection(
+        &mut self,
+        acquire: impl FnOnce() -> Option<ConnectionPermit>,
+    ) {
+        if self.permit.is_none() {
+            return;
+        }
+        if self.stream_stats.is_some() {
+            self.is_covered = !self.connection_stats.has_covered_stream.swap(true, Ordering::Relaxed);
+            if !self.is_covered {
+                let Some(permit) = acquire() else { return };
+                self.stream_permit = Some(permit);
+            }
+        }
+        self.permit = None;
     }
 
     /// Returns the request ID.
@@ -166,6 +192,10 @@ impl RequestRecord {
     fn report(&mut self, aborted: Option<AbortReason>, details: &str) {
         self.is_reported = true;
         self.connection_stats.end_request();
+        drop(self.stream_permit.take());
+        if self.is_covered {
+            self.connection_stats.has_covered_stream.store(false, Ordering::Relaxed);
+        }
         if !self.is_health_check {
             self.reporter.metrics.count_sent(self.sent, self.result);
         }

@@ -5,7 +5,7 @@ use futures::StreamExt;
 use super::*;
 use crate::testing::{self, hosting};
 
-/// The time limit for whole responses. It is shorter than that for an answer to an HTTP/2 ping.
+/// The time limit for whole responses.
 const LIMIT: Duration = Duration::from_secs(8);
 
 /// Starts a server whose zone echoes the path. The body of `/held` ends once the returned token is cancelled.

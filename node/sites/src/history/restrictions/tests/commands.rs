@@ -12,7 +12,7 @@ fn announce(sender: &Member, bundle: Bundle) -> AnnouncedBundle {
     for stamp in sender.entries.keys() {
         seen.insert(stamp.clone());
     }
-    AnnouncedBundle { bundle, seen, after: None, until: UNIX_EPOCH }
+    AnnouncedBundle { bundle, seen: Some(seen), after: None, until: UNIX_EPOCH }
 }
 
 #[test]

@@ -314,7 +314,7 @@ settings! {
     /// serving such responses stale.
     stale_with_s_maxage: Toggle = "off";
     /// Maximum number of concurrent connections to the gateway.
-    gateway_connections: NonZeroUsize = "4096";
+    gateway_connections: NonZeroUsize = "8192";
     /// Maximum number of concurrent requests to the gateway.
     gateway_requests: NonZeroUsize = "2048";
     /// Maximum number of concurrent requests to the gateway from one IP address.
@@ -477,7 +477,7 @@ impl Config {
 pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
-    pub use crate::zone::{find_zone, matches_wildcard};
+    pub use crate::zone::{find_zone, matches_wildcard, socket_path};
     pub use crate::zone_policy::fingerprint::parse_fingerprint;
     pub use crate::zone_policy::request_headers::read_request_headers;
     pub use crate::zone_policy::{is_outside, published_options, without_origins};

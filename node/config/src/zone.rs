@@ -6,10 +6,13 @@ use std::str::FromStr;
 use pop_serving::internal::is_host_name;
 use pop_upstream::BaseUrl;
 
+/// The length of the path of a Unix socket. `sun_path` has 108 bytes on Linux, with a zero at the end.
+const MAX_SOCKET_PATH: usize = 107;
+
 /// A zone, written as `NAME=ORIGIN[;path=/PREFIX/][;share]`.
 ///
 /// The name is the host that clients ask for, or `*.DOMAIN` for all hosts below a domain. A zone with a path and a name without a dot applies to every host. The path
-/// of the origin replaces that of the zone.
+/// of the origin replaces that of the zone. An origin is an HTTP URL, or `unix:/ABSOLUTE/PATH`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Zone {
     name: String,
@@ -45,6 +48,11 @@ pub enum ParseZoneError {
     /// The path would hide the gateway's own paths.
     #[error("the path {0:?} belongs to the gateway: choose another one, or name the zone after a host")]
     Reserved(String),
+    /// The origin is a Unix socket without a plain, absolute path.
+    #[error(
+        "invalid socket: write an absolute path such as unix:/run/app.sock, of at most {MAX_SOCKET_PATH} bytes, with letters, digits and -._~+@ between the slashes"
+    )]
+    Socket,
 }
 
 impl Zone {
@@ -57,10 +65,7 @@ impl Zone {
         if !is_host_pattern(&host) {
             return Err(ParseZoneError::Name(name.to_owned()));
         }
-        let origin = origin.parse::<BaseUrl>().map_err(|_| ParseZoneError::Origin)?.to_string();
-        if origin.contains([',', ';']) {
-            return Err(ParseZoneError::Origin);
-        }
+        let origin = parse_origin(origin)?;
         let path = path.filter(|path| *path != "/").map(parse_path).transpose()?;
         let zone = Self { name: host, origin, path, share };
         if zone.host().is_none()
@@ -168,6 +173,24 @@ pub(crate) fn is_host_pattern(text: &str) -> bool {
     is_host_name(text.strip_prefix("*.").unwrap_or(text))
 }
 
+/// Returns the path of an origin that is a Unix socket.
+pub fn socket_path(origin: &str) -> Option<&str> {
+    origin.strip_prefix("unix:")
+}
+
+/// Returns an origin in its normal form.
+fn parse_origin(origin: &str) -> Result<String, ParseZoneError> {
+    if let Some(path) = socket_path(origin) {
+        // Without empty segments, nothing can take it for a URL with a host.
+        let is_segment = |segment: &str| is_word(segment, "-._~+@") && !matches!(segment, "." | "..");
+        let is_plain = path.strip_prefix('/').is_some_and(|rest| rest.split('/').all(is_segment));
+        let is_valid = is_plain && path.len() <= MAX_SOCKET_PATH;
+        return is_valid.then(|| origin.to_owned()).ok_or(ParseZoneError::Socket);
+    }
+    let url = origin.parse::<BaseUrl>().map_err(|_| ParseZoneError::Origin)?.to_string();
+    if url.contains([',', ';']) { Err(ParseZoneError::Origin) } else { Ok(url) }
+}
+
 /// Returns a prefix with a slash at its end.
 fn parse_path(path: &str) -> Result<String, ParseZoneError> {
     let is_segment = |segment: &str| is_word(segment, "-._~+") && !matches!(segment, "." | "..");
@@ -190,6 +213,7 @@ mod tests {
         for (line, normal, host) in [
             ("A.Example.=https://o.example/", "a.example=https://o.example", Some("a.example")),
             ("localhost=http://[::1]:81;path=/;share", "localhost=http://[::1]:81;share", Some("localhost")),
+            ("a.example=unix:/run/a.sock", "a.example=unix:/run/a.sock", Some("a.example")),
             ("debian=http://o/d/;share;path=/debian", "debian=http://o/d;path=/debian/;share", None),
             ("a.example=http://o;path=/ipfs/x/", "a.example=http://o;path=/ipfs/x/", Some("a.example")),
         ] {
@@ -231,6 +255,9 @@ mod tests {
             ("a.example=http://o/a,b", "invalid origin"),
             ("a.example=origin.example", "invalid origin"),
             ("a.example=http://me:secret@o", "invalid origin"),
+            ("a.example=unix:a.sock", "invalid socket"),
+            ("a.example=unix://o.example/a.sock", "invalid socket"),
+            ("a.example=unix:/run/a.sock:/app", "invalid socket"),
             ("a=http://o;path=debian", "invalid zone path"),
             ("a=http://o;path=/a/../", "invalid zone path"),
             ("a=http://o;path=//", "invalid zone path"),

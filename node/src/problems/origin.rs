@@ -31,7 +31,7 @@ pub(super) fn finding(zone: &ZoneEntry) -> Option<Finding> {
         ),
         Some(OriginCause::UntrustedCertificate) => warning(
             format!("the zone {name} does not trust the certificate of its origin: {error}"),
-            "add its authority to the certificates of the system, and restart the node".to_owned(),
+            certificate_advice(zone).to_owned(),
         ),
         Some(OriginCause::MirrorOrigin) => warning(
             format!("the mirror {name} serves only what it has: {error}"),
@@ -56,6 +56,15 @@ pub(super) fn finding(zone: &ZoneEntry) -> Option<Finding> {
             )
         }
     })
+}
+
+/// Returns the next step for a certificate that is not trusted. A mirror takes no pins.
+const fn certificate_advice(zone: &ZoneEntry) -> &'static str {
+    if zone.saved_pulls.is_some() {
+        return "add its authority to the certificates of the system, and restart the node";
+    }
+    "if that is the origin's own certificate, repeat `pop zone add` with `--pin-certificate FINGERPRINT`; \
+     or add its authority to the certificates of the system, and restart the node"
 }
 
 fn warning(message: String, next_step: String) -> Finding {
@@ -88,7 +97,7 @@ mod tests {
                 OriginCause::UntrustedCertificate,
                 Some((
                     "the zone a.example does not trust the certificate of its origin",
-                    "add its authority",
+                    "--pin-certificate",
                 )),
             ),
             (OriginCause::NoHolder, Some(("the zone a.example has no origin", "on home"))),

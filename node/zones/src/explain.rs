@@ -71,6 +71,10 @@ async fn explain_here(
     cache.pool.run(move || variants.iter().for_each(|entry| shared.forget_evicted(entry))).await?;
     explanation.zone = zone.config.name().to_owned();
     explanation.origin_url = zone.origin_url(target).map(|url| url.to_string()).unwrap_or_default();
+    if pop_config::internal::socket_path(zone.config.origin()).is_some() {
+        let rest = target.strip_prefix(zone.config.path()).unwrap_or_default();
+        explanation.origin_url = format!("{}:/{rest}", zone.config.origin());
+    }
     if zone.origins.is_empty() {
         explanation.origin_url = format!("behind member {}", cache.upstream.holders.names(zone).join(", "));
     }

@@ -1,11 +1,18 @@
 //! The HTTP client for origins. Except for a mirror, it sends URLs unchanged, follows no redirects and decompresses nothing.
 
 mod bucket;
+mod checks;
 mod connection;
+mod dialer;
 mod exchange;
 mod follow;
+mod guarded;
+mod http1;
+mod http2;
 mod mirror;
 mod pool;
+mod tls;
+mod turns;
 mod verify;
 
 use std::borrow::Cow;
@@ -13,11 +20,10 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, header};
-use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
+use http::{HeaderMap, HeaderName, Request, Response, StatusCode, Uri, header};
 use parking_lot::{Mutex, RwLock};
+use pop_config::internal::socket_path;
 use pop_gateway::hosts::Body;
-use pop_http_client::internal::TrustedAuthorities;
 use pop_limiter::Shaper;
 use pop_rpc::OriginCause;
 use rustls::ClientConfig;
@@ -25,10 +31,13 @@ use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::Instant;
 
 use self::bucket::Buckets;
-use self::connection::{Connector, Reach, connector, is_local};
+pub(crate) use self::checks::check_origins;
+use self::connection::is_local;
+use self::dialer::UnixSocket;
 pub(crate) use self::exchange::RequestBody;
 use self::exchange::exchange;
-use self::pool::{ConnectionPool, LoginConnections};
+use self::pool::{ConnectionPool, LoginConnections, PoolKey};
+use self::turns::{LoginOrigins, Turns};
 use crate::failure::Failure;
 use crate::fair_limiter::FairLimiter;
 use crate::key::short_hash;
@@ -37,7 +46,7 @@ use crate::rules::compression::COMPRESSED_HEADER;
 use crate::rules::fields::{self, FORWARDED_HOST};
 use crate::rules::location::{self, Visit};
 use crate::rules::terms::TERMS_HEADER;
-use crate::source::Source;
+use crate::source::{Source, web_url};
 use crate::state::OriginError;
 use crate::zone::{ActiveZone, OriginHost};
 
@@ -50,12 +59,13 @@ const MAX_POOLS: usize = 128;
 /// The number of indexes of mirrors that are read and edited at once. Further ones wait.
 const MAX_EDITS: usize = 16;
 
-/// A client with a pool of connections. It uses HTTP/1.1, so that a slow reader holds up no other response.
+/// A client with a pool of connections. A slow reader holds up no other response.
 pub(crate) struct OriginClient {
     /// Created for the first request, because the certificate authorities take time to load.
     tls: OnceCell<ClientConfig>,
     pools: Mutex<Pools>,
     logins: Arc<LoginConnections>,
+    login_origins: LoginOrigins,
     requests: FairLimiter,
     buckets: Buckets,
     tokens: follow::Tokens,
@@ -64,11 +74,10 @@ pub(crate) struct OriginClient {
     pub(crate) shaper: RwLock<Shaper>,
 }
 
-/// The current pools, by the name that their connections use for TLS instead of that in the URL, and by the addresses
-/// that they may lead to.
+/// The current pools.
 struct Pools {
     created: Instant,
-    by_name: HashMap<(Option<String>, Reach), Arc<ConnectionPool>>,
+    by_key: HashMap<PoolKey, Arc<ConnectionPool>>,
 }
 
 impl OriginClient {
@@ -77,6 +86,7 @@ impl OriginClient {
             tls: OnceCell::new(),
             pools: Mutex::new(Pools::new()),
             logins: Arc::new(LoginConnections::new(requests.clone())),
+            login_origins: LoginOrigins::new(turns::MAX_LOGINS),
             requests,
             buckets: Buckets::default(),
             tokens: follow::Tokens::new(follow::MAX_TOKENS),
@@ -102,13 +112,7 @@ impl OriginClient {
         if self.shaper.read().is_cap_reached() && !is_local(&zone.origin_url(request.target.as_str())?) {
             return Err(Failure::TrafficCap);
         }
-        let tls_name = match &zone.host {
-            OriginHost::Own => None,
-            OriginHost::Visitor => request.host(),
-            OriginHost::Fixed(name) => Some(name.as_str()),
-        };
-        let has_tls = zone.origins.iter().any(|origin| origin.starts_with("https"));
-        let client = self.client(tls_name.filter(|_| has_tls), Reach::of(zone)).await?;
+        let client = self.client(PoolKey::of(zone, request.host())).await?;
         let own_headers = zone.request_headers().await.map_err(|error| {
             report(zone, OriginCause::SecretFile, error);
             Failure::Unreachable
@@ -133,27 +137,29 @@ impl OriginClient {
         result
     }
 
-    /// Returns the current pool for a name in TLS, or for the names in the URLs. The connections of an earlier one are
-    /// closed after their responses.
-    async fn client(&self, tls_name: Option<&str>, reach: Reach) -> Result<Arc<ConnectionPool>, Failure> {
-        let load = async || tokio::task::spawn_blocking(tls_config).await.ok().flatten().ok_or(Failure::Busy);
-        let tls = self.tls.get_or_try_init(load).await?;
+    /// Returns the current pool for a key. The connections of an earlier one are closed after their responses.
+    async fn client(&self, key: PoolKey) -> Result<Arc<ConnectionPool>, Failure> {
+        let load = async || {
+            tokio::task::spawn_blocking(tls::with_authorities).await.ok().flatten().ok_or(Failure::Busy)
+        };
+        let trusting = if key.pins.is_empty() { Some(self.tls.get_or_try_init(load).await?) } else { None };
         let mut pools = self.pools.lock();
-        if pools.created.elapsed() >= POOL_AGE || pools.by_name.len() > MAX_POOLS {
+        if pools.created.elapsed() >= POOL_AGE || pools.by_key.len() > MAX_POOLS {
             *pools = Pools::new();
         }
         let max_idle = MAX_IDLE.min(self.requests.limit() / 8);
-        let create = || {
-            let connector = with_tls(connector(self.shaper.read().clone(), reach), tls.clone(), tls_name);
-            Arc::new(ConnectionPool::new(connector, max_idle, Arc::clone(&self.logins)))
+        let create = |key: &PoolKey| {
+            let tls = trusting.cloned().unwrap_or_else(|| tls::with_pins(key.pins.clone()));
+            let logins = Arc::clone(&self.logins);
+            Arc::new(ConnectionPool::new(key.clone(), &self.shaper.read(), &tls, max_idle, logins))
         };
-        Ok(Arc::clone(pools.by_name.entry((tls_name.map(str::to_owned), reach)).or_insert_with(create)))
+        Ok(Arc::clone(pools.by_key.entry(key).or_insert_with_key(create)))
     }
 }
 
 impl Pools {
     fn new() -> Self {
-        Self { created: Instant::now(), by_name: HashMap::new() }
+        Self { created: Instant::now(), by_key: HashMap::new() }
     }
 }
 
@@ -169,14 +175,16 @@ async fn try_origins(
     let zone = &request.zone;
     let is_read = body.is_none();
     let body = RequestBody::new(body.unwrap_or_default());
-    let order = zone.state.failover.lock().order(is_read, Instant::now().into_std());
-    let mut failure = Failure::Unreachable;
-    for (index, origin) in order.into_iter().filter_map(|index| Some((index, zone.origins.get(index)?))) {
-        let head = for_origin(zone, head, zone.url_at(origin, request.target.as_str())?);
+    let mut turns = Turns::new(request, &origins.login_origins, is_read);
+    let mut outcome = Err(Failure::Unreachable);
+    while let Some(turn) = turns.take() {
+        let Some(origin) = zone.origins.get(turn.index) else { break };
+        let head = for_origin(zone, head, origin, zone.url_at(origin, request.target.as_str())?);
         let result = match &zone.source {
             Source::Http => exchange(client, || head.clone(), &body, is_read, silence).await,
             Source::Bucket => {
-                let send = |head: Request<()>| exchange(client, move || head.clone(), &body, is_read, silence);
+                let send =
+                    |head: Request<()>| exchange(client, move || head.clone(), &body, is_read, silence);
                 Box::pin(origins.buckets.read(request, origin, &head, send)).await
             }
             Source::Mirror(mirror) => {
@@ -191,28 +199,34 @@ async fn try_origins(
         let is_limited = zone.source.is_limited_by(status);
         let has_failed = status.as_u16() >= 500 || is_limited;
         zone.count_origin_request(has_failed, body.active().elapsed());
-        let mut failover = zone.state.failover.lock();
         match result {
-            Ok(response) => {
-                failover.record(index, true, Instant::now().into_std());
-                if is_limited {
-                    report(
-                        zone,
-                        OriginCause::MirrorOrigin,
-                        "the origin limits the rate of requests (429)".to_owned(),
-                    );
-                } else {
-                    zone.state.last_error.lock().take_if(|_| !failover.has_failed_before(index));
+            Ok(response) if zone.is_checked() && matches!(status.as_u16(), 502..=504) => {
+                report(zone, OriginCause::Unreachable, format!("{origin}: it answers {status}"));
+                turn.on_failure();
+                outcome = Ok(adapt(request, origin, turn.count_until_end(response)));
+                // Another origin does not know the login.
+                if !is_read || request.login.is_some() {
+                    break;
                 }
-                return Ok(adapt(request, origin, response));
+            }
+            Ok(response) => {
+                let has_recovered = turn.on_answer();
+                if is_limited {
+                    let message = "the origin limits the rate of requests (429)".to_owned();
+                    report(zone, OriginCause::MirrorOrigin, message);
+                } else if has_recovered {
+                    *zone.state.last_error.lock() = None;
+                }
+                return Ok(adapt(request, origin, turn.count_until_end(response)));
             }
             Err(error) => {
                 let place = if zone.origins.len() > 1 { format!("{origin}: ") } else { String::new() };
                 report(zone, error.cause, format!("{place}{}", error.message));
-                failure = error.failure;
+                // The error page of an earlier origin says more than no response.
+                outcome = outcome.map_err(|_| error.failure.clone());
                 // Otherwise, the fault may be that of the client's body.
                 if error.is_unsent || body.is_complete() {
-                    failover.record(index, false, Instant::now().into_std());
+                    turn.on_failure();
                 }
                 if !is_read && !error.is_unsent {
                     break;
@@ -220,12 +234,18 @@ async fn try_origins(
             }
         }
     }
-    Err(failure)
+    outcome
 }
 
 /// Returns a copy of a request for a URL at an origin, with the `Host` that the zone chooses.
-fn for_origin(zone: &ActiveZone, head: &Request<()>, url: Uri) -> Request<()> {
+fn for_origin(zone: &ActiveZone, head: &Request<()>, origin: &str, url: Uri) -> Request<()> {
     let mut head = head.clone();
+    if let Some(path) = socket_path(origin) {
+        head.extensions_mut().insert(UnixSocket(path.into()));
+    }
+    if let Some(name) = &zone.client_address_header {
+        set_client_address(head.headers_mut(), name);
+    }
     if matches!(zone.source, Source::Bucket) {
         // SeaweedFS would take the signature for one of this host.
         head.headers_mut().remove(FORWARDED_HOST);
@@ -240,10 +260,22 @@ fn for_origin(zone: &ActiveZone, head: &Request<()>, url: Uri) -> Request<()> {
     head
 }
 
+/// Copies `X-Forwarded-For` to another header. CGI and WSGI read `_` in a name as `-`, so such spellings are removed too.
+fn set_client_address(headers: &mut HeaderMap, name: &HeaderName) {
+    let address = headers.get("x-forwarded-for").cloned();
+    let plain = |byte: u8| if byte == b'_' { b'-' } else { byte };
+    let is_spelling =
+        |other: &&HeaderName| other.as_str().bytes().map(plain).eq(name.as_str().bytes().map(plain));
+    for spelling in Vec::from_iter(headers.keys().filter(is_spelling).cloned()) {
+        headers.remove(spelling);
+    }
+    headers.extend(address.map(|address| (name.clone(), address)));
+}
+
 /// Turns the response of an origin into one of the zone.
 fn adapt(request: &ZoneRequest, origin: &str, response: Response<Body>) -> Response<Body> {
     let (mut head, body) = response.into_parts();
-    head.headers = clean(head.headers);
+    head.headers = clean(head.status, head.headers);
     let host = match &request.zone.host {
         OriginHost::Fixed(name) => Some(name.as_str()),
         OriginHost::Own | OriginHost::Visitor => None,
@@ -252,11 +284,12 @@ fn adapt(request: &ZoneRequest, origin: &str, response: Response<Body>) -> Respo
     let visit = Visit {
         zone: &request.zone.config,
         name: request.host(),
-        origin,
+        origin: web_url(origin),
         host,
         method,
         target,
         is_https: request.is_https,
+        is_app: request.zone.policy.app,
     };
     location::rewrite(visit, head.status, &mut head.headers);
     if request.uses_cache() {
@@ -266,9 +299,11 @@ fn adapt(request: &ZoneRequest, origin: &str, response: Response<Body>) -> Respo
 }
 
 /// Returns the headers of a response without those for one hop, and with a date.
-fn clean(mut headers: HeaderMap) -> HeaderMap {
+fn clean(status: StatusCode, mut headers: HeaderMap) -> HeaderMap {
     let is_chunked = headers.contains_key(header::TRANSFER_ENCODING);
-    fields::remove_hop_by_hop(&mut headers, |name| {
+    let kept = [header::TRAILER, header::UPGRADE];
+    let kept = if status == StatusCode::SWITCHING_PROTOCOLS { &kept[..] } else { &kept[..1] };
+    fields::remove_hop_by_hop_except(&mut headers, kept, |name| {
         name == MEMBER_HEADER
             || name == "pop-pass"
             || name == TERMS_HEADER
@@ -291,37 +326,33 @@ pub(crate) fn report(zone: &ActiveZone, cause: OriginCause, message: String) {
     }
 }
 
-/// Returns a configuration that trusts the authorities of the system, or those of Mozilla if it has none. Returns `None`
-/// if they cannot be read at the moment, because the result is kept. Blocks the thread.
-fn tls_config() -> Option<ClientConfig> {
-    let authorities = Some(TrustedAuthorities::load()).filter(|found| !found.is_incomplete)?;
-    let config = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("the default provider supports the default versions")
-        .with_root_certificates(authorities.into_store())
-        .with_no_client_auth();
-    Some(config)
-}
-
-fn with_tls(connector: Connector, tls: ClientConfig, tls_name: Option<&str>) -> HttpsConnector<Connector> {
-    let mut https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
-    if let Some(name) = tls_name.and_then(|name| name.to_owned().try_into().ok()) {
-        https = https.with_server_name_resolver(FixedServerNameResolver::new(name));
-    }
-    https.enable_http1().wrap_connector(connector)
-}
-
 #[cfg(test)]
 mod tests {
+    use super::connection::Reach;
     use super::*;
+
+    #[test]
+    fn a_response_keeps_trailer_and_with_101_upgrade() {
+        let lines = [("connection", "upgrade"), ("upgrade", "tcp"), ("trailer", "a"), ("trailer", "b")];
+        let headers: HeaderMap = lines
+            .into_iter()
+            .map(|(name, value)| (HeaderName::from_static(name), fields::value(value.to_owned())))
+            .collect();
+        for (status, has_upgrade) in [(StatusCode::OK, false), (StatusCode::SWITCHING_PROTOCOLS, true)] {
+            let cleaned = clean(status, headers.clone());
+            assert_eq!(fields::joined(&cleaned, header::TRAILER, b","), b"a,b");
+            assert_eq!(cleaned.contains_key(header::UPGRADE), has_upgrade);
+            assert!(!cleaned.contains_key(header::CONNECTION));
+        }
+    }
 
     #[tokio::test]
     async fn a_pool_of_connections_is_replaced_at_its_maximum_age() {
         let origins = OriginClient::new(FairLimiter::new(64));
-        let first = origins.client(None, Reach::Any).await.unwrap();
-        assert!(Arc::ptr_eq(&first, &origins.client(None, Reach::Any).await.unwrap()));
+        let first = origins.client(PoolKey::plain(Reach::Any)).await.unwrap();
+        assert!(Arc::ptr_eq(&first, &origins.client(PoolKey::plain(Reach::Any)).await.unwrap()));
         tokio::time::pause();
         tokio::time::advance(POOL_AGE).await;
-        assert!(!Arc::ptr_eq(&first, &origins.client(None, Reach::Any).await.unwrap()));
+        assert!(!Arc::ptr_eq(&first, &origins.client(PoolKey::plain(Reach::Any)).await.unwrap()));
     }
 }

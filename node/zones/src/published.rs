@@ -128,6 +128,7 @@ mod tests {
             ("http://127.0.0.1:2283", &plain, false),
             ("http://[fd00::7]", &plain, false),
             ("http://nas", &plain, false),
+            ("unix:/run/app.example.org", &plain, false),
             ("http://nas.local", &plain, false),
         ] {
             let zone = Zone::new("a.example", origin, None, false).unwrap();
@@ -140,6 +141,7 @@ mod tests {
     fn a_record_cannot_name_a_private_origin_or_use_files_and_credentials_of_this_node() {
         for (origin, options, has_origin) in [
             ("http://192.168.1.1", json!({}), false),
+            ("unix:/run/app.example.org", json!({}), false),
             ("http://1.1.1.1", json!({"s3": true}), false),
             (
                 "http://1.1.1.1",

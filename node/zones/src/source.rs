@@ -1,6 +1,7 @@
 //! The kinds of origins. A new kind is a variant here, and its way to send a request in `origin`.
 
 use http::{Method, StatusCode, Uri};
+use pop_config::internal::socket_path;
 use pop_config::{Zone, ZonePolicy};
 
 use crate::key::without_query;
@@ -72,6 +73,7 @@ impl Source {
         let rest = target.strip_prefix(base)?;
         match self {
             Self::Http => {
+                let origin = web_url(origin);
                 let has_folder = !location::split_origin(origin).path.is_empty();
                 if has_folder && segments::ambiguity(without_query(rest)) == Ambiguity::Parent {
                     return None;
@@ -82,4 +84,9 @@ impl Source {
             Self::Mirror(mirror) => mirror.url_at(origin, target)?.parse().ok(),
         }
     }
+}
+
+/// Returns the URL by which an origin knows itself. One behind a Unix socket is `localhost`.
+pub(crate) fn web_url(origin: &str) -> &str {
+    if socket_path(origin).is_some() { "http://localhost" } else { origin }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
-use http::{HeaderMap, Method, Uri};
-use pop_config::internal::{matches_wildcard, read_request_headers, without_origins};
+use http::{HeaderMap, HeaderName, Method, Uri};
+use pop_config::internal::{matches_wildcard, parse_fingerprint, read_request_headers, without_origins};
 use pop_config::{Zone, ZonePolicy};
 use pop_dag::hash::sha256;
 use pop_gateway::internal::{HostCounters, SecretFile};
@@ -44,6 +44,9 @@ pub(crate) struct ActiveZone {
     pub(crate) source: Source,
     pub(crate) behaviour: Behaviour,
     pub(crate) host: OriginHost,
+    /// The fingerprints of the only certificates that the origins may have.
+    pub(crate) pins: Vec<[u8; 32]>,
+    pub(crate) client_address_header: Option<HeaderName>,
     /// How long an origin may be silent, if the zone has a policy.
     pub(crate) timeout: Option<Duration>,
     pub(crate) rules: PathRules,
@@ -96,6 +99,13 @@ impl ActiveZone {
             state: Arc::new(ZoneState::new(origins.len())),
             origins,
             host: if policy.keeps_host() { OriginHost::Visitor } else { fixed },
+            // An invalid fingerprint matches no certificate, instead of leaving the decision to the authorities.
+            pins: policy
+                .pinned_certificates
+                .iter()
+                .map(|pin| parse_fingerprint(pin).unwrap_or_default())
+                .collect(),
+            client_address_header: policy.client_address_header.as_ref().and_then(|name| name.parse().ok()),
             timeout,
             rules: PathRules::new(&common),
             behaviour: Behaviour::new(&config, &policy, &source),
@@ -126,9 +136,17 @@ impl ActiveZone {
     fn has_origins_of(&self, other: &Self) -> bool {
         self.origins == other.origins
             && self.host == other.host
+            && self.pins == other.pins
+            && self.policy.http2 == other.policy.http2
+            && self.is_checked() == other.is_checked()
             && self.is_remote() == other.is_remote()
             && (!self.is_remote() || self.holders == other.holders)
             && std::mem::discriminant(&self.source) == std::mem::discriminant(&other.source)
+    }
+
+    /// Returns whether the origins are checked, and a read goes on to the next one after 502, 503 or 504.
+    pub(crate) fn is_checked(&self) -> bool {
+        self.origins.len() > 1 && (self.policy.balance || self.policy.health_path.is_some())
     }
 
     pub(crate) const fn is_remote(&self) -> bool {

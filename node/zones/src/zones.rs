@@ -1,6 +1,7 @@
 //! The handle to the zones of a node, and their background task.
 
 mod activation;
+mod checks;
 pub(crate) mod buckets;
 pub(crate) mod cluster;
 pub(crate) mod registries;
@@ -301,9 +302,17 @@ impl Zones {
         total
     }
 
-    /// Writes responses to the store until [`Self::close`]. Without it, misses soon wait. Cancel safe.
+    /// Writes responses to the store, and checks origins, until [`Self::close`]. Without it, misses soon wait. Cancel safe.
     pub async fn run(&self) {
         let mut commits = self.commits.lock().await;
+        tokio::select! {
+            biased;
+            () = self.write_until_closed(&mut commits) => {}
+            () = self.check_origins_when_due() => {}
+        }
+    }
+
+    async fn write_until_closed(&self, commits: &mut mpsc::Receiver<Commit>) {
         let mut flushes = interval_at(Instant::now() + FLUSH_INTERVAL, FLUSH_INTERVAL);
         flushes.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut sweeps = std::pin::pin!(self.sweep_when_due());

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::net::IpAddr;
+use std::path::Path;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use http::Uri;
@@ -14,7 +15,7 @@ use pop_limiter::internal::is_loopback_host;
 use pop_limiter::{Meter, RemoteEndpoint, ShapedStream, Shaper, is_public_address};
 use pop_platform::internal::SocketPurpose;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt, TokioAsyncReadCompatExt};
 use tokio_util::either::Either;
 use tower::util::BoxCloneSyncService;
@@ -23,17 +24,22 @@ use tower::{BoxError, ServiceExt};
 use crate::zone::ActiveZone;
 
 /// The deadline for a TCP connection.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) type Connector = BoxCloneSyncService<Uri, TokioIo<OriginConnection>, BoxError>;
 
-/// A TCP connection to an origin. It lies below TLS and HTTP, so their overhead and their buffers count too.
+type MeteredStream = Compat<ShapedStream<Compat<TcpStream>>>;
+
+/// A connection to an origin. It lies below TLS and HTTP, so their overhead and their buffers count too.
 pub(super) struct OriginConnection {
-    stream: Either<TcpStream, Compat<ShapedStream<Compat<TcpStream>>>>,
+    stream: Either<Either<TcpStream, UnixStream>, MeteredStream>,
     /// `None` for an origin on this machine.
     meter: Option<Meter>,
-    /// The narrowest reach that includes the server's address. Each response has it as an extension.
+    /// The narrowest reach that includes the server's address.
     reach: Reach,
+    /// Whether a write has found the connection reset. The system reports that only once.
+    is_reset: bool,
+    has_read_all: bool,
 }
 
 /// The addresses to which connections may lead. Each variant includes the earlier ones.
@@ -95,11 +101,31 @@ pub(super) fn connector(shaper: Shaper, reach: Reach) -> Connector {
             let reach = Reach::needed_for(socket.peer_addr()?.ip());
             let stream = match meter.clone() {
                 Some(meter) => Either::Right(ShapedStream::new(socket.compat(), meter).compat()),
-                None => Either::Left(socket),
+                None => Either::Left(Either::Left(socket)),
             };
-            Ok(TokioIo::new(OriginConnection { stream, meter, reach }))
+            Ok(TokioIo::new(OriginConnection { stream, meter, reach, is_reset: false, has_read_all: false }))
         }
     }))
+}
+
+/// Connects to a Unix socket, whose traffic is not counted. Cancel safe.
+///
+/// # Errors
+/// The zone is not in the settings of this node, or this process listens on the socket. Its control API trusts its own
+/// user, and comparing paths would miss links and mounts.
+pub(super) async fn connect_unix(path: &Path, reach: Reach) -> io::Result<OriginConnection> {
+    let refuse = |why: &'static str| Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+    if reach != Reach::Any {
+        return refuse("the socket is not in the settings of this node");
+    }
+    SocketPurpose::Outgoing.admit_next()?;
+    let socket = UnixStream::connect(path).await?;
+    SocketPurpose::Outgoing.admit(&socket)?;
+    if socket.peer_cred()?.pid().is_none_or(|pid| pid.unsigned_abs() == std::process::id()) {
+        return refuse("the socket belongs to this node, so it cannot be an origin");
+    }
+    let stream = Either::Left(Either::Right(socket));
+    Ok(OriginConnection { stream, meter: None, reach: Reach::Loopback, is_reset: false, has_read_all: false })
 }
 
 /// Returns a URL with an address of the host of another, so that no second lookup can have another result.
@@ -144,17 +170,31 @@ impl AsyncRead for OriginConnection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        let room = buffer.remaining();
+        let result = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
+        let is_end = room > 0 && buffer.remaining() == room;
+        self.has_read_all |= is_end;
+        // A body without a length would look complete.
+        if is_end && self.is_reset {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        Poll::Ready(result)
     }
 }
 
 impl AsyncWrite for OriginConnection {
+    /// Discards the bytes for an origin that has closed, until all that it has sent is read. Otherwise, the error of a write
+    /// could hide the 413 with which it has refused an upload.
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, buffer)
+        let result = ready!(Pin::new(&mut self.stream).poll_write(context, buffer));
+        let kind = result.as_ref().err().map(io::Error::kind);
+        self.is_reset |= kind == Some(io::ErrorKind::ConnectionReset);
+        let is_closed = matches!(kind, Some(io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset));
+        Poll::Ready(if is_closed && !self.has_read_all { Ok(buffer.len()) } else { result })
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -13,10 +13,11 @@ use hyper::body::{Body as HttpBody, Frame};
 use parking_lot::Mutex;
 use pop_gateway::hosts::Body;
 use pop_rpc::OriginCause;
-use rustls::CertificateError;
 use tokio::time::{Instant, timeout_at};
 
-use super::pool::{ConnectionPool, SendError};
+use super::dialer::SendError;
+use super::pool::ConnectionPool;
+use super::tls::RefusedCertificate;
 use crate::failure::Failure;
 
 /// The body of a request. Clones share it, so it is still there if a connection could not be opened.
@@ -127,11 +128,11 @@ pub(super) async fn exchange(
     silence: Duration,
 ) -> Result<Response<Body>, NoResponse> {
     body.restart();
-    let send = || client.send(head().map(|()| Body::new(body.clone())));
+    let send = |may_repeat| client.send(head().map(|()| Body::new(body.clone())), may_repeat);
     let mut response = Box::pin(async {
-        match send().await {
+        match send(may_repeat).await {
             // The origin may have closed a connection of the pool while the request was on its way.
-            Err(error) if may_repeat && !error.is_connect() => send().await,
+            Err(error) if may_repeat && !error.is_unsent => send(false).await,
             result => result,
         }
     });
@@ -142,20 +143,11 @@ pub(super) async fn exchange(
     loop {
         let since = body.active();
         return match timeout_at(since + silence, &mut response).await {
-            Ok(Ok(response)) if is_final(response.status()) => Ok(response.map(Body::new)),
+            Ok(Ok(response)) if is_final(response.status()) => Ok(response),
             Ok(Ok(response)) => {
                 Err(NoResponse::new(OriginCause::Other, format!("unexpected status {}", response.status())))
             }
-            Ok(Err(error)) => Err(NoResponse {
-                failure: to_failure(&error),
-                cause: if is_untrusted(error.reason()) {
-                    OriginCause::UntrustedCertificate
-                } else {
-                    OriginCause::Unreachable
-                },
-                message: pop_task::error_chain(error.reason()),
-                is_unsent: error.is_connect(),
-            }),
+            Ok(Err(error)) => Err(to_no_response(&error)),
             Err(_) if body.active() == since => {
                 let message = format!("no response within {} s", silence.as_secs());
                 Err(NoResponse {
@@ -168,36 +160,17 @@ pub(super) async fn exchange(
     }
 }
 
-fn to_failure(error: &SendError) -> Failure {
-    let mut sources = std::iter::successors(Some(error.reason()), |&error| error.source());
-    match sources.find_map(|source| source.downcast_ref().map(io::Error::kind)) {
+fn to_no_response(error: &SendError) -> NoResponse {
+    let reason: &(dyn Error + 'static) = &*error.reason;
+    let mut sources = std::iter::successors(Some(reason), |&error| error.source());
+    let failure = match sources.find_map(|source| source.downcast_ref().map(io::Error::kind)) {
         Some(io::ErrorKind::TimedOut) => Failure::TimedOut,
         Some(io::ErrorKind::QuotaExceeded) => Failure::TrafficCap,
         _ => Failure::Unreachable,
-    }
-}
-
-/// Returns whether TLS has failed because no trusted authority has issued the certificate.
-fn is_untrusted(error: &(dyn Error + 'static)) -> bool {
-    // The `source` of an I/O error skips the error that it wraps.
-    if let Some(wrapped) = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
-        return is_untrusted(wrapped);
-    }
-    let tls = error.downcast_ref::<rustls::Error>();
-    matches!(tls, Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)))
-        || error.source().is_some_and(is_untrusted)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_unknown_issuer_is_recognised_by_its_type_and_not_by_its_words() {
-        // The connector wraps the error of the handshake in a second one.
-        let handshake = |error| io::Error::other(io::Error::other(rustls::Error::InvalidCertificate(error)));
-        assert!(is_untrusted(&handshake(CertificateError::UnknownIssuer)));
-        assert!(!is_untrusted(&handshake(CertificateError::Expired)));
-        assert!(!is_untrusted(&io::Error::other("UnknownIssuer")));
-    }
+    };
+    let described = match RefusedCertificate::find(reason) {
+        Some(refused) => NoResponse::new(OriginCause::UntrustedCertificate, refused.to_string()),
+        None => NoResponse::new(OriginCause::Unreachable, pop_task::error_chain(reason)),
+    };
+    NoResponse { failure, is_unsent: error.is_unsent, ..described }
 }

@@ -17,6 +17,7 @@ use url::Url;
 use super::OriginClient;
 use super::connection::Reach;
 use super::exchange::{NoResponse, RequestBody, exchange};
+use super::pool::PoolKey;
 use crate::mirror::{oci, text};
 use crate::zone::ActiveZone;
 
@@ -134,7 +135,7 @@ impl MirrorRequest {
                 url.as_str().parse().map_err(|_| NoResponse::of_mirror("the origin sent an invalid URL"))?;
             let client = self
                 .origins
-                .client(None, reach)
+                .client(PoolKey::plain(reach))
                 .await
                 .map_err(|failure| NoResponse::new(OriginCause::Other, failure.to_string()))?;
             let sent =

@@ -4,39 +4,46 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
-use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{Request, Response, Uri, header};
-use hyper::body::Incoming;
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use http::{Request, Response, header};
 use parking_lot::Mutex;
 use pop_gateway::hosts::Body;
+use pop_limiter::Shaper;
+use rustls::ClientConfig;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
-use tower::{BoxError, ServiceExt};
 
-use super::connection::Connector;
+use super::connection::Reach;
+use super::dialer::{Dialer, HttpVersion, OriginServer, SendError};
+use super::http1::{Http1Connection, IdleConnections, to_origin_form};
+use super::http2::Http2Connections;
 use crate::fair_limiter::FairLimiter;
 use crate::login::{self, Login, LoginId};
-use crate::rules::fields;
+use crate::zone::{ActiveZone, OriginHost};
 
-/// How long an unused connection is kept.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request waits for the previous response on the connection of its login. With HTTP/2, that may not end soon.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
-/// The size of the read buffer of a connection, which also limits the head of a response.
-const BUFFER: usize = 64 << 10;
-/// The number of header lines of a response.
-const MAX_HEADERS: usize = 1000;
+/// How long the connection of a login is kept even if its origin announces less. A handshake needs the same connection.
+const MIN_LOGIN_TIME: Duration = Duration::from_millis(500);
 
-/// The connections that one connector opens.
+/// What zones must have in common to share connections.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct PoolKey {
+    /// The name for TLS instead of that in the URL.
+    tls_name: Option<String>,
+    reach: Reach,
+    /// The fingerprints of the only certificates that are accepted. Without any, the authorities decide.
+    pub(super) pins: Vec<[u8; 32]>,
+    is_http2: bool,
+}
+
+/// The connections for one [`PoolKey`].
 pub(super) struct ConnectionPool {
-    shared: Client<HttpsConnector<Connector>, Body>,
-    connector: HttpsConnector<Connector>,
+    key: PoolKey,
+    /// It opens the connections for HTTP/1.1, which upgrades and logins need in every pool.
+    dialer: Dialer,
+    idle: Arc<IdleConnections>,
+    http2: Option<Http2Connections>,
     logins: Arc<LoginConnections>,
 }
 
@@ -49,94 +56,97 @@ pub(super) struct LoginConnections {
 
 /// A connection that waits for the next request of its login. Dropping it closes the connection after its response.
 struct KeptConnection {
-    server: Server,
+    server: OriginServer,
+    pool: PoolKey,
     since: Instant,
     wanted: oneshot::Sender<()>,
-    task: JoinHandle<Option<SendRequest<Body>>>,
+    task: JoinHandle<Option<Http1Connection>>,
 }
 
-/// The other end of a connection.
-#[derive(PartialEq, Eq)]
-struct Server {
-    scheme: Option<Scheme>,
-    authority: Option<Authority>,
-}
+impl PoolKey {
+    /// Returns the key for HTTP/1.1 to servers whose certificates are valid for the names in their URLs.
+    pub(super) const fn plain(reach: Reach) -> Self {
+        Self { tls_name: None, reach, pins: Vec::new(), is_http2: false }
+    }
 
-/// The reason why a request got no response.
-#[derive(Debug, thiserror::Error)]
-#[error("cannot send the request")]
-pub(super) enum SendError {
-    Shared(#[from] hyper_util::client::legacy::Error),
-    Connect(#[source] BoxError),
-    Exchange(#[from] hyper::Error),
+    /// Returns the key for the origins of a zone, and the host that a client has asked for.
+    pub(super) fn of(zone: &ActiveZone, visited: Option<&str>) -> Self {
+        let tls_name = match &zone.host {
+            OriginHost::Own => None,
+            OriginHost::Visitor => visited,
+            OriginHost::Fixed(name) => Some(name.as_str()),
+        };
+        let has_tls = zone.origins.iter().any(|origin| origin.starts_with("https"));
+        Self {
+            tls_name: tls_name.filter(|_| has_tls).map(str::to_owned),
+            reach: Reach::of(zone),
+            pins: zone.pins.clone(),
+            is_http2: zone.policy.http2,
+        }
+    }
 }
 
 impl ConnectionPool {
     pub(super) fn new(
-        connector: HttpsConnector<Connector>,
+        key: PoolKey,
+        shaper: &Shaper,
+        tls: &ClientConfig,
         max_idle: usize,
         logins: Arc<LoginConnections>,
     ) -> Self {
-        let shared = Client::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            .pool_max_idle_per_host(max_idle)
-            .http1_max_buf_size(BUFFER)
-            .http1_max_headers(MAX_HEADERS)
-            // A proxy repairs these two forms (RFC 9112 §5.1 and §5.2).
-            .http1_allow_spaces_after_header_name_in_responses(true)
-            .http1_allow_obsolete_multiline_headers_in_responses(true)
-            .build(connector.clone());
-        Self { shared, connector, logins }
+        let dial =
+            |protocol| Dialer::new(shaper.clone(), key.reach, tls.clone(), key.tls_name.as_deref(), protocol);
+        let dialer = dial(HttpVersion::Http1);
+        let http2 = key.is_http2.then(|| Http2Connections::new(dial(HttpVersion::Http2)));
+        Self { key, dialer, idle: Arc::new(IdleConnections::new(max_idle)), http2, logins }
     }
 
-    /// Sends a request. One that can log in a connection but belongs to no [`Login`] gets a connection for this one use. If
-    /// the future is dropped, the connection is closed.
-    pub(super) async fn send(&self, request: Request<Body>) -> Result<Response<Incoming>, SendError> {
-        let login = request.extensions().get::<Login>().cloned();
-        if login.is_none() && !login::has_credential(request.headers()) {
-            return Ok(self.shared.request(request).await?);
-        }
-        Box::pin(self.send_unshared(request, login)).await
-    }
-
-    async fn send_unshared(
+    /// Sends a request, on a further connection if a kept one has closed before it was written. One that can log in a
+    /// connection but belongs to no [`Login`] gets a connection for this one use. If the future is dropped, the connection
+    /// is closed, or with HTTP/2 the stream.
+    pub(super) async fn send(
         &self,
         request: Request<Body>,
-        login: Option<Login>,
-    ) -> Result<Response<Incoming>, SendError> {
-        let url = request.uri().clone();
-        let server = Server { scheme: url.scheme().cloned(), authority: url.authority().cloned() };
-        let kept = match &login {
-            Some(login) => self.logins.take(login.id, &server).await,
-            None => None,
-        };
-        let mut connection = match kept {
-            Some(connection) => connection,
-            None => self.connect(url).await.map_err(SendError::Connect)?,
-        };
-        let response = connection.send_request(to_origin_form(request)).await?;
-        if let Some(login) = login {
-            self.logins.keep(login, server, connection);
+        may_repeat: bool,
+    ) -> Result<Response<Body>, SendError> {
+        let login = request.extensions().get::<Login>().cloned();
+        let is_shared = login.is_none() && !login::has_credential(request.headers());
+        let is_upgrade = request.headers().contains_key(header::UPGRADE);
+        if let Some(http2) = self.http2.as_ref().filter(|_| is_shared && !is_upgrade) {
+            return Box::pin(http2.send(request)).await;
         }
-        Ok(response)
-    }
-
-    async fn connect(&self, url: Uri) -> Result<SendRequest<Body>, BoxError> {
-        // Boxed, because the compiler cannot prove otherwise that the future is `Send`.
-        let stream = FutureExt::boxed(self.connector.clone().oneshot(url));
-        let stream = stream.await?;
-        let (mut connection, driver) = http1::Builder::new()
-            .max_buf_size(BUFFER)
-            .max_headers(MAX_HEADERS)
-            .allow_spaces_after_header_name_in_responses(true)
-            .allow_obsolete_multiline_headers_in_responses(true)
-            .handshake(stream)
-            .await?;
-        // The task ends with the connection, like those of the shared ones.
-        tokio::spawn(driver.with_upgrades());
-        connection.ready().await?;
-        Ok(connection)
+        let server = OriginServer::of(&request);
+        let mut request = to_origin_form(request, &server);
+        loop {
+            let kept = match &login {
+                Some(login) => Box::pin(self.logins.take(login.id, &server, &self.key)).await,
+                None if is_shared => self.idle.take(&server, may_repeat),
+                None => None,
+            };
+            let is_new = kept.is_none();
+            let mut connection = match kept {
+                Some(connection) => connection,
+                None => Box::pin(Http1Connection::open(&self.dialer, &server)).await?,
+            };
+            let sent = connection.sender.try_send_request(request).await;
+            let mut error = match sent {
+                Ok(response) => {
+                    let response = connection.on_response(response);
+                    match login {
+                        Some(login) => self.logins.keep(login, server, self.key.clone(), connection),
+                        None if is_shared => self.idle.keep(server, connection),
+                        None => {}
+                    }
+                    return Ok(response);
+                }
+                Err(error) => error,
+            };
+            request = match error.take_message() {
+                Some(_) if is_new => return Err(SendError::unsent(error.into_error())),
+                Some(unsent) => unsent,
+                None => return Err(SendError::sent(error.into_error())),
+            };
+        }
     }
 }
 
@@ -146,22 +156,24 @@ impl LoginConnections {
     }
 
     /// Returns the connection of a login if it leads to this server, and can take a request.
-    async fn take(&self, login: LoginId, server: &Server) -> Option<SendRequest<Body>> {
-        let kept = self.kept.lock().remove(&login).filter(|kept| kept.server == *server)?;
+    async fn take(&self, login: LoginId, server: &OriginServer, pool: &PoolKey) -> Option<Http1Connection> {
+        let kept =
+            self.kept.lock().remove(&login).filter(|kept| kept.server == *server && kept.pool == *pool)?;
         kept.wanted.send(()).ok()?;
         let mut connection = kept.task.await.ok()??;
-        timeout(BUSY_TIMEOUT, connection.ready()).await.ok()?.ok()?;
+        timeout(BUSY_TIMEOUT, connection.sender.ready()).await.ok()?.ok()?;
         Some(connection)
     }
 
     /// Keeps a connection until it is taken, is closed, stays unused after its response, or its client leaves.
-    fn keep(&self, login: Login, server: Server, mut connection: SendRequest<Body>) {
+    fn keep(&self, login: Login, server: OriginServer, pool: PoolKey, mut connection: Http1Connection) {
         let Login { id, ended } = login;
         let (wanted, taken) = oneshot::channel();
+        let idle_timeout = connection.idle_timeout().max(MIN_LOGIN_TIME);
         let task = tokio::spawn(async move {
             let expired = async {
-                if connection.ready().await.is_ok() {
-                    sleep(IDLE_TIMEOUT).await;
+                if connection.sender.ready().await.is_ok() {
+                    sleep(idle_timeout).await;
                 }
             };
             let is_taken = tokio::select! {
@@ -182,38 +194,6 @@ impl LoginConnections {
         {
             all.remove(&oldest);
         }
-        all.insert(id, KeptConnection { server, since: Instant::now(), wanted, task });
+        all.insert(id, KeptConnection { server, pool, since: Instant::now(), wanted, task });
     }
-}
-
-impl SendError {
-    /// Returns whether no connection could be opened.
-    pub(super) fn is_connect(&self) -> bool {
-        match self {
-            Self::Shared(error) => error.is_connect(),
-            Self::Connect(_) => true,
-            Self::Exchange(_) => false,
-        }
-    }
-
-    /// Returns the cause, without the outer message "client error", which reads like a fault of the visitor.
-    pub(super) fn reason(&self) -> &(dyn std::error::Error + 'static) {
-        match self {
-            Self::Shared(error) => std::error::Error::source(error).unwrap_or(error),
-            Self::Connect(error) => &**error,
-            Self::Exchange(error) => error,
-        }
-    }
-}
-
-/// Moves the host of a request from its URL to `Host`, unless it has that header (RFC 9112 §3.2.1).
-fn to_origin_form(mut request: Request<Body>) -> Request<Body> {
-    let url = std::mem::take(request.uri_mut());
-    let usual = if url.scheme() == Some(&Scheme::HTTPS) { 443 } else { 80 };
-    let port =
-        url.port_u16().filter(|port| *port != usual).map(|port| format!(":{port}")).unwrap_or_default();
-    let host = fields::value(format!("{}{port}", url.host().unwrap_or_default()));
-    request.headers_mut().entry(header::HOST).or_insert(host);
-    *request.uri_mut() = url.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/")).into();
-    request
 }

@@ -88,6 +88,22 @@ pub(crate) fn remove_hop_by_hop(headers: &mut HeaderMap, is_unwanted: impl Fn(&s
     }
 }
 
+/// The same, but the fields in `kept` stay.
+pub(crate) fn remove_hop_by_hop_except(
+    headers: &mut HeaderMap,
+    kept: &[HeaderName],
+    is_unwanted: impl Fn(&str) -> bool,
+) {
+    let mut lines = Vec::new();
+    for name in kept {
+        lines.extend(headers.get_all(name).iter().map(|value| (name, value.clone())));
+    }
+    remove_hop_by_hop(headers, is_unwanted);
+    for (name, value) in lines {
+        headers.append(name, value);
+    }
+}
+
 /// Converts a text that this crate has made from visible ASCII characters to the value of a field.
 pub(crate) fn value(text: String) -> HeaderValue {
     HeaderValue::try_from(text).expect("the text has no control characters")

@@ -1,0 +1,101 @@
+//! The active checks that take the origins of a zone out of its order, and back in.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use http::{HeaderMap, HeaderValue, Request, Uri, header};
+use pop_gateway::hosts::Body;
+use pop_rpc::OriginCause;
+
+use super::exchange::{NoResponse, RequestBody, exchange};
+use super::pool::{ConnectionPool, PoolKey};
+use super::{OriginClient, for_origin, report};
+use crate::failure::Failure;
+use crate::rules::fields::FORWARDED_HOST;
+use crate::rules::location::split_origin;
+use crate::source::web_url;
+use crate::zone::{ActiveZone, OriginHost};
+
+/// How long a check waits for the head of a response.
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Checks all origins of a zone at once, and names those that fail in its last error. Cancel safe.
+pub(crate) async fn check_origins(origins: Arc<OriginClient>, zone: Arc<ActiveZone>) {
+    let name = zone.config.name().trim_start_matches("*.");
+    // A fault of this node says nothing about the origins.
+    let Ok(client) = origins.client(PoolKey::of(&zone, Some(name))).await else { return };
+    let Ok(own_headers) = zone.request_headers().await else { return };
+    let head = check_request(&zone, name, own_headers);
+    let mut checks = Vec::new();
+    for (index, origin) in zone.origins.iter().enumerate() {
+        checks.push(check_and_record(&client, &zone, index, origin, &head));
+    }
+    let errors: Vec<NoResponse> = join_all(checks).await.into_iter().flatten().collect();
+    if let Some(first) = errors.first() {
+        let messages: Vec<_> = errors.iter().map(|error| error.message.as_str()).collect();
+        report(&zone, first.cause, messages.join("; "));
+    } else if zone.state.failover.lock().are_all_healthy() {
+        // A check does not show that a bucket or a mirror is usable.
+        zone.state.last_error.lock().take_if(|error| {
+            matches!(error.cause, OriginCause::Unreachable | OriginCause::UntrustedCertificate)
+        });
+    }
+}
+
+fn check_request(zone: &ActiveZone, name: &str, own_headers: HeaderMap) -> Request<()> {
+    let mut head = Request::new(());
+    let headers = head.headers_mut();
+    let agent = concat!("pop/", env!("CARGO_PKG_VERSION"), " (health check)");
+    headers.insert(header::USER_AGENT, HeaderValue::from_static(agent));
+    if zone.host == OriginHost::Visitor {
+        headers.extend(HeaderValue::from_str(name).ok().map(|name| (FORWARDED_HOST, name)));
+    }
+    headers.extend(own_headers);
+    head
+}
+
+/// Records the result at once, so that it does not wait for a silent origin. Returns the error of one that is out.
+async fn check_and_record(
+    client: &ConnectionPool,
+    zone: &ActiveZone,
+    index: usize,
+    origin: &str,
+    head: &Request<()>,
+) -> Option<NoResponse> {
+    let error = check(client, zone, origin, head).await.err();
+    if error.as_ref().is_some_and(|error| error.failure == Failure::TrafficCap) {
+        return None;
+    }
+    zone.state.failover.lock().record_check(index, error.is_none());
+    error.map(|error| NoResponse { message: format!("{origin} is out: {}", error.message), ..error })
+}
+
+async fn check(
+    client: &ConnectionPool,
+    zone: &ActiveZone,
+    origin: &str,
+    head: &Request<()>,
+) -> Result<(), NoResponse> {
+    let health_path = zone.policy.health_path.as_deref();
+    let url = check_url(origin, health_path)
+        .ok_or_else(|| NoResponse::new(OriginCause::Other, "the health path is invalid"))?;
+    let head = for_origin(zone, head, origin, url);
+    let body = RequestBody::new(Body::empty());
+    let status = exchange(client, || head.clone(), &body, true, TIMEOUT).await?.status();
+    let first_error = if health_path.is_some() { 400 } else { 500 };
+    if status.as_u16() < first_error {
+        return Ok(());
+    }
+    Err(NoResponse::new(OriginCause::Unreachable, format!("{} answers {status}", head.uri().path())))
+}
+
+/// Returns the URL of a check. A health path replaces the path of the origin.
+fn check_url(origin: &str, health_path: Option<&str>) -> Option<Uri> {
+    let origin = web_url(origin);
+    let url = match health_path {
+        Some(path) => format!("{}{path}", origin.strip_suffix(split_origin(origin).path)?),
+        None => format!("{origin}/"),
+    };
+    url.parse().ok()
+}

@@ -1,0 +1,143 @@
+//! The server that a request is for, and new connections to it.
+
+use std::error::Error;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use http::uri::{Authority, Parts, PathAndQuery, Scheme};
+use http::{Extensions, HeaderValue, Request, Uri};
+use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder, MaybeHttpsStream};
+use hyper_util::client::legacy::connect::Connection;
+use hyper_util::rt::TokioIo;
+use pop_limiter::Shaper;
+use rustls::ClientConfig;
+use tower::{BoxError, ServiceExt};
+
+use super::connection::{Connector, OriginConnection, Reach, connect_unix, connector};
+use crate::rules::fields;
+
+/// An extension of a request that goes to this socket instead of the host in its URL. No URL, and so no redirect, can
+/// name a socket.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct UnixSocket(pub(super) PathBuf);
+
+/// The other end of a connection.
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub(super) struct OriginServer {
+    scheme: Option<Scheme>,
+    authority: Option<Authority>,
+    socket: Option<UnixSocket>,
+}
+
+/// The protocol that a connection is opened for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum HttpVersion {
+    Http1,
+    Http2,
+}
+
+/// The way in which the connections of one pool are opened.
+#[derive(Clone)]
+pub(super) struct Dialer {
+    connector: HttpsConnector<Connector>,
+    reach: Reach,
+    protocol: HttpVersion,
+}
+
+/// A connection on which no HTTP was sent yet.
+pub(super) struct Dialed {
+    pub(super) stream: MaybeHttpsStream<TokioIo<OriginConnection>>,
+    /// The narrowest reach that includes the server's address. Each response has it as an extension.
+    pub(super) reach: Reach,
+}
+
+/// The reason why a request got no response.
+#[derive(Clone)]
+pub(super) struct SendError {
+    pub(super) reason: Arc<dyn Error + Send + Sync>,
+    /// Whether the origin cannot have got any of the request.
+    pub(super) is_unsent: bool,
+}
+
+impl OriginServer {
+    pub(super) fn of<B>(request: &Request<B>) -> Self {
+        Self {
+            scheme: request.uri().scheme().cloned(),
+            authority: request.uri().authority().cloned(),
+            socket: request.extensions().get().cloned(),
+        }
+    }
+
+    /// Returns the value for `Host` if the zone chooses none.
+    pub(super) fn host(&self) -> HeaderValue {
+        let usual = if self.is_https() { 443 } else { 80 };
+        let port = self.authority.as_ref().and_then(Authority::port_u16).filter(|port| *port != usual);
+        let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+        fields::value(format!("{}{port}", self.authority.as_ref().map_or("", Authority::host)))
+    }
+
+    fn is_https(&self) -> bool {
+        self.scheme == Some(Scheme::HTTPS)
+    }
+}
+
+impl Dialer {
+    /// Creates a dialer that uses `tls_name` for TLS instead of the name in a URL.
+    pub(super) fn new(
+        shaper: Shaper,
+        reach: Reach,
+        tls: ClientConfig,
+        tls_name: Option<&str>,
+        protocol: HttpVersion,
+    ) -> Self {
+        let mut https = HttpsConnectorBuilder::new().with_tls_config(tls).https_or_http();
+        if let Some(name) = tls_name.and_then(|name| name.to_owned().try_into().ok()) {
+            https = https.with_server_name_resolver(FixedServerNameResolver::new(name));
+        }
+        let tcp = connector(shaper, reach);
+        let connector = match protocol {
+            HttpVersion::Http1 => https.enable_http1().wrap_connector(tcp),
+            HttpVersion::Http2 => https.enable_http2().wrap_connector(tcp),
+        };
+        Self { connector, reach, protocol }
+    }
+
+    /// Opens a connection. Cancel safe.
+    pub(super) async fn dial(&self, server: &OriginServer) -> Result<Dialed, SendError> {
+        let stream = if let Some(UnixSocket(path)) = &server.socket {
+            let connection = connect_unix(path, self.reach).await.map_err(SendError::unsent)?;
+            MaybeHttpsStream::Http(TokioIo::new(connection))
+        } else {
+            let mut url = Parts::default();
+            url.scheme.clone_from(&server.scheme);
+            url.authority.clone_from(&server.authority);
+            url.path_and_query = Some(PathAndQuery::from_static("/"));
+            let url = Uri::from_parts(url).map_err(SendError::unsent)?;
+            // Boxed, because the compiler cannot prove otherwise that the future is `Send`.
+            let stream = FutureExt::boxed(self.connector.clone().oneshot(url));
+            stream.await.map_err(SendError::unsent)?
+        };
+        let connected = stream.connected();
+        if self.protocol == HttpVersion::Http2 && server.is_https() && !connected.is_negotiated_h2() {
+            return Err(SendError::unsent(io::Error::other("the origin does not offer HTTP/2")));
+        }
+        let mut extras = Extensions::new();
+        connected.get_extras(&mut extras);
+        Ok(Dialed { stream, reach: extras.get().copied().unwrap_or(Reach::Public) })
+    }
+}
+
+impl SendError {
+    /// Returns the error for a request of which nothing was written.
+    pub(super) fn unsent(reason: impl Into<BoxError>) -> Self {
+        let reason: BoxError = reason.into();
+        Self { reason: Arc::from(reason), is_unsent: true }
+    }
+
+    /// Returns the error for a request that the origin may have got.
+    pub(super) fn sent(reason: hyper::Error) -> Self {
+        Self { reason: Arc::new(reason), is_unsent: false }
+    }
+}

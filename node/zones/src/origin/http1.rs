@@ -1,0 +1,208 @@
+//! HTTP/1.1 connections to origins, and those among them that wait for a request.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use http::uri::PathAndQuery;
+use http::{HeaderMap, Request, Response, header};
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{Builder, SendRequest};
+use parking_lot::Mutex;
+use pop_gateway::hosts::Body;
+use tokio::time::{Instant, sleep};
+
+use super::connection::Reach;
+use super::dialer::{Dialed, Dialer, OriginServer, SendError};
+use crate::rules::fields;
+
+/// How long an unused connection is kept.
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long before the end of an announced timeout a connection gets its last request, which needs time to arrive.
+const MARGIN: Duration = Duration::from_secs(1);
+/// How long a connection is taken to stay open if the origin announces no timeout. gunicorn closes one after 2 s.
+const JUST_USED: Duration = Duration::from_secs(1);
+/// How often expired connections are closed.
+const EXPIRY_PERIOD: Duration = Duration::from_secs(1);
+/// The size of the read buffer of a connection, which also limits the head of a response.
+const BUFFER: usize = 64 << 10;
+/// The number of header lines of a response.
+const MAX_HEADERS: usize = 1000;
+
+/// An open connection. Dropping it closes the connection after its response.
+pub(super) struct Http1Connection {
+    pub(super) sender: SendRequest<Body>,
+    reach: Reach,
+    /// When the last response began. The origin's timer can start then, long before a slow client has read the body.
+    answered: Instant,
+    /// The timeout in `Keep-Alive` of the last response.
+    announced: Option<Duration>,
+}
+
+/// The connections that all clients share, between their requests.
+pub(super) struct IdleConnections {
+    /// The number of connections for each server. A further one closes the oldest.
+    limit: usize,
+    state: Mutex<IdleState>,
+}
+
+#[derive(Default)]
+struct IdleState {
+    /// The connections with the ends of their last responses, the oldest first.
+    by_server: HashMap<OriginServer, VecDeque<(Http1Connection, Instant)>>,
+    has_expiry_task: bool,
+}
+
+impl Http1Connection {
+    /// Opens a connection. Cancel safe.
+    pub(super) async fn open(dialer: &Dialer, server: &OriginServer) -> Result<Self, SendError> {
+        let Dialed { stream, reach } = dialer.dial(server).await?;
+        let (mut sender, driver) = Builder::new()
+            .max_buf_size(BUFFER)
+            .max_headers(MAX_HEADERS)
+            // A proxy repairs these two forms (RFC 9112 §5.1 and §5.2).
+            .allow_spaces_after_header_name_in_responses(true)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .handshake(stream)
+            .await
+            .map_err(SendError::unsent)?;
+        // The task ends with the connection.
+        tokio::spawn(driver.with_upgrades());
+        sender.ready().await.map_err(SendError::unsent)?;
+        Ok(Self { sender, reach, answered: Instant::now(), announced: None })
+    }
+
+    /// Notes the head of a response, and returns the response with its [`Reach`].
+    pub(super) fn on_response(&mut self, mut response: Response<Incoming>) -> Response<Body> {
+        self.answered = Instant::now();
+        self.announced = announced_timeout(response.headers());
+        response.extensions_mut().insert(self.reach);
+        response.map(Body::new)
+    }
+
+    /// Returns how long the connection may stay unused.
+    pub(super) fn idle_timeout(&self) -> Duration {
+        usable_time(self.announced, true)
+    }
+
+    fn has_expired(&self, idle_since: Instant, now: Instant) -> bool {
+        self.sender.is_closed() || now >= idle_since + self.idle_timeout()
+    }
+}
+
+impl IdleConnections {
+    pub(super) fn new(limit: usize) -> Self {
+        Self { limit, state: Mutex::default() }
+    }
+
+    /// Returns the newest connection to a server that is fit for a request. A request that cannot be repeated gets only
+    /// one that the origin is not about to close.
+    pub(super) fn take(&self, server: &OriginServer, may_repeat: bool) -> Option<Http1Connection> {
+        let now = Instant::now();
+        let mut state = self.state.lock();
+        let idle = state.by_server.get_mut(server)?;
+        let index = idle.iter().rposition(|(connection, since)| {
+            !connection.has_expired(*since, now)
+                && (may_repeat || now < connection.answered + usable_time(connection.announced, false))
+        })?;
+        idle.remove(index).map(|(connection, _)| connection)
+    }
+
+    /// Keeps a connection from the end of its response on.
+    pub(super) fn keep(self: &Arc<Self>, server: OriginServer, mut connection: Http1Connection) {
+        if connection.sender.is_ready() {
+            self.insert(server, connection);
+            return;
+        }
+        let idle = Arc::downgrade(self);
+        // The task ends with the response, whose reader has the deadline.
+        tokio::spawn(async move {
+            if connection.sender.ready().await.is_ok()
+                && let Some(idle) = idle.upgrade()
+            {
+                idle.insert(server, connection);
+            }
+        });
+    }
+
+    fn insert(self: &Arc<Self>, server: OriginServer, connection: Http1Connection) {
+        let mut state = self.state.lock();
+        let idle = state.by_server.entry(server).or_default();
+        idle.push_back((connection, Instant::now()));
+        if idle.len() > self.limit {
+            idle.pop_front();
+        }
+        if !std::mem::replace(&mut state.has_expiry_task, true) {
+            tokio::spawn(expire(Arc::downgrade(self)));
+        }
+    }
+
+    /// Closes the connections that have expired, and returns whether any are left.
+    fn close_expired(&self) -> bool {
+        let now = Instant::now();
+        let mut state = self.state.lock();
+        state.by_server.retain(|_, idle| {
+            idle.retain(|(connection, since)| !connection.has_expired(*since, now));
+            !idle.is_empty()
+        });
+        state.has_expiry_task = !state.by_server.is_empty();
+        state.has_expiry_task
+    }
+}
+
+/// Moves the host of a request from its URL to `Host`, unless it has that header (RFC 9112 §3.2.1).
+pub(super) fn to_origin_form(mut request: Request<Body>, server: &OriginServer) -> Request<Body> {
+    request.headers_mut().entry(header::HOST).or_insert_with(|| server.host());
+    let target = request.uri().path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/"));
+    *request.uri_mut() = target.into();
+    request
+}
+
+/// Closes expired connections until none is left, or the pool is dropped.
+async fn expire(idle: Weak<IdleConnections>) {
+    loop {
+        sleep(EXPIRY_PERIOD).await;
+        if !idle.upgrade().is_some_and(|idle| idle.close_expired()) {
+            return;
+        }
+    }
+}
+
+fn announced_timeout(headers: &HeaderMap) -> Option<Duration> {
+    fields::items(headers, "keep-alive").find_map(|item| {
+        let (name, seconds) = std::str::from_utf8(item).ok()?.split_once('=')?;
+        let seconds = fields::number(seconds.trim().trim_matches('"').as_bytes())?;
+        name.trim().eq_ignore_ascii_case("timeout").then_some(Duration::from_secs(seconds))
+    })
+}
+
+/// Returns how long after a response its connection gets further requests.
+fn usable_time(announced: Option<Duration>, may_repeat: bool) -> Duration {
+    match announced {
+        Some(timeout) => timeout.saturating_sub(MARGIN).min(IDLE_TIMEOUT),
+        None if may_repeat => IDLE_TIMEOUT,
+        None => JUST_USED,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_is_used_until_a_second_before_its_announced_timeout() {
+        for (value, for_read, for_change) in [
+            ("timeout=5", 4, 4),
+            ("max=100, Timeout = \"3\"", 2, 2),
+            ("timeout=0", 0, 0),
+            ("timeout=99999999999999999999999", 30, 30),
+            ("timeout=-1", 30, 1),
+            ("max=5", 30, 1),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert("keep-alive", value.parse().unwrap());
+            let seconds = |may_repeat| usable_time(announced_timeout(&headers), may_repeat).as_secs();
+            assert_eq!([seconds(true), seconds(false)], [for_read, for_change], "{value}");
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! HTTP/2 connections to origins. A request never waits for a stream, and an unread response holds up no other.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, WeakShared};
+use http::uri::Authority;
+use http::{HeaderValue, Request, Response, Uri, Version, header};
+use hyper::client::conn::http2::{Builder, SendRequest};
+use hyper_util::rt::TokioExecutor;
+use parking_lot::Mutex;
+use pop_gateway::hosts::Body;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep};
+
+use super::connection::{CONNECT_TIMEOUT, Reach};
+use super::dialer::{Dialed, Dialer, OriginServer, SendError};
+use super::guarded::guarded;
+use super::http1::IDLE_TIMEOUT;
+use crate::rules::fields;
+
+/// The number of streams of a connection, unless the origin allows fewer. A further one opens another connection.
+const MAX_STREAMS: u16 = 100;
+/// The bytes of one response that can wait in memory. At 50 ms to the origin, a stream reaches 10 MB/s.
+const STREAM_WINDOW: u32 = 512 << 10;
+/// The size of the head of a response, as for HTTP/1.1.
+const MAX_HEAD: u32 = 64 << 10;
+/// The number of connections that are tried for a request that none of them has written.
+const MAX_ATTEMPTS: usize = 4;
+/// The first and the longest pause between two looks for the settings of an origin. hyper does not signal their arrival.
+const SETTINGS_PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(16)];
+
+type Opening = BoxFuture<'static, Result<(), SendError>>;
+
+/// The connections of one pool. Clones share them.
+#[derive(Clone)]
+pub(super) struct Http2Connections {
+    dialer: Dialer,
+    by_server: Arc<Mutex<HashMap<OriginServer, ServerConnections>>>,
+}
+
+#[derive(Default)]
+struct ServerConnections {
+    open: Vec<Http2Connection>,
+    /// The next connection. All requests that find no free stream wait for it, and share its error.
+    opening: Option<WeakShared<Opening>>,
+}
+
+#[derive(Clone)]
+struct Http2Connection {
+    sender: SendRequest<Body>,
+    reach: Reach,
+    streams: Arc<Semaphore>,
+    /// Whether it has got a request since its task last looked.
+    was_used: Arc<AtomicBool>,
+}
+
+/// The result of a search for a free stream.
+enum StreamSearch {
+    Found(Http2Connection, OwnedSemaphorePermit),
+    Wait(Shared<Opening>),
+    /// The origin has closed a new connection before its first request.
+    Closed,
+}
+
+impl Http2Connections {
+    pub(super) fn new(dialer: Dialer) -> Self {
+        Self { dialer, by_server: Arc::default() }
+    }
+
+    /// Sends a request. If the future is dropped, the stream is reset.
+    pub(super) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, SendError> {
+        let server = OriginServer::of(&request);
+        let mut request = to_http2(request, &server)?;
+        for _ in 0..MAX_ATTEMPTS {
+            let (mut connection, permit) = self.acquire(&server).await?;
+            // A stream is open until both of its bodies have ended.
+            let permit = Arc::new(permit);
+            let guarded_request = request.map(|body| guarded(body, Arc::clone(&permit)));
+            match connection.sender.try_send_request(guarded_request).await {
+                Ok(mut response) => {
+                    *response.version_mut() = Version::HTTP_11;
+                    response.extensions_mut().insert(connection.reach);
+                    return Ok(response.map(|body| guarded(Body::new(body), permit)));
+                }
+                Err(mut error) => match error.take_message() {
+                    Some(unsent) => request = unsent,
+                    None => return Err(SendError::sent(error.into_error())),
+                },
+            }
+        }
+        Err(closed())
+    }
+
+    async fn acquire(
+        &self,
+        server: &OriginServer,
+    ) -> Result<(Http2Connection, OwnedSemaphorePermit), SendError> {
+        let mut has_waited = false;
+        loop {
+            match self.search(server, has_waited) {
+                StreamSearch::Found(connection, permit) => return Ok((connection, permit)),
+                StreamSearch::Wait(opening) => opening.await?,
+                StreamSearch::Closed => return Err(closed()),
+            }
+            has_waited = true;
+        }
+    }
+
+    fn search(&self, server: &OriginServer, has_waited: bool) -> StreamSearch {
+        let mut by_server = self.by_server.lock();
+        let known = by_server.entry(server.clone()).or_default();
+        known.open.retain(|connection| !connection.sender.is_closed());
+        for connection in &known.open {
+            if let Ok(permit) = Arc::clone(&connection.streams).try_acquire_owned() {
+                connection.was_used.store(true, Ordering::Relaxed);
+                return StreamSearch::Found(connection.clone(), permit);
+            }
+        }
+        if has_waited && known.open.is_empty() {
+            return StreamSearch::Closed;
+        }
+        let opening = known.opening.as_ref().and_then(WeakShared::upgrade);
+        let opening = opening.unwrap_or_else(|| self.clone().add(server.clone()).boxed().shared());
+        known.opening = opening.downgrade();
+        StreamSearch::Wait(opening)
+    }
+
+    async fn add(self, server: OriginServer) -> Result<(), SendError> {
+        let opened = Http2Connection::open(&self.dialer, &server).await;
+        let mut by_server = self.by_server.lock();
+        let known = by_server.entry(server).or_default();
+        known.opening = None;
+        known.open.push(opened?);
+        Ok(())
+    }
+}
+
+impl Http2Connection {
+    /// Opens a connection, and waits for the origin's limit of streams. Otherwise, a request beyond a low limit would be
+    /// refused, or would wait for a stream that never ends.
+    async fn open(dialer: &Dialer, server: &OriginServer) -> Result<Self, SendError> {
+        let Dialed { stream, reach } = dialer.dial(server).await?;
+        let mut builder = Builder::new(TokioExecutor::new());
+        builder
+            .initial_max_send_streams(0_usize)
+            .initial_stream_window_size(STREAM_WINDOW)
+            .initial_connection_window_size(u32::from(MAX_STREAMS) * STREAM_WINDOW)
+            .max_header_list_size(MAX_HEAD);
+        let (sender, mut driver) = builder.handshake::<_, Body>(stream).await.map_err(SendError::unsent)?;
+        let deadline = Instant::now() + CONNECT_TIMEOUT;
+        let [mut pause, longest] = SETTINGS_PAUSES;
+        while driver.current_max_send_streams() == 0 {
+            if Instant::now() >= deadline {
+                let silence = io::Error::new(io::ErrorKind::TimedOut, "the origin does not answer in HTTP/2");
+                return Err(SendError::unsent(silence));
+            }
+            tokio::select! {
+                biased;
+                _ = &mut driver => return Err(closed()),
+                () = sleep(pause) => pause = longest.min(pause * 2),
+            }
+        }
+        let limit = driver.current_max_send_streams().min(MAX_STREAMS.into());
+        let streams = Arc::new(Semaphore::new(limit));
+        let was_used = Arc::new(AtomicBool::new(true));
+        let unused = until_unused(Arc::clone(&streams), limit, Arc::clone(&was_used));
+        // The end of the driver stops new requests, and the connection closes after its last stream.
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                _ = driver => {}
+                () = unused => {}
+            }
+        });
+        Ok(Self { sender, reach, streams, was_used })
+    }
+}
+
+/// Waits until a connection has no stream, and has got no request for a while.
+async fn until_unused(streams: Arc<Semaphore>, limit: usize, was_used: Arc<AtomicBool>) {
+    while was_used.swap(false, Ordering::Relaxed) || streams.available_permits() < limit {
+        sleep(IDLE_TIMEOUT / 2).await;
+    }
+}
+
+fn closed() -> SendError {
+    SendError::unsent(io::Error::other("the origin closes new connections, so it may not speak HTTP/2"))
+}
+
+/// Moves `Host` to `:authority`, and removes the headers that HTTP/2 forbids (RFC 9113 §8.2.2 and §8.3.1).
+fn to_http2(request: Request<Body>, server: &OriginServer) -> Result<Request<Body>, SendError> {
+    let (mut head, body) = request.into_parts();
+    let host = head.headers.remove(header::HOST).unwrap_or_else(|| server.host());
+    let mut url = head.uri.into_parts();
+    url.authority = Some(Authority::try_from(host.as_bytes()).map_err(SendError::unsent)?);
+    head.uri = Uri::from_parts(url).map_err(SendError::unsent)?;
+    head.version = Version::HTTP_2;
+    let takes_trailers =
+        fields::items(&head.headers, header::TE).any(|item| item.eq_ignore_ascii_case(b"trailers"));
+    fields::remove_hop_by_hop_except(&mut head.headers, &[header::TRAILER], |_| false);
+    if takes_trailers {
+        head.headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    }
+    Ok(Request::from_parts(head, body))
+}

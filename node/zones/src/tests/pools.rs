@@ -1,0 +1,126 @@
+//! Several origins behind one zone: balancing, and the checks that take an origin out.
+
+use std::convert::Infallible;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+
+use super::policies::set_policy;
+use super::*;
+
+/// An origin that answers every request with its name, and with a status that the test sets.
+struct Backend {
+    origin: Origin,
+    status: Arc<AtomicU16>,
+    /// The method, the host and the target of each request.
+    requests: Arc<Mutex<Vec<String>>>,
+}
+
+impl Backend {
+    async fn new(name: &'static str) -> Self {
+        let origin = Origin::new().await;
+        let status = Arc::new(AtomicU16::new(200));
+        let requests = Arc::new(Mutex::new(Vec::new()));
+        let backend = Self { origin, status: Arc::clone(&status), requests: Arc::clone(&requests) };
+        let service = service_fn(move |request: Request<Incoming>| {
+            let host = request.headers()["host"].to_str().unwrap();
+            requests.lock().push(format!("{} {host}{}", request.method(), request.uri()));
+            let response = Response::builder().status(status.load(Ordering::Relaxed));
+            let response = response.header("cache-control", "no-store").body(Body::from(name)).unwrap();
+            std::future::ready(Ok::<_, Infallible>(response))
+        });
+        let listener = Arc::clone(&backend.origin.0);
+        tokio::spawn(async move {
+            while let Ok((socket, _)) = listener.accept().await {
+                let server = hyper::server::conn::http1::Builder::new();
+                tokio::spawn(server.serve_connection(TokioIo::new(socket), service.clone()));
+            }
+        });
+        backend
+    }
+
+    fn answer_with(&self, status: u16) {
+        self.status.store(status, Ordering::Relaxed);
+    }
+}
+
+async fn start(options: &str) -> ([Backend; 2], Node) {
+    let first = Backend::new("first").await;
+    let second = Backend::new("second").await;
+    let node = Node::new(&first.origin);
+    set_policy(
+        &node,
+        &first.origin,
+        &format!("{{{options}, 'fallback_origins': ['{}']}}", second.origin.url()),
+    );
+    ([first, second], node)
+}
+
+/// Returns the names of the origins that answer four requests.
+async fn names(node: &Node, line: &str, headers: &str) -> String {
+    let connection = ClientConnection::default();
+    let mut names = Vec::new();
+    for _ in 0..4 {
+        names.push(finish(node.send_on(&connection, line, headers, "")).await.text().to_owned());
+    }
+    names.join(" ")
+}
+
+#[tokio::test]
+async fn balanced_origins_take_turns_but_a_login_stays() {
+    let (_backends, node) = start("'balance': true").await;
+    assert_eq!(names(&node, "POST /", "").await, "first second first second");
+    assert_eq!(names(&node, "POST /", "authorization: NTLM a").await, "first first first first");
+}
+
+#[tokio::test]
+async fn an_origin_counts_as_busy_until_the_end_of_its_body() {
+    let (_backends, node) = start("'balance': true").await;
+    let unread = node.send("POST /", "", "").await.unwrap();
+    assert_eq!(names(&node, "POST /", "").await, "second second second second");
+    drop(unread);
+}
+
+#[tokio::test]
+async fn a_read_that_gets_503_goes_on_and_the_last_error_is_relayed() {
+    let ([first, second], node) = start("'balance': true").await;
+    first.answer_with(503);
+    assert_eq!(names(&node, "GET /x", "").await, "second second second second");
+    assert!(node.zones.stats()[0].origin_error.as_ref().unwrap().starts_with(&first.origin.url()));
+    second.answer_with(502);
+    assert!(node.get("/y", "").await.is(503, b"first"));
+}
+
+#[tokio::test]
+async fn a_change_that_gets_503_is_not_repeated() {
+    let ([first, _second], node) = start("'balance': true").await;
+    first.answer_with(503);
+    assert_eq!(names(&node, "POST /", "").await, "first second second second");
+}
+
+#[tokio::test]
+async fn without_checks_every_status_is_a_response() {
+    let ([first, second], node) = start("'timeout': '1m'").await;
+    first.answer_with(503);
+    node.zones.check_all_origins().await;
+    assert!(node.get("/", "").await.is(503, b"first"));
+    assert!(second.requests.lock().is_empty());
+}
+
+#[tokio::test]
+async fn checks_take_an_origin_out_and_back_in() {
+    let ([first, _second], node) = start("'health_path': '/up', 'host': 'keep'").await;
+    first.answer_with(404);
+    eventually(|| node.zones.stats()[0].origin_error.is_some()).await;
+    let message = format!("{} is out: /up answers 404 Not Found", first.origin.url());
+    assert_eq!(names(&node, "POST /", "").await, "second second second second");
+    assert_eq!(node.zones.stats()[0].origin_error, Some(message));
+    assert!(first.requests.lock().iter().all(|request| request == "GET a.example/up"));
+
+    first.answer_with(200);
+    node.zones.check_all_origins().await;
+    assert_eq!(node.zones.stats()[0].origin_error, None);
+    assert_eq!(names(&node, "POST /", "").await, "first first first first");
+}

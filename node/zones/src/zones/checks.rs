@@ -1,0 +1,46 @@
+//! The one loop that checks the origins of all zones. It reads the table for each round, so a reload starts no second one.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::time::{Instant, MissedTickBehavior, interval_at};
+
+use super::Zones;
+use crate::origin::check_origins;
+use crate::zone::ActiveZone;
+
+/// The time between the beginnings of two rounds.
+const PERIOD: Duration = Duration::from_secs(2);
+/// The number of zones that are checked at once. Further ones wait, and the round takes longer.
+const MAX_ZONES: usize = 64;
+
+impl Zones {
+    /// Checks origins until the future is dropped.
+    pub(super) async fn check_origins_when_due(&self) {
+        let mut rounds = interval_at(Instant::now() + PERIOD, PERIOD);
+        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            rounds.tick().await;
+            self.check_all_origins().await;
+        }
+    }
+
+    /// Runs one round. Cancel safe.
+    pub(crate) async fn check_all_origins(&self) {
+        let mut running = FuturesUnordered::new();
+        for zone in self.checked_zones() {
+            if running.len() == MAX_ZONES {
+                running.next().await;
+            }
+            running.push(check_origins(Arc::clone(&self.cache.upstream.origin), zone));
+        }
+        while running.next().await.is_some() {}
+    }
+
+    fn checked_zones(&self) -> Vec<Arc<ActiveZone>> {
+        let table = self.table.read();
+        table.handlers.iter().map(|handler| &handler.zone).filter(|zone| zone.is_checked()).cloned().collect()
+    }
+}

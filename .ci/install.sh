@@ -76,7 +76,7 @@ install_for_ignored_tests() {
     [ -n "${POP_RELEASED:-}" ] || build_first_release
 }
 
-# Installs Go from conda-forge, unless a version that builds pebble and `disk-faults` is there. That of Debian 12 is too old.
+# Installs Go from conda-forge, unless a version that builds pebble and the searches is there. That of Debian 12 is too old.
 need_go() {
     local version
     [[ $PATH == "${cache:?}/go/bin:"* ]] || export PATH=$cache/go/bin:$PATH

@@ -29,10 +29,10 @@ mod cdn;
 mod clients;
 mod crash;
 mod dht;
-mod disk_faults;
 mod filecoin;
 mod files;
 mod flags;
+mod go_search;
 mod ipfs;
 mod kubo;
 mod load;
@@ -142,6 +142,9 @@ usage: cargo drivers COMMAND
   load              let nodes publish and fetch content by themselves, mostly the same popular files
       [--nodes 4] [--seconds 60] [--sizes 4KiB,64KiB,1MiB,16MiB] [--copies 1] [--pop PATH]
       [--dir DIR] [--json]
+  proxy-search      send random exchanges to an origin directly and through zones, and compare them; needs Go 1.25
+      [--seed 1] [--exchanges 100000] [--duration TIME] [--replay CASE] [--jobs 16] [--timeout 30s]
+      [--pop PATH] [--dir DIR]
   soak              run a cluster with a zone, a site, paid transfers and evictions, and kill its nodes in turn
       [--minutes 30] [--kill-seconds 60] [--pace 1] [--seed 1] [--pop PATH] [--dir DIR] [--json]
   websites          use WordPress, Django, a chat and a bucket through zones, in Chromium with HTTPS; needs SeaweedFS and
@@ -171,10 +174,11 @@ fn main() -> ExitCode {
         ["crash", args @ ..] => crash::run(args),
         ["dht", "serve"] => dht::serve(),
         ["dht", flags @ ..] => dht::run(flags),
-        ["disk-faults", flags @ ..] => disk_faults::run(flags),
+        ["disk-faults", flags @ ..] => go_search::run("disk_faults", flags),
         ["filecoin", flags @ ..] => filecoin::run(flags),
         ["ipfs", flags @ ..] => ipfs::run(flags),
         ["load", flags @ ..] => load::run(flags),
+        ["proxy-search", flags @ ..] => go_search::run("proxy_search", flags),
         ["soak", flags @ ..] => soak::run(flags),
         ["websites", flags @ ..] => websites::run(flags),
         _ => {

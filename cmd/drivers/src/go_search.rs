@@ -1,7 +1,8 @@
-//! `cargo drivers disk-faults`: builds and runs the search in the folder `disk_faults`.
+//! `cargo drivers disk-faults` and `proxy-search`: builds and runs a search that is written in Go.
 //!
-//! The search is written in Go, because intercepting system calls would need unsafe code.
+//! In Rust, intercepting system calls would need unsafe code. A proxy is best judged by another implementation of HTTP.
 
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
@@ -9,12 +10,12 @@ use pop_testkit::fixtures;
 
 use crate::binary;
 
-/// Runs the search, which parses `args` itself. Returns whether it has found no fault.
-pub(crate) fn run(args: &[&str]) -> Result<bool> {
+/// Runs the search in the folder `name`, which parses `args` itself. Returns whether it has found no fault.
+pub(crate) fn run(name: &str, args: &[&str]) -> Result<bool> {
     let folder = tempfile::tempdir()?;
-    let search = folder.path().join("disk-faults");
+    let search = folder.path().join(name);
     let mut build = Command::new("go");
-    build.current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/disk_faults")).env("CGO_ENABLED", "0");
+    build.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(name)).env("CGO_ENABLED", "0");
     build.args(["build", "-buildvcs=false", "-o"]).arg(&search);
     let status = build.status().context("cannot run go; install Go 1.25 or newer")?;
     ensure!(status.success(), "go build: {status}");

@@ -1,0 +1,3 @@
+module proxy-search
+
+go 1.25

@@ -1,0 +1,101 @@
+// Which requests are the client's own, and which responses a zone may store, as the reference says.
+
+package main
+
+import (
+	"slices"
+	"strings"
+)
+
+// A permission is how far the origin lets a shared cache go. Each includes those before it.
+type permission int
+
+const (
+	forbidden permission = iota
+	unmarked
+	lifetime
+	sharedLifetime
+	public
+)
+
+// A caching is a set of caching headers with their meaning.
+type caching struct {
+	permission permission
+	fields     []field
+}
+
+var cachings = []caching{
+	{forbidden, []field{{"Cache-Control", "private"}}},
+	{forbidden, []field{{"Cache-Control", "no-store"}}},
+	{forbidden, []field{{"Cache-Control", "max-age=600"}, {"Cache-Control", "Private"}}},
+	{forbidden, []field{{"Cache-Control", "public, max-age=600"}, {"Cdn-Cache-Control", "no-store"}}},
+	{unmarked, nil},
+	{unmarked, []field{{"Cache-Control", "no-cache"}}},
+	{unmarked, []field{{"Cache-Control", "max-age=0"}}},
+	{unmarked, []field{{"Expires", "0"}, {"Pragma", "no-cache"}}},
+	{lifetime, []field{{"Cache-Control", "max-age=600"}}},
+	{lifetime, []field{{"Cache-Control", "max-age=600, stale-while-revalidate=60, stale-if-error=60"}, {"Age", "5"}}},
+	{lifetime, []field{{"Expires", "Fri, 01 Jan 2100 00:00:00 GMT"}}},
+	{sharedLifetime, []field{{"Cache-Control", "s-maxage=600"}}},
+	{public, []field{{"Cache-Control", "public, max-age=600"}}},
+	{public, []field{{"Cache-Control", "public, max-age=600, immutable, no-transform"}}},
+	{public, []field{{"Cache-Control", "public, max-age=0, must-revalidate"}}},
+	{public, []field{{"Cache-Control", "no-cache"}, {"Cdn-Cache-Control", "max-age=600"}}},
+}
+
+// mayStore reports whether the zone may store the response to a read with this credential.
+func (c *testCase) mayStore(used credential) bool {
+	r := &c.resource
+	forbids := func(line field) bool { return line.name == "Set-Cookie" || line == field{"Vary", "*"} }
+	if c.folder == bypassFolder || slices.ContainsFunc(r.fields, forbids) {
+		return false
+	}
+	needed := unmarked
+	switch {
+	case c.zone.isApp && used != noCredential && !r.variesByUser:
+		needed = public
+	case c.zone.isApp, used.isInAuthorization():
+		needed = sharedLifetime
+	case used != noCredential:
+		needed = lifetime
+	}
+	return r.caching.permission >= needed
+}
+
+// passesCache reports whether a request neither uses nor fills the cache.
+func (x *exchange) passesCache() bool {
+	hasOtherUnit := x.sent.has("Range") && !strings.HasPrefix(x.sent.list("Range"), "bytes=")
+	return !x.isRead() || len(x.sent.body) > 0 || hasOtherUnit || x.folder == bypassFolder
+}
+
+func (x *exchange) isRead() bool {
+	return x.sent.method == "GET" || x.sent.method == "HEAD"
+}
+
+// mayBeStored reports whether a stored response may answer the request.
+func (x *exchange) mayBeStored() bool {
+	return !x.passesCache() && x.mayStore(noCredential)
+}
+
+// isOwn reports whether the request is surely the client's own, if it reaches the origin.
+func (x *exchange) isOwn() bool {
+	isPrivate := x.zone.isApp && x.visit.credential != noCredential && !x.mayBeStored()
+	return x.passesCache() || x.visit.credential == signature || isPrivate
+}
+
+// visibleUsers returns the users whose responses the client may get, beginning with its own.
+func (x *exchange) visibleUsers() []string {
+	users := []string{x.visit.userName()}
+	if !x.mayBeStored() || x.resource.variesByUser {
+		return users
+	}
+	if x.visit.credential.isInAuthorization() && x.resource.caching.permission < sharedLifetime {
+		return users
+	}
+	for _, other := range x.visits {
+		if x.mayStore(other.credential) && !slices.Contains(users, other.userName()) {
+			users = append(users, other.userName())
+		}
+	}
+	return users
+}

@@ -123,7 +123,8 @@ fn region_of(host: &str) -> Option<&str> {
     (label.matches('-').count() >= 2 && label.ends_with(|last: char| last.is_ascii_digit())).then_some(label)
 }
 
-#[cfg(all(test, feature = "cloud"))]
+#[cfg(test)]
+#[cfg(feature = "cloud")]
 mod tests {
     use super::*;
 

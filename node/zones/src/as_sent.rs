@@ -5,7 +5,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use crate::rules::fields;
 
 /// The headers that a fetch for all clients has in another form, or not at all.
-const CHANGED: [HeaderName; 4] = [header::ACCEPT_ENCODING, header::CACHE_CONTROL, header::PRAGMA, header::TRAILER];
+const CHANGED: [HeaderName; 4] =
+    [header::ACCEPT_ENCODING, header::CACHE_CONTROL, header::PRAGMA, header::TRAILER];
 
 /// The lines of these headers. The default changes nothing, for origins that never get a client's request as it is.
 #[derive(Default)]
@@ -44,7 +45,8 @@ impl AsSent {
             return true;
         }
         let is_accepted = |coding: &[u8]| {
-            fields::items(reduced, header::ACCEPT_ENCODING).any(|accepted| accepted.eq_ignore_ascii_case(coding))
+            fields::items(reduced, header::ACCEPT_ENCODING)
+                .any(|accepted| accepted.eq_ignore_ascii_case(coding))
         };
         // These statuses may refuse the client's own header.
         !matches!(status, 400 | 406) && fields::items(response, header::CONTENT_ENCODING).all(is_accepted)

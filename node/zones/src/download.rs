@@ -133,7 +133,8 @@ impl Download {
             permit.release();
         }
         // A gRPC client takes the status from the head only if the response ends with it.
-        let has_ended = self.expected.map_or(self.body.is_end_stream() && self.trailers.is_none(), |rest| rest == 0);
+        let has_ended =
+            self.expected.map_or(self.body.is_end_stream() && self.trailers.is_none(), |rest| rest == 0);
         if has_ended && self.unread.is_empty() {
             return Body::empty();
         }

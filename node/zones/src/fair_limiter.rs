@@ -112,8 +112,9 @@ mod tests {
     fn a_permit_counts_unless_it_is_suspended_or_released() {
         let limiter = FairLimiter::new(64);
         let permit = limiter.try_acquire(1).unwrap();
-        let steps: [(fn(&FairPermit), usize); 7] = [
-            (FairPermit::resume, 1),
+        let resume: fn(&FairPermit) = FairPermit::resume;
+        let steps = [
+            (resume, 1),
             (FairPermit::suspend, 0),
             (FairPermit::suspend, 0),
             (FairPermit::resume, 1),

@@ -46,7 +46,10 @@ impl Handler {
             Ok(request) => self.read(request).await,
             Err(failure) => (Err(failure), Trace::default()),
         };
-        to_member_response(result.map(|response| relay::buffer_download(&self.cache, &self.zone, response)), trace)
+        to_member_response(
+            result.map(|response| relay::buffer_download(&self.cache, &self.zone, response)),
+            trace,
+        )
     }
 
     /// Sends the request of a member past the cache, to the origin that this node holds.
@@ -63,7 +66,8 @@ impl Handler {
             request.is_bypass = true;
             match &kind {
                 PassKind::Upgrade(protocol)
-                    if behaviour.passes_upgrades || (*protocol == WEB_SOCKET && self.zone.source.has_web_sockets()) =>
+                    if behaviour.passes_upgrades
+                        || (*protocol == WEB_SOCKET && self.zone.source.has_web_sockets()) =>
                 {
                     ask_for_upgrade(&mut request.headers, protocol.clone());
                     let response = Arc::clone(&self).pass(request, Body::empty()).await?;
@@ -251,7 +255,8 @@ impl HostHandler for Handler {
             }
             let encoding = ClientEncoding::on_request(&self.cache, &self.zone, &mut head);
             let has_body = !body.is_end_stream();
-            match ZoneRequest::from_client(Arc::clone(&self.zone), head, has_body, context, &self.cache.name) {
+            match ZoneRequest::from_client(Arc::clone(&self.zone), head, has_body, context, &self.cache.name)
+            {
                 Ok(request) => self.respond_to_client(request, body, encoding).await,
                 Err(failure) => failure.to_response(),
             }

@@ -5,7 +5,7 @@
 //!
 //! A request passes through `handler`, the `policy` for its path and `lookup`, which applies the `rules` to the `entries`. On a miss, one `fetch`
 //! asks the `upstream`: the member that owns the key, or the origin, which for a zone of the cluster is behind its `holders`. A `fill` adds the body to the `parts` of the entry,
-//! each client's `reader` follows it, and the `writer` commits the parts in groups.
+//! each client's `reader` follows it, and the `writer` commits the parts in groups. A request that cannot be stored goes to the `origin` `as_sent`.
 
 mod as_sent;
 mod behaviour;

@@ -306,7 +306,9 @@ impl<'a> Lookup<'a> {
         let is_refused = flights.expects_refusal(request)
             && (found.entry.is_none() || is_personal)
             && (request.zone.is_remote() || !flights.lacks_space(&request.key));
-        is_refused || request.is_signed() || (is_personal && behaviour.expects_personal_pages && !found.is_storable)
+        is_refused
+            || request.is_signed()
+            || (is_personal && behaviour.expects_personal_pages && !found.is_storable)
     }
 
     async fn fetch(&mut self, found: &Found, flight: Option<Flight>) -> Result<Response<Body>, Failure> {

@@ -20,7 +20,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use http::{HeaderMap, HeaderName, Request, Response, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header};
 use parking_lot::{Mutex, RwLock};
 use pop_config::internal::socket_path;
 use pop_gateway::hosts::Body;
@@ -46,6 +46,7 @@ use crate::rules::compression::COMPRESSED_HEADER;
 use crate::rules::fields::{self, FORWARDED_HOST};
 use crate::rules::location::{self, Visit};
 use crate::rules::terms::TERMS_HEADER;
+use crate::rules::vary;
 use crate::source::{Source, web_url};
 use crate::state::OriginError;
 use crate::zone::{ActiveZone, OriginHost};
@@ -293,6 +294,10 @@ fn adapt(request: &ZoneRequest, origin: &str, response: Response<Body>) -> Respo
     };
     location::rewrite(visit, head.status, &mut head.headers);
     if request.uses_cache() {
+        // Variants are selected before that header is set, so only its source tells two visitors apart.
+        if vary::names(&head.headers).any(|name| request.zone.client_address_header.as_ref() == Some(&name)) {
+            head.headers.append(header::VARY, HeaderValue::from_static("X-Forwarded-For"));
+        }
         request.rule.on_response(head.status, &mut head.headers, &request.headers);
     }
     Response::from_parts(head, body)

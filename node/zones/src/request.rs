@@ -113,7 +113,8 @@ impl ZoneRequest {
     ) -> Result<Self, Failure> {
         check_method(&zone, &head.method)?;
         let is_read = matches!(head.method, Method::GET | Method::HEAD);
-        let has_body = has_body && head.headers.get(header::CONTENT_LENGTH).is_none_or(|length| length != "0");
+        let has_body =
+            has_body && head.headers.get(header::CONTENT_LENGTH).is_none_or(|length| length != "0");
         let upgrade = upgrade_of(&zone, &head, has_body);
         let is_read_with_body = is_read && has_body && zone.behaviour.is_proxy && upgrade.is_none();
         let as_sent = as_sent(&zone, &head.headers);
@@ -348,7 +349,9 @@ fn as_sent(zone: &ActiveZone, headers: &HeaderMap) -> AsSent {
 /// Gives a read the `Accept-Encoding` of the variant that can answer it.
 fn reduce_encodings(zone: &ActiveZone, headers: &mut HeaderMap) {
     // A part of a compressed body is of no use to a client, and such a body has no strong validator.
-    if zone.behaviour.compresses && [header::RANGE, header::IF_MATCH].iter().any(|name| headers.contains_key(name)) {
+    if zone.behaviour.compresses
+        && [header::RANGE, header::IF_MATCH].iter().any(|name| headers.contains_key(name))
+    {
         headers.remove(header::ACCEPT_ENCODING);
     }
     vary::reduce_encodings(headers);
@@ -357,7 +360,8 @@ fn reduce_encodings(zone: &ActiveZone, headers: &mut HeaderMap) {
 /// Sets the `X-Forwarded-` headers.
 fn describe_visitor(zone: &ActiveZone, visitor: &Visitor, headers: &mut HeaderMap) {
     headers.insert(FORWARDED_FOR, fields::value(visitor.client.to_string()));
-    headers.insert(FORWARDED_PROTO, HeaderValue::from_static(if visitor.is_https() { "https" } else { "http" }));
+    headers
+        .insert(FORWARDED_PROTO, HeaderValue::from_static(if visitor.is_https() { "https" } else { "http" }));
     if let Some(name) = zone.config.host() {
         let host = Some(zone.alias(visitor.host_name())).filter(|alias| !alias.is_empty()).unwrap_or(name);
         let usual = if visitor.is_https() { 443 } else { 80 };

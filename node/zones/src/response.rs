@@ -101,10 +101,11 @@ pub(crate) fn from_reply(request: &ZoneRequest, mut reply: Reply) -> Option<Resp
     {
         return None;
     }
-    // Without a validator, `Date` would be compared, which is only right for a stored response.
-    let has_validator = !validation::conditions(&reply.headers).is_empty();
+    // Without `Last-Modified`, `Date` would be compared, which is only right for a stored response.
+    let is_decidable = request.conditions.contains_key(header::IF_NONE_MATCH)
+        || reply.headers.contains_key(header::LAST_MODIFIED);
     if reply.status.is_success()
-        && has_validator
+        && is_decidable
         && validation::is_not_modified(&request.conditions, &reply.headers)
     {
         reply.status = not_modified(&mut reply.headers);

@@ -326,7 +326,8 @@ impl Upstream {
                 Err(None) => body = body.map(|_| Body::new(shared)),
             }
         }
-        let response = self.origin.send(request, &request.own_head(), body, self.silence(&request.zone)).await?;
+        let response =
+            self.origin.send(request, &request.own_head(), body, self.silence(&request.zone)).await?;
         Ok(self.reply(request, &request.method, response, None))
     }
 
@@ -346,7 +347,8 @@ impl Upstream {
     pub(crate) async fn upgrade(&self, request: &ZoneRequest, body: Body) -> Result<Upgraded, Failure> {
         self.admit(request)?;
         let body = request.sends_body().then(|| upload::suspending(body, request.permit.get()));
-        let mut response = self.origin.send(request, &request.own_head(), body, self.silence(&request.zone)).await?;
+        let mut response =
+            self.origin.send(request, &request.own_head(), body, self.silence(&request.zone)).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Ok(Upgraded::No(Box::new(self.reply(request, &request.method, response, None))));
         }

@@ -1,8 +1,8 @@
 //! The handle to the zones of a node, and their background task.
 
 mod activation;
-mod checks;
 pub(crate) mod buckets;
+mod checks;
 pub(crate) mod cluster;
 pub(crate) mod registries;
 mod table;

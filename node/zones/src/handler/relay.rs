@@ -62,9 +62,17 @@ impl ClientEncoding {
 }
 
 /// Receives the whole body of a request before the origin is asked, if the zone buffers.
-pub(super) async fn buffer_upload(cache: &Cache, request: &mut ZoneRequest, body: Body) -> Result<Body, Failure> {
+pub(super) async fn buffer_upload(
+    cache: &Cache,
+    request: &mut ZoneRequest,
+    body: Body,
+) -> Result<Body, Failure> {
     let zone = &request.zone;
-    if !zone.policy.buffer || body.is_end_stream() || !request.sends_body() || is_open_stream(&request.headers) {
+    if !zone.policy.buffer
+        || body.is_end_stream()
+        || !request.sends_body()
+        || is_open_stream(&request.headers)
+    {
         return Ok(body);
     }
     let upload = cache.buffers.take_upload(zone.id, body, cache.upstream.silence(zone)).await?;

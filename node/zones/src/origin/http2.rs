@@ -149,7 +149,7 @@ impl Http2Connection {
         builder
             .initial_max_send_streams(0_usize)
             .initial_stream_window_size(STREAM_WINDOW)
-            .initial_connection_window_size(u32::from(MAX_STREAMS) * STREAM_WINDOW)
+            .initial_connection_window_size(2 * u32::from(MAX_STREAMS) * STREAM_WINDOW)
             .max_header_list_size(MAX_HEAD);
         let (sender, mut driver) = builder.handshake::<_, Body>(stream).await.map_err(SendError::unsent)?;
         let deadline = Instant::now() + CONNECT_TIMEOUT;

@@ -75,7 +75,8 @@ fn move_cookie(visit: Visit<'_>, cookie: &[u8]) -> Option<Vec<u8>> {
     let paths = attributes.iter().enumerate().skip(1);
     let mut paths = paths.filter_map(|(at, attribute)| Some((at, strip(attribute.trim_ascii(), "path=")?)));
     let (at, path) = paths.next_back()?;
-    let rest = path.strip_prefix(folder.as_bytes()).filter(|rest| matches!(rest.first(), None | Some(b'/')))?;
+    let rest =
+        path.strip_prefix(folder.as_bytes()).filter(|rest| matches!(rest.first(), None | Some(b'/')))?;
     // The origin knows the zone's path, which lies below its own.
     if own.starts_with(folder) && path.starts_with(own.as_bytes()) {
         return None;
@@ -90,7 +91,8 @@ fn move_cookie(visit: Visit<'_>, cookie: &[u8]) -> Option<Vec<u8>> {
 fn lies_in_zone(visit: Visit<'_>, rest: &[u8]) -> bool {
     let own = visit.zone.path().trim_matches('/');
     let begins_with_own = |path: &[u8]| {
-        path.strip_prefix(own.as_bytes()).is_some_and(|after| matches!(after.first(), None | Some(b'/' | b'?' | b'#')))
+        path.strip_prefix(own.as_bytes())
+            .is_some_and(|after| matches!(after.first(), None | Some(b'/' | b'?' | b'#')))
     };
     // A server of files can have a folder with the name of the zone's path.
     let asked = visit.target.strip_prefix(visit.zone.path()).unwrap_or_default();

@@ -93,7 +93,9 @@ pub(crate) fn is_event_stream(response: &HeaderMap) -> bool {
 
 /// Returns whether a body is a series of messages, which may pause for a long time and need not end.
 pub(crate) fn is_open_stream(headers: &HeaderMap) -> bool {
-    is_event_stream(headers) || has_type(headers, "application/grpc") || has_type(headers, "multipart/x-mixed-replace")
+    is_event_stream(headers)
+        || has_type(headers, "application/grpc")
+        || has_type(headers, "multipart/x-mixed-replace")
 }
 
 fn has_type(headers: &HeaderMap, prefix: &str) -> bool {

@@ -243,7 +243,16 @@ fn the_port_of_the_origin_behind_the_public_name_is_dropped() {
     for (sent, expected) in
         [("http://www.test:8081/d/", "/d/"), ("http://www.test:80812/", "http://www.test:80812/")]
     {
-        let visit = Visit { zone: &zone, name, origin, host: None, method, target: "/d", is_https: true, is_app: false };
+        let visit = Visit {
+            zone: &zone,
+            name,
+            origin,
+            host: None,
+            method,
+            target: "/d",
+            is_https: true,
+            is_app: false,
+        };
         let mut response = headers(&format!("location: {sent}"));
         location::rewrite(visit, StatusCode::MOVED_PERMANENTLY, &mut response);
         assert_eq!(response["location"], expected);
@@ -272,7 +281,16 @@ fn paths_are_moved_only_if_they_are_meant_for_the_origin() {
         let zone: pop_config::Zone = zone.parse().unwrap();
         let method = &http::Method::GET;
         let origin = zone.origin();
-        let visit = Visit { zone: &zone, name: zone.host(), origin, host: None, method, target, is_https: true, is_app };
+        let visit = Visit {
+            zone: &zone,
+            name: zone.host(),
+            origin,
+            host: None,
+            method,
+            target,
+            is_https: true,
+            is_app,
+        };
         let mut response = headers(sent);
         location::rewrite(visit, StatusCode::FOUND, &mut response);
         assert_eq!(response.values().next().unwrap(), expected, "{target} {sent}");

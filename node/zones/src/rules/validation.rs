@@ -21,7 +21,13 @@ pub(crate) fn update(mut stored: HeaderMap, not_modified: &HeaderMap) -> Option<
         return None;
     }
     // These describe the stored bytes. An origin that compresses sends the weak tag only with the body.
-    let kept = [header::CONTENT_LENGTH, header::CONTENT_ENCODING, header::CONTENT_RANGE, header::ETAG, header::TRAILER];
+    let kept = [
+        header::CONTENT_LENGTH,
+        header::CONTENT_ENCODING,
+        header::CONTENT_RANGE,
+        header::ETAG,
+        header::TRAILER,
+    ];
     let mut changes = not_modified.clone();
     for name in kept {
         changes.remove(name);

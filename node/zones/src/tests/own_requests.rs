@@ -148,7 +148,9 @@ async fn the_origin_gets_the_tags_back_that_it_has_sent() {
     for tag in ["\"1\"", "W/\"1\""] {
         let (origin, node) = start("{'compress': true}").await;
         let request = node.begin("/x", "accept-encoding: gzip");
-        origin.answer(200, &format!("{FRESH} | content-type: text/plain | etag: {tag}"), &"a".repeat(500)).await;
+        origin
+            .answer(200, &format!("{FRESH} | content-type: text/plain | etag: {tag}"), &"a".repeat(500))
+            .await;
         assert_eq!(finish(request).await.headers["etag"], "W/\"1\"");
         let _save = node.send("PUT /x", "if-match: W/\"1\"", "");
         assert_eq!(origin.next().await.header("if-match"), Some(tag));
@@ -163,4 +165,16 @@ async fn compression_does_not_hold_back_a_page_that_the_origin_streams() {
     exchange.send_head(200, &format!("{FRESH} | content-type: text/html")).await;
     exchange.send(b"<head>").await;
     assert_eq!(next_chunk(&mut soon(request).await.unwrap()).await, "<head>");
+}
+
+#[tokio::test]
+async fn a_response_that_varies_by_the_named_address_header_stays_with_its_address() {
+    let (origin, node) = start("{'client_address_header': 'X-Real-IP'}").await;
+    for address in ["192.0.2.7", "192.0.2.8"] {
+        let request = node.begin("/x", &format!("via: proxy | x-forwarded-for: {address}"));
+        let exchange = origin.next().await;
+        assert_eq!(exchange.header("x-real-ip"), Some(address));
+        exchange.answer(200, &format!("{FRESH} | vary: X-Real-IP"), address).await;
+        assert_eq!(finish(request).await.text(), address);
+    }
 }

@@ -83,3 +83,15 @@ async fn a_full_store_is_named_and_nothing_is_called_stored() {
         "the store or its disk is full"
     );
 }
+
+#[tokio::test]
+async fn the_conditions_of_a_client_apply_to_a_shared_fetch_that_is_not_stored() {
+    let since = "if-modified-since: Fri, 01 Jan 2100 00:00:00 GMT";
+    for (condition, validator, status) in [("if-none-match: *", "", 304), (since, "etag: \"1\"", 200)] {
+        let origin = Origin::new().await;
+        let node = Node::new(&origin);
+        let request = node.begin("/x", condition);
+        origin.answer(200, &format!("cache-control: private | {validator}"), "page").await;
+        assert_eq!(finish(request).await.status, status, "{condition}");
+    }
+}

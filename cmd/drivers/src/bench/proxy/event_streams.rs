@@ -21,20 +21,15 @@ const PAGES: u32 = 200;
 /// The time in which all streams must open.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Measures with the default limits, and with a connection for each stream.
+/// Measures with the default limits.
 pub(super) fn measure(bench: &ProxyBench) -> Result<Vec<MeasurementRow>> {
     // Each stream has two descriptors in the node, which inherits the limit.
     let limit = getrlimit(Resource::Nofile);
     ensure!(limit.maximum.is_none_or(|maximum| maximum >= 20_000), "`ulimit -n` must allow 20000");
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
-    let mut rows = measure_node(bench, "default limits", &[])?;
-    rows.extend(measure_node(bench, "8000 connections allowed", &["--gateway-connections", "8000"])?);
-    Ok(rows)
-}
 
-fn measure_node(bench: &ProxyBench, label: &str, flags: &[&str]) -> Result<Vec<MeasurementRow>> {
     let origin = ScriptOrigin::start(bench)?;
-    let node = bench.start_node(&label.replace(' ', "-"), flags)?;
+    let node = bench.start_node("event-streams", &[])?;
     add_zone(&node, HOST, &[origin.address], &[])?;
     let gateway = node.gateway()?;
     connect(gateway)?.fetch(HOST, "/page/first")?;
@@ -59,15 +54,10 @@ fn measure_node(bench: &ProxyBench, label: &str, flags: &[&str]) -> Result<Vec<M
         events.record(read_until(stream, b"data: published\n\n", deadline));
     }
     Ok(vec![
-        opened.to_row(&format!("{label}: event streams that do not open")),
-        pages.to_row(&format!("{label}: failed pages beside {open} open event streams")),
-        events.to_row(&format!("{label}: open streams that miss an event")),
-        MeasurementRow::new(
-            format!("{label}: memory of each open stream"),
-            RowLimit::None,
-            "KiB",
-            vec![each],
-        ),
+        opened.to_row("event streams that do not open"),
+        pages.to_row(&format!("failed pages beside {open} open event streams")),
+        events.to_row("open streams that miss an event"),
+        MeasurementRow::new("memory of each open stream", RowLimit::None, "KiB", vec![each]),
     ])
 }
 

@@ -6,7 +6,6 @@ pub(crate) mod dns;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use pop_gateway::admin::Sample;
 use pop_net::dialable_addresses;
 use pop_records::RecordError;
@@ -24,7 +23,6 @@ const PUBLISH_INTERVAL: Duration = Duration::from_secs(2);
 /// The component for the cluster.
 pub(crate) struct ClusterComponent;
 
-#[async_trait]
 impl Component for ClusterComponent {
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         dns::start(node, tasks).await

@@ -1,9 +1,9 @@
 //! The list of the components of a node.
 
-use crate::node::Component;
+use crate::node::AnyComponent;
 
 /// Returns the components, not yet started. They start and report in this order, and close in the opposite one.
-pub(crate) fn all() -> Vec<Box<dyn Component>> {
+pub(crate) fn all() -> Vec<Box<dyn AnyComponent>> {
     vec![
         Box::new(crate::sites::SitesComponent),
         Box::new(crate::damage::DamageComponent),

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use pop_dag::Cid;
 use pop_gateway::admin::Sample;
 use pop_retrieval::{ContentSource, repair};
@@ -19,7 +18,6 @@ const MAX_NAMED: usize = 5;
 /// The component for damaged blocks.
 pub(crate) struct DamageComponent;
 
-#[async_trait]
 impl Component for DamageComponent {
     /// Starts the repairs, which use only the members and the backing store: they cost nothing, and ask no strangers.
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {

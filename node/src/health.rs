@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use pop_gateway::admin::Sample;
 use pop_net::PeerId;
 use pop_store::Batch;
@@ -22,7 +21,6 @@ const SEEN_TABLE: &str = "member-seen";
 /// The component that watches the job of the node.
 pub(crate) struct HealthComponent;
 
-#[async_trait]
 impl Component for HealthComponent {
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         crate::websites::serve(node);

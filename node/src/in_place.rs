@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use pop_api_error::{ApiError, Result};
 use pop_dag::Cid;
 use pop_gateway::admin::Sample;
@@ -28,7 +27,6 @@ const NEXT_STEP: &str = "put them back, or add them again with `pop add --in-pla
 /// The component for files that were added in place.
 pub(crate) struct InPlaceComponent;
 
-#[async_trait]
 impl Component for InPlaceComponent {
     async fn start(&self, _: &NodeState, _: &mut Tasks) -> Result<(), DaemonError> {
         Ok(())

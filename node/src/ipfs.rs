@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::future::join_all;
 use pop_api_error::ApiError;
 use pop_bitswap::{Bitswap, SharedContent};
@@ -101,7 +100,6 @@ pub(crate) fn add_hint(node: &NodeState, mut error: ApiError) -> ApiError {
     error
 }
 
-#[async_trait]
 impl Component for IpfsComponent {
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         if let Some(dht) = DhtServices::start(node, tasks) {

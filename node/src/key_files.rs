@@ -5,7 +5,6 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use async_trait::async_trait;
 use pop_config::Config;
 use pop_config::repo::{RepoError, write_private_file};
 use pop_keys::KeystoreError;
@@ -26,7 +25,6 @@ const SEED_ID: &str = "seed.id";
 /// The component for the identity key and the files of the keystore.
 pub(crate) struct KeyFilesComponent;
 
-#[async_trait]
 impl Component for KeyFilesComponent {
     async fn start(&self, node: &NodeState, _tasks: &mut Tasks) -> Result<(), DaemonError> {
         let owned = node.clone();

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 
-use async_trait::async_trait;
 use pop_config::Config;
 use pop_content::internal::StoreMarker;
 use pop_rpc::{CheckStatus, Finding};
@@ -14,7 +13,6 @@ use crate::tasks::Tasks;
 /// The component that reports lost stores.
 pub(crate) struct LostStoresComponent;
 
-#[async_trait]
 impl Component for LostStoresComponent {
     async fn start(&self, node: &NodeState, _tasks: &mut Tasks) -> Result<(), DaemonError> {
         let repo = node.repo.clone();

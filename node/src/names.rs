@@ -145,7 +145,6 @@ pub(crate) fn open(node: &NodeParts) -> Result<Names, pop_names::ChangeError> {
     Names::open(node.store.state(), &node.repo.join("keystore"), map, Arc::new(sources), node.pool.clone())
 }
 
-#[async_trait]
 impl Component for NamesComponent {
     fn check_settings(&self, config: &Config, _: &Path) -> Result<(), DaemonError> {
         let wrong = |key, why| ConfigCheckError::Wrong { key, why };

@@ -28,7 +28,7 @@ use pop_trade::internal::Roster;
 use pop_zones::internal::ClusterZones;
 use tokio::sync::{Mutex, watch};
 
-pub(crate) use self::component::{Component, DoctorReport};
+pub(crate) use self::component::{AnyComponent, Component, DoctorReport};
 use crate::gateway_urls::GatewayUrls;
 use crate::store_faults::StoreFaults;
 use crate::traffic::Traffic;
@@ -48,7 +48,7 @@ pub(crate) struct NodeState {
 
 /// The parts of a [`NodeState`].
 pub(crate) struct NodeParts {
-    pub(crate) components: Vec<Box<dyn Component>>,
+    pub(crate) components: Vec<Box<dyn AnyComponent>>,
     /// The settings at the start.
     pub(crate) config: Config,
     /// The settings with the changes that were applied since then.

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use futures::{AsyncReadExt, AsyncWriteExt};
 use pop_api_error::Result;
 use pop_dag::Cid;
@@ -40,7 +39,6 @@ const LINK_GRACE: Duration = Duration::from_secs(15);
 /// The component for shares.
 pub(crate) struct SharesComponent;
 
-#[async_trait]
 impl Component for SharesComponent {
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         tasks.spawn_endless("links", links::serve_members(node.clone()));

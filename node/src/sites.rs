@@ -1,6 +1,5 @@
 //! The sites of a node as a component: the task that keeps their versions stored, their checks, and their readiness.
 
-use async_trait::async_trait;
 use pop_rpc::internal::SubjectFinding;
 use pop_sites::Sites;
 
@@ -27,7 +26,6 @@ pub(crate) fn open(node: &NodeParts) -> Sites {
     .with_temp_dir(node.repo.join("tmp"))
 }
 
-#[async_trait]
 impl Component for SitesComponent {
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         tasks.spawn("sites", node.sites.clone().run(tasks.workers.clone()));

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use pop_gateway::admin::Sample;
 use pop_rpc::{CheckStatus, Finding};
 use pop_store::internal::{StateReport, state_report};
@@ -24,7 +23,6 @@ type Reports = Arc<Mutex<Vec<(PathBuf, StateReport)>>>;
 #[derive(Default)]
 pub(crate) struct StateCopiesComponent(Reports);
 
-#[async_trait]
 impl Component for StateCopiesComponent {
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         update(node, &self.0).await;

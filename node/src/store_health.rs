@@ -6,7 +6,6 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
 use pop_config::Config;
 use pop_gateway::admin::Sample;
 use pop_rpc::{CheckStatus, Finding};
@@ -31,7 +30,6 @@ const MIN_FREE_INODES: u64 = 32;
 /// The component for the health of the stores.
 pub(crate) struct StoreHealthComponent;
 
-#[async_trait]
 impl Component for StoreHealthComponent {
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {
         for kind in [StoreKind::Public, StoreKind::Private] {

@@ -5,7 +5,6 @@ mod old_members;
 mod removed;
 mod signed;
 
-use async_trait::async_trait;
 use futures::FutureExt;
 use pop_api_error::ApiError;
 use pop_config::SettingsChange;
@@ -27,7 +26,6 @@ pub(crate) struct ZonesComponent {
     signed: SignedZones,
 }
 
-#[async_trait]
 impl Component for ZonesComponent {
     /// Activates the configured zones, and starts their tasks. One of them ends only when the zones are closed.
     async fn start(&self, node: &NodeState, tasks: &mut Tasks) -> Result<(), DaemonError> {

@@ -15,7 +15,9 @@ type scenario struct {
 	kind       string
 	appliesTo  func(*zone) bool
 	needsHTTP2 bool
-	check      func(*stage) error
+	// runsAlone is set if the load of other cases could make a slow build miss a deadline.
+	runsAlone bool
+	check     func(*stage) error
 }
 
 // A scenarioCase is a scenario for one zone and one protocol.

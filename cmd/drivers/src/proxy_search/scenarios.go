@@ -32,9 +32,9 @@ var scenarios = []scenario{
 	{kind: "a request outlives its client", appliesTo: isNamed("app"), check: func(s *stage) error { return checkLeaving(s, "GET") }},
 	{kind: "a POST outlives its client", appliesTo: isNamed("plain"), check: func(s *stage) error { return checkLeaving(s, "POST") }},
 	{kind: "If-Match lacks the origin's tag", appliesTo: (*zone).compresses, check: checkConditionalSave},
-	{kind: "a streamed page is held back", appliesTo: isNamed("app", "app-compress", "compress-unstored"), check: checkStreamedPage},
+	{kind: "a streamed page is held back", appliesTo: isNamed("app", "app-compress", "compress-unstored"), runsAlone: true, check: checkStreamedPage},
 	{kind: "a path in the zone is doubled", appliesTo: isNamed("app-path"), check: checkRedirect},
-	{kind: "unread uploads block another", appliesTo: isNamed("app"), needsHTTP2: true, check: checkParallelUploads},
+	{kind: "unread uploads block another", appliesTo: isNamed("app"), needsHTTP2: true, runsAlone: true, check: checkParallelUploads},
 }
 
 func isNamed(names ...string) func(*zone) bool {

@@ -25,6 +25,8 @@ type search struct {
 	zones     []*zone
 	scenarios []scenarioCase
 	report    report
+	// machine is held for reading by every case, and for writing by a scenario that runs alone.
+	machine sync.RWMutex
 
 	nextCase      atomic.Uint64
 	exchangeCount atomic.Uint64
@@ -87,6 +89,12 @@ func (s *search) runScenario(number uint64) {
 	if c.zone.gateways == nil {
 		return
 	}
+	machine := s.machine.RLocker()
+	if c.runsAlone {
+		machine = &s.machine
+	}
+	machine.Lock()
+	defer machine.Unlock()
 	if err := c.run(s.origin, s.timeout); err != nil {
 		s.report.add("scenario: "+c.kind, number, c.zone, func() string {
 			return fmt.Sprintf("zone %s, %s: %v\n", c.zone.host(), protocolName(c.usesHTTP2), err)
@@ -100,6 +108,8 @@ func (s *search) runCase(number uint64, client *client) {
 	if c.zone.gateways == nil {
 		return
 	}
+	s.machine.RLock()
+	defer s.machine.RUnlock()
 	exchanges := c.run(s.origin, client)
 	s.exchangeCount.Add(uint64(len(exchanges)))
 	for _, x := range exchanges {

@@ -80,6 +80,8 @@ impl Sites {
         let history = self.load(&site);
         let announced = AnnouncedBundle { bundle, seen, after: history.stamp, until };
         if announced.is_overruled(&history) {
+            // The sender gets the restriction before the response, so that its change fails before it is recorded.
+            drop(self.0.parts.records.replicated().await);
             let message = format!("another command has just protected {site} or removed files from it");
             return Err(ApiError::new(ErrorCode::Refused, message));
         }

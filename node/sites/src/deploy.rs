@@ -9,7 +9,7 @@ use pop_content::secrets::SecretPaths;
 use pop_content::site::{SiteFiles, commit_new, stage_directory};
 use pop_dag::Buf;
 use pop_dag::unixfs::ImportedRoot;
-use pop_records::{BACKING_STORE, Confirmations};
+use pop_records::Confirmations;
 use pop_rpc::{ErrorCode, Reporter, SiteChange, SiteDeployOptions, SiteRemoval};
 use pop_serving::internal::{BodyKey, PasswordHash};
 use pop_store::{EvictionGuard, Ref, Staging, Store};
@@ -342,7 +342,7 @@ impl Sites {
         progress: &Reporter,
     ) -> Result<SiteChange> {
         let Switch { bundle, no_fallback, may_open, rollback_to, expires, mut warnings, seen } = switch;
-        let (site, parts) = (lock.name().to_owned(), &self.0.parts);
+        let site = lock.name().to_owned();
         let fetched =
             self.distribute(&site, bundle, &seen, rollback_to.is_some(), &mut warnings, progress).await?;
         let history = self.load(&site);
@@ -370,24 +370,7 @@ impl Sites {
             drop(self.append(lock, next, &seen).await?);
         }
         let version = next.or(history.current()).ok_or_else(|| unknown_site(&site))?;
-        let Confirmations { mut confirmed, mut missing } = parts.records.replicated().await;
-        if self.writable_backing_store().is_some() && !confirmed.iter().any(|holder| holder == BACKING_STORE)
-        {
-            let message = format!(
-                "{site} serves version {}, but the backing store has not recorded that yet",
-                version.number
-            );
-            return Err(ApiError::new(ErrorCode::TimedOut, message)
-                .with_hint("the node keeps trying; `pop doctor` checks the backing store"));
-        }
-        let has_files =
-            |holder: &String| fetched.iter().any(|(member, outcome)| member == holder && outcome.is_ok());
-        missing.extend(confirmed.extract_if(.., |holder| holder != BACKING_STORE && !has_files(holder)));
-        let failure =
-            |(member, outcome): (String, Result<(), String>)| Some(format!("{member}: {}", outcome.err()?));
-        warnings.extend(fetched.into_iter().filter_map(failure));
-        let current = self.describe(vec![(version, site)]).await?.remove(0);
-        Ok(SiteChange { current, changed: next.is_some(), confirmed, missing, warnings })
+        self.confirm(site, version, next.is_some(), fetched, warnings).await
     }
 
     /// Copies a pinned bundle to the members and the backing store, and returns the outcome for each member. For an urgent

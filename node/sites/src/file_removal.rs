@@ -84,12 +84,15 @@ impl FileRemoval<'_> {
         for host in &hosts {
             self.remove_from(host).await?;
         }
+        // The record deletes a version that arrives during the search. Its writer waits for this lock, and so learns of that.
+        let lock = sites.lock(&site).await;
         seen = sites.seen(&site);
         let checked = self.check_versions(&contents).await;
         if checked.is_ok() {
             let searched = Removal::Searched { searched: self.result.file.clone() };
             sites.record_removal(&site, &searched, &mut seen).await?;
         }
+        drop(lock);
         for host in &hosts {
             sites.release(host).await?;
         }

@@ -117,6 +117,8 @@ pub(crate) struct History {
     restrictions: Vec<String>,
     /// The conflicts that no later change has ended.
     pub(crate) conflicts: Vec<Conflict>,
+    /// The versions, as they were written, that are not served because of a restriction that their writers did not know of.
+    pub(crate) undone: Vec<Version>,
 }
 
 impl Removal {

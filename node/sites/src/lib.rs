@@ -13,6 +13,7 @@ mod announced;
 mod announcement;
 mod archive;
 mod bundle;
+mod confirmation;
 mod conflicts;
 mod deploy;
 mod file_removal;

@@ -122,6 +122,7 @@ impl Sites {
         }));
         sites.publish_roots();
         sites.serve_members();
+        sites.serve_barriers();
         sites
     }
 

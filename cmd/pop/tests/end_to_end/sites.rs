@@ -4,6 +4,7 @@ mod durability;
 mod leaks;
 mod names;
 mod other_hosts;
+mod races;
 mod versions;
 
 use std::fs;

@@ -271,6 +271,7 @@ impl History {
             history.blocked.extend(judgement.is_blocked.then_some(number));
             if let Some((missed, restriction)) = judgement.missed {
                 history.overruled.insert(number);
+                history.undone.push(version.value);
                 conflicts.push((Conflict { number, missed }, [&version.provenance, restriction]));
             }
             if !judgement.is_blocked {
@@ -296,6 +297,10 @@ impl History {
         history.conflicts = conflicts.into_iter().map(|(conflict, _)| conflict).collect();
         let lost = current.and_then(|at| history.find_lost_deploy(&written, at, &host.removals));
         history.conflicts.extend(lost);
+        if let Some(at) = current.filter(|_| lost.is_some()) {
+            let is_lost = |other: &&Written<Version>| other.provenance.is_concurrent(&written[at].provenance);
+            history.undone.extend(written[..at].iter().filter(is_lost).map(|other| other.value));
+        }
         history
     }
 

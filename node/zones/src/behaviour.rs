@@ -18,12 +18,11 @@ pub(crate) struct Behaviour {
     pub(crate) has_logins: bool,
     /// Whether the origin gets the requests of clients, so that one can go there as it was sent.
     pub(crate) is_proxy: bool,
-    /// Whether most responses to a credential are personal, so that such requests do not wait for each other.
+    /// Whether most responses to a credential are personal, so that such requests do not wait for each other, and S3
+    /// clients read their own writes.
     pub(crate) expects_personal_pages: bool,
     /// Whether other upgrades than WebSockets reach the origin.
     pub(crate) passes_upgrades: bool,
-    /// Whether clients can get a weak tag for a strong one.
-    pub(crate) weakens_tags: bool,
     /// Whether text is compressed before it is stored.
     pub(crate) compresses: bool,
     /// Whether small bodies cannot be read by their CIDs.
@@ -49,7 +48,6 @@ impl Behaviour {
             is_proxy,
             expects_personal_pages: is_proxy && policy.app,
             passes_upgrades: is_proxy && policy.app,
-            weakens_tags: policy.compress || policy.compress_unstored,
             compresses: policy.compress,
             hides_small_bodies: policy.app || policy.signed,
             encrypts_all_bodies: policy.signed,

@@ -31,7 +31,6 @@ use crate::purge;
 use crate::rules::fields;
 use crate::saved;
 use crate::upstream::Upstream;
-use crate::weak_tags::WeakTags;
 use crate::zone::ActiveZone;
 
 /// The number of parts that wait for their commit. At the limit, fetches wait for the disk.
@@ -63,7 +62,6 @@ pub(crate) struct Cache {
     pub(crate) entries: Entries,
     pub(crate) flights: Flights,
     pub(crate) upstream: Upstream,
-    pub(crate) weak_tags: WeakTags,
     /// The name of this node in `CDN-Loop`.
     pub(crate) name: HeaderValue,
     pub(crate) fills: FairLimiter,
@@ -127,7 +125,6 @@ impl Cache {
             entries: Entries::new(objects, limits.entry_memory),
             flights: Flights::new(),
             upstream: Upstream::new(limits),
-            weak_tags: WeakTags::new(),
             name: fields::value(format!("pop-{:016x}", RandomState::new().hash_one(()))),
             fills: FairLimiter::new(MAX_FILLS),
             tunnels: FairLimiter::new(MAX_TUNNELS),

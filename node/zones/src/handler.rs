@@ -79,7 +79,9 @@ impl Handler {
                 }
                 PassKind::Plain | PassKind::ReadWithBody | PassKind::Upgrade(_) => {}
             }
-            let response = Arc::clone(&self).pass(request, body).await?;
+            let method = request.method.clone();
+            let mut response = Arc::clone(&self).pass(request, body).await?;
+            relay::declare_empty(&method, &mut response);
             Ok(relay::buffer_download(&self.cache, &self.zone, response))
         };
         to_member_response(pass.await, Trace::default())
@@ -109,7 +111,7 @@ impl Handler {
         let result = result.map(|response| {
             let response = relay::buffer_download(&self.cache, &self.zone, response);
             let response = compared.observe(&self.zone, &trace, response);
-            encoding.on_response(&self.cache, &self.zone, response)
+            encoding.on_response(&self.cache, response)
         });
         let cause = |trace: &Trace, status| trace.cause(status, target.query().is_some(), has_cookie);
         self.report(result, trace, &rule, target.path(), cause)
@@ -171,6 +173,7 @@ impl Handler {
 
     async fn read(&self, mut request: ZoneRequest) -> (Result<Response<Body>, Failure>, Trace) {
         self.cache.records.caught_up().await;
+        relay::restore_stored_tag(&self.cache, &mut request).await;
         request.traits.is_stale_with_s_maxage = self.cache.is_stale_with_s_maxage.load(Ordering::Relaxed);
         let request = Arc::new(request);
         let mut lookup = Lookup::new(&self.cache, &request);
@@ -179,6 +182,7 @@ impl Handler {
 
     /// Streams a request to the origin. A change that succeeds invalidates its URLs before the client learns of it (§4.4).
     async fn pass(self: Arc<Self>, mut request: ZoneRequest, body: Body) -> Result<Response<Body>, Failure> {
+        relay::restore_stored_tag(&self.cache, &mut request).await;
         let body = relay::buffer_upload(&self.cache, &mut request, body).await?;
         let reply = if request.headers.contains_key(header::UPGRADE) {
             match upgrade::open(&self.cache, &request, body).await? {
@@ -195,7 +199,10 @@ impl Handler {
                 named.into_iter().flatten().filter(|target| target.starts_with(self.zone.config.path()));
             // Another member may have a rule that ignores other parameters.
             let stored = |target: &str| [self.zone.stored_target(target.to_owned()), target.to_owned()];
-            let mut targets: Vec<_> = named.chain([request.target.as_str()]).flat_map(stored).collect();
+            // S3 completes the upload of an object at its URL with a query.
+            let object = request.is_s3_request().then(|| request.target.path());
+            let mut targets: Vec<_> =
+                named.chain([request.target.as_str()]).chain(object).flat_map(stored).collect();
             targets.dedup();
             let (alias, now) = (request.alias.clone(), self.cache.records.now());
             let drop_here = |target: String| {
@@ -253,7 +260,7 @@ impl HostHandler for Handler {
             if self.zone.policy.accept_purge && head.method == "PURGE" {
                 return Box::pin(purge_request::respond(&self, &head, &context.visitor)).await;
             }
-            let encoding = ClientEncoding::on_request(&self.cache, &self.zone, &mut head);
+            let encoding = ClientEncoding::on_request(&self.zone, &mut head);
             let has_body = !body.is_end_stream();
             match ZoneRequest::from_client(Arc::clone(&self.zone), head, has_body, context, &self.cache.name)
             {

@@ -58,7 +58,6 @@ mod tunnel;
 mod unused_rules;
 mod upload;
 mod upstream;
-mod weak_tags;
 mod writer;
 mod zone;
 mod zones;

@@ -178,6 +178,8 @@ async fn try_origins(
     let body = RequestBody::new(body.unwrap_or_default());
     let mut turns = Turns::new(request, &origins.login_origins, is_read);
     let mut outcome = Err(Failure::Unreachable);
+    // The operator must see it if several origins fail.
+    let mut faults = Vec::new();
     while let Some(turn) = turns.take() {
         let Some(origin) = zone.origins.get(turn.index) else { break };
         let head = for_origin(zone, head, origin, zone.url_at(origin, request.target.as_str())?);
@@ -202,7 +204,8 @@ async fn try_origins(
         zone.count_origin_request(has_failed, body.active().elapsed());
         match result {
             Ok(response) if zone.is_checked() && matches!(status.as_u16(), 502..=504) => {
-                report(zone, OriginCause::Unreachable, format!("{origin}: it answers {status}"));
+                faults.push(format!("{origin}: it answers {status}"));
+                report(zone, OriginCause::Unreachable, faults.join("; "));
                 turn.on_failure();
                 outcome = Ok(adapt(request, origin, turn.count_until_end(response)));
                 // Another origin does not know the login.

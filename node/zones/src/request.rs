@@ -145,6 +145,7 @@ impl ZoneRequest {
             || is_read_with_body
             || login.is_some()
             || login::has_credential(headers)
+            || (zone.behaviour.expects_personal_pages && signature::is_from_s3_client(headers))
             || rule.bypasses(headers);
         if let Some(protocol) = upgrade {
             ask_for_upgrade(headers, protocol);
@@ -268,6 +269,10 @@ impl ZoneRequest {
     /// Returns whether the client has signed its headers, as S3 clients do. The origin would refuse any change of them.
     pub(crate) fn is_signed(&self) -> bool {
         self.zone.behaviour.is_proxy && signature::is_signed(&self.headers, self.target.query())
+    }
+
+    pub(crate) fn is_s3_request(&self) -> bool {
+        signature::is_from_s3_client(&self.headers)
     }
 
     pub(crate) fn has_signed_range(&self) -> bool {

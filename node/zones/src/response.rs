@@ -14,7 +14,7 @@ use crate::parts::indexes;
 use crate::reader::Reader;
 use crate::request::ZoneRequest;
 use crate::rules::range::{ContentRange, WantedRange, select_range};
-use crate::rules::validation;
+use crate::rules::{fields, validation};
 use crate::upstream::Reply;
 
 /// The response from an entry, before its body is read.
@@ -133,5 +133,6 @@ pub(crate) fn not_modified(headers: &mut HeaderMap) -> StatusCode {
     {
         headers.remove(name);
     }
+    fields::remove_content_digests(headers);
     StatusCode::NOT_MODIFIED
 }

@@ -4,6 +4,7 @@ pub(crate) mod bucket;
 pub(crate) mod compression;
 pub(crate) mod credentials;
 pub(crate) mod directives;
+pub(crate) mod entity_tags;
 pub(crate) mod fields;
 pub(crate) mod freshness;
 pub(crate) mod location;

@@ -19,7 +19,7 @@ use pop_serving::internal::coding_weight;
 
 use crate::cache::{COMPRESSION_MIB, Cache};
 use crate::rules::compression::{self, SIZES};
-use crate::rules::fields;
+use crate::rules::{entity_tags, fields};
 
 /// The level of gzip. It is low, because each response is compressed anew on an async thread.
 const LEVEL: u32 = 2;
@@ -81,7 +81,8 @@ pub(crate) fn compress_unstored(
         return response;
     }
     let Some(permit) = EncoderPermit::try_acquire(cache) else { return response };
-    compression::mark_streamed(response.headers_mut(), Encoding::Gzip);
+    compression::mark_encoded(response.headers_mut(), Encoding::Gzip);
+    entity_tags::mark_streamed(response.headers_mut());
     response.map(|plain| {
         let gzip = GzEncoder::new(Vec::new(), Compression::new(LEVEL));
         let encoder = StreamEncoder { plain, input: Bytes::new(), gzip, is_dirty: false, _permit: permit };

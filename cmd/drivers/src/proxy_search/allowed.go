@@ -46,7 +46,7 @@ var allowances = []allowance{
 	{id: "shared-fetch", request: dropSharedFetchHeaders, response: reduceGeneratedResponse, alternatives: sharedAnswers},
 	{id: "refetch", allowsCount: func(x *exchange, count int) bool { return count > 1 && x.mayBeRepeated() }},
 	{id: "stored", response: dropStoredTrailers, allowsCount: noneIf(isHit)},
-	{id: "compression", request: strengthenTags, response: undoCompression},
+	{id: "compression", response: undoCompression},
 	{id: "interim", response: dropInterim},
 	{id: "trailers", request: dropTrailerHeader, response: dropUnrequestedTrailers},
 	{id: "failure", explains: isFailureOfOrigin, allowsCount: noneIf(sharesFailure)},
@@ -213,15 +213,6 @@ func dropStoredTrailers(p pair) {
 	}
 }
 
-func strengthenTags(p pair) {
-	if p.zone.compresses() && p.visit.credential != signature && p.want.has("If-None-Match") {
-		for _, m := range []*message{p.want, p.got} {
-			tags := items(strings.ReplaceAll(m.list("If-None-Match"), "W/", ""))
-			m.header["If-None-Match"] = slices.Compact(tags)
-		}
-	}
-}
-
 func undoCompression(p pair) {
 	if !p.zone.compressesUnstored && !(p.zone.compressesStored && (p.mayBeStored() || p.got.status == 304)) {
 		return
@@ -231,7 +222,7 @@ func undoCompression(p pair) {
 	}
 	coding := p.got.list("Content-Encoding")
 	isCompressed := coding != "" && !p.want.has("Content-Encoding") && accepts(p.sent, coding)
-	if (isCompressed || p.got.status == 304) && p.want.has("Etag") && p.got.list("Etag") == "W/"+p.want.list("Etag") {
+	if (isCompressed || p.got.status == 304) && p.want.has("Etag") && strings.Replace(p.got.list("Etag"), "-pop-gzip", "", 1) == "W/"+p.want.list("Etag") {
 		p.got.header["Etag"] = p.want.header["Etag"]
 	}
 	if !isCompressed {

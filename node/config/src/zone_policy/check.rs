@@ -150,6 +150,9 @@ impl ZonePolicy {
         if self.remove_headers.iter().any(|name| name.eq_ignore_ascii_case("vary")) {
             return Err(mistake("remove_headers", why));
         }
+        if let Some(name) = self.remove_headers.iter().find(|name| name.contains('*')) {
+            return Err(mistake("remove_headers", format!("{name:?} is no pattern: name each header")));
+        }
         Ok(())
     }
 

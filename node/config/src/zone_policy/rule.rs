@@ -115,6 +115,16 @@ impl ZoneRule {
         if self.path.contains(['?', '#']) {
             return Err(mistake("path", "only paths are matched; write %3F and %23 for ? and # in a name"));
         }
+        if self
+            .path
+            .split_once('*')
+            .is_some_and(|(_, suffix)| suffix.contains(['{', '(', '[', '|', ',', '$']))
+        {
+            return Err(mistake(
+                "path",
+                "a * can have one plain extension after it: write a rule for each, like /*.css",
+            ));
+        }
         for (key, names) in [("bypass_cookies", &self.bypass_cookies), ("ignore_params", &self.ignore_params)]
         {
             if let Some(name) = names.iter().find(|name| !is_name_pattern(name)) {

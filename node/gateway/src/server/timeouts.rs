@@ -19,6 +19,11 @@ const BYTES_PER_STALL: u64 = 256 * 1024;
 /// The maximum number of these timeouts: by default, enough to read 5 MB at 16 kB/s.
 const MAX_STALLS: u32 = 12;
 
+/// The number of stall timeouts that a download from a site or a zone may pause, once it has taken [`BURST`]. A client that limits
+/// its rate, like curl, reads that much at once and then sleeps.
+const STALLS_AFTER_BURST: u32 = 3;
+const BURST: u64 = 512 * 1024;
+
 /// The values of a connection's counters at one time, for timeout checks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct StatsSnapshot {
@@ -106,7 +111,9 @@ impl ConnectionTimeouts {
         if !stats.is_write_blocked || self.last_progress.0 != stats.written {
             self.last_progress = (stats.written, now);
         }
-        if now.saturating_duration_since(self.last_progress.1) >= self.durations.stall {
+        let may_pause = (stats.is_unlimited || stats.is_http2) && stats.written >= BURST;
+        let stall = self.durations.stall.saturating_mul(if may_pause { STALLS_AFTER_BURST } else { 1 });
+        if now.saturating_duration_since(self.last_progress.1) >= stall {
             return Some(AbortReason::Stalled);
         }
         let phase = ConnectionPhase::from_stats(stats);
@@ -307,6 +314,19 @@ mod tests {
         assert_eq!(check(70, 10, true), Some(AbortReason::Stalled));
         assert_eq!(check(71, 11, true), None);
         assert_eq!(check(3600, 12, true), Some(AbortReason::Timeout));
+    }
+
+    #[test]
+    fn a_download_from_a_zone_may_pause_after_a_burst() {
+        let paused = StatsSnapshot {
+            written: 1 << 20,
+            is_write_blocked: true,
+            requests_begun: 1,
+            requests_open: 1,
+            is_unlimited: true,
+            ..StatsSnapshot::default()
+        };
+        assert_eq!(result_of(&[(0, paused), (89, paused), (90, paused)]), Some(AbortReason::Stalled));
     }
 
     #[test]

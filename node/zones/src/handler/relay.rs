@@ -11,53 +11,71 @@ use pop_gateway::internal::{Encoding, Relayed};
 use crate::cache::Cache;
 use crate::failure::Failure;
 use crate::request::ZoneRequest;
-use crate::rules::compression;
 use crate::rules::signature::is_signed;
 use crate::rules::terms::is_open_stream;
+use crate::rules::{compression, entity_tags};
 use crate::stream_compression::{accepted_encoding, compress_unstored};
 use crate::zone::ActiveZone;
 
-/// The changes of compression for one exchange with a client.
+/// The compression of one response that is not stored. The default changes nothing.
 #[derive(Clone, Copy, Default)]
 pub(super) struct ClientEncoding {
-    /// Whether a response that is not stored may be compressed.
-    compresses_unstored: bool,
+    may_compress: bool,
     accepted: Option<Encoding>,
-    /// Whether the client has asked with a tag that this cache had made weak.
-    has_weakened_tag: bool,
+    /// Whether the client has asked with the tag of a response that was compressed in this way.
+    has_marked_tag: bool,
 }
 
 impl ClientEncoding {
     /// Reads the request of a client, and gives its conditions the origin's own tags.
-    pub(super) fn on_request(cache: &Cache, zone: &ActiveZone, head: &mut Parts) -> Self {
-        if !zone.behaviour.weakens_tags || is_signed(&head.headers, head.uri.query()) {
+    pub(super) fn on_request(zone: &ActiveZone, head: &mut Parts) -> Self {
+        if !zone.policy.compress_unstored || is_signed(&head.headers, head.uri.query()) {
             return Self::default();
         }
-        cache.weak_tags.restore(zone.id, &mut head.headers, header::IF_MATCH);
+        entity_tags::restore_streamed(&mut head.headers, header::IF_MATCH);
         Self {
-            compresses_unstored: zone.policy.compress_unstored && head.method != Method::HEAD,
+            may_compress: head.method != Method::HEAD,
             accepted: accepted_encoding(&head.headers),
-            has_weakened_tag: cache.weak_tags.restore(zone.id, &mut head.headers, header::IF_NONE_MATCH),
+            has_marked_tag: entity_tags::restore_streamed(&mut head.headers, header::IF_NONE_MATCH),
         }
     }
 
     /// Prepares a response that still has the origin's tag.
-    pub(super) fn on_response(
-        self,
-        cache: &Arc<Cache>,
-        zone: &ActiveZone,
-        mut response: Response<Body>,
-    ) -> Response<Body> {
-        if zone.behaviour.weakens_tags {
-            cache.weak_tags.note(zone.id, response.headers());
+    pub(super) fn on_response(self, cache: &Arc<Cache>, mut response: Response<Body>) -> Response<Body> {
+        if self.has_marked_tag && response.status() == StatusCode::NOT_MODIFIED {
+            entity_tags::mark_streamed(response.headers_mut());
         }
-        if self.has_weakened_tag && response.status() == StatusCode::NOT_MODIFIED {
-            compression::weaken_tag(response.headers_mut());
-        }
-        if self.compresses_unstored && response.extensions().get::<Relayed>().is_some() {
+        if self.may_compress && response.extensions().get::<Relayed>().is_some() {
             return compress_unstored(cache, self.accepted, response);
         }
         response
+    }
+}
+
+/// Gives `If-Match` the origin's strong tag back, if the stored response for its URL is compressed and so has a weak one.
+pub(super) async fn restore_stored_tag(cache: &Arc<Cache>, request: &mut ZoneRequest) {
+    let zone = &request.zone;
+    if !zone.behaviour.compresses
+        || !entity_tags::has_weak_precondition(&request.headers)
+        || request.is_signed()
+    {
+        return;
+    }
+    let key = zone.key(&request.alias, &zone.stored_target(request.target.as_str().to_owned()));
+    let mut own = Vec::new();
+    for entry in cache.load(key).await {
+        let stored = entry.headers();
+        own.extend(stored.get(header::ETAG).filter(|_| compression::is_done(&stored)).cloned());
+    }
+    entity_tags::restore_stored(&mut request.headers, &own);
+}
+
+/// States the length of a response that has ended with its head. A member would otherwise learn that only from the body, too
+/// late for a gRPC client, which takes the status from the head only if the response ends with it.
+pub(super) fn declare_empty(method: &Method, response: &mut Response<Body>) {
+    let has_body = method != Method::HEAD && !matches!(response.status().as_u16(), 204 | 304);
+    if has_body && response.body().is_end_stream() {
+        response.headers_mut().entry(header::CONTENT_LENGTH).or_insert(0.into());
     }
 }
 

@@ -8,8 +8,8 @@ use std::ops::RangeInclusive;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use pop_gateway::internal::Encoding;
 
-use super::fields;
 use super::terms::is_event_stream;
+use super::{entity_tags, fields};
 
 /// The mark of a stored response that this cache has compressed, or has had no time for. Clients never get it.
 pub(crate) const COMPRESSED_HEADER: HeaderName = HeaderName::from_static("pop-compressed");
@@ -49,12 +49,12 @@ pub(crate) fn add_vary(response: &mut HeaderMap) {
 
 /// Changes the headers of a response to those of its compressed body.
 pub(crate) fn mark_done(response: &mut HeaderMap, encoding: Encoding, size: usize) {
-    mark_streamed(response, encoding);
+    mark_encoded(response, encoding);
     response.insert(header::CONTENT_LENGTH, size.into());
 }
 
 /// Changes the headers of a response to those of a compressed body whose size is unknown.
-pub(crate) fn mark_streamed(response: &mut HeaderMap, encoding: Encoding) {
+pub(crate) fn mark_encoded(response: &mut HeaderMap, encoding: Encoding) {
     remove_digests(response);
     response.remove(header::ACCEPT_RANGES);
     response.remove(header::CONTENT_LENGTH);
@@ -64,9 +64,9 @@ pub(crate) fn mark_streamed(response: &mut HeaderMap, encoding: Encoding) {
 
 /// Removes the digests of the plain body from headers or trailers.
 pub(crate) fn remove_digests(headers: &mut HeaderMap) {
-    for name in ["content-digest", "content-md5", "digest", "repr-digest"] {
-        headers.remove(name);
-    }
+    fields::remove_content_digests(headers);
+    headers.remove("digest");
+    headers.remove("repr-digest");
 }
 
 /// Marks a response that stays plain only until it is stale.
@@ -85,14 +85,6 @@ pub(crate) fn is_postponed(response: &HeaderMap) -> bool {
 /// Removes the mark, and weakens the entity tag of a compressed body.
 pub(crate) fn for_client(response: &mut HeaderMap) {
     if response.remove(COMPRESSED_HEADER) == Some(DONE) {
-        weaken_tag(response);
-    }
-}
-
-pub(crate) fn weaken_tag(response: &mut HeaderMap) {
-    if let Some(tag) = response.get_mut(header::ETAG).filter(|tag| !tag.as_bytes().starts_with(b"W/"))
-        && let Ok(weak) = HeaderValue::from_bytes(&[b"W/", tag.as_bytes()].concat())
-    {
-        *tag = weak;
+        entity_tags::weaken(response);
     }
 }

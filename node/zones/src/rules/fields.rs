@@ -104,6 +104,17 @@ pub(crate) fn remove_hop_by_hop_except(
     }
 }
 
+/// Removes the digests that a client compares with the bytes that it gets, for a response with other bytes or none.
+pub(crate) fn remove_content_digests(headers: &mut HeaderMap) {
+    let is_digest = |name: &&HeaderName| {
+        matches!(name.as_str(), "content-digest" | "content-md5")
+            || name.as_str().starts_with("x-amz-checksum-")
+    };
+    for name in Vec::from_iter(headers.keys().filter(is_digest).cloned()) {
+        headers.remove(name);
+    }
+}
+
 /// Converts a text that this crate has made from visible ASCII characters to the value of a field.
 pub(crate) fn value(text: String) -> HeaderValue {
     HeaderValue::try_from(text).expect("the text has no control characters")

@@ -95,6 +95,7 @@ pub(crate) fn select_range(headers: &mut HeaderMap, part: ContentRange) -> Statu
         return StatusCode::RANGE_NOT_SATISFIABLE;
     }
     part.write(headers);
+    fields::remove_content_digests(headers);
     StatusCode::PARTIAL_CONTENT
 }
 

@@ -14,6 +14,11 @@ pub(crate) fn is_signed(request: &HeaderMap, query: Option<&str>) -> bool {
         || query.is_some_and(signs_headers)
 }
 
+/// Returns whether a request has the signature of an S3 client, or of another client of Amazon's protocols.
+pub(crate) fn is_from_s3_client(request: &HeaderMap) -> bool {
+    request.get(header::AUTHORIZATION).is_some_and(|credential| credential.as_bytes().starts_with(b"AWS"))
+}
+
 /// Returns whether a presigned URL covers more headers than `Host`.
 fn signs_headers(query: &str) -> bool {
     let mut parameters = query.split('&').filter_map(|parameter| parameter.split_once('='));

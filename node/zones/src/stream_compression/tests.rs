@@ -116,7 +116,8 @@ async fn the_headers_describe_the_compressed_body() {
         "content-type: text/html | content-length: 999 | accept-ranges: bytes | digest: x | etag: \"1\"";
     let (_, mut response) = Fixture::new().respond(200, plain);
     compression::for_client(response.headers_mut());
-    let packed = "content-type: text/html | content-encoding: gzip | vary: Accept-Encoding | etag: W/\"1\"";
+    let packed =
+        "content-type: text/html | content-encoding: gzip | vary: Accept-Encoding | etag: W/\"1-pop-gzip\"";
     assert_eq!(*response.headers(), headers(packed));
 }
 

@@ -15,10 +15,10 @@ struct MemoryLinks {
     holder: Option<ClusterZones>,
 }
 
-struct Pair {
-    origin: Origin,
+pub(super) struct Pair {
+    pub(super) origin: Origin,
     holder: Node,
-    remote: Node,
+    pub(super) remote: Node,
 }
 
 impl ClusterLinks for MemoryLinks {
@@ -51,7 +51,7 @@ impl ClusterLinks for MemoryLinks {
 
 impl Pair {
     /// Publishes `a.example` with a policy at the holder, and copies its record to the remote member.
-    async fn new(policy: &str) -> Self {
+    pub(super) async fn new(policy: &str) -> Self {
         let origin = Origin::new().await;
         let holder = Node::new(&origin);
         let links = Arc::new(MemoryLinks { holder: None });

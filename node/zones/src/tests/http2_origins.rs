@@ -8,6 +8,7 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 
+use super::holders::Pair;
 use super::policies::start;
 use super::*;
 
@@ -95,4 +96,12 @@ async fn a_login_of_a_connection_uses_http_1() {
     let (origin, node) = start("{'http2': true}").await;
     let _request = node.begin("/", "authorization: NTLM a");
     assert!(origin.answer(200, "", "").await.starts_with("GET / HTTP/1.1"));
+}
+
+#[tokio::test]
+async fn a_response_that_ends_with_its_head_states_that_for_a_remote_member() {
+    let pair = Pair::new("{'cluster': true, 'http2': true}").await;
+    serve(&pair.origin, 100, |_| Response::builder().header("grpc-status", 12).body(Body::empty()).unwrap());
+    let answer = finish(pair.remote.send("POST /call", "", "")).await;
+    assert_eq!(["grpc-status", "content-length"].map(|name| &answer.headers[name]), ["12", "0"]);
 }

@@ -145,16 +145,47 @@ async fn trailers_reach_the_client() {
 
 #[tokio::test]
 async fn the_origin_gets_the_tags_back_that_it_has_sent() {
-    for tag in ["\"1\"", "W/\"1\""] {
-        let (origin, node) = start("{'compress': true}").await;
+    for (policy, caching, tag, shown) in [
+        ("{'compress': true}", FRESH, "\"1\"", "W/\"1\""),
+        ("{'compress': true}", FRESH, "W/\"1\"", "W/\"1\""),
+        ("{'compress': true}", PRIVATE, "W/\"1\"", "W/\"1\""),
+        ("{'compress_unstored': true}", PRIVATE, "\"1\"", "W/\"1-pop-gzip\""),
+        ("{'compress_unstored': true}", PRIVATE, "W/\"1\"", "W/\"1\""),
+    ] {
+        let (origin, node) = start(policy).await;
         let request = node.begin("/x", "accept-encoding: gzip");
         origin
-            .answer(200, &format!("{FRESH} | content-type: text/plain | etag: {tag}"), &"a".repeat(500))
+            .answer(200, &format!("{caching} | content-type: text/plain | etag: {tag}"), &"a".repeat(500))
             .await;
-        assert_eq!(finish(request).await.headers["etag"], "W/\"1\"");
-        let _save = node.send("PUT /x", "if-match: W/\"1\"", "");
-        assert_eq!(origin.next().await.header("if-match"), Some(tag));
+        assert_eq!(finish(request).await.headers["etag"], shown);
+        let _save = node.send("PUT /x", &format!("if-match: {shown}"), "");
+        assert_eq!(origin.next().await.header("if-match"), Some(tag), "{policy} {caching}");
+        let _other = node.send("PUT /y", "if-match: W/\"1\"", "");
+        assert_eq!(origin.next().await.header("if-match"), Some("W/\"1\""), "{policy} {caching}");
     }
+}
+
+#[tokio::test]
+async fn an_s3_client_reads_its_own_writes_and_can_verify_a_range() {
+    const SIGNED: &str = "authorization: AWS4-HMAC-SHA256 Signature=1";
+    let object = format!("{PUBLIC} | etag: \"1\" | x-amz-checksum-crc32: whole");
+    let (origin, node) = start(APP).await;
+    node.fill(&origin, "/key", &object, "old").await;
+    let read = node.begin("/key", SIGNED);
+    origin.answer(200, &object, "new").await;
+    assert_eq!(finish(read).await.text(), "new");
+
+    let (origin, node) = start("{}").await;
+    node.fill(&origin, "/key", &object, "old").await;
+    for (condition, status) in [("range: bytes=1-1", 206), ("if-none-match: \"1\"", 304)] {
+        let hit = node.get("/key", &format!("{SIGNED} | {condition}")).await;
+        assert_eq!(hit.status, status);
+        assert!(!hit.headers.contains_key("x-amz-checksum-crc32"));
+    }
+    let complete = node.send("POST /key?uploadId=1", SIGNED, "");
+    origin.answer(200, "", "").await;
+    finish(complete).await;
+    assert_eq!(node.count_stored("/key").await, 0);
 }
 
 #[tokio::test]

@@ -58,7 +58,7 @@ pub(super) enum BucketRefusal {
     NoBucket,
     #[error("the bucket answers RequestTimeTooSkewed: the clock of this machine is off; set it, as with NTP")]
     Clock,
-    #[error("the bucket answers {0}")]
+    #[error("the bucket answers {0}; check that --origin is the address of its S3 API")]
     Other(String),
 }
 

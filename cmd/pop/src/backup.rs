@@ -92,12 +92,14 @@ pub(crate) async fn run_backup(command: BackupCommand, context: &Context) -> Res
         None => None,
     };
     let backup = client.backup(BackupParams { passphrase: passphrase.clone() }).await?;
-    let (private, left_out) = match Backup::decrypt(&backup.backup, &passphrase) {
-        Ok(read) => (read.private_roots(), read.left_out().to_vec()),
+    let read = match Backup::decrypt(&backup.backup, &passphrase) {
+        Ok(read) => Some(read),
         // The daemon is newer than this program.
-        Err(RestoreError::NewerFormat(_)) => (0, Vec::new()),
+        Err(RestoreError::NewerFormat(_)) => None,
         Err(error) => return Err(Error::of(ErrorCode::Internal, &error)),
     };
+    let private = read.as_ref().map_or(0, Backup::private_roots);
+    let left_out = read.as_ref().map(|read| read.left_out().to_vec()).unwrap_or_default();
     let file = write_private_file(&args.file, &backup.backup)?.to_string_lossy().into_owned();
     let written =
         WrittenBackup { file, keys: backup.keys, pinned: backup.pinned, private, content, left_out };
@@ -106,6 +108,11 @@ pub(crate) async fn run_backup(command: BackupCommand, context: &Context) -> Res
         let message = format!("the backup lacks the content of {incomplete} of the pinned roots");
         let hint = format!("`{} doctor` names them, and says how to repair them", command_for(&context.repo));
         print_warning(&format!("{message}; {hint}"), context.output);
+    }
+    let incomplete_private = read.as_ref().map_or(0, Backup::incomplete_private_roots);
+    if written.content.is_some() && incomplete_private > 0 {
+        let message = format!("the backup lacks the content of {incomplete_private} of the private roots");
+        print_warning(&format!("{message}; {SHARE_AGAIN}"), context.output);
     }
     context.output.show(&written, written_text);
     Ok(())

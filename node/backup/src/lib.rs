@@ -61,6 +61,9 @@ struct BackupContent {
     /// The complete private roots, and whether each is pinned.
     #[serde(default)]
     private: Vec<(Cid, bool)>,
+    /// The number of private roots that are left out, because they lack blocks.
+    #[serde(default)]
+    incomplete_private: usize,
     /// The state of the private store: who may fetch each root, and the secret of their encrypted copies.
     #[serde(default)]
     private_tables: Tables,
@@ -144,6 +147,11 @@ impl Backup {
         self.0.private.len()
     }
 
+    /// Returns the number of private roots that are left out, because they lack blocks.
+    pub fn incomplete_private_roots(&self) -> usize {
+        self.0.incomplete_private
+    }
+
     /// Returns descriptions of what the node had, but the backup lacks.
     pub fn left_out(&self) -> &[String] {
         &self.0.left_out
@@ -184,6 +192,7 @@ impl BackupContent {
         let (complete, partial): (Vec<_>, Vec<_>) =
             store.ref_metas()?.into_iter().partition(|found| found.complete);
         self.private = complete.into_iter().map(|found| (found.root, found.pinned)).collect();
+        self.incomplete_private = partial.len();
         self.left_out.extend(
             partial.iter().map(|found| format!("the private root {}, which lacks blocks", found.root)),
         );

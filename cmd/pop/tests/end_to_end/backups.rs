@@ -142,13 +142,46 @@ fn start_with_damage() -> (Node, String) {
     (node, root)
 }
 
+/// Returns a node with a private root that has a damaged block, and that root.
+fn start_with_private_damage() -> (Node, String) {
+    let mut node = Node::start(&[]).unwrap();
+    fs::write(node.file("film"), random_bytes(MIB, 1)).unwrap();
+    let shared = node.call(&["share", "film", "--private"]).unwrap();
+    let root = shared["root"].as_str().unwrap().to_owned();
+    node.stop().unwrap();
+    flip_a_bit(&node.repo().join("private/blocks/segs/00000000.seg"));
+    node.start_daemon().unwrap();
+    (node, root)
+}
+
 #[test]
-fn a_damaged_block_fails_the_backup_and_names_its_root() {
-    let (node, root) = start_with_damage();
-    let error = back_up(&node).unwrap_err();
-    assert_eq!(error.assert_code(8), format!("cannot back up roots with damaged or missing blocks: {root}"));
-    assert!(error.json["error"]["hint"].as_str().unwrap().contains("--skip-damaged"), "{error}");
-    assert!(!node.file("backup").exists());
+fn a_damaged_block_fails_each_backup_and_names_its_root() {
+    for start in [start_with_damage, start_with_private_damage] {
+        let (node, root) = start();
+        for _ in 0..2 {
+            let error = back_up(&node).unwrap_err();
+            let message = format!("cannot back up roots with damaged or missing blocks: {root}");
+            assert_eq!(error.assert_code(8), message);
+            assert!(error.json["error"]["hint"].as_str().unwrap().contains("--skip-damaged"), "{error}");
+            assert!(!node.file("backup").exists());
+            // The next backup finds the root incomplete. This command fails if it is the one that reports the damage.
+            let _ = node.call(&["gc", "--verify"]);
+        }
+    }
+}
+
+#[test]
+fn skip_damaged_counts_a_damaged_private_root_as_left_out() {
+    let (mut node, root) = start_with_private_damage();
+    fs::write(node.file("passphrase"), "secret").unwrap();
+    fs::create_dir_all(node.file("content")).unwrap();
+    let command = [&["backup"], &WITH_CONTENT[..], &["--skip-damaged"]].concat();
+    let output = node.command(&command).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(String::from_utf8_lossy(&output.stderr).contains("1 of the private roots"), "{output:?}");
+    let left_out = format!("the private root {root}, which lacks blocks");
+    assert!(String::from_utf8_lossy(&output.stdout).contains(&left_out), "{output:?}");
+    assert_eq!(lose_and_restore(&mut node).unwrap()["private_missing"], json!([]));
 }
 
 #[test]

@@ -43,7 +43,7 @@ pub struct BackupSource<'a> {
 ///
 /// # Errors
 /// The URL is invalid, the bucket or folder cannot be written, or the store cannot be read. After an unreadable block, the other
-/// roots are still copied.
+/// roots are still copied. Each call fails while a pinned root lacks blocks that were damaged.
 pub async fn create(node: &BackupSource<'_>, url: &str, progress: &Reporter) -> Result<ContentBackup> {
     create_with(node, url, BackupContentOptions::default(), progress).await
 }
@@ -95,6 +95,7 @@ async fn copy(node: &BackupSource<'_>, backup: &BackingStore, progress: &Reporte
     let listing = backup.list().await?;
     let store = node.store.clone();
     let pinned: Vec<RefMeta> = node.pool.run(move || store.pinned_ref_metas()).await??;
+    let mut lost = find_lost(node, node.store, &pinned, progress).await?;
     let (complete, incomplete): (Vec<_>, Vec<_>) = pinned.into_iter().partition(|found| found.complete);
     let number = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     let total = complete.iter().map(|found| found.size.get()).fold(0, u64::saturating_add);
@@ -132,8 +133,27 @@ async fn copy(node: &BackupSource<'_>, backup: &BackingStore, progress: &Reporte
         roots: number(complete.len() - unreadable.len()),
         incomplete: number(incomplete.len() + unreadable.len()),
     };
+    unreadable.append(&mut lost);
     unreadable.extend(unreadable_private);
     Ok(Copied { result, unreadable })
+}
+
+/// Returns those of `refs` that damage has made incomplete, unlike those whose retrieval has never finished.
+async fn find_lost(
+    node: &BackupSource<'_>,
+    store: &Store,
+    refs: &[RefMeta],
+    progress: &Reporter,
+) -> Result<Vec<Cid>> {
+    let store = store.clone();
+    let damaged = BTreeSet::from_iter(node.pool.run(move || store.damaged_roots()).await??);
+    // A root that was complete when `refs` was read is reported when its copy fails.
+    let incomplete = refs.iter().filter(|found| !found.complete).map(|found| found.root);
+    let lost: Vec<Cid> = incomplete.filter(|root| damaged.contains(root)).collect();
+    for root in &lost {
+        progress.note("upload", format!("cannot copy {root}, which has lost damaged blocks"));
+    }
+    Ok(lost)
 }
 
 /// Copies a root, or checks and repairs what an `earlier` backup has written of it.
@@ -202,7 +222,9 @@ async fn copy_private(
         return Ok(Vec::new());
     };
     let source = Arc::new(StoredBlocks(store.clone()));
-    let mut roots = node.pool.run(move || store.ref_metas()).await??;
+    let listed = store.clone();
+    let mut roots = node.pool.run(move || listed.ref_metas()).await??;
+    let mut lost = find_lost(node, &store, &roots, progress).await?;
     roots.retain(|found| found.complete);
     let total = roots.iter().map(|found| found.size.get()).fold(0, u64::saturating_add);
     let mut done = 0_u64;
@@ -220,6 +242,11 @@ async fn copy_private(
         }
         done = done.saturating_add(found.size.get());
     }
+    if !unreadable.is_empty() {
+        // The backup file lists each complete private root as saved, and a damaged one is complete until this call.
+        node.pool.run(move || store.drop_damaged()).await??;
+    }
+    unreadable.append(&mut lost);
     let roots: BTreeSet<Cid> = copied.iter().map(to_v1).collect();
     let name = node.peer_id.to_string();
     for root in listing.0.keys().copied().filter(|root| roots.contains(&to_v1(root))) {

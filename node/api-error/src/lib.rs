@@ -64,6 +64,7 @@ const FULL: &str = "free some space on the disk, delete unfinished retrievals wi
 /// The hint for a chain that does not answer.
 pub const CHAIN_DOWN: &str = "check --chain, and that the chain's node runs; then try again";
 const DAMAGED: &str = "stop the node and check the disk; the next start rebuilds the index";
+const DAMAGED_STATE: &str = "check the disk, and restart the node; if it does not start, run `pop repair`";
 
 impl From<PoolClosed> for ApiError {
     fn from(error: PoolClosed) -> Self {
@@ -100,6 +101,7 @@ impl From<pop_store::Error> for ApiError {
                 ErrorCode::Storage,
                 "check the disk, and try again; `pop doctor` shows whether the error lasts",
             ),
+            E::State(pop_store::KeyValueError::Damaged { .. }) => (ErrorCode::Storage, DAMAGED_STATE),
             _ if full => (ErrorCode::Storage, FULL),
             _ => (ErrorCode::Storage, DAMAGED),
         };
@@ -116,7 +118,11 @@ impl From<pop_store::OpenError> for ApiError {
 
 impl From<pop_store::KeyValueError> for ApiError {
     fn from(error: pop_store::KeyValueError) -> Self {
-        let hint = if error.is_full() { FULL } else { DAMAGED };
+        let hint = match &error {
+            pop_store::KeyValueError::Damaged { .. } => DAMAGED_STATE,
+            _ if error.is_full() => FULL,
+            _ => DAMAGED,
+        };
         Self::of(ErrorCode::Storage, &error).with_hint(hint)
     }
 }
@@ -383,6 +389,19 @@ impl From<UploadError> for ApiError {
         match error {
             UploadError::BackingStore(error) => error.into(),
             error => Self::of(ErrorCode::Storage, &error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hint_for_a_damaged_state_names_the_repair() {
+        let damaged = || pop_store::KeyValueError::Damaged { path: "state".into(), what: String::new() };
+        for error in [ApiError::from(damaged()), ApiError::from(pop_store::Error::State(damaged()))] {
+            assert!(error.0.hint.unwrap().contains("`pop repair`"));
         }
     }
 }

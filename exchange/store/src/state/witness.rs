@@ -14,7 +14,7 @@ use super::files::{self, at, damaged, seal, unseal};
 use super::journal;
 use super::marker::LastOpening;
 use super::tally::Tally;
-use crate::bytes_at::{is_deleted, u64_at};
+use crate::bytes_at::u64_at;
 use crate::error::KeyValueError;
 
 const NAME: &str = "COMMITS";
@@ -120,6 +120,12 @@ impl WitnessFile {
         }
     }
 
+    /// Returns true if the path leads to another file. A file that is only deleted shows no other state.
+    fn is_replaced(&self) -> bool {
+        let Ok(named) = self.path.metadata() else { return false };
+        self.file.metadata().is_ok_and(|open| open.dev() != named.dev() || open.ino() != named.ino())
+    }
+
     fn write(&mut self, witness: &Witness) -> Result<(), KeyValueError> {
         self.written = None;
         self.file.write_all_at(&witness.encode(), 0).map_err(at(&self.path))?;
@@ -180,15 +186,18 @@ impl Witnesses {
         let locked = self.folder.metadata().map_err(at(&self.dir))?;
         let found = self.dir.metadata().map_err(at(&self.dir))?;
         let is_same_folder = locked.dev() == found.dev() && locked.ino() == found.ino();
-        let has_other_witness = is_deleted(&self.own.file, &self.own.path) && self.own.path.exists();
-        if !is_same_folder || has_other_witness {
+        if !is_same_folder {
             return Err(self.replaced());
         }
         self.check_not_overwritten()
     }
 
-    /// Returns an error if another program has copied a state over the files, which keeps their inodes. Costs one read.
+    /// Returns an error if another program has copied a state over the files, in place or as new files. Each commit can
+    /// afford this: it costs one read and the metadata of one file.
     pub(super) fn check_not_overwritten(&self) -> Result<(), KeyValueError> {
+        if self.own.is_replaced() {
+            return Err(self.replaced());
+        }
         // A witness that is damaged or cannot be read shows no other state, and is written again.
         let Some((written, found)) = self.own.written.zip(self.own.read().ok().flatten()) else {
             return Ok(());
@@ -203,7 +212,8 @@ impl Witnesses {
     }
 
     fn replaced(&self) -> KeyValueError {
-        damaged(&self.dir, "it was replaced while it was in use; restart the node to use the new one")
+        let what = "it was replaced while it was in use; restart the node, which needs `pop repair` if the new one is older";
+        damaged(&self.dir, what)
     }
 
     /// Returns the generation, if the state has a valid witness.

@@ -1,4 +1,4 @@
-//! Tests of an open state whose files another program overwrites in place.
+//! Tests of an open state whose files another program overwrites or replaces.
 
 use std::fs;
 use std::path::Path;
@@ -42,6 +42,31 @@ fn a_state_that_is_overwritten_by_an_earlier_copy_confirms_no_commit() {
         }
         drop(state);
         assert!(read() == before);
+    }
+}
+
+#[test]
+fn a_state_whose_files_are_replaced_by_an_earlier_copy_confirms_no_commit() {
+    for keeps_folder in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("state");
+        let state = KeyValueStore::open(&path).unwrap();
+        put(&state, "first").unwrap();
+        let earlier = copy_of(&path);
+        put(&state, "second").unwrap();
+        if !keeps_folder {
+            fs::rename(&path, dir.path().join("aside")).unwrap();
+            fs::create_dir(&path).unwrap();
+        }
+        for name in FILES {
+            fs::rename(earlier.path().join(name), path.join(name)).unwrap();
+        }
+        let read = || FILES.map(|name| fs::read(path.join(name)).unwrap());
+        let before = read();
+        let refused = put(&state, "late").unwrap_err().to_string();
+        assert!(refused.contains("it was replaced while it was in use"), "{refused}");
+        drop(state);
+        assert!(read() == before, "keeps the folder: {keeps_folder}");
     }
 }
 

@@ -42,7 +42,6 @@ pub use crate::gateway_urls::GatewayUrls;
 use crate::node::{DnsState, NodeParts, NodeState, StopRequest};
 pub use crate::resources::raise_file_limit;
 use crate::signals::{Signals, watch_signals};
-use crate::store_health::explain_failed_start;
 use crate::tasks::Tasks;
 use crate::web::{self, Gateway, MemberServices};
 use crate::{components, influx, ipfs, names, sites};
@@ -198,9 +197,7 @@ pub(crate) async fn supervise(
     loop {
         // A shutdown request during the start has the same effect as a crash, from which the next start recovers.
         let mut running = tokio::select! {
-            started = Running::start(&blueprint, stop.clone()) => {
-                started.map_err(|error| explain_failed_start(error, &blueprint.repo))?
-            }
+            started = Running::start(&blueprint, stop.clone()) => started?,
             _ = stopping.wait_for(Option::is_some) => return Ok(Stopped::Exit),
         };
         on_change(Some((&running.node, &running.ready)));

@@ -103,18 +103,6 @@ pub enum DaemonError {
     /// The signal handlers could not be installed.
     #[error("signals")]
     Signals(#[source] std::io::Error),
-    /// The file system of the repository cannot create further files, whatever its free space.
-    #[error("the file system of the repo has run out of inodes ({free} of {total} are free)")]
-    #[non_exhaustive]
-    NoInodes {
-        /// The number of free inodes.
-        free: u64,
-        /// The number of all inodes.
-        total: u64,
-        /// The step of the start that has failed.
-        #[source]
-        source: Box<DaemonError>,
-    },
 }
 
 impl DaemonError {
@@ -126,7 +114,6 @@ impl DaemonError {
             | Self::Close(_)
             | Self::Traffic(_)
             | Self::Records(_)
-            | Self::NoInodes { .. }
             | Self::Interledger(_) => ErrorCode::Storage,
             // Services try again after this code, and the folder may be mounted by then.
             Self::BackingStore(pop_backing_store::Error::MissingFolder { .. }) => ErrorCode::Storage,
@@ -183,9 +170,6 @@ impl DaemonError {
             | Self::Records(_)
             | Self::Interledger(_)
             | Self::Tx(_) => "check the disk and its free space",
-            Self::NoInodes { .. } => {
-                "delete small files that you do not need, or choose a --repo on another file system; `df -i` shows the inodes"
-            }
             Self::NoRegion => "set at least one, like --regions Global",
             Self::Money(error) => money_hint(error),
             Self::Listen { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {

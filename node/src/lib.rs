@@ -64,6 +64,7 @@ pub mod internal {
     pub use crate::resources::is_disk_full;
     pub use crate::shares::is_spooled;
     pub use crate::sled_panics::log_sled_panics;
+    pub use crate::store_health::check_inodes;
 }
 
 /// `pop doctor`: checks whether the node works and how other nodes can reach it.

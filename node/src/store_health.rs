@@ -14,7 +14,7 @@ use pop_store::internal::{check_health, unreadable_blocks};
 use pop_task::{Pool, error_chain};
 
 use self::write_probe::{WriteProbe, watch_writes};
-use crate::daemon_error::{DaemonError, is_caused_by_full_disk};
+use crate::daemon_error::DaemonError;
 use crate::node::{Component, DoctorReport, NodeState};
 use crate::problems::{self, Problem};
 use crate::store_faults::StoreKind;
@@ -119,31 +119,16 @@ fn count_unreadable(node: &NodeState) -> u64 {
     [&node.store].into_iter().chain(node.private.store()).map(unreadable_blocks).sum()
 }
 
-/// Names a lack of inodes as the cause of a failed start, because the system reports it as a lack of space.
-pub(crate) fn explain_failed_start(error: DaemonError, repo: &Path) -> DaemonError {
-    // The start may have failed to create the folder of the repo.
-    let absolute = std::path::absolute(repo).unwrap_or_else(|_| repo.to_owned());
-    let Some(found) = absolute.ancestors().find_map(|path| rustix::fs::statvfs(path).ok()) else {
-        return error;
-    };
-    with_inode_cause(error, found.f_files, found.f_favail)
-}
-
-fn with_inode_cause(error: DaemonError, total: u64, free: u64) -> DaemonError {
-    if is_caused_by_full_disk(&error) && lacks_inodes(total, free) {
-        DaemonError::NoInodes { free, total, source: Box::new(error) }
-    } else {
-        error
-    }
-}
-
 /// Returns true if the file system can create almost no further file. One without a limit has a `total` of zero.
 const fn lacks_inodes(total: u64, free: u64) -> bool {
     total > 0 && free < MIN_FREE_INODES
 }
 
-fn check_inodes(repo: &Path) -> Option<Finding> {
-    let found = rustix::fs::statvfs(repo).ok()?;
+/// Returns a finding if the file system of a repo has run out of inodes, which the system reports as a lack of space.
+pub fn check_inodes(repo: &Path) -> Option<Finding> {
+    // A first start may have failed to create the folder of the repo.
+    let absolute = std::path::absolute(repo).ok()?;
+    let found = absolute.ancestors().find_map(|path| rustix::fs::statvfs(path).ok())?;
     inode_finding(found.f_files, found.f_favail)
 }
 
@@ -158,27 +143,7 @@ fn inode_finding(total: u64, free: u64) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::ErrorKind::{PermissionDenied, StorageFull};
-
-    use pop_config::repo::RepoError;
-
     use super::*;
-
-    #[test]
-    fn a_start_that_finds_no_space_names_the_inodes_only_if_they_are_used_up() {
-        for (kind, total, free, names_inodes) in [
-            (StorageFull, 12, 0, true),
-            (StorageFull, 1000, 500, false),
-            (StorageFull, 0, 0, false),
-            (PermissionDenied, 12, 0, false),
-        ] {
-            let error = DaemonError::from(RepoError::Io { path: "tmp".into(), source: kind.into() });
-            let error = with_inode_cause(error, total, free);
-            let case = format!("{kind}, {free} of {total}");
-            assert_eq!(error.to_string().contains("run out of inodes"), names_inodes, "{case}");
-            assert_eq!(error.hint().contains("df -i"), names_inodes, "{case}");
-        }
-    }
 
     #[test]
     fn a_lack_of_inodes_is_an_error_unless_the_file_system_counts_none() {

@@ -7,7 +7,8 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue};
 use pop_node::config::{ConfigError, WriteError};
 use pop_node::daemon::DaemonError;
-use pop_rpc::{Error, ErrorCode};
+use pop_node::internal::check_inodes;
+use pop_rpc::{Error, ErrorCode, Finding};
 use serde::Serialize;
 
 use crate::output::{self, Output};
@@ -58,13 +59,28 @@ pub(crate) fn daemon_error(error: &DaemonError) -> Error {
     Error::of(error.code(), error).with_hint(error.hint())
 }
 
-/// Adds `--repo` to the commands in a hint if they need it. Adds a hint if the daemon does not know a call of this program.
+/// Adds `--repo` to the commands in a hint if they need it. Adds a hint if the daemon does not know a call of this program,
+/// or if the repo has run out of inodes.
 pub(crate) fn with_repo(mut error: Error, repo: &Path) -> Error {
     if released::is_unknown_call(&error) {
         error = error
             .with_hint("the daemon is older than this program; `pop restart` starts the installed version");
     }
+    error = with_storage_finding(error, || check_inodes(repo));
     error.hint = error.hint.map(|hint| commands_with_repo(&hint, repo));
+    error
+}
+
+/// Begins the hint of a storage error with what `check` finds. The earlier hint stays, because the error can have another cause.
+fn with_storage_finding(mut error: Error, check: impl FnOnce() -> Option<Finding>) -> Error {
+    if error.code == ErrorCode::Storage
+        && let Some(finding) = check()
+    {
+        let earlier = error.hint.take().map(|hint| format!("if that does not help: {hint}"));
+        let parts: Vec<String> =
+            [Some(finding.message), finding.next_step, earlier].into_iter().flatten().collect();
+        error.hint = Some(parts.join("; "));
+    }
     error
 }
 
@@ -178,6 +194,26 @@ fn keep_one_suggestion(error: &mut clap::Error) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_storage_error_names_a_lack_of_inodes() {
+        let finding = || Finding {
+            check: "inodes".to_owned(),
+            status: pop_rpc::CheckStatus::Error,
+            message: "no inodes".to_owned(),
+            next_step: Some("delete files".to_owned()),
+        };
+        let full = || file_error(Path::new("pop.log"), &ErrorKind::StorageFull.into());
+        for (error, lacks_inodes, expected) in [
+            (full(), true, Some("no inodes; delete files")),
+            (full().with_hint("retry"), true, Some("no inodes; delete files; if that does not help: retry")),
+            (full().with_hint("retry"), false, Some("retry")),
+            (interrupted_error(), true, None),
+        ] {
+            let error = with_storage_finding(error, || lacks_inodes.then(finding));
+            assert_eq!(error.hint.as_deref(), expected);
+        }
+    }
 
     #[test]
     fn the_system_service_is_started_with_systemctl() {

@@ -39,7 +39,11 @@ pub(crate) fn check_known(store: &Store, root: &Cid) -> Result<()> {
 
 /// Deletes what a store has of a root, including interrupted retrievals. Returns the number of freed bytes. Blocks the
 /// thread.
-pub(crate) fn delete_root(store: &Store, root: &Cid) -> Result<ByteCount> {
+///
+/// # Errors
+/// The store fails.
+#[doc(hidden)]
+pub fn delete_root(store: &Store, root: &Cid) -> Result<ByteCount> {
     let freed = discard_all(store, &unfinished_retrievals(store, &format!("{FETCH}{root}")))?;
     Ok(freed.saturating_add(store.remove(root)?))
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
+use pop_content::remove::delete_root;
 use pop_dag::Cid;
 use pop_retrieval::{ContentSource, FetchRequest, RetrievalJob, SourceChoice, SourceFailure};
 use pop_rpc::{ErrorCode, EventCause};
@@ -223,7 +224,8 @@ impl Sites {
                     if history.versions.iter().all(|version| version.bundle.cid.0 != *bundle) {
                         sites.sweep_abandoned(store, lock.name(), bundle)?;
                     }
-                    store.remove(bundle)?;
+                    // An interrupted retrieval holds blocks too, and a request could commit those of a removed file.
+                    delete_root(store, bundle)?;
                 }
                 let key = format!("{}/{bundle}", lock.name());
                 store.state().apply(Batch::new().delete(PINS, key).use_reserve())?;

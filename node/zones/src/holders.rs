@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderName, HeaderValue, Request, Response, header};
+use http::{HeaderName, HeaderValue, Method, Request, Response, header};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
 use tokio::time::timeout_at;
@@ -104,6 +104,7 @@ impl Holders {
         let id = zone.id_for(head.method(), head.uri().path());
         let login =
             head.extensions_mut().remove::<Login>().map(|login| format!("{LOGIN_PARAMETER}{}", login.id));
+        let is_read = matches!(*head.method(), Method::GET | Method::HEAD);
         let headers = head.headers_mut();
         headers.insert(MEMBER_HEADER, fields::value(format!("{id}{}", login.unwrap_or_default())));
         headers.remove(header::CONNECTION);
@@ -112,7 +113,8 @@ impl Holders {
         let is_upgrade = protocol.is_some();
         if let Some(protocol) = protocol {
             headers.insert(PASS_HEADER, PassKind::Upgrade(protocol).to_value());
-            headers.remove(header::CONTENT_LENGTH);
+            // A holder that does not know the upgrade would otherwise wait for the end of the body.
+            headers.extend((!is_read).then(|| (header::CONTENT_LENGTH, 0.into())));
         }
         // The few large windows are not for responses that stay open for hours.
         let is_bulk = !is_upgrade

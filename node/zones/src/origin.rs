@@ -11,6 +11,7 @@ mod http1;
 mod http2;
 mod mirror;
 mod pool;
+mod replay;
 mod tls;
 mod turns;
 mod verify;

@@ -354,9 +354,9 @@ fn as_sent(zone: &ActiveZone, headers: &HeaderMap) -> AsSent {
 /// Gives a read the `Accept-Encoding` of the variant that can answer it.
 fn reduce_encodings(zone: &ActiveZone, headers: &mut HeaderMap) {
     // A part of a compressed body is of no use to a client, and such a body has no strong validator.
-    if zone.behaviour.compresses
-        && [header::RANGE, header::IF_MATCH].iter().any(|name| headers.contains_key(name))
-    {
+    let needs_validator = [header::RANGE, header::IF_MATCH].iter().any(|name| headers.contains_key(name));
+    // An S3 client takes an encoding for that of the object, and would save the compressed bytes.
+    if zone.behaviour.compresses && (needs_validator || signature::is_from_s3_client(headers)) {
         headers.remove(header::ACCEPT_ENCODING);
     }
     vary::reduce_encodings(headers);

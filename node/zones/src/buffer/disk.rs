@@ -198,6 +198,12 @@ impl SpoolFile {
         let spare = stat.f_bavail.saturating_mul(stat.f_frsize).saturating_sub(disk.limits.reserve);
         // The other half is left for the growth of the store.
         let budget = (spare.saturating_add(disk.held()) / 2).min(disk.limits.total);
+        if budget < STEP {
+            return Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                "the disk has no space beyond its reserve",
+            ));
+        }
         disk.steps.set_limit(usize::try_from(budget / STEP).unwrap_or(usize::MAX));
         // The limiter alone would let each zone have a little beyond the budget.
         let permit = disk.steps.try_acquire(zone).filter(|_| disk.held() + STEP <= budget);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::request::Parts;
-use http::{Method, Response, StatusCode, header};
+use http::{HeaderName, Method, Response, StatusCode, header};
 use hyper::body::Body as _;
 use pop_gateway::hosts::Body;
 use pop_gateway::internal::{Encoding, Relayed};
@@ -29,12 +29,13 @@ pub(super) struct ClientEncoding {
 impl ClientEncoding {
     /// Reads the request of a client, and gives its conditions the origin's own tags.
     pub(super) fn on_request(zone: &ActiveZone, head: &mut Parts) -> Self {
-        if !zone.policy.compress_unstored || is_signed(&head.headers, head.uri.query()) {
+        if !zone.policy.compress_unstored {
             return Self::default();
         }
         entity_tags::restore_streamed(&mut head.headers, header::IF_MATCH);
+        entity_tags::restore_streamed(&mut head.headers, HeaderName::from_static("if"));
         Self {
-            may_compress: head.method != Method::HEAD,
+            may_compress: head.method != Method::HEAD && !is_signed(&head.headers, head.uri.query()),
             accepted: accepted_encoding(&head.headers),
             has_marked_tag: entity_tags::restore_streamed(&mut head.headers, header::IF_NONE_MATCH),
         }

@@ -21,6 +21,7 @@ use super::connection::{CONNECT_TIMEOUT, Reach};
 use super::dialer::{Dialed, Dialer, OriginServer, SendError};
 use super::guarded::guarded;
 use super::http1::IDLE_TIMEOUT;
+use super::replay::Replay;
 use crate::rules::fields;
 
 /// The number of streams of a connection, unless the origin allows fewer. A further one opens another connection.
@@ -29,8 +30,10 @@ const MAX_STREAMS: u16 = 100;
 const STREAM_WINDOW: u32 = 512 << 10;
 /// The size of the head of a response, as for HTTP/1.1.
 const MAX_HEAD: u32 = 64 << 10;
-/// The number of connections that are tried for a request that none of them has written.
-const MAX_ATTEMPTS: usize = 4;
+/// The number of connections that are tried for a request that none of them has processed.
+const MAX_ATTEMPTS: u32 = 16;
+/// The pause before a further attempt, for each earlier one.
+const RETRY_PAUSE: Duration = Duration::from_millis(2);
 /// The first and the longest pause between two looks for the settings of an origin. hyper does not signal their arrival.
 const SETTINGS_PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(16)];
 
@@ -75,37 +78,52 @@ impl Http2Connections {
     /// Sends a request. If the future is dropped, the stream is reset.
     pub(super) async fn send(&self, request: Request<Body>) -> Result<Response<Body>, SendError> {
         let server = OriginServer::of(&request);
-        let mut request = to_http2(request, &server)?;
-        for _ in 0..MAX_ATTEMPTS {
-            let (mut connection, permit) = self.acquire(&server).await?;
+        let (head, body) = to_http2(request, &server)?.into_parts();
+        let replay = Replay::new(body);
+        let mut failure = closed();
+        for attempt in 0..MAX_ATTEMPTS {
+            if attempt > 0 {
+                sleep(RETRY_PAUSE * attempt).await;
+            }
+            let Some(body) = replay.attempt() else { break };
+            let acquired = self.acquire(&server).await;
+            let Some((mut connection, permit)) = acquired.map_err(|error| unless_read(error, &replay))?
+            else {
+                continue;
+            };
             // A stream is open until both of its bodies have ended.
             let permit = Arc::new(permit);
-            let guarded_request = request.map(|body| guarded(body, Arc::clone(&permit)));
-            match connection.sender.try_send_request(guarded_request).await {
+            let request = Request::from_parts(head.clone(), guarded(body, Arc::clone(&permit)));
+            let mut error = match connection.sender.try_send_request(request).await {
                 Ok(mut response) => {
                     *response.version_mut() = Version::HTTP_11;
                     response.extensions_mut().insert(connection.reach);
                     return Ok(response.map(|body| guarded(Body::new(body), permit)));
                 }
-                Err(mut error) => match error.take_message() {
-                    Some(unsent) => request = unsent,
-                    None => return Err(SendError::sent(error.into_error())),
-                },
+                Err(error) => error,
+            };
+            let is_unwritten = error.take_message().is_some();
+            let error = error.into_error();
+            if !is_unwritten && !is_refusal(&error) {
+                return Err(SendError::sent(error));
             }
+            connection.streams.close();
+            failure = SendError::unsent(error);
         }
-        Err(closed())
+        Err(unless_read(failure, &replay))
     }
 
+    /// Returns a free stream, or `None` if a new connection has closed before it had one for this request.
     async fn acquire(
         &self,
         server: &OriginServer,
-    ) -> Result<(Http2Connection, OwnedSemaphorePermit), SendError> {
+    ) -> Result<Option<(Http2Connection, OwnedSemaphorePermit)>, SendError> {
         let mut has_waited = false;
         loop {
             match self.search(server, has_waited) {
-                StreamSearch::Found(connection, permit) => return Ok((connection, permit)),
+                StreamSearch::Found(connection, permit) => return Ok(Some((connection, permit))),
                 StreamSearch::Wait(opening) => opening.await?,
-                StreamSearch::Closed => return Err(closed()),
+                StreamSearch::Closed => return Ok(None),
             }
             has_waited = true;
         }
@@ -114,7 +132,7 @@ impl Http2Connections {
     fn search(&self, server: &OriginServer, has_waited: bool) -> StreamSearch {
         let mut by_server = self.by_server.lock();
         let known = by_server.entry(server.clone()).or_default();
-        known.open.retain(|connection| !connection.sender.is_closed());
+        known.open.retain(|connection| !connection.sender.is_closed() && !connection.streams.is_closed());
         for connection in &known.open {
             if let Ok(permit) = Arc::clone(&connection.streams).try_acquire_owned() {
                 connection.was_used.store(true, Ordering::Relaxed);
@@ -186,6 +204,21 @@ async fn until_unused(streams: Arc<Semaphore>, limit: usize, was_used: Arc<Atomi
     while was_used.swap(false, Ordering::Relaxed) || streams.available_permits() < limit {
         sleep(IDLE_TIMEOUT / 2).await;
     }
+}
+
+/// Returns whether the origin has said that it has not processed a request (RFC 9113 §8.7). nginx does so for the last requests
+/// of each connection.
+fn is_refusal(error: &hyper::Error) -> bool {
+    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<h2::Error>());
+    cause.filter(|cause| cause.is_remote()).is_some_and(|cause| {
+        cause.reason()
+            == Some(if cause.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM })
+    })
+}
+
+/// Returns an error that lets the request go to another origin only if its body is still whole.
+fn unless_read(error: SendError, replay: &Replay) -> SendError {
+    SendError { is_unsent: error.is_unsent && replay.is_untouched(), ..error }
 }
 
 fn closed() -> SendError {

@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use super::fields;
 
 /// The end of the tag of a response that was compressed on its way, with the closing quote.
-const STREAMED_END: &[u8] = b"-pop-gzip\"";
+const STREAMED_END: &str = "-pop-gzip\"";
 
 /// Makes the tag of a response weak.
 pub(crate) fn weaken(response: &mut HeaderMap) {
@@ -18,25 +18,40 @@ pub(crate) fn weaken(response: &mut HeaderMap) {
 /// Gives a response that is compressed on its way a tag from which [`restore_streamed`] gets the origin's.
 pub(crate) fn mark_streamed(response: &mut HeaderMap) {
     change_strong(response, |tag| match tag.strip_suffix(b"\"") {
-        Some(start) => [b"W/", start, STREAMED_END].concat(),
+        Some(start) => [b"W/", start, STREAMED_END.as_bytes()].concat(),
         None => tag.to_vec(),
     });
 }
 
-/// Undoes [`mark_streamed`] in a condition, and returns whether that had such a tag.
+/// Undoes [`mark_streamed`] in a condition, and returns whether that had such a tag. The syntax around the tags stays, so this
+/// also suits the `If` of WebDAV.
 pub(crate) fn restore_streamed(request: &mut HeaderMap, condition: HeaderName) -> bool {
-    restore(request, condition, |tag| {
-        let start = tag.strip_prefix(b"W/").unwrap_or(tag).strip_suffix(STREAMED_END)?;
-        Some([start, b"\""].concat())
-    })
+    let header::Entry::Occupied(mut lines) = request.entry(condition) else { return false };
+    let mut has_changed = false;
+    for line in lines.iter_mut() {
+        let Some(mut text) = line.to_str().ok().filter(|text| text.contains(STREAMED_END)) else { continue };
+        let mut restored = String::new();
+        while let Some((before, after)) = text.split_once(STREAMED_END) {
+            let (outside, opaque) = before.rsplit_once('"').unwrap_or(("", before));
+            restored.extend([outside.strip_suffix("W/").unwrap_or(outside), "\"", opaque, "\""]);
+            text = after;
+        }
+        *line = fields::value(restored + text);
+        has_changed = true;
+    }
+    has_changed
 }
 
 /// Undoes [`weaken`] in `If-Match` for these tags of the origin.
 pub(crate) fn restore_stored(request: &mut HeaderMap, own: &[HeaderValue]) {
-    restore(request, header::IF_MATCH, |tag| {
-        let strong = tag.strip_prefix(b"W/")?;
-        own.iter().any(|own| own.as_bytes() == strong).then(|| strong.to_vec())
-    });
+    let is_own = |strong: &&[u8]| own.iter().any(|own| own.as_bytes() == *strong);
+    let tags = fields::items(request, header::IF_MATCH);
+    let tags: Vec<_> = tags.map(|tag| tag.strip_prefix(b"W/").filter(is_own).unwrap_or(tag)).collect();
+    if !own.is_empty()
+        && let Ok(value) = HeaderValue::try_from(tags.join(&b", "[..]))
+    {
+        request.insert(header::IF_MATCH, value);
+    }
 }
 
 /// Returns whether `If-Match` has a weak tag, which by RFC 9110 §13.1.1 matches nothing.
@@ -52,21 +67,21 @@ fn change_strong(response: &mut HeaderMap, change: impl FnOnce(&[u8]) -> Vec<u8>
     }
 }
 
-/// Replaces the tags of a condition for which `original` has another one, and returns whether there were any.
-fn restore(
-    request: &mut HeaderMap,
-    condition: HeaderName,
-    original: impl Fn(&[u8]) -> Option<Vec<u8>>,
-) -> bool {
-    let mut tags = Vec::new();
-    let mut has_changed = false;
-    for tag in fields::items(request, &condition) {
-        let restored = original(tag);
-        has_changed |= restored.is_some();
-        tags.push(restored.unwrap_or_else(|| tag.to_vec()));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_marked_tags_are_restored() {
+        for (sent, expected) in [
+            (r#"W/"a-pop-gzip""#, r#""a""#),
+            (r#"W/"a", "b-pop-gzip", W/"c-pop-gzip""#, r#"W/"a", "b", "c""#),
+            (r#"(<urn:lock> [W/"a-pop-gzip"])"#, r#"(<urn:lock> ["a"])"#),
+            (r#"W/"a""#, r#"W/"a""#),
+        ] {
+            let mut request = HeaderMap::from_iter([(header::IF_MATCH, HeaderValue::from_static(sent))]);
+            assert_eq!(restore_streamed(&mut request, header::IF_MATCH), sent != expected);
+            assert_eq!(request[header::IF_MATCH], expected);
+        }
     }
-    if has_changed && let Ok(value) = HeaderValue::try_from(tags.join(&b", "[..])) {
-        request.insert(condition, value);
-    }
-    has_changed
 }

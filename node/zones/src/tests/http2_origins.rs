@@ -105,3 +105,16 @@ async fn a_response_that_ends_with_its_head_states_that_for_a_remote_member() {
     let answer = finish(pair.remote.send("POST /call", "", "")).await;
     assert_eq!(["grpc-status", "content-length"].map(|name| &answer.headers[name]), ["12", "0"]);
 }
+
+#[tokio::test]
+async fn a_post_that_the_origin_has_refused_unprocessed_is_sent_again_with_its_body() {
+    let (origin, node) = start("{'http2': true}").await;
+    let request = node.send("POST /call", "content-length: 4", "ping");
+    let (socket, _) = soon(origin.0.accept()).await.unwrap();
+    let mut refusing = soon(h2::server::handshake(socket)).await.unwrap();
+    let (_body, mut stream) = soon(refusing.accept()).await.unwrap().unwrap();
+    stream.send_reset(h2::Reason::REFUSED_STREAM);
+    tokio::spawn(async move { refusing.accept().await.is_some() });
+    serve(&origin, 100, |request| Response::new(Body::new(request.into_body())));
+    assert_eq!(finish(request).await.text(), "ping");
+}

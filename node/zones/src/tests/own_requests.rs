@@ -189,6 +189,15 @@ async fn an_s3_client_reads_its_own_writes_and_can_verify_a_range() {
 }
 
 #[tokio::test]
+async fn an_s3_client_gets_no_body_that_the_zone_has_compressed() {
+    let (origin, node) = start("{'compress': true}").await;
+    let text = "a".repeat(500);
+    origin.serve(&text.clone().into(), &format!("{PUBLIC} | content-type: text/plain"));
+    assert_eq!(node.get("/x", "accept-encoding: gzip").await.headers["content-encoding"], "gzip");
+    assert_eq!(node.get("/x", "accept-encoding: gzip | authorization: AWS4 a").await.text(), text);
+}
+
+#[tokio::test]
 async fn compression_does_not_hold_back_a_page_that_the_origin_streams() {
     let (origin, node) = start("{'compress': true}").await;
     let request = node.begin("/x", "accept-encoding: gzip");

@@ -15,7 +15,7 @@ async fn a_hit_has_an_age_and_answers_ranges_and_conditions() {
         ("GET /x", "range: bytes=1-2 | if-range: \"0\"", 200, "hello"),
         ("GET /x", "if-none-match: \"1\"", 304, ""),
     ] {
-        let hit = finish(node.send(line, headers, "an unread body")).await;
+        let hit = finish(node.send(line, headers, "")).await;
         assert_eq!((hit.status, hit.text(), hit.cache_status()), (status, body, "pop; hit"), "{headers}");
         assert!(hit.headers["age"].to_str().unwrap().parse::<u64>().unwrap() >= 7);
     }

@@ -14,12 +14,14 @@ mod joined_writes;
 mod metered_stream;
 mod relay;
 mod request_body;
+mod request_context;
 mod request_id;
 mod request_lines;
 mod response_body;
 #[cfg(test)]
 mod tests;
 mod timeouts;
+mod upgrade;
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;

@@ -10,10 +10,10 @@ use tokio::time::{Instant, timeout_at};
 use crate::cache::Cache;
 use crate::download::Download;
 use crate::failure::Failure;
+use crate::reply::Reply;
 use crate::request::ZoneRequest;
 use crate::rules::compression::{self, SIZES};
 use crate::rules::range::ContentRange;
-use crate::upstream::Reply;
 
 /// How long a client waits for the end of a body that is to be compressed. After that, it gets the plain one.
 const MAX_WAIT: Duration = Duration::from_secs(5);

@@ -21,11 +21,11 @@ use crate::failure::Failure;
 use crate::fill::Filler;
 use crate::flights::{Flight, RefusalScope};
 use crate::parts::{PartSource, Parts, SMALL};
+use crate::reply::Reply;
 use crate::request::ZoneRequest;
 use crate::rules::freshness::{ExchangeTimes, Freshness, Refusal};
 use crate::rules::range::{ContentRange, LEAF, WantedRange, round_up};
 use crate::rules::{compression, validation};
-use crate::upstream::Reply;
 
 /// A request to the origin or a member.
 pub(crate) struct Fetch {

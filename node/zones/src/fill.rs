@@ -16,11 +16,11 @@ use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::fair_limiter::FairPermit;
 use crate::parts::{Claim, PartSource, SentLeaf, StagedLeaves, Step};
+use crate::reply::Reply;
 use crate::request::ZoneRequest;
 use crate::resume;
 use crate::rules::freshness::{ExchangeTimes, Freshness, Refusal};
 use crate::rules::range::{ContentRange, LEAF, WantedRange, content_length, round_up};
-use crate::upstream::Reply;
 
 /// How long a fill of a declared length goes on without readers. One of an undeclared length gets the time of a silence.
 const ORPHAN_TIME: Duration = Duration::from_secs(600);

@@ -41,6 +41,7 @@ mod published;
 mod purge;
 mod reader;
 mod released;
+mod reply;
 mod request;
 mod response;
 mod resume;

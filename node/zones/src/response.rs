@@ -12,10 +12,10 @@ use crate::entry::Entry;
 use crate::failure::Failure;
 use crate::parts::indexes;
 use crate::reader::Reader;
+use crate::reply::Reply;
 use crate::request::ZoneRequest;
 use crate::rules::range::{ContentRange, WantedRange, select_range};
 use crate::rules::{fields, validation};
-use crate::upstream::Reply;
 
 /// The response from an entry, before its body is read.
 pub(crate) struct Planned {

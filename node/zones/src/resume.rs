@@ -9,8 +9,8 @@ use sha2::{Digest, Sha256};
 use crate::cache::Cache;
 use crate::entry::Entry;
 use crate::failure::Failure;
+use crate::reply::Reply;
 use crate::request::ZoneRequest;
-use crate::upstream::Reply;
 
 /// Requests the whole body of an entry whose fill has stopped. The body of the reply is `range`.
 ///

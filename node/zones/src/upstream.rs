@@ -9,7 +9,7 @@ use futures::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use parking_lot::RwLock;
 use pop_gateway::hosts::Body;
-use pop_gateway::internal::{OriginSocket, Relayed, Sender};
+use pop_gateway::internal::{OriginSocket, Sender};
 use pop_rpc::OriginCause;
 use tokio::time::{sleep, timeout};
 
@@ -21,9 +21,9 @@ use crate::key::Key;
 use crate::limits::Limits;
 use crate::members::{MemberOrder, Members};
 use crate::origin::{OriginClient, RequestBody, report};
+use crate::reply::Reply;
 use crate::request::{MEMBER_HEADER, ZoneRequest};
 use crate::rules::fields::FORWARDED_HOST;
-use crate::rules::freshness::{Refusal, RequestTraits};
 use crate::rules::range::content_length;
 use crate::rules::terms::is_open_stream;
 use crate::upload;
@@ -58,23 +58,6 @@ pub(crate) struct Upstream {
     pub(crate) requests: FairLimiter,
     pub(crate) origin: Arc<OriginClient>,
     limits: Limits,
-}
-
-/// A response whose body has not been read.
-pub(crate) struct Reply {
-    pub(crate) status: StatusCode,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Download,
-    pub(crate) received: SystemTime,
-    pub(crate) sender: Sender,
-    /// Why it is not stored.
-    pub(crate) refusal: Option<Refusal>,
-    /// The member that has sent a stale response, because its origin has failed.
-    pub(crate) stale_from: Option<u32>,
-    /// Whether the request had the range and the conditions of the client, and no others.
-    pub(crate) is_verbatim: bool,
-    /// The traits of the request that the origin has answered. A response that a member has stored is for all clients.
-    pub(crate) traits: RequestTraits,
 }
 
 /// The origin's answer to a request for an upgrade.
@@ -452,20 +435,5 @@ impl Upstream {
             is_verbatim: true,
             traits: request.traits,
         }
-    }
-}
-
-impl Reply {
-    pub(crate) fn is_from_member(&self) -> bool {
-        self.sender != Sender::Origin
-    }
-
-    /// Returns the response for a client.
-    pub(crate) fn into_response(self) -> Response<Body> {
-        let mut response = Response::new(self.body.into_body());
-        *response.status_mut() = self.status;
-        *response.headers_mut() = self.headers;
-        response.extensions_mut().insert(Relayed);
-        response
     }
 }

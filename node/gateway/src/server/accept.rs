@@ -14,8 +14,9 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::server::client_limits::ConnectionPermit;
-use crate::server::connection::{ConnectionInfo, HttpStream, serve_connection};
+use crate::server::connection::{HttpStream, serve_connection};
 use crate::server::metered_stream::{ConnectionStats, MeteredStream};
+use crate::server::request_context::ConnectionInfo;
 use crate::server::{ServeError, ServerState};
 use crate::tls::Acceptor;
 

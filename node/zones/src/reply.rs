@@ -1,0 +1,42 @@
+//! A response from the origin or a member, before the cache has decided about it.
+
+use std::time::SystemTime;
+
+use http::{HeaderMap, Response, StatusCode};
+use pop_gateway::hosts::Body;
+use pop_gateway::internal::{Relayed, Sender};
+
+use crate::download::Download;
+use crate::rules::freshness::{Refusal, RequestTraits};
+
+/// A response whose body has not been read.
+pub(crate) struct Reply {
+    pub(crate) status: StatusCode,
+    pub(crate) headers: HeaderMap,
+    pub(crate) body: Download,
+    pub(crate) received: SystemTime,
+    pub(crate) sender: Sender,
+    /// Why it is not stored.
+    pub(crate) refusal: Option<Refusal>,
+    /// The member that has sent a stale response, because its origin has failed.
+    pub(crate) stale_from: Option<u32>,
+    /// Whether the request had the range and the conditions of the client, and no others.
+    pub(crate) is_verbatim: bool,
+    /// The traits of the request that the origin has answered. A response that a member has stored is for all clients.
+    pub(crate) traits: RequestTraits,
+}
+
+impl Reply {
+    pub(crate) fn is_from_member(&self) -> bool {
+        self.sender != Sender::Origin
+    }
+
+    /// Returns the response for a client.
+    pub(crate) fn into_response(self) -> Response<Body> {
+        let mut response = Response::new(self.body.into_body());
+        *response.status_mut() = self.status;
+        *response.headers_mut() = self.headers;
+        response.extensions_mut().insert(Relayed);
+        response
+    }
+}

@@ -88,8 +88,8 @@ impl Sites {
         Ok(remaining)
     }
 
-    /// Deletes the leftovers of the removed files in a bundle that has never become a version, and withholds it. Its change
-    /// may have stored it after the removal had searched the store. Call it before the bundle is removed. Blocks the thread.
+    /// Deletes the leftovers of the removed files in a bundle that no history has, and withholds it. A change that has
+    /// failed may have stored it after the removal had searched the store. Call it before the bundle is removed. Blocks the thread.
     pub(crate) fn sweep_abandoned(&self, store: &Store, host: &str, bundle: &Cid) -> Result<()> {
         let site = site_of(host).unwrap_or(host);
         for record in self.0.parts.records.list(&removals(site)) {

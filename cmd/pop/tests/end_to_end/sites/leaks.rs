@@ -289,7 +289,10 @@ fn a_member_that_has_deployed_without_knowing_of_a_password_asks_for_it_once_it_
 fn a_file_that_only_a_removed_preview_had_is_removed_from_any_member() {
     let (_folder, members) = start_cluster(&[["--capacity", "1GiB"]; 2]);
     for (version, member) in (2..).zip(&members) {
-        let path = deploy_leak(&members[0], version, "--preview pr-1");
+        // The bytes that an earlier round has removed would vanish with the preview.
+        build(&members[0], version, &[(LEAK, &format!("{version}{}", secret()))]);
+        let deployed = call(&members[0], "site deploy SITE dist --preview pr-1");
+        let path = format!("/ipfs/{}/{LEAK}", deployed["root"].as_str().unwrap());
         call(&members[0], &format!("site rm {PREVIEW}"));
         assert_eq!(status(&members[0], "127.0.0.1", &path), 200);
         // Only the member that has deployed the preview can report the file.

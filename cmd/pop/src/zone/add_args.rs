@@ -21,16 +21,16 @@ pub(crate) struct AddArgs {
     #[arg(long, value_name = "URL", required = true)]
     origin: Vec<String>,
     /// Spread requests over all origins, instead of using them in order
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     balance: bool,
     /// Check the origins at this path, and retry reads that get 502, 503 or 504 at the next origin
-    #[arg(long, value_name = "PATH")]
+    #[arg(long, value_name = "PATH", hide_short_help = true)]
     health_path: Option<String>,
     /// Use HTTP/2 for the origin, as gRPC needs
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     http2: bool,
     /// Trust only the origin's certificate with this SHA-256 fingerprint; can be repeated
-    #[arg(long, value_name = "FINGERPRINT")]
+    #[arg(long, value_name = "FINGERPRINT", hide_short_help = true)]
     pin_certificate: Vec<String>,
     /// Serve only paths with this prefix; the origin's path replaces the prefix [default: /]
     #[arg(long, value_name = "PREFIX")]
@@ -39,7 +39,7 @@ pub(crate) struct AddArgs {
     #[arg(long, value_parser = PossibleValuesParser::new(["oci", "huggingface", "pypi"]).try_map(|name| name.parse::<MirrorKind>()))]
     kind: Option<MirrorKind>,
     /// With --kind pypi: URL of the other host that the index links to, like https://files.example.org
-    #[arg(long, value_name = "URL", requires = "kind")]
+    #[arg(long, value_name = "URL", requires = "kind", hide_short_help = true)]
     files: Option<String>,
     /// Serve this name too, like example.org or '*.example.org'; can be repeated
     #[arg(long, value_name = "NAME")]
@@ -61,37 +61,37 @@ pub(crate) struct AddArgs {
     #[arg(long)]
     compress: bool,
     /// Compress text that is not cached; this can leak secrets in a page (BREACH)
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     compress_unstored: bool,
     /// Buffer uploads and uncached responses, so that slow clients do not occupy the origin
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     buffer: bool,
     /// Set a header in all responses, like 'X-Frame-Options: DENY'; can be repeated
-    #[arg(long, value_name = "HEADER")]
+    #[arg(long, value_name = "HEADER", hide_short_help = true)]
     set_header: Vec<String>,
     /// Remove a header from all responses; can be repeated
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide_short_help = true)]
     remove_header: Vec<String>,
     /// Send the origin the visitor's address in this header too, like X-Real-IP
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", hide_short_help = true)]
     client_address_header: Option<String>,
     /// Let the origin purge a URL with a PURGE request from its own address
-    #[arg(long)]
+    #[arg(long, hide_short_help = true)]
     accept_purge: bool,
     /// Send the origin this header, like 'X-From: pop'; can be repeated
     #[arg(long, value_name = "HEADER")]
     request_header: Vec<String>,
     /// Send the origin the secret headers in this file, one per line
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", hide_short_help = true)]
     request_headers_file: Option<PathBuf>,
     /// The origin is a private S3 bucket: read its objects with the node's AWS credentials
     #[arg(long)]
     s3: bool,
     /// With --s3: use the credentials of this AWS profile
-    #[arg(long, value_name = "NAME", requires = "s3")]
+    #[arg(long, value_name = "NAME", requires = "s3", hide_short_help = true)]
     s3_profile: Option<String>,
     /// With --s3: region of the bucket, like eu-west-1
-    #[arg(long, value_name = "REGION", requires = "s3")]
+    #[arg(long, value_name = "REGION", requires = "s3", hide_short_help = true)]
     s3_region: Option<String>,
     /// Serve only URLs signed with `pop zone sign`
     #[arg(long)]

@@ -314,7 +314,7 @@ settings! {
     /// serving such responses stale.
     stale_with_s_maxage: Toggle = "off";
     /// Maximum number of concurrent connections to the gateway.
-    gateway_connections: NonZeroUsize = "8192";
+    gateway_connections: NonZeroUsize = "4096";
     /// Maximum number of concurrent requests to the gateway.
     gateway_requests: NonZeroUsize = "2048";
     /// Maximum number of concurrent requests to the gateway from one IP address.

@@ -90,7 +90,7 @@ impl Default for Limits {
     fn default() -> Self {
         let seconds = Duration::from_secs;
         Self {
-            connections: 8192,
+            connections: 4096,
             connections_per_address: 1024,
             requests: 2048,
             requests_per_address: 512,

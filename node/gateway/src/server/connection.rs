@@ -37,7 +37,7 @@ const MAX_STREAMS: u32 = 100;
 /// over a round trip of 50 ms.
 ///
 /// It also bounds the memory for unread uploads, because each open stream has a permit for a request or a connection. With the
-/// default limits, that is 512 MiB for all requests and 2 GiB for all connections, and 384 MiB for one address.
+/// default limits, that is 512 MiB for all requests and 1 GiB for all connections, and 384 MiB for one address.
 const STREAM_WINDOW: u32 = 256 * 1024;
 
 /// The same limit for all streams of a connection together, which unread streams must never use up. It is twice their sum,

@@ -21,7 +21,7 @@ const PAGES: u32 = 200;
 /// The time in which all streams must open.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Measures with the default limits.
+/// Measures with room for a connection for each stream.
 pub(super) fn measure(bench: &ProxyBench) -> Result<Vec<MeasurementRow>> {
     // Each stream has two descriptors in the node, which inherits the limit.
     let limit = getrlimit(Resource::Nofile);
@@ -29,7 +29,7 @@ pub(super) fn measure(bench: &ProxyBench) -> Result<Vec<MeasurementRow>> {
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
 
     let origin = ScriptOrigin::start(bench)?;
-    let node = bench.start_node("event-streams", &[])?;
+    let node = bench.start_node("event-streams", &["--gateway-connections", "8192"])?;
     add_zone(&node, HOST, &[origin.address], &[])?;
     let gateway = node.gateway()?;
     connect(gateway)?.fetch(HOST, "/page/first")?;

@@ -16,17 +16,14 @@ use crate::backing_store::wait_for_uploads;
 /// The time for which a source is the only one that is asked.
 const HEAD_START: Duration = Duration::from_secs(1);
 
-/// The names of the gateways that have received requests, in the order of their first one.
-type Asked = Arc<Mutex<Vec<&'static str>>>;
+/// The name of the gateway and the path of each request, in the order of their arrival.
+type Asked = Arc<Mutex<Vec<(&'static str, String)>>>;
 
 /// Starts a gateway that serves one root of `origin`, and records its name when it is asked.
 fn start_gateway(name: &'static str, origin: &Node, root: &str, asked: &Asked) -> HttpServer {
     let (origin, root, asked) = (origin.gateway().unwrap(), root.to_owned(), Arc::clone(asked));
     let server = HttpServer::start(move |request| {
-        let mut asked = asked.lock().unwrap();
-        if !asked.contains(&name) {
-            asked.push(name);
-        }
+        asked.lock().unwrap().push((name, request.path().to_owned()));
         if !request.path().contains(&root) {
             return Reply::status(404);
         }
@@ -35,6 +32,17 @@ fn start_gateway(name: &'static str, origin: &Node, root: &str, asked: &Asked) -
         Reply { headers, ..Reply::ok(response.expect_ok()) }
     });
     server.unwrap()
+}
+
+/// Returns the gateways that were asked for a root, in the order of their first request.
+fn asked_for(asked: &Asked, root: &str) -> Vec<&'static str> {
+    let mut names = Vec::new();
+    for (name, path) in asked.lock().unwrap().iter() {
+        if path.contains(root) && !names.contains(name) {
+            names.push(*name);
+        }
+    }
+    names
 }
 
 /// Starts an index that names this gateway for all content.
@@ -46,8 +54,14 @@ fn start_index(gateway: &HttpServer) -> HttpServer {
     HttpServer::start(move |_| Reply { headers: headers.clone(), ..Reply::ok(body.clone()) }).unwrap()
 }
 
-/// Asks a node for roots that only one of its sources has. `fetch` returns whether the node has found the root.
+/// Checks the order in which a node asks its sources. `fetch` returns whether the node has found the root.
 fn check_order(fetch: impl Fn(&Node, &str) -> bool) {
+    assert!((0..5).any(|_| shows_order(&fetch)), "each attempt has had a slow source, and a wrong order");
+}
+
+/// Asks a new node for roots that only one of its sources has. Returns false if a busy machine has made a source slow and
+/// the order differs: the next source is then asked too, and the slow one is asked last for a while.
+fn shows_order(fetch: impl Fn(&Node, &str) -> bool) -> bool {
     let bucket = tempfile::tempdir().unwrap();
     let bucket = ["--backing-store", bucket.path().to_str().unwrap()];
     let publish =
@@ -72,18 +86,20 @@ fn check_order(fetch: impl Fn(&Node, &str) -> bool) {
     let node = Node::start(flags.as_flattened()).unwrap();
     node.wait_for_peer(&peer).unwrap();
     let all = ["first", "second", "indexed"];
+    let mut was_slow = false;
     for (root, count) in
         [(&*backed, 0), (&roots[0], 1), (&roots[1], 2), (&of_peer, 2), (&roots[2], 3), (UNKNOWN, 3)]
     {
         let begun = Instant::now();
         assert_eq!(fetch(&node, root), root != UNKNOWN, "{root}");
-        let mut asked = std::mem::take(&mut *asked.lock().unwrap());
-        if begun.elapsed() >= HEAD_START {
-            // A busy machine makes a source slow, and then the next one is asked too.
-            asked.truncate(count);
+        let asked = asked_for(&asked, root);
+        was_slow |= begun.elapsed() >= HEAD_START;
+        if was_slow && !asked.starts_with(&all[..count]) {
+            return false;
         }
-        assert_eq!(asked, all[..count], "{root}");
+        assert!(was_slow || asked == all[..count], "{root}: {asked:?}");
     }
+    true
 }
 
 #[test]

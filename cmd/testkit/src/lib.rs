@@ -8,6 +8,7 @@ pub mod fixtures;
 pub mod http;
 mod http_server;
 pub mod json;
+mod kept_port;
 pub mod minisign;
 mod netlab;
 mod node;

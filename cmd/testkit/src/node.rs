@@ -14,6 +14,7 @@ use tempfile::TempDir;
 
 use crate::command::{self, CommandError, RunningCommand};
 use crate::json::{atto_field, string_field};
+use crate::kept_port::KeptPort;
 use crate::{path_to_str, wait_for};
 
 /// Timeout for starting and stopping a daemon and for connecting to a peer. Slow machines need several seconds.
@@ -32,6 +33,8 @@ pub struct Node {
     /// The flags of `pop start`.
     flags: Vec<String>,
     daemon: Option<Child>,
+    /// The ports of the daemon while it is stopped.
+    kept_ports: Vec<KeptPort>,
     /// Deletes the folder on drop.
     temporary: Option<TempDir>,
 }
@@ -82,7 +85,15 @@ impl Node {
         std::fs::create_dir_all(folder).with_context(|| folder.display().to_string())?;
         let flags = ["--listen", LISTEN].iter().chain(flags).map(|&flag| flag.to_owned()).collect();
         let (folder, repo) = (folder.to_owned(), folder.join("repo"));
-        Ok(Self { program: program.into(), folder, repo, flags, daemon: None, temporary: None })
+        Ok(Self {
+            program: program.into(),
+            folder,
+            repo,
+            flags,
+            daemon: None,
+            kept_ports: Vec::new(),
+            temporary: None,
+        })
     }
 
     /// Changes the directory name of the repo. Must be called before the daemon is started.
@@ -128,6 +139,7 @@ impl Node {
             Ok(if self.repo.join("api").exists() { self.call(&["ping"]).ok() } else { None })
         });
         let ping = ping.with_context(|| format!("end of the daemon's log:\n{}", self.log_tail()))?;
+        self.kept_ports.clear();
         self.fix_ports(&ping)
     }
 
@@ -158,6 +170,7 @@ impl Node {
             // Fails if the process has ended.
             let _ = daemon.kill();
             let _ = daemon.wait();
+            self.kept_ports = KeptPort::of_flags(&self.flags);
         }
         // This file indicates that a daemon is ready, and a killed daemon does not delete it.
         let _ = std::fs::remove_file(self.repo.join("api"));
@@ -181,6 +194,7 @@ impl Node {
         let status = wait_for("end of the daemon", TIMEOUT, || Ok(daemon.try_wait()?));
         let status = status.with_context(|| format!("end of the daemon's log:\n{}", self.log_tail()))?;
         self.daemon = None;
+        self.kept_ports = KeptPort::of_flags(&self.flags);
         Ok(status)
     }
 

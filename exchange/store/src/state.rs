@@ -24,6 +24,7 @@ mod salvage;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod waker;
 mod witness;
 
 use std::io;

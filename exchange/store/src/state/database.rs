@@ -11,6 +11,7 @@ use sled::IVec;
 use super::files::{self, at, damaged};
 use super::journal::EncodedChanges;
 use super::tally::Tally;
+use super::waker::Waker;
 use crate::bytes_at::{is_deleted, random_generation_id, u64_at};
 use crate::error::KeyValueError;
 
@@ -40,6 +41,8 @@ pub(super) struct Database {
     /// `None` only while it is dropped.
     db: Option<sled::Db>,
     file: File,
+    /// Dropped after `db`, whose last flush may need it.
+    _waker: Waker,
 }
 
 impl Database {
@@ -49,8 +52,8 @@ impl Database {
         wait_until_closed(dir)?;
         let config = sled::Config::new().path(dir).cache_capacity(CACHE).use_compression(false);
         let db = call_sled(&path, || config.flush_every_ms(Some(1000)).open())?;
-        match File::open(&path) {
-            Ok(file) => Ok(Self { path, db: Some(db), file }),
+        match File::open(&path).and_then(|file| Ok((file, Waker::start(&db)?))) {
+            Ok((file, waker)) => Ok(Self { path, db: Some(db), file, _waker: waker }),
             Err(error) => {
                 close(db);
                 Err(at(&path)(error))

@@ -37,7 +37,7 @@ pub(crate) enum Upgrade {
 pub struct WebSocketRequest;
 
 /// An extension of a zone's HTTP/1.1 request, with the value of its `Upgrade` header, if that is not a WebSocket handshake,
-/// `h2c` or `TLS`. A handler that takes the offer answers 101 with an [`OriginSocket`] and the origin's `Upgrade` header.
+/// HTTP or TLS. A handler that takes the offer answers 101 with an [`OriginSocket`] and the origin's `Upgrade` header.
 #[derive(Clone, Debug)]
 pub struct UpgradeOffer(pub HeaderValue);
 

@@ -45,13 +45,13 @@ pub(super) fn requested_upgrade<B>(request: &Request<B>) -> Option<Upgrade> {
     }
 }
 
-/// Returns whether a request offers a protocol that may be relayed. `h2c` and `TLS` concern only the connection to this
-/// server, and would let a client send requests to an origin that no filter has seen.
+/// Returns whether a request offers a protocol that may be relayed. TLS and the versions of HTTP concern only the connection
+/// to this server, and would let a client send requests to an origin that no filter has seen.
 fn has_upgrade_offer<B>(request: &Request<B>) -> bool {
     let Some(Ok(protocols)) = request.headers().get(UPGRADE).map(HeaderValue::to_str) else { return false };
     let is_relayable = |protocol: &str| {
         let name = protocol.split('/').next().unwrap_or_default().trim();
-        !["", "h2c", "tls"].iter().any(|refused| name.eq_ignore_ascii_case(refused))
+        !["", "h2", "h2c", "http", "tls"].iter().any(|refused| name.eq_ignore_ascii_case(refused))
     };
     request.version() == Version::HTTP_11
         && has_directive(request.headers(), &CONNECTION, "upgrade")

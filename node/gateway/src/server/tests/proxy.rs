@@ -240,7 +240,13 @@ async fn upgrades_are_relayed_unchanged() {
 async fn an_offer_that_is_not_taken_gets_an_ordinary_response() {
     let server = start_application(limits()).await;
     let mut client = server.connect().await;
-    for (path, offer) in [("/page", "tcp"), ("/upgrade", "h2c"), ("/upgrade", "tcp, TLS/1.2")] {
+    for (path, offer) in [
+        ("/page", "tcp"),
+        ("/upgrade", "h2c"),
+        ("/upgrade", "h2"),
+        ("/upgrade", "HTTP/2.0"),
+        ("/upgrade", "tcp, TLS/1.2"),
+    ] {
         client
             .send(&format!(
                 "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: {offer}\r\n\r\n"

@@ -25,13 +25,15 @@ impl RequestKey {
             head.version == Version::HTTP_2,
             visitor.is_tls,
             visitor.is_from_proxy,
+            visitor.port().is_some(),
         ];
         key.extend(flags.map(u8::from));
-        // No part can contain a line feed.
+        key.extend(visitor.port().unwrap_or_default().to_be_bytes());
+        // No further part can contain a line feed.
         let mut add = |name: &str, value: &[u8]| {
             [name.as_bytes(), b":", value, b"\n"].into_iter().for_each(|part| key.extend_from_slice(part));
         };
-        // A filter can replace the URL by one without the host.
+        // A filter can replace the URL by one without the host and the port.
         add("", visitor.host_name().as_bytes());
         add(
             head.uri.scheme_str().unwrap_or(""),

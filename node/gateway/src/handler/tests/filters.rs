@@ -278,6 +278,21 @@ async fn every_filter_applies_to_every_target_before_and_after_its_response_is_p
 }
 
 #[tokio::test]
+async fn a_signed_url_has_a_prepared_response_for_each_port() {
+    let fixture =
+        Fixture::new(Kind::Zone, &FilterSettings { needs_signature: true, ..FilterSettings::default() });
+    let target = fixture.keys.sign(HOST, PATH, u32::MAX.into());
+    for (port, zone_requests) in [(":8443", 1), ("", 2), (":0", 3), (":8443", 3), ("", 3)] {
+        let mut request = fixture.request(Flaw::None);
+        *request.uri_mut() = format!("https://{HOST}{port}{target}").parse().unwrap();
+        request.headers_mut().remove("host");
+        let response = handle(Arc::clone(&fixture.state), request, IpAddr::from([10, 0, 0, 1])).await;
+        assert_eq!(response.status(), StatusCode::OK, "{port}");
+        assert_eq!(fixture.zone.requests.load(Ordering::SeqCst), zone_requests, "{port}");
+    }
+}
+
+#[tokio::test]
 async fn a_prepared_response_is_stored_without_the_changes_of_filters() {
     let fixture = Fixture::new(Kind::Zone, &FilterSettings::for_link());
     assert_eq!(header_text(&fixture.send(Flaw::None).await.0.headers, "cache-control"), "no-store");

@@ -23,6 +23,8 @@ pub(super) struct ClientLimits {
     connections: Arc<KeyedLimiter<IpAddr>>,
     /// The number of connection permits in use from which streams get none, so that new visitors can still connect.
     stream_ceiling: usize,
+    /// The open streams of clients behind trusted proxies, whose connections have no limit for an address.
+    proxied_streams: Arc<KeyedLimiter<IpAddr>>,
     requests: Arc<KeyedLimiter<IpAddr>>,
     /// `None` if the rate is not limited.
     request_rate: Option<RateLimiter<IpAddr>>,
@@ -58,6 +60,7 @@ impl ClientLimits {
         Self {
             connections: limiter(limits.connections, limits.connections_per_address),
             stream_ceiling: effective_client_limit(usize::MAX, limits.connections),
+            proxied_streams: limiter(limits.connections, limits.connections_per_address),
             requests: limiter(limits.requests, limits.requests_per_address),
             request_rate: NonZeroU32::new(limits.rate_per_address).map(|rate| RateLimiter::new(rate, BURST)),
             overload: limits.overload.clone(),
@@ -98,6 +101,12 @@ impl ClientLimits {
             return None;
         }
         self.try_acquire_connection(peer, is_proxy).ok()
+    }
+
+    /// Acquires a permit for an open stream of a client behind a trusted proxy, unless it has as many as an address may
+    /// have connections.
+    pub(super) fn acquire_proxied_stream(&self, client: IpAddr) -> Option<Permit<IpAddr>> {
+        self.proxied_streams.try_acquire(client_network(client)).ok()
     }
 
     fn try_acquire_connection(&self, peer: IpAddr, is_proxy: bool) -> Result<ConnectionPermit, LimitReached> {

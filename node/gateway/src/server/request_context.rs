@@ -167,7 +167,7 @@ impl RequestContext {
     fn count_as_connection(&self, record: &mut RequestRecord) {
         let peer = self.info.peer.ip();
         let is_proxy = self.state.handler.is_trusted_proxy(peer);
-        record.count_as_connection(|| self.state.client_limits.acquire_stream(peer, is_proxy));
+        record.count_as_connection(&self.state.client_limits, peer, is_proxy);
     }
 
     /// Checks the size of the request head and the traffic cap, and acquires a permit for the request.

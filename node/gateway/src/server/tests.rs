@@ -69,6 +69,11 @@ where
     F: Fn(Request<Body>) -> R + Send + Sync + 'static,
     R: Future<Output = Response<Body>> + Send + 'static,
 {
+    let handler = FakeHandler(Box::new(move |request| Box::pin(answer(request))));
+    start_with_handler(limits, format, Arc::new(handler))
+}
+
+fn start_with_handler(limits: Limits, format: LogLineFormat, handler: Arc<dyn RequestHandler>) -> TestServer {
     let metrics = GatewayMetrics::new();
     let log_dir = tempfile::tempdir().unwrap();
     let settings = AccessLogSettings { path: Some(log_dir.path().join("log")), format };
@@ -80,8 +85,7 @@ where
         log: Some(log),
         on_served: Box::new(move |root, size, _| seen.lock().unwrap().push((*root, size.get()))),
     };
-    let handler = FakeHandler(Box::new(move |request| Box::pin(answer(request))));
-    let state = ServerState::new(Arc::new(handler), limits, reporter);
+    let state = ServerState::new(handler, limits, reporter);
     let listener = listen("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr().unwrap();
     let accept_task = tokio::spawn(accept::serve(Arc::clone(&state), listener, None));

@@ -11,6 +11,7 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Response, StatusCode, header};
 use pop_dag::Cid;
+use pop_limiter::Permit;
 use pop_units::ByteCount;
 
 use crate::cache_status::own_cache_status;
@@ -19,7 +20,7 @@ use crate::extensions::LINK_PATH;
 use crate::extensions::{HealthCheck, ServedRoot};
 use crate::metrics::{AbortReason, GatewayMetrics};
 use crate::server::access_log::{AccessLogger, LogEntry};
-use crate::server::client_limits::{ConnectionPermit, RequestPermit};
+use crate::server::client_limits::{ClientLimits, ConnectionPermit, RequestPermit};
 use crate::server::http2_streams::StreamStats;
 use crate::server::metered_stream::ConnectionStats;
 
@@ -48,6 +49,8 @@ pub(in crate::server) struct RequestRecord {
     permit: Option<RequestPermit>,
     /// What an HTTP/2 stream that stays open has instead of `permit`.
     stream_permit: Option<ConnectionPermit>,
+    /// What an open stream of a client behind a trusted proxy has in addition.
+    proxied_permit: Option<Permit<IpAddr>>,
     /// Whether this is the one stream for which the permit of its connection counts.
     is_covered: bool,
     client: IpAddr,
@@ -90,6 +93,7 @@ impl RequestRecord {
             stream_stats,
             permit: None,
             stream_permit: None,
+            proxied_permit: None,
             is_covered: false,
             client: head.client,
             id: head.id.clone(),
@@ -112,21 +116,30 @@ impl RequestRecord {
     }
 
     /// Releases the permit of the request, which then counts as a connection. The permit of its connection covers one
-    /// request. Each further HTTP/2 stream needs one from `acquire`, and keeps its own if it gets none.
+    /// request. Each further HTTP/2 stream needs another one, and keeps its own if it gets none.
     pub(in crate::server) fn count_as_connection(
         &mut self,
-        acquire: impl FnOnce() -> Option<ConnectionPermit>,
+        limits: &ClientLimits,
+        peer: IpAddr,
+        is_proxy: bool,
     ) {
         if self.permit.is_none() {
             return;
         }
+        // One client could otherwise take all connections through the proxy.
+        let mut proxied_permit = None;
+        if is_proxy && self.client != peer.to_canonical() {
+            let Some(permit) = limits.acquire_proxied_stream(self.client) else { return };
+            proxied_permit = Some(permit);
+        }
         if self.stream_stats.is_some() {
             self.is_covered = !self.connection_stats.has_covered_stream.swap(true, Ordering::Relaxed);
             if !self.is_covered {
-                let Some(permit) = acquire() else { return };
+                let Some(permit) = limits.acquire_stream(peer, is_proxy) else { return };
                 self.stream_permit = Some(permit);
             }
         }
+        self.proxied_permit = proxied_permit;
         self.permit = None;
     }
 
@@ -193,6 +206,7 @@ impl RequestRecord {
         self.is_reported = true;
         self.connection_stats.end_request();
         drop(self.stream_permit.take());
+        drop(self.proxied_permit.take());
         if self.is_covered {
             self.connection_stats.has_covered_stream.store(false, Ordering::Relaxed);
         }

@@ -156,6 +156,28 @@ async fn open_streams_count_as_connections_and_leave_some_for_visitors() {
 }
 
 #[tokio::test]
+async fn the_streams_of_a_client_behind_a_proxy_have_the_limit_of_an_address() {
+    let settings = GatewaySettings { proxies: vec!["127.0.0.1/32".parse().unwrap()], ..testing::settings() };
+    let content = hosting::HostingContent::new(pop_dag::MemoryBlocks::new(), None);
+    let gateway = Arc::new(GatewayState::with_router(settings, content, Arc::new(Application)));
+    let server =
+        start_with_handler(Limits { connections_per_address: 2, ..limits() }, LogLineFormat::Json, gateway);
+    let mut proxies = Vec::new();
+    // The third stream of the first client keeps the permit of its request.
+    for (client, open_requests) in [(1, 0.0), (1, 0.0), (1, 1.0), (2, 1.0)] {
+        let mut proxy = server.connect().await;
+        proxy
+            .send(&format!("GET /events HTTP/1.1\r\nHost: x\r\nX-Forwarded-For: 192.0.2.{client}\r\n\r\n"))
+            .await;
+        assert!(proxy.response().await.0.starts_with("HTTP/1.1 200"));
+        server.wait_for_metric(OPEN_REQUESTS, open_requests).await;
+        proxies.push(proxy);
+    }
+    drop(proxies);
+    server.wait_for_metric(OPEN_REQUESTS, 0.0).await;
+}
+
+#[tokio::test]
 async fn a_slow_upload_gives_back_its_request_permit() {
     let server = start_application(limits()).await;
     let mut client = server.connect().await;

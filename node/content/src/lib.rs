@@ -5,6 +5,7 @@
 pub mod add;
 pub mod archive;
 pub mod commit;
+mod deletion;
 pub mod early_output;
 pub mod find;
 mod framed;
@@ -35,6 +36,7 @@ use pop_task::Cancel;
 pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
+    pub use crate::deletion::delete_root;
     pub use crate::store_marker::StoreMarker;
 }
 

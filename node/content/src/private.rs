@@ -21,6 +21,7 @@ use pop_wire::AccessKey;
 use serde::{Deserialize, Serialize};
 
 use crate as content;
+use crate::deletion::delete_root;
 use crate::remove as removing;
 use crate::store_marker::StoreMarker;
 
@@ -213,7 +214,7 @@ impl PrivateContent {
             copy_root(root, public, &private)?;
         }
         public.withhold(root, &private)?;
-        removing::delete_root(public, root)?;
+        delete_root(public, root)?;
         Ok(private)
     }
 
@@ -239,7 +240,7 @@ impl PrivateContent {
             store.state().apply(Batch::new().delete(TABLE, row_key(root)))?;
         }
         removing::check_known(store, root)?;
-        removing::delete_root(store, root)
+        delete_root(store, root)
     }
 
     /// Changes who may fetch a private root, and returns the new state.

@@ -6,12 +6,12 @@ use pop_api_error::{ApiError, Cancelled, Result};
 use pop_dag::Cid;
 use pop_rpc::{ErrorCode, Reporter, VerificationResult};
 use pop_store::internal::Objects;
-use pop_store::{CompactionStats, DamagedBlock, IdleStaging, Store};
+use pop_store::{CompactionStats, DamagedBlock, Store};
 use pop_task::Cancel;
 use pop_units::ByteCount;
 
-/// The name prefix of staging areas for retrievals. The root CID follows it.
-const FETCH: &str = "fetch:";
+use crate::deletion::{FETCH, delete_root, discard_all, unfinished_retrievals};
+
 /// Maximum number of damaged roots that an error lists.
 const MAX_LISTED: usize = 20;
 
@@ -35,17 +35,6 @@ pub(crate) fn check_known(store: &Store, root: &Cid) -> Result<()> {
         return Err(pop_store::Error::NoRef { root: *root }.into());
     }
     Ok(())
-}
-
-/// Deletes what a store has of a root, including interrupted retrievals. Returns the number of freed bytes. Blocks the
-/// thread.
-///
-/// # Errors
-/// The store fails.
-#[doc(hidden)]
-pub fn delete_root(store: &Store, root: &Cid) -> Result<ByteCount> {
-    let freed = discard_all(store, &unfinished_retrievals(store, &format!("{FETCH}{root}")))?;
-    Ok(freed.saturating_add(store.remove(root)?))
 }
 
 /// Discards interrupted retrievals and frees the disk space of unused blocks. Returns the number of freed bytes. With
@@ -129,18 +118,4 @@ fn list_roots(roots: &BTreeSet<Cid>) -> String {
         0 => named,
         more => format!("{named} and {more} more"),
     }
-}
-
-/// Returns the staging areas of interrupted retrievals whose names begin with `prefix`.
-fn unfinished_retrievals(store: &Store, prefix: &str) -> Vec<IdleStaging> {
-    store.idle_stagings().into_iter().filter(|idle| idle.name.starts_with(prefix)).collect()
-}
-
-/// Discards the staging areas of interrupted retrievals, and returns the number of freed bytes.
-fn discard_all(store: &Store, unfinished: &[IdleStaging]) -> Result<ByteCount> {
-    let mut freed = ByteCount::ZERO;
-    for idle in unfinished {
-        freed = freed.saturating_add(store.discard_idle(&idle.name)?);
-    }
-    Ok(freed)
 }

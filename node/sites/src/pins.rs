@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
-use pop_content::remove::delete_root;
+use pop_content::internal::delete_root;
 use pop_dag::Cid;
 use pop_retrieval::{ContentSource, FetchRequest, RetrievalJob, SourceChoice, SourceFailure};
 use pop_rpc::{ErrorCode, EventCause};

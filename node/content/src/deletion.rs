@@ -1,0 +1,33 @@
+//! The deletion of a root together with the blocks that its retrievals have staged.
+
+use pop_api_error::Result;
+use pop_dag::Cid;
+use pop_store::{IdleStaging, Store};
+use pop_units::ByteCount;
+
+/// The name prefix of staging areas for retrievals. The root CID follows it.
+pub(crate) const FETCH: &str = "fetch:";
+
+/// Deletes what a store has of a root, including interrupted retrievals. Returns the number of freed bytes. Blocks the
+/// thread.
+///
+/// # Errors
+/// The store fails.
+pub fn delete_root(store: &Store, root: &Cid) -> Result<ByteCount> {
+    let freed = discard_all(store, &unfinished_retrievals(store, &format!("{FETCH}{root}")))?;
+    Ok(freed.saturating_add(store.remove(root)?))
+}
+
+/// Returns the staging areas of interrupted retrievals whose names begin with `prefix`.
+pub(crate) fn unfinished_retrievals(store: &Store, prefix: &str) -> Vec<IdleStaging> {
+    store.idle_stagings().into_iter().filter(|idle| idle.name.starts_with(prefix)).collect()
+}
+
+/// Discards the staging areas of interrupted retrievals, and returns the number of freed bytes.
+pub(crate) fn discard_all(store: &Store, unfinished: &[IdleStaging]) -> Result<ByteCount> {
+    let mut freed = ByteCount::ZERO;
+    for idle in unfinished {
+        freed = freed.saturating_add(store.discard_idle(&idle.name)?);
+    }
+    Ok(freed)
+}

@@ -87,7 +87,7 @@ fn parse_authority(authority: &str) -> Result<(String, Option<u16>), HttpError> 
     };
     let is_valid = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
         Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
-        None => host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._".contains(&byte)),
+        None => host.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.' | b'_')),
     };
     let host = host.strip_suffix('.').unwrap_or(host);
     if is_valid && host.len() <= 1024 { Ok((host.to_owned(), port)) } else { Err(invalid_host_error()) }
@@ -114,13 +114,14 @@ pub(crate) fn is_trusted_proxy(settings: &GatewaySettings, peer: IpAddr) -> bool
 /// that is not a trusted proxy.
 pub(crate) fn client_address(settings: &GatewaySettings, headers: &HeaderMap, peer: IpAddr) -> IpAddr {
     let mut client = peer.to_canonical();
-    for hop in forwarded_for(headers) {
+    // Most requests come directly, and need no lookup of the header.
+    if !is_trusted_proxy(settings, client) {
+        return client;
+    }
+    for hop in forwarded_for(headers).map_while(|hop| hop) {
+        client = hop;
         if !is_trusted_proxy(settings, client) {
             break;
-        }
-        match hop {
-            Some(hop) => client = hop,
-            None => break,
         }
     }
     client

@@ -114,8 +114,10 @@ impl RequestContext {
             pending.set(AcceptedUpgrade { kind, client, stream, origin: response.extensions_mut().remove() });
         }
         response.headers_mut().insert(X_REQUEST_ID, id);
-        let is_upgrade = response.extensions().get::<Upgrade>().is_some();
-        if state.is_stopping() && self.stream_stats.is_none() && !is_upgrade {
+        if state.is_stopping()
+            && self.stream_stats.is_none()
+            && response.extensions().get::<Upgrade>().is_none()
+        {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
         if response.extensions().get::<NoTimeLimit>().is_some() {

@@ -160,9 +160,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for RequestLines<S> {
 fn encode_target(input: &[u8]) -> Option<Vec<u8>> {
     let (method, rest) = input.split_at(input.iter().position(|byte| !byte.is_ascii_uppercase())?);
     let rest = rest.strip_prefix(b" ").filter(|_| !method.is_empty())?;
+    // Every request comes here, so a usual target is read only once: its end comes before any unusual byte.
+    if *rest.iter().find(|byte| matches!(**byte, 0..=b' ' | b'"' | b'<' | b'>' | b'`' | 0x80..))? <= b' ' {
+        return None;
+    }
     let (target, rest) = rest.split_at(rest.iter().position(|byte| *byte <= b' ')?);
-    let is_unusual = |byte: &u8| matches!(byte, b'"' | b'<' | b'>' | b'`' | 0x80..);
-    if !target.iter().any(is_unusual) || !rest.starts_with(b" HTTP/1.") {
+    if !rest.starts_with(b" HTTP/1.") {
         return None;
     }
     let is_utf8 = std::str::from_utf8(target).is_ok();

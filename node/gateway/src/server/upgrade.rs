@@ -40,6 +40,7 @@ impl PendingUpgrade {
 pub(super) fn requested_upgrade<B>(request: &Request<B>) -> Option<Upgrade> {
     match *request.method() {
         Method::CONNECT => Some(Upgrade::Tunnel),
+        _ if !request.headers().contains_key(UPGRADE) => None,
         Method::GET if is_upgrade_request(request) => Some(Upgrade::WebSocket),
         _ => has_upgrade_offer(request).then_some(Upgrade::Other),
     }

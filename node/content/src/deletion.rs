@@ -18,6 +18,25 @@ pub fn delete_root(store: &Store, root: &Cid) -> Result<ByteCount> {
     Ok(freed.saturating_add(store.remove(root)?))
 }
 
+/// Discards the staging areas of all retrievals of a root, also those in use, which [`delete_root`] spares. A running
+/// retrieval can then neither stage nor commit a block. Blocks the thread.
+///
+/// # Errors
+/// The store fails.
+pub fn abort_retrievals(store: &Store, root: &Cid) -> Result<()> {
+    let prefix = format!("{FETCH}{root}");
+    // Idle ones come first, because they can be discarded on a full disk too.
+    discard_all(store, &unfinished_retrievals(store, &prefix))?;
+    for name in store.staging_names().iter().filter(|name| name.starts_with(&prefix)) {
+        match store.stage(name)?.discard() {
+            // The retrieval may have ended its staging area meanwhile.
+            Ok(()) | Err(pop_store::Error::NoStaging { .. }) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
 /// Returns the staging areas of interrupted retrievals whose names begin with `prefix`.
 pub(crate) fn unfinished_retrievals(store: &Store, prefix: &str) -> Vec<IdleStaging> {
     store.idle_stagings().into_iter().filter(|idle| idle.name.starts_with(prefix)).collect()

@@ -36,7 +36,7 @@ use pop_task::Cancel;
 pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
-    pub use crate::deletion::delete_root;
+    pub use crate::deletion::{abort_retrievals, delete_root};
     pub use crate::store_marker::StoreMarker;
 }
 

@@ -33,6 +33,35 @@ struct Announcement {
     seen: Option<Seen>,
 }
 
+/// A guard that defers the release of an announced bundle until its retrieval has succeeded, failed or been cancelled.
+struct FetchGuard<'a> {
+    sites: &'a Sites,
+    site: &'a str,
+    bundle: Bundle,
+}
+
+impl<'a> FetchGuard<'a> {
+    fn new(sites: &'a Sites, site: &'a str, bundle: Bundle) -> Self {
+        sites.0.states.write().entry(site.to_owned()).or_default().fetching.push(bundle.cid.0);
+        Self { sites, site, bundle }
+    }
+}
+
+impl Drop for FetchGuard<'_> {
+    fn drop(&mut self) {
+        let Self { sites, site, bundle } = *self;
+        if let Some(state) = sites.0.states.write().get_mut(site)
+            && let Some(at) = state.fetching.iter().position(|cid| *cid == bundle.cid.0)
+        {
+            state.fetching.swap_remove(at);
+        }
+        // A node that stops releases the bundle at its next start.
+        if !sites.0.stop.is_cancelled() && !sites.wanted(site, &sites.load(site)).contains(&bundle) {
+            sites.update_pins(site);
+        }
+    }
+}
+
 impl Sites {
     /// Answers the announcements of other members from now on.
     pub(crate) fn serve_members(&self) {
@@ -94,16 +123,11 @@ impl Sites {
         self.0.served_changed.send_replace(());
         // This task releases the bundle if the deploy is abandoned.
         self.update_pins(&site);
-        let fetched = self.fetch_announced(&site, bundle).await;
-        // A release during the retrieval has found nothing to remove, so the bundle would stay pinned.
-        if !self.wanted(&site, &self.load(&site)).contains(&bundle) {
-            self.restore_pin_row(&site, bundle).await?;
-            self.update_pins(&site);
-        }
-        fetched
+        self.fetch_announced(&site, bundle).await
     }
 
     async fn fetch_announced(&self, site: &str, bundle: Bundle) -> Result<()> {
+        let _guard = FetchGuard::new(self, site, bundle);
         for pause in MEMBER_RETRIES {
             if self.pin_with_room(site, bundle).await.is_ok() {
                 return Ok(());
@@ -118,3 +142,6 @@ impl Sites {
 fn member_timeout(bundle: &Bundle) -> Duration {
     MEMBER_TIMEOUT + Duration::from_secs((bundle.size.get() >> 20).min(3600))
 }
+
+#[cfg(test)]
+mod tests;

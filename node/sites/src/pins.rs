@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pop_api_error::{ApiError, Result};
-use pop_content::internal::delete_root;
+use pop_content::internal::{abort_retrievals, delete_root};
 use pop_dag::Cid;
 use pop_retrieval::{ContentSource, FetchRequest, RetrievalJob, SourceChoice, SourceFailure};
 use pop_rpc::{ErrorCode, EventCause};
@@ -15,7 +15,7 @@ use pop_store::{Batch, Store};
 use pop_trade::MemberLinks;
 use tokio_util::sync::CancellationToken;
 
-use crate::history::{Bundle, FOLDER, REMOVALS, folder, site_of};
+use crate::history::{Bundle, FOLDER, History, REMOVALS, folder, site_of};
 use crate::sites::Sites;
 
 /// The table of the bundles that this node has pinned. A key is the name of the site, a slash and the CID.
@@ -193,15 +193,6 @@ impl Sites {
         Ok(self.with_store(move |store| Ok(store.set_pinned(&bundle, true)?)).await?)
     }
 
-    /// Writes the row of a bundle again, which a release may have deleted while the bundle was fetched. Cancel safe.
-    pub(crate) async fn restore_pin_row(&self, site: &str, bundle: Bundle) -> Result<()> {
-        let key = format!("{site}/{}", bundle.cid);
-        self.with_store(move |store| {
-            Ok(store.state().apply(Batch::new().put(PINS, key, []).use_reserve())?)
-        })
-        .await
-    }
-
     /// Removes the bundles of a site that no version needs any more. Waits for a running deploy. Cancel safe.
     pub(crate) async fn release(&self, site: &str) -> Result<()> {
         let lock = self.0.locks.lock(site).await;
@@ -220,19 +211,35 @@ impl Sites {
                 bundles.extend(found.filter(|found| found.pinned).map(|found| found.root));
             }
             for bundle in bundles.difference(&wanted) {
-                if store.get_annotation(bundle, OWNER_PIN)?.is_none() {
-                    if history.versions.iter().all(|version| version.bundle.cid.0 != *bundle) {
-                        sites.sweep_abandoned(store, lock.name(), bundle)?;
-                    }
-                    // An interrupted retrieval holds blocks too, and a request could commit those of a removed file.
-                    delete_root(store, bundle)?;
-                }
-                let key = format!("{}/{bundle}", lock.name());
-                store.state().apply(Batch::new().delete(PINS, key).use_reserve())?;
+                sites.release_bundle(store, lock.name(), &history, bundle)?;
             }
             Ok(())
         })
         .await
+    }
+
+    /// Deletes a bundle that is not wanted, and its row. The caller must hold the lock of the site. Blocks the thread.
+    fn release_bundle(&self, store: &Store, site: &str, history: &History, bundle: &Cid) -> Result<()> {
+        // The retrieval could stage or pin the bundle again. Its end starts another release, which needs the row.
+        if self.is_fetching_announced(site, bundle) {
+            return Ok(());
+        }
+        if store.get_annotation(bundle, OWNER_PIN)?.is_none() {
+            // A request could commit the staged blocks of a removed file. The staging area of a retrieval that has just
+            // been cancelled is in use until its last write returns.
+            abort_retrievals(store, bundle)?;
+            if history.versions.iter().all(|version| version.bundle.cid.0 != *bundle) {
+                self.sweep_abandoned(store, site, bundle)?;
+            }
+            delete_root(store, bundle)?;
+        }
+        let key = format!("{site}/{bundle}");
+        store.state().apply(Batch::new().delete(PINS, key.clone()).use_reserve())?;
+        // A retrieval that has begun meanwhile may have found the old row, and so has written none.
+        if self.is_fetching_announced(site, bundle) {
+            store.state().apply(Batch::new().put(PINS, key, []).use_reserve())?;
+        }
+        Ok(())
     }
 
     /// Pins the bundle of an earlier version, unless it was evicted to make room. Cancel safe.

@@ -77,6 +77,8 @@ pub(crate) struct SharedSites {
 pub(crate) struct SiteState {
     pub(crate) served: Option<CurrentVersion>,
     pub(crate) announced: Option<AnnouncedBundle>,
+    /// The bundle of each announcement that this node has not answered yet, even if its deploy has ended.
+    pub(crate) fetching: Vec<Cid>,
     /// For each inspected root, a description of what a deploy would not publish of it.
     pub(crate) leaks: HashMap<Cid, Option<String>>,
     /// Why the last attempt to store the current version has failed.
@@ -318,6 +320,11 @@ impl Sites {
     /// Returns the bundle that another member is about to make current.
     pub(crate) fn announced(&self, site: &str, history: &History) -> Option<Bundle> {
         Some(self.0.states.read().get(site)?.announced(history)?.bundle)
+    }
+
+    /// Returns whether this node is fetching a bundle for an announcement.
+    pub(crate) fn is_fetching_announced(&self, site: &str, bundle: &Cid) -> bool {
+        self.0.states.read().get(site).is_some_and(|state| state.fetching.contains(bundle))
     }
 
     /// Returns the backing store, unless it is only read.

@@ -57,6 +57,14 @@ fn can_run_scripts(kind: &str) -> bool {
     is_xml || kind == "text/html" || kind == "multipart/related" || kind == "application/x-mimearchive"
 }
 
+/// Returns whether a body consists of server-sent events.
+#[must_use]
+pub fn is_event_stream(headers: &HeaderMap) -> bool {
+    let value = headers.get(header::CONTENT_TYPE).map_or(&[][..], HeaderValue::as_bytes);
+    let media_type = value.split(|byte| matches!(byte, b';' | b',')).next().unwrap_or_default();
+    media_type.trim_ascii().eq_ignore_ascii_case(b"text/event-stream")
+}
+
 /// Adds a header name to `Vary` unless it is already listed.
 pub(crate) fn add_vary(headers: &mut HeaderMap, name: &str) {
     let value = headers.get(header::VARY).and_then(|value| value.to_str().ok()).unwrap_or_default();

@@ -7,12 +7,13 @@ use std::task::{Context, Poll, ready};
 use axum::BoxError;
 use axum::body::Body;
 use bytes::Bytes;
-use http::{HeaderMap, Method, Response, StatusCode, header};
+use http::{Method, Response, StatusCode, header};
 use http_body::{Body as _, Frame, SizeHint};
 use pop_limiter::{Meter, ShapedBody};
 use pop_text::internal::error_chain;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+use crate::headers::is_event_stream;
 use crate::metrics::AbortReason;
 use crate::server::http2_streams::StreamStats;
 use crate::server::metered_stream::ConnectionStats;
@@ -267,11 +268,4 @@ impl Drop for ResponseBody {
             drop(record);
         }
     }
-}
-
-/// Returns whether a response consists of server-sent events.
-fn is_event_stream(headers: &HeaderMap) -> bool {
-    let value = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
-    let media_type = value.and_then(|value| value.split(';').next());
-    media_type.is_some_and(|media_type| media_type.trim().eq_ignore_ascii_case("text/event-stream"))
 }

@@ -6,9 +6,8 @@
 use std::ops::RangeInclusive;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
-use pop_gateway::internal::Encoding;
+use pop_gateway::internal::{Encoding, is_event_stream};
 
-use super::terms::is_event_stream;
 use super::{entity_tags, fields};
 
 /// The mark of a stored response that this cache has compressed, or has had no time for. Clients never get it.

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use pop_gateway::internal::is_event_stream;
 
 use super::directives::seconds;
 use super::fields;
@@ -84,11 +85,6 @@ impl Terms {
             Self { ttl: None, force_ttl: None, shares_private: false, ..self }
         }
     }
-}
-
-/// Returns whether a response consists of server-sent events.
-pub(crate) fn is_event_stream(response: &HeaderMap) -> bool {
-    has_type(response, "text/event-stream")
 }
 
 /// Returns whether a body is a series of messages, which may pause for a long time and need not end.

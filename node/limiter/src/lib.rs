@@ -7,6 +7,7 @@
 mod client_network;
 mod concurrency;
 mod fair_queue;
+mod guarded_body;
 mod hours;
 mod monthly_usage;
 mod overload;
@@ -34,5 +35,6 @@ pub use crate::shaper::{Meter, RemoteEndpoint, Shaper, TrafficCapReached, Traffi
 /// Items for the other crates of this workspace. They can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::guarded_body::GuardedBody;
     pub use crate::public_address::is_loopback_host;
 }

@@ -6,7 +6,6 @@ mod connection;
 mod dialer;
 mod exchange;
 mod follow;
-mod guarded;
 mod http1;
 mod http2;
 mod mirror;

@@ -15,6 +15,7 @@ use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::TokioIo;
 use parking_lot::{Mutex, RwLock};
 use pop_dag::{Block, Codec};
+use pop_limiter::internal::GuardedBody;
 use pop_net::{NetEvent, PeerId, Stream};
 use pop_records::Records;
 use pop_retrieval::ContentSource;
@@ -180,10 +181,12 @@ impl MemberLinks {
         let guard = abandoned.clone().drop_guard();
         let mut request = seal_request(request);
         if !request.body().is_end_stream() {
-            request = request.map(|body| hold(cancellable_body(body, abandoned), Arc::clone(&permits)));
+            request = request.map(|body| {
+                GuardedBody::new(cancellable_body(body, abandoned), Arc::clone(&permits)).boxed_unsync()
+            });
         }
         let response = send_request(sender, service, request).boxed().await?;
-        Ok(response.map(|body| hold(cancel_unless_complete(body, guard), permits)))
+        Ok(response.map(|body| GuardedBody::new(cancel_unless_complete(body, guard), permits).boxed_unsync()))
     }
 
     /// Returns a source that asks all connected members for what they have stored.
@@ -272,7 +275,7 @@ impl MemberLinks {
     ) -> io::Result<Response<MemberBody>> {
         let StreamReservation { sender, permit } = self.reserve(member, PLAIN).await?;
         let response = send_request(sender, service, request).await?;
-        Ok(response.map(|body| hold(body, permit)))
+        Ok(response.map(|body| GuardedBody::new(body, permit).boxed_unsync()))
     }
 
     /// Reserves a stream for a request, once the member has the records of this node.
@@ -359,15 +362,6 @@ async fn send_request(
     *request.uri_mut() = url.map_err(io::Error::other)?;
     request.headers_mut().insert(SERVICE, HeaderValue::from_static(service));
     sender.send_request(request).await.map(unseal_response).map_err(io::Error::other)
-}
-
-/// Returns a body that keeps permits until it is dropped.
-fn hold(body: MemberBody, permits: impl Send + 'static) -> MemberBody {
-    let keep = move |frame| {
-        let _permits = &permits;
-        frame
-    };
-    body.map_frame(keep).boxed_unsync()
 }
 
 /// Returns a body with these bytes. Its length is stated, so the receiver notices if it is cut off.

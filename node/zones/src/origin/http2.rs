@@ -14,12 +14,12 @@ use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::TokioExecutor;
 use parking_lot::Mutex;
 use pop_gateway::hosts::Body;
+use pop_limiter::internal::GuardedBody;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep};
 
 use super::connection::{CONNECT_TIMEOUT, Reach};
 use super::dialer::{Dialed, Dialer, OriginServer, SendError};
-use super::guarded::guarded;
 use super::http1::IDLE_TIMEOUT;
 use super::replay::Replay;
 use crate::rules::fields;
@@ -93,12 +93,13 @@ impl Http2Connections {
             };
             // A stream is open until both of its bodies have ended.
             let permit = Arc::new(permit);
-            let request = Request::from_parts(head.clone(), guarded(body, Arc::clone(&permit)));
+            let body = Body::new(GuardedBody::new(body, Arc::clone(&permit)));
+            let request = Request::from_parts(head.clone(), body);
             let mut error = match connection.sender.try_send_request(request).await {
                 Ok(mut response) => {
                     *response.version_mut() = Version::HTTP_11;
                     response.extensions_mut().insert(connection.reach);
-                    return Ok(response.map(|body| guarded(Body::new(body), permit)));
+                    return Ok(response.map(|body| Body::new(GuardedBody::new(body, permit))));
                 }
                 Err(error) => error,
             };

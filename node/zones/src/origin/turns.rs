@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use http::Response;
 use pop_gateway::hosts::Body;
+use pop_limiter::internal::GuardedBody;
 use tokio::time::Instant;
 
-use super::guarded::guarded;
 use crate::login::LoginId;
 use crate::request::ZoneRequest;
 use crate::state::ZoneState;
@@ -80,7 +80,7 @@ impl Turn {
 
     /// Returns a response that counts as outstanding until the end of its body.
     pub(super) fn count_until_end(self, response: Response<Body>) -> Response<Body> {
-        if self.is_checked { response.map(|body| guarded(body, self)) } else { response }
+        if self.is_checked { response.map(|body| Body::new(GuardedBody::new(body, self))) } else { response }
     }
 }
 

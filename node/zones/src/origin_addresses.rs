@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, join_all};
 use parking_lot::Mutex;
+use pop_config::internal::socket_path;
 use url::{Host, Url};
 
 /// How long the result of a lookup is used, also an empty one. Strangers cause at most one lookup in this time.
@@ -50,7 +51,7 @@ async fn resolve_all(origins: Vec<String>) -> Arc<[IpAddr]> {
 
 /// Returns the addresses of an origin, or none if its name cannot be resolved in time.
 async fn resolve(origin: String) -> Vec<IpAddr> {
-    if origin.starts_with("unix:") {
+    if socket_path(&origin).is_some() {
         return vec![Ipv4Addr::LOCALHOST.into()];
     }
     let name = match Url::parse(&origin).ok().and_then(|url| url.host().map(|host| host.to_owned())) {

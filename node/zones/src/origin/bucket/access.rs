@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use http::Uri;
 
-use super::answer::{BucketRefusal, Verdict};
+use super::answer::{BucketRefusal, BucketVerdict};
 
 /// How long a denial causes no further check, so that a scanner for missing pages adds few requests.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -42,22 +42,22 @@ pub(super) enum AccessProblem {
 
 impl BucketAccess {
     /// Records the answer for an object. A denial alone is no problem, because the key may be missing.
-    pub(super) fn record(&mut self, url: &Uri, verdict: &Verdict) {
+    pub(super) fn record(&mut self, url: &Uri, verdict: &BucketVerdict) {
         match verdict {
-            Verdict::Readable => {
+            BucketVerdict::Readable => {
                 self.readable = Some(url.clone());
                 self.problem = None;
             }
-            Verdict::Refused(refusal) => self.problem = Some(AccessProblem::Refused(refusal.clone())),
+            BucketVerdict::Refused(refusal) => self.problem = Some(AccessProblem::Refused(refusal.clone())),
             // With only the right to list, missing keys are reported, and all others are denied.
-            Verdict::Missing => {
+            BucketVerdict::Missing => {
                 self.problem
                     .take_if(|problem| !matches!(&*problem, AccessProblem::Denied(key) if key != url));
             }
-            Verdict::Denied => {
+            BucketVerdict::Denied => {
                 self.problem.take_if(|problem| !matches!(problem, AccessProblem::Denied(_)));
             }
-            Verdict::Untagged | Verdict::Other => {}
+            BucketVerdict::Untagged | BucketVerdict::Other => {}
         }
     }
 
@@ -80,11 +80,11 @@ mod tests {
     #[test]
     fn a_denial_ends_with_an_object_or_when_its_key_is_reported_as_missing() {
         for (path, verdict, remains) in [
-            ("/other", Verdict::Missing, true),
-            ("/other", Verdict::Denied, true),
-            ("/other", Verdict::Other, true),
-            ("/other", Verdict::Readable, false),
-            ("/denied", Verdict::Missing, false),
+            ("/other", BucketVerdict::Missing, true),
+            ("/other", BucketVerdict::Denied, true),
+            ("/other", BucketVerdict::Other, true),
+            ("/other", BucketVerdict::Readable, false),
+            ("/denied", BucketVerdict::Missing, false),
         ] {
             let problem = Some(AccessProblem::Denied(Uri::from_static("/denied")));
             let mut access = BucketAccess { problem, ..BucketAccess::default() };
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn denials_are_checked_once_in_an_interval() {
         let mut access = BucketAccess::default();
-        access.record(&Uri::from_static("/a"), &Verdict::Readable);
+        access.record(&Uri::from_static("/a"), &BucketVerdict::Readable);
         let start = Instant::now();
         let checks = [0, 9, 10].map(|second| access.begin_check(start + Duration::from_secs(second)));
         assert_eq!(checks, [true, false, true]);

@@ -16,13 +16,13 @@ const MAX_WORD: usize = 64;
 
 /// A response without `x-amz-` headers. Only an object has a body.
 pub(super) struct BucketAnswer {
-    pub(super) verdict: Verdict,
+    pub(super) verdict: BucketVerdict,
     pub(super) response: Response<Body>,
 }
 
 /// The meaning of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum BucketVerdict {
     /// The object exists, and the node may read it.
     Readable,
     Missing,
@@ -74,15 +74,15 @@ impl BucketAnswer {
         }
         let status = head.status;
         let verdict = if status.is_success() && *method == Method::OPTIONS {
-            return Self { verdict: Verdict::Other, response: Response::from_parts(head, body) };
+            return Self { verdict: BucketVerdict::Other, response: Response::from_parts(head, body) };
         } else if status == StatusCode::NOT_MODIFIED
             || (status.is_success() && head.headers.contains_key(header::ETAG))
         {
-            return Self { verdict: Verdict::Readable, response: Response::from_parts(head, body) };
+            return Self { verdict: BucketVerdict::Readable, response: Response::from_parts(head, body) };
         } else if status.is_success() {
-            Verdict::Untagged
+            BucketVerdict::Untagged
         } else if status.is_server_error() {
-            Verdict::Other
+            BucketVerdict::Other
         } else {
             let text = timeout(TIMEOUT, Limited::new(body, MAX_ERROR).collect()).await;
             let text = text.ok().and_then(Result::ok).map(|text| text.to_bytes()).unwrap_or_default();
@@ -97,18 +97,18 @@ impl BucketAnswer {
 
     /// Returns whether the client would learn that there is no such page.
     pub(super) const fn is_absent(&self) -> bool {
-        matches!(self.verdict, Verdict::Missing | Verdict::Denied | Verdict::Untagged)
+        matches!(self.verdict, BucketVerdict::Missing | BucketVerdict::Denied | BucketVerdict::Untagged)
     }
 }
 
 /// Returns the meaning of a redirect or a client error. `region` is the one in its headers.
-fn judge(status: StatusCode, text: &str, region: Option<String>) -> Verdict {
+fn judge(status: StatusCode, text: &str, region: Option<String>) -> BucketVerdict {
     let code = element(text, "Code");
     let wrong_region = |code: &str| match region.or_else(|| element(text, "Region")) {
         Some(region) => BucketRefusal::OtherRegion(region),
         None => BucketRefusal::Region(code.to_owned()),
     };
-    Verdict::Refused(match code.as_deref() {
+    BucketVerdict::Refused(match code.as_deref() {
         code if status.is_redirection() => wrong_region(code.unwrap_or(status.as_str())),
         Some(
             code @ ("AuthorizationHeaderMalformed"
@@ -116,12 +116,12 @@ fn judge(status: StatusCode, text: &str, region: Option<String>) -> Verdict {
             | "InvalidRegion"
             | "InvalidRegionName"),
         ) => wrong_region(code),
-        Some("NoSuchKey") => return Verdict::Missing,
-        Some("AccessDenied") => return Verdict::Denied,
-        Some("InvalidRange" | "PreconditionFailed") => return Verdict::Readable,
+        Some("NoSuchKey") => return BucketVerdict::Missing,
+        Some("AccessDenied") => return BucketVerdict::Denied,
+        Some("InvalidRange" | "PreconditionFailed") => return BucketVerdict::Readable,
         // These are about the object or the client's request.
         Some("InvalidObjectState" | "AccessForbidden" | "KeyTooLong" | "KeyTooLongError" | "InvalidURI") => {
-            return Verdict::Other;
+            return BucketVerdict::Other;
         }
         Some("SignatureDoesNotMatch") => BucketRefusal::Secret,
         Some(code @ "InvalidAccessKeyId") => BucketRefusal::AccessKey(code.to_owned()),
@@ -131,10 +131,10 @@ fn judge(status: StatusCode, text: &str, region: Option<String>) -> Verdict {
         Some(code) => BucketRefusal::Other(code.to_owned()),
         None => match status.as_u16() {
             401 => BucketRefusal::AccessKey(status.as_str().to_owned()),
-            403 => return Verdict::Denied,
-            404 => return Verdict::Missing,
-            412 | 416 => return Verdict::Readable,
-            _ => return Verdict::Other,
+            403 => return BucketVerdict::Denied,
+            404 => return BucketVerdict::Missing,
+            412 | 416 => return BucketVerdict::Readable,
+            _ => return BucketVerdict::Other,
         },
     })
 }
@@ -156,17 +156,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_sees_neither_listings_nor_the_text_of_errors() {
-        let in_region = Verdict::Refused(BucketRefusal::OtherRegion("eu-west-1".to_owned()));
+        let in_region = BucketVerdict::Refused(BucketRefusal::OtherRegion("eu-west-1".to_owned()));
         for (status, text, expected) in [
-            (200, "<ListBucketResult>", Verdict::Untagged),
-            (404, "<Code>NoSuchKey</Code>", Verdict::Missing),
-            (404, "<Code>NoSuchBucket</Code>", Verdict::Refused(BucketRefusal::NoBucket)),
-            (403, "<Code>AccessDenied</Code>", Verdict::Denied),
-            (403, "<Code>InvalidObjectState</Code>", Verdict::Other),
-            (503, "<Code>SlowDown</Code>", Verdict::Other),
-            (403, "<Code>SignatureDoesNotMatch</Code>token", Verdict::Refused(BucketRefusal::Secret)),
+            (200, "<ListBucketResult>", BucketVerdict::Untagged),
+            (404, "<Code>NoSuchKey</Code>", BucketVerdict::Missing),
+            (404, "<Code>NoSuchBucket</Code>", BucketVerdict::Refused(BucketRefusal::NoBucket)),
+            (403, "<Code>AccessDenied</Code>", BucketVerdict::Denied),
+            (403, "<Code>InvalidObjectState</Code>", BucketVerdict::Other),
+            (503, "<Code>SlowDown</Code>", BucketVerdict::Other),
+            (403, "<Code>SignatureDoesNotMatch</Code>token", BucketVerdict::Refused(BucketRefusal::Secret)),
             (400, "<Code>AuthorizationHeaderMalformed</Code><Region>eu-west-1</Region>", in_region),
-            (301, "<Region>a; b</Region>", Verdict::Refused(BucketRefusal::Region("301".to_owned()))),
+            (301, "<Region>a; b</Region>", BucketVerdict::Refused(BucketRefusal::Region("301".to_owned()))),
         ] {
             let response = Response::builder().status(status).header("x-amz-id-2", "a").body(text.into());
             let answer = BucketAnswer::read(response.unwrap(), &Method::GET).await;

@@ -10,7 +10,7 @@ use pop_rpc::OriginCause;
 use tokio::time::{Instant, timeout};
 
 use super::access::{AccessProblem, BucketAccess};
-use super::answer::{BucketAnswer, Verdict};
+use super::answer::{BucketAnswer, BucketVerdict};
 use crate::origin::exchange::NoResponse;
 use crate::request::CDN_LOOP;
 use crate::rules::bucket::{alternatives, folder_location, object_url};
@@ -67,21 +67,21 @@ where
                 return Ok(answer.response);
             }
         }
-        let mut is_untagged = first.verdict == Verdict::Untagged;
+        let mut is_untagged = first.verdict == BucketVerdict::Untagged;
         if let Some(url) = others.folder_index {
             let index = self.probe(url).await?;
-            if index.verdict == Verdict::Readable {
+            if index.verdict == BucketVerdict::Readable {
                 return Ok(redirect(self.target));
             }
             // The folder may exist, and a 404 could be stored.
             if index.response.status().is_server_error() {
                 return Ok(index.response);
             }
-            is_untagged &= index.verdict == Verdict::Untagged;
+            is_untagged &= index.verdict == BucketVerdict::Untagged;
         } else if is_head {
             self.probe(head.uri().clone()).await?;
         }
-        if first.verdict == Verdict::Denied {
+        if first.verdict == BucketVerdict::Denied {
             self.check(AccessProblem::Denied(head.uri().clone())).await?;
         } else if is_untagged {
             self.check(AccessProblem::NoBucket).await?;
@@ -137,7 +137,7 @@ where
         if method == Method::GET || (method == Method::HEAD && !answer.is_absent()) {
             self.access.lock().record(&url, &answer.verdict);
         }
-        if let Verdict::Refused(refusal) = &answer.verdict {
+        if let BucketVerdict::Refused(refusal) = &answer.verdict {
             return Err(unusable(refusal.to_string()));
         }
         Ok(answer)

@@ -7,8 +7,7 @@ mod search;
 use std::collections::HashMap;
 use std::ffi::OsString;
 use std::hash::Hash;
-use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use http::{Request, Response};
 use parking_lot::Mutex;
@@ -32,9 +31,14 @@ pub(crate) struct Buckets {
     /// Each is created for its first request.
     signers: Mutex<HashMap<SignerOptions, Arc<OnceCell<S3Signer>>>>,
     access: Mutex<HashMap<BucketKey, Arc<Mutex<BucketAccess>>>>,
-    /// A file with profiles that replaces the environment, which tests cannot change.
-    pub(crate) profiles_file: OnceLock<PathBuf>,
+    environment: Mutex<Environment>,
 }
+
+/// The variables that name the files with profiles, and the region. By default, they are those of the process.
+#[derive(Clone)]
+struct Environment(Arc<ReadVariable>);
+
+type ReadVariable = dyn Fn(&str) -> Option<OsString> + Send + Sync;
 
 /// A bucket, and the way in which requests for it are signed.
 #[derive(PartialEq, Eq, Hash)]
@@ -68,7 +72,7 @@ impl Buckets {
         let options = key.options.clone();
         let access = find_or_add(&self.access, key);
         let cell = find_or_add(&self.signers, options.clone());
-        let signer = cell.get_or_try_init(|| create_signer(options, self.profiles_file.get().cloned())).await;
+        let signer = cell.get_or_try_init(|| create_signer(options, self.environment.lock().clone())).await;
         let signer = signer.map_err(|why| without_credentials(&access, why))?;
         let target = request.target.as_str();
         let rest = target.strip_prefix(request.zone.config.path()).unwrap_or_default();
@@ -98,6 +102,18 @@ impl Buckets {
             access.lock().problem.get_or_insert(AccessProblem::Stalled);
         }
     }
+
+    /// Replaces the variables of the process, which tests share.
+    #[cfg(test)]
+    pub(crate) fn set_environment(&self, read: impl Fn(&str) -> Option<OsString> + Send + Sync + 'static) {
+        *self.environment.lock() = Environment(Arc::new(read));
+    }
+}
+
+impl Default for Environment {
+    fn default() -> Self {
+        Self(Arc::new(|name: &str| std::env::var_os(name)))
+    }
 }
 
 impl BucketKey {
@@ -116,11 +132,7 @@ fn find_or_add<K: Eq + Hash, V: Default>(map: &Mutex<HashMap<K, Arc<V>>>, key: K
     Arc::clone(map.entry(key).or_default())
 }
 
-async fn create_signer(options: SignerOptions, profiles_file: Option<PathBuf>) -> Result<S3Signer, String> {
-    let variable = move |name: &str| match &profiles_file {
-        Some(file) => (name == "AWS_SHARED_CREDENTIALS_FILE").then(|| OsString::from(file)),
-        None => std::env::var_os(name),
-    };
-    let create = move || S3Signer::new(&options, &variable);
+async fn create_signer(options: SignerOptions, environment: Environment) -> Result<S3Signer, String> {
+    let create = move || S3Signer::new(&options, &*environment.0);
     tokio::task::spawn_blocking(create).await.map_err(|error| error.to_string())?
 }

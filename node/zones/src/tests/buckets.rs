@@ -24,7 +24,9 @@ impl BucketZone {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("credentials");
         std::fs::write(&file, PROFILES).unwrap();
-        node.zones.cache.upstream.origin.buckets().profiles_file.set(file).unwrap();
+        let read =
+            move |name: &str| (name == "AWS_SHARED_CREDENTIALS_FILE").then(|| file.clone().into_os_string());
+        node.zones.cache.upstream.origin.buckets().set_environment(read);
         Self { origin, node, _folder: folder }
     }
 

@@ -18,9 +18,10 @@ pub(crate) struct Behaviour {
     pub(crate) has_logins: bool,
     /// Whether the origin gets the requests of clients, so that one can go there as it was sent.
     pub(crate) is_proxy: bool,
-    /// Whether most responses to a credential are personal, so that such requests do not wait for each other, and S3
-    /// clients read their own writes.
+    /// Whether most responses to a credential are personal, so that such requests do not wait for each other.
     pub(crate) expects_personal_pages: bool,
+    /// Whether the requests of S3 clients go past the cache, so that these read their own writes.
+    pub(crate) passes_s3_clients: bool,
     /// Whether other upgrades than WebSockets reach the origin.
     pub(crate) passes_upgrades: bool,
     /// Whether text is compressed before it is stored.
@@ -47,6 +48,7 @@ impl Behaviour {
             has_logins: is_proxy,
             is_proxy,
             expects_personal_pages: is_proxy && policy.app,
+            passes_s3_clients: is_proxy && policy.app,
             passes_upgrades: is_proxy && policy.app,
             compresses: policy.compress,
             hides_small_bodies: policy.app || policy.signed,

@@ -145,7 +145,7 @@ impl ZoneRequest {
             || is_read_with_body
             || login.is_some()
             || login::has_credential(headers)
-            || (zone.behaviour.expects_personal_pages && signature::is_from_s3_client(headers))
+            || (zone.behaviour.passes_s3_clients && signature::is_from_s3_client(headers))
             || rule.bypasses(headers);
         if let Some(protocol) = upgrade {
             ask_for_upgrade(headers, protocol);

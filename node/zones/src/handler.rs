@@ -175,6 +175,9 @@ impl Handler {
         self.cache.records.caught_up().await;
         relay::restore_stored_tag(&self.cache, &mut request).await;
         request.traits.is_stale_with_s_maxage = self.cache.is_stale_with_s_maxage.load(Ordering::Relaxed);
+        // A member of an earlier release goes on storing the pages of users, and its copies look like all others.
+        *request.needs_origin.get_mut() = self.zone.behaviour.has_logins
+            && purge::has_seen_challenge(&self.cache.records, &self.zone.config);
         let request = Arc::new(request);
         let mut lookup = Lookup::new(&self.cache, &request);
         (lookup.respond().await, lookup.trace)

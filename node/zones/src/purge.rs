@@ -79,12 +79,16 @@ pub(crate) async fn record_all(records: &Records, name: &str) -> Result<(), ApiE
 /// runs such a release. A record notes that this is done, until the next purge of the whole zone deletes it.
 pub(crate) async fn record_first_challenge(records: &Records, zone: &Zone) -> Result<(), RecordError> {
     let folder = folder(zone.name());
-    let done = format!("{folder}challenge");
-    if records.get(&done).is_none() {
+    if !has_seen_challenge(records, zone) {
         records.put(&folder, Vec::new()).await?;
-        records.put(&done, Vec::new()).await?;
+        records.put(&challenge_key(&folder), Vec::new()).await?;
     }
     Ok(())
+}
+
+/// Returns whether a member has seen that the origin of a zone logs in connections.
+pub(crate) fn has_seen_challenge(records: &Records, zone: &Zone) -> bool {
+    records.get(&challenge_key(&folder(zone.name()))).is_some()
 }
 
 /// Returns a number that changes with each record.
@@ -156,6 +160,10 @@ fn storage_error(error: RecordError) -> ApiError {
 
 fn folder(name: &str) -> String {
     format!("{CACHE_FOLDER}{name}/")
+}
+
+fn challenge_key(folder: &str) -> String {
+    format!("{folder}challenge")
 }
 
 fn url_key(folder: &str, target: &str) -> String {

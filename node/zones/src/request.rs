@@ -96,7 +96,7 @@ pub(crate) struct ZoneRequest {
     pub(crate) traits: RequestTraits,
     /// The gateway's access to stored files; `None` for the request of a member.
     pub(crate) files: Option<Arc<dyn FileSource>>,
-    /// Whether it validates a suspect entry, which only the origin or its holders can do.
+    /// Whether only the origin or its holders may answer it, because the copy of a member could be the page of a user.
     pub(crate) needs_origin: AtomicBool,
     /// Its place in the zone's share, from its first wait for the origin until its fetches have ended or its response is relayed.
     pub(crate) permit: OnceLock<Arc<FairPermit>>,

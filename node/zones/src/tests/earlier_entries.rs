@@ -82,6 +82,18 @@ async fn a_member_of_an_earlier_release_cannot_validate_an_earlier_entry() {
 }
 
 #[tokio::test]
+async fn after_a_challenge_no_member_supplies_a_copy() {
+    let origin = Origin::new().await;
+    let node = Node::new(&origin);
+    let request = node.begin("/login", "");
+    origin.answer(401, "www-authenticate: NTLM", "").await;
+    assert_eq!(finish(request).await.status, 401);
+    let headers = vec![("cache-control", "max-age=3600")];
+    node.zones.set_members(Arc::new(EarlierOwner { headers, body: Mutex::new(Some("alice".to_owned())) }));
+    assert_eq!(node.fill(&origin, "/x", FRESH, "nobody").await.text(), "nobody");
+}
+
+#[tokio::test]
 async fn a_reader_that_does_not_know_the_mark_reads_a_new_entry() {
     /// Like the `SavedEntry` of earlier releases, it ignores other fields.
     #[derive(serde::Deserialize)]

@@ -1,5 +1,6 @@
 //! The body of a response from the origin or a member, with a deadline and a check of its length.
 
+use std::error::Error;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -151,10 +152,7 @@ impl Download {
     async fn receive(&mut self) -> Result<Option<Bytes>, Failure> {
         let frame =
             tokio::time::timeout(self.silence, self.body.frame()).await.map_err(|_| Failure::TimedOut)?;
-        let frame = frame.transpose().map_err(|error| match error.into_inner().downcast_ref() {
-            Some(Failure::WrongDigest) => Failure::WrongDigest,
-            _ => Failure::WrongLength,
-        });
+        let frame = frame.transpose().map_err(|error| to_failure(&error));
         let Some(frame) = frame? else {
             return if self.expected.unwrap_or(0) == 0 { Ok(None) } else { Err(Failure::WrongLength) };
         };
@@ -189,7 +187,35 @@ impl BodySender {
     }
 }
 
+/// Returns the failure for the error of a body. Each body around the one that has failed wraps its error once more.
+fn to_failure(error: &(dyn Error + 'static)) -> Failure {
+    let mut sources = std::iter::successors(Some(error), |&error| error.source());
+    if sources.any(|source| source.downcast_ref::<Failure>() == Some(&Failure::WrongDigest)) {
+        Failure::WrongDigest
+    } else {
+        Failure::WrongLength
+    }
+}
+
 /// Removes and returns at most `limit` bytes from the front.
 fn take(data: &mut Bytes, limit: u64) -> Bytes {
     data.split_to(data.len().min(ByteCount::new(limit).as_usize()))
+}
+
+#[cfg(test)]
+mod tests {
+    use pop_limiter::internal::GuardedBody;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_wrong_digest_is_recognized_through_the_guard_of_a_pool() {
+        for (cause, expected) in
+            [(Failure::WrongDigest, Failure::WrongDigest), (Failure::Busy, Failure::WrongLength)]
+        {
+            let body = Body::from_stream(stream::iter([Err::<Bytes, _>(cause)]));
+            let error = Body::new(GuardedBody::new(body, ())).frame().await.unwrap().unwrap_err();
+            assert_eq!(to_failure(&error), expected);
+        }
+    }
 }

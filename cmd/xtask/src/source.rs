@@ -117,9 +117,11 @@ pub(crate) fn check_header(path: &str, text: &str) -> Option<Finding> {
 }
 
 /// Exceptions from the rule against clocks and tasks below the task layer: a file and the allowed call.
-const ALLOWED_CALLS: [(&str, &str); 2] = [
+const ALLOWED_CALLS: [(&str, &str); 3] = [
     // Opening a database must wait until sled has released the lock of the previous instance.
     ("exchange/store/src/state/files.rs", "thread::sleep"),
+    // sled has threads of its own, and one of them fails without waking the callers.
+    ("exchange/store/src/state/waker.rs", "thread::Builder"),
     // A clock for tests, in a module that only tests of other crates enable.
     ("wallet/interledger/connector/src/testing/clock.rs", "Instant::now"),
 ];

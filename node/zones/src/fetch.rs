@@ -190,10 +190,19 @@ impl Fetch {
         if self.request.zone.behaviour.compresses && stale.selector.names.contains(&header::ACCEPT_ENCODING) {
             compression::add_vary(&mut headers);
         }
+        let mut admitted = self.admit(stale.status, &headers, reply);
+        // The stored `public` was the answer to another request, and does not cover the headers of a 304 for a credential.
+        if reply.traits.has_credential
+            && validation::inherits_caching(&headers, &reply.headers)
+            && self.admit(stale.status, &reply.headers, reply).is_err()
+        {
+            admitted = admitted.and(Err(Refusal::Credential));
+            validation::mark_private(&mut headers);
+        }
         let headers = &headers;
         let entry =
             |freshness| Entry::new(&self.request, stale.status, headers, freshness, Arc::clone(&stale.parts));
-        match self.admit(stale.status, headers, reply) {
+        match admitted {
             Ok(freshness) => {
                 let entry = entry(freshness);
                 self.insert(&entry, true);

@@ -29,6 +29,7 @@ mod requests;
 mod reuse;
 mod small_bodies;
 mod storage;
+mod updates;
 
 use std::net::Ipv4Addr;
 use std::ops::Range;

@@ -37,6 +37,19 @@ pub(crate) fn update(mut stored: HeaderMap, not_modified: &HeaderMap) -> Option<
     Some(stored)
 }
 
+/// Returns whether the result of [`update`] has a field that permits storing it, and that the 304 lacks.
+pub(crate) fn inherits_caching(updated: &HeaderMap, not_modified: &HeaderMap) -> bool {
+    [header::CACHE_CONTROL, header::CDN_CACHE_CONTROL, header::EXPIRES]
+        .iter()
+        .any(|name| updated.contains_key(name) && !not_modified.contains_key(name))
+}
+
+/// Keeps a member or a downstream cache from storing the result of [`update`]. A browser still obeys the other directives.
+pub(crate) fn mark_private(updated: &mut HeaderMap) {
+    updated.remove(header::CDN_CACHE_CONTROL);
+    updated.append(header::CACHE_CONTROL, HeaderValue::from_static("private"));
+}
+
 /// Returns whether the conditions of a client show that it has this response.
 pub(crate) fn is_not_modified(request: &HeaderMap, response: &HeaderMap) -> bool {
     if request.contains_key(header::IF_NONE_MATCH) {

@@ -13,8 +13,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes as Buf;
@@ -56,6 +56,10 @@ pub(crate) struct SegmentLog {
     sizes: ArcSwap<SizeLimits>,
     /// The largest segment size that suited the disk at its last check.
     disk_segment: AtomicU64,
+    /// The disk space that this log had to leave free for itself at its last check.
+    margin: Arc<AtomicU64>,
+    /// The `margin` of the main store, if this log belongs to a second store on its disk.
+    main_margin: OnceLock<Arc<AtomicU64>>,
     /// Whether a write or a sync has failed, and no probe has succeeded since.
     has_write_error: AtomicBool,
     /// Whether the last probe could read nothing.
@@ -83,9 +87,12 @@ pub(crate) struct SegmentLog {
     group: GroupSync,
     #[cfg(test)]
     pub(crate) fault: AtomicBool,
-    /// The size of a simulated disk that has only this store.
+    /// The size of a simulated disk.
     #[cfg(test)]
     pub(crate) disk_size: Mutex<Option<u64>>,
+    /// Returns what another store uses of the simulated disk.
+    #[cfg(test)]
+    pub(crate) other_used: Mutex<Option<Box<dyn Fn() -> u64 + Send>>>,
     #[cfg(test)]
     pub(crate) on_step: Mutex<Option<Box<dyn FnMut() + Send>>>,
 }
@@ -106,6 +113,8 @@ impl SegmentLog {
             dir: dir.to_owned(),
             folder: File::open(dir)?,
             disk_segment: AtomicU64::new(u64::MAX),
+            margin: Arc::default(),
+            main_margin: OnceLock::new(),
             has_write_error: AtomicBool::new(false),
             has_read_error: AtomicBool::new(false),
             checking_rewrites: Mutex::new(()),
@@ -132,6 +141,8 @@ impl SegmentLog {
             fault: false.into(),
             #[cfg(test)]
             disk_size: Mutex::new(None),
+            #[cfg(test)]
+            other_used: Mutex::new(None),
             #[cfg(test)]
             on_step: Mutex::new(None),
         })

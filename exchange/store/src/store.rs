@@ -9,7 +9,7 @@ mod close;
 mod commit;
 pub(crate) mod compact;
 pub(crate) mod damage;
-mod disk_space;
+pub(crate) mod disk_space;
 mod download;
 pub(crate) mod evict;
 pub(crate) mod eviction_guard;
@@ -36,7 +36,7 @@ use std::fs::File;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use bytes::Bytes as Buf;
 use parking_lot::Mutex;
@@ -95,6 +95,8 @@ pub(crate) struct StoreInner {
     pub(crate) chunk_checksums: ChunkChecksums,
     /// The files that get the leaves of a download instead of the segments.
     download: OnceLock<download::Download>,
+    /// The store that evicts for this one when their common disk is full.
+    main_store: OnceLock<Weak<StoreInner>>,
     /// The error of the last read of a file in place that has failed.
     last_change: Mutex<Option<String>>,
     checked_pages: lend::CheckedPages,

@@ -1,5 +1,7 @@
 //! The checks that keep the log from filling its disk.
 
+use std::os::unix::fs::MetadataExt;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use pop_units::ByteCount;
@@ -28,7 +30,9 @@ impl SegmentLog {
         let free = stat.f_bavail.saturating_mul(stat.f_frsize);
         let used = self.used().get();
         #[cfg(test)]
-        let free = self.disk_size.lock().map_or(free, |size| size.saturating_sub(used));
+        let other_used = self.other_used.lock().as_ref().map_or(0, |other_used| other_used());
+        #[cfg(test)]
+        let free = self.disk_size.lock().map_or(free, |size| size.saturating_sub(used + other_used));
         self.disk_segment
             .store((free.saturating_add(used) / SEGMENT_SHARE).max(MIN_SEGMENT), Ordering::Relaxed);
         Ok(free)
@@ -38,7 +42,22 @@ impl SegmentLog {
     pub(crate) fn disk_margin(&self) -> u64 {
         let largest =
             self.table.load().values().map(|segment| segment.len()).fold(self.segment_size(), u64::max);
-        RESERVE.saturating_add(largest)
+        let margin = RESERVE.saturating_add(largest);
+        self.margin.store(margin, Ordering::Relaxed);
+        self.main_margin.get().map_or(margin, |main| margin.max(main.load(Ordering::Relaxed)))
+    }
+
+    /// Returns whether both logs are known to be on one file system.
+    pub(crate) fn is_on_disk_of(&self, other: &Self) -> bool {
+        let device = |log: &Self| log.folder.metadata().ok().map(|found| found.dev());
+        device(self).is_some_and(|own| device(other) == Some(own))
+    }
+
+    /// Makes new content leave the margin of `main` free too, because `main` frees most space by compactions, which need it.
+    pub(crate) fn keep_margin_of(&self, main: &Self) {
+        // This check sets the margin of a log that has not written yet. After an error, its next check does.
+        let _ = main.disk_shortage(0);
+        self.main_margin.get_or_init(|| Arc::clone(&main.margin));
     }
 
     /// Returns how many bytes must be freed on the disk before `size` bytes of new content are written.

@@ -115,6 +115,7 @@ pub(crate) fn open(repo: &Path, options: &Options) -> Result<StoreInner, OpenErr
         buffers: BufferPool::default(),
         chunk_checksums: ChunkChecksums::default(),
         download: std::sync::OnceLock::new(),
+        main_store: std::sync::OnceLock::new(),
         last_change: Mutex::default(),
         checked_pages: super::lend::CheckedPages::default(),
         eviction_guards: GuardCounts::default(),

@@ -175,14 +175,19 @@ impl StoreInner {
 
     /// Returns the largest size that a new ref can have. This is an upper bound, because refs share blocks.
     pub(crate) fn max_ref_size(&self) -> ByteCount {
+        ByteCount::new(self.log.sizes().block_capacity).saturating_sub(self.pinned_size())
+    }
+
+    /// Returns about how much space the blocks of pinned refs need.
+    pub(super) fn pinned_size(&self) -> ByteCount {
         let movable = self.cache.lock().totals.cached;
         let staged =
             self.stagings.lock().values().map(|staged| staged.total_size()).fold(0, u64::saturating_add);
         let stays = self.log.live().saturating_sub(movable.get()).saturating_sub(staged);
         // Both values are too high: one includes headers of evictable refs, the other counts shared blocks of pinned
         // refs twice.
-        let stays = ByteCount::new(stays).min(self.cache.lock().totals.pinned);
-        ByteCount::new(self.log.sizes().block_capacity).saturating_sub(stays)
+        let pinned = self.cache.lock().totals.pinned;
+        ByteCount::new(stays).min(pinned)
     }
 
     /// Returns false if `required` bytes cannot be freed even by evicting everything possible. This avoids useless

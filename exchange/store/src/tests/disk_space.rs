@@ -1,7 +1,9 @@
 //! A disk that is smaller than the capacity.
 
+use std::sync::Arc;
+
 use super::*;
-use crate::internal::{Object, Objects};
+use crate::internal::{Object, Objects, SharedDisk, max_size_on_disk};
 use crate::log::RESERVE;
 
 const MIB: u64 = 1 << 20;
@@ -12,6 +14,20 @@ fn open_on_disk(repo: &Path, size: u64) -> Store {
     let store = Store::open(repo, Options::default()).unwrap();
     *store.inner.log.disk_size.lock() = Some(RESERVE + size);
     store
+}
+
+/// Opens a second store on the simulated disk of `main`.
+fn open_beside(repo: &Path, main: &Store) -> Store {
+    let second = Store::open(repo, Options::default()).unwrap();
+    let size = *main.inner.log.disk_size.lock();
+    *second.inner.log.disk_size.lock() = size;
+    for (store, other) in [(main, &second), (&second, main)] {
+        let other = Arc::downgrade(&other.inner);
+        let used = move || other.upgrade().map_or(0, |other| other.log.used().get());
+        *store.inner.log.other_used.lock() = Some(Box::new(used));
+    }
+    SharedDisk::of(main).add_store(&second);
+    second
 }
 
 fn pin(store: &Store, seed: u64) -> Result<(), crate::Error> {
@@ -68,4 +84,47 @@ fn removed_bodies_before_a_pin_are_freed_on_a_tight_disk() {
     Objects::of(&store).release(bodies.iter().map(|block| *block.cid()).collect(), ByteCount::MIB).unwrap();
     while Objects::of(&store).compact() {}
     assert_eq!(store.used(), store.stats().live);
+}
+
+#[test]
+fn the_main_store_evicts_for_a_second_store_on_its_disk() {
+    let repo = tempfile::tempdir().unwrap();
+    let main = open_on_disk(repo.path(), 12 * MIB);
+    (0..80).for_each(|seed| commit(&main, &[&leaf(seed, BLOCK)]));
+    let second = open_beside(&repo.path().join("second"), &main);
+    (100..130).for_each(|seed| commit(&second, &[&leaf(seed, BLOCK)]));
+    assert!((100..130).all(|seed| contains_all(&second, &[&leaf(seed, BLOCK)])));
+    assert!((3 * MIB..7 * MIB).contains(&main.used().get()), "{:?}", main.stats());
+}
+
+#[test]
+fn a_second_store_leaves_the_space_that_compactions_of_the_main_store_need() {
+    let repo = tempfile::tempdir().unwrap();
+    let main = open_on_disk(repo.path(), 240 * MIB);
+    // The smaller disk gives this store the small segments that it has beside a full cache.
+    let second = open_on_disk(&repo.path().join("second"), 8 * MIB);
+    assert_eq!(max_size_on_disk(&second).unwrap().get(), 7 * MIB);
+    SharedDisk::of(&main).add_store(&second);
+    assert_eq!(max_size_on_disk(&second).unwrap().get(), 4 * MIB);
+}
+
+#[test]
+fn a_full_cache_makes_room_for_the_files_of_a_new_store() {
+    let repo = tempfile::tempdir().unwrap();
+    let main = open_on_disk(repo.path(), 20 * MIB);
+    (0..90).for_each(|seed| commit(&main, &[&leaf(seed, BLOCK)]));
+    SharedDisk::of(&main).make_room_for_store().unwrap();
+    assert!((4 * MIB..=7 * MIB).contains(&main.used().get()), "{:?}", main.stats());
+}
+
+#[test]
+fn the_largest_size_on_a_disk_includes_the_cache_but_no_pins() {
+    let repo = tempfile::tempdir().unwrap();
+    let main = open_on_disk(repo.path(), 8 * MIB);
+    let second = open_beside(&repo.path().join("second"), &main);
+    let largest = || [&main, &second].map(|store| max_size_on_disk(store).unwrap().get());
+    (0..20).for_each(|seed| commit(&main, &[&leaf(seed, BLOCK)]));
+    assert_eq!(largest(), [7 * MIB; 2]);
+    pin(&main, 100).unwrap();
+    assert_eq!(largest(), [7 * MIB - u64::try_from(BLOCK).unwrap(); 2]);
 }

@@ -37,6 +37,7 @@ pub mod internal {
     //! Items for the other crates of pop, which can change in any release.
 
     pub use crate::deletion::{abort_retrievals, delete_root};
+    pub use crate::space::open_private_beside;
     pub use crate::store_marker::StoreMarker;
 }
 

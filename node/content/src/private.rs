@@ -14,7 +14,7 @@ use pop_api_error::{ApiError, Result};
 use pop_dag::{Block, Buf, Cid, Scope, SinkError, walk};
 use pop_net::PeerId;
 use pop_rpc::ErrorCode;
-use pop_store::internal::{InPlace, put_in_place};
+use pop_store::internal::{InPlace, SharedDisk, put_in_place};
 use pop_store::{Batch, KeyValueError, OpenError, Options, Staging, Store};
 use pop_units::ByteCount;
 use pop_wire::AccessKey;
@@ -40,6 +40,8 @@ pub struct PrivateContent(Arc<PrivateStore>);
 struct PrivateStore {
     path: PathBuf,
     options: Mutex<Options>,
+    /// The disk of the public store, whose cache makes room for private content.
+    disk: SharedDisk,
     /// Created with the first private content.
     store: OnceLock<Store>,
     /// Locked while the store is created and while a row is changed.
@@ -62,9 +64,15 @@ impl PrivateContent {
     /// # Errors
     /// The store cannot be opened.
     pub fn open(path: PathBuf, options: Options) -> Result<Self, OpenError> {
+        Self::open_on_disk(path, options, SharedDisk::default())
+    }
+
+    /// Like [`Self::open`], for a store that gets space from the main store of `disk`.
+    pub(crate) fn open_on_disk(path: PathBuf, options: Options, disk: SharedDisk) -> Result<Self, OpenError> {
         let private = Self(Arc::new(PrivateStore {
             path,
             options: Mutex::new(options),
+            disk,
             store: OnceLock::new(),
             changes: Mutex::default(),
         }));
@@ -90,10 +98,16 @@ impl PrivateContent {
         if let Some(store) = self.store() {
             return Ok(store.clone());
         }
+        if !self.0.path.exists()
+            && let Err(error) = self.0.disk.make_room_for_store()
+        {
+            tracing::warn!(%error, "cannot free disk space for the private store");
+        }
         let io = |source| OpenError::Io { path: self.0.path.clone(), source };
         DirBuilder::new().recursive(true).mode(0o700).create(&self.0.path).map_err(io)?;
         let options = self.0.options.lock().unwrap_or_else(PoisonError::into_inner);
         let store = Store::open(&self.0.path, options.clone())?;
+        self.0.disk.add_store(&store);
         StoreMarker::of_private(&self.0.path).record_store();
         Ok(self.0.store.get_or_init(|| store).clone())
     }

@@ -14,14 +14,14 @@ use pop_dag::unixfs::{
 use pop_dag::{BlockSink, SinkError};
 use pop_rpc::{Codec, Entry, ErrorCode, Layout, PipedFile, PutParams, PutResult, Reporter, TxStatus};
 use pop_store::internal::{refusal, set_refusal};
-use pop_store::{SpaceLimit, Staging, Store};
+use pop_store::{Staging, Store};
 use pop_task::Cancel;
 use pop_units::{ByteCount, name};
 
 use super::framed::FramedReader;
 use super::open_tx::{OpenTx, STAGING, check_key};
 use super::secrets::{MAX_KEY, SecretPaths, Secrets};
-use super::space::FreeSpace;
+use super::space::{FreeSpace, Shortage};
 use super::staging_writer;
 use super::survey::{Survey, secret_error};
 
@@ -202,8 +202,8 @@ impl PutJob {
             let mut on_chunk = report_chunks(progress, "check", Some(survey.size));
             self.read_paths(&secrets, sink, &mut on_chunk, &Reporter::mute()).map(drop)
         })?;
-        if let Some(error) = shortage {
-            set_refusal(staging, Some(SpaceLimit::Capacity));
+        if let Some(Shortage { limit, error }) = shortage {
+            set_refusal(staging, Some(limit));
             return Err(error);
         }
         let mut on_chunk = report_chunks(progress, "read", self.pipes.is_empty().then_some(survey.size));

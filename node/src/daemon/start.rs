@@ -8,7 +8,7 @@ use futures::FutureExt;
 use pop_config::identity_seed::{DerivedKeys, member_ids};
 use pop_config::repo::{Repo, RepoError, RepoLock, SystemGroup};
 use pop_config::{Config, EncryptionChoice, IpfsMode, SwitchChoice};
-use pop_content::internal::StoreMarker;
+use pop_content::internal::{StoreMarker, open_private_beside};
 use pop_content::private::PrivateContent;
 use pop_interledger as interledger;
 use pop_interledger::Interledger;
@@ -211,7 +211,8 @@ pub(super) async fn open_stores(
         pop_content::commit::clean_up_interrupted_commit(&store)
             .map_err(|error| DaemonError::Tx(error.into()))?;
         pop_content::discard_interrupted_stagings(&store);
-        Ok::<_, DaemonError>((store, PrivateContent::open(path.join("private"), options)?))
+        let private = open_private_beside(&store, path.join("private"), options)?;
+        Ok::<_, DaemonError>((store, private))
     });
     let (store, private) = opened.await.map_err(|_| DaemonError::TaskEnded("store"))??;
     let report = store.open_report();
